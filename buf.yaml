@@ -1,4 +1,4 @@
 version: v2
 modules:
   - path: worker/membership
-  - path: worker/tensorboard
+  - path: worker/rank/tensorboard

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import type { CelRule } from './trainingjob.ts';
+import type { CelRule } from './cel-rule.ts';
 
 /** Where the volume for checkpoints is mounted in a worker's container. */
 export const volumePath = '/volume';

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import type { CelRule } from './trainingjob.ts';
+import type { CelRule } from './cel-rule.ts';
 
 /**
  * How a program in a ConfigMap reaches its workers: the ConfigMap is mounted at `path`, and `variable` holds that path.

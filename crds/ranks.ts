@@ -1,4 +1,4 @@
-import type { CelRule } from './trainingjob.ts';
+import type { CelRule } from './cel-rule.ts';
 
 /** Number of ranks of a job: each process of each worker is one rank. */
 export function ranksOf({ replicas, processesPerWorker }: { replicas: number; processesPerWorker: number }): number {

@@ -8,6 +8,7 @@ import {
   limits,
   noIdleGpus,
 } from './accelerator.ts';
+import type { CelRule } from './cel-rule.ts';
 import { checkpoint } from './checkpoint.ts';
 import { communication, transport } from './communication.ts';
 import { failurePolicy } from './failure-policy.ts';
@@ -28,14 +29,6 @@ export const resource = {
 } as const;
 
 export const apiVersion = `${resource.group}/${resource.version}`;
-
-/** A CEL rule of the custom resource definition; `message` is what a person reads when it does not hold. */
-export interface CelRule {
-  rule: string;
-  message: string;
-  fieldPath?: string;
-  reason?: 'FieldValueInvalid' | 'FieldValueRequired' | 'FieldValueForbidden' | 'FieldValueDuplicate';
-}
 
 const cel = (...rules: CelRule[]) => ({ 'x-kubernetes-validations': rules });
 
@@ -287,7 +280,7 @@ export type Phase = (typeof phases)[number];
 
 const validation = z.object({ step: z.int(), metrics: z.record(z.string(), decimal) });
 
-/** Written by telemetry only, from rank 0's /status; see worker/telemetry and operator/trainingjob/status/progress.ts. */
+/** Written by telemetry only, from rank 0's /status; see worker/rank/telemetry and operator/trainingjob/status/progress.ts. */
 export const progress = z.object({
   step: z.int(),
   totalSteps: z.int(),

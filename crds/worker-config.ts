@@ -233,7 +233,7 @@ export const finalReport = z.object({
     exposedSeconds: z.number(),
     /**
      * Shortest possible and predicted time of a mean step, from measured times of computing and of the link; see
-     * worker/telemetry/limits.ts.
+     * worker/rank/telemetry/limits.ts.
      */
     limits: z
       .object({

@@ -1,4 +1,3 @@
-import type { Logger } from 'pino';
 import { watchJobs } from './job-metrics.ts';
 import type { KubeClient } from './kube/client.ts';
 import type { Clock } from './kube/clock.ts';
@@ -10,16 +9,13 @@ import { Reflector } from './kube/reflector.ts';
 import { type Reconcile, Runner } from './kube/runner.ts';
 import type { OperatorMetrics } from './metrics.ts';
 import { explain } from './preflight.ts';
-import type { Problems } from './problems.ts';
+import type { Log, Problems } from './problems.ts';
 import { type ControllerParts, trainingJobController } from './trainingjob/controller.ts';
 import { managedBy } from './trainingjob/desired/labels.ts';
 import { jobResource } from './trainingjob/execute.ts';
 import { neighboursOf } from './trainingjob/neighbours.ts';
 import type { StoredJob } from './trainingjob/observe.ts';
 import { ReportReader } from './trainingjob/status/progress.ts';
-
-/** What the operator logs to: one line of JSON a transition. */
-export type Log = Pick<Logger, 'debug' | 'info' | 'warn'>;
 
 export interface ControllerOptions {
   client: KubeClient;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { Registry } from 'prom-client';
 import { watchJobs } from './job-metrics.ts';
-import { SimulatedWorld, specOf } from './trainingjob/simulated-world.ts';
+import { SimulatedWorld, specOf } from './trainingjob/testing/simulated-world.ts';
 
 const onGpus = specOf({ workers: { replicas: 2, resourceName: 'nvidia.com/gpu' } });
 

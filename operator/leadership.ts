@@ -1,10 +1,9 @@
 import type { LeaseFlags } from './flags.ts';
-import type { Log } from './job-controller.ts';
 import type { KubeClient } from './kube/client.ts';
 import { type Clock, sleep } from './kube/clock.ts';
 import { LeaderElection } from './kube/leader/leader-election.ts';
 import { explain, missing } from './preflight.ts';
-import type { Problems } from './problems.ts';
+import type { Log, Problems } from './problems.ts';
 import { leaseMetadata, Rivals } from './rivals.ts';
 
 export interface LeadershipOptions {

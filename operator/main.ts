@@ -2,12 +2,12 @@ import { readFileSync } from 'node:fs';
 import { pino } from 'pino';
 import { type LeaseFlags, readFlags, usage } from './flags.ts';
 import { serveHealth } from './health.ts';
-import { jobController, type Log } from './job-controller.ts';
+import { jobController } from './job-controller.ts';
 import { KubeClient } from './kube/client.ts';
 import { type Clock, systemClock } from './kube/clock.ts';
 import { Leadership } from './leadership.ts';
 import { OperatorMetrics } from './metrics.ts';
-import { Problems } from './problems.ts';
+import { type Log, Problems } from './problems.ts';
 
 export interface OperatorOptions {
   /** Text of a kubeconfig; omitted = the service account of the pod this runs in. */

@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process';
 import path from 'node:path';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { pino } from 'pino';
-import { TestApi } from './kube/test-api.ts';
+import { TestApi } from './kube/testing/test-api.ts';
 import { startOperator } from './main.ts';
 
 const jobPath = '/apis/hayate.dev/v1alpha1/namespaces/n/trainingjobs/vgg';

@@ -1,4 +1,4 @@
-import type { Log } from './job-controller.ts';
+import type { Logger } from 'pino';
 
 /**
  * Problems that keep the operator from working, by the place where each was noticed. Each problem is logged once when it
@@ -30,3 +30,6 @@ export class Problems {
     if (!isKnown) this.#log.warn({ place }, sentence);
   }
 }
+
+/** What the operator logs to: one line of JSON a transition. */
+export type Log = Pick<Logger, 'debug' | 'info' | 'warn'>;

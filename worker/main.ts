@@ -3,15 +3,16 @@ import { writeFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseWorkerConfig } from '@hayate/crds/worker-config.ts';
 import pino from 'pino';
-import { chooseEngine } from './choose-engine.ts';
-import { type Ending, endingOf, exitCode, finished, terminationText } from './ending.ts';
+import { chooseEngine } from './engine/choose-engine.ts';
 import { isStaged } from './engine/install/staged.ts';
-import { readEnvironment } from './environment.ts';
-import { leadRanks } from './processes/lead.ts';
+import type { Ending } from './errors/ending.ts';
 import { programDirectory } from './program/directory.ts';
 import { sourceFiles } from './program/source-files.ts';
-import { Telemetry } from './telemetry/telemetry.ts';
-import { work } from './work.ts';
+import { endingOf, exitCode, finished, terminationText } from './rank/ending.ts';
+import { readEnvironment } from './rank/environment.ts';
+import { leadRanks } from './rank/processes/lead.ts';
+import { Telemetry } from './rank/telemetry/telemetry.ts';
+import { work } from './rank/work.ts';
 
 /** Used if the configuration cannot be read, so that problems of the environment are reported with it. */
 const nothingAsked = { device: 'cpu', training: { precision: 'Float32' } } as const;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { parse } from 'yaml';
-import { bad, good } from '../corpus.ts';
+import { bad, good } from '../testing/corpus.ts';
 import { validateTrainingJob } from './validate.ts';
 
 const problemsOf = (manifest: unknown): { field: string; message: string }[] => {

@@ -15,6 +15,7 @@ COPY crds/package.json crds/
 COPY operator/package.json operator/
 COPY worker/package.json worker/
 COPY deploy/local/package.json deploy/local/
+COPY deploy/cli/package.json deploy/cli/
 COPY deploy/images/install-packages.sh /
 
 FROM manifests AS operator-packages

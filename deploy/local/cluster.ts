@@ -15,8 +15,8 @@ import { kubeconfig, startEmbeddedApi, writeKubeconfig } from './api/server.ts';
 import { claimAddressBlock } from './kubelet/addresses.ts';
 import { leftOutSentence } from './kubelet/inputs/left-out.ts';
 import { startKubelet } from './kubelet/kubelet.ts';
-import { podLogs } from './kubelet/logs/pod-logs.ts';
 import { podApi } from './kubelet/pod-api.ts';
+import { podLogs } from './kubelet/pod-logs.ts';
 import { runDirectory } from './kubelet/pod-process.ts';
 
 /** A whole cluster in this process: Kubernetes API, operator and kubelet; workers are its child processes. */

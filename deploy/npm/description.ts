@@ -24,7 +24,7 @@ export function describePackage(root: Description, workspaces: readonly Descript
     license,
     type: 'module',
     engines,
-    bin: { hayate: 'deploy/local/hayate.js' },
+    bin: { hayate: 'deploy/cli/hayate.js' },
     exports: { '.': { types: './worker/program/define.d.ts', default: './worker/program/define.js' } },
     dependencies: Object.fromEntries(needed),
     optionalDependencies,

@@ -2,8 +2,8 @@ import { execFileSync } from 'node:child_process';
 import { cpSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { loadedFiles } from '../../worker/bundle/module-graph.ts';
-import { resolveAsNode } from '../../worker/bundle/resolution.ts';
+import { resolveAsNode } from '../../worker/program/resolution.ts';
+import { loadedFiles } from '../bundle/module-graph.ts';
 import { type Description, describePackage } from './description.ts';
 import { forPackage } from './sources.ts';
 
@@ -15,7 +15,7 @@ const root = path.resolve(import.meta.dirname, '../..');
 const read = (file: string) => readFileSync(path.join(root, file), 'utf8');
 const descriptionOf = (folder: string) => JSON.parse(read(path.join(folder, 'package.json'))) as Description;
 
-const programApi = 'worker/program/define.ts';
+const programApi = 'worker/api.ts';
 /** Has the version, which operator and workers compare. */
 const versioned = 'crds/package.json';
 /** For people to read and copy, and the C++ that `hayate native` compiles. */
@@ -27,10 +27,10 @@ const asTheyAre = [
 ];
 /** Those that the command's help and errors name, too. */
 const guides = ['docs/programs.md', 'docs/jobs.md', 'docs/images.md', 'docs/install.md'];
-const workspaces = ['crds', 'operator', 'worker', 'deploy/local'];
+const workspaces = ['crds', 'operator', 'worker', 'deploy/local', 'deploy/cli'];
 
 function main(into: string): void {
-  const loaded = loadedFiles(root, ['deploy/local/hayate.js', programApi], resolveAsNode).filter(
+  const loaded = loadedFiles(root, ['deploy/cli/hayate.js', programApi], resolveAsNode).filter(
     (file) => !file.includes('node_modules/') && (file === versioned || path.basename(file) !== 'package.json'),
   );
   const staged = mkdtempSync(path.join(tmpdir(), 'hayate-package-'));

@@ -7,6 +7,7 @@ const workspaces: Readonly<Record<string, string>> = {
   operator: 'operator',
   worker: 'worker',
   local: 'deploy/local',
+  cli: 'deploy/cli',
 };
 
 const workspaceFile = /^@hayate\/(\w+)\/(.+)$/;

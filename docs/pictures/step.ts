@@ -1,8 +1,8 @@
 /** node docs/pictures/step.ts RUN > docs/pictures/step.svg: draws the newest recorded step of a run. */
-import { findCheckpoints } from '@hayate/local/cli/export/find.ts';
+import { findCheckpoints } from '@hayate/cli/export/find.ts';
 import { disk } from '@hayate/worker/checkpoint/directory.ts';
 import { readModel } from '@hayate/worker/model-files/read-model.ts';
-import { stepPicture } from '@hayate/worker/page/step-picture.ts';
+import { stepPicture } from '@hayate/worker/model-files/page/step-picture.ts';
 
 const [checkpoint] = findCheckpoints(process.argv[2] ?? '.hayate', undefined);
 if (checkpoint === undefined) throw new Error('no checkpoint is there');

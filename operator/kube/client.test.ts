@@ -3,7 +3,7 @@ import { KubeClient } from './client.ts';
 import { systemClock } from './clock.ts';
 import { ApiError, isAlreadyExists, isConflict, isNotFound } from './errors.ts';
 import type { KubeObject } from './object.ts';
-import { refuse, TestApi } from './test-api.ts';
+import { refuse, TestApi } from './testing/test-api.ts';
 
 const things = { group: '', version: 'v1', plural: 'things' };
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { ApiError } from './errors.ts';
 import { EventRecorder } from './events.ts';
-import { ManualClock } from './manual-clock.ts';
 import type { KubeObject } from './object.ts';
+import { ManualClock } from './testing/manual-clock.ts';
 
 const job: KubeObject = {
   apiVersion: 'hayate.dev/v1alpha1',

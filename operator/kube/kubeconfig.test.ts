@@ -5,7 +5,7 @@ import path from 'node:path';
 import { KubeClient } from './client.ts';
 import { systemClock } from './clock.ts';
 import { clusterAccess, KubeconfigError } from './kubeconfig.ts';
-import { TestApi } from './test-api.ts';
+import { TestApi } from './testing/test-api.ts';
 
 describe('clusterAccess', () => {
   let folder: string;

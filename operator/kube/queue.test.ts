@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { ManualClock } from './manual-clock.ts';
 import { KeyedQueue } from './queue.ts';
+import { ManualClock } from './testing/manual-clock.ts';
 
 describe('KeyedQueue', () => {
   const make = () => {

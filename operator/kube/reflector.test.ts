@@ -4,7 +4,7 @@ import { systemClock } from './clock.ts';
 import type { KubeObject } from './object.ts';
 import { Reflector, type ReflectorOptions } from './reflector.ts';
 import { nextState } from './reflector-state.ts';
-import { refuse, TestApi } from './test-api.ts';
+import { refuse, TestApi } from './testing/test-api.ts';
 
 const things = { group: '', version: 'v1', plural: 'things' };
 const path = (name: string) => `/api/v1/namespaces/n/things/${name}`;

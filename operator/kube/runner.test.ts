@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { ApiError } from './errors.ts';
-import { ManualClock } from './manual-clock.ts';
 import { type Outcome, Runner } from './runner.ts';
+import { ManualClock } from './testing/manual-clock.ts';
 
 function runner(reconcile: (key: string) => Promise<Outcome>) {
   const clock = new ManualClock();

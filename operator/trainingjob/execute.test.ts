@@ -3,7 +3,7 @@ import { podResource } from '../kube/core.ts';
 import { ApiError } from '../kube/errors.ts';
 import { desiredPod } from './desired/pod.ts';
 import { type Api, execute } from './execute.ts';
-import { SimulatedWorld } from './simulated-world.ts';
+import { SimulatedWorld } from './testing/simulated-world.ts';
 
 describe('execute', () => {
   it('tries again later when the pod of a deleted job, whose name it needs, goes while it is looked at', async () => {

@@ -1,5 +1,5 @@
 import { phases, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { conditionOf, isTrue } from './status/conditions.ts';
+import { conditionOf, isTrue } from './conditions.ts';
 
 /** A job as its metrics see it. */
 export interface SeenJob {

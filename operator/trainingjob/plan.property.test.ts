@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import * as fc from 'fast-check';
-import { livingAttempts, SimulatedWorld, specOf } from './simulated-world.ts';
-import { isFinished } from './status/conditions.ts';
+import { isFinished } from './conditions.ts';
+import { livingAttempts, SimulatedWorld, specOf } from './testing/simulated-world.ts';
 
 /** One thing that happens to a world: the operator makes `writes` writes and dies, or something else moves. */
 const step = fc.oneof(

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { ContainerStatus } from '../kube/core.ts';
-import { runningWorld, SimulatedWorld, specOf } from './simulated-world.ts';
+import { runningWorld, SimulatedWorld, specOf } from './testing/simulated-world.ts';
 
 const second = 1000;
 const trainerAlone = { containers: [{ name: 'trainer' }] };

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { ApiError } from '../kube/errors.ts';
 import { afterRefusal } from './refusal.ts';
-import { runningWorld, SimulatedWorld, specOf } from './simulated-world.ts';
 import { nextTryMs } from './startup.ts';
+import { runningWorld, SimulatedWorld, specOf } from './testing/simulated-world.ts';
 
 const second = 1000;
 const noRoom = { reason: 'Unschedulable', message: '0/4 nodes are available: 4 Insufficient nvidia.com/gpu.' } as const;

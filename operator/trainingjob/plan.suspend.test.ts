@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { runningWorld, SimulatedWorld, specOf } from './simulated-world.ts';
+import { runningWorld, SimulatedWorld, specOf } from './testing/simulated-world.ts';
 
 const second = 1000;
 

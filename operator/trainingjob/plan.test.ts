@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { parseWorkerConfig } from '@hayate/crds/worker-config.ts';
-import { runningWorld, SimulatedWorld, specOf } from './simulated-world.ts';
+import { runningWorld, SimulatedWorld, specOf } from './testing/simulated-world.ts';
 
 const second = 1000;
 

@@ -1,4 +1,5 @@
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { isFinished, isTrue } from './conditions.ts';
 import type { Plan, PlanSettings } from './decision.ts';
 import type { Observed } from './observe.ts';
 import { prepareAttempt } from './phases/between-attempts.ts';
@@ -6,7 +7,6 @@ import { cleanUp } from './phases/finished.ts';
 import { attend } from './phases/in-attempt.ts';
 import { refuse } from './phases/invalid.ts';
 import { suspend } from './phases/suspended.ts';
-import { isFinished, isTrue } from './status/conditions.ts';
 
 /**
  * Decides what a TrainingJob needs next; pure. A job is always in one of these states, which its status alone decides: finished,

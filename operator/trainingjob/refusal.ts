@@ -1,13 +1,13 @@
 import { podSpecProblems, unknownFields } from '@hayate/crds/pod-template.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
+import { withAdvice } from './advice.ts';
+import { accepted, isFinished, isTrue, warning } from './conditions.ts';
 import type { Plan } from './decision.ts';
-import { completeStatus } from './desired/status.ts';
 import type { Observed } from './observe.ts';
 import { firstRankOf } from './restart.ts';
-import { withAdvice } from './status/advice.ts';
 import { endAttempt } from './status/conclude.ts';
-import { accepted, isFinished, isTrue, warning } from './status/conditions.ts';
+import { completeStatus } from './status/status.ts';
 
 /** How often a job tries again that exceeds a quota. Nothing tells when there is room, and some of its workers may hold nodes meanwhile. */
 const quotaMs = 30_000;

@@ -1,10 +1,10 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Pod } from '../kube/core.ts';
+import { type Wanted } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
 import type { Observed } from './observe.ts';
 import { graceSeconds } from './restart.ts';
 import { scheduledMs } from './startup.ts';
-import { type Wanted } from './status/conditions.ts';
 
 /** One DELETE. Without `graceSeconds` the pod's own terminationGracePeriodSeconds counts. */
 export interface DeletePod {

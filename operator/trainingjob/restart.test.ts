@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import * as fc from 'fast-check';
 import { delaySeconds, type Ending, firstCause, judge } from './restart.ts';
-import { SimulatedWorld, specOf } from './simulated-world.ts';
+import { SimulatedWorld, specOf } from './testing/simulated-world.ts';
 
 const ending = (rank: number, kind: Ending['class'], timeMs = 0): Ending => ({
   class: kind,

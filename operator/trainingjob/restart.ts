@@ -15,8 +15,8 @@ import {
   terminationMessage,
 } from '@hayate/crds/worker-config.ts';
 import type { Container, ContainerStatus, Pod, Terminated } from '../kube/core.ts';
+import { withAdvice } from './advice.ts';
 import { usualWorkerName } from './desired/pod.ts';
-import { withAdvice } from './status/advice.ts';
 
 /** Why a worker ended: by its exit code, or what the operator saw happen to its pod. */
 type CauseClass = FailureClass | 'podDeleted' | 'podFailed' | 'podRefused' | 'evicted' | 'endUnseen' | 'startupTimeout';

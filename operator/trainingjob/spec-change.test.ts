@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { runningWorld, specOf } from './simulated-world.ts';
+import { runningWorld, specOf } from './testing/simulated-world.ts';
 
 describe('a changed spec', () => {
   it('does not start a finished job again, which an event says once', () => {

@@ -1,11 +1,11 @@
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../kube/core.ts';
 import type { EventContent } from '../kube/events.ts';
+import { isFinished, normal, warning } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
 import { desiredPod } from './desired/pod.ts';
 import type { Observed } from './observe.ts';
 import { attemptOf, indexOf } from './restart.ts';
-import { isFinished, normal, warning } from './status/conditions.ts';
 
 /**
  * Events for a change of the spec that has no effect yet, or none at all. They say what to do instead. Running workers keep the settings

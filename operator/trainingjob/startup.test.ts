@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Pod } from '../kube/core.ts';
-import { SimulatedWorld } from './simulated-world.ts';
+import { SimulatedWorld } from './testing/simulated-world.ts';
 
 const second = 1000;
 

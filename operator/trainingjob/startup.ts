@@ -1,8 +1,8 @@
 import type { Pod } from '../kube/core.ts';
+import { startMessage, type Wanted } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
 import type { Observed } from './observe.ts';
 import { type Ending, isUp, podEnding, stuckContainer, type WorkerState } from './restart.ts';
-import { startMessage, type Wanted } from './status/conditions.ts';
 import { unmountedOf } from './unmounted.ts';
 
 /** A worker's pod and its state. */

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
-import { type BuildRequest, buildTraining } from '../../worker/compute/build.ts';
-import type { FromCompute } from '../../worker/compute/messages.ts';
+import { type BuildRequest, buildTraining } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { stockPeakBytes } from '../../worker/graph/stock/stock.ts';
 import mnist from '../../worker/program/builtin/mnist.ts';
 import type { TrainingProgram } from '../../worker/program/define.ts';
+import type { FromCompute } from '../../worker/rank/compute/messages.ts';
 import { sumsOfOne } from '../../worker/step/loopback.ts';
 import { runTraining } from '../../worker/step/run.ts';
 import vgg from './programs/vgg.ts';

@@ -3,7 +3,7 @@
  * itself.
  */
 import { parseArgs } from 'node:util';
-import { buildTraining, type Training } from '../../worker/compute/build.ts';
+import { buildTraining, type Training } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { slotNamesOf } from '../../worker/engine/updates.ts';
 import type { Node, Value } from '../../worker/graph/graph.ts';

@@ -1,7 +1,7 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { LanesOptions } from '../../worker/communication/lanes.ts';
-import type { Bucket, ExchangePlan, LinkConstants } from '../../worker/communication/schedule/types.ts';
-import type { Planned } from '../../worker/compute/messages.ts';
+import type { Bucket, ExchangePlan, LinkConstants } from '../../worker/communication/types.ts';
+import type { Planned } from '../../worker/compile/summary.ts';
 import type { EngineName, EngineSettings } from '../../worker/engine/engine.ts';
 import type { EmulatedStep } from './step/emulate.ts';
 

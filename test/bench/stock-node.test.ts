@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
-import { buildTraining } from '../../worker/compute/build.ts';
+import { buildTraining } from '../../worker/compile/build.ts';
 import { hostFloat32 } from '../../worker/engine/engine.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import type { TrainingProgram } from '../../worker/program/define.ts';

@@ -1,7 +1,7 @@
-import type { Training } from '../../worker/compute/build.ts';
+import type { Training } from '../../worker/compile/build.ts';
 import { type Engine, EngineError } from '../../worker/engine/engine.ts';
+import { NonFiniteError } from '../../worker/errors/non-finite.ts';
 import { GraphError } from '../../worker/graph/graph-error.ts';
-import { NonFiniteError } from '../../worker/step/non-finite.ts';
 import type { Described, DescribedLayer } from './described.ts';
 import { trainPlainly } from './plain.ts';
 import { allSteps, buildDescribed, type Outcome, snapshotSteps, type Tensors, type Trained, train } from './trained.ts';

@@ -1,4 +1,4 @@
-import type { Training } from '../../worker/compute/build.ts';
+import type { Training } from '../../worker/compile/build.ts';
 import { withRandom } from '../../worker/engine/random.ts';
 import { type LayersModel, type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
 import { drawInto } from '../../worker/graph/draw.ts';

@@ -1,7 +1,7 @@
 import { generator } from '../../worker/engine/random.ts';
 import { tf } from '../../worker/engine/tf.ts';
+import { withArrays } from '../../worker/graph/example.ts';
 import type { Batch, BatchData, Loss, TrainingProgram } from '../../worker/program/define.ts';
-import { withArrays } from '../../worker/program/samples.ts';
 import { type Described, modelOf, ownLoss, secondOf, shapeAfter } from './described.ts';
 
 /** Losses of logarithms and shares. */

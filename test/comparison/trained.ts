@@ -1,12 +1,12 @@
 import type { TrainingState } from '../../worker/checkpoint/state.ts';
-import { buildTraining, type Training } from '../../worker/compute/build.ts';
+import { buildTraining, type Training } from '../../worker/compile/build.ts';
 import type { Engine } from '../../worker/engine/engine.ts';
 import { fromStored } from '../../worker/engine/formats.ts';
 import type { Variable } from '../../worker/graph/graph.ts';
+import { metricsOf } from '../../worker/membership/aggregate.ts';
 import { sumsOfOne } from '../../worker/step/loopback.ts';
 import { runTraining } from '../../worker/step/run.ts';
 import type { Sums } from '../../worker/step/sums.ts';
-import { metricsOf } from '../../worker/validation/measure.ts';
 import type { Described } from './described.ts';
 import { programOf } from './program.ts';
 

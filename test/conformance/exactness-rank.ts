@@ -1,8 +1,8 @@
 import { parentPort } from 'node:worker_threads';
 import type { SharedExchange } from '../../worker/communication/exchange.ts';
 import { openExchange } from '../../worker/communication/open.ts';
-import type { Bucket } from '../../worker/communication/schedule/types.ts';
-import { buildTraining, type Training } from '../../worker/compute/build.ts';
+import type { Bucket } from '../../worker/communication/types.ts';
+import { buildTraining, type Training } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import type { OptimizerSettings } from '../../worker/program/define.ts';
 import { loadProgram } from '../../worker/program/load.ts';

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { type Lanes, startLanes } from '../../worker/communication/lanes.ts';
 import { type ExchangeInputs, planExchange } from '../../worker/communication/schedule/plan.ts';
-import type { LinkConstants } from '../../worker/communication/schedule/types.ts';
+import type { LinkConstants } from '../../worker/communication/types.ts';
 import type { OptimizerSettings } from '../../worker/program/define.ts';
 import type { FromRank, ToRank } from './exactness-rank.ts';
 

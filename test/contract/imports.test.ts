@@ -1,35 +1,14 @@
 import assert from 'node:assert/strict';
-import { globSync, readFileSync } from 'node:fs';
+import { globSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
+import { findCycles, parseSource, type Source } from './import-graph.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
+const isTestHelper = (file: string) => file.includes('/testing/');
 
-interface Source {
-  file: string;
-  text: string;
-  /** Imported files (relative to the root) and packages, type imports included. */
-  imports: string[];
-}
-
-const specifier = /^(?:import|export)\s(?:[^;'"]*?\sfrom\s+)?['"]([^'"]+)['"];/gm;
-
-function read(file: string): Source {
-  const text = readFileSync(path.join(root, file), 'utf8');
-  const imports = [...text.matchAll(specifier)].map(([, name]) => resolve(file, name ?? ''));
-  return { file, text, imports };
-}
-
-function resolve(from: string, name: string): string {
-  if (name.startsWith('.')) return path.posix.normalize(path.posix.join(path.posix.dirname(from), name));
-  const workspace = /^@hayate\/(crds|operator|worker|local)(?:\/(.*))?$/.exec(name);
-  if (workspace === null) return name;
-  const folder = workspace[1] === 'local' ? 'deploy/local' : (workspace[1] ?? '');
-  return `${folder}/${workspace[2] ?? 'package.json'}`;
-}
-
-const sources = globSync('{crds,operator,worker,deploy}/**/*.ts', { cwd: root })
+const sources = globSync('{crds,operator,worker,deploy,charts}/**/*.ts', { cwd: root })
   .filter((file) => !file.includes('node_modules') && !file.endsWith('.test.ts'))
-  .map(read);
+  .map((file) => parseSource(file, readFileSync(path.join(root, file), 'utf8')));
 
 const offenders = (where: (source: Source) => boolean, forbidden: (target: string, source: Source) => boolean) =>
   sources
@@ -40,14 +19,14 @@ const offenders = (where: (source: Source) => boolean, forbidden: (target: strin
 const pure = [
   /^crds\/(accelerator|communication|ranks|trainingjob|checkpoint|program|worker-config|exit-codes|object-meta|nearest|failure-policy|pod-template|quantity|version)\.ts$/,
   /^crds\/schema\//,
-  /^operator\/trainingjob\/(plan|decision|restart|refusal|removal|startup|unmounted|spec-change|metrics)\.ts$/,
-  /^operator\/trainingjob\/status\/(conditions|conclude|advice)\.ts$/,
+  /^operator\/trainingjob\/(plan|decision|conditions|advice|restart|refusal|removal|startup|unmounted|spec-change|metrics)\.ts$/,
+  /^operator\/trainingjob\/status\/(conclude|status)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|phases)\//,
-  /^worker\/engine\/(tensor|kernel-call|formats|transfers|updates|diagnostics|convolutions|uniform)\.ts$/,
+  /^worker\/engine\/(engine|tensor|kernel-call|formats|transfers|updates|diagnostics|convolutions|uniform)\.ts$/,
   /^worker\/graph\/(graph\.ts|layout\/)/,
   /^worker\/memory\/(event|lifetimes|order|plan|actions|buffers|intervals|explain|planned-reuse|measured-reuse|simulate|over-step|sum-places|step-events|workspaces)\.ts$/,
-  /^worker\/communication\/schedule\//,
+  /^worker\/communication\/(schedule\/|types\.ts$)/,
   /^worker\/communication\/collective\//,
   /^worker\/communication\/device\//,
   /^worker\/communication\/transport\/hello\.ts$/,
@@ -55,31 +34,34 @@ const pure = [
   /^worker\/checkpoint\/(format|state|history|convolutions)\.ts$/,
   /^worker\/membership\/(quorum|misfit)\.ts$/,
   /^worker\/validation\/(measure|standing)\.ts$/,
-  /^worker\/(rank-names|numbers)\.ts$/,
+  /^worker\/format\.ts$/,
 ];
 const isPure = (file: string) => pure.some((pattern) => pattern.test(file)) && !file.includes('contract');
 
-/**
- * Folders and files of worker/, in the order in which they build on each other. At run time a file needs its own line and those before it.
- * Files that are not listed come last: they put a worker together.
- */
-const levels = [
-  /^worker\/(numbers|rank-names|ports|failure|model-files\/weight-names)\.ts$/,
-  /^worker\/communication\//,
-  /^worker\/engine\//,
-  /^worker\/bundle\//,
-  /^worker\/(program|graph|data)\/(?!thread\.ts)/,
-  /^worker\/memory\//,
-  /^worker\/timeline\//,
-  /^worker\/(checkpoint|model-files|page|validation|tensorboard)\//,
-  /^worker\/(step|compute|data)\//,
-  /^worker\/membership\//,
+/** The entries of worker/, lowest layer first. Each may import only earlier ones, types included. */
+const workerLayers = [
+  'package.json',
+  'format.ts',
+  'communication',
+  'engine',
+  'program',
+  'graph',
+  'errors',
+  'data',
+  'memory',
+  'timeline',
+  'membership',
+  'validation',
+  'checkpoint',
+  'model-files',
+  'compile',
+  'step',
+  'rank',
+  'inspect',
+  'api.ts',
+  'main.ts',
 ];
-const levelOf = (file: string) => {
-  if (!file.startsWith('worker/')) return -1;
-  const level = levels.findIndex((pattern) => pattern.test(file));
-  return level < 0 ? levels.length : level;
-};
+const layerOf = (file: string) => workerLayers.findIndex((entry) => `${file}/`.startsWith(`worker/${entry}/`));
 
 describe('imports go one way', () => {
   it('reads a tree of sources', () => {
@@ -156,46 +138,41 @@ describe('imports go one way', () => {
     );
   });
 
-  it('lets folders of worker/ import only what stands before them', () => {
+  it('has no cycles between files or folders at any depth, types included', () => {
+    // Examples are user programs: they import the worker, and nothing imports them.
+    const product = sources.filter(({ file }) => !isTestHelper(file) && !file.startsWith('crds/examples/'));
+    assert.deepEqual(findCycles(product), []);
+  });
+
+  it('keeps worker/ at 20 entries or fewer, each assigned to a layer', () => {
+    const entries = readdirSync(path.join(root, 'worker')).filter((name) => !/^\.|^node_modules$/.test(name));
+    assert.deepEqual(
+      entries.filter((name) => !workerLayers.includes(name)),
+      [],
+    );
+    assert.ok(entries.length <= 20, entries.join(' '));
+  });
+
+  it('lets each layer of worker/ import only lower layers', () => {
     const found = offenders(
-      (s) => s.file.startsWith('worker/') && !s.file.startsWith('worker/engine/testing/'),
-      (t, s) => levelOf(t) > levelOf(s.file) && !onlyTypes(s.text, t),
+      (s) => s.file.startsWith('worker/') && !isTestHelper(s.file),
+      (t, s) => layerOf(t) > layerOf(s.file),
     );
     assert.deepEqual(found, []);
   });
 
-  it('keeps the engine ignorant of graphs, plans and trainings, also of their types', () => {
+  it('lets only tests import from testing/ folders', () => {
     assert.deepEqual(
-      offenders(
-        (s) => s.file.startsWith('worker/engine/'),
-        (t) => /^worker\/(?!engine\/|communication\/)/.test(t),
-      ),
-      [],
-    );
-    assert.deepEqual(
-      offenders(
-        (s) => s.file.startsWith('worker/communication/'),
-        (t) => t.startsWith('worker/engine/'),
-      ),
-      [],
-    );
-  });
-
-  it('lets nothing but tests need worker/engine/testing', () => {
-    assert.deepEqual(
-      offenders(
-        (s) => !s.file.startsWith('worker/engine/testing/'),
-        (t) => t.startsWith('worker/engine/testing/'),
-      ),
+      offenders((s) => !isTestHelper(s.file), isTestHelper),
       [],
     );
   });
 
   it('lets pure files import pure files only', () => {
-    const allowed = new Set(['zod', 'node:crypto', 'node:path/posix', 'node:util', 'node:zlib']);
+    const allowed = new Set(['crds/package.json', 'zod', 'node:crypto', 'node:path/posix', 'node:util', 'node:zlib']);
     const found = offenders(
       (s) => isPure(s.file),
-      (t, s) => !isPure(t) && !allowed.has(t) && !onlyTypes(s.text, t),
+      (t, s) => !isPure(t) && !allowed.has(t) && s.runtimeImports.includes(t),
     );
     assert.deepEqual(found, []);
   });
@@ -207,11 +184,3 @@ describe('imports go one way', () => {
     assert.deepEqual(found, []);
   });
 });
-
-/** True when every import of `target` in `text` is a type import, which leaves no trace at run time. */
-function onlyTypes(text: string, target: string): boolean {
-  const base = path.posix.basename(target);
-  const lines = text.match(/(?:^|\n)(?:import|export)\b[^;]*?;/g) ?? [];
-  const mentioning = lines.filter((line) => line.includes(base));
-  return mentioning.length > 0 && mentioning.every((line) => /^\s*(import|export) type\b/.test(line));
-}

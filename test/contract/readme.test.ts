@@ -23,7 +23,7 @@ async function validate(files: Record<string, string>): Promise<{ stdout: string
   try {
     for (const [name, text] of Object.entries(files)) await writeFile(path.join(cwd, name), text);
     const manifests = Object.keys(files).filter((name) => name.endsWith('.yaml'));
-    const args = [path.join(root, 'deploy/local/hayate.js'), 'validate', ...manifests];
+    const args = [path.join(root, 'deploy/cli/hayate.js'), 'validate', ...manifests];
     return await promisify(execFile)(process.execPath, args, { cwd });
   } finally {
     await rm(cwd, { recursive: true, force: true });
@@ -46,7 +46,7 @@ describe('README', () => {
   });
 
   it('shows what hayate plan prints', async () => {
-    const args = [path.join(root, 'deploy/local/hayate.js'), 'plan', 'crds/examples/own-program.yaml'];
+    const args = [path.join(root, 'deploy/cli/hayate.js'), 'plan', 'crds/examples/own-program.yaml'];
     const env = { ...process.env, HAYATE_ENGINE: 'wasm' };
     const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: root, env });
     assert.deepEqual(blocks(read('README.md'), 'text'), [`${stdout.trimEnd()}\n`]);

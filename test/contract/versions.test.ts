@@ -6,8 +6,8 @@ import { compatibilityWith, version } from '@hayate/crds/version.ts';
 import { configVariable, parseWorkerConfig, terminationMessage } from '@hayate/crds/worker-config.ts';
 import { desiredPod } from '@hayate/operator/trainingjob/desired/pod.ts';
 import { believe } from '@hayate/operator/trainingjob/status/progress.ts';
-import { terminationText } from '@hayate/worker/ending.ts';
-import { beginRun, workerReport } from '@hayate/worker/telemetry/report.ts';
+import { terminationText } from '@hayate/worker/rank/ending.ts';
+import { beginRun, workerReport } from '@hayate/worker/rank/telemetry/report.ts';
 
 /*
  * versions/<minor version>/ holds what that version said, and stays as it is once the version is released:

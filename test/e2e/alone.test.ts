@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { digestState } from '../../worker/checkpoint/digest.ts';
-import { buildTraining } from '../../worker/compute/build.ts';
+import { buildTraining } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { loadProgram } from '../../worker/program/load.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';

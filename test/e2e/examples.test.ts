@@ -7,7 +7,7 @@ import path from 'node:path';
 import { promisify } from 'node:util';
 
 const root = path.resolve(import.meta.dirname, '../..');
-const hayate = path.join(root, 'deploy/local/hayate.js');
+const hayate = path.join(root, 'deploy/cli/hayate.js');
 /** In order: one example starts from what another has learnt. */
 const examples = globSync('crds/examples/*.yaml', { cwd: root }).toSorted();
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { scriptedWorker } from '@hayate/local/cli/scripted-worker.ts';
+import { scriptedWorker } from '@hayate/cli/testing/scripted-worker.ts';
 import type { Cluster } from '@hayate/local/cluster.ts';
 import { createJob, freshCluster, isOver, jobs, mnistJob, waitForJob } from './local-cluster.ts';
 

@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
 import { digests, freshCluster, jobOf } from './local-cluster.ts';
 
-const hayate = fileURLToPath(import.meta.resolve('@hayate/local/hayate.js'));
+const hayate = fileURLToPath(import.meta.resolve('@hayate/cli/hayate.js'));
 const configMaps = { group: '', version: 'v1', plural: 'configmaps' };
 
 describe('hayate submit', function () {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as fc from 'fast-check';
-import { times } from '../../worker/context.ts';
+import { times } from '../../worker/rank/context.ts';
 import { type WorkerProcess, WorkerRig } from '../e2e/worker-group.ts';
 
 /** CONTRIBUTING.md says how to set these. */

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { globSync } from 'node:fs';
 import { env } from 'node:process';
-import { buildTraining } from '../../worker/compute/build.ts';
+import { buildTraining } from '../../worker/compile/build.ts';
 import { stagingProblem } from '../../worker/engine/install/staged.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { tested } from '../../worker/engine/testing/tested.ts';

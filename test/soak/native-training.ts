@@ -1,5 +1,5 @@
 /** Trains mnist in this process on the native engine, alone: `node test/soak/native-training.ts STEPS`. */
-import { buildTraining } from '../../worker/compute/build.ts';
+import { buildTraining } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { loadBuiltin } from '../../worker/program/load.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { disk } from '../../worker/checkpoint/directory.ts';
-import { TensorBoardRun } from '../../worker/tensorboard/run.ts';
+import { TensorBoardRun } from '../../worker/rank/tensorboard/run.ts';
 import { findTensorBoard, missing } from './install.ts';
 
 /** Prints what TensorBoard would draw: run → tag → [step, value]. */

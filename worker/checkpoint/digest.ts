@@ -1,7 +1,8 @@
 import { createHash } from 'node:crypto';
 import { setImmediate as breathe } from 'node:timers/promises';
+import type { StateTensor } from '../graph/saved-model.ts';
 import { tensorDigest } from './format.ts';
-import type { StateTensor, TrainingState } from './state.ts';
+import type { TrainingState } from './state.ts';
 
 /** Digests of a state; two states with equal digests hold the same bits. */
 export interface StateDigests {

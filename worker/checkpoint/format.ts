@@ -1,9 +1,11 @@
 import { createHash } from 'node:crypto';
 import { z } from 'zod';
+import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
+import type { SourceFile } from '../program/source-files.ts';
 import { type Standing, standing } from '../validation/standing.ts';
 import { type Convolutions, convolutions } from './convolutions.ts';
 import { type History, historySchema, rounded } from './history.ts';
-import type { StateTensor, TrainingState } from './state.ts';
+import type { TrainingState } from './state.ts';
 
 /*
  * A checkpoint is a safetensors file (https://huggingface.co/docs/safetensors): length of the header in 8 bytes, little-endian; the header,
@@ -43,24 +45,13 @@ const aboutSchema = z.strictObject({
   /** A history that cannot be read, as of another version, is dropped: the weights count. */
   history: historySchema.optional().catch(undefined),
 });
-type About = z.output<typeof aboutSchema>;
+export type About = z.output<typeof aboutSchema>;
 
 const tensorSchema = z.strictObject({
   dtype: z.literal('F32'),
   shape: z.array(z.int().min(0)).max(16),
   data_offsets: z.tuple([z.int().min(0), z.int().min(0)]),
 });
-
-/** A source file of a training program, by its path relative to the program's module. */
-export type SourceFile = NonNullable<About['program']>[number];
-
-/** The layers of a model as TensorFlow.js describes them. */
-export interface SavedModel {
-  /** What tf.loadLayersModel builds the layers from. */
-  topology: Readonly<Record<string, unknown>>;
-  /** All weights in the order of the layers: their names in this file, and those that the layers know them by. */
-  weights: readonly { name: string; layersName: string }[];
-}
 
 /** Where a tensor lies in the file. */
 interface TensorPlace {

@@ -1,4 +1,6 @@
 import { z } from 'zod';
+import { formatMetrics } from '../format.ts';
+import { stepMemory } from '../memory/over-step.ts';
 import { timeline } from '../timeline/recorded-step.ts';
 
 /** Some consecutive steps, as one point of a curve. All numbers except the counts are means over them. */
@@ -23,19 +25,6 @@ export const validationResult = z.object({
   isBest: z.boolean(),
 });
 export type ValidationResult = Readonly<z.output<typeof validationResult>>;
-
-/** How much memory a step needs while it runs, by plan. */
-const stepMemory = z.object({
-  /** Bytes in use from the first kernel of a step to the last. */
-  bytes: z.array(z.number()).max(1000),
-  /** How many of these belong to the forward pass. */
-  forward: z.int().min(0),
-  /** What needs the most, as in `input gradient of conv2d2`; empty if that is no layer. */
-  peakIn: z.string(),
-  /** What TensorFlow.js alone would need at its worst; 0 where it cannot train the program. */
-  stockPeakBytes: z.number(),
-});
-export type StepMemory = z.output<typeof stepMemory>;
 
 /** The curves and facts on a training's page. Checkpoints contain the history, so a resumed training continues the same curves. */
 export const historySchema = z.object({
@@ -114,4 +103,9 @@ export function rounded(history: History): History {
     waitedSeconds: round(each.waitedSeconds),
   }));
   return { ...history, spans };
+}
+
+/** For people, as in `validation after step 20: loss 0.312, accuracy 97.8 %, the best so far`. */
+export function measuredSentence({ step, metrics, isBest }: ValidationResult): string {
+  return `validation after step ${step}: ${formatMetrics(metrics)}${isBest ? ', the best so far' : ''}`;
 }

@@ -1,19 +1,13 @@
 import { setImmediate as breathe } from 'node:timers/promises';
+import type { StateTensor } from '../graph/saved-model.ts';
+import type { SourceFile } from '../program/source-files.ts';
 import type { Convolutions } from './convolutions.ts';
 import type { Storage } from './directory.ts';
 import { readBytes, type Unusable, withFile } from './file.ts';
-import {
-  type Decoded,
-  decodeLayout,
-  decodeTensor,
-  headBytes,
-  type Layout,
-  prefixBytes,
-  type SourceFile,
-} from './format.ts';
+import { type Decoded, decodeLayout, decodeTensor, headBytes, type Layout, prefixBytes } from './format.ts';
 import type { History } from './history.ts';
 import { type CheckpointFile, checkpointsOf } from './job-folder.ts';
-import type { StateTensor, TrainingState } from './state.ts';
+import type { TrainingState } from './state.ts';
 
 /** What a checkpoint must match to be used. */
 export interface Wanted {

@@ -1,4 +1,4 @@
-import { formatBytes } from '../numbers.ts';
+import { formatBytes } from '../format.ts';
 import { codeOf, type Storage, StorageError, storageError } from './directory.ts';
 import type { TrainingState } from './state.ts';
 

@@ -1,12 +1,6 @@
+import type { StateTensor } from '../graph/saved-model.ts';
 import type { Standing } from '../validation/standing.ts';
 import type { Convolutions } from './convolutions.ts';
-
-/** One named float32 tensor of the training state: a variable, or an optimizer slot `<variable>/<slot>`. */
-export interface StateTensor {
-  name: string;
-  shape: readonly number[];
-  data: Float32Array;
-}
 
 /**
  * Everything that a restarted training needs: the number of steps done, from which the place in the data follows, and

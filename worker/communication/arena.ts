@@ -1,8 +1,8 @@
-import { formatBytes } from '../numbers.ts';
+import { formatBytes } from '../format.ts';
 import { scratchBytes } from './reduce/kernel.ts';
 import type { Route } from './schedule/routes.ts';
-import type { ExchangePlan } from './schedule/types.ts';
 import { stateBytes } from './shared-state.ts';
+import type { ExchangePlan } from './types.ts';
 
 /** Addresses of the memory that belongs to one exchanging thread. */
 export interface ThreadSlots {

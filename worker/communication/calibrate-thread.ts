@@ -3,8 +3,8 @@ import { parentPort, workerData } from 'node:worker_threads';
 import { calibrate, neighbours, type Probe } from './calibrate.ts';
 import { allRanks } from './collective/groups.ts';
 import { receivers, senders } from './collective/pieces.ts';
-import type { LinkConstants } from './schedule/types.ts';
 import { type Connection, openStream } from './transport/connection.ts';
+import type { LinkConstants } from './types.ts';
 
 export interface CalibrateData {
   rank: number;

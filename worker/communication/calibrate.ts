@@ -1,5 +1,5 @@
 import { createKernel, scratchBytes, sharedMemory } from './reduce/kernel.ts';
-import type { LinkConstants, Ranks } from './schedule/types.ts';
+import type { LinkConstants, Ranks } from './types.ts';
 
 /** Exchanges of messages whose time is measured. */
 export interface Probe {

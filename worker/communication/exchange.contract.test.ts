@@ -7,7 +7,7 @@ import { referenceSum } from '../../test/bench/allreduce/reference.ts';
 import type { FromRank } from '../../test/bench/rank-messages.ts';
 import { type Lanes, type LanesOptions, startLanes } from './lanes.ts';
 import { candidates } from './schedule/choose.ts';
-import type { ExchangePlan } from './schedule/types.ts';
+import type { ExchangePlan } from './types.ts';
 
 const steps = 2;
 const worldSizes = [1, 2, 3, 4, 5, 6, 7, 8];

@@ -7,7 +7,7 @@ import { mergeConstants } from './calibrate.ts';
 import { planBuckets } from './schedule/buckets.ts';
 import type { AlgorithmSetting } from './schedule/choose.ts';
 import { planExchange } from './schedule/plan.ts';
-import type { ExchangePlan } from './schedule/types.ts';
+import type { ExchangePlan } from './types.ts';
 
 const steps = 6;
 const sizes = [7, 150, 6, 3001, 40_003, 1, 512];

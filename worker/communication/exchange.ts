@@ -1,10 +1,9 @@
-import type { FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { Arena } from './arena.ts';
 import type { KernelMemory } from './reduce/kernel.ts';
 import type { Route } from './schedule/routes.ts';
-import type { ExchangePlan } from './schedule/types.ts';
 import type { Transfer } from './transfer-times.ts';
 import type { Connection } from './transport/connection.ts';
+import type { ExchangePlan } from './types.ts';
 
 /**
  * What a thread needs to exchange gradients. All threads of a rank share the memory, and each has sockets of its own.
@@ -43,40 +42,4 @@ export interface Exchange {
   sum(bucket: number): Float32Array;
   /** When the awaited sum was exchanged; undefined if nothing was. */
   transfer(bucket: number): Transfer | undefined;
-}
-
-export type ExchangeErrorCode =
-  | 'peerLost'
-  | 'exchangeTimeout'
-  | 'corruptFrame'
-  | 'nonFinite'
-  | 'portInUse'
-  | 'transportMissing';
-
-/** The class of failure (crds/exit-codes.ts) with which a worker ends, by error code. */
-export const exchangeClasses = {
-  peerLost: 'peerLost',
-  exchangeTimeout: 'exchangeTimeout',
-  corruptFrame: 'peerLost',
-  nonFinite: 'nonFinite',
-  portInUse: 'configuration',
-  transportMissing: 'configuration',
-} as const satisfies Readonly<Record<ExchangeErrorCode, FailureClass>>;
-
-/** The exchange has failed. `blamedRank` is the rank that is missing, late, or has sent wrong data. */
-export class ExchangeError extends Error {
-  override readonly name = 'ExchangeError';
-  readonly code: ExchangeErrorCode;
-  readonly retryable: boolean;
-  readonly blamedRank: number | undefined;
-  constructor(
-    code: ExchangeErrorCode,
-    message: string,
-    options: { blamedRank?: number | undefined; cause?: unknown } = {},
-  ) {
-    super(message, { cause: options.cause });
-    this.code = code;
-    this.retryable = exchangeClasses[code] === 'peerLost' || code === 'exchangeTimeout';
-    this.blamedRank = options.blamedRank;
-  }
 }

@@ -1,5 +1,5 @@
 import type { ThreadSlots } from './arena.ts';
-import type { Step } from './collective/program.ts';
+import type { Step } from './collective/step.ts';
 import type { SharedExchange } from './exchange.ts';
 import { notFinite } from './failures.ts';
 import { Pieces } from './pieces.ts';

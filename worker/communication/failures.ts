@@ -1,5 +1,5 @@
-import { rankNames } from '../rank-names.ts';
-import { ExchangeError } from './exchange.ts';
+import { rankNames } from '../format.ts';
+import { ExchangeError } from './exchange-error.ts';
 
 /** The exchange has waited for `rank` for too long, in `step` of the training (from 0). */
 export function timedOut(

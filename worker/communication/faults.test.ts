@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import type { ToThread } from '../../test/bench/allreduce/allreduce-thread.ts';
 import { type RankProcess, startRanks } from '../../test/bench/ranks.ts';
-import type { ExchangeError } from './exchange.ts';
+import type { ExchangeError } from './exchange-error.ts';
 import { fenceHash } from './fence.ts';
 import { startLanes } from './lanes.ts';
 import { planExchange } from './schedule/plan.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { programOf } from './collective/program.ts';
 import { joined } from './joined.ts';
-import type { Collective } from './schedule/types.ts';
+import type { Collective } from './types.ts';
 
 type Steps = ReturnType<typeof joined> extends Generator<infer S> ? S[] : never;
 

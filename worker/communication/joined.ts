@@ -1,4 +1,4 @@
-import type { Step } from './collective/program.ts';
+import type { Step } from './collective/step.ts';
 
 /** A part of a bucket, and the program by which this rank exchanges it. */
 interface Part {

@@ -9,8 +9,10 @@
 import { workerData } from 'node:worker_threads';
 import { allRanks } from './collective/groups.ts';
 import { receivers } from './collective/pieces.ts';
-import { programOf, type Step } from './collective/program.ts';
-import { ExchangeError, type SharedExchange } from './exchange.ts';
+import { programOf } from './collective/program.ts';
+import type { Step } from './collective/step.ts';
+import type { SharedExchange } from './exchange.ts';
+import { ExchangeError } from './exchange-error.ts';
 import { ExchangingThread } from './exchanging-thread.ts';
 import { unusable } from './failures.ts';
 import { joined } from './joined.ts';

@@ -1,12 +1,13 @@
 import assert from 'node:assert/strict';
 import { on } from 'node:events';
 import { Worker } from 'node:worker_threads';
-import { ExchangeError, type SharedExchange } from './exchange.ts';
+import type { SharedExchange } from './exchange.ts';
+import { ExchangeError } from './exchange-error.ts';
 import { type Lanes, type LanesOptions, startLanes } from './lanes.ts';
 import { planBuckets } from './schedule/buckets.ts';
 import type { AlgorithmSetting } from './schedule/choose.ts';
 import { planExchange } from './schedule/plan.ts';
-import type { ExchangePlan } from './schedule/types.ts';
+import type { ExchangePlan } from './types.ts';
 
 const constants = { alphaSeconds: 1e-4, betaSecondsPerByte: 1e-9, gammaSecondsPerByte: 1e-10, overheadSeconds: 1e-5 };
 const fence = { jobUid: 'job', attempt: 1 };

@@ -3,13 +3,13 @@ import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { layArena } from './arena.ts';
 import type { CalibrateData } from './calibrate-thread.ts';
-import { ExchangeError, type SharedExchange } from './exchange.ts';
+import type { SharedExchange } from './exchange.ts';
+import { ExchangeError } from './exchange-error.ts';
 import { lost, timedOut } from './failures.ts';
 import { type Fence, fenceHash } from './fence.ts';
 import type { LaneThreadData } from './lane-thread.ts';
 import { sharedMemory } from './reduce/kernel.ts';
 import { planRoutes } from './schedule/routes.ts';
-import type { ExchangePlan, LinkConstants } from './schedule/types.ts';
 import type { SenderThreadData } from './sender-thread.ts';
 import { fromRecord, mostThreads, SharedState, toRecord } from './shared-state.ts';
 import { Stalls } from './stalls.ts';
@@ -19,6 +19,7 @@ import { isLarge } from './transport/connection.ts';
 import type { Link, LinkMessage } from './transport/link.ts';
 import { Mesh } from './transport/mesh.ts';
 import { Ring } from './transport/ring.ts';
+import type { ExchangePlan, LinkConstants } from './types.ts';
 
 export interface LanesOptions {
   /** Address to listen on. */

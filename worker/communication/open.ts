@@ -1,5 +1,7 @@
-import { programOf, type Step } from './collective/program.ts';
-import { type Exchange, ExchangeError, type SharedExchange } from './exchange.ts';
+import { programOf } from './collective/program.ts';
+import type { Step } from './collective/step.ts';
+import type { Exchange, SharedExchange } from './exchange.ts';
+import { ExchangeError } from './exchange-error.ts';
 import { ExchangingThread } from './exchanging-thread.ts';
 import { fromRecord, type SharedState, toRecord } from './shared-state.ts';
 

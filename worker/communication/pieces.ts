@@ -1,5 +1,5 @@
 import { headerBytes, type ThreadSlots } from './arena.ts';
-import type { Content } from './collective/program.ts';
+import type { Content } from './collective/step.ts';
 import { unusable } from './failures.ts';
 import type { Kernel } from './reduce/kernel.ts';
 import { fromRecord, type SharedState } from './shared-state.ts';

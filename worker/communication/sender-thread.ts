@@ -3,7 +3,8 @@
  * transport/queued-stream.ts.
  */
 import { workerData } from 'node:worker_threads';
-import { ExchangeError, type SharedExchange } from './exchange.ts';
+import type { SharedExchange } from './exchange.ts';
+import { ExchangeError } from './exchange-error.ts';
 import { SharedState, toRecord } from './shared-state.ts';
 import { openStream } from './transport/connection.ts';
 import { writeQueued } from './transport/queued-stream.ts';

@@ -1,4 +1,4 @@
-import { ExchangeError, type ExchangeErrorCode } from './exchange.ts';
+import { ExchangeError, type ExchangeErrorCode } from './exchange-error.ts';
 
 /** An {@link ExchangeError} as data, for other threads and ranks. */
 export interface FailureRecord {

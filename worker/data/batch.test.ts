@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import type { Graph } from '../graph/graph.ts';
 import type { Batch, BatchData as Data } from '../program/define.ts';
-import { batchesOfSamples } from '../program/samples.ts';
 import { batchesOf, feedsOf, wantedBy } from './batch.ts';
+import { batchesOfSamples } from './samples.ts';
 
 const place = { rank: 0, worldSize: 1, batchSize: 1, seed: 1, startStep: 0 };
 

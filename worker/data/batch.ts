@@ -3,7 +3,7 @@ import type { Feed, Graph, Value } from '../graph/graph.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { Batch, Batches } from '../program/define.ts';
 import { ProgramError, textOf, threw } from '../program/program-error.ts';
-import { refuseOthers } from '../program/samples.ts';
+import { refuseOthers } from './samples.ts';
 
 /** The batches of a program, one at a time. Errors of the program become a {@link ProgramError}. */
 export async function* batchesOf(

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { failureOf } from '../compute/failure.ts';
+import { failureOf } from '../errors/classify.ts';
 import type { Wanted } from './batch.ts';
 import { DataThread, type DataTimeouts } from './data-thread.ts';
 import type { PreparedBatch } from './queue.ts';

@@ -1,9 +1,9 @@
 import { Worker } from 'node:worker_threads';
-import { ExchangeError } from '../communication/exchange.ts';
+import { ExchangeError } from '../communication/exchange-error.ts';
+import { DataError } from '../errors/data-error.ts';
 import type { Example } from '../graph/example.ts';
 import { ProgramError } from '../program/program-error.ts';
 import type { Wanted } from './batch.ts';
-import { DataError } from './data-error.ts';
 import type { FromData, OpenRequest, ToData } from './messages.ts';
 import { type BatchQueue, endQueue, makeQueue, type PreparedBatch, readBatches } from './queue.ts';
 import type { DataSource, Place, Span } from './source.ts';

@@ -1,6 +1,6 @@
 import type { Batch, BatchData, Data, Dataset } from '../program/define.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
-import { refuseOthers } from '../program/samples.ts';
+import { refuseOthers } from './samples.ts';
 
 /** Whether a program's `data` returned a dataset of `tf.data`, of any copy of TensorFlow.js. */
 export function isDataset(made: Data): made is Dataset {

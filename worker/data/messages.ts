@@ -1,4 +1,4 @@
-import type { ComputeFailure } from '../compute/messages.ts';
+import type { ComputeFailure } from '../errors/ending.ts';
 import type { Example } from '../graph/example.ts';
 import type { DataContext } from '../program/define.ts';
 import type { ProgramSource } from '../program/load.ts';

@@ -2,12 +2,12 @@ import { generator } from '../engine/random.ts';
 import type { Example } from '../graph/example.ts';
 import type { Batch, Batches, Data, DataContext, TrainingProgram } from '../program/define.ts';
 import { ProgramError, threw } from '../program/program-error.ts';
-import { batchesOfSamples, batchOfSamples, isSamples } from '../program/samples.ts';
 import { withTf } from '../program/with-tf.ts';
 import { batchesOf, feedsOf, type Wanted } from './batch.ts';
 import { elementsOf, isDataset } from './elements.ts';
 import type { PreparedBatch } from './queue.ts';
 import { batchesOfRows, perSample, repeated, rowsOf, shuffled, wantedOf } from './rows.ts';
+import { batchesOfSamples, batchOfSamples, isSamples } from './samples.ts';
 import type { DataSource, Place, Span } from './source.ts';
 
 type Context = Omit<DataContext<unknown>, 'tf'>;

@@ -1,5 +1,5 @@
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
-import { failureOf } from '../compute/failure.ts';
+import { failureOf } from '../errors/classify.ts';
 import type { Example } from '../graph/example.ts';
 import { loadProgram, moduleFile } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { DevicePlan } from '../communication/device/plan.ts';
-import { ExchangeError } from '../communication/exchange.ts';
-import type { LinkConstants } from '../communication/schedule/types.ts';
+import { ExchangeError } from '../communication/exchange-error.ts';
+import type { LinkConstants } from '../communication/types.ts';
 import { calibrateDevices } from './calibrate-devices.ts';
 import type { DeviceExchange } from './device-exchange.ts';
 import type { Handle } from './tensor.ts';

@@ -1,6 +1,6 @@
 import type { DevicePlan } from '../communication/device/plan.ts';
 import { type DeviceStep, deviceSteps, type Message } from '../communication/device/steps.ts';
-import type { LinkConstants } from '../communication/schedule/types.ts';
+import type { LinkConstants } from '../communication/types.ts';
 import type { DeviceExchange } from './device-exchange.ts';
 import type { Engine } from './engine.ts';
 

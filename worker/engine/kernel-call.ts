@@ -20,3 +20,5 @@ export const unaryKernels: readonly string[] =
   'Abs Acos Acosh Asin Asinh Atan Atanh Ceil Cos Cosh Elu Erf Exp Expm1 Floor Log Log1p LogicalNot Neg Reciprocal Relu Relu6 Round Rsqrt Selu Sigmoid Sign Sin Sinh Softplus Sqrt Square Tan Tanh'.split(
     ' ',
   );
+
+export type KernelAttrs = Readonly<Record<string, unknown>>;

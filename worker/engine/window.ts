@@ -1,5 +1,5 @@
 import { backend_util } from '@tensorflow/tfjs-core';
-import type { KernelAttrs } from './tfjs/device.ts';
+import type { KernelAttrs } from './kernel-call.ts';
 
 export type Window = backend_util.Conv2DInfo;
 

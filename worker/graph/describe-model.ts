@@ -1,10 +1,9 @@
-import type { SavedModel } from '../checkpoint/format.ts';
-import type { StateTensor } from '../checkpoint/state.ts';
 import type { LayersModel, Tensor } from '../engine/tf.ts';
-import { nameApart } from '../model-files/weight-names.ts';
 import type { Variable } from './graph.ts';
-import { leafLayers } from './model.ts';
+import { leafLayers } from './layers.ts';
 import type { WeightOrigin } from './recording.ts';
+import type { SavedModel, StateTensor } from './saved-model.ts';
+import { nameApart } from './weight-names.ts';
 
 interface LayerWeight {
   originalName: string;

@@ -1,5 +1,5 @@
-import type { Batch } from '../program/define.ts';
-import { withArrays } from '../program/samples.ts';
+import type { Batch, BatchData } from '../program/define.ts';
+import type { Feed } from './graph.ts';
 
 /** A batch that shows the type and length of y, and whether samples have weights. */
 export interface Example extends Batch {
@@ -21,3 +21,18 @@ export function wholeExample(example: Example, inputName: string, perSample: num
     return array instanceof Int32Array ? new Int32Array(length) : new Float32Array(length);
   });
 }
+
+/** A batch of the same form with other arrays. */
+export function withArrays({ x, y, weight }: Batch, change: (array: BatchData, place: Place) => BatchData): Batch {
+  const changed = (part: Place['part'], data: Batch['x']) =>
+    ArrayBuffer.isView(data)
+      ? change(data, { part, name: part })
+      : Object.fromEntries(Object.entries(data).map(([name, array]) => [name, change(array, { part, name })]));
+  return {
+    x: changed('x', x),
+    ...(y !== undefined && { y: changed('y', y) }),
+    ...(weight !== undefined && { weight: changed('weight', weight) as Float32Array }),
+  };
+}
+
+export type Place = Pick<Feed, 'part' | 'name'>;

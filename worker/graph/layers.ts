@@ -1,6 +1,5 @@
 import { type LayersModel, tf, type Variable } from '../engine/tf.ts';
 import { GraphError, missingOp } from './graph-error.ts';
-import { leafLayers } from './model.ts';
 import type { Recording } from './recording.ts';
 
 /** Layers that cannot be trained, by their class, and what to do instead. */
@@ -74,3 +73,13 @@ function atOnce<T>(returned: T): T {
   returned.catch(() => undefined); // it may fail later, since there is no data
   throw new GraphError('dataDependent', 'call returns a promise; compute with tf ops only, without async and await');
 }
+
+/** All layers, with those inside of nested models in place of the nested models. */
+export function leafLayers(model: LayersModel): Layer[] {
+  return model.layers.flatMap((layer) => {
+    const inner = (layer as Partial<Pick<LayersModel, 'layers'>>).layers;
+    return Array.isArray(inner) && inner.length > 0 ? leafLayers(layer as unknown as LayersModel) : [layer];
+  });
+}
+
+export type Layer = LayersModel['layers'][number];

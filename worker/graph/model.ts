@@ -2,14 +2,14 @@ import { withoutHints } from '../engine/capture/quiet.ts';
 import { generator, withRandomUntil } from '../engine/random.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { type LayersModel, tf } from '../engine/tf.ts';
-import { freeName, prefixesOf } from '../model-files/weight-names.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
 import { textOf } from '../program/program-error.ts';
 import { type Example, wholeExample } from './example.ts';
 import { GraphError } from './graph-error.ts';
-import { refuseLayers } from './layers.ts';
+import { leafLayers, refuseLayers } from './layers.ts';
 import type { Output } from './loss/objective.ts';
 import type { WeightOrigin } from './recording.ts';
+import { freeName, prefixesOf } from './weight-names.ts';
 
 export interface CaptureRequest<P> {
   program: TrainingProgram<P>;
@@ -103,14 +103,4 @@ export function weightOrigins(model: LayersModel): Map<object, WeightOrigin> {
     }
   });
   return origins;
-}
-
-type Layer = LayersModel['layers'][number];
-
-/** All layers, with those inside of nested models in place of the nested models. */
-export function leafLayers(model: LayersModel): Layer[] {
-  return model.layers.flatMap((layer) => {
-    const inner = (layer as Partial<Pick<LayersModel, 'layers'>>).layers;
-    return Array.isArray(inner) && inner.length > 0 ? leafLayers(layer as unknown as LayersModel) : [layer];
-  });
 }

@@ -1,6 +1,6 @@
 import * as grpc from '@grpc/grpc-js';
-import { portInUse } from '../ports.ts';
-import { metricsOf } from '../validation/measure.ts';
+import { portInUse } from '../errors/port-in-use.ts';
+import { MeanLoss, metricsOf } from './aggregate.ts';
 import { type CoordinatorMessage, channelOptions, type MemberMessage } from './channel.ts';
 import {
   type ControlServer,
@@ -11,7 +11,6 @@ import {
   type Refusal,
 } from './generated/control.ts';
 import { formatAddress } from './hosts.ts';
-import { MeanLoss } from './mean-loss.ts';
 import { type Effect, emptyQuorum, type Group, isOver, type Quorum, type QuorumEvent, transition } from './quorum.ts';
 
 export interface CoordinatorOptions {

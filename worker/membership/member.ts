@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { FailureClass } from '@hayate/crds/exit-codes.ts';
-import type { LinkConstants } from '../communication/schedule/types.ts';
+import type { LinkConstants } from '../communication/types.ts';
 import type { CoordinatorMessage } from './channel.ts';
 import { type Dialled, dial, type Link, type OpenLink } from './dial.ts';
 import type { Abort, Done, Hello, Introduction, Judged, Measured, Ready, Start, Stop } from './generated/control.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { connect } from 'node:http2';
 import { createConnection, createServer } from 'node:net';
-import type { LinkConstants } from '../communication/schedule/types.ts';
+import type { LinkConstants } from '../communication/types.ts';
 import { Coordinator, type CoordinatorOptions } from './coordinator.ts';
 import { grpcLink, localLink } from './dial.ts';
 import type { Hello, Introduction, Judged, Ready, Stop } from './generated/control.ts';

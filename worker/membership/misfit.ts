@@ -1,4 +1,4 @@
-import { rankNames } from '../rank-names.ts';
+import { rankNames } from '../format.ts';
 import type { Introduction } from './generated/control.ts';
 
 export interface Misfit {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { classSentences } from '@hayate/crds/exit-codes.ts';
 import * as fc from 'fast-check';
-import type { LinkConstants } from '../communication/schedule/types.ts';
+import type { LinkConstants } from '../communication/types.ts';
 import type { Abort, Hello, Introduction, Ready } from './generated/control.ts';
 import {
   type Effect,

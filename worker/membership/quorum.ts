@@ -1,6 +1,6 @@
 import { type FailureClass, isFailure } from '@hayate/crds/exit-codes.ts';
-import type { LinkConstants } from '../communication/schedule/types.ts';
-import { rankNames } from '../rank-names.ts';
+import type { LinkConstants } from '../communication/types.ts';
+import { rankNames } from '../format.ts';
 import type { CoordinatorMessage, MemberMessage } from './channel.ts';
 import type { Abort, Done, Hello, Introduction, Ready, Refusal, Stop } from './generated/control.ts';
 import { misfit } from './misfit.ts';

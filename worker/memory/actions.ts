@@ -1,4 +1,4 @@
-import type { Bucket } from '../communication/schedule/types.ts';
+import type { Bucket } from '../communication/types.ts';
 import { type Graph, inputsOf, type Node, rootOf, type ValueId, type Variable } from '../graph/graph.ts';
 import type { Action, Passes } from './event.ts';
 import { orderNodes } from './order.ts';

@@ -1,5 +1,7 @@
+import { EngineError } from '../engine/engine.ts';
+import { formatBytes } from '../format.ts';
 import { type Graph, type Node, rootOf, type ValueId } from '../graph/graph.ts';
-import type { Event } from './event.ts';
+import type { Event, Stream } from './event.ts';
 
 /** An event in words, for people: which kernel of which layer. */
 export function describeEvent(graph: Graph, event: Event | undefined): string {
@@ -30,3 +32,12 @@ const roles: Readonly<Record<Node['role'], string>> = {
   inputGradient: 'input gradient',
   weightGradient: 'weight gradient',
 };
+
+/** Adds the event of the plan to an error of the engine. Other errors stay as they are. */
+export function withEvent(error: unknown, graph: Graph, { events, liveBytes }: Stream, at: number): unknown {
+  if (!(error instanceof EngineError)) return error;
+  const { code, message, retryable, cause = error } = error;
+  const alive = at === 0 ? '' : `, with ${formatBytes(liveBytes[at - 1] ?? 0)} alive by the plan`;
+  const where = `at ${describeEvent(graph, events[at])}, event ${at + 1} of ${events.length} of a step${alive}`;
+  return new EngineError(code, `${message} (${where})`, { retryable, cause });
+}

@@ -1,5 +1,5 @@
+import { formatBytes, formatPercent } from '../format.ts';
 import type { Graph, ValueId } from '../graph/graph.ts';
-import { formatBytes, formatPercent } from '../numbers.ts';
 import { Buffers } from './buffers.ts';
 import { describeValue } from './explain.ts';
 import { type Interval, Intervals, overlapOf } from './intervals.ts';

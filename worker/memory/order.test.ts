@@ -4,8 +4,8 @@ import { captureTraining } from '../graph/capture.ts';
 import type { Node, ValueId } from '../graph/graph.ts';
 import { inputsOf } from '../graph/graph.ts';
 import mnist from '../program/builtin/mnist.ts';
-import { arbitraryStep } from './arbitrary-graph.ts';
 import { orderNodes } from './order.ts';
+import { arbitraryStep } from './testing/arbitrary-graph.ts';
 
 describe('orderNodes', () => {
   it('runs the weight gradient of a layer before its input gradient', async () => {

@@ -1,4 +1,4 @@
-import type { StepMemory } from '../checkpoint/history.ts';
+import { z } from 'zod';
 import type { Graph, Node } from '../graph/graph.ts';
 import type { Plan } from './plan.ts';
 
@@ -40,3 +40,16 @@ export function memoryOverStep({ steady, peak }: Plan, graph: Graph): Omit<StepM
     peakIn: worst === undefined || !layer ? '' : `${passes[worst.role]} of ${layer}`,
   };
 }
+
+/** How much memory a step needs while it runs, by plan. */
+export const stepMemory = z.object({
+  /** Bytes in use from the first kernel of a step to the last. */
+  bytes: z.array(z.number()).max(1000),
+  /** How many of these belong to the forward pass. */
+  forward: z.int().min(0),
+  /** What needs the most, as in `input gradient of conv2d2`; empty if that is no layer. */
+  peakIn: z.string(),
+  /** What TensorFlow.js alone would need at its worst; 0 where it cannot train the program. */
+  stockPeakBytes: z.number(),
+});
+export type StepMemory = z.output<typeof stepMemory>;

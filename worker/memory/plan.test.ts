@@ -4,9 +4,9 @@ import * as fc from 'fast-check';
 import { planBuckets } from '../communication/schedule/buckets.ts';
 import { accumulating } from '../graph/accumulate.ts';
 import { type Graph, inputsOf, type Node, rootOf, type ValueId } from '../graph/graph.ts';
-import { type ArbitraryStep, arbitraryStep } from './arbitrary-graph.ts';
 import type { Event } from './event.ts';
 import { type PlanRequest, planStep } from './plan.ts';
+import { type ArbitraryStep, arbitraryStep } from './testing/arbitrary-graph.ts';
 
 const planned = (step: ArbitraryStep, recycling = true) => planStep({ ...step, recycling });
 const holds = (property: (step: ArbitraryStep) => void) =>

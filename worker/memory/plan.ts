@@ -1,4 +1,4 @@
-import type { Bucket } from '../communication/schedule/types.ts';
+import type { Bucket } from '../communication/types.ts';
 import type { Graph, Node, ValueId } from '../graph/graph.ts';
 import { type Event, type Passes, type Stream, takesInSum } from './event.ts';
 import { makesOf } from './lifetimes.ts';

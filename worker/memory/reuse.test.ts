@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { type Graph, rootOf, type ValueId } from '../graph/graph.ts';
-import { type ArbitraryStep, arbitraryStep, choice } from './arbitrary-graph.ts';
 import type { Event } from './event.ts';
 import type { Interval } from './intervals.ts';
 import { makesOf } from './lifetimes.ts';
 import { measureReuse, type Observation } from './measured-reuse.ts';
 import { planStep } from './plan.ts';
 import { plannedReuse } from './planned-reuse.ts';
+import { type ArbitraryStep, arbitraryStep, choice } from './testing/arbitrary-graph.ts';
 
 /** Gives memory out and takes it back. */
 interface Allocator {

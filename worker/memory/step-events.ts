@@ -1,4 +1,4 @@
-import type { Bucket } from '../communication/schedule/types.ts';
+import type { Bucket } from '../communication/types.ts';
 import type { Graph, ValueId } from '../graph/graph.ts';
 import { type ActionOptions, stepActions } from './actions.ts';
 import type { Event } from './event.ts';

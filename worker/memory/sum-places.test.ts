@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { type Graph, inputsOf, type Node, rootOf, type ValueId } from '../graph/graph.ts';
-import { type ArbitraryStep, arbitraryStep } from './arbitrary-graph.ts';
 import type { Stream } from './event.ts';
 import { planStep } from './plan.ts';
+import { type ArbitraryStep, arbitraryStep } from './testing/arbitrary-graph.ts';
 
 const receiveBytes = 64;
 

@@ -1,4 +1,4 @@
-import type { Bucket } from '../communication/schedule/types.ts';
+import type { Bucket } from '../communication/types.ts';
 import { type Graph, rootOf, type ValueId } from '../graph/graph.ts';
 import { type Event, takesInSum } from './event.ts';
 import { makesOf, readsOf } from './lifetimes.ts';

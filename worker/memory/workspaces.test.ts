@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import type { Node } from '../graph/graph.ts';
-import { type ArbitraryStep, arbitraryStep } from './arbitrary-graph.ts';
 import { planStep } from './plan.ts';
+import { type ArbitraryStep, arbitraryStep } from './testing/arbitrary-graph.ts';
 import { type Candidate, chooseWorkspaces } from './workspaces.ts';
 
 const way = fc.record({

@@ -1,7 +1,7 @@
 import { disk } from '../checkpoint/directory.ts';
 import { checkpointsOf } from '../checkpoint/job-folder.ts';
 import { earlierJob, type JobFile, missingJob } from '../checkpoint/jobs.ts';
-import type { StateTensor } from '../checkpoint/state.ts';
+import type { StateTensor } from '../graph/saved-model.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { readModel } from './read-model.ts';
 import { readWeights } from './read-weights.ts';

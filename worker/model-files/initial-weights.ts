@@ -1,6 +1,6 @@
 import { poorFit } from '@hayate/crds/worker-config.ts';
-import type { SavedModel } from '../checkpoint/format.ts';
-import type { StateTensor, TrainingState } from '../checkpoint/state.ts';
+import type { TrainingState } from '../checkpoint/state.ts';
+import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { ofProgram, ProgramError } from '../program/program-error.ts';
 import { pytorchWeight, withRecurrentKernels } from './pytorch-weights.ts';

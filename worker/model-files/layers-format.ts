@@ -1,7 +1,6 @@
 import { createHash } from 'node:crypto';
-import type { SavedModel } from '../checkpoint/format.ts';
 import type { History } from '../checkpoint/history.ts';
-import type { StateTensor } from '../checkpoint/state.ts';
+import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
 
 /** A model to be written: its layers, and the numbers of all their weights. */
 export interface TrainedModel {

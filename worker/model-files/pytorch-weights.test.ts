@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
-import type { StateTensor } from '../checkpoint/state.ts';
 import { type LayersModel, type Tensor, tf } from '../engine/tf.ts';
-import '../engine/tfjs/cpu.ts';
 import { weightOrigins } from '../graph/model.ts';
+import type { StateTensor } from '../graph/saved-model.ts';
 import { pytorchWeight, withRecurrentKernels } from './pytorch-weights.ts';
+
+import '../engine/tfjs/cpu.ts';
 
 const numbers = (...shape: number[]) =>
   Float32Array.from({ length: shape.reduce((product, size) => product * size, 1) }, (_, at) => ((at % 7) - 3) / 4);

@@ -1,4 +1,4 @@
-import type { StateTensor } from '../checkpoint/state.ts';
+import type { StateTensor } from '../graph/saved-model.ts';
 
 /** What PyTorch calls the weights of linear layers, convolutions, normalizations and embeddings. */
 const pytorchNames: Readonly<Record<string, string>> = {

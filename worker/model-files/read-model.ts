@@ -1,7 +1,7 @@
 import { type Storage, StorageError } from '../checkpoint/directory.ts';
 import { readBytes, withFile } from '../checkpoint/file.ts';
 import { decodeLayout, decodeTensor } from '../checkpoint/format.ts';
-import type { StateTensor } from '../checkpoint/state.ts';
+import type { StateTensor } from '../graph/saved-model.ts';
 import type { TrainedModel } from './layers-format.ts';
 
 /** The model in a checkpoint. */

@@ -6,17 +6,19 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { disk } from '../checkpoint/directory.ts';
 import { safetensorsHeader } from '../checkpoint/format.ts';
-import type { StateTensor, TrainingState } from '../checkpoint/state.ts';
-import type { Built } from '../compute/messages.ts';
-import type { Context } from '../context.ts';
-import '../engine/tfjs/cpu.ts';
+import type { TrainingState } from '../checkpoint/state.ts';
+import type { Built } from '../compile/summary.ts';
 import { type Tensor, tf } from '../engine/tf.ts';
 import { weightOrigins } from '../graph/model.ts';
-import { firstState } from '../initial-weights.ts';
+import type { StateTensor } from '../graph/saved-model.ts';
+import { namesInTraining } from '../graph/weight-names.ts';
+import type { Context } from '../rank/context.ts';
+import { firstState } from '../rank/initial-weights.ts';
 import { fitSentences, withWeights } from './initial-weights.ts';
 import { readWeights } from './read-weights.ts';
-import { namesInTraining } from './weight-names.ts';
 import { writeModel } from './write-model.ts';
+
+import '../engine/tfjs/cpu.ts';
 
 const tensor = (name: string, ...data: number[]): StateTensor => ({
   name,

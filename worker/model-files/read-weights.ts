@@ -3,9 +3,9 @@ import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { z } from 'zod';
 import { readBytes } from '../checkpoint/file.ts';
-import type { StateTensor } from '../checkpoint/state.ts';
+import type { StateTensor } from '../graph/saved-model.ts';
+import { namesInTraining } from '../graph/weight-names.ts';
 import { ProgramError } from '../program/program-error.ts';
-import { namesInTraining } from './weight-names.ts';
 
 /** A model.json of TensorFlow.js's layers format, as far as its weights go. */
 const modelJson = z.object({

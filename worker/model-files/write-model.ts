@@ -1,11 +1,11 @@
 import path from 'node:path';
 import { makeFolder, type Storage, storageError } from '../checkpoint/directory.ts';
 import { writeWhole } from '../checkpoint/file.ts';
-import type { SavedModel } from '../checkpoint/format.ts';
 import type { History } from '../checkpoint/history.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { pageName, runPage } from '../page/page.ts';
+import type { SavedModel } from '../graph/saved-model.ts';
 import { layersFormat, type ModelFile, type TrainedModel } from './layers-format.ts';
+import { pageName, runPage } from './page/page.ts';
 import { safetensorsFile } from './safetensors.ts';
 
 /** `tfjs`: files for `tf.loadLayersModel`. `page`: a page about the training. */

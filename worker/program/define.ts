@@ -1,10 +1,8 @@
-/// <reference types="node" preserve="true" />
 import type { z } from 'zod';
 import type { DataTf } from '../engine/data-tf.ts';
 import type { LayersModel, Tensor, Tf } from '../engine/tf.ts';
 import type { OptimizerSettings } from './optimizer.ts';
 
-export { picturesIn } from '../data/pictures.ts';
 export type { OptimizerSettings, Tensor };
 
 /**

@@ -1,7 +1,7 @@
 import { readFileSync, realpathSync, statSync } from 'node:fs';
 import { isBuiltin } from 'node:module';
-import { referencesIn } from '../bundle/references.ts';
-import { resolveAsNode } from '../bundle/resolution.ts';
+import { referencesIn } from './references.ts';
+import { resolveAsNode } from './resolution.ts';
 import { provided } from './resolve.ts';
 
 /** A file of a training program, with the imports and data files found in its text. */

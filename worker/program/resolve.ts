@@ -9,7 +9,7 @@ const moduleLine =
   /^(?:import\s*(?:[\w{*]|['"])|export\s*(?:[{*]|default|const|let|class|function|async|type|interface)\b)/m;
 /** Names under which a program may import the public API. */
 const ownNames: readonly string[] = ['hayate', '@hayate/worker'];
-const programApi = new URL('./define.ts', import.meta.url).href;
+const programApi = new URL('../api.ts', import.meta.url).href;
 let registered = false;
 
 /**

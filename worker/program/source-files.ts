@@ -1,6 +1,5 @@
 import { createHash } from 'node:crypto';
 import path from 'node:path';
-import type { SourceFile } from '../checkpoint/format.ts';
 import type { ProgramSource } from './load.ts';
 import { ownFiles } from './own-files.ts';
 
@@ -31,4 +30,10 @@ export function changesBetween(before: readonly SourceFile[], now: readonly Sour
     }),
     ...before.flatMap(({ file }) => (present.has(file) ? [] : [`${file} is gone`])),
   ];
+}
+
+/** A source file of a training program, by its path relative to the program's module. */
+export interface SourceFile {
+  file: string;
+  sha256: string;
 }

@@ -1,7 +1,5 @@
-import { nodeBytes, type Training } from '../compute/build.ts';
-import type { Graph } from '../graph/graph.ts';
+import { nodeBytes, planConstraint, type Training } from '../compile/build.ts';
 import type { Stream } from '../memory/event.ts';
-import { planStep } from '../memory/plan.ts';
 import type { StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
 import { openLedger, type Weights } from './weights.ts';
@@ -35,9 +33,4 @@ export class Constraints {
       for (const { value } of on.graph.constants) on.ledger.release(value);
     }
   }
-}
-
-/** The plan of a constraint. It assigns the variable, and exchanges nothing. */
-export function planConstraint(graph: Graph, bytesOf: Parameters<typeof planStep>[0]['nodeBytes'], recycling: boolean) {
-  return planStep({ graph, nodeBytes: bytesOf, buckets: [], optimizerSlots: 0, alone: true, recycling });
 }

@@ -1,4 +1,4 @@
-import { formatPercent } from '../numbers.ts';
+import { formatPercent } from '../format.ts';
 
 /** The first steps begin before the data thread is ahead. */
 const warmUpSteps = 10;

@@ -1,7 +1,7 @@
 import { planDeviceExchange } from '../communication/device/plan.ts';
 import type { Exchange } from '../communication/exchange.ts';
-import type { Bucket } from '../communication/schedule/types.ts';
-import type { Training } from '../compute/build.ts';
+import type { Bucket } from '../communication/types.ts';
+import type { Training } from '../compile/build.ts';
 import { DeviceSums } from './device-sums.ts';
 import { HostSums } from './host-sums.ts';
 import type { Sums } from './sums.ts';

@@ -1,20 +1,21 @@
 import assert from 'node:assert/strict';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { type Exchange, ExchangeError } from '../communication/exchange.ts';
+import type { Exchange } from '../communication/exchange.ts';
+import { ExchangeError } from '../communication/exchange-error.ts';
 import type { BucketSizes } from '../communication/schedule/buckets.ts';
-import { buildTraining } from '../compute/build.ts';
-import { failureOf } from '../compute/failure.ts';
-import type { FromCompute } from '../compute/messages.ts';
-import { everything } from '../compute/small-programs.ts';
-import { bits, postedOf, type TrainedAlone, trainAlone } from '../compute/train-alone.ts';
+import { buildTraining } from '../compile/build.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { EmulatedExchange } from '../engine/testing/emulated-exchange.ts';
+import { failureOf } from '../errors/classify.ts';
 import mnist from '../program/builtin/mnist.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
+import type { FromCompute } from '../rank/compute/messages.ts';
 import { HostSums } from './host-sums.ts';
 import { loopback } from './loopback.ts';
-import type { RunRequest } from './run.ts';
+import type { RunRequest } from './messages.ts';
+import { everything } from './testing/small-programs.ts';
+import { bits, postedOf, type TrainedAlone, trainAlone } from './testing/train-alone.ts';
 
 describe('runTraining', () => {
   let engine: Engine;

@@ -1,9 +1,9 @@
-import { ExchangeError } from '../communication/exchange.ts';
-import type { Training } from '../compute/build.ts';
-import type { StepDone } from '../compute/messages.ts';
+import { ExchangeError } from '../communication/exchange-error.ts';
+import type { Training } from '../compile/build.ts';
+import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Reuse } from '../memory/measured-reuse.ts';
 import type { Deviations } from './deviations.ts';
-import { NonFiniteError } from './non-finite.ts';
+import type { StepDone } from './messages.ts';
 import type { Reading, StepContext } from './step-context.ts';
 import type { Sums } from './sums.ts';
 import { trainStep } from './train-step.ts';

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { planDeviceExchange } from '../communication/device/plan.ts';
-import { buildTraining, type Training } from '../compute/build.ts';
-import { everything, plain, rectified } from '../compute/small-programs.ts';
+import { buildTraining, type Training } from '../compile/build.ts';
 import { feedsOf, wantedBy } from '../data/batch.ts';
 import { type Engine, EngineError } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
@@ -12,6 +11,7 @@ import { DeviceSums } from './device-sums.ts';
 import { HostSums } from './host-sums.ts';
 import { readNow } from './readers.ts';
 import type { StepContext } from './step-context.ts';
+import { everything, plain, rectified } from './testing/small-programs.ts';
 import { trainStep } from './train-step.ts';
 import { openLedger, Weights } from './weights.ts';
 

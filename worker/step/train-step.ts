@@ -2,8 +2,8 @@ import { elementsOf, type HostData } from '../engine/tensor.ts';
 import { drawInto, uniformOf } from '../graph/draw.ts';
 import type { Draw, Node, Value } from '../graph/graph.ts';
 import type { Event, Stream } from '../memory/event.ts';
+import { withEvent } from '../memory/explain.ts';
 import type { StepRecorder } from '../timeline/recorder.ts';
-import { withEvent } from './failed-event.ts';
 import type { Reading, StepContext } from './step-context.ts';
 
 export interface StepResult {

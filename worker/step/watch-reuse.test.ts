@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
-import { buildTraining } from '../compute/build.ts';
-import type { StepDone } from '../compute/messages.ts';
+import { buildTraining } from '../compile/build.ts';
 import type { Place } from '../engine/diagnostics.ts';
 import type { Engine, EngineName } from '../engine/engine.ts';
 import { stagingProblem } from '../engine/install/staged.ts';
@@ -12,6 +11,7 @@ import { plannedReuse } from '../memory/planned-reuse.ts';
 import mnist from '../program/builtin/mnist.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { sumsOfOne } from './loopback.ts';
+import type { StepDone } from './messages.ts';
 import { runTraining } from './run.ts';
 
 /** Trains mnist on an engine that says what `placeOf` does of where buffers lie. */

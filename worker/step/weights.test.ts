@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import type { Exchange } from '../communication/exchange.ts';
-import { buildTraining } from '../compute/build.ts';
-import type { FromCompute } from '../compute/messages.ts';
-import { plain } from '../compute/small-programs.ts';
+import { buildTraining } from '../compile/build.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
+import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Variable } from '../graph/graph.ts';
+import type { FromCompute } from '../rank/compute/messages.ts';
 import { HostSums } from './host-sums.ts';
 import { loopback } from './loopback.ts';
-import { NonFiniteError } from './non-finite.ts';
 import { runTraining } from './run.ts';
+import { plain } from './testing/small-programs.ts';
 import { Weights } from './weights.ts';
 
 /** `engine` as one that computes while it goes on: an update that is not finite is known only once a read has waited for it. */

@@ -1,39 +1,17 @@
-import type { StateTensor, TrainingState } from '../checkpoint/state.ts';
-import { learningRateAt } from '../compute/learning-rate.ts';
-import { type Asked, askedIn, mayDecay } from '../compute/optimizer-steps.ts';
+import type { TrainingState } from '../checkpoint/state.ts';
+import { tensorNames } from '../compile/initial-state.ts';
+import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
+import { type Asked, askedIn, mayDecay } from '../compile/optimizer/optimizer-steps.ts';
 import type { Engine } from '../engine/engine.ts';
 import { fromStored, storedShape, toStored } from '../engine/formats.ts';
-import type { Handle, HostData } from '../engine/tensor.ts';
-import { elementsOf } from '../engine/tensor.ts';
+import { elementsOf, type Handle, type HostData } from '../engine/tensor.ts';
 import type { OptimizerStep, Sum } from '../engine/updates.ts';
-import { slotNamesOf } from '../engine/updates.ts';
+import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Constant, Graph, Value, Variable } from '../graph/graph.ts';
+import type { StateTensor } from '../graph/saved-model.ts';
 import type { Pass } from '../memory/event.ts';
 import { Ledger } from '../memory/ledger.ts';
 import type { OptimizerSettings } from '../program/define.ts';
-import { NonFiniteError } from './non-finite.ts';
-
-/** State at step 0: the variables' start values, and what the optimizer begins with. */
-export function initialState(
-  graph: Pick<Graph, 'variables'>,
-  initial: readonly Float32Array[],
-  optimizer: OptimizerSettings,
-): TrainingState {
-  const start = optimizer.kind === 'adagrad' ? (optimizer.initialAccumulatorValue ?? 0.1) : 0;
-  const tensors = graph.variables.flatMap((variable) => {
-    const data = initial[variable.index] as Float32Array;
-    return tensorNames(variable, optimizer).map((name, slot): StateTensor => {
-      return { name, shape: variable.shape, data: slot === 0 ? data : new Float32Array(data.length).fill(start) };
-    });
-  });
-  return { step: 0, tensors };
-}
-
-/** Names of a variable's tensors in a state. Accumulated gradients have none, since a state is saved after an update. */
-function tensorNames({ name, kind }: Variable, optimizer: OptimizerSettings): string[] {
-  if (kind === 'accumulated') return [];
-  return kind === 'averaged' ? [name] : [name, ...slotNamesOf(optimizer).map((slot) => `${name}/${slot}`)];
-}
 
 /**
  * Variables and optimizer slots on an engine. There they have the layout `stored`, as have the sums that they are

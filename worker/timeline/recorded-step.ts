@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { collectives, type ExchangePlan, type LinkConstants } from '../communication/schedule/types.ts';
+import { collectives, type ExchangePlan, type LinkConstants } from '../communication/types.ts';
 
 /** Milliseconds since the recorded backward pass began. */
 const ms = z.number();

@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import { exchangeSeconds } from '../communication/schedule/cost.ts';
 import { planExchange } from '../communication/schedule/plan.ts';
 import { type Layer, predictStep } from '../communication/schedule/predict-step.ts';
-import type { LinkConstants } from '../communication/schedule/types.ts';
+import type { LinkConstants } from '../communication/types.ts';
 import { gapOf } from './gap.ts';
 import type { RecordedStep, Stretch, Timeline } from './recorded-step.ts';
 import { recordedSeconds, replay } from './replay.ts';

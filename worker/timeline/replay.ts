@@ -8,7 +8,7 @@ import {
   type StepOptions,
 } from '../communication/schedule/predict-step.ts';
 import { planRoutes, unitBytesOver } from '../communication/schedule/routes.ts';
-import type { ExchangePlan, LinkConstants, ScheduledBucket } from '../communication/schedule/types.ts';
+import type { ExchangePlan, LinkConstants, ScheduledBucket } from '../communication/types.ts';
 import type { Activity, RecordedStep, Timeline } from './recorded-step.ts';
 
 /** Changes to a recorded step. */

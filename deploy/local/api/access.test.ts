@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { type IncomingMessage, request } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { startEmbeddedApi } from './server.ts';
-import { startTestServer, type TestServer, widgetsPath } from './test-server.ts';
+import { startTestServer, type TestServer, widgetsPath } from './testing/test-server.ts';
 
 describe('access to the embedded API', () => {
   let server: TestServer;

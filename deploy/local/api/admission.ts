@@ -1,4 +1,5 @@
 import { unknownPodFields } from '@hayate/crds/pod-template.ts';
+import { firstCauses } from './causes.ts';
 import { badRequest, invalid } from './errors.ts';
 import type { WriteRequest } from './http/request.ts';
 import { coreCauses, coreDefaults, withoutNulls } from './kinds/core-kinds.ts';
@@ -6,7 +7,6 @@ import { unreadableField } from './kinds/core-types.ts';
 import { metadataCauses, readMetadata, unknownMetadata } from './kinds/metadata.ts';
 import { isObject, type Json, type JsonObject, type KubeObject } from './kinds/object.ts';
 import { apiVersionOf, type ResourceType } from './kinds/resources.ts';
-import { firstCauses } from './schema/causes.ts';
 import { applyDefaults } from './schema/defaults.ts';
 import { prune } from './schema/resource.ts';
 import { validate } from './schema/validate.ts';

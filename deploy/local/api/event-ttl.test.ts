@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { startTestServer } from './test-server.ts';
+import { startTestServer } from './testing/test-server.ts';
 
 describe('events of the embedded API', () => {
   const events = '/api/v1/namespaces/default/events';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { JsonObject } from './kinds/object.ts';
-import { type Answer, startTestServer, type TestServer, widget, widgetsPath } from './test-server.ts';
+import { type Answer, startTestServer, type TestServer, widget, widgetsPath } from './testing/test-server.ts';
 
 const maps = '/api/v1/namespaces/default/configmaps';
 /** What `name in {}` finds in every object of JavaScript. */

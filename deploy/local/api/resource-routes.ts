@@ -1,42 +1,23 @@
-import type { IncomingMessage, ServerResponse } from 'node:http';
 import { pipeline } from 'node:stream/promises';
-import type { Backend } from './backend.ts';
+import type { Call } from './call.ts';
 import { details, methodNotAllowed, noSuchPath, notImplemented } from './errors.ts';
 import { sendJson } from './http/answer.ts';
-import { type BodyReader, contentType, objectTypes, parseBody } from './http/body.ts';
+import { contentType, objectTypes, parseBody } from './http/body.ts';
 import { notInteractive } from './http/listener.ts';
 import { type ResourceTarget, truth, type WriteRequest, writeOptions } from './http/request.ts';
 import { withinTime } from './http/time-limit.ts';
-import { acceptedForm } from './kinds/negotiation.ts';
+import { acceptedForm, type View } from './kinds/negotiation.ts';
 import { isObject, type Json, type KubeObject } from './kinds/object.ts';
-import { listDocument, objectDocument, type View } from './kinds/represent.ts';
-import { type LogSource, logBytes, logOptions, openLog } from './logs.ts';
-import type { LastList } from './watch/last-list.ts';
+import { logBytes, logOptions, openLog } from './logs.ts';
+import { listDocument, objectDocument } from './represent.ts';
 import { listPage } from './watch/list.ts';
-import { serveWatch } from './watch/watch-response.ts';
+import { serveWatch } from './watch-response.ts';
 import { bindPod } from './write/bind.ts';
 import { createObject } from './write/create.ts';
 import { type DeleteOptions, deleteObject, deleteOptions } from './write/delete.ts';
 import { applyObject, patchObject, patchTypes } from './write/patch.ts';
 import { scaleObject, scaleOf } from './write/scale.ts';
 import { liveObject, replaceObject } from './write/update.ts';
-
-/** One request on a resource, as far as every verb needs it. */
-export interface Call {
-  backend: Backend;
-  target: ResourceTarget;
-  query: URLSearchParams;
-  request: IncomingMessage;
-  response: ServerResponse;
-  readBody: BodyReader;
-  bookmarkMs: number;
-  /** Longest work on this thread for one request. */
-  workMs: number;
-  logSource: LogSource | undefined;
-  lastList: LastList;
-  /** Warnings for the client. Each is sent as a header, also with an error. */
-  warnings: string[];
-}
 
 /** What a write is answered with. */
 interface Reply {

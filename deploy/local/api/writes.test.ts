@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { type Answer, startTestServer, type TestServer, widget, widgetsPath } from './test-server.ts';
+import { type Answer, startTestServer, type TestServer, widget, widgetsPath } from './testing/test-server.ts';
 
 const pods = '/api/v1/namespaces/default/pods';
 const maps = '/api/v1/namespaces/default/configmaps';

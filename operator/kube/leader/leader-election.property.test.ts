@@ -3,7 +3,7 @@ import { setImmediate } from 'node:timers/promises';
 import * as fc from 'fast-check';
 import { type Clock, sleep } from '../clock.ts';
 import { ApiError } from '../errors.ts';
-import { ManualClock } from '../manual-clock.ts';
+import { ManualClock } from '../testing/manual-clock.ts';
 import { LeaderElection } from './leader-election.ts';
 import type { Lease } from './lease.ts';
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Pod } from '../../kube/core.ts';
-import { SimulatedWorld, specOf } from '../simulated-world.ts';
+import { SimulatedWorld, specOf } from '../testing/simulated-world.ts';
 
 /** The job's world once its workers' pods are there. */
 function worldOf(checkpoint: object, podSpec: object = {}): SimulatedWorld {

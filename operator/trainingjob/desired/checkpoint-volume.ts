@@ -2,7 +2,7 @@ import path from 'node:path/posix';
 import { volumePath } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '../../kube/core.ts';
-import type { Wanted } from '../status/conditions.ts';
+import type { Wanted } from '../conditions.ts';
 import { volumeAccess } from './pod-defaults.ts';
 
 type Checkpoint = TrainingJobSpec['checkpoint'];

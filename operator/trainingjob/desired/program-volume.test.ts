@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { configVariable, parseWorkerConfig } from '@hayate/crds/worker-config.ts';
-import { specOf } from '../simulated-world.ts';
+import { specOf } from '../testing/simulated-world.ts';
 import { desiredPod } from './pod.ts';
 
 const configMap = { name: 'moons', items: [{ key: 'lib_model.ts', path: 'lib/model.ts' }] };

@@ -1,13 +1,13 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { accepted, conditionOf, normal, startMessage } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
-import { completeStatus, countWorkers, noWorkers } from '../desired/status.ts';
 import type { Observed } from '../observe.ts';
 import { isOver, removePods } from '../removal.ts';
 import { delaySeconds } from '../restart.ts';
 import { nextTryMs } from '../startup.ts';
-import { accepted, conditionOf, normal, startMessage } from '../status/conditions.ts';
+import { completeStatus, countWorkers, noWorkers } from '../status/status.ts';
 
 /** Between two attempts: every worker must have ended and the delay be over before the next attempt gets its number. */
 export function prepareAttempt(observed: Observed, job: Job): Plan {

@@ -2,11 +2,11 @@ import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Pod } from '../../kube/core.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
-import { withProgress, withReady } from '../desired/status.ts';
 import type { Observed } from '../observe.ts';
 import { removePods } from '../removal.ts';
 import { workerState } from '../restart.ts';
 import { unheededChange } from '../spec-change.ts';
+import { withProgress, withReady } from '../status/status.ts';
 
 /** A finished job: deletes the pods that `cleanup.pods` names, and after `cleanup.ttlSecondsAfterFinished` the job. */
 export function cleanUp(observed: Observed, job: Job): Plan {

@@ -2,10 +2,10 @@ import type { Pod } from '../../kube/core.ts';
 import { claimProblem } from '../desired/checkpoint-volume.ts';
 import type { Job } from '../desired/labels.ts';
 import { podName } from '../desired/pod.ts';
-import { isMember } from '../desired/status.ts';
 import type { Observed } from '../observe.ts';
 import { type Ending, indexOf, type WorkerState, workerState } from '../restart.ts';
 import type { Member } from '../startup.ts';
+import { isMember } from '../status/status.ts';
 
 /** The workers of the running attempt. */
 export interface Group {

@@ -1,17 +1,17 @@
 import { acceleratorOf } from '@hayate/crds/accelerator.ts';
+import { accepted, conditionOf, isTrue, normal, type Wanted, warning } from '../conditions.ts';
 import type { Action, Plan, PlanSettings, ReportSource } from '../decision.ts';
 import { checkpointsKept, withCheckpointVolume } from '../desired/checkpoint-volume.ts';
 import type { Job } from '../desired/labels.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { desiredService, serviceRepair } from '../desired/service.ts';
-import { completeStatus, countWorkers } from '../desired/status.ts';
 import type { Observed } from '../observe.ts';
 import { isOver, removePods } from '../removal.ts';
 import { causeGraceMs, firstCause, indexOf, isUp } from '../restart.ts';
 import { unheededChange } from '../spec-change.ts';
 import { judgeStartup, type Member } from '../startup.ts';
 import { endAttempt, giveBack, regroup, succeed } from '../status/conclude.ts';
-import { accepted, conditionOf, isTrue, normal, type Wanted, warning } from '../status/conditions.ts';
+import { completeStatus, countWorkers } from '../status/status.ts';
 import { groupOf } from './group.ts';
 
 /** Creates the pods of the current attempt until all have existed at the same time. From then on, the first lost worker ends the attempt. */

@@ -1,7 +1,7 @@
+import { conditionOf, warning } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
-import { completeStatus } from '../desired/status.ts';
 import type { Observed } from '../observe.ts';
-import { conditionOf, warning } from '../status/conditions.ts';
+import { completeStatus } from '../status/status.ts';
 
 /** A job whose spec cannot be used: says what to correct, and leaves everything else as it is. */
 export function refuse(observed: Observed): Plan {

@@ -1,9 +1,9 @@
+import { accepted, isTrue, normal } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
-import { completeStatus, countWorkers } from '../desired/status.ts';
 import type { Observed } from '../observe.ts';
 import { type Removal, removePods } from '../removal.ts';
-import { accepted, isTrue, normal } from '../status/conditions.ts';
+import { completeStatus, countWorkers } from '../status/status.ts';
 
 /** `spec.suspend` is true: deletes all pods. */
 export function suspend(observed: Observed, job: Job): Plan {

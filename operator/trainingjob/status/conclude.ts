@@ -1,11 +1,11 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
+import { accepted, normal, warning } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
-import { completeStatus, countWorkers } from '../desired/status.ts';
 import type { Observed } from '../observe.ts';
 import { type Ending, judge } from '../restart.ts';
 import { nextTryMs } from '../startup.ts';
-import { accepted, normal, warning } from './conditions.ts';
+import { completeStatus, countWorkers } from './status.ts';
 
 /** Ends an attempt in which a worker failed: the job fails, or the whole group restarts after a backoff. */
 export function endAttempt(observed: Observed, job: Job, ending: Ending): Plan {

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer, type Server } from 'node:http';
 import { telemetryPort, type WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../../kube/core.ts';
-import { ManualClock } from '../../kube/manual-clock.ts';
+import { ManualClock } from '../../kube/testing/manual-clock.ts';
 import { believe, ReportReader } from './progress.ts';
 
 const report: WorkerReport = { job: { uid: 'u', attempt: 2 }, step: 5, totalSteps: 10, engine: 'wasm' };

@@ -1,7 +1,7 @@
 /** One rank of an exchange between GPUs in a process of its own. */
 import { createHash } from 'node:crypto';
 import { planDeviceExchange } from '../../../worker/communication/device/plan.ts';
-import type { ExchangePlan } from '../../../worker/communication/schedule/types.ts';
+import type { ExchangePlan } from '../../../worker/communication/types.ts';
 import { calibrateDevices } from '../../../worker/engine/calibrate-devices.ts';
 import type { DeviceExchange } from '../../../worker/engine/device-exchange.ts';
 import type { Engine } from '../../../worker/engine/engine.ts';

@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 import { parentPort } from 'node:worker_threads';
 import type { Exchange, SharedExchange } from '../../../worker/communication/exchange.ts';
 import { openExchange } from '../../../worker/communication/open.ts';
-import type { ExchangePlan } from '../../../worker/communication/schedule/types.ts';
+import type { ExchangePlan } from '../../../worker/communication/types.ts';
 import type { FromRank, RankOrder } from '../rank-messages.ts';
 import { contribute } from './contribution.ts';
 

@@ -11,13 +11,8 @@ import { usualLanes } from '../../../worker/communication/lanes.ts';
 import { candidates } from '../../../worker/communication/schedule/choose.ts';
 import { exchangeSeconds } from '../../../worker/communication/schedule/cost.ts';
 import { planExchange, sizes } from '../../../worker/communication/schedule/plan.ts';
-import type {
-  Collective,
-  ExchangePlan,
-  LinkConstants,
-  ScheduledBucket,
-} from '../../../worker/communication/schedule/types.ts';
 import type { TransportSetting } from '../../../worker/communication/transport/choose.ts';
+import type { Collective, ExchangePlan, LinkConstants, ScheduledBucket } from '../../../worker/communication/types.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import { type BenchDocument, median } from '../document.ts';
 import { deviceOption, engineOptions } from '../engine-options.ts';

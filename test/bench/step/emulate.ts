@@ -2,8 +2,8 @@
 import { parentPort } from 'node:worker_threads';
 import type { Exchange, SharedExchange } from '../../../worker/communication/exchange.ts';
 import { openExchange } from '../../../worker/communication/open.ts';
-import type { ScheduledBucket } from '../../../worker/communication/schedule/types.ts';
 import { monotonicMs } from '../../../worker/communication/transfer-times.ts';
+import type { ScheduledBucket } from '../../../worker/communication/types.ts';
 import type { FromRank } from '../rank-messages.ts';
 import type { Policy } from './policies.ts';
 

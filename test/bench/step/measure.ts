@@ -1,7 +1,7 @@
 import { mergeConstants } from '../../../worker/communication/calibrate.ts';
 import type { TrainedVariable } from '../../../worker/communication/schedule/buckets.ts';
 import { type Layer, shortestOver } from '../../../worker/communication/schedule/predict-step.ts';
-import type { LinkConstants } from '../../../worker/communication/schedule/types.ts';
+import type { LinkConstants } from '../../../worker/communication/types.ts';
 import { median } from '../document.ts';
 import type { RankProcess } from '../ranks.ts';
 import { type Policy, type PolicyName, planPolicy, policies } from './policies.ts';

@@ -1,7 +1,7 @@
 import { planBuckets, type TrainedVariable } from '../../../worker/communication/schedule/buckets.ts';
 import type { AlgorithmSetting } from '../../../worker/communication/schedule/choose.ts';
 import { planExchange, sizes } from '../../../worker/communication/schedule/plan.ts';
-import type { Bucket, ExchangePlan, LinkConstants } from '../../../worker/communication/schedule/types.ts';
+import type { Bucket, ExchangePlan, LinkConstants } from '../../../worker/communication/types.ts';
 
 /** Ways to share gradients in a step, from the simplest to that of Hayate. */
 export const policyNames = ['serial', 'serial-auto', 'ddp', 'fifo', 'scheduled'] as const;

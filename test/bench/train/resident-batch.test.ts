@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { buildTraining } from '../../../worker/compute/build.ts';
+import { buildTraining } from '../../../worker/compile/build.ts';
 import type { Engine } from '../../../worker/engine/engine.ts';
 import { openEngine } from '../../../worker/engine/open.ts';
 import type { HostData } from '../../../worker/engine/tensor.ts';

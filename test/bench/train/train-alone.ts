@@ -1,4 +1,4 @@
-import type { Training } from '../../../worker/compute/build.ts';
+import type { Training } from '../../../worker/compile/build.ts';
 import type { DeviceMemory } from '../../../worker/engine/diagnostics.ts';
 import type { Reuse } from '../../../worker/memory/measured-reuse.ts';
 import { sumsOfOne } from '../../../worker/step/loopback.ts';

@@ -1,5 +1,5 @@
-import { buildTraining } from '../../../worker/compute/build.ts';
-import type { Layout } from '../../../worker/compute/choose-layout.ts';
+import { buildTraining } from '../../../worker/compile/build.ts';
+import type { Layout } from '../../../worker/compile/choose-layout.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import { stockPeakBytes } from '../../../worker/graph/stock/stock.ts';
 import type { Reuse } from '../../../worker/memory/measured-reuse.ts';

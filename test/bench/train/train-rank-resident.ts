@@ -1,5 +1,5 @@
 import { parentPort } from 'node:worker_threads';
-import { serveCompute } from '../../../worker/compute/serve.ts';
+import { serveCompute } from '../../../worker/rank/compute/serve.ts';
 import { withResidentBatch } from './resident-batch.ts';
 import { withoutEvaluation } from './without-evaluation.ts';
 

@@ -1,5 +1,5 @@
 import { parentPort } from 'node:worker_threads';
-import { serveCompute } from '../../../worker/compute/serve.ts';
+import { serveCompute } from '../../../worker/rank/compute/serve.ts';
 import { withoutEvaluation } from './without-evaluation.ts';
 
 /** Entry of a rank's compute thread: a worker's, but for what is not measured. */

@@ -1,9 +1,10 @@
 /** One rank of a training, in a process of its own. It has a worker's lanes and compute thread, but joins no group. */
 import { digestState } from '../../../worker/checkpoint/digest.ts';
 import type { Lanes } from '../../../worker/communication/lanes.ts';
-import type { Built, StepDone } from '../../../worker/compute/messages.ts';
-import { ComputeLink } from '../../../worker/compute-link.ts';
-import { FirstFailure } from '../../../worker/failure.ts';
+import type { Built } from '../../../worker/compile/summary.ts';
+import { ComputeLink } from '../../../worker/rank/compute-link.ts';
+import { FirstFailure } from '../../../worker/rank/first-failure.ts';
+import type { StepDone } from '../../../worker/step/messages.ts';
 import { runRank } from '../rank-main.ts';
 import type { FromRank, RankOrder, TrainedRank } from '../rank-messages.ts';
 

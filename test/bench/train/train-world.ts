@@ -5,11 +5,11 @@ import { availableParallelism } from 'node:os';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { mergeConstants } from '../../../worker/communication/calibrate.ts';
 import { planExchange, sizes } from '../../../worker/communication/schedule/plan.ts';
-import type { ExchangePlan } from '../../../worker/communication/schedule/types.ts';
-import type { Planned } from '../../../worker/compute/messages.ts';
+import type { ExchangePlan } from '../../../worker/communication/types.ts';
+import type { Planned } from '../../../worker/compile/summary.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
-import { gpuOf } from '../../../worker/processes/gpu.ts';
 import type { ProgramSource } from '../../../worker/program/load.ts';
+import { gpuOf } from '../../../worker/rank/processes/gpu.ts';
 import type { ToRank, TrainedRank } from '../rank-messages.ts';
 import { RankError, type RankProcess, startRanks } from '../ranks.ts';
 

@@ -1,4 +1,4 @@
-import type { Opened } from '../../../worker/compute/serve.ts';
+import type { Opened } from '../../../worker/rank/compute/serve.ts';
 
 /** The same training without validation. */
 export function withoutEvaluation({ program: loaded, engine }: Opened): Opened {

@@ -2,8 +2,9 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { candidates } from '../schedule/choose.ts';
 import { type SumTree, sumTree } from '../schedule/tree.ts';
-import { type Collective, collectives } from '../schedule/types.ts';
-import { type Content, programOf, type Shape, type Step } from './program.ts';
+import { type Collective, collectives } from '../types.ts';
+import { programOf } from './program.ts';
+import type { Content, Shape, Step } from './step.ts';
 
 /** An element as text: the number of one rank, such as 2, or a sum, such as ((0+1)+2). */
 type Term = string | undefined;

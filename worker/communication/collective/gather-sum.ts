@@ -8,7 +8,7 @@
  */
 import { allRanks, type Group } from './groups.ts';
 import { overlapped, pieces, receivers, senders } from './pieces.ts';
-import type { Piece, Shape, Step } from './program.ts';
+import type { Piece, Shape, Step } from './step.ts';
 
 export function program({ elements, pieceElements, worldSize, rank }: Shape): Step[] {
   const ranks = allRanks(worldSize);

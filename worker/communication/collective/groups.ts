@@ -1,4 +1,4 @@
-import type { Ranks } from '../schedule/types.ts';
+import type { Ranks } from '../types.ts';
 
 /**
  * Ranks that add up their contributions, in ascending order. If a collective has several groups, the sum of one is the

@@ -1,5 +1,5 @@
 import type { Group } from './groups.ts';
-import type { Piece, Step } from './program.ts';
+import type { Piece, Step } from './step.ts';
 
 /** In elements: pieces begin at multiples of 64 bytes. */
 const alignment = 16;

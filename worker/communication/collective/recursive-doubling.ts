@@ -12,7 +12,7 @@
 import { gathered } from './gather-sum.ts';
 import { pairs } from './groups.ts';
 import { pieces } from './pieces.ts';
-import type { Shape, Step } from './program.ts';
+import type { Shape, Step } from './step.ts';
 
 export function program({ elements, pieceElements, worldSize, rank }: Shape): Step[] {
   return pieces(0, elements, pieceElements).flatMap((piece) =>

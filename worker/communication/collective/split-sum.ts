@@ -15,7 +15,7 @@
  */
 import { type Group, hostGroups } from './groups.ts';
 import { overlapped, partsOf, pieces, receivers, senders } from './pieces.ts';
-import type { Piece, Shape, Step } from './program.ts';
+import type { Piece, Shape, Step } from './step.ts';
 
 export function program(shape: Shape): Step[] {
   const { elements, pieceElements, rank } = shape;

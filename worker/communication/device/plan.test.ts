@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { planBuckets } from '../schedule/buckets.ts';
-import type { ExchangePlan } from '../schedule/types.ts';
+import type { ExchangePlan } from '../types.ts';
 import { planDeviceExchange, receiveBuffers } from './plan.ts';
 
 const variables = [100, 200, 1_000, 50_000, 300_000].map((elements, index) => ({ index, layer: index, elements }));

@@ -1,4 +1,4 @@
-import type { Bucket, ExchangePlan } from '../schedule/types.ts';
+import type { Bucket, ExchangePlan } from '../types.ts';
 import { type DeviceStep, deviceSteps } from './steps.ts';
 
 /**

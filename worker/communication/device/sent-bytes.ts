@@ -1,4 +1,4 @@
-import { type Collective, collectives, type ExchangePlan } from '../schedule/types.ts';
+import { type Collective, collectives, type ExchangePlan } from '../types.ts';
 import { planDeviceExchange } from './plan.ts';
 
 export type SentBytes = Readonly<Record<Collective, number>>;

@@ -1,6 +1,7 @@
 import { pieces } from '../collective/pieces.ts';
-import { programOf, type Step } from '../collective/program.ts';
-import type { Collective, Ranks } from '../schedule/types.ts';
+import { programOf } from '../collective/program.ts';
+import type { Step } from '../collective/step.ts';
+import type { Collective, Ranks } from '../types.ts';
 
 /** A message between two GPUs. Offsets and lengths are in elements. */
 export interface Message {

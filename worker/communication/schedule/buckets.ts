@@ -1,4 +1,4 @@
-import type { Bucket, BucketPart } from './types.ts';
+import type { Bucket, BucketPart } from '../types.ts';
 
 /**
  * A trained variable. `layer` counts in the order in which the forward pass first uses the layers, `elements` counts

@@ -1,5 +1,5 @@
+import type { ExchangePlan, LinkConstants } from '../types.ts';
 import { type Layer, type Policy, predictStep, shortestOver } from './predict-step.ts';
-import type { ExchangePlan, LinkConstants } from './types.ts';
 
 /**
  * Why a step takes longer than the shortest possible one: latency and handling of messages; adding; the order of the

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
+import type { LinkConstants } from '../types.ts';
 import { candidates, choose } from './choose.ts';
 import { exchangeSeconds } from './cost.ts';
-import type { LinkConstants } from './types.ts';
 
 const seconds = (max: number) => fc.double({ min: 1e-9, max, noNaN: true });
 const constants: fc.Arbitrary<LinkConstants> = fc.record({

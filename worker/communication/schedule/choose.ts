@@ -1,7 +1,7 @@
-import { formatBytes, formatSeconds } from '../../numbers.ts';
+import { formatBytes, formatSeconds } from '../../format.ts';
 import { isPowerOfTwo } from '../collective/groups.ts';
+import { type Collective, collectives, type LinkConstants, type RanksAndChunks } from '../types.ts';
 import { exchangeSeconds } from './cost.ts';
-import { type Collective, collectives, type LinkConstants, type RanksAndChunks } from './types.ts';
 
 /** `communication.algorithm` of a TrainingJob. */
 export type AlgorithmSetting = 'Auto' | 'GatherSum' | 'SplitSum';

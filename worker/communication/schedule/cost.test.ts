@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { runInNewContext } from 'node:vm';
 import * as fc from 'fast-check';
+import { type Collective, collectives } from '../types.ts';
 import { exchangeSeconds, leastSeconds } from './cost.ts';
-import { type Collective, collectives } from './types.ts';
 
 const guide = readFileSync(new URL('../../../docs/algorithms.md', import.meta.url), 'utf8');
 

@@ -1,5 +1,5 @@
 import { hasHostGroups } from '../collective/groups.ts';
-import type { Collective, LinkConstants, Ranks, RanksAndChunks } from './types.ts';
+import type { Collective, LinkConstants, Ranks, RanksAndChunks } from '../types.ts';
 
 /**
  * Seconds that an exchange of `bytes` takes if nothing else is on the links. For the formulas see docs/algorithms.md.

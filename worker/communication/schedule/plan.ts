@@ -1,7 +1,7 @@
+import type { Bucket, ExchangePlan, LinkConstants, ScheduledBucket } from '../types.ts';
 import { type AlgorithmSetting, candidates, choose } from './choose.ts';
 import { exchangeSeconds } from './cost.ts';
 import { computeThreadBytes, unitBytesOver } from './routes.ts';
-import type { Bucket, ExchangePlan, LinkConstants, ScheduledBucket } from './types.ts';
 
 export interface ExchangeInputs {
   buckets: readonly Bucket[];

@@ -1,7 +1,7 @@
+import type { ExchangePlan, LinkConstants, Ranks, ScheduledBucket } from '../types.ts';
 import { exchangeSeconds, leastSeconds } from './cost.ts';
 import { type LayerTimes, shortestStep } from './limit.ts';
 import { planRoutes } from './routes.ts';
-import type { ExchangePlan, LinkConstants, Ranks, ScheduledBucket } from './types.ts';
 
 /** What one layer takes in a step. `layers[0]` is layer 1, nearest to the input. */
 export interface Layer {

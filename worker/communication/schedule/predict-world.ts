@@ -1,8 +1,8 @@
+import type { Bucket, ExchangePlan, LinkConstants } from '../types.ts';
 import { type Cause, expectedCauses, policyOf } from './causes.ts';
 import type { AlgorithmSetting } from './choose.ts';
 import { planExchange } from './plan.ts';
 import { type Layer, type Policy, type PredictedStep, predictStep } from './predict-step.ts';
-import type { Bucket, ExchangePlan, LinkConstants } from './types.ts';
 
 /** A training whose steps are predicted for any number of ranks. */
 export interface Predictable {

@@ -1,6 +1,6 @@
 import { pieces } from '../collective/pieces.ts';
-import type { Piece } from '../collective/program.ts';
-import type { ExchangePlan, LinkConstants } from './types.ts';
+import type { Piece } from '../collective/step.ts';
+import type { ExchangePlan, LinkConstants } from '../types.ts';
 
 /** A part of a bucket that a lane exchanges without a break, even if something more urgent is ready. */
 export interface Unit extends Piece {

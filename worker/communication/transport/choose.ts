@@ -1,4 +1,4 @@
-import { ExchangeError } from '../exchange.ts';
+import { ExchangeError } from '../exchange-error.ts';
 import { canBlock } from './blocking-socket.ts';
 import type { Connector } from './connector.ts';
 import { GrpcConnector } from './grpc.ts';

@@ -1,6 +1,6 @@
 import type { Duplex } from 'node:stream';
 import { z } from 'zod';
-import { type ExchangeErrorCode, exchangeClasses } from '../exchange.ts';
+import { type ExchangeErrorCode, exchangeClasses } from '../exchange-error.ts';
 import { Broken } from './stream.ts';
 
 /** Messages between two ranks, besides gradients. */

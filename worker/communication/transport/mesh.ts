@@ -1,7 +1,7 @@
 import { lookup } from 'node:dns/promises';
 import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { ExchangeError } from '../exchange.ts';
+import { ExchangeError } from '../exchange-error.ts';
 import { unreachable } from '../failures.ts';
 import { type Connection, cutConnection } from './connection.ts';
 import type { Address, Connector } from './connector.ts';

@@ -8,12 +8,14 @@ import {
   setBackend,
   type TensorInfo,
 } from '@tensorflow/tfjs-core';
-import '../tfjs/cpu.ts';
+import type { KernelAttrs } from '../kernel-call.ts';
 import type { HostData } from '../tensor.ts';
-import type { KernelAttrs, KernelInputs } from '../tfjs/device.ts';
+import type { KernelInputs } from '../tfjs/device.ts';
 import { ownWasmKernels, runKernel } from '../tfjs/kernel-table.ts';
 import { ShapeBackend, shapeDevice } from '../tfjs/shape-backend.ts';
 import { loadWasmModule, withoutArithmetic } from '../tfjs/wasm-module.ts';
+
+import '../tfjs/cpu.ts';
 
 /** Hears what a program does while it runs on a {@link CaptureBackend}. */
 export interface Recorder {

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { EngineError } from '../engine.ts';
-import type { Addon } from '../native/addon.ts';
+import type { Addon } from './addon-api.ts';
 import { cachePaths } from './cache.ts';
 import type { Release } from './release.ts';
 

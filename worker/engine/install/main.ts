@@ -7,12 +7,10 @@ import { gpuRelease } from './release.ts';
 /** Entry of `npm run native`. Images and bundles, which have no `hayate`, start it directly. */
 const say = (line: string): void => console.log(line);
 const complain = (line: string): void => console.error(line);
-const usage = `usage: npm run native -- cpu | gpu | doctor | sanitize | emulate | link-cuda FOLDER...
+const usage = `usage: npm run native -- cpu | gpu | doctor | link-cuda FOLDER...
   cpu        fetches TensorFlow's library for CPUs and builds the native engine
   gpu        the same for NVIDIA GPUs, with CUDA's libraries
   doctor     says what is there, and why a GPU is or is not used
-  sanitize   runs the tests of the engine's C++ and a training with GCC's sanitizers
-  emulate    runs the tests of the engine for GPUs, and trainings, on an emulated one
   link-cuda  instead of fetching CUDA's libraries uses the host's below these folders, for measurements`;
 
 async function main(command: string, more: readonly string[]): Promise<number> {
@@ -21,10 +19,6 @@ async function main(command: string, more: readonly string[]): Promise<number> {
     case 'gpu':
     case 'doctor':
       return prepareEngine(command, process.env, say, complain);
-    case 'sanitize':
-      return (await import('../testing/sanitize.ts')).sanitize();
-    case 'emulate':
-      return (await import('../testing/emulated-gpu/emulate.ts')).emulate();
     case 'link-cuda':
       return linkCuda(more);
     default:

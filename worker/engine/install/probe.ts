@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import type { Addon } from '../native/addon.ts';
+import type { Addon } from './addon-api.ts';
 import type { NcclProbe } from './cuda/nccl.ts';
 import { loadAddon } from './load.ts';
 import { type Release, releaseOf } from './release.ts';

@@ -5,8 +5,9 @@ import { chmodSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, wri
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { cachePaths } from './cache.ts';
+import type { Machine } from './hardware.ts';
 import { withLock } from './lock.ts';
-import { type Machine, missingFor } from './machine.ts';
+import { missingFor } from './machine.ts';
 import { cpuRelease, gpuRelease, type Release } from './release.ts';
 import { StagingError } from './staging-error.ts';
 import { stageLibrary } from './wheel.ts';

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { Worker } from 'node:worker_threads';
 import * as fc from 'fast-check';
+import { type Addon, type Context, isAddonError } from '../install/addon-api.ts';
 import type { Handle } from '../tensor.ts';
 import { stagedAddon } from '../testing/tested.ts';
-import { type Addon, type Context, isAddonError } from './addon.ts';
 import { sessionConfig } from './session-config.ts';
 import { UpdateRequest } from './update-request.ts';
 

@@ -1,5 +1,5 @@
+import type { AttributeValue, FlatAttributes } from '../install/addon-api.ts';
 import type { DType } from '../tensor.ts';
-import type { AttributeValue, FlatAttributes } from './addon.ts';
 
 /** TensorFlow's numbers of element types. */
 export const typeNumber: Readonly<Record<DType, number>> = { float32: 1, int32: 3, bool: 10 };

@@ -9,7 +9,7 @@ const module = (file: string) => JSON.stringify(new URL(file, import.meta.url).h
 const training = `
   import { createHash } from 'node:crypto';
   import { parentPort, workerData } from 'node:worker_threads';
-  import { buildTraining } from ${module('../../compute/build.ts')};
+  import { buildTraining } from ${module('../../compile/build.ts')};
   import { sumsOfOne } from ${module('../../step/loopback.ts')};
   import { runTraining } from ${module('../../step/run.ts')};
   import { loadBuiltin } from ${module('../../program/load.ts')};

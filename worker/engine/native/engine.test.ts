@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
-import { everything, rectified } from '../../compute/small-programs.ts';
 import { captureTraining } from '../../graph/capture.ts';
 import { runGraph } from '../../graph/run-graph.ts';
 import mnist from '../../program/builtin/mnist.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { withTf } from '../../program/with-tf.ts';
+import { everything, rectified } from '../../step/testing/small-programs.ts';
 import { stagingProblem } from '../install/staged.ts';
 import { openEngine } from '../open.ts';
 import { generator } from '../random.ts';

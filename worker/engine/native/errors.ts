@@ -1,6 +1,6 @@
 import { EngineError } from '../engine.ts';
 import { attempt as attemptHost, outOfMemory } from '../host-data.ts';
-import { isAddonError } from './addon.ts';
+import { isAddonError } from '../install/addon-api.ts';
 
 /** What failed if gradients could not be exchanged, for messages. */
 export const exchanging = 'the exchange of gradients';

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
+import { type Addon, type Context, isAddonError, type TensorId } from '../install/addon-api.ts';
 import { generator } from '../random.ts';
 import { elementsOf } from '../tensor.ts';
 import { stagedAddon } from '../testing/tested.ts';
-import { type Addon, type Context, isAddonError, type TensorId } from './addon.ts';
 import { sessionConfig } from './session-config.ts';
 
 type Call = (addon: Addon, context: Context, tensors: readonly TensorId[]) => TensorId;

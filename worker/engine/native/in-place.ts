@@ -1,5 +1,5 @@
+import type { Addon, Context } from '../install/addon-api.ts';
 import { elementsOf } from '../tensor.ts';
-import type { Addon, Context } from './addon.ts';
 import { typeNumber } from './attributes.ts';
 
 /** Ops that get consumed inputs from our kernels, with the number of their inputs. */

@@ -1,7 +1,7 @@
+import type { KernelAttrs } from '../kernel-call.ts';
 import type { Ops, Tensor } from './ops.ts';
 
 export type KernelInputs = Readonly<Record<string, Tensor | readonly Tensor[] | undefined>>;
-export type KernelAttrs = Readonly<Record<string, unknown>>;
 
 /**
  * A kernel of TensorFlow.js, or of tfjs/lean-kernels, made of TensorFlow's ops. Returns new tensors or aliases, and releases everything

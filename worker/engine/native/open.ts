@@ -1,14 +1,14 @@
 import { availableParallelism } from 'node:os';
 import { env } from 'node:process';
 import { type Engine, type EngineSettings, hostFloat32 } from '../engine.ts';
+import type { Addon, Context } from '../install/addon-api.ts';
 import { loadAddon } from '../install/load.ts';
 import { releaseOf } from '../install/release.ts';
-import type { Addon, Context } from './addon.ts';
 import { NativeEngine } from './engine.ts';
 import { openOnGpu } from './gpu/context.ts';
-import { trustedOps } from './gpu/own-ops.ts';
-import { gpuSettings } from './gpu/settings.ts';
+import { gpuSettings } from './gpu-settings.ts';
 import { opsInPlace } from './in-place.ts';
+import { trustedOps } from './own-ops.ts';
 import { sessionConfig } from './session-config.ts';
 import { opThreads } from './threads.ts';
 

@@ -1,14 +1,13 @@
 import { ByteMeter } from '../byte-meter.ts';
 import type { Algorithm } from '../convolutions.ts';
 import { EngineError, type EngineSettings } from '../engine.ts';
-import type { DType, Handle, HostData } from '../tensor.ts';
-import { bytesPerElement, elementsOf } from '../tensor.ts';
+import type { Addon, Context, TensorId } from '../install/addon-api.ts';
+import type { KernelAttrs } from '../kernel-call.ts';
+import { bytesPerElement, type DType, elementsOf, type Handle, type HostData } from '../tensor.ts';
 import type { Uniform } from '../uniform.ts';
-import type { Addon, Context, TensorId } from './addon.ts';
 import { type Attributes, flatten, typeNumber } from './attributes.ts';
 import { engineErrorOf, exchanging } from './errors.ts';
-import { elementwiseOps, type OwnOp } from './gpu/own-ops.ts';
-import type { KernelAttrs } from './kernel.ts';
+import { elementwiseOps, type OwnOp } from './own-ops.ts';
 
 /** Memory of one or more tensors. */
 interface Buffer {

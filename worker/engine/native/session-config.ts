@@ -1,5 +1,5 @@
 import { BinaryWriter, WireType } from '@bufbuild/protobuf/wire';
-import type { GpuSettings } from './gpu/settings.ts';
+import type { GpuSettings } from './gpu-settings.ts';
 
 /** How TensorFlow uses the machine. */
 export interface SessionSettings {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { Exchange } from '../../communication/exchange.ts';
 import { type SumTree, sumTree } from '../../communication/schedule/tree.ts';
-import type { Bucket } from '../../communication/schedule/types.ts';
+import type { Bucket } from '../../communication/types.ts';
 import type { DeviceExchange } from '../device-exchange.ts';
 import type { Engine } from '../engine.ts';
 import type { Handle } from '../tensor.ts';

@@ -1,9 +1,9 @@
 import { env } from 'node:process';
 import type { EngineSettings } from '../engine.ts';
+import type { Addon } from '../install/addon-api.ts';
 import { loadAddon } from '../install/load.ts';
 import { cpuRelease } from '../install/release.ts';
 import { stagingProblem } from '../install/staged.ts';
-import type { Addon } from '../native/addon.ts';
 
 /** Where tests of the native engine compute: on the GPU if HAYATE_TEST_DEVICE is gpu, otherwise on the CPU. */
 export const tested: EngineSettings = {

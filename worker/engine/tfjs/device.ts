@@ -3,7 +3,6 @@ import type { ByteMeter } from '../byte-meter.ts';
 import type { DType, HostData } from '../tensor.ts';
 
 export type KernelInputs = Readonly<Record<string, TensorInfo | readonly TensorInfo[] | undefined>>;
-export type KernelAttrs = Readonly<Record<string, unknown>>;
 
 /** A backend of TensorFlow.js as our own kernels use it: every buffer is counted, and its memory can be read and written without copies. */
 export interface Device {

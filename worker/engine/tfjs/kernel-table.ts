@@ -1,7 +1,7 @@
-import type { NamedAttrMap, TensorInfo } from '@tensorflow/tfjs-core';
-import { getKernel } from '@tensorflow/tfjs-core';
+import { getKernel, type NamedAttrMap, type TensorInfo } from '@tensorflow/tfjs-core';
 import { EngineError } from '../engine.ts';
-import type { Device, KernelAttrs, KernelInputs } from './device.ts';
+import type { KernelAttrs } from '../kernel-call.ts';
+import type { Device, KernelInputs } from './device.ts';
 import type { Kernel } from './kernel.ts';
 import { leanKernels } from './lean-kernels/table.ts';
 import { nodeBackendName } from './node-package.ts';

@@ -1,5 +1,6 @@
 import type { TensorInfo } from '@tensorflow/tfjs-core';
-import type { Device, KernelAttrs, KernelInputs } from './device.ts';
+import type { KernelAttrs } from '../kernel-call.ts';
+import type { Device, KernelInputs } from './device.ts';
 
 export interface KernelContext {
   device: Device;

@@ -1,5 +1,5 @@
 import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
-import { leafLayers } from '../model.ts';
+import { leafLayers } from '../layers.ts';
 
 /** The fields of tf.layers' batch normalisation that are used here. */
 interface BatchNormLayer {

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { openEngine } from '../../engine/open.ts';
 import { tf } from '../../engine/tf.ts';
+import { metricsOf } from '../../membership/aggregate.ts';
 import type { Measure } from '../../membership/generated/control.ts';
 import type { Batch, LossName, TrainingProgram, Validation } from '../../program/define.ts';
-import { metricsOf } from '../../validation/measure.ts';
 import { captureMeasuring } from '../capture.ts';
 import { runGraph } from '../run-graph.ts';
 import { dataOf } from './objective.ts';

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { buildTraining } from '../../compute/build.ts';
+import { buildTraining } from '../../compile/build.ts';
 import { openEngine } from '../../engine/open.ts';
 import { captureTraining } from '../../graph/capture.ts';
 import type { Node } from '../../graph/graph.ts';

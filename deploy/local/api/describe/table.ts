@@ -1,6 +1,6 @@
 import type { PrinterColumn } from '@hayate/crds/schema/definition.ts';
+import type { View } from '../kinds/negotiation.ts';
 import type { KubeObject } from '../kinds/object.ts';
-import type { View } from '../kinds/represent.ts';
 import type { ResourceType } from '../kinds/resources.ts';
 import { ageSince } from './ages.ts';
 import { builtInColumns } from './built-in-columns.ts';

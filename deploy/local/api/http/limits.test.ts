@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { connect, type Socket } from 'node:net';
-import { startTestServer, type TestServer, widget, widgetsPath } from '../test-server.ts';
+import { startTestServer, type TestServer, widget, widgetsPath } from '../testing/test-server.ts';
 
 const maps = '/api/v1/namespaces/default/configmaps';
 const map = (name: string, data: object = {}): object => ({ metadata: { name }, data });

@@ -1,7 +1,7 @@
 import { podSpecProblems } from '@hayate/crds/pod-template.ts';
 import type { StatusCause } from '../errors.ts';
-import { podChangeCauses } from '../pod-changes.ts';
 import { isObject, type Json, type JsonObject, type KubeObject } from './object.ts';
+import { podChangeCauses } from './pod-changes.ts';
 
 const list = (value: Json | undefined): JsonObject[] => (Array.isArray(value) ? value.filter(isObject) : []);
 

@@ -1,5 +1,5 @@
+import { invalidValue, tooLong } from '../causes.ts';
 import { badRequest, type StatusCause } from '../errors.ts';
-import { invalidValue, tooLong } from '../schema/causes.ts';
 import { isObject, type JsonObject, type KubeObject, type ObjectMeta } from './object.ts';
 
 /** Fields of metadata: what a client may write, and what is the server's. */

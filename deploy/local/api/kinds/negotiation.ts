@@ -1,4 +1,5 @@
 import { StatusError } from '../errors.ts';
+import type { ResourceType } from './resources.ts';
 
 /** What form of an object or list the client wants. */
 export type Form = 'plain' | 'table' | 'metadata';
@@ -36,4 +37,14 @@ export function acceptedForm(header: string | undefined): Form {
     if (as === 'PartialObjectMetadata' || as === 'PartialObjectMetadataList') return 'metadata';
   }
   throw new StatusError(406, 'NotAcceptable', 'only the following media types are accepted: application/json');
+}
+
+/** How a client wants to see objects of a kind. */
+export interface View {
+  type: ResourceType;
+  form: Form;
+  /** Query parameter of a Table: rows have the metadata (the default), the whole object (`Object`) or nothing (`None`). */
+  includeObject: string | null;
+  /** For ages. */
+  now: Date;
 }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
-import { good } from '@hayate/crds/corpus.ts';
 import { trainingJobDefinition } from '@hayate/crds/schema/crd.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
+import { good } from '@hayate/crds/testing/corpus.ts';
 import * as fc from 'fast-check';
 import { applyDefaults } from './defaults.ts';
 import { prune } from './resource.ts';

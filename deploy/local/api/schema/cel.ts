@@ -1,9 +1,9 @@
 import { type CelInput, type CelResult, celEnv, isCelError, parse, plan } from '@bufbuild/cel';
 import { strings } from '@bufbuild/cel/ext';
 import type { SchemaRule, StructuralSchema } from '@hayate/crds/schema/definition.ts';
+import { duplicateValue, forbiddenValue, invalidValue, invalidWithoutValue, requiredValue } from '../causes.ts';
 import type { StatusCause as Cause } from '../errors.ts';
 import { isObject, jsonEqual, ownField } from '../kinds/object.ts';
-import { duplicateValue, forbiddenValue, invalidValue, invalidWithoutValue, requiredValue } from './causes.ts';
 import { celValue } from './cel-value.ts';
 import { counterparts } from './list-map.ts';
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
-import { bad, good } from '@hayate/crds/corpus.ts';
 import { trainingJobDefinition } from '@hayate/crds/schema/crd.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
+import { bad, good } from '@hayate/crds/testing/corpus.ts';
 import { applyDefaults } from './defaults.ts';
 import { prune } from './resource.ts';
 import { validate } from './validate.ts';

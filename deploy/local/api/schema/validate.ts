@@ -1,6 +1,4 @@
 import type { StructuralSchema } from '@hayate/crds/schema/definition.ts';
-import type { StatusCause as Cause } from '../errors.ts';
-import { canonicalText, isObject, type JsonObject, jsonEqual, ownField } from '../kinds/object.ts';
 import {
   duplicateValue,
   firstCauses,
@@ -11,7 +9,9 @@ import {
   tooMany,
   unsupportedValue,
   wrongType,
-} from './causes.ts';
+} from '../causes.ts';
+import type { StatusCause as Cause } from '../errors.ts';
+import { canonicalText, isObject, type JsonObject, jsonEqual, ownField } from '../kinds/object.ts';
 import { validateRules } from './cel.ts';
 import { counterparts, identity } from './list-map.ts';
 import { wholeObject } from './resource.ts';

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { startTestServer, type TestServer, widget, widgetsPath } from '../test-server.ts';
+import { startTestServer, type TestServer, widget, widgetsPath } from '../testing/test-server.ts';
 
 const asTable = { Accept: 'application/json;as=Table;v=v1;g=meta.k8s.io,application/json' };
 const asMetadata = { Accept: 'application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io,application/json' };

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { gpuRows } from '../doctor.ts';
-import type { Gpu, Machine } from '../machine.ts';
+import type { Gpu, Machine } from '../hardware.ts';
 import { gpuVerdict, neededCuda, visibleDevices, visibleGpus } from './verdict.ts';
 
 const card: Gpu = {

@@ -1,5 +1,5 @@
 import path from 'node:path';
-import type { Gpu, Machine } from '../machine.ts';
+import type { Gpu, Machine } from '../hardware.ts';
 import { limitProblem } from './memory-limit.ts';
 import { cudaDriver, cudaVersion } from './wheels.ts';
 

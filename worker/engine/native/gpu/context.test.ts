@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
-import type { Addon } from '../addon.ts';
+import type { Addon } from '../../install/addon-api.ts';
+import { gpuSettings } from '../gpu-settings.ts';
 import { openOnGpu } from './context.ts';
-import { gpuSettings } from './settings.ts';
 
 type Env = Parameters<typeof gpuSettings>[1];
 

@@ -1,7 +1,7 @@
-import { type Addon, type Context, isAddonError } from '../addon.ts';
+import { type Addon, type Context, isAddonError } from '../../install/addon-api.ts';
+import { type GpuSettings, gpuEnvironment } from '../gpu-settings.ts';
 import { sessionConfig } from '../session-config.ts';
 import { lacksMapping, unusableGpu } from './problems.ts';
-import { type GpuSettings, gpuEnvironment } from './settings.ts';
 
 /** No limit: more than any GPU has. */
 const everythingMib = 2 ** 24;

@@ -1,7 +1,7 @@
 import type { Algorithm, ConvolutionChoices } from '../../convolutions.ts';
 import type { ImageFormat } from '../../formats.ts';
+import type { Addon, Context } from '../../install/addon-api.ts';
 import type { KernelCall } from '../../kernel-call.ts';
-import type { Addon, Context } from '../addon.ts';
 import { numbersOfNode } from '../convolution.ts';
 import { attempt } from '../errors.ts';
 import type { Ops } from '../ops.ts';

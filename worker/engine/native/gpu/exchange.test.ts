@@ -5,7 +5,7 @@ import path from 'node:path';
 import { env, execPath } from 'node:process';
 import { treeSum } from '../../../../test/bench/allreduce/reference.ts';
 import { candidates } from '../../../communication/schedule/choose.ts';
-import type { ExchangePlan } from '../../../communication/schedule/types.ts';
+import type { ExchangePlan } from '../../../communication/types.ts';
 import { engineRank, type Failed, planOf, Rank } from '../../testing/emulated-gpu/exchange-ranks.ts';
 import { writeKernels } from '../../testing/emulated-gpu/kernel-sources.ts';
 import { compileProgram, type Program } from '../../testing/emulated-gpu/program.ts';

@@ -1,12 +1,12 @@
 import type { DevicePlan } from '../../../communication/device/plan.ts';
-import { ExchangeError } from '../../../communication/exchange.ts';
+import { ExchangeError } from '../../../communication/exchange-error.ts';
 import type { Transfer } from '../../../communication/transfer-times.ts';
 import type { DeviceExchange, ExchangeWatch } from '../../device-exchange.ts';
 import { EngineError } from '../../engine.ts';
+import { type Addon, type Context, isAddonError } from '../../install/addon-api.ts';
 import { ncclAdvice } from '../../install/cuda/nccl.ts';
 import type { Handle } from '../../tensor.ts';
 import type { SentPart } from '../../transfers.ts';
-import { type Addon, type Context, isAddonError } from '../addon.ts';
 import { engineErrorOf, exchanging } from '../errors.ts';
 import type { Ops, Tensor } from '../ops.ts';
 import { exchangeNumbers } from './exchange-numbers.ts';

@@ -1,7 +1,8 @@
 import { EngineError } from '../../engine.ts';
 import { gpuMemoryLimitMib, limitProblem } from '../../install/cuda/memory-limit.ts';
 import { visibleGpus } from '../../install/cuda/verdict.ts';
-import { findGpus, type Gpu } from '../../install/machine.ts';
+import type { Gpu } from '../../install/hardware.ts';
+import { findGpus } from '../../install/machine.ts';
 
 /**
  * Throws EngineError `engineMissing` if HAYATE_GPU_MEMORY_LIMIT_MIB is more than the visible GPU has. TensorFlow itself would take what

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import * as fc from 'fast-check';
-import { outputBytes, planTraining } from '../../../compute/build.ts';
+import { outputBytes, planTraining } from '../../../compile/build.ts';
 import type { Graph, ValueId } from '../../../graph/graph.ts';
 import { Buffers } from '../../../memory/buffers.ts';
 import type { Event } from '../../../memory/event.ts';

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { failureOf } from '../../../compute/failure.ts';
+import { failureOf } from '../../../errors/classify.ts';
 import { ncclProblem } from './nccl-problems.ts';
 
 /** How a worker ends after these messages of NCCL. */

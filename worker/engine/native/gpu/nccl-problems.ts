@@ -1,4 +1,4 @@
-import { ExchangeError } from '../../../communication/exchange.ts';
+import { ExchangeError } from '../../../communication/exchange-error.ts';
 import { EngineError, type EngineErrorCode } from '../../engine.ts';
 
 interface Problem {

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
-import { failureOf, withDoctor } from '../../../compute/failure.ts';
+import { failureOf, withDoctor } from '../../../errors/classify.ts';
 import { severalVisible } from '../../install/cuda/verdict.ts';
-import type { Gpu } from '../../install/machine.ts';
+import type { Gpu } from '../../install/hardware.ts';
 import { refuseLimitAboveGpu } from './memory-limit.ts';
 import { unusableGpu } from './problems.ts';
 

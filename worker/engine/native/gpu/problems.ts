@@ -1,6 +1,6 @@
 import { EngineError } from '../../engine.ts';
+import type { AddonError } from '../../install/addon-api.ts';
 import { oneGpuAdvice } from '../../install/cuda/verdict.ts';
-import type { AddonError } from '../addon.ts';
 
 const poolAdvice = 'set HAYATE_GPU_ALLOCATOR=pool, which keeps to a limit too, or driver, which does not';
 

@@ -1,5 +1,5 @@
+import type { Addon, Context } from '../../install/addon-api.ts';
 import type { Transfer, Transfers } from '../../transfers.ts';
-import type { Addon, Context } from '../addon.ts';
 import { attempt } from '../errors.ts';
 
 /** Copies from the GPU to the host, by the addon. */

@@ -1,6 +1,7 @@
+import type { KernelAttrs } from '../../kernel-call.ts';
 import { float } from '../attributes.ts';
 import { isChannelsFirst } from '../convolution.ts';
-import type { KernelAttrs, KernelInputs } from '../kernel.ts';
+import type { KernelInputs } from '../kernel.ts';
 import type { Ops, Tensor } from '../ops.ts';
 import { elementwise } from './elementwise.ts';
 

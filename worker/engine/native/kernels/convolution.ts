@@ -1,4 +1,5 @@
 import { type Format, permutation, storedShape } from '../../formats.ts';
+import type { KernelAttrs } from '../../kernel-call.ts';
 import { convWindow, type Window } from '../../window.ts';
 import { type Attributes, ints, text } from '../attributes.ts';
 import {
@@ -10,7 +11,7 @@ import {
   pictureFormat,
   pictureShape,
 } from '../convolution.ts';
-import { input, type Kernel, type KernelAttrs } from '../kernel.ts';
+import { input, type Kernel } from '../kernel.ts';
 import type { Ops, Spec, Tensor } from '../ops.ts';
 import { finishFused } from './activation.ts';
 import { smallOr } from './small-convolution.ts';

@@ -1,7 +1,8 @@
 import { broadcast_util } from '@tensorflow/tfjs-core';
+import type { KernelAttrs } from '../../kernel-call.ts';
 import { elementsOf } from '../../tensor.ts';
 import { bool } from '../attributes.ts';
-import { input, type Kernel, type KernelAttrs, type KernelInputs } from '../kernel.ts';
+import { input, type Kernel, type KernelInputs } from '../kernel.ts';
 import type { Ops, Tensor } from '../ops.ts';
 import { finishFused } from './activation.ts';
 

@@ -1,9 +1,10 @@
 import { storedShape } from '../../formats.ts';
+import type { KernelAttrs } from '../../kernel-call.ts';
 import { elementsOf } from '../../tensor.ts';
 import { poolWindow } from '../../window.ts';
 import { type Attributes, ints } from '../attributes.ts';
 import { isChannelsFirst, pictureFormat, pictureShape } from '../convolution.ts';
-import { input, type Kernel, type KernelAttrs } from '../kernel.ts';
+import { input, type Kernel } from '../kernel.ts';
 import type { Ops, Tensor } from '../ops.ts';
 import { windowAttributes } from './convolution.ts';
 import { windowNumbers } from './small-convolution.ts';

@@ -1,6 +1,7 @@
 import { backend_util, util } from '@tensorflow/tfjs-core';
+import type { KernelAttrs } from '../../kernel-call.ts';
 import { bool, type } from '../attributes.ts';
-import { input, type Kernel, type KernelAttrs } from '../kernel.ts';
+import { input, type Kernel } from '../kernel.ts';
 import type { Ops, Tensor } from '../ops.ts';
 
 function axesOf(x: Tensor, attrs: KernelAttrs): number[] {

@@ -1,6 +1,7 @@
+import type { KernelAttrs } from '../../kernel-call.ts';
 import { elementsOf } from '../../tensor.ts';
 import { convWindow, type Window } from '../../window.ts';
-import { input, type Kernel, type KernelAttrs, type KernelInputs } from '../kernel.ts';
+import { input, type Kernel, type KernelInputs } from '../kernel.ts';
 import type { Ops, Tensor } from '../ops.ts';
 import { finishFused } from './activation.ts';
 

@@ -13,8 +13,8 @@ const checkout = path.resolve(import.meta.dirname, '../../../..');
 const mocha = path.join(checkout, 'node_modules', 'mocha', 'bin', 'mocha.js');
 const tests = [
   ...['engine', 'kernels', 'formats', 'hand-over', 'restart'].map((name) => `worker/engine/native/${name}.test.ts`),
-  'worker/compute/choose-layout.test.ts',
-  'worker/compute/optimizers.test.ts',
+  'worker/compile/choose-layout.test.ts',
+  'worker/rank/compute/optimizers.test.ts',
   'worker/step/watch-reuse.test.ts',
   'test/e2e/gpu-group.test.ts',
 ];

@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { Worker } from 'node:worker_threads';
 import type { DevicePlan } from '../../../communication/device/plan.ts';
-import { ExchangeError } from '../../../communication/exchange.ts';
+import { ExchangeError } from '../../../communication/exchange-error.ts';
 import { EngineError } from '../../engine.ts';
 import type { NcclExchange } from '../../native/gpu/exchange.ts';
 import { openNativeEngine } from '../../native/open.ts';

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { createInterface, type Interface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { planDeviceExchange } from '../../../communication/device/plan.ts';
-import type { Collective, ExchangePlan } from '../../../communication/schedule/types.ts';
+import type { Collective, ExchangePlan } from '../../../communication/types.ts';
 import { exchangeNumbers } from '../../native/gpu/exchange-numbers.ts';
 
 /** The answer of a rank whose exchange has failed. */

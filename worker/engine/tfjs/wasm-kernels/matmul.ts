@@ -1,7 +1,7 @@
-import type { TensorInfo } from '@tensorflow/tfjs-core';
-import { broadcast_util } from '@tensorflow/tfjs-core';
+import { broadcast_util, type TensorInfo } from '@tensorflow/tfjs-core';
+import type { KernelAttrs } from '../../kernel-call.ts';
 import { elementsOf } from '../../tensor.ts';
-import { type Device, floats, type KernelAttrs, type KernelInputs, reshaped } from '../device.ts';
+import { type Device, floats, type KernelInputs, reshaped } from '../device.ts';
 import { call, input, type Kernel, type KernelContext } from '../kernel.ts';
 import { transpose } from './permute.ts';
 

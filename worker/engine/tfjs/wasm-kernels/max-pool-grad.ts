@@ -1,6 +1,7 @@
 import type { TensorInfo } from '@tensorflow/tfjs-core';
+import type { KernelAttrs } from '../../kernel-call.ts';
 import { poolWindow, type Window } from '../../window.ts';
-import { floats, type KernelAttrs, type KernelInputs } from '../device.ts';
+import { floats, type KernelInputs } from '../device.ts';
 import { input, type Kernel, type KernelContext } from '../kernel.ts';
 
 /**

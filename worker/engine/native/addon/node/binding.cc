@@ -1,4 +1,4 @@
-// The functions that JavaScript calls, see ../../addon.ts. A context is an object, and its tensors are numbers. Several worker
+// The functions that JavaScript calls, see ../../../install/addon-api.ts. A context is an object, and its tensors are numbers. Several worker
 // threads may use the addon at the same time, each with contexts of its own.
 #include <cstdlib>
 

@@ -1,0 +1,85 @@
+#!/usr/bin/env node
+// Plain JavaScript for old runtimes: everything else needs Node 24, which npm installs beside us, so any Node can start it.
+import { spawn } from 'node:child_process';
+import { readFileSync, readlinkSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { constants } from 'node:os';
+import { dirname, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+
+const main = fileURLToPath(new URL('main.ts', import.meta.url));
+
+// Read by cli/launcher.ts: the command ends with whoever started it.
+const launchers = launchersOf(process.pid);
+
+if (Number(process.versions.node.split('.')[0]) >= 24) {
+  process.env.HAYATE_LAUNCHERS = launchers.join(' ');
+  await import(main);
+} else {
+  const node = installedNode();
+  if (node === undefined) {
+    console.error(
+      `hayate: Node 24 is missing (this is ${process.version} on ${process.platform}-${process.arch}); ` +
+        'run npm install without --omit=optional, or install Node 24',
+    );
+    process.exitCode = 1;
+  } else {
+    const env = { ...process.env, HAYATE_LAUNCHERS: [process.pid, ...launchers].join(' ') };
+    const child = spawn(node, [main, ...process.argv.slice(2)], { stdio: 'inherit', env });
+    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => child.kill(signal));
+    child.on('error', (error) => {
+      console.error(`hayate: ${node} could not be started: ${error.message}; run npm install again`);
+      process.exitCode = 1;
+    });
+    child.on('exit', (code, signal) => {
+      process.exitCode = code ?? 128 + constants.signals[signal];
+    });
+  }
+}
+
+/** Path of the Node that came with npm ci, if it is there. */
+function installedNode() {
+  try {
+    const name = `node-${process.platform}-${process.arch}`;
+    return join(dirname(createRequire(import.meta.url).resolve(`${name}/package.json`)), 'bin', 'node');
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Ids of the npm (or yarn, pnpm) that waits for this process, and of the shells between them, nearest first. Empty if this process was
+ * detached on purpose: setsid and interactive shells give it a process group of its own, and a script's `&` makes /dev/null its standard
+ * input. Empty also without /proc.
+ */
+function launchersOf(pid) {
+  const found = [];
+  let last = 0;
+  try {
+    const { group, parent } = processOf(pid);
+    if (readsNothing(pid) && !readsNothing(parent)) return [];
+    for (let next = processOf(parent); next.group === group; next = processOf(next.parent)) {
+      found.push(next.pid);
+      if (next.isPackageManager) last = found.length;
+      else if (!next.isShell) break;
+    }
+  } catch {
+    // The first process of a machine or container has no parent.
+  }
+  return found.slice(0, last);
+}
+
+function processOf(pid) {
+  const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');
+  const [, parent, group] = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+  // npm calls itself `npm exec hayate …`; others are `node /usr/bin/yarn …`.
+  const words = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0').slice(0, 2);
+  const isPackageManager = words.some((word) =>
+    /^(npm|pnpm|yarn)( |$)|\/(npm|npx|pnpm|yarn)(-cli)?(\.c?js)?$/.test(word),
+  );
+  return { pid, parent: Number(parent), group, isPackageManager, isShell: /^\S*sh$/.test(words[0]) };
+}
+
+function readsNothing(pid) {
+  return readlinkSync(`/proc/${pid}/fd/0`) === '/dev/null';
+}

@@ -1,0 +1,177 @@
+import { existsSync, readFileSync } from 'node:fs';
+import { version } from '@hayate/crds/version.ts';
+import { diskProblem } from '@hayate/local/kubelet/logs/logs.ts';
+import { type Command, parseCommand } from './command.ts';
+import { exampleManifest } from './example.ts';
+import { count } from './format.ts';
+import type { OfferedGpus } from './gpus.ts';
+import { helpText } from './help.ts';
+import { abortOnInterrupt } from './interrupt.ts';
+import { isUnderNohup, watchLaunchers } from './launcher.ts';
+import { type Manifest, type ManifestFile, type Manifests, problemLine, readManifests } from './manifest.ts';
+import type { Terminal } from './output.ts';
+import { CommandProblem } from './problem.ts';
+import type { TrainRequest } from './train.ts';
+
+const interruptedStatus = 130;
+/** How long a command may take to stop its processes after its launcher is gone. */
+const launcherGraceMs = 10_000;
+
+/** Loaded only when needed: the Kubernetes client and TensorFlow.js take a second to load, which `hayate help` can do without. */
+const slowCommands = {
+  train: async () => (await import('./train.ts')).train,
+  submit: async () => (await import('./submit/submit.ts')).submit,
+  up: async () => (await import('./up.ts')).up,
+  plan: async () => (await import('./plan.ts')).plan,
+  exportModels: async () => (await import('./export/export.ts')).exportModels,
+  explain: async () => (await import('./explain/explain.ts')).explain,
+  replayStep: async () => (await import('./explain/replay.ts')).replayStep,
+  validate: async () => (await import('./validate.ts')).validate,
+  prepareEngine: async () => (await import('@hayate/worker/engine/install/prepare.ts')).prepareEngine,
+  gpus: async () => (await import('./gpus.ts')).machineGpus,
+};
+
+/** Runs one command. @returns the exit status */
+async function execute(command: Command, terminal: Terminal, signal: AbortSignal): Promise<number> {
+  switch (command.kind) {
+    case 'start': {
+      const read = readJobs([exampleManifest], terminal);
+      return read === undefined ? 2 : trainHere({ ...command, ...read, keep: false }, terminal, signal);
+    }
+    case 'run': {
+      const read = readJobs(command.files, terminal);
+      return read === undefined ? 2 : trainHere({ ...command, ...read }, terminal, signal);
+    }
+    case 'submit': {
+      // A program may exist only in the workers' image.
+      const read = readJobs(command.files, terminal, () => true);
+      return read === undefined
+        ? 2
+        : (await slowCommands.submit())({ ...command, ...read }, terminal, signal, process.env);
+    }
+    case 'up':
+      return (await slowCommands.up())(command, terminal, signal, await gpusFor([]));
+    case 'validate': {
+      // A program may exist only in the workers' image, so a missing module is no error of the manifest.
+      const read = readJobs(command.files, terminal, () => true);
+      return read === undefined ? 2 : (await slowCommands.validate())(read, terminal, signal);
+    }
+    case 'plan': {
+      const read = readJobs(command.files, terminal);
+      return read === undefined ? 2 : (await slowCommands.plan())({ ...command, ...read }, terminal, signal);
+    }
+    case 'export':
+      return (await slowCommands.exportModels())(command, terminal, process.env);
+    case 'explain':
+      return (await slowCommands.explain())(command, terminal, process.env);
+    case 'replay':
+      return (await slowCommands.replayStep())(command, terminal, process.env);
+    case 'native': {
+      const say = (line: string) => terminal.write(`${line}\n`);
+      const complain = (line: string) => terminal.writeError(`${line}\n`);
+      return (await slowCommands.prepareEngine())(command.what, process.env, say, complain);
+    }
+    case 'help':
+      terminal.write(helpText(command.topic));
+      return 0;
+    case 'version':
+      terminal.write(`${version}\n`);
+      return 0;
+  }
+}
+
+async function trainHere(request: TrainRequest, terminal: Terminal, signal: AbortSignal): Promise<number> {
+  return (await slowCommands.train())(request, terminal, signal, await gpusFor(request.jobs));
+}
+
+async function gpusFor(jobs: readonly Manifest[]): Promise<OfferedGpus> {
+  return (await slowCommands.gpus())(jobs, process.env);
+}
+
+/** Objects of all files, or undefined after every problem of every file has been printed. */
+function readJobs(paths: readonly string[], terminal: Terminal, exists = existsSync): Manifests | undefined {
+  const { problems, ...read } = readManifests(paths.map(readFile), exists);
+  if (problems.length === 0) return read;
+  for (const problem of problems) terminal.writeError(`${problemLine(problem)}\n`);
+  terminal.writeError(`${count(problems.length, 'problem')}; nothing was started\n`);
+  return undefined;
+}
+
+function readFile(path: string): ManifestFile {
+  try {
+    return { path, text: readFileSync(path, 'utf8') };
+  } catch (error) {
+    const { code, message } = error as NodeJS.ErrnoException;
+    const why = code === 'ENOENT' ? 'does not exist' : code === 'EISDIR' ? 'is a directory; name its files' : message;
+    throw new CommandProblem('BadInput', `${path} ${why}`, error);
+  }
+}
+
+/** Errors with a code have a message for people. Any other error is a bug in Hayate, so its stack is printed. */
+function sentenceOf(error: unknown, command: Command): string {
+  const { code, message, path, stack } = error as NodeJS.ErrnoException;
+  if (error instanceof CommandProblem || code === undefined)
+    return (code === undefined ? stack : message) ?? String(error);
+  // The error of a failed write names no path, but all our writes go into the run's directory.
+  if (code === 'ENOSPC' || code === 'EDQUOT') return diskProblem(path ?? directoryOf(command), error as Error);
+  return message;
+}
+
+function directoryOf(command: Command): string {
+  return 'directory' in command ? command.directory : '.';
+}
+
+/**
+ * Returns a controller that aborts on a signal, or when the npx or hayate.js that started this command is gone. Under nohup
+ * the command survives the end of its terminal: SIGHUP is ignored, and from then on launchers may go.
+ */
+function endWithLauncher(endNow: () => void): AbortController {
+  const staysUp = isUnderNohup(process.env);
+  const interrupt = abortOnInterrupt(
+    process,
+    ['SIGINT', 'SIGTERM', ...(staysUp ? [] : ['SIGHUP' as const])],
+    () => performance.now(),
+    endNow,
+  );
+  const launchers = (process.env['HAYATE_LAUNCHERS'] ?? '')
+    .split(' ')
+    .filter((pid) => pid !== '')
+    .map(Number);
+  const unwatch = watchLaunchers(launchers, () => {
+    interrupt.abort();
+    setTimeout(endNow, launcherGraceMs).unref();
+  });
+  if (staysUp) process.on('SIGHUP', unwatch);
+  return interrupt;
+}
+
+const terminal: Terminal = {
+  write: (text) => process.stdout.write(text),
+  writeError: (text) => process.stderr.write(text),
+  isTerminal: process.stdout.isTTY,
+  columns: () => process.stdout.columns,
+  now: Date.now,
+  random: Math.random,
+  pid: process.pid,
+  cwd: process.cwd(),
+};
+
+const parsed = parseCommand(process.argv.slice(2));
+if (parsed.ok) {
+  const interrupt = endWithLauncher(() => process.exit(interruptedStatus));
+  // Stop when nobody reads the output any more, as with `| head`.
+  process.stdout.on('error', () => interrupt.abort());
+  process.stderr.on('error', () => {});
+  try {
+    process.exitCode = await execute(parsed.command, terminal, interrupt.signal);
+  } catch (error) {
+    process.exitCode = error instanceof CommandProblem ? error.exitCode : 1;
+    if (interrupt.signal.aborted) process.exitCode = interruptedStatus;
+    else terminal.writeError(`hayate: ${sentenceOf(error, parsed.command)}\n`);
+  }
+  // Do not wait for timers or sockets that a library has left open.
+  process.exit();
+} else {
+  terminal.writeError(`hayate: ${parsed.sentence}\n`);
+  process.exitCode = 2;
+}

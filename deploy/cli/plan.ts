@@ -1,0 +1,28 @@
+import type { CommandOf } from './command.ts';
+import { scalingOf } from './link-options.ts';
+import type { Manifests } from './manifest.ts';
+import type { Terminal } from './output.ts';
+import { CommandProblem } from './problem.ts';
+import { predictionEvent, predictionLines } from './trial/prediction.ts';
+import { tryProgram } from './trial/try-program.ts';
+
+/** Predicts the memory of jobs and prints it. @returns the exit status; throws CommandProblem where a job cannot be planned */
+export async function plan(
+  command: CommandOf<'plan'> & Manifests,
+  terminal: Terminal,
+  signal: AbortSignal,
+): Promise<number> {
+  for (const job of command.jobs) {
+    const options = {
+      workspaceBytes: command.workspaceMib * 2 ** 20,
+      readsData: false,
+      scaling: scalingOf(command),
+    };
+    const tried = await tryProgram(job, command.configuration, options, signal);
+    if (!tried.ok) throw new CommandProblem('BadInput', tried.problem);
+    const { prediction } = tried;
+    const lines = command.json ? [JSON.stringify(predictionEvent(prediction))] : [...predictionLines(prediction), ''];
+    terminal.write(lines.map((line) => `${line}\n`).join(''));
+  }
+  return 0;
+}

@@ -1,0 +1,268 @@
+import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { classSentences, type FailureClass } from '@hayate/crds/exit-codes.ts';
+import type { FinalReport } from '@hayate/crds/worker-config.ts';
+import { formatBytes, formatMetrics, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
+import { pageName } from '@hayate/worker/model-files/page/page.ts';
+import { count } from '../format.ts';
+import { sharedVolume } from '../run-directory.ts';
+import { distanceOf, distanceText } from './distance.ts';
+import type { FollowedJob } from './follow.ts';
+import { hopelessFailure, isOver, type JobState, lastCause } from './job-state.ts';
+
+/** The result of a job. `seconds` count from its creation; `ranks` are in order of rank. */
+export interface JobResult {
+  state: JobState;
+  seconds: number;
+  message: string;
+  ranks: FinalReport[];
+}
+
+/** The result of a job that has ended or was deleted; `ranks` are the final reports of its workers. */
+export function resultOf({ job, state, gone }: FollowedJob, seconds: number, ranks: FinalReport[]): JobResult {
+  const failed = job.status?.conditions?.find((c) => c.type === 'Failed' && c.status === 'True');
+  const hopeless = hopelessFailure(state);
+  const message = gone ? 'somebody deleted the job' : (failed?.message ?? hopeless?.message ?? '');
+  const ended = isOver(state.phase) ? state : { ...state, phase: 'Failed' as const };
+  return { state: ended, seconds, message, ranks };
+}
+
+/** Exit status of a command that trained these jobs. */
+export function exitStatus(results: readonly JobResult[]): number {
+  return results.every(({ state }) => state.phase === 'Succeeded') ? 0 : 1;
+}
+
+/** The report of one job for people. */
+export function reportLines(result: JobResult, shown: (path: string) => string = (path) => path): string[] {
+  const { state, seconds, ranks } = result;
+  const first = ranks[0];
+  if (state.phase !== 'Succeeded') {
+    return [
+      `${state.name} failed after ${formatSeconds(seconds)}${result.message === '' ? '' : `: ${result.message}`}`,
+    ];
+  }
+  if (first === undefined) {
+    return [`${state.name} finished in ${formatSeconds(seconds)}; its workers left no report`];
+  }
+  return [
+    headline(result, first),
+    '',
+    row('training', trainingText(state, first)),
+    ...dataRows(ranks),
+    ...startRows(state, first),
+    ...validationRows(state, first),
+    row('weights', weightsText(first, ranks)),
+    ...communicationRows(first, ranks),
+    ...memoryRows(first, ranks),
+    row('restarts', state.restarts === 0 ? 'none' : restartsText(state)),
+    ...modelRows(state, first, shown),
+  ];
+}
+
+function accuracyOf({ validation }: FinalReport): number | undefined {
+  return validation?.metrics['accuracy'];
+}
+
+function headline({ state, seconds }: JobResult, first: FinalReport): string {
+  const accuracy = accuracyOf(first);
+  const right = accuracy === undefined ? '' : `: ${formatPercent(accuracy)} accuracy on held-out data`;
+  return `${state.name} finished in ${formatSeconds(seconds)}${right}`;
+}
+
+function trainingText(state: JobState, first: FinalReport): string {
+  const loss = first.loss === undefined ? '' : `, last loss ${first.loss.toFixed(4)}`;
+  const { steps, seconds } = first.trained ?? first;
+  const rate = seconds > 0 ? `, ${formatSeconds(seconds / Math.max(1, steps))} a step` : '';
+  return `${count(first.steps, 'step')} of ${count(state.globalBatchSize, 'sample')}${rate}${loss} (${engineText(first)})`;
+}
+
+/** Below this share of the time nobody needs to know. */
+const leastDataShare = 0.1;
+
+/** Of the rank that waits longest for the program's data: the others then wait for its gradients. */
+function dataRows(ranks: readonly FinalReport[]): string[] {
+  const waits = ranks.flatMap(({ rank, trained: { steps, seconds, dataSeconds = 0 } = { steps: 0, seconds: 0 } }) =>
+    dataSeconds > leastDataShare * seconds ? [{ rank, mean: dataSeconds / steps, share: dataSeconds / seconds }] : [],
+  );
+  const [most] = waits.toSorted((a, b) => b.mean - a.mean);
+  if (most === undefined) return [];
+  const { rank, mean, share } = most;
+  const time = `${formatSeconds(mean)} a step for the program's data (${formatPercent(share)} of the time)`;
+  return [row('data', `rank ${rank} waited ${time}`)];
+}
+
+/** The first sentence says whether something is wrong. The others follow only if nobody could read them while the job ran. */
+function startRows(state: JobState, { initialWeights = [] }: FinalReport): string[] {
+  const sentences = state.initialWeights === undefined ? initialWeights : initialWeights.slice(0, 1);
+  return sentences.map((sentence, at) => row(at === 0 ? 'start' : '', sentence));
+}
+
+function validationRows({ totalSteps }: JobState, { steps, validation, best, stoppedEarly }: FinalReport): string[] {
+  if (validation === undefined) return [];
+  const better =
+    best === undefined || best.step === validation.step
+      ? []
+      : [row('', `best after step ${best.step}: ${formatMetrics(best.metrics)}`)];
+  const stopped = `early, after ${steps} of ${count(totalSteps, 'step')}: ${stoppedEarly}`;
+  return [
+    row('validation', formatMetrics(validation.metrics)),
+    ...better,
+    ...(stoppedEarly === undefined ? [] : [row('stopped', stopped)]),
+  ];
+}
+
+function modelRows(
+  { keepsModel }: JobState,
+  { model, validation, best }: FinalReport,
+  shown: (path: string) => string,
+): string[] {
+  if (model === undefined) return [];
+  if (keepsModel === false) return [row('model', 'lost with its pod; set checkpoint.volumeClaimName to keep it')];
+  const isLast = best === undefined || best.step === validation?.step;
+  return [
+    row('model', shown(model)),
+    ...(isLast ? [] : [row('', `the best one, of step ${best.step}, is in the folder best there`)]),
+  ];
+}
+
+function engineText({ engine, device, precision }: FinalReport): string {
+  const products = precision === 'tf32' ? ', products in TF32' : '';
+  return `engine ${engine}${device === 'gpu' ? ' on a GPU' : ''}${products}`;
+}
+
+function weightsText({ worldSize }: FinalReport, ranks: readonly FinalReport[]): string {
+  const digests = new Set(ranks.map((r) => r.weightsDigest));
+  const [digest = ''] = digests;
+  if (digests.size > 1) {
+    return `DIFFER between ranks: ${ranks.map((r) => `rank ${r.rank} ${r.weightsDigest.slice(0, 12)}`).join(', ')}`;
+  }
+  if (ranks.length < worldSize) {
+    return `${digest.slice(0, 16)}, the same on ${ranks.length} of ${worldSize} ranks; the others left no report`;
+  }
+  return ranks.length === 1 ? digest.slice(0, 16) : `${digest.slice(0, 16)}, identical on all ${ranks.length} ranks`;
+}
+
+function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): string[] {
+  const { bytesByCollective, bucketsByCollective } = first.communication;
+  const used = Object.entries(bytesByCollective).filter(([, bytes]) => bytes > 0);
+  const sent = used.map(([collective, bytes]) => {
+    const buckets = bucketsByCollective[collective];
+    return `${collective} ${formatBytes(bytes)}${buckets === undefined ? '' : ` in ${count(buckets, 'bucket')}`}`;
+  });
+  if (sent.length === 0) return [row('sent', 'nothing: one worker has nobody to share with')];
+  const exposed = Math.max(...ranks.map((r) => r.communication.exposedSeconds));
+  const { steps, seconds } = first.trained ?? first;
+  const share = seconds > 0 ? ` (${formatPercent(exposed / seconds)} of the time)` : '';
+  const perStep = formatSeconds(exposed / Math.max(1, steps));
+  const distance = distanceOf(ranks);
+  return [
+    row('sent', `${sent.join(', ')} (rank 0)`),
+    row('waiting', `${perStep} a step for gradients of others${share}, slowest rank`),
+    ...(distance === undefined ? [] : [row('', distanceText(distance))]),
+  ];
+}
+
+function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[] {
+  const { predictedPeakBytes, stockPeakBytes } = first.memory;
+  const measured = Math.max(...ranks.map((r) => r.memory.measuredPeakBytes));
+  const verdict = measured === predictedPeakBytes ? 'exactly as planned' : `planned ${formatBytes(predictedPeakBytes)}`;
+  const saved = formatPercent(1 - measured / stockPeakBytes);
+  const stock =
+    stockPeakBytes > 0 ? `would need ${formatBytes(stockPeakBytes)}: ${saved} saved` : 'cannot train this model';
+  return [
+    row('memory', `${formatBytes(measured)} at the peak, ${verdict}`),
+    ...deviceRow(ranks, predictedPeakBytes),
+    row('', `stock TensorFlow.js ${stock}`),
+  ];
+}
+
+/** Memory that a GPU's allocator held. It is more than the planned tensors: alignment and workspaces of convolutions come on top. */
+function deviceRow(ranks: readonly FinalReport[], predictedBytes: number): string[] {
+  const bytes = devicePeakBytes(ranks);
+  if (bytes === undefined) return [];
+  const beyond = `${formatPercent(bytes / predictedBytes - 1)} beyond the plan`;
+  return [row('', `${formatBytes(bytes)} in the GPU's allocator, workspaces of kernels included: ${beyond}`)];
+}
+
+function devicePeakBytes(ranks: readonly FinalReport[]): number | undefined {
+  const known = ranks.flatMap(({ memory }) => memory.devicePeakBytes ?? []);
+  return known.length === 0 ? undefined : Math.max(...known);
+}
+
+function restartsText(state: JobState): string {
+  const last = lastCause(state.failures);
+  if (last === undefined) return String(state.restarts);
+  const who = last.rank === undefined ? (last.pod ?? 'a worker') : `rank ${last.rank}`;
+  const why = classSentences[last.class as FailureClass] ?? last.message;
+  return `${state.restarts}; the last one since ${who} ${why}`;
+}
+
+function row(name: string, text: string): string {
+  return `  ${name.padEnd(12)}${text}`;
+}
+
+/** Where to look next, after everything. Terminals open the address of a page, so the pages come last. */
+export function nextSteps(kind: 'start' | 'run', directory: string, results: readonly JobResult[]): string[] {
+  const pages = results.flatMap(({ ranks }) => {
+    const folder = ranks[0]?.model;
+    return folder === undefined ? [] : [`  ${pathToFileURL(join(folder, pageName)).href}`];
+  });
+  const isExplained = results.some(({ ranks }) => ranks[0]?.communication.limits?.causes !== undefined);
+  const volume = kind === 'run' ? sharedVolume : 'volume';
+  return [
+    'Where to look next',
+    `  logs, reports and checkpoints of this run   ${directory}`,
+    `  curves in TensorBoard                       tensorboard --logdir ${join(directory, volume, 'checkpoints')}`,
+    ...(isExplained ? [`  why a step took as long as it did           npx hayate explain ${directory}`] : []),
+    '  a cluster that stays, for kubectl           npx hayate up',
+    '  your own network                            npx hayate help run',
+    ...(pages.length === 0 ? [] : ['', invitations[kind], ...pages]),
+  ];
+}
+
+const invitations = {
+  start: 'Open this in a browser and draw a digit: the network that you have just trained recognizes it',
+  run: 'Open this in a browser to see how it went',
+};
+
+/** The last event of a job in --json. */
+export function finishedEvent(result: JobResult): object {
+  const { state, seconds, ranks } = result;
+  const first = ranks[0];
+  const largest = (of: (report: FinalReport) => number) => (first === undefined ? null : Math.max(...ranks.map(of)));
+  return {
+    event: 'finished',
+    job: state.name,
+    namespace: state.namespace,
+    phase: state.phase,
+    message: result.message,
+    seconds,
+    steps: first?.steps ?? state.report?.step ?? 0,
+    initialWeights: first?.initialWeights ?? null,
+    loss: first?.loss ?? null,
+    accuracy: (first && accuracyOf(first)) ?? null,
+    validation: first?.validation ?? null,
+    best: first?.best ?? null,
+    stoppedEarly: first?.stoppedEarly ?? null,
+    ranks: ranks.map((r) => ({ rank: r.rank, weightsDigest: r.weightsDigest })),
+    communication: {
+      distanceToOptimum: distanceOf(ranks)?.ratio ?? null,
+      bytesByCollective: first?.communication.bytesByCollective ?? {},
+      bucketsByCollective: first?.communication.bucketsByCollective ?? {},
+      exposedSeconds: largest((r) => r.communication.exposedSeconds),
+      reasons: first?.communication.reasons ?? [],
+    },
+    memory: {
+      predictedPeakBytes: largest((r) => r.memory.predictedPeakBytes),
+      measuredPeakBytes: largest((r) => r.memory.measuredPeakBytes),
+      stockPeakBytes: largest((r) => r.memory.stockPeakBytes),
+      devicePeakBytes: devicePeakBytes(ranks) ?? null,
+      plannedReuseBytes: first?.memory.plannedReuseBytes ?? null,
+      measuredReuseBytes: first?.memory.measuredReuseBytes ?? null,
+    },
+    restarts: state.restarts,
+    engine: first?.engine ?? state.report?.engine ?? null,
+    device: first?.device ?? null,
+    precision: first?.precision ?? null,
+  };
+}

@@ -1,0 +1,49 @@
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { type FinalReport, finalReport } from '@hayate/crds/worker-config.ts';
+import { lastLines } from '@hayate/local/kubelet/logs/read-log.ts';
+import { runDirectory, workDirectory } from '@hayate/local/kubelet/pod-process.ts';
+
+/** Final reports that the ranks of a job wrote into its working directory, in order of rank. */
+export function readReports(directory: string, jobUid: string): FinalReport[] {
+  const path = join(workDirectory(runDirectory(directory), jobUid), 'reports');
+  const reports: FinalReport[] = [];
+  for (const file of filesOf(path)) {
+    const report = file.endsWith('.json') ? finalReport.safeParse(jsonOf(join(path, file))) : undefined;
+    if (report?.success) reports.push(report.data);
+  }
+  return reports.sort((a, b) => a.rank - b.rank);
+}
+
+/** Longest piece of a log's line that is printed; the file has it whole. */
+const shownCharacters = 400;
+
+/** The last lines of a pod's log and where the rest is. */
+export function endOfLog(
+  directory: string,
+  namespace: string,
+  pod: string,
+  lines: number,
+): { path: string; lines: string[] } | undefined {
+  const { logs } = runDirectory(directory);
+  const file = filesOf(logs).find((name) => name.startsWith(`${namespace}_${pod}_`) && name.endsWith('.log'));
+  if (file === undefined) return undefined;
+  const path = join(logs, file);
+  return { path, lines: lastLines(path, lines, shownCharacters) };
+}
+
+function filesOf(path: string): string[] {
+  try {
+    return readdirSync(path);
+  } catch {
+    return [];
+  }
+}
+
+function jsonOf(path: string): unknown {
+  try {
+    return JSON.parse(readFileSync(path, 'utf8'));
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,178 @@
+import { dirname, resolve } from 'node:path';
+import { acceleratorOf } from '@hayate/crds/accelerator.ts';
+import { ranksOf } from '@hayate/crds/ranks.ts';
+import { type TrainingJobSpec, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { ProgramData } from '@hayate/worker/data/program-data.ts';
+import { chooseEngine } from '@hayate/worker/engine/choose-engine.ts';
+import { type Engine, EngineError, type EngineSettings } from '@hayate/worker/engine/engine.ts';
+import { isStaged } from '@hayate/worker/engine/install/staged.ts';
+import { openEngine } from '@hayate/worker/engine/open.ts';
+import { failureOf } from '@hayate/worker/errors/classify.ts';
+import { wantsExample } from '@hayate/worker/graph/loss/objective.ts';
+import type { DataContext, TrainingProgram } from '@hayate/worker/program/define.ts';
+import { programDirectory } from '@hayate/worker/program/directory.ts';
+import { loadProgram, moduleFile } from '@hayate/worker/program/load.ts';
+import { parseParameters } from '@hayate/worker/program/parameters.ts';
+import { checkEpochs } from '@hayate/worker/validation/due.ts';
+import { defaultDirectory } from '../command.ts';
+import type { ScalingAsked } from '../link-options.ts';
+import type { Manifest } from '../manifest.ts';
+import { CommandProblem } from '../problem.ts';
+import { predictScaling } from '../scaling/predict.ts';
+import { type CheckedFiles, checkFiles } from './check-read.ts';
+import { figuresOf, type Prediction } from './prediction.ts';
+
+type Env = Readonly<Record<string, string | undefined>>;
+
+export interface PredictOptions {
+  workspaceBytes: number;
+  /** Whether the first batch and the initial weights are checked. */
+  readsData: boolean;
+  /** Where steps are to be predicted too. */
+  scaling?: ScalingAsked | undefined;
+}
+
+/** Called with the part of a program that starts to run, and with undefined when it has returned. */
+export type OnRunning = (part: string | undefined) => void;
+
+export interface Predicted extends CheckedFiles {
+  prediction: Prediction;
+}
+
+/**
+ * Loads a job's program, builds its model and plans a step. Throws a CommandProblem with the reason if that fails.
+ * @param where working directory and environment of a worker
+ */
+export async function predict(
+  job: Manifest,
+  { workspaceBytes, readsData, scaling: asked }: PredictOptions,
+  { cwd, env }: { cwd: string; env: Env },
+  onRunning: OnRunning,
+): Promise<Predicted> {
+  const spec = trainingJobSpec.parse(job.object.spec);
+  const { engine, settings } = await workersEngine(job, spec, env);
+  const { training, workers, memory, communication } = spec;
+  const ranks = ranksOf(workers);
+  const batchSize = training.globalBatchSize / ranks;
+  const directory = programDirectory(env, cwd);
+  try {
+    onRunning('module');
+    const loaded = await loadProgram(training.program, directory);
+    onRunning(undefined);
+    const program = watched(loaded, onRunning);
+    const parameters = parseParameters(program, training.parameters);
+    const context = { parameters, rank: 0, worldSize: ranks, batchSize, seed: training.seed, startStep: 0 };
+    const isRead = wantsExample(program.loss) || program.validation?.everyEpochs !== undefined;
+    if (isRead) onRunning('data');
+    const data = isRead ? await dataOf(loaded, context) : undefined;
+    onRunning(undefined);
+    if (data !== undefined) checkEpochs(program.validation ?? {}, data.samples);
+    const request = {
+      program,
+      example: data?.example,
+      parameters,
+      batchSize,
+      seed: training.seed,
+      recycling: memory.recycling,
+      alone: ranks === 1,
+      ranks: { worldSize: ranks, order: communication.order },
+    };
+    const isOnGpu = settings.device === 'gpu';
+    let files: CheckedFiles = { unread: [] };
+    const checkRead = async (planned: Parameters<typeof checkFiles>[1]) => {
+      const module = moduleFile(training.program, directory);
+      const places = {
+        program: module === undefined ? directory : dirname(module),
+        checkpoints: resolve(cwd, defaultDirectory, 'volume', spec.checkpoint.directory),
+        job: { namespace: job.namespace, uid: '' },
+      };
+      files = await checkFiles({ program: loaded, context, data, places, onRunning }, planned);
+      onRunning(undefined);
+    };
+    const figures = await figuresOf(request, engine, isOnGpu, readsData ? checkRead : undefined);
+    const scaling =
+      asked &&
+      (await predictScaling({
+        asked,
+        request,
+        engine,
+        openData: async () => data ?? (await ProgramData.open(loaded, context)),
+        isOnGpu,
+        communication,
+        ranksPerHost: workers.processesPerWorker,
+      }));
+    const prediction = {
+      name: job.name,
+      namespace: job.namespace,
+      workers: workers.replicas,
+      ranks,
+      batchSize,
+      globalBatchSize: training.globalBatchSize,
+      settings,
+      engine: engine?.name,
+      workspaceBytes,
+      ...figures,
+      ...(scaling && { scaling }),
+    };
+    return { prediction, ...files };
+  } catch (error) {
+    const message =
+      error instanceof CommandProblem
+        ? error.message
+        : failureOf(error, undefined, moduleFile(training.program, directory)).message;
+    throw new CommandProblem('BadInput', `${job.file}: ${message}`, error);
+  } finally {
+    engine?.dispose();
+  }
+}
+
+/** Wraps the functions of a program, to report when they are called and when they have returned. */
+function watched(program: TrainingProgram, onRunning: OnRunning): TrainingProgram {
+  const parts = Object.entries(program).map(([name, part]: [string, unknown]) => {
+    if (typeof part !== 'function') return [name, part];
+    const run = (...args: unknown[]): unknown => {
+      onRunning(name);
+      const returned: unknown = part.apply(program, args);
+      if (returned instanceof Promise) return returned.finally(() => onRunning(undefined));
+      onRunning(undefined);
+      return returned;
+    };
+    // Whether a loss takes weights is seen by its length.
+    return [name, Object.defineProperties(run, { name: { value: part.name }, length: { value: part.length } })];
+  });
+  return Object.fromEntries(parts) as TrainingProgram;
+}
+
+/** The data of a program with its first batch; undefined where it is not on this machine. */
+async function dataOf(
+  program: TrainingProgram,
+  context: Omit<DataContext<unknown>, 'tf'>,
+): Promise<ProgramData | undefined> {
+  try {
+    return await ProgramData.open(program, context);
+  } catch {
+    return undefined;
+  }
+}
+
+/** The engine that a worker of this job would use; undefined if it is not installed on this machine. */
+async function workersEngine(
+  { file }: Manifest,
+  { workers, training }: TrainingJobSpec,
+  env: Env,
+): Promise<{ engine: Engine | undefined; settings: EngineSettings }> {
+  const device = acceleratorOf(workers) === '' ? 'cpu' : 'gpu';
+  const forced = { engine: env['HAYATE_ENGINE'], device: env['HAYATE_DEVICE'] };
+  const choice = chooseEngine(forced, { device, precision: training.precision }, (on) => isStaged(env, on));
+  if (!choice.ok) {
+    if (choice.class === 'engineMissing') return { engine: undefined, settings: choice.settings };
+    throw new CommandProblem('BadInput', `${file}: ${choice.problems.join('; ')}`);
+  }
+  const { settings } = choice;
+  try {
+    return { engine: await openEngine(choice.engine, settings), settings };
+  } catch (error) {
+    if (error instanceof EngineError && error.code === 'engineMissing') return { engine: undefined, settings };
+    throw error;
+  }
+}

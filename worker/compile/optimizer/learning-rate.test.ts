@@ -1,0 +1,33 @@
+import assert from 'node:assert/strict';
+import type { LearningRate } from '../../program/optimizer.ts';
+import { learningRateAt } from './learning-rate.ts';
+
+describe('learningRateAt', () => {
+  const ratesOf = (rate: LearningRate, steps = 8) =>
+    Array.from({ length: steps }, (_, step) => Number(learningRateAt(rate, step, steps).toFixed(4)));
+
+  it('is a number, or what a function returns of the steps done before', () => {
+    assert.deepEqual(ratesOf(0.5, 2), [0.5, 0.5]);
+    assert.deepEqual(
+      ratesOf((step) => 1 / (1 + step), 3),
+      [1, 0.5, 0.3333],
+    );
+  });
+
+  it('rises to its start during the warm-up, and then falls to its end as the decay says', () => {
+    assert.deepEqual(ratesOf({ start: 1, warmUpSteps: 4 }), [0.25, 0.5, 0.75, 1, 1, 1, 1, 1]);
+    const falling = { start: 1, warmUpSteps: 2, decay: 'linear', totalSteps: 6, end: 0.2 } as const;
+    assert.deepEqual(ratesOf(falling), [0.5, 1, 1, 0.8, 0.6, 0.4, 0.2, 0.2]);
+    assert.deepEqual(ratesOf({ start: 1, decay: 'cosine' }, 4), [1, 0.8536, 0.5, 0.1464]);
+    assert.deepEqual(
+      ratesOf({ start: 1, decay: { steps: [2, 5], factor: 0.1 } }, 7),
+      [1, 1, 0.1, 0.1, 0.1, 0.01, 0.01],
+    );
+  });
+
+  it('names the step for which a function returns no rate', () => {
+    for (const returned of [Number.NaN, -1, undefined]) {
+      assert.throws(() => learningRateAt(() => returned as number, 3, 9), /for step 3 it returned (NaN|-1|undefined)/);
+    }
+  });
+});

@@ -1,0 +1,97 @@
+import type { OptimizerStep } from '../../engine/updates.ts';
+import type { Graph } from '../../graph/graph.ts';
+import type { Pass, Passes } from '../../memory/event.ts';
+import type { OptimizerSettings } from '../../program/define.ts';
+import { ProgramError } from '../../program/program-error.ts';
+
+/** The epsilon of TensorFlow.js's optimizers. */
+const usualEpsilon = 1e-7;
+
+/** The passes over a gradient that the optimizer needs. */
+export function passesOf({ kind, clip }: Pick<OptimizerSettings, 'kind' | 'clip'>): Passes {
+  return {
+    all: clip !== undefined && 'globalNorm' in clip ? ['gradientNorm'] : [],
+    own: [
+      ...(clip !== undefined && 'norm' in clip ? (['gradientNorm'] as const) : []),
+      ...(kind === 'lamb' ? (['lambNorms'] as const) : []),
+      'update',
+    ],
+  };
+}
+
+/** What an engine does in each pass of one step. Whether a norm starts anew is decided for each variable. */
+export type Asked = Readonly<Record<Pass, OptimizerStep>>;
+
+/** @param step from 0 */
+export function askedIn(settings: OptimizerSettings, step: number, learningRate: number, decays: boolean): Asked {
+  const updates = Math.floor(step / (settings.accumulateSteps ?? 1));
+  const own = formula(settings, learningRate, updates + 1);
+  const update: OptimizerStep = { ...own, ...clipping(settings), ...(decays && decaying(settings)) };
+  return {
+    update,
+    gradientNorm: { kind: 'gradientNorm', starts: false },
+    lambNorms: update.kind === 'lamb' ? { ...update, kind: 'lambNorms', starts: false } : update,
+  };
+}
+
+function formula(settings: OptimizerSettings, learningRate: number, step: number): OptimizerStep {
+  switch (settings.kind) {
+    case 'sgd':
+      return { kind: 'sgd', learningRate };
+    case 'momentum':
+      return { kind: 'momentum', learningRate, momentum: settings.momentum, nesterov: settings.nesterov ?? false };
+    case 'rmsprop': {
+      const { kind, decay = 0.9, momentum = 0, centered = false, epsilon = usualEpsilon } = settings;
+      return { kind, learningRate, decay, momentum, centered, epsilon };
+    }
+    case 'adagrad':
+      return { kind: 'adagrad', learningRate, epsilon: usualEpsilon };
+    case 'adam':
+    case 'adamw':
+    case 'lamb': {
+      const { kind, beta1 = 0.9, beta2 = 0.999, epsilon = epsilons[kind] } = settings;
+      return { kind: kind === 'lamb' ? kind : 'adam', learningRate, beta1, beta2, epsilon, step };
+    }
+  }
+}
+
+const epsilons = { adam: usualEpsilon, adamw: 1e-8, lamb: 1e-6 } as const;
+
+function clipping({ clip }: OptimizerSettings): { clipValue?: number; clipNorm?: number } {
+  if (clip === undefined) return {};
+  if ('value' in clip) return { clipValue: clip.value };
+  return { clipNorm: 'norm' in clip ? clip.norm : clip.globalNorm };
+}
+
+/** Whether the weight decay is decoupled from the gradient, as in AdamW. */
+const isDecoupled = ({ kind }: OptimizerSettings) => kind === 'adamw' || kind === 'lamb';
+
+function decaying(settings: OptimizerSettings): { l2?: number; weightDecay?: number } {
+  const { weightDecay = isDecoupled(settings) ? 0.01 : 0 } = settings;
+  const rate = typeof weightDecay === 'number' ? weightDecay : weightDecay.rate;
+  if (rate === 0) return {};
+  return isDecoupled(settings) ? { weightDecay: rate } : { l2: rate };
+}
+
+/** Whether weight decay applies to the weight of this name. */
+export function mayDecay({ weightDecay }: OptimizerSettings, name: string): boolean {
+  return typeof weightDecay !== 'object' || !weightDecay.except.some((pattern) => matches(pattern, name));
+}
+
+function matches(pattern: string, name: string): boolean {
+  const escaped = pattern.replaceAll(/[.+?^${}()|[\]\\]/g, '\\$&');
+  return new RegExp(`^${escaped.replaceAll('*', '.*')}$`).test(name);
+}
+
+/** Throws {@link ProgramError} if a name in `weightDecay.except` matches no trained weight. */
+export function checkExceptions({ weightDecay }: OptimizerSettings, { variables }: Pick<Graph, 'variables'>): void {
+  if (typeof weightDecay !== 'object') return;
+  const names = variables.flatMap(({ kind, name }) => (kind === 'trained' ? [name] : []));
+  const useless = weightDecay.except.filter((pattern) => !names.some((name) => matches(pattern, name)));
+  if (useless.length === 0) return;
+  const few = names.length > 8 ? [...names.slice(0, 8), '…'] : names;
+  throw new ProgramError(
+    'badOptimizer',
+    `optimizer returned wrong settings: weightDecay.except has ${useless.join(', ')}, but the trained weights are ${few.join(', ')}`,
+  );
+}

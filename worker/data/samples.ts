@@ -1,0 +1,131 @@
+import { generator } from '../engine/random.ts';
+import { withArrays } from '../graph/example.ts';
+import { dataOf } from '../graph/loss/objective.ts';
+import type { Batch, BatchData, Data, DataContext, Samples, SamplesToRead } from '../program/define.ts';
+import { permutation } from '../program/permutation.ts';
+import { ProgramError, textOf } from '../program/program-error.ts';
+
+/** Whether a program's `data` returned samples, not batches of them. */
+export function isSamples(made: Data): made is Samples | SamplesToRead {
+  return typeof made === 'object' && made !== null && 'samples' in made;
+}
+
+/**
+ * Batches without end. Each pass has every sample once, in a new order that follows from the seed. The global batch
+ * has the same samples for any number of ranks. Throws {@link ProgramError} if the length of an array is not a
+ * multiple of the number of samples.
+ */
+export async function* batchesOfSamples(
+  data: Samples | SamplesToRead,
+  {
+    rank,
+    worldSize,
+    batchSize,
+    seed,
+    startStep,
+  }: Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize' | 'seed' | 'startStep'>,
+): AsyncGenerator<Batch, never, undefined> {
+  const { samples } = data;
+  refuseUneven(data);
+  let pass = -1;
+  let order = new Uint32Array();
+  const sampleAt = (place: number): number => {
+    const wanted = Math.floor(place / samples);
+    if (wanted !== pass) order = permutation(samples, seed, wanted);
+    pass = wanted;
+    return order[place % samples] as number;
+  };
+  for (let step = startStep; ; step++) {
+    const first = (step * worldSize + rank) * batchSize;
+    yield await batchOfSamples(
+      data,
+      Array.from({ length: batchSize }, (_, i) => sampleAt(first + i)),
+      { seed, first },
+    );
+  }
+}
+
+/** Throws {@link ProgramError} if `batch` has parts that nobody would read, such as weights under another name. */
+export function refuseOthers(what: string, batch: object, known: readonly string[] = ['x', 'y', 'weight']): void {
+  const others = Object.keys(batch).filter((name) => !known.includes(name));
+  if (others.length === 0) return;
+  throw new ProgramError('badBatch', `${what} has ${others.join(', ')}; it can have ${known.join(', ')}`);
+}
+
+/**
+ * The samples of these indices, in this order. `first` is the place of the first among all that are read. It decides the
+ * random numbers that `read` gets, so these are the same for any number of ranks and after a restart.
+ */
+export async function batchOfSamples(
+  data: Samples | SamplesToRead,
+  chosen: readonly number[],
+  { seed, first }: { seed: number; first: number },
+): Promise<Batch> {
+  if ('read' in data) {
+    return joined(await Promise.all(chosen.map(async (index, i) => data.read(index, generator(seed, first + i, 1)))));
+  }
+  return withArrays(data, (all) => {
+    const size = all.length / data.samples;
+    const batch = emptyLike(all, size * chosen.length);
+    chosen.forEach((sample, i) => batch.set(all.subarray(sample * size, (sample + 1) * size), i * size));
+    return batch;
+  });
+}
+
+/** Joins batches of one sample. */
+function joined(parts: readonly Batch[]): Batch {
+  const wrong = parts.find((part) => typeof part?.x !== 'object');
+  if (wrong !== undefined) throw new ProgramError('badBatch', `read must return { x, y }, not ${textOf(wrong)}`);
+  for (const part of parts) refuseOthers('what read returns', part);
+  return withArrays(parts[0] as Batch, (first, feed) => {
+    const arrays = parts.map((part) => dataOf(part, feed) ?? emptyLike(first, 0));
+    const all = emptyLike(
+      first,
+      arrays.reduce((sum, { length }) => sum + length, 0),
+    );
+    let filled = 0;
+    for (const array of arrays) {
+      all.set(array, filled);
+      filled += array.length;
+    }
+    return all;
+  });
+}
+
+const emptyLike = (array: BatchData, length: number): BatchData =>
+  array instanceof Int32Array ? new Int32Array(length) : new Float32Array(length);
+
+/** Throws {@link ProgramError} if samples are in lists or tensors. */
+function refuseLists({ x, y, weight }: Samples): void {
+  const isArray = (part: unknown) =>
+    ArrayBuffer.isView(part) ||
+    (typeof part === 'object' && part !== null && Object.values(part).every((each) => ArrayBuffer.isView(each)));
+  const wrong = Object.entries({ x, ...(y !== undefined && { y }), ...(weight !== undefined && { weight }) })
+    .filter(([, part]) => !isArray(part))
+    .map(([name]) => name);
+  if (wrong.length === 0) return;
+  const advice = 'Float32Array.from(list.flat()) makes one of a list, and await tensor.data() of a tensor';
+  throw new ProgramError(
+    'badBatch',
+    `data must return ${wrong.join(' and ')} as a Float32Array or an Int32Array, row by row; ${advice}`,
+  );
+}
+
+function refuseUneven(data: Samples | SamplesToRead): void {
+  const { samples } = data;
+  if (!('read' in data)) refuseOthers('what data returns', data, ['samples', 'x', 'y', 'weight']);
+  const problems: string[] = [];
+  if (!('read' in data)) {
+    refuseLists(data);
+    withArrays(data, (array, { part, name }) => {
+      if (array.length === 0 || array.length % samples !== 0)
+        problems.push(`${part === name ? part : `${part}.${name}`} has ${array.length} numbers`);
+      return array;
+    });
+  }
+  if (Number.isInteger(samples) && samples > 0 && problems.length === 0) return;
+  throw new ProgramError(
+    'badBatch',
+    `data says that there are ${samples} samples, but ${problems.join(', ') || 'that is no count'}`,
+  );
+}

@@ -1,0 +1,98 @@
+import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { EngineName, EngineSettings } from './engine.ts';
+
+/** Environment variables. They override the defaults, but not the job. */
+export interface Forced {
+  /** HAYATE_ENGINE */
+  engine: string | undefined;
+  /** HAYATE_DEVICE */
+  device: string | undefined;
+}
+
+/** What the job says. */
+export interface Asked {
+  device: EngineSettings['device'];
+  precision: WorkerConfig['training']['precision'];
+}
+
+/** The engine with its settings, and why; or all reasons why there is none, with the class of the failure. */
+export type EngineChoice =
+  | { ok: true; engine: EngineName; settings: EngineSettings; why: string }
+  | { ok: false; class: 'configuration'; problems: readonly string[] }
+  /** The native engine with these settings is missing. */
+  | { ok: false; class: 'engineMissing'; settings: EngineSettings; problems: readonly string[] };
+
+const engines: readonly EngineName[] = ['wasm', 'cpu', 'node', 'native'];
+const devices: readonly EngineSettings['device'][] = ['cpu', 'gpu'];
+
+/**
+ * Chooses the engine. On the CPU that is the one in HAYATE_ENGINE, else the native engine if it is installed, else
+ * WASM. On a GPU it is always the native engine: a job that asks for a GPU never computes on the CPU.
+ */
+export function chooseEngine(
+  forced: Forced,
+  asked: Asked,
+  isStaged: (device: EngineSettings['device']) => boolean,
+): EngineChoice {
+  const engine = oneOf(engines, forced.engine);
+  const device = asked.device === 'gpu' ? 'gpu' : (oneOf(devices, forced.device) ?? 'cpu');
+  const problems = [
+    ...unknownProblem('HAYATE_ENGINE', engines, forced.engine),
+    ...unknownProblem('HAYATE_DEVICE', devices, forced.device),
+    ...(device === 'gpu' ? contradictions(forced, asked) : []),
+  ];
+  if (problems.length > 0) return { ok: false, class: 'configuration', problems };
+  const settings: EngineSettings = { device, precision: precisionOf(asked.precision) };
+  if (device === 'gpu') {
+    if (!isStaged('gpu')) return { ok: false, class: 'engineMissing', settings, problems: [notStaged(asked)] };
+    return { ok: true, engine: 'native', settings, why: `${wishOf(asked)} a GPU` };
+  }
+  if (engine !== undefined) return { ok: true, engine, settings, why: 'chosen by HAYATE_ENGINE' };
+  return isStaged('cpu')
+    ? { ok: true, engine: 'native', settings, why: 'installed on this machine' }
+    : { ok: true, engine: 'wasm', settings, why: 'the default' };
+}
+
+/** Environment variables that exclude the GPU that is asked for. */
+function contradictions(forced: Forced, asked: Asked): string[] {
+  const problems: string[] = [];
+  if (forced.device === 'cpu') {
+    problems.push(`HAYATE_DEVICE is cpu, but the job asks for a GPU; unset HAYATE_DEVICE, or ${withoutGpu}`);
+  }
+  if (forced.engine === 'wasm' || forced.engine === 'cpu' || forced.engine === 'node') {
+    const either = asked.device === 'gpu' ? withoutGpu : 'unset HAYATE_DEVICE';
+    problems.push(
+      `HAYATE_ENGINE is ${forced.engine}, which computes on the CPU, but ${wishOf(asked)} a GPU; unset HAYATE_ENGINE, or ${either}`,
+    );
+  }
+  return problems;
+}
+
+const withoutGpu = "set workers.resourceName to '' in the manifest";
+
+function notStaged(asked: Asked): string {
+  const advice = 'run npx hayate native gpu, or use a worker image built with it (npx hayate native doctor says why)';
+  return `${wishOf(asked)} a GPU, and the native engine for GPUs is not installed here; ${advice}`;
+}
+
+function wishOf({ device }: Asked): string {
+  return device === 'gpu' ? 'the job asks for' : 'HAYATE_DEVICE asks for';
+}
+
+function precisionOf(precision: Asked['precision']): EngineSettings['precision'] {
+  switch (precision) {
+    case 'Float32':
+      return 'float32';
+    case 'TF32':
+      return 'tf32';
+  }
+}
+
+function oneOf<T extends string>(words: readonly T[], text: string | undefined): T | undefined {
+  return words.find((word) => word === text);
+}
+
+function unknownProblem(name: string, words: readonly string[], text: string | undefined): string[] {
+  const isKnown = text === undefined || text === '' || words.includes(text);
+  return isKnown ? [] : [`${name}: "${text}" is none of ${words.join(', ')}`];
+}

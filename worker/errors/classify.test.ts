@@ -1,0 +1,201 @@
+import assert from 'node:assert/strict';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { exitCodes, permanentClasses } from '@hayate/crds/exit-codes.ts';
+import { ExchangeError } from '../communication/exchange-error.ts';
+import { buildTraining } from '../compile/build.ts';
+import { EngineError, type EngineErrorCode } from '../engine/engine.ts';
+import { engineErrorOf } from '../engine/native/errors.ts';
+import { openEngine } from '../engine/open.ts';
+import { loadProgram } from '../program/load.ts';
+import { threw } from '../program/program-error.ts';
+import { failureOf, withDoctor } from './classify.ts';
+import type { ComputeFailure } from './ending.ts';
+
+describe('failureOf', () => {
+  let directory: string;
+  before(() => {
+    directory = mkdtempSync(path.join(tmpdir(), 'hayate-failure-'));
+  });
+  after(() => rmSync(directory, { recursive: true }));
+
+  const lines = [
+    `export default {`,
+    `  model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [2], units: 1 })] }),`,
+    `  loss: 'meanSquaredError',`,
+    `  optimizer: () => ({ kind: 'sgd', learningRate: 0.1 }),`,
+    `  data: () => [],`,
+    `};`,
+  ];
+  /** What building a program ends in whose line `at` reads `line`. */
+  const building = async (name: string, at: number, line: string): Promise<ComputeFailure> => {
+    const module = path.join(directory, `${name}.mjs`);
+    writeFileSync(module, lines.with(at - 1, line).join('\n'));
+    const program = await loadProgram({ module }, directory);
+    const request = { program, parameters: {}, batchSize: 2, seed: 1, recycling: true };
+    const error = await buildTraining({ ...request, engine: await openEngine('wasm') }).then(
+      () => assert.fail('it was built'),
+      (thrown: unknown) => thrown,
+    );
+    return failureOf(error, undefined);
+  };
+
+  it('names the line of the program that threw', async () => {
+    const inModel = await building(
+      'model',
+      2,
+      `  model: () => { throw new RangeError('seven layers are too many'); },`,
+    );
+    assert.equal(inModel.class, 'program');
+    assert.match(inModel.message, /seven layers are too many.*model\.mjs:2:\d+/);
+    const inOptimizer = await building('optimizer', 4, `  optimizer: () => { throw new Error('no idea'); },`);
+    assert.match(
+      inOptimizer.message,
+      /optimizer of the training program threw Error: no idea \(at .*optimizer\.mjs:4:\d+\)/,
+    );
+  });
+
+  it('names the line of a program that cannot be read, and none of Node itself', async () => {
+    const loading = async (name: string, text: string): Promise<string> => {
+      writeFileSync(path.join(directory, name), text);
+      const error = await loadProgram({ module: name }, directory).catch((thrown: unknown) => thrown);
+      return failureOf(error, undefined).message;
+    };
+    assert.match(await loading('misspelt.ts', `export const one = 1;\nconst two = ;`), /\(at \/.*misspelt\.ts:2\)$/);
+    assert.match(await loading('absent.ts', `import 'no-such-package';`), /\(at \/.*absent\.ts:1\)$/);
+  });
+
+  it('names the op that reads data while the model is captured', async () => {
+    const failure = await building(
+      'reads',
+      3,
+      `  loss: (tf, y, prediction) => prediction.sub(y).square().mean().add(prediction.dataSync()[0]),`,
+    );
+    assert.equal(failure.class, 'program');
+    assert.equal(failure.reason, 'DataDependent');
+    assert.match(failure.message, /\(at .*reads\.mjs:3:\d+\)$/);
+  });
+
+  it('names the op of a loss or a layer that has no gradient, and one that fails', async () => {
+    const cropped = 'tf.image.cropAndResize(p.reshape([1, 2, 1, 1]), [[0, 0, 1, 1]], [0], [1, 1])';
+    const noGradient = await building(
+      'gradient',
+      3,
+      `  loss: (tf, y, p) => tf.mean(tf.sub(y, ${cropped}.reshape([1]))),`,
+    );
+    assert.match(noGradient.message, /^CropAndResize .* has no gradient; .*\(at .*gradient\.mjs:3:\d+\)$/);
+    const layer = `class Own extends tf.layers.Layer { static className = 'Own'; call([x]) { return tf.matMul(x, x); } }`;
+    const layers = 'tf.layers.dense({ inputShape: [2], units: 3 }), new Own()';
+    const wrong = await building(
+      'own',
+      2,
+      `  model: (tf) => { ${layer} return tf.sequential({ layers: [${layers}] }); },`,
+    );
+    assert.match(wrong.message, /^the layer own_Own\d+: .*matMul.*\(at .*own\.mjs:2:\d+\)$/s);
+  });
+
+  it('says that networks cannot be trained in turn', async () => {
+    const model = 'tf.sequential({ layers: [tf.layers.dense({ inputShape: [2], units: 1 })] })';
+    const several = await building(
+      'several',
+      2,
+      `  model: (tf) => ({ generator: ${model}, discriminator: ${model} }),`,
+    );
+    assert.match(several.message, /trained in turn, as in a GAN, cannot be trained yet: return one model/);
+    const optimizers = await building(
+      'optimizers',
+      4,
+      `  optimizer: () => [1, 2].map(() => ({ kind: 'sgd', learningRate: 1 })),`,
+    );
+    assert.match(
+      optimizers.message,
+      /one for all weights; networks that are trained in turn, .* cannot be trained yet/,
+    );
+  });
+
+  it('names all that is wrong with optimizer settings', async () => {
+    const failure = await building('settings', 4, `  optimizer: () => ({ kind: 'momentum', learningRate: NaN }),`);
+    assert.equal(failure.class, 'program');
+    assert.match(failure.message, /learningRate must be a number of at least 0, not NaN; momentum must be/);
+    assert.match((await building('kind', 4, `  optimizer: () => 'adam',`)).message, /sgd \| momentum \| rmsprop/);
+  });
+
+  it('says in words what a program threw, whatever it was', () => {
+    const untold = new Proxy({}, { get: () => assert.fail('asked for a property') });
+    for (const [thrown, words] of [
+      [null, /data of the training program threw null/],
+      [undefined, /threw undefined/],
+      ['no more data', /threw 'no more data'/],
+      [Symbol('end'), /threw Symbol\(end\)/],
+      [Object.create(null), /threw \[Object: null prototype\]/],
+      [untold, /threw /],
+      [new RangeError('x'.repeat(1e6)), /threw RangeError: x{3000}/],
+    ] as const) {
+      const failure = failureOf(threw('data', thrown), 3);
+      assert.deepEqual([failure.class, failure.step], ['program', 3]);
+      assert.match(failure.message, words);
+      assert.ok(failure.message.length < 5000);
+    }
+  });
+
+  it('keeps the class of what the exchange and the engine report', () => {
+    const lost = failureOf(new ExchangeError('peerLost', 'rank 2 is gone', { blamedRank: 2 }), 7);
+    assert.deepEqual([lost.class, lost.reason, lost.blamedRank, lost.step], ['peerLost', 'PeerLost', 2, 7]);
+    assert.equal(failureOf(new ExchangeError('exchangeTimeout', 'late'), 7).class, 'exchangeTimeout');
+    assert.equal(failureOf(new ExchangeError('corruptFrame', 'flipped'), 7).class, 'peerLost');
+    assert.equal(failureOf(new RangeError('Array buffer allocation failed'), 7).class, 'outOfMemory');
+  });
+
+  it('gives every code of the engine a class, a word and its sentence', () => {
+    const cases: Readonly<Record<EngineErrorCode, readonly [ComputeFailure['class'], string, number]>> = {
+      engineMissing: ['engineMissing', 'EngineMissing', 15],
+      outOfMemory: ['outOfMemory', 'OutOfMemory', 12],
+      kernelMissing: ['program', 'KernelMissing', 3],
+      kernelFailed: ['program', 'KernelFailed', 3],
+    };
+    for (const [code, [kind, reason, exit]] of Object.entries(cases)) {
+      const failure = failureOf(new EngineError(code as EngineErrorCode, `the sentence of ${code}`), 7);
+      assert.deepEqual([failure.class, failure.reason, failure.step], [kind, reason, 7]);
+      assert.equal(failure.message, `the sentence of ${code}`);
+      assert.equal(exitCodes[failure.class], exit);
+    }
+  });
+
+  it('tells a device that was lost, which another start may have again, from a kernel that always fails', () => {
+    const addonError = (code: string) =>
+      Object.assign(new Error('stream: unspecified launch failure'), { code, op: '' });
+    const failed = (code: string) => engineErrorOf('MatMul', addonError(code));
+    const lost = failureOf(failed('INTERNAL'), 7);
+    assert.deepEqual([lost.class, lost.reason, exitCodes[lost.class]], ['deviceFailed', 'KernelFailed', 18]);
+    assert.match(lost.message, /MatMul failed: stream: unspecified launch failure/);
+    assert.ok(!permanentClasses.has(lost.class));
+    assert.equal(failureOf(failed('INVALID_ARGUMENT'), 7).class, 'program');
+    assert.equal(failureOf(failed('RESOURCE_EXHAUSTED'), 7).class, 'outOfMemory');
+    assert.equal(failureOf(new EngineError('kernelFailed', 'x', { retryable: true }), 7).class, 'deviceFailed');
+  });
+
+  it('shows the stack of what nobody foresaw', () => {
+    assert.match(failureOf(new TypeError('x is undefined'), 1).message, /x is undefined[\s\S]*failure\.test\.ts/);
+    assert.match(failureOf('text', 1).message, /text/);
+  });
+});
+
+describe('withDoctor', () => {
+  it('says where to look when a GPU cannot be used, once', () => {
+    const two = new EngineError('engineMissing', '2 GPUs are visible; set CUDA_VISIBLE_DEVICES');
+    const told = withDoctor(two, 'gpu');
+    assert.ok(told instanceof EngineError);
+    assert.match(told.message, /^2 GPUs are visible; set CUDA_VISIBLE_DEVICES; npx hayate native doctor says/);
+    assert.deepEqual([failureOf(told, undefined).class, told.cause], ['engineMissing', two]);
+    assert.equal(withDoctor(told, 'gpu'), told);
+  });
+
+  it('leaves everything else as it was', () => {
+    for (const error of [new EngineError('outOfMemory', 'full'), new TypeError('x'), undefined]) {
+      assert.equal(withDoctor(error, 'gpu'), error);
+    }
+    const missing = new EngineError('engineMissing', 'not installed');
+    assert.equal(withDoctor(missing, 'cpu'), missing);
+  });
+});

@@ -1,0 +1,59 @@
+/** Bytes for people: three digits, binary units. */
+export function formatBytes(bytes: number): string {
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
+  let value = bytes;
+  let unit = 0;
+  while (value >= 1000 && unit < units.length - 1) {
+    value /= 1024;
+    unit++;
+  }
+  return `${unit === 0 ? value : digits(value)} ${units[unit]}`;
+}
+
+/** A span of time for people: `340 µs`, `3.1 ms`, `12.4 s`, `3 min 20 s`, `2 h 5 min`. */
+export function formatSeconds(seconds: number): string {
+  if (seconds === 0) return '0 s';
+  if (seconds < 0.001) return `${Math.round(seconds * 1e6)} µs`;
+  if (seconds < 1) return `${digits(seconds * 1000)} ms`;
+  if (seconds < 60) return `${digits(seconds)} s`;
+  if (seconds < 3600) return `${Math.floor(seconds / 60)} min ${Math.floor(seconds % 60)} s`;
+  return `${Math.floor(seconds / 3600)} h ${Math.floor((seconds % 3600) / 60)} min`;
+}
+
+/** A number with about three digits, without a power of ten. */
+export function digits(value: number): string {
+  const size = Math.abs(value);
+  if (size >= 100) return value.toFixed(0);
+  if (size >= 10) return value.toFixed(1);
+  return value.toFixed(2);
+}
+
+/** What was measured on held-out samples, for people: `loss 0.0712, accuracy 97.8 %`. */
+export function formatMetrics(metrics: Readonly<Record<string, number>>): string {
+  return Object.entries(metrics)
+    .map(([name, value]) => `${name} ${formatMetric(name, value)}`)
+    .join(', ');
+}
+
+/** Whether a metric, such as `accuracy` or `top5Accuracy`, is the share of right answers, from 0 to 1. */
+export function isAccuracy(metric: string): boolean {
+  return /accuracy$/i.test(metric);
+}
+
+/** A metric's value in three digits; accuracy as per cent. */
+export function formatMetric(name: string, value: number): string {
+  return isAccuracy(name) ? formatPercent(value) : String(Number(value.toPrecision(3)));
+}
+
+/** A share as per cent with one decimal: 0.9787 → `97.9 %`. */
+export function formatPercent(share: number): string {
+  return `${(share * 100).toFixed(1)} %`;
+}
+
+const most = 8;
+
+/** 'rank 3', 'ranks 0, 2', or 'ranks 0, 1, 2, 3, 4, 5, 6, 7 and 120 more'. */
+export function rankNames(ranks: readonly number[]): string {
+  const rest = ranks.length > most ? ` and ${ranks.length - most} more` : '';
+  return `${ranks.length === 1 ? 'rank' : 'ranks'} ${ranks.slice(0, most).join(', ')}${rest}`;
+}

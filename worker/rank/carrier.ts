@@ -1,0 +1,108 @@
+import { availableParallelism } from 'node:os';
+import { type SentBytes, sentBytes } from '../communication/device/sent-bytes.ts';
+import { startLanes, usualLanes } from '../communication/lanes.ts';
+import { type ExchangeInputs, sizes } from '../communication/schedule/plan.ts';
+import type { ExchangePlan, LinkConstants } from '../communication/types.ts';
+import type { Built, DeviceIntroduction } from '../compile/summary.ts';
+import type { Introduction } from '../membership/generated/control.ts';
+import type { GradientExchange } from './compute/messages.ts';
+import type { ComputeLink } from './compute-link.ts';
+import { type Context, times } from './context.ts';
+import type { Group } from './group.ts';
+
+/** The result of connecting: what this rank has measured, and the facts about its training, which may have changed. */
+interface Reached {
+  constants: LinkConstants;
+  built: Built;
+}
+
+/** Carries gradients between the ranks. */
+export interface Carrier {
+  readonly introduction: Introduction;
+  /** Goes into the plan of the exchange. */
+  readonly sizes: Pick<ExchangeInputs, 'chunkBytes' | 'computeThreadBytes'>;
+  /** Connects to the ranks with these introductions, and measures the links to them. All ranks call it at the same time. */
+  connect: (ranks: readonly Introduction[]) => Promise<Reached>;
+  /** Prepares the exchange by a plan that all ranks have agreed on. */
+  open: (plan: ExchangePlan) => Promise<GradientExchange>;
+  /** Bytes that this rank has sent in its first `steps` steps since the start. */
+  sentBytes: (steps: number) => Promise<SentBytes>;
+  close: () => Promise<void>;
+}
+
+export interface CarrierOptions {
+  group: Group;
+  compute: ComputeLink;
+  built: Built;
+  onFailure: (error: Error) => void;
+}
+
+/** Uses NCCL if the engine computes on a GPU, else threads of this process. Throws ExchangeError `portInUse`. */
+export async function openCarrier(context: Context, options: CarrierOptions): Promise<Carrier> {
+  const { device } = options.built;
+  return device === undefined ? await openLanes(context, options) : overDevices(context, options, device);
+}
+
+async function openLanes(
+  { config, environment }: Context,
+  { group, built, onFailure }: CarrierOptions,
+): Promise<Carrier> {
+  const lanes = await startLanes({
+    host: environment.podIp,
+    port: config.communication.port + (environment.process ?? 0),
+    lanes: usualLanes(availableParallelism() / config.processesPerWorker),
+    rank: config.rank,
+    worldSize: config.worldSize,
+    ranksPerHost: config.processesPerWorker,
+    fence: { jobUid: config.job.uid, attempt: config.job.attempt },
+    timeoutMs: config.communication.timeoutSeconds * 1000,
+    connectTimeoutMs: times.connectMs,
+    transport: config.communication.transport,
+  });
+  lanes.onFailure(onFailure);
+  let opened: ExchangePlan | undefined;
+  return {
+    introduction: { device: 'cpu', library: '', invitation: new Uint8Array(), lanePorts: lanes.ports },
+    sizes: sizes.cpu,
+    connect: async (ranks) => {
+      const hosts = await group.hosts();
+      await lanes.connect(hosts.map((host, rank) => ({ host, lanePorts: ranks[rank]?.lanePorts ?? [] })));
+      const { name, reason } = lanes.transport;
+      const choices = [...built.choices, `gradients travel by ${name === 'tcp' ? 'TCP' : 'gRPC'}: ${reason}`];
+      return { constants: await lanes.calibrate(), built: { ...built, choices } };
+    },
+    open: async (plan) => {
+      opened = plan;
+      return { kind: 'host', shared: await lanes.open(plan) };
+    },
+    sentBytes: async (steps) => sentBytes(opened, config.rank, steps),
+    close: () => lanes.close(),
+  };
+}
+
+function overDevices(
+  { config, environment, log }: Context,
+  { compute, built }: CarrierOptions,
+  device: DeviceIntroduction,
+): Carrier {
+  let opened: ExchangePlan | undefined;
+  return {
+    introduction: { ...device, lanePorts: [] },
+    sizes: sizes.gpu,
+    connect: async ([rank0]) => {
+      const settings = environment.nccl.length === 0 ? 'no NCCL_ variable is set' : environment.nccl.join(' ');
+      log.info(`${device.device}, ${device.library}: ${settings}; NCCL_DEBUG=INFO says which network is taken`);
+      const { constants, planned } = await compute.connect(
+        (rank0 as Introduction).invitation,
+        config.communication.timeoutSeconds * 1000,
+      );
+      return { constants, built: { ...built, ...planned } };
+    },
+    open: async (plan) => {
+      opened = plan;
+      return { kind: 'device', plan };
+    },
+    sentBytes: async (steps) => sentBytes(opened, config.rank, steps),
+    close: async () => {},
+  };
+}

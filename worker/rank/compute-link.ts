@@ -1,0 +1,134 @@
+import { type MessagePort, Worker } from 'node:worker_threads';
+import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { Convolutions } from '../checkpoint/convolutions.ts';
+import type { TrainingState } from '../checkpoint/state.ts';
+import type { Built } from '../compile/summary.ts';
+import type { EngineName, EngineSettings } from '../engine/engine.ts';
+import { withPlace } from '../program/place.ts';
+import { textOf } from '../program/program-error.ts';
+import type { Verdict } from '../validation/measure.ts';
+import type { Connected, FromCompute, GradientExchange, ToCompute } from './compute/messages.ts';
+import { WorkerError } from './ending.ts';
+
+export type Finished = Extract<FromCompute, { kind: 'finished' }>;
+
+/** What the compute thread reports while it trains. */
+export type Report = Exclude<FromCompute, { kind: 'built' | 'connected' | 'finished' | 'failed' }>;
+
+export interface ComputeHandlers {
+  onReport: (report: Report) => void;
+  /** The thread has failed, or has ended unexpectedly. */
+  onFailure: (error: WorkerError) => void;
+}
+
+/** The main thread's end of the compute thread. */
+export class ComputeLink {
+  readonly #thread: Worker;
+  readonly #handlers: ComputeHandlers;
+  readonly #built = Promise.withResolvers<Built>();
+  readonly #connected = Promise.withResolvers<Connected>();
+  readonly #finished = Promise.withResolvers<Finished>();
+  /** See ExchangeWatch. */
+  readonly #cancelled = new Int32Array(new SharedArrayBuffer(4));
+  #over = false;
+  #training = false;
+  #stopAfter: number | undefined;
+
+  /** @param entry module of the compute thread */
+  constructor(entry: URL, handlers: ComputeHandlers) {
+    this.#handlers = handlers;
+    this.#thread = new Worker(entry, { name: 'compute' });
+    this.#thread.on('message', (message: FromCompute) => this.#onMessage(message));
+    this.#thread.on('error', (error) => this.#crashed(error));
+    this.#thread.on('exit', (code) => this.#exited(code));
+    process.once('exit', this.#cancel);
+  }
+
+  /** @param convolutions how this training computed them before its restart */
+  build(
+    config: WorkerConfig,
+    engine: EngineName,
+    settings: EngineSettings,
+    convolutions?: Convolutions,
+  ): Promise<Built> {
+    this.#post({ kind: 'build', config, engine, settings, convolutions });
+    return this.#built.promise;
+  }
+
+  /**
+   * Connects this rank's GPU to those of all others, which do the same at the same time; see Connected.
+   * @param timeoutMs how long the GPU may wait for others, now and in every step
+   */
+  connect(invitation: Uint8Array, timeoutMs: number): Promise<Connected> {
+    this.#post({ kind: 'connect', invitation, watch: { cancelled: this.#cancelled, timeoutMs } });
+    return this.#connected.promise;
+  }
+
+  /** Trains from `state`; resolves when the compute thread has finished or stopped. */
+  train(state: TrainingState, exchange: GradientExchange): Promise<Finished> {
+    this.#post({ kind: 'start', state, exchange });
+    this.#training = true;
+    if (this.#stopAfter !== undefined) this.stop(this.#stopAfter);
+    return this.#finished.promise;
+  }
+
+  /** Ends training when `afterStep` steps are done; may be called before it starts. */
+  stop(afterStep: number): void {
+    this.#stopAfter = afterStep;
+    if (this.#training) this.#post({ kind: 'stop', afterStep });
+  }
+
+  /** Sends the verdict on the measurements of all ranks. */
+  judged(verdict: Verdict): void {
+    this.#post({ kind: 'judged', verdict });
+  }
+
+  async close(): Promise<void> {
+    this.#over = true;
+    this.#cancel();
+    await this.#thread.terminate();
+  }
+
+  /** Ends every wait of the GPU for other ranks. Before that neither the thread nor the process can end. */
+  readonly #cancel = (): void => {
+    Atomics.store(this.#cancelled, 0, 1);
+  };
+
+  #post(message: ToCompute, transfer: readonly MessagePort[] = []): void {
+    this.#thread.postMessage(message, [...transfer]);
+  }
+
+  #onMessage(message: FromCompute): void {
+    if (message.kind === 'built') this.#built.resolve(message);
+    else if (message.kind === 'connected') this.#connected.resolve(message);
+    else if (message.kind === 'finished') this.#finished.resolve(message);
+    else if (message.kind === 'failed') this.#fail(new WorkerError(message));
+    else this.#handlers.onReport(message);
+  }
+
+  #crashed(cause: unknown): void {
+    const error = cause instanceof Error ? (cause as NodeJS.ErrnoException) : undefined;
+    if (error?.code === 'ERR_WORKER_OUT_OF_MEMORY') {
+      const message = `the compute thread ran out of memory: ${error.message}`;
+      this.#fail(new WorkerError({ class: 'outOfMemory', reason: 'HeapOutOfMemory', message }, { cause }));
+      return;
+    }
+    const placed = withPlace(textOf(cause), cause);
+    // If no line of the program is to blame, the error may be Hayate's, so its stack is kept.
+    const thrown = placed === textOf(cause) ? (error?.stack ?? placed) : placed;
+    const message = `the training program threw ${thrown} where nothing catches it, as in a timer or a promise`;
+    this.#fail(new WorkerError({ class: 'program', reason: 'Uncaught', message }, { cause }));
+  }
+
+  #exited(code: number): void {
+    process.off('exit', this.#cancel);
+    const message = `the training program ended the thread that it runs in, with code ${code}; it must not call process.exit`;
+    this.#fail(new WorkerError({ class: 'program', reason: 'Exited', message }));
+  }
+
+  #fail(error: WorkerError): void {
+    if (this.#over) return;
+    this.#over = true;
+    this.#handlers.onFailure(error);
+  }
+}

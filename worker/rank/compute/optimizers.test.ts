@@ -1,0 +1,159 @@
+import assert from 'node:assert/strict';
+import { env } from 'node:process';
+import type { TrainingState } from '../../checkpoint/state.ts';
+import type { BucketSizes } from '../../communication/schedule/buckets.ts';
+import { buildTraining, type Training } from '../../compile/build.ts';
+import type { Engine } from '../../engine/engine.ts';
+import { stagingProblem } from '../../engine/install/staged.ts';
+import { openEngine } from '../../engine/open.ts';
+import { EmulatedExchange } from '../../engine/testing/emulated-exchange.ts';
+import { tested } from '../../engine/testing/tested.ts';
+import type { OptimizerSettings, TrainingProgram } from '../../program/define.ts';
+import { sumsOfOne } from '../../step/loopback.ts';
+import { runTraining } from '../../step/run.ts';
+import { everything } from '../../step/testing/small-programs.ts';
+import type { FromCompute } from './messages.ts';
+
+const steps = 13;
+const cosine = { start: 0.02, warmUpSteps: 3, decay: 'cosine' } as const;
+const biases = { rate: 0.1, except: ['*/bias', '*/beta'] };
+
+/** Together all kinds, all ways to limit gradients, and all that changes what a step does. */
+const optimizers: Readonly<Record<string, OptimizerSettings>> = {
+  'momentum with decay by steps': {
+    kind: 'momentum',
+    momentum: 0.9,
+    nesterov: true,
+    learningRate: { start: 0.05, decay: { steps: [4, 8], factor: 0.5 } },
+    weightDecay: 0.001,
+  },
+  'centred rmsprop with limited elements': {
+    kind: 'rmsprop',
+    learningRate: 0.005,
+    centered: true,
+    momentum: 0.5,
+    clip: { value: 0.01 },
+  },
+  'adagrad over two steps each': { kind: 'adagrad', learningRate: (step) => 0.1 / (1 + step), accumulateSteps: 2 },
+  'adamw with limited norms': { kind: 'adamw', learningRate: cosine, clip: { norm: 0.1 }, weightDecay: biases },
+  'lamb with one norm for all, over three steps each': {
+    kind: 'lamb',
+    learningRate: cosine,
+    clip: { globalNorm: 0.1 },
+    weightDecay: biases,
+    accumulateSteps: 3,
+  },
+};
+
+/** Batch normalisation, dropout and constraints. */
+const programOf = (settings: OptimizerSettings): TrainingProgram => ({
+  ...everything,
+  optimizer: () => settings,
+  model: (tf) =>
+    tf.sequential({
+      layers: [
+        tf.layers.conv2d({ inputShape: [6, 6, 1], filters: 4, kernelSize: 3, kernelConstraint: 'nonNeg' }),
+        tf.layers.batchNormalization({}),
+        tf.layers.flatten(),
+        tf.layers.dropout({ rate: 0.2 }),
+        tf.layers.dense({ units: 3, kernelConstraint: tf.constraints.maxNorm({ maxValue: 0.5, axis: 0 }) }),
+      ],
+    }),
+});
+
+interface Run {
+  state: TrainingState;
+  snapshots: readonly TrainingState[];
+}
+
+async function run(training: Training, state = training.initial): Promise<Run> {
+  const snapshots: TrainingState[] = [];
+  const warnings: string[] = [];
+  const finished = await runTraining({
+    training,
+    sums: sumsOfOne(training),
+    state,
+    rank: 0,
+    worldSize: 1,
+    steps,
+    checkpointEverySteps: 5,
+    clock: () => performance.now(),
+    post: (message: FromCompute) => {
+      if (message.kind === 'snapshot') snapshots.push(message.state);
+      if (message.kind === 'step' && message.warning !== undefined) warnings.push(message.warning);
+    },
+    stopAfter: () => undefined,
+  });
+  assert.deepEqual(warnings, []);
+  assert.ok(finished.measuredPeakBytes <= training.plan.peak.bytes);
+  return { state: finished.state, snapshots };
+}
+
+const bits = ({ tensors }: TrainingState) =>
+  new Map(
+    tensors.map(({ name, data }) => [name, Buffer.from(data.buffer, data.byteOffset, data.byteLength).toString('hex')]),
+  );
+
+for (const name of ['wasm', 'native'] as const) {
+  describe(`trainings on the engine ${name}`, () => {
+    let engine: Engine;
+    before(async function () {
+      const problem = name === 'native' ? stagingProblem(env, tested.device) : undefined;
+      if (problem !== undefined) {
+        console.log(`      left out: ${problem}`);
+        this.skip();
+      }
+      engine = await openEngine(name, name === 'native' ? tested : undefined);
+    });
+
+    const build = (settings: OptimizerSettings, changes: { alone?: boolean; bucketSizes?: BucketSizes } = {}) =>
+      buildTraining({
+        program: programOf(settings),
+        parameters: {},
+        batchSize: 8,
+        seed: 7,
+        recycling: true,
+        engine,
+        ...changes,
+      });
+
+    for (const [optimizer, settings] of Object.entries(optimizers)) {
+      it(`go on from a checkpoint as if nothing had been, by ${optimizer}`, async () => {
+        const whole = await run(await build(settings));
+        const { accumulateSteps = 1 } = settings;
+        const first = Math.ceil(5 / accumulateSteps) * accumulateSteps;
+        assert.deepEqual(whole.snapshots.map(({ step }) => step)[0], first);
+        for (const snapshot of whole.snapshots) {
+          const resumed = await run(await build(settings), snapshot);
+          assert.deepEqual(bits(resumed.state), bits(whole.state));
+        }
+        assert.equal(engine.liveBytes(), 0);
+      });
+
+      it(`come to the same bits alone as with sums, wherever these are, by ${optimizer}`, async () => {
+        const near = engine;
+        const expected = bits((await run(await build(settings))).state);
+        assert.deepEqual(bits((await run(await build(settings, { alone: true }))).state), expected);
+        if (near.exchange !== undefined) return; // a GPU's own sums were the first
+        const group = new EmulatedExchange(1);
+        engine = group.attach(near, 0);
+        const training = await build(settings);
+        group.buckets = training.buckets;
+        const { state } = await run(training);
+        engine = near;
+        assert.deepEqual(bits(state), expected);
+        assert.equal(engine.liveBytes(), 0);
+      });
+    }
+
+    it('keep weights within the constraints of their layers', async () => {
+      const { state } = await run(await build({ kind: 'sgd', learningRate: 0.5 }));
+      const dataOf = (wanted: string) => [...(state.tensors.find(({ name: own }) => own === wanted)?.data ?? [])];
+      const filter = dataOf('conv2d1/kernel');
+      assert.ok(filter.some((weight) => weight > 0) && filter.every((weight) => weight >= 0), filter.join(' '));
+      const kernel = dataOf('dense1/kernel');
+      const norms = [0, 1, 2].map((unit) => Math.hypot(...kernel.filter((_, at) => at % 3 === unit)));
+      assert.ok(Math.max(...norms) > 0.49 && Math.max(...norms) < 0.5001, norms.join(' '));
+    });
+  });
+}

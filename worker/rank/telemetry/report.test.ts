@@ -1,0 +1,27 @@
+import assert from 'node:assert/strict';
+import { planBuckets } from '../../communication/schedule/buckets.ts';
+import { planExchange } from '../../communication/schedule/plan.ts';
+import { limitsOf } from './report.ts';
+
+const mib = 2 ** 20;
+const buckets = planBuckets([{ index: 0, layer: 1, elements: mib / 4 }], { bucketBytes: mib });
+/** 1 MiB/s and 50 ms. */
+const constants = { alphaSeconds: 0.05, overheadSeconds: 0, betaSecondsPerByte: 1 / mib, gammaSecondsPerByte: 0 };
+const trained = { steps: 10, seconds: 35 };
+
+function limits(worldSize: number, work = [{ forwardSeconds: 0.25, backwardSeconds: 0.75, gradientBytes: mib }]) {
+  const plan = planExchange({ buckets, worldSize, constants, order: 'Priority', algorithm: 'GatherSum' });
+  return limitsOf({ built: { work }, agreed: { plan, constants }, trained, exposedSeconds: 15 });
+}
+
+describe('limitsOf', () => {
+  it('adds to what a rank has computed what cannot be hidden, with and without latency', () => {
+    // 20 s in 10 steps; the only layer's 1 MiB go out after its backward pass, and its forward pass needs them.
+    assert.deepEqual(limits(2), { shortestStepSeconds: 3, predictedStepSeconds: 3.05 });
+  });
+
+  it('is unknown where nothing is exchanged', () => {
+    assert.equal(limits(1), undefined);
+    assert.equal(limitsOf({ trained, exposedSeconds: 0 }), undefined);
+  });
+});

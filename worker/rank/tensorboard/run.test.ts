@@ -1,0 +1,112 @@
+import assert from 'node:assert/strict';
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { disk, type Storage } from '../../checkpoint/directory.ts';
+import type { StepDone } from '../../step/messages.ts';
+import { Event } from './generated/event.ts';
+import { TensorBoardRun } from './run.ts';
+
+const stepDone = (step: number): StepDone => ({
+  kind: 'step',
+  step,
+  loss: 0,
+  learningRate: 0.1,
+  seconds: 0.5,
+  dataSeconds: 0,
+  exposedSeconds: 0.25,
+  measuredPeakBytes: 0,
+});
+
+function eventsIn(file: string): Event[] {
+  const bytes = readFileSync(file);
+  const events: Event[] = [];
+  for (let at = 0; at < bytes.length; ) {
+    const length = Number(bytes.readBigUInt64LE(at));
+    events.push(Event.decode(bytes.subarray(at + 12, at + 12 + length)));
+    at += length + 16;
+  }
+  return events;
+}
+
+describe("a training's files for TensorBoard", () => {
+  let directory: string;
+  let failures: string[];
+  beforeEach(() => {
+    directory = mkdtempSync(path.join(tmpdir(), 'hayate-board-'));
+    failures = [];
+  });
+  afterEach(() => rmSync(directory, { recursive: true }));
+
+  const open = (steps: number, storage: Storage = disk, uid = 'a') =>
+    new TensorBoardRun({
+      config: {
+        job: { uid, namespace: 'team', name: 'net', attempt: 1 },
+        training: { steps, globalBatchSize: 8 } as never,
+      },
+      directory,
+      step: 0,
+      now: () => new Date('2026-01-01'),
+      storage,
+      onFailure: (message) => failures.push(message),
+    });
+  const stepsIn = (folder: string) =>
+    readdirSync(path.join(directory, folder))
+      .filter((name) => name.includes('tfevents'))
+      .flatMap((name) => eventsIn(path.join(directory, folder, name)))
+      .flatMap(({ summary, step }) => (summary === undefined ? [] : [step]));
+
+  it('have every step of a short training, and at most ten thousand of a long one, with the last', async () => {
+    const short = open(3);
+    for (const step of [1, 2, 3]) short.stepped(stepDone(step));
+    await short.close();
+    assert.deepEqual(stepsIn('team/net'), [1, 2, 3]);
+    const long = open(25_000, disk, 'b');
+    for (let step = 1; step <= 25_000; step++) long.stepped(stepDone(step));
+    await long.close();
+    const kept = stepsIn('team/net.2');
+    assert.deepEqual([kept.length, kept[0], kept[1], kept.at(-1)], [8334, 3, 6, 25_000]);
+  });
+
+  it('keep earlier jobs of the same name apart', async () => {
+    for (const uid of ['a', 'b', 'a', 'c']) await open(3, disk, uid).close();
+    const found = readdirSync(path.join(directory, 'team'), { recursive: true }) as string[];
+    const files = found.filter((name) => name.includes('tfevents')).sort();
+    assert.deepEqual(files, [
+      'net.2/events.out.tfevents.000001.b',
+      'net.3/events.out.tfevents.000001.c',
+      'net/events.out.tfevents.000001.a',
+      'net/events.out.tfevents.000002.a',
+    ]);
+  });
+
+  it('have no gap after a disk was full for a while, which is said once', async () => {
+    let room = 150;
+    const full = Object.assign(new Error('no space left'), { code: 'ENOSPC' });
+    const small: Storage = {
+      ...disk,
+      async open(file, flags, mode) {
+        const handle = await disk.open(file, flags, mode);
+        const write = handle.write.bind(handle) as (...args: unknown[]) => Promise<{ bytesWritten: number }>;
+        const limited = async (bytes: Uint8Array, at: number, length: number, place: number) => {
+          if (place >= room) throw full;
+          return await write(bytes, at, Math.min(length, room - place), place);
+        };
+        return Object.assign(handle, { write: limited });
+      },
+    };
+    const run = open(9, small);
+    const turn = () => new Promise((resolve) => setTimeout(resolve, 5));
+    for (let step = 1; step <= 8; step++) {
+      run.stepped(stepDone(step));
+      await turn();
+    }
+    while (failures.length === 0) await turn();
+    room = Infinity;
+    run.stepped(stepDone(9));
+    await run.close();
+    assert.deepEqual(stepsIn('team/net'), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    assert.equal(failures.length, 1);
+    assert.match(failures[0] ?? '', /could not write curves for TensorBoard in .*: the disk is full; free space/);
+  });
+});

@@ -1,0 +1,165 @@
+import type { TrainingState } from '../checkpoint/state.ts';
+import { peakBytes } from '../compile/build.ts';
+import { wantedBy } from '../data/batch.ts';
+import type { PreparedBatch } from '../data/queue.ts';
+import type { RecordedStep } from '../timeline/recorded-step.ts';
+import { Recordings } from '../timeline/recordings.ts';
+import { afterStep } from './after-step.ts';
+import { Constraints } from './constraints.ts';
+import { Deviations } from './deviations.ts';
+import { LateData } from './late-data.ts';
+import type { Finished, RunRequest } from './messages.ts';
+import { StepReader } from './readers.ts';
+import type { StepContext } from './step-context.ts';
+import { StepEnd, type StepUnderway } from './step-end.ts';
+import { trainStep } from './train-step.ts';
+import { watchedStep, watchReuse } from './watch-reuse.ts';
+import { openLedger, Weights } from './weights.ts';
+
+/**
+ * Owns the weights of one rank and the state that spans steps. Steps overlap in two ways: the optimizer update of step
+ * N runs during the forward pass of step N + 1, and a GPU receives step N + 1 before the host reads the loss of step N.
+ * The pipeline is drained before validation, before a checkpoint and at the end.
+ */
+export class Trainer {
+  readonly weights: Weights;
+  readonly context: StepContext;
+  readonly #request: RunRequest;
+  readonly #batches: AsyncIterator<PreparedBatch>;
+  readonly #losses: StepReader;
+  readonly #constraints: Constraints;
+  readonly #ends: StepEnd;
+  readonly #recordings: Recordings | undefined;
+  readonly #lateData = new LateData();
+  #completedSteps: number;
+  /** The gradients of the last step have not been applied yet. */
+  #hasPendingUpdate = false;
+  /** The step whose loss has not been read from the device yet. */
+  #inFlight: StepUnderway | undefined;
+  #stop: Pick<Finished, 'stopped' | 'stoppedEarly'> | undefined;
+
+  constructor(request: RunRequest) {
+    const { training, sums, state, rank, worldSize, steps, clock, post } = request;
+    const { graph } = training;
+    const { engine, seed, batchSize } = training.request;
+    const weights = new Weights(engine, graph.variables, training.optimizer, worldSize, state, steps);
+    const ledger = openLedger(engine, graph, weights);
+    this.#request = request;
+    this.#completedSteps = state.step;
+    this.weights = weights;
+    this.#losses = new StepReader(engine);
+    const context = { graph, engine, sums, ledger, optimizer: weights, reader: this.#losses.read, seed, rank };
+    this.#constraints = new Constraints(training, weights, context);
+    this.context = { ...context, constrain: (variable, step) => this.#constraints.apply(variable, step) };
+    const deviations = new Deviations(graph, peakBytes(training), ledger);
+    this.#ends = new StepEnd({ training, sums, weights, on: this.context, deviations, clock, post });
+    this.#recordings = openRecordings(request);
+    const shard = { rank, worldSize, batchSize, seed, startStep: state.step, steps };
+    this.#batches = training.data.training(wantedBy(graph), shard);
+    engine.trim?.();
+    engine.resetPeak();
+  }
+
+  get completedSteps(): number {
+    return this.#completedSteps;
+  }
+
+  shouldContinue(): boolean {
+    return this.#completedSteps < this.#request.steps && this.#stop === undefined;
+  }
+
+  /** Ends the loop: by early stopping if a reason is given, otherwise because a stop was requested. */
+  stop(earlyStoppingReason?: string): void {
+    this.#stop = { stopped: earlyStoppingReason === undefined, stoppedEarly: earlyStoppingReason };
+  }
+
+  /** Trains on the next batch and returns what is due. If anything is, the weights are up to date. */
+  async step(isValidationDue?: (step: number) => boolean): Promise<{ validation: boolean; checkpoint: boolean }> {
+    const { training, steps, checkpointEverySteps, stopAfter } = this.#request;
+    const { accumulateSteps = 1 } = training.optimizer;
+    const step = this.#completedSteps + 1;
+    const accumulates = step % accumulateSteps !== 0 && step < steps;
+
+    const { feeds, ...timing } = await this.#nextBatch();
+    const current = { step, ...timing, ...this.#forwardBackward(feeds, accumulates) };
+    this.#completedSteps = step;
+    this.#reportInFlight();
+    this.#inFlight = current;
+
+    const isMeasuringDue = isValidationDue?.(step) === true;
+    const position = { step, steps, accumulates, accumulateSteps, checkpointEverySteps, isMeasuringDue };
+    const { isStopped, isMeasured, isSaved, isDrained } = afterStep({ ...position, stopAfter: stopAfter() });
+    if (isStopped) this.stop();
+    this.#recordings?.ended(step, isDrained || accumulates);
+    if (isDrained) current.exposedSeconds += trainStep(training.plan.drain, this.context, [], step).exposedSeconds;
+    this.#hasPendingUpdate = !isDrained && !accumulates;
+    const { transfers } = this.context.engine;
+    if (isDrained || (transfers?.arrived(current.loss?.transfer ?? 0) ?? true)) this.#reportInFlight();
+    return { validation: isMeasured && !isStopped, checkpoint: isSaved };
+  }
+
+  /** Copies weights and optimizer state to the host. The pipeline must be drained. */
+  snapshot(): TrainingState {
+    const state = this.weights.save(this.#completedSteps);
+    // Checked after the copy: an all-reduce that fails during it leaves invalid weights.
+    this.context.sums.check();
+    this.weights.check(this.#completedSteps - 1);
+    const convolutions = this.#request.training.layout?.convolutions;
+    return convolutions === undefined ? state : { ...state, convolutions };
+  }
+
+  /** Takes the final snapshot and frees device memory. */
+  async finish(): Promise<Finished> {
+    const { graph, engine, ledger } = this.context;
+    await this.#batches.return?.();
+    const measuredPeakBytes = engine.peakBytes();
+    const state = this.snapshot();
+    for (const { value } of graph.constants) ledger.release(value);
+    this.#constraints.free();
+    this.#losses.close();
+    this.weights.free();
+    return { kind: 'finished', state, loss: this.#ends.loss, stopped: false, ...this.#stop, measuredPeakBytes };
+  }
+
+  async #nextBatch() {
+    const { clock, post } = this.#request;
+    const startedMs = clock();
+    const { feeds } = (await this.#batches.next()).value as PreparedBatch;
+    const readyMs = clock();
+    const warning = this.#lateData.ready(startedMs, readyMs);
+    if (warning !== undefined) post({ kind: 'warning', message: warning });
+    return { feeds, startedMs, dataSeconds: (readyMs - startedMs) / 1000 };
+  }
+
+  #forwardBackward(feeds: PreparedBatch['feeds'], accumulates: boolean) {
+    const { training, state } = this.#request;
+    const step = this.#completedSteps;
+    const variants = accumulates ? (training.plan.accumulating ?? training.plan) : training.plan;
+    const schedule = this.#hasPendingUpdate ? variants.steady : variants.first;
+    const measureReuse = step === state.step + watchedStep ? watchReuse(this.context, schedule) : undefined;
+    const recorder = this.#recordings?.recorderOf(step + 1);
+    const { exposedSeconds, read } = trainStep(schedule, this.context, feeds, step, recorder);
+    const reuse = measureReuse?.();
+    this.#losses.next();
+    return { exposedSeconds, loss: read[0], reuse };
+  }
+
+  #reportInFlight(): void {
+    if (this.#inFlight === undefined) return;
+    this.#ends.end(this.#inFlight, this.#hasPendingUpdate ? this.#completedSteps : undefined);
+    this.#inFlight = undefined;
+  }
+}
+
+/** Rank 0 records some of its steps, unless it trains alone. */
+function openRecordings({ training, sums, state, rank, worldSize, post }: RunRequest): Recordings | undefined {
+  if (rank > 0 || worldSize === 1) return undefined;
+  const options = {
+    graph: training.graph,
+    bucketLayers: training.buckets.map(({ layer }) => layer),
+    transferOf: (bucket: number) => sums.transferOf(bucket),
+    onRecorded: (recorded: RecordedStep) => post({ kind: 'recorded', recorded }),
+    clock: sums.clock,
+  };
+  return new Recordings(options, state.step);
+}

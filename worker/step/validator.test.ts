@@ -1,0 +1,140 @@
+import assert from 'node:assert/strict';
+import { buildTraining, peakBytes } from '../compile/build.ts';
+import type { Engine } from '../engine/engine.ts';
+import { openEngine } from '../engine/open.ts';
+import { defineTraining, type TrainingProgram } from '../program/define.ts';
+import { everything } from './testing/small-programs.ts';
+import { bits, postedOf, type TrainedAlone, trainAlone } from './testing/train-alone.ts';
+
+describe('a training with held-out samples', () => {
+  let engine: Engine;
+  beforeEach(async () => {
+    engine = await openEngine('wasm');
+  });
+
+  const build = (program: TrainingProgram, batchSize: number, changes: { alone?: boolean } = {}) =>
+    buildTraining({ program, parameters: {}, batchSize, seed: 7, recycling: true, engine, ...changes });
+
+  const everyFour = { ...everything, validation: { ...everything.validation!, everySteps: 4 } };
+
+  it('measures held-out samples on the way without a trace in the weights', async () => {
+    const { validation: _, ...unmeasured } = everything;
+    const undisturbed = await trainAlone(await build(unmeasured, 8));
+    const found: unknown[] = [];
+    for (const alone of [false, true]) {
+      const result = await trainAlone(await build(everyFour, 8, { alone }));
+      assert.deepEqual(bits(result.finished.state), bits(undisturbed.finished.state));
+      assert.deepEqual(
+        postedOf(result, 'step').flatMap(({ warning }) => warning ?? []),
+        [],
+      );
+      assert.equal(engine.liveBytes(), 0);
+      found.push(result.measured);
+    }
+    assert.deepEqual(
+      (found[0] as TrainedAlone['measured']).map(({ step }) => step),
+      [4, 8, 12],
+    );
+    assert.deepEqual(found[0], found[1]);
+  });
+
+  it('needs exactly the bytes that are planned for a measurement, where that needs more than a step', async () => {
+    const wide = defineTraining({
+      ...everything,
+      model: (tf) =>
+        tf.sequential({
+          layers: [
+            tf.layers.flatten({ inputShape: [6, 6, 1] }),
+            tf.layers.dense({ units: 20, trainable: false }),
+            tf.layers.dense({ units: 3 }),
+          ],
+        }),
+      optimizer: () => ({ kind: 'sgd', learningRate: 0.1 }),
+      validation: {
+        ...everything.validation!,
+        metrics: [{ far: (tf, _, prediction) => tf.mean(tf.square(tf.tile(prediction, [1, 1000]))) }],
+      },
+    });
+    const training = await build(wide, 8);
+    assert.ok(peakBytes(training) > training.plan.peak.bytes);
+    assert.equal(training.validation?.measuring.shared.size, 2);
+    const { finished } = await trainAlone(training);
+    assert.equal(finished.measuredPeakBytes, peakBytes(training));
+  });
+
+  it('leaves a measurement to the training that is resumed there, if it is asked to stop before', async () => {
+    const undisturbed = await trainAlone(await build(everyFour, 8));
+    const training = await build(everyFour, 8);
+    const stopped = await trainAlone(training, { stopAfter: () => 6 });
+    assert.deepEqual([stopped.finished.state.step, stopped.measured], [4, []]);
+    const resumed = await trainAlone(training, { state: stopped.finished.state });
+    assert.deepEqual(resumed.measured, undisturbed.measured);
+  });
+
+  it('ends where the ranks agree on that, and posts the best model before', async () => {
+    const verdicts = [{ isBest: true }, { isBest: false, ending: 'enough' }];
+    const result = await trainAlone(await build(everyFour, 8), { judge: async () => verdicts.shift() });
+    const { state, stopped, stoppedEarly } = result.finished;
+    assert.deepEqual([state.step, stopped, stoppedEarly], [8, false, 'enough']);
+    assert.deepEqual(
+      postedOf(result, 'best').map((message) => message.state.step),
+      [4],
+    );
+  });
+
+  it('measures a last batch that is smaller, also by a loss of the program', async () => {
+    const own = defineTraining({
+      ...everything,
+      loss: (tf, y, prediction) => tf.losses.softmaxCrossEntropy(tf.oneHot(y, 3), prediction),
+      validation: { data: () => ({ samples: 11, x: new Float32Array(11 * 36), y: new Int32Array(11) }) },
+    });
+    const training = await build(own, 8);
+    // As the thread does that reads the data of workers.
+    const { data } = training;
+    const source: typeof data = {
+      example: data.example && { ...data.example, x: new Float32Array() },
+      samples: data.samples,
+      training: (...all) => data.training(...all),
+      heldOut: (...all) => data.heldOut(...all),
+    };
+    const { measured } = await trainAlone({ ...training, data: source });
+    assert.equal(measured.length, 1);
+  });
+
+  it('is refused where there are none, before the first step', async () => {
+    const none = { ...everything, validation: { data: () => [] } };
+    const posted: unknown[] = [];
+    const training = await build(none, 8);
+    await assert.rejects(
+      trainAlone(training, { post: (message) => posted.push(message) }),
+      /validation\.data has no samples/,
+    );
+    assert.deepEqual(posted, []);
+  });
+
+  it('is refused where they make a metric NaN', async () => {
+    const broken = () => [{ x: new Float32Array(36).fill(Number.NaN), y: new Int32Array(1) }];
+    const training = await build({ ...everything, validation: { data: broken, everySteps: 1 } }, 8);
+    await assert.rejects(trainAlone(training), /loss on held-out samples is NaN or infinite; check validation\.data/);
+  });
+
+  it('tells somebody that they do not end', async () => {
+    const endless = function* () {
+      for (;;) yield { x: new Float32Array(36), y: new Int32Array(1) };
+    };
+    const warnings: string[] = [];
+    let nowMs = 0;
+    const post = (message: { kind: string; message?: string }) => {
+      if (message.kind === 'warning') warnings.push(message.message ?? '');
+    };
+    await trainAlone(await build({ ...everything, validation: { data: endless, everySteps: 4 } }, 8), {
+      post,
+      clock: () => (nowMs += 1000),
+      stopAfter: () => (warnings.length > 0 ? 1 : undefined),
+    });
+    assert.match(
+      warnings.join(),
+      /^\d+ held-out samples were measured in 60 s, and more follow; validation\.data must end$/,
+    );
+  });
+});

@@ -1,0 +1,47 @@
+import { measuredAfter } from '../validation/due.ts';
+import { Measurer } from './evaluate.ts';
+import type { RunRequest } from './messages.ts';
+import type { Trainer } from './trainer.ts';
+
+/** Validation, best-model tracking and early stopping for one rank. */
+export interface Validator {
+  /** Checks the validation data before the first step, and repeats a validation that a restart may have interrupted. */
+  begin: () => Promise<void>;
+  isDue: (step: number) => boolean;
+  /** Evaluates this rank's shard, waits for the group's decision, and stops the trainer if the group stops. */
+  run: () => Promise<void>;
+  close: () => Promise<void>;
+}
+
+/** Returns undefined if the program has no validation data or the request disables validation. */
+export function openValidator(
+  { training, rank, worldSize, steps, judge, clock, post, stopAfter }: RunRequest,
+  trainer: Trainer,
+): Validator | undefined {
+  const { validation, request, data, optimizer } = training;
+  const options = request.program.validation;
+  if (validation === undefined || options === undefined || judge === undefined) return undefined;
+  const warn = (message: string) => post({ kind: 'warning', message });
+  const { accumulateSteps = 1 } = optimizer;
+  const globalBatchSize = request.batchSize * worldSize;
+  const { weights, context: on } = trainer;
+  const measurer = new Measurer({ training, measuring: validation.measuring, weights, on, worldSize, clock, warn });
+  const isDue = measuredAfter(options, { steps, globalBatchSize, samples: data.samples, accumulateSteps });
+  // With a single validation, the final model is also the best one.
+  const savesBest = rank === 0 && (options.everySteps !== undefined || options.everyEpochs !== undefined);
+
+  const run = async () => {
+    const step = trainer.completedSteps;
+    // A stop request does not cancel the final validation.
+    const measures = await measurer.measure(() => step < steps && stopAfter() !== undefined);
+    const verdict = measures && (await judge({ step, measures }));
+    if (verdict === undefined) return trainer.stop();
+    if (verdict.isBest && savesBest) post({ kind: 'best', state: trainer.snapshot() });
+    if (step < steps && verdict.ending !== undefined) trainer.stop(verdict.ending);
+  };
+  const begin = async () => {
+    await measurer.begin();
+    if (trainer.completedSteps > 0 && isDue(trainer.completedSteps)) await run();
+  };
+  return { begin, isDue, run, close: () => measurer.close() };
+}
