@@ -111,6 +111,12 @@ const workers = z
   .meta(cel(noIdleGpus, gpuForEachProcess, extendedResource))
   .describe('The group of worker pods.');
 
+const stepsOrEpochs: CelRule = {
+  rule: 'has(self.steps) != has(self.epochs)',
+  message: 'give exactly one of steps and epochs',
+  fieldPath: '.steps',
+};
+
 const training = z
   .object({
     program,
@@ -125,7 +131,14 @@ const training = z
       .describe(
         'Samples in one step, over all workers. Must be a multiple of workers.replicas × workers.processesPerWorker.',
       ),
-    steps: z.int32().min(1).describe('Number of training steps.'),
+    steps: z.int32().min(1).optional().describe('Number of training steps. Give exactly one of steps and epochs.'),
+    epochs: z
+      .int32()
+      .min(1)
+      .optional()
+      .describe(
+        'Number of passes over the training data, whose size the program must declare. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.',
+      ),
     seed: z.int32().min(0).default(42).describe('Decides the initial weights, the order of the data and dropout.'),
     precision: z
       .enum(['Float32', 'TF32'])
@@ -134,6 +147,12 @@ const training = z
         'Float32 computes in float32 throughout. TF32 rounds the factors of matrix products and convolutions to 10 bits of mantissa instead of 23 and sums the products in float32, for speed; everything else, weights and gradients too, stays float32. TF32 needs workers.resourceName and a GPU of the Ampere generation or newer.',
       ),
   })
+  .refine((t) => (t.steps === undefined) !== (t.epochs === undefined), {
+    message: stepsOrEpochs.message,
+    path: ['steps'],
+    when: ({ value }) => z.looseObject({}).safeParse(value).success,
+  })
+  .meta(cel(stepsOrEpochs))
   .describe('What is trained.');
 
 const memory = z

@@ -11,7 +11,7 @@ const columns: PrinterColumn[] = [
     description: 'Workers that are ready, of those wanted.',
   },
   { name: 'Step', type: 'integer', jsonPath: '.status.progress.step', description: 'Training steps done.' },
-  { name: 'Of', type: 'integer', jsonPath: '.spec.training.steps', description: 'Training steps in all.' },
+  { name: 'Of', type: 'integer', jsonPath: '.status.progress.totalSteps', description: 'Training steps in all.' },
   {
     name: 'Restarts',
     type: 'integer',

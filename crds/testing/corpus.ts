@@ -129,6 +129,7 @@ export const good: readonly Sample[] = [
       spec: { workers: { processesPerWorker: 8, resourceName: 'amd.com/gpu' } },
     }),
   },
+  { what: 'epochs instead of steps', manifest: spec({ training: { steps: undefined, epochs: 3 } }) },
   { what: 'no GPU, said as a limit', manifest: container({ resources: { limits: { 'nvidia.com/gpu': 0 } } }) },
   {
     what: 'an environment variable',
@@ -175,6 +176,13 @@ export const bad: readonly Sample[] = [
   { what: 'no workers section', manifest: spec({ workers: undefined }), field: 'spec.workers' },
   { what: 'no spec', manifest: manifest({ spec: undefined }), field: 'spec' },
   { what: 'a spec of another type', manifest: manifest({ spec: 'x' }), field: 'spec' },
+  { what: 'steps and epochs', manifest: spec({ training: { epochs: 2 } }), field: 'spec.training.steps' },
+  {
+    what: 'neither steps nor epochs',
+    manifest: spec({ training: { steps: undefined } }),
+    field: 'spec.training.steps',
+  },
+  { what: 'zero epochs', manifest: spec({ training: { steps: undefined, epochs: 0 } }), field: 'spec.training.epochs' },
   { what: 'negative steps', manifest: spec({ training: { steps: -1 } }), field: 'spec.training.steps' },
   {
     what: 'steps beyond 32 bits',

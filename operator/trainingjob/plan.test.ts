@@ -37,6 +37,18 @@ describe('planJob', () => {
     assert.equal(running(), 'the worker finished 3 steps');
   });
 
+  it('reports the epochs that a job has finished', () => {
+    const training = { program: { builtin: 'mnist' }, globalBatchSize: 12, epochs: 2 };
+    const world = new SimulatedWorld(specOf({ workers: { replicas: 1 }, training }));
+    world.reconcile();
+    world.end('vgg-w0-a1', 0);
+    world.reconcile();
+    assert.equal(
+      world.status.conditions?.find(({ type }) => type === 'Succeeded')?.message,
+      'the worker finished 2 epochs',
+    );
+  });
+
   it('runs a job that asks for GPUs from the image for them, unless its template names one', () => {
     const gpu = { replicas: 1, resourceName: 'nvidia.com/gpu' };
     const template = { spec: { containers: [{ name: 'worker', image: 'mine:2' }] } };

@@ -21,7 +21,7 @@ export interface Described {
   layers: readonly DescribedLayer[];
   /** `own` stands for losses that a program writes itself. */
   loss: LossName | 'own';
-  lossSettings?: Omit<LossSettings, 'of'>;
+  lossSettings?: Omit<LossSettings, 'fn'>;
   /** The samples have weights. */
   isWeighted?: boolean;
   /** Another output, of what the last layer gets, with a loss of its own. */

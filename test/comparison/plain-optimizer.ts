@@ -30,7 +30,9 @@ export function plainOptimizer(
     const { weightDecay = decay } = settings;
     const rateOf = (name: string) => {
       if (typeof weightDecay === 'number') return weightDecay;
-      return weightDecay.except.some((pattern) => name.includes(pattern.replaceAll('*', ''))) ? 0 : weightDecay.rate;
+      return (weightDecay.except ?? []).some((pattern) => name.includes(pattern.replaceAll('*', '')))
+        ? 0
+        : weightDecay.rate;
     };
     const common = norm(all.map(({ gradient }) => gradient));
     const gradients = all.map(({ name, variable, gradient }) => {

@@ -28,8 +28,8 @@ export function programOf(described: Described): TrainingProgram {
 
 function lossOf({ loss, lossSettings, second }: Described): Loss {
   const of = loss === 'own' ? ownLoss : loss;
-  const main = lossSettings === undefined ? of : { of, ...lossSettings };
-  return second === undefined ? main : { main, second: { of: second.loss, weight: second.weight } };
+  const main = lossSettings === undefined ? of : { fn: of, ...lossSettings };
+  return second === undefined ? main : { main, second: { fn: second.loss, weight: second.weight } };
 }
 
 /** Two batches of different sizes, if a batch has more than one sample. */

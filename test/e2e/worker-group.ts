@@ -27,6 +27,7 @@ export interface GroupSetting {
   attempt?: number;
   jobUid?: string;
   steps?: number;
+  epochs?: number;
   everySteps?: number;
   program?: WorkerConfig['training']['program'];
   parameters?: Record<string, unknown>;
@@ -178,7 +179,14 @@ export class WorkerRig {
       processesPerWorker,
       peers: range(worldSize / processesPerWorker).map((worker) => `job-w${worker}.job.default.svc:29600`),
       device,
-      training: { program, parameters, globalBatchSize, steps, seed: 42, precision },
+      training: {
+        program,
+        parameters,
+        globalBatchSize,
+        ...(setting.epochs === undefined ? { steps } : { epochs: setting.epochs }),
+        seed: 42,
+        precision,
+      },
       communication: { order: 'Priority', algorithm, transport: 'Auto', port: 29_600, timeoutSeconds },
       memory: { recycling: true },
       checkpoint: { everySteps, keep: 2, directory: checkpointDirectory, ...checkpoint },

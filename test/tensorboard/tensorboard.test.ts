@@ -38,9 +38,10 @@ describe('TensorBoard', () => {
   /** Trains from `step` to `end`, with a validation every fourth step. `loss`: what is added to the number of a step. */
   async function train(step: number, end: number, loss: number): Promise<void> {
     const run = new TensorBoardRun({
+      steps: 12,
       config: {
         job: { uid: 'u', namespace: 'team', name: 'net', attempt: 1 },
-        training: { steps: 12, globalBatchSize: 8 } as never,
+        training: { globalBatchSize: 8 } as never,
       },
       directory,
       step,

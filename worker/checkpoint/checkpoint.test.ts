@@ -86,7 +86,7 @@ describe('checkpoint format', () => {
     flipped[flipped.length - 2]! ^= 4;
     assert.equal(await reason(flipped), 'flipped bits in tensor scale');
     assert.equal(await reason(await encode(state(7), 'job-b')), 'it belongs to another job (job-b)');
-    assert.equal(await reason(await encode(state(101))), 'it is of step 101, beyond training.steps 100');
+    assert.equal(await reason(await encode(state(101))), "it is of step 101, beyond the job's 100 steps");
     const other = { ...state(0), tensors: [{ name: 'conv/kernel', shape: [2, 5], data: new Float32Array(10) }] };
     assert.match(
       await reason(bytes, { ...wanted, initial: other }),

@@ -140,7 +140,7 @@ export function maxBytes(initial: TrainingState): number {
 /** Why a checkpoint does not belong to this training; undefined if it does. */
 function foreign({ jobUid, step }: Layout, wanted: Wanted): string | undefined {
   if (jobUid !== wanted.jobUid) return `it belongs to another job (${jobUid})`;
-  return step > wanted.steps ? `it is of step ${step}, beyond training.steps ${wanted.steps}` : undefined;
+  return step > wanted.steps ? `it is of step ${step}, beyond the job's ${wanted.steps} steps` : undefined;
 }
 
 type Named = Pick<StateTensor, 'name' | 'shape'>;

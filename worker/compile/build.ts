@@ -188,6 +188,7 @@ export async function describeTraining(training: Training): Promise<Built> {
     engine: request.engine.name,
     layers: graph.layerCount,
     parameters: parameterCount(graph),
+    datasetSize: training.data.samples,
     ...((optimizer.accumulateSteps ?? 1) === 1 && { work: layersOf(graph, 1) }),
   };
 }

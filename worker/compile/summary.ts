@@ -27,6 +27,8 @@ export interface Built extends Planned {
   engine: EngineName;
   layers: number;
   parameters: number;
+  /** Training samples of all ranks, if the program declares their number. */
+  datasetSize?: number | undefined;
   /** Seconds that each layer takes of a step of one second. Absent if gradients are accumulated over several steps. */
   work?: readonly Layer[];
   /** Set where GPUs exchange gradients among themselves. */

@@ -125,4 +125,19 @@ describe("a program's data", () => {
       await assert.rejects(labelsOf(data), expected);
     }
   });
+
+  it('takes the size that a stream declares, and reads the same batches', async () => {
+    const batches = () =>
+      numbers.map((label) => ({ x: Float32Array.from(sampleOf(label).xs), y: Int32Array.of(label) }));
+    for (const stream of [singles, batches]) {
+      const sized = (size = 10) => Object.assign(stream(), { samples: size });
+      assert.equal((await open(stream)).samples, undefined);
+      assert.equal((await open(() => sized())).samples, 10);
+      assert.deepEqual(await labelsOf(() => sized(), { batchSize: 1 }), await labelsOf(stream, { batchSize: 1 }));
+      await assert.rejects(
+        open(() => sized(0)),
+        /declares 0 samples/,
+      );
+    }
+  });
 });

@@ -7,7 +7,7 @@ import { batchesOf, feedsOf, type Wanted } from './batch.ts';
 import { elementsOf, isDataset } from './elements.ts';
 import type { PreparedBatch } from './queue.ts';
 import { batchesOfRows, perSample, repeated, rowsOf, shuffled, wantedOf } from './rows.ts';
-import { batchesOfSamples, batchOfSamples, isSamples } from './samples.ts';
+import { batchesOfSamples, batchOfSamples, datasetSize, isSamples } from './samples.ts';
 import type { DataSource, Place, Span } from './source.ts';
 
 type Context = Omit<DataContext<unknown>, 'tf'>;
@@ -34,7 +34,7 @@ export class ProgramData implements DataSource {
     this.#context = context;
     this.#made = made;
     this.example = example;
-    this.samples = isSamples(made) ? made.samples : undefined;
+    this.samples = datasetSize(made);
     this.#opened = example && rest && { first: example, rest };
   }
 

@@ -7,7 +7,15 @@ import { ProgramError, textOf } from '../program/program-error.ts';
 
 /** Whether a program's `data` returned samples, not batches of them. */
 export function isSamples(made: Data): made is Samples | SamplesToRead {
-  return typeof made === 'object' && made !== null && 'samples' in made;
+  const streamKeys = [Symbol.iterator, Symbol.asyncIterator, 'iterator'];
+  return typeof made === 'object' && made !== null && 'samples' in made && !streamKeys.some((key) => key in made);
+}
+
+/** The number of samples per epoch, if the data declares it. Throws {@link ProgramError} if it is invalid. */
+export function datasetSize(data: Data): number | undefined {
+  const { samples: size } = data as Partial<Samples>;
+  if (size === undefined || (Number.isInteger(size) && size > 0)) return size;
+  throw new ProgramError('badBatch', `data declares ${textOf(size)} samples; that must be a positive integer`);
 }
 
 /**

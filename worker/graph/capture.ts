@@ -3,7 +3,7 @@ import { withoutHints } from '../engine/capture/quiet.ts';
 import { generator, withRandom } from '../engine/random.ts';
 import type { DType } from '../engine/tensor.ts';
 import { type LayersModel, type Tensor, tf } from '../engine/tf.ts';
-import type { LossName } from '../program/define.ts';
+import type { BuiltinLoss } from '../program/loss-names.ts';
 import { type Constraint, constraintGraph } from './constraint.ts';
 import { type DescribedModel, describeModel } from './describe-model.ts';
 import { distributionOf } from './distribution.ts';
@@ -104,9 +104,9 @@ export async function captureMeasuring<P>(request: ForwardRequest<P>): Promise<M
         name,
         prediction: predictions[output] as Tensor,
         y: yOf(objective, fed, output, name),
-        loss: objective.terms.find((term) => term.output === output)?.of,
-        scoreFor: (of: LossName) => {
-          const asked = { terms: [{ of, output, y: undefined }], targets: [] };
+        loss: objective.terms.find((term) => term.output === output)?.fn,
+        scoreFor: (fn: BuiltinLoss) => {
+          const asked = { terms: [{ fn, output, y: undefined }], targets: [] };
           return scoresOf(recording, predictions, asked)[output] as Tensor;
         },
       }));

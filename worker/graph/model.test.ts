@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { shapeBackends } from '../engine/capture/capture-backend.ts';
+import { tf as tfjs } from '../engine/tf.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { buildModel } from './model.ts';
 
@@ -56,5 +57,20 @@ describe('buildModel', () => {
       /is stateful/,
     );
     await build((tf) => tf.sequential({ layers: [tf.layers.lstm({ batchInputShape, units: 1 })] }));
+  });
+
+  it('gives advice if model returns no usable LayersModel', async () => {
+    const dense = () => tfjs.layers.dense({ inputShape: [1], units: 1 });
+    const cases: [() => unknown, RegExp][] = [
+      [() => undefined, /add a return statement/],
+      [dense, /not layers; return tf.sequential/],
+      [() => [dense()], /not layers; return tf.sequential/],
+      [() => ({ layers: [dense()] }), /not layers; return tf.sequential/],
+      [() => dense().apply(tfjs.input({ shape: [1] })), /return tf.model\(\{ inputs, outputs/],
+      [() => ({ model: tfjs.sequential() }), /return the model itself/],
+      [() => ({ forward: dense }), /subclass of tf.layers.Layer/],
+      [() => tfjs.sequential([dense()] as never), /has no layers; write/],
+    ];
+    for (const [model, advice] of cases) await assert.rejects(build(model as never), advice);
   });
 });

@@ -36,23 +36,9 @@ export function exampleFor<P>({ example, batchSize }: CaptureRequest<P>, model: 
  */
 export async function buildModel<P>({ program, parameters, seed }: CaptureRequest<P>): Promise<LayersModel> {
   const model = await withoutHints(() => withRandomUntil(generator(seed), () => program.model(tf, parameters)));
-  if (!(model instanceof tf.LayersModel)) {
-    const returned: unknown = model;
-    const several = typeof returned === 'object' && returned !== null ? Object.values(returned) : [];
-    if (several.some((each) => each instanceof tf.LayersModel)) {
-      throw new GraphError(
-        'unsupported',
-        'model returned several models; networks that are trained in turn, as in a GAN, cannot be trained yet: return one model, with an output for each loss',
-      );
-    }
-    if (typeof (returned as { getWeights?: unknown } | null)?.getWeights === 'function') {
-      throw new GraphError(
-        'modelFailed',
-        'the model was made by another copy of TensorFlow.js; write model: (tf) => … and make it with that tf',
-      );
-    }
-    throw new GraphError('modelFailed', `model must return what tf.sequential or tf.model makes, not ${textOf(model)}`);
-  }
+  if (!(model instanceof tf.LayersModel)) throw notAModel(model);
+  if (model.layers.length === 0)
+    throw new GraphError('modelFailed', 'the model has no layers; write tf.sequential({ layers: [ … ] })');
   if (model.inputs.some((input) => input.shape.slice(1).includes(null))) {
     throw new GraphError(
       'unsupported',
@@ -75,6 +61,30 @@ export async function buildModel<P>({ program, parameters, seed }: CaptureReques
     );
   }
   return model;
+}
+
+function notAModel(returned: unknown): GraphError {
+  const parts = typeof returned === 'object' && returned !== null ? Object.values(returned) : [];
+  if (parts.filter((each) => each instanceof tf.LayersModel).length > 1) {
+    return new GraphError(
+      'unsupported',
+      'model returned several models; networks that are trained in turn, as in a GAN, cannot be trained yet: return one model, with an output for each loss',
+    );
+  }
+  const wrong = (what: string) =>
+    new GraphError('modelFailed', `model must return what tf.sequential or tf.model makes, not ${what}`);
+  if (returned === undefined) return wrong('undefined; add a return statement');
+  if (returned instanceof tf.SymbolicTensor) return wrong("a layer's output; return tf.model({ inputs, outputs })");
+  if (parts.some((each) => each instanceof tf.LayersModel))
+    return wrong('an object that holds it; return the model itself');
+  if ([returned, ...parts].flat().some((each) => each instanceof tf.layers.Layer))
+    return wrong('layers; return tf.sequential({ layers: [ … ] })');
+  if (typeof (returned as { getWeights?: unknown } | null)?.getWeights !== 'function')
+    return wrong(`${textOf(returned)}; put custom ops into a subclass of tf.layers.Layer`);
+  return new GraphError(
+    'modelFailed',
+    'the model was made by another copy of TensorFlow.js; write model: (tf) => … and make it with that tf',
+  );
 }
 
 /** Names and shapes of the model's outputs. */

@@ -1,14 +1,16 @@
 import assert from 'node:assert/strict';
-import { validationProblems } from './check-validation.ts';
+import { validationSchema } from './check-validation.ts';
+import { optionProblems } from './options.ts';
 
+const validationProblems = (validation: unknown) => optionProblems(validationSchema, validation, 'validation');
 const data = () => [];
 const problemsOf = (more: object) => validationProblems({ data, ...more }).join('; ');
 
-describe('validationProblems', () => {
+describe('validationSchema', () => {
   it('finds nothing wrong with names, functions, and lists by output', () => {
     const mine = () => undefined;
     assert.equal(
-      problemsOf({ metrics: ['accuracy', 'top3Accuracy', 'huber', { mine }], everySteps: 2, patience: 3 }),
+      problemsOf({ metrics: ['accuracy', 'top3Accuracy', 'huber', 'mae', { mine }], everySteps: 2, patience: 3 }),
       '',
     );
     assert.equal(problemsOf({ metrics: { size: ['meanAbsoluteError', { mine }] }, everyEpochs: 1, minDelta: 0.1 }), '');
@@ -17,8 +19,8 @@ describe('validationProblems', () => {
 
   it('says which metrics there are, and which one was meant', () => {
     assert.match(
-      problemsOf({ metrics: ['mae', 'accuracy', 'mean_squared_error', 'auc'] }),
-      /has mae \(did you mean meanAbsoluteError\?\), mean_squared_error \(did you mean meanSquaredError\?\), auc; there are accuracy, /,
+      problemsOf({ metrics: ['f1', 'accuracy', 'mean_square_error', 'auc'] }),
+      /has f1 \(did you mean f1Score\?\), mean_square_error \(did you mean meanSquaredError\?\), auc; there are accuracy, /,
     );
     assert.match(problemsOf({ metrics: ['sparse_categorical_accuracy'] }), /did you mean accuracy\?/);
     assert.match(problemsOf({ metrics: ['acuracy'] }), /did you mean accuracy\?/);
@@ -40,13 +42,13 @@ describe('validationProblems', () => {
     const problems = validationProblems(wrong).join('; ');
     for (const part of [
       /data must be a function/,
-      /everySteps must be a whole number/,
+      /everySteps must be an integer/,
       /everySteps and everyEpochs; leave one/,
       /patience must be/,
       /monitor must be/,
       /mode must be min or max/,
       /minDelta must be/,
-      /no setting every; it has data, everySteps/,
+      /no option every; it has data, everySteps/,
     ])
       assert.match(problems, part);
     assert.match(problemsOf({ patience: 3 }), /patience needs everySteps or everyEpochs/);

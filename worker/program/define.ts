@@ -1,6 +1,7 @@
 import type { z } from 'zod';
 import type { DataTf } from '../engine/data-tf.ts';
 import type { LayersModel, Tensor, Tf } from '../engine/tf.ts';
+import type { BuiltinLoss, KerasLossName } from './loss-names.ts';
 import type { OptimizerSettings } from './optimizer.ts';
 
 export type { OptimizerSettings, Tensor };
@@ -11,23 +12,7 @@ export type { OptimizerSettings, Tensor };
  * of the prediction; for `sparseSoftmaxCrossEntropy` it has the indices of the classes. The other losses are those of
  * the same name in Keras, except `huber` (with a delta of 1) and `cosineDistance`, which are those of `tf.losses`.
  */
-export type LossName =
-  | 'softmaxCrossEntropy'
-  | 'sparseSoftmaxCrossEntropy'
-  | 'sigmoidCrossEntropy'
-  | 'meanSquaredError'
-  | 'meanAbsoluteError'
-  | 'meanAbsolutePercentageError'
-  | 'meanSquaredLogarithmicError'
-  | 'huber'
-  | 'logCosh'
-  | 'hinge'
-  | 'squaredHinge'
-  | 'categoricalHinge'
-  | 'kullbackLeiblerDivergence'
-  | 'poisson'
-  | 'cosineProximity'
-  | 'cosineDistance';
+export type LossName = BuiltinLoss | KerasLossName;
 
 /**
  * Returns the loss as a scalar, the mean over the batch. It is written with tf ops and must not read data. `y` has the
@@ -44,7 +29,8 @@ export type LossFunction<Y = Tensor, Prediction = Tensor> = (
 
 /** A loss with settings. */
 export interface LossSettings {
-  of: LossName | LossFunction;
+  fn: LossName | LossFunction;
+  fromLogits?: boolean;
   /** Factor of this loss in the sum of all outputs' losses; 1 by default. */
   weight?: number;
   /** For cross entropies: the share of each label that is spread evenly over all classes, from 0 to 1. */
@@ -61,6 +47,7 @@ export type Loss<Y = Tensor, Prediction = Tensor> =
   | LossName
   | LossFunction<Y, Prediction>
   | LossSettings
+  | readonly (LossName | LossFunction | LossSettings)[]
   | Readonly<Record<string, LossName | LossFunction | LossSettings>>;
 
 /**

@@ -93,8 +93,8 @@ describe('loadProgram', () => {
       /model must be a function/,
       /loss must be one of softmaxCrossEntropy/,
       /optimizer must be a function: \(\) => \(\{ kind: 'adam', learningRate: 0\.001 \}\)/,
-      /epochs is not part of a training program; the manifest has training\.steps/,
-      /validation must be \{ data: …, metrics/,
+      /the program has no option epochs; the manifest has training\.steps/,
+      /validation must be \{ data, everySteps, everyEpochs, metrics/,
       /parameters must be a zod schema/,
     );
     await refused(write('none.mjs', 'export const x = 1;'), 'notAProgram', /no default export/);

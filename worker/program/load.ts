@@ -1,10 +1,12 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { z } from 'zod';
 import { withoutHints } from '../engine/capture/quiet.ts';
-import { lossProblems } from './check-loss.ts';
-import { validationProblems } from './check-validation.ts';
+import { lossSchema } from './check-loss.ts';
+import { validationSchema } from './check-validation.ts';
 import type { TrainingProgram } from './define.ts';
+import { callable, isRecord, matching, optionProblems, options } from './options.ts';
 import { adviceOnPath, ProgramError, textOf } from './program-error.ts';
 import { provideToPrograms } from './resolve.ts';
 
@@ -98,44 +100,37 @@ function problemsOf(program: unknown): string[] {
       `its default export is ${program === null ? 'null' : `a ${typeof program}`}; it must be defineTraining({ … })`,
     ];
   }
-  const { parameters, model, initialWeights, loss, optimizer, data, validation, ...others } = program as Record<
-    string,
-    unknown
-  >;
-  const problems: string[] = [];
-  if (
-    typeof (parameters as { safeParse?: unknown } | undefined)?.safeParse !== 'function' &&
-    parameters !== undefined
-  ) {
-    problems.push('parameters must be a zod schema');
-  }
-  for (const [name, value] of Object.entries({ model, optimizer, data })) {
-    if (typeof value !== 'function') problems.push(`${name} must be a function: ${functions[name as 'model']}`);
-  }
-  if (!['undefined', 'string', 'function'].includes(typeof initialWeights)) {
-    problems.push('initialWeights must be the URL or the path of a file, job:NAME, or a function that returns one');
-  }
-  problems.push(...lossProblems(loss));
-  problems.push(...validationProblems(validation));
-  for (const name of Object.keys(others)) problems.push(`${name} is not part of a training program${adviceFor(name)}`);
-  return problems;
+  return optionProblems(programSchema, program);
 }
 
-const functions = {
-  model: '(tf) => tf.sequential(…)',
-  optimizer: "() => ({ kind: 'adam', learningRate: 0.001 })",
-  data: '() => ({ samples, x, y })',
-};
+const programSchema = options(
+  {
+    // Not instanceof: a program may bring its own copy of zod.
+    parameters: matching((value) => isRecord(value) && 'safeParse' in value, 'must be a zod schema').optional(),
+    model: callable('must be a function: (tf) => tf.sequential(…)'),
+    optimizer: callable("must be a function: () => ({ kind: 'adam', learningRate: 0.001 })"),
+    data: callable('must be a function: () => ({ samples, x, y })'),
+    initialWeights: z
+      .union(
+        [z.string(), z.function()],
+        'must be the URL or the path of a file, job:NAME, or a function that returns one',
+      )
+      .optional(),
+    loss: lossSchema,
+    validation: validationSchema,
+  },
+  { subject: 'the program', advice: adviceFor },
+);
 
 /** Says where a setting belongs that people often write at the top. */
-function adviceFor(name: string): string {
+function adviceFor(name: string): string | undefined {
   if (name === 'classWeights' || name === 'classWeight')
-    return "; write loss: { of: 'softmaxCrossEntropy', classWeights: { 0: 1, 1: 5 } }";
-  if (name === 'sampleWeights' || name === 'sampleWeight') return '; batches have them: yield { x, y, weight }';
+    return "write loss: { fn: 'softmaxCrossEntropy', classWeights: { 0: 1, 1: 5 } }";
+  if (name === 'sampleWeights' || name === 'sampleWeight') return 'batches have them: yield { x, y, weight }';
   if (name === 'epochs' || name === 'steps' || name === 'batchSize')
-    return '; the manifest has training.steps and training.globalBatchSize';
+    return 'the manifest has training.steps, training.epochs and training.globalBatchSize';
   if (name === 'callbacks' || name === 'earlyStopping' || name === 'patience')
-    return '; validation: { data: …, everySteps: 50, patience: 3 } stops early and keeps the best model';
-  if (name === 'evaluate' || name === 'metrics') return "; write validation: { data: …, metrics: ['accuracy'] }";
-  return '';
+    return 'validation: { data: …, everySteps: 50, patience: 3 } stops early and keeps the best model';
+  if (name === 'evaluate' || name === 'metrics') return "write validation: { data: …, metrics: ['accuracy'] }";
+  return undefined;
 }

@@ -22,7 +22,7 @@ export type Clip = { value: number } | { norm: number } | { globalNorm: number }
 /**
  * `except` has the names of weights that do not decay, such as `dense1/bias`. In these `*` stands for any characters.
  */
-export type WeightDecay = number | { rate: number; except: readonly string[] };
+export type WeightDecay = number | { rate: number; except?: readonly string[] };
 
 interface SharedSettings {
   learningRate: LearningRate;

@@ -8,6 +8,7 @@ import type { TrainingState } from '../checkpoint/state.ts';
 import { planExchange } from '../communication/schedule/plan.ts';
 import type { ExchangePlan, LinkConstants } from '../communication/types.ts';
 import type { Built } from '../compile/summary.ts';
+import { totalSteps } from '../data/epochs.ts';
 import type { Carrier } from './carrier.ts';
 import type { GradientExchange } from './compute/messages.ts';
 import type { Context } from './context.ts';
@@ -20,6 +21,8 @@ import type { Saver } from './saver.ts';
 /** What all ranks have agreed on before the first step. */
 export interface Agreed {
   built: Built;
+  /** training.steps, or what training.epochs amounts to. */
+  steps: number;
   plan: ExchangePlan;
   constants: LinkConstants;
   exchange: GradientExchange;
@@ -52,13 +55,14 @@ export async function rendezvous(
   const plan = planExchange({ buckets, worldSize, ranksPerHost, constants, order, algorithm, ...carrier.sizes });
   const exchange = await carrier.open(plan);
 
-  const wanted = { jobUid: config.job.uid, initial: built.initial, steps: config.training.steps };
-  const { state: found, outcome, unusable, isBorrowed, history } = await restore(context, built.initial);
+  const steps = totalSteps(config.training, built.datasetSize);
+  const wanted = { jobUid: config.job.uid, initial: built.initial, steps };
+  const { state: found, outcome, unusable, isBorrowed, history } = await restore(context, built.initial, steps);
   const first = found === built.initial ? await firstState(context, built) : { state: found };
   const { state: own, initialWeights } = first;
   saver?.distrust(unusable);
   saver?.describe(built.model, own.frozen);
-  if (own.step < config.training.steps) await saver?.checkRoom(own);
+  if (own.step < steps) await saver?.checkRoom(own);
   if (isBorrowed === true) saver?.save(own, history);
   const digests = await digestState(own);
   coordinator?.offerState(encodeCheckpoint(config.job.uid, own, digests.tensors));
@@ -66,6 +70,7 @@ export async function rendezvous(
     plan: [
       { name: 'the training program', digest: sha256(context.program) },
       { name: 'the training settings', digest: trainingDigest(config) },
+      { name: 'the number of steps', digest: sha256({ steps }) },
       { name: 'the graph and its memory plan', digest: built.planHash },
       { name: 'the exchange plan', digest: sha256(plan) },
     ],
@@ -73,7 +78,7 @@ export async function rendezvous(
     stateDigest: digests.state,
     finished: outcome !== undefined,
   });
-  const common = { built, plan, constants, exchange, isFinished: start.finished };
+  const common = { built, steps, plan, constants, exchange, isFinished: start.finished };
   if (!start.fetching.includes(config.rank)) return { ...common, state: own, outcome, history, initialWeights };
 
   log.info(`takes rank 0's state of step ${start.step}: its own differs`);

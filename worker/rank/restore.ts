@@ -36,13 +36,13 @@ export interface Restored {
  * checkpoint.resumeFrom, else `initial`. Rank 0 decides for all ranks: it throws a WorkerError if the checkpoint does not fit
  * the program or the model, or if resumeFrom leads to none. Other ranks then receive rank 0's state if theirs differs.
  */
-export async function restore(context: Context, initial: TrainingState): Promise<Restored> {
+export async function restore(context: Context, initial: TrainingState, steps: number): Promise<Restored> {
   const { config, log } = context;
-  const own = await look(context, initial, config.job.uid);
+  const own = await look(context, initial, steps, config.job.uid);
   const unusable = own.skipped.map(({ file }) => file);
   const { resumeFrom } = config.checkpoint;
   const isOwn = own.newest !== undefined || resumeFrom === undefined;
-  const found = isOwn ? own : await lookAtEarlier(context, initial, resumeFrom);
+  const found = isOwn ? own : await lookAtEarlier(context, initial, steps, resumeFrom);
   const isAccepted = config.checkpoint.acceptChangedProgram === true;
   const changes = found.newest === undefined ? [] : changesBetween(found.newest.program, context.program);
   const outcome = isOwn ? await outcomeOf(config, found) : undefined;
@@ -93,19 +93,20 @@ export function trainingDigest(config: WorkerConfig): string {
   return createHash('sha256').update(JSON.stringify(config.training)).digest('hex');
 }
 
-async function look(context: Context, initial: TrainingState, jobUid: string): Promise<Found> {
-  const wanted = { jobUid, initial, steps: context.config.training.steps };
+async function look(context: Context, initial: TrainingState, steps: number, jobUid: string): Promise<Found> {
+  const wanted = { jobUid, initial, steps };
   const found = await readNewest(checkpointDirectory(context), wanted, disk);
   for (const { file, reason } of found.skipped) context.log.warn(`checkpoint ${file} is not used: ${reason}`);
   return found;
 }
 
 /** Looks for a checkpoint of the job named by resumeFrom. Rank 0 throws a WorkerError if there is none to resume from. */
-async function lookAtEarlier(context: Context, initial: TrainingState, name: string): Promise<Found> {
+async function lookAtEarlier(context: Context, initial: TrainingState, steps: number, name: string): Promise<Found> {
   const { namespace, uid } = context.config.job;
   const directory = checkpointDirectory(context);
   const job = await earlierJob(directory, { namespace, name, uid }, disk);
-  const found: Found = job === undefined ? { state: undefined, skipped: [] } : await look(context, initial, job.uid);
+  const found: Found =
+    job === undefined ? { state: undefined, skipped: [] } : await look(context, initial, steps, job.uid);
   if (found.newest !== undefined || context.config.rank !== 0) return found;
   const why =
     job === undefined

@@ -93,8 +93,8 @@ export async function work(
     const { built, plan, constants, state } = agreed;
     for (const choice of built.choices) log.info(choice);
     log.info(
-      state.step < config.training.steps && !agreed.isFinished
-        ? `trains ${built.parameters} parameters from step ${state.step} to ${config.training.steps}`
+      state.step < agreed.steps && !agreed.isFinished
+        ? `trains ${built.parameters} parameters from step ${state.step} to ${agreed.steps}`
         : `trains nothing: all ${state.step} steps were done before`,
     );
     judge.begin(built.monitor, state.standing);

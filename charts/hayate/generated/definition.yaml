@@ -208,7 +208,10 @@ versions:
                 required:
                   - program
                   - globalBatchSize
-                  - steps
+                x-kubernetes-validations:
+                  - rule: has(self.steps) != has(self.epochs)
+                    message: give exactly one of steps and epochs
+                    fieldPath: .steps
                 properties:
                   program:
                     type: object
@@ -284,7 +287,13 @@ versions:
                     format: int32
                   steps:
                     type: integer
-                    description: Number of training steps.
+                    description: Number of training steps. Give exactly one of steps and epochs.
+                    minimum: 1
+                    maximum: 2147483647
+                    format: int32
+                  epochs:
+                    type: integer
+                    description: Number of passes over the training data, whose size the program must declare. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.
                     minimum: 1
                     maximum: 2147483647
                     format: int32
@@ -817,7 +826,7 @@ versions:
         description: Training steps done.
       - name: Of
         type: integer
-        jsonPath: .spec.training.steps
+        jsonPath: .status.progress.totalSteps
         description: Training steps in all.
       - name: Restarts
         type: integer

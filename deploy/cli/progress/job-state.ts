@@ -7,7 +7,9 @@ export interface JobState {
   namespace: string;
   workers: number;
   globalBatchSize: number;
+  /** With `epochs`, 0 until rank 0 has reported. */
   totalSteps: number;
+  epochs?: number | undefined;
   phase: Phase;
   attempt: number;
   ready: number;
@@ -59,7 +61,8 @@ export function initialState(job: TrainingJob): JobState {
     namespace: job.metadata.namespace,
     workers: job.spec.workers.replicas,
     globalBatchSize: job.spec.training.globalBatchSize,
-    totalSteps: job.spec.training.steps,
+    totalSteps: job.spec.training.steps ?? 0,
+    epochs: job.spec.training.epochs,
     phase: 'Pending',
     attempt: 0,
     ready: 0,
@@ -75,7 +78,7 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   const state: JobState = {
     ...before,
     workers: job.spec.workers.replicas,
-    totalSteps: job.spec.training.steps,
+    totalSteps: job.spec.training.steps ?? status.progress?.totalSteps ?? before.totalSteps,
     phase: status.phase ?? before.phase,
     attempt,
     ready: status.workers?.ready ?? 0,

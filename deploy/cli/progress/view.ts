@@ -40,6 +40,8 @@ function figures(state: JobState, nowMs: number): string[] {
   const { report } = state;
   if (report === undefined) return [];
   const parts = [`step ${report.step}/${state.totalSteps}`];
+  if (state.epochs !== undefined)
+    parts.push(`epoch ${Math.max(1, Math.ceil((report.step * state.epochs) / state.totalSteps))}/${state.epochs}`);
   if (report.loss !== undefined) parts.push(`loss ${formatMetric('loss', report.loss)}`);
   if (report.samplesPerSecond !== undefined) parts.push(`${digits(report.samplesPerSecond)} samples/s`);
   const left = remainingSeconds(state, nowMs);

@@ -2,6 +2,7 @@ import { dirname, resolve } from 'node:path';
 import { acceleratorOf } from '@hayate/crds/accelerator.ts';
 import { ranksOf } from '@hayate/crds/ranks.ts';
 import { type TrainingJobSpec, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { totalSteps } from '@hayate/worker/data/epochs.ts';
 import { ProgramData } from '@hayate/worker/data/program-data.ts';
 import { chooseEngine } from '@hayate/worker/engine/choose-engine.ts';
 import { type Engine, EngineError, type EngineSettings } from '@hayate/worker/engine/engine.ts';
@@ -62,11 +63,13 @@ export async function predict(
     const program = watched(loaded, onRunning);
     const parameters = parseParameters(program, training.parameters);
     const context = { parameters, rank: 0, worldSize: ranks, batchSize, seed: training.seed, startStep: 0 };
-    const isRead = wantsExample(program.loss) || program.validation?.everyEpochs !== undefined;
+    const isRead = wantsExample(program.loss) || (training.epochs ?? program.validation?.everyEpochs) !== undefined;
     if (isRead) onRunning('data');
     const data = isRead ? await dataOf(loaded, context) : undefined;
     onRunning(undefined);
     if (data !== undefined) checkEpochs(program.validation ?? {}, data.samples);
+    const { epochs } = training;
+    const duration = data && epochs !== undefined ? { epochs, steps: totalSteps(training, data.samples) } : undefined;
     const request = {
       program,
       example: data?.example,
@@ -112,6 +115,7 @@ export async function predict(
       engine: engine?.name,
       workspaceBytes,
       ...figures,
+      ...(duration && { duration }),
       ...(scaling && { scaling }),
     };
     return { prediction, ...files };

@@ -26,6 +26,8 @@ export interface Prediction {
   ranks: number;
   batchSize: number;
   globalBatchSize: number;
+  /** Set if the job has training.epochs and its data is on this machine. */
+  duration?: { epochs: number; steps: number };
   settings: EngineSettings;
   /** The workers' engine; undefined where it is not on this machine and bytes were counted from shapes. */
   engine: EngineName | undefined;
@@ -111,7 +113,7 @@ export async function figuresOf(
 
 /** A prediction for people. */
 export function predictionLines(prediction: Prediction): string[] {
-  const { name, workers, ranks, batchSize, globalBatchSize, parameters, layers } = prediction;
+  const { name, workers, ranks, batchSize, globalBatchSize, parameters, layers, duration } = prediction;
   const {
     peakBytes,
     baseBytes,
@@ -129,6 +131,7 @@ export function predictionLines(prediction: Prediction): string[] {
   const largest = workspaceBytes === 0 ? '' : `, ${formatBytes(workspaceBytes)} of it the largest workspace`;
   return [
     `${name}: ${count(workers, 'worker')}${withRanks}, each ${batchSize} of ${count(globalBatchSize, 'sample')} a step`,
+    ...(duration ? [row('trains', `${count(duration.epochs, 'epoch')} in ${count(duration.steps, 'step')}`)] : []),
     row('network', `${count(parameters, 'parameter')} in ${count(layers, 'layer')}`),
     row('computes', computesText(prediction)),
     ...prediction.choices.map((choice) => row('', `· ${choice}`)),

@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Manifest, readManifests } from '../manifest.ts';
+import { predictionLines } from './prediction.ts';
 import { tryProgram } from './try-program.ts';
 
 describe('a program that is validated', () => {
@@ -21,5 +22,19 @@ describe('a program that is validated', () => {
     assert.match(answer.problem, /ENOENT.*write new URL\('package\.json', import\.meta\.url\) \(at .*train\.mjs:2/);
     assert.equal(process.cwd(), before);
     rmSync(folder, { recursive: true });
+  });
+
+  it('has its epochs converted to steps, if the size of its dataset is known', async () => {
+    const tryEpochs = (builtin: string) => {
+      const training = { program: { builtin }, globalBatchSize: 100, epochs: 2 };
+      const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'epochs' } };
+      const text = JSON.stringify({ ...job, spec: { workers: { replicas: 20 }, training } });
+      const { jobs } = readManifests([{ path: 'job.json', text }], () => true);
+      return tryProgram(jobs[0] as Manifest, [], { workspaceBytes: 0, readsData: false }, new AbortController().signal);
+    };
+    const [sized, endless] = [await tryEpochs('mnist'), await tryEpochs('alexnet')];
+    assert.ok(sized.ok && !endless.ok);
+    assert.match(predictionLines(sized.prediction).join('\n'), /2 epochs in 170 steps/);
+    assert.match(endless.problem, /training.epochs needs the size of the dataset/);
   });
 });

@@ -72,12 +72,13 @@ export function succeed(observed: Observed, job: Job): Plan {
   const { status, nowMs } = observed;
   const size = job.spec.workers.replicas;
   const workers = size === 1 ? 'the worker' : `all ${size} workers`;
-  const { step, stoppedEarly } = observed.report?.progress ?? {};
-  const { steps } = job.spec.training;
+  const { step, totalSteps, stoppedEarly } = observed.report?.progress ?? {};
+  const { steps, epochs } = job.spec.training;
+  const length = epochs === undefined ? `${steps} steps` : `${epochs} ${epochs === 1 ? 'epoch' : 'epochs'}`;
   const message =
     stoppedEarly === undefined
-      ? `${workers} finished ${steps} steps`
-      : `${workers} stopped early, after ${step} of ${steps} steps: ${stoppedEarly}`;
+      ? `${workers} finished ${length}`
+      : `${workers} stopped early, after ${step} of ${steps ?? totalSteps} steps: ${stoppedEarly}`;
   const done = { ...status, workers: countWorkers(observed, job), completionTime: timestamp(nowMs) };
   const next = completeStatus(observed, done, [
     accepted,

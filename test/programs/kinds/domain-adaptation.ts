@@ -22,7 +22,7 @@ export default defineTraining({
     const source = tf.layers.dense({ units: 1, name: 'source' }).apply(new Reversal({}).apply(features));
     return tf.model({ inputs: input, outputs: [label, source] as (typeof input)[] });
   },
-  loss: { label: 'softmaxCrossEntropy', source: { of: 'sigmoidCrossEntropy', weight: 0.5 } },
+  loss: { label: 'softmaxCrossEntropy', source: { fn: 'sigmoidCrossEntropy', weight: 0.5 } },
   optimizer: () => ({ kind: 'rmsprop', learningRate: 0.01 }),
   data: (context) =>
     samples(context, (random) => {

@@ -52,7 +52,7 @@ export default defineTraining({
     const topic = dense(3, tf.layers.globalAveragePooling1d({}).apply(normal(x)) as Value);
     return tf.model({ inputs: text, outputs: topic });
   },
-  loss: { of: 'sparseSoftmaxCrossEntropy', labelSmoothing: 0.1 },
+  loss: { fn: 'sparseSoftmaxCrossEntropy', labelSmoothing: 0.1 },
   optimizer: () => ({
     kind: 'adamw',
     learningRate: { start: 0.01, warmUpSteps: 5, decay: 'cosine' },

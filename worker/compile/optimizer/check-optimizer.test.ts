@@ -22,6 +22,7 @@ describe('checkOptimizer', () => {
       { kind: 'adagrad', learningRate: { start: 1, decay: 'cosine' }, initialAccumulatorValue: 0, accumulateSteps: 4 },
       { kind: 'lamb', learningRate: { start: 1, warmUpSteps: 5, decay: { steps: [9], factor: 0.1 } }, weightDecay: 0 },
       { kind: 'adamw', learningRate: 1, weightDecay: { rate: 0.1, except: ['*/bias'] }, clip: { globalNorm: 1 } },
+      { kind: 'adamw', learningRate: 1, weightDecay: { rate: 0.1 } },
     ])
       assert.equal(checkOptimizer(settings), settings);
   });
@@ -30,13 +31,13 @@ describe('checkOptimizer', () => {
     const settings = { kind: 'adam', learningRate: '0.1', beta_1: 0.8, beta2: 1, clipNorm: 1, weightDecay: 0.1 };
     assert.equal(
       problemOf(settings),
-      'optimizer returned wrong settings: adam has no setting beta_1; did you mean beta1?; ' +
-        'adam has no setting clipNorm; write clip: { norm: … }; ' +
-        "learningRate must be a number of at least 0, not '0.1'; " +
-        'beta2 must be a number of at least 0 and below 1, not 1',
+      "optimizer returned wrong settings: learningRate must be a number of at least 0, not '0.1'; " +
+        'beta2 must be a number of at least 0 and below 1, not 1; ' +
+        'adam has no option beta_1; did you mean beta1?; ' +
+        'adam has no option clipNorm; write clip: { norm: … }',
     );
-    assert.match(problemOf({ kind: 'sgd', learningRate: 1, momentum: 0.9 }), /sgd has no setting momentum/);
-    assert.match(problemOf({ kind: 'sgd', learningRate: 1, valueOf: 1 }), /sgd has no setting valueOf/);
+    assert.match(problemOf({ kind: 'sgd', learningRate: 1, momentum: 0.9 }), /sgd has no option momentum/);
+    assert.match(problemOf({ kind: 'sgd', learningRate: 1, valueOf: 1 }), /sgd has no option valueOf/);
     assert.match(
       problemOf({ kind: 'momentum', learningRate: 1, momentum: 0.9, nesterov: 'yes' }),
       /nesterov must be true or false, not 'yes'/,
@@ -47,7 +48,7 @@ describe('checkOptimizer', () => {
     const problems = (settings: object) => problemOf({ kind: 'sgd', learningRate: 1, ...settings });
     assert.match(
       problems({ learningRate: { start: 1, warmUpStep: 3 } }),
-      /learningRate has no setting warmUpStep; did you mean warmUpSteps\?/,
+      /learningRate has no option warmUpStep; did you mean warmUpSteps\?/,
     );
     assert.match(
       problems({ learningRate: { start: 1, decay: 'exp' } }),
@@ -59,13 +60,13 @@ describe('checkOptimizer', () => {
       /clip must be one of \{ value \}, \{ norm \} and \{ globalNorm \}/,
     );
     assert.match(problems({ clip: 1 }), /clip must be one of/);
-    assert.match(problems({ clip: { toString: 1 } }), /clip has no setting toString; it has value, norm, globalNorm/);
-    assert.match(problems({ constructor: 1 }), /sgd has no setting constructor; it has learningRate/);
+    assert.match(problems({ clip: { toString: 1 } }), /clip has no option toString; it has value, norm, globalNorm/);
+    assert.match(problems({ constructor: 1 }), /sgd has no option constructor; it has learningRate/);
     assert.match(
       problems({ weightDecay: { rate: 1, except: 'bias' } }),
       /weightDecay.except must be a list of names of weights/,
     );
-    assert.match(problems({ accumulateSteps: 0.5 }), /accumulateSteps must be a whole number of at least 1, not 0.5/);
+    assert.match(problems({ accumulateSteps: 0.5 }), /accumulateSteps must be an integer of at least 1, not 0.5/);
   });
 
   it('says which optimizers there are', () => {

@@ -75,7 +75,7 @@ function decaying(settings: OptimizerSettings): { l2?: number; weightDecay?: num
 
 /** Whether weight decay applies to the weight of this name. */
 export function mayDecay({ weightDecay }: OptimizerSettings, name: string): boolean {
-  return typeof weightDecay !== 'object' || !weightDecay.except.some((pattern) => matches(pattern, name));
+  return typeof weightDecay !== 'object' || !(weightDecay.except ?? []).some((pattern) => matches(pattern, name));
 }
 
 function matches(pattern: string, name: string): boolean {
@@ -87,7 +87,7 @@ function matches(pattern: string, name: string): boolean {
 export function checkExceptions({ weightDecay }: OptimizerSettings, { variables }: Pick<Graph, 'variables'>): void {
   if (typeof weightDecay !== 'object') return;
   const names = variables.flatMap(({ kind, name }) => (kind === 'trained' ? [name] : []));
-  const useless = weightDecay.except.filter((pattern) => !names.some((name) => matches(pattern, name)));
+  const useless = (weightDecay.except ?? []).filter((pattern) => !names.some((name) => matches(pattern, name)));
   if (useless.length === 0) return;
   const few = names.length > 8 ? [...names.slice(0, 8), '…'] : names;
   throw new ProgramError(

@@ -1,5 +1,5 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
-import type { LossName } from '../../program/define.ts';
+import type { BuiltinLoss } from '../../program/loss-names.ts';
 import { inputsOf, type Node, type ValueId } from '../graph.ts';
 import { GraphError } from '../graph-error.ts';
 import type { Recording } from '../recording.ts';
@@ -19,7 +19,7 @@ type Origin =
   | { by: string };
 
 /** For each cross entropy, the activation whose input (the logits) it takes. */
-const activationOf: Readonly<Partial<Record<LossName, Activation>>> = {
+const activationOf: Readonly<Partial<Record<BuiltinLoss, Activation>>> = {
   softmaxCrossEntropy: 'Softmax',
   sparseSoftmaxCrossEntropy: 'Softmax',
   sigmoidCrossEntropy: 'Sigmoid',
@@ -33,8 +33,8 @@ const logarithms = new Set(['Log', 'Log1p']);
 /** For each output, the tensor from which its loss is computed: logits for cross entropies, otherwise the prediction. */
 export function scoresOf(recording: Recording, predictions: readonly Tensor[], { terms }: Objective): Tensor[] {
   return predictions.map((prediction, output) => {
-    const of = terms.find((term) => term.output === output)?.of;
-    return typeof of === 'string' ? scoreOf(recording, prediction, of) : prediction;
+    const { fn, fromLogits } = terms.find((term) => term.output === output) ?? {};
+    return typeof fn === 'string' ? scoreOf(recording, prediction, fn, fromLogits) : prediction;
   });
 }
 
@@ -43,7 +43,7 @@ export function scoresOf(recording: Recording, predictions: readonly Tensor[], {
  * model has moved the results of that activation, the logits are moved in the same way. Throws {@link GraphError} if the model predicts
  * probabilities but the logits are unknown, since to apply another activation to them would be wrong, and if a softmax has one class only.
  */
-function scoreOf(recording: Recording, prediction: Tensor, loss: LossName): Tensor {
+function scoreOf(recording: Recording, prediction: Tensor, loss: BuiltinLoss, fromLogits: boolean | undefined): Tensor {
   const wanted = activationOf[loss];
   if (wanted === undefined) return prediction;
   if (wanted === 'Softmax' && prediction.shape.at(-1) === 1) {
@@ -54,11 +54,22 @@ function scoreOf(recording: Recording, prediction: Tensor, loss: LossName): Tens
   }
   const output = recording.valueOf(prediction);
   const origin = originsOf(recording).get(output) ?? 'free';
-  if (origin === 'free' || origin === 'neutral') return prediction;
+  const closing = wanted.toLowerCase();
+  if (origin === 'free' || origin === 'neutral') {
+    if (fromLogits !== false) return prediction;
+    throw new GraphError(
+      'unsupported',
+      `the loss takes probabilities, as Keras's cross entropies do by default, but the model does not end with a ${closing}; ` +
+        `give its last layer activation: '${closing}', or write loss: { fn: …, fromLogits: true }`,
+    );
+  }
+  if (fromLogits === true && origin === wanted) {
+    const problem = `the loss has fromLogits: true, but the model ends with a ${closing} and predicts probabilities`;
+    throw new GraphError('unsupported', `${problem}; remove either fromLogits or the activation`);
+  }
   const logits = origin === wanted ? logitsBehind(recording, output, wanted) : undefined;
   if (logits !== undefined) return logits;
   const made = typeof origin === 'string' ? origin : origin.by;
-  const closing = wanted.toLowerCase();
   throw new GraphError(
     'unsupported',
     `the model predicts probabilities that come from ${made}, and ${loss} cannot tell their logits; ` +

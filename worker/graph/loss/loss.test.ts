@@ -75,9 +75,9 @@ describe('losses by name', () => {
       lossOf('softmaxCrossEntropy', { y: oneHot, weight }),
       mean((row) => weight[row] as number),
     );
-    near(lossOf({ of: 'softmaxCrossEntropy', classWeights }, { y: oneHot }), mean(ofClass));
+    near(lossOf({ fn: 'softmaxCrossEntropy', classWeights }, { y: oneHot }), mean(ofClass));
     near(
-      lossOf({ of: 'sparseSoftmaxCrossEntropy', classWeights }, { y: labels, weight }),
+      lossOf({ fn: 'sparseSoftmaxCrossEntropy', classWeights }, { y: labels, weight }),
       mean((row) => ofClass(row) * (weight[row] as number)),
     );
   });
@@ -86,7 +86,7 @@ describe('losses by name', () => {
     const [truth, scores] = [oneHot, shares].map((data) => tf.tensor(data, [rows, classes])) as [Tensor, Tensor];
     for (const name of ['softmaxCrossEntropy', 'sigmoidCrossEntropy'] as const) {
       const expected = tf.losses[name](truth, scores, undefined, 0.2).dataSync()[0] as number;
-      near(lossOf({ of: name, labelSmoothing: 0.2 }, { y: oneHot }), expected);
+      near(lossOf({ fn: name, labelSmoothing: 0.2 }, { y: oneHot }), expected);
     }
   });
 });

@@ -1,5 +1,6 @@
 import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
-import type { LossFunction, LossName } from '../../program/define.ts';
+import type { LossFunction } from '../../program/define.ts';
+import type { BuiltinLoss } from '../../program/loss-names.ts';
 import { textOf } from '../../program/program-error.ts';
 import { asGraphError, GraphError } from '../graph-error.ts';
 import type { Objective, Term } from './objective.ts';
@@ -33,7 +34,7 @@ export function lossOf(
 
 /** The loss by our own kernel for softmax cross entropy, or else by TensorFlow.js's ops. */
 export const leanLoss: LossOfTerm = (term, y, scores, weight) => {
-  const isSoftmax = term.of === 'softmaxCrossEntropy' || term.of === 'sparseSoftmaxCrossEntropy';
+  const isSoftmax = term.fn === 'softmaxCrossEntropy' || term.fn === 'sparseSoftmaxCrossEntropy';
   if (!isSoftmax || y === undefined) return stockLoss(term, y, scores, weight);
   const classes = scores.shape.at(-1) as number;
   const factor = factorOf(term, y, scores, weight);
@@ -51,9 +52,9 @@ export const leanLoss: LossOfTerm = (term, y, scores, weight) => {
 
 /** The same loss by TensorFlow.js's ops alone. */
 export const stockLoss: LossOfTerm = (term, y, scores, weight) => {
-  if (typeof term.of === 'function') return ownLoss(term.of, y, scores, weight);
+  if (typeof term.fn === 'function') return ownLoss(term.fn, y, scores, weight);
   const targets = y as Tensor;
-  const losses = lossesByName[term.of](targets, scores, term);
+  const losses = lossesByName[term.fn](targets, scores, term);
   const factor = factorOf(term, targets, scores, weight);
   return tf.losses.computeWeightedLoss(factor === undefined ? losses : tf.mul(losses, factor));
 };
@@ -63,11 +64,13 @@ type Losses = (y: Tensor, prediction: Tensor, term: Term) => Tensor;
 const none = tf.Reduction.NONE;
 const small = 1e-7;
 const positive = (x: Tensor) => tf.clipByValue(x, small, Number.MAX_VALUE);
-const margins: Losses = (y, p) => tf.relu(tf.sub(1, tf.mul(y, p)));
+/** As in Keras, a label of 0 counts as −1. Otherwise negative samples would have no gradient. */
+const signs = (y: Tensor) => tf.sub(y, tf.cast(tf.equal(y, 0), 'float32'));
+const margins: Losses = (y, p) => tf.relu(tf.sub(1, tf.mul(signs(y), p)));
 const directionOf = (x: Tensor) => tf.div(x, tf.sqrt(tf.maximum(tf.sum(tf.square(x), -1, true), small)));
 
 /** The loss of each element, or of each row for losses of rows. */
-const lossesByName: Readonly<Record<LossName, Losses>> = {
+const lossesByName: Readonly<Record<BuiltinLoss, Losses>> = {
   softmaxCrossEntropy: (y, p, term) => tf.losses.softmaxCrossEntropy(smoothed(term, y), p, undefined, 0, none),
   sparseSoftmaxCrossEntropy: (y, p, term) =>
     tf.losses.softmaxCrossEntropy(smoothed(term, oneHot(y, p)), p, undefined, 0, none),
@@ -110,19 +113,19 @@ function smoothed({ labelSmoothing = 0 }: Term, rows: Tensor): Tensor {
 
 /** The product of the weights of samples and classes, by which each loss is multiplied. Undefined if there are none. */
 function factorOf(
-  { of, classWeights }: Term,
+  { fn, classWeights }: Term,
   y: Tensor,
   scores: Tensor,
   weight: Tensor | undefined,
 ): Tensor | undefined {
-  const ofClass = classWeights === undefined ? undefined : classFactors(classWeights, of, y, scores);
+  const ofClass = classWeights === undefined ? undefined : classFactors(classWeights, fn, y, scores);
   if (weight === undefined) return ofClass;
-  const axes = ofClass?.rank ?? scores.rank - Number(typeof of === 'string' && ofRows.has(of));
+  const axes = ofClass?.rank ?? scores.rank - Number(typeof fn === 'string' && ofRows.has(fn));
   const ofSample = tf.reshape(weight, [-1, ...Array.from({ length: axes - 1 }, () => 1)]);
   return ofClass === undefined ? ofSample : tf.mul(ofClass, ofSample);
 }
 
-const ofRows: ReadonlySet<LossName> = new Set([
+const ofRows: ReadonlySet<BuiltinLoss> = new Set([
   'softmaxCrossEntropy',
   'sparseSoftmaxCrossEntropy',
   'categoricalHinge',
@@ -131,8 +134,8 @@ const ofRows: ReadonlySet<LossName> = new Set([
   'cosineDistance',
 ]);
 
-function classFactors(given: NonNullable<Term['classWeights']>, of: Term['of'], y: Tensor, scores: Tensor): Tensor {
-  if (of === 'sigmoidCrossEntropy') {
+function classFactors(given: NonNullable<Term['classWeights']>, fn: Term['fn'], y: Tensor, scores: Tensor): Tensor {
+  if (fn === 'sigmoidCrossEntropy') {
     const [no, yes] = [given[0] ?? 1, given[1] ?? 1];
     return tf.add(tf.mul(y, yes - no), no);
   }

@@ -1,6 +1,6 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
-import { lossNames } from '../../program/check-loss.ts';
-import type { LossName, MetricName } from '../../program/define.ts';
+import type { MetricName } from '../../program/define.ts';
+import { type BuiltinLoss, builtinLoss, isLossName } from '../../program/loss-names.ts';
 import { GraphError } from '../graph-error.ts';
 import { oneHot, stockLoss } from './loss.ts';
 import type { Term } from './objective.ts';
@@ -11,9 +11,9 @@ export interface Answer {
   y: Tensor;
   prediction: Tensor;
   /** The loss for which this output is trained. */
-  loss: Term['of'] | undefined;
+  loss: Term['fn'] | undefined;
   /** The tensor from which a loss is computed: logits for cross entropies, otherwise the prediction. */
-  scoreFor: (loss: LossName) => Tensor;
+  scoreFor: (loss: BuiltinLoss) => Tensor;
 }
 
 interface Share {
@@ -23,12 +23,11 @@ interface Share {
 
 type TopAccuracy = Extract<MetricName, `top${string}`>;
 
-const isLoss = (metric: MetricName): metric is LossName => lossNames.includes(metric);
 const isTop = (metric: MetricName): metric is TopAccuracy => metric.startsWith('top');
 
 /** Computes a metric as a sum and a count, which can be added over batches. */
 export function measured(metric: MetricName, answer: Answer): Share {
-  if (isLoss(metric)) return meanLoss(metric, answer);
+  if (isLossName(metric)) return meanLoss(builtinLoss(metric), answer);
   if (isTop(metric)) return shareOf(isAmongBest(metric, answer));
   if (metric === 'accuracy') return shareOf(isRight(answer));
   const { truth, found } = positives(answer);
@@ -43,11 +42,11 @@ export function measured(metric: MetricName, answer: Answer): Share {
   }
 }
 
-function meanLoss(of: LossName, answer: Answer): Share {
+function meanLoss(fn: BuiltinLoss, answer: Answer): Share {
   const { y, prediction, scoreFor } = answer;
-  const target = isOfClasses(answer) && of !== 'sparseSoftmaxCrossEntropy' ? oneHot(y, prediction) : y;
+  const target = isOfClasses(answer) && fn !== 'sparseSoftmaxCrossEntropy' ? oneHot(y, prediction) : y;
   const [samples = 1] = prediction.shape;
-  const mean = stockLoss({ of, output: 0, y: 0 }, target, scoreFor(of), undefined);
+  const mean = stockLoss({ fn, output: 0, y: 0 }, target, scoreFor(fn), undefined);
   return { sum: tf.mul(mean, samples), count: tf.scalar(samples) };
 }
 

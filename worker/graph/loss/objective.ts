@@ -1,5 +1,6 @@
 import { type DType, elementsOf } from '../../engine/tensor.ts';
 import type { Batch, BatchData, Loss, LossFunction, LossName, LossSettings } from '../../program/define.ts';
+import { type BuiltinLoss, builtinLoss, isCrossEntropy } from '../../program/loss-names.ts';
 import { ProgramError } from '../../program/program-error.ts';
 import type { Feed } from '../graph.ts';
 import { GraphError } from '../graph-error.ts';
@@ -19,6 +20,7 @@ export interface Target extends Omit<Feed, 'value'> {
 
 /** The loss of one output. */
 export interface Term extends LossSettings {
+  fn: BuiltinLoss | LossFunction;
   /** Index in the model's outputs. */
   output: number;
   /** Index of its y in the targets. Undefined if a loss function needs none. */
@@ -51,10 +53,10 @@ export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Ba
     const { name, shape } = outputs[output] as Output;
     const feed = { part: 'y', name: outputs.length === 1 ? 'y' : name } as const;
     const data = example === undefined ? undefined : dataOf(example, feed);
-    if (typeof settings.of === 'function' && example !== undefined && data === undefined)
+    if (typeof settings.fn === 'function' && example !== undefined && data === undefined)
       return { ...settings, output, y: undefined };
     const like =
-      typeof settings.of === 'function' ? likeData(feed.name, data, samples, [shape]) : likeLoss(settings.of, shape);
+      typeof settings.fn === 'function' ? likeData(feed.name, data, samples, [shape]) : likeLoss(settings.fn, shape);
     return { ...settings, output, y: targets.push({ ...feed, ...like }) - 1 };
   });
   return { terms, targets: [...targets, ...weight] };
@@ -69,7 +71,7 @@ export function wantsExample(loss: Loss): boolean {
 }
 
 /** Shape and type of the y that a loss needs for a prediction of this shape. */
-export function likeLoss(loss: LossName, prediction: readonly number[]): Pick<Target, 'shape' | 'dtype'> {
+export function likeLoss(loss: BuiltinLoss, prediction: readonly number[]): Pick<Target, 'shape' | 'dtype'> {
   return loss === 'sparseSoftmaxCrossEntropy'
     ? { shape: prediction.slice(0, -1), dtype: 'int32' }
     : { shape: [...prediction], dtype: 'float32' };
@@ -111,12 +113,28 @@ function likeData(
   throw new ProgramError('badBatch', `the first batch: ${problem}`);
 }
 
-type Each = { output: number; settings: LossSettings };
+type Each = { output: number; settings: Omit<Term, 'output' | 'y'> };
+type OutputLoss = LossName | LossFunction | LossSettings;
+
+/** Resolves a Keras name. Keras's cross entropies take probabilities unless `fromLogits` is true. */
+function resolve(loss: OutputLoss): Each['settings'] {
+  const { fn, ...rest } = typeof loss === 'object' ? loss : { fn: loss };
+  if (typeof fn === 'function') return { ...rest, fn };
+  const resolved: Each['settings'] = { ...rest, fn: builtinLoss(fn) };
+  return resolved.fn !== fn && isCrossEntropy(fn)
+    ? { ...resolved, fromLogits: resolved.fromLogits ?? false }
+    : resolved;
+}
 
 function settingsOf(loss: Loss, outputs: readonly Output[]): Each[] {
-  if (typeof loss !== 'object') return outputs.map((_, output) => ({ output, settings: { of: loss } }));
-  if (isSettings(loss)) return outputs.map((_, output) => ({ output, settings: loss }));
+  if (typeof loss !== 'object' || isSettings(loss))
+    return outputs.map((_, output) => ({ output, settings: resolve(loss) }));
   const names = outputs.map(({ name }) => name);
+  if (isList(loss)) {
+    if (loss.length === outputs.length) return loss.map((each, output) => ({ output, settings: resolve(each) }));
+    const problem = `loss is a list of ${loss.length}, and the outputs of the model are ${names.join(', ')}`;
+    throw new GraphError('unsupported', `${problem}; give one loss per output, in that order`);
+  }
   const unknown = Object.keys(loss).filter((name) => !names.includes(name));
   if (unknown.length > 0) {
     const advice = 'a loss has the name of the layer that its output comes from: give that layer a name';
@@ -128,8 +146,9 @@ function settingsOf(loss: Loss, outputs: readonly Output[]): Each[] {
   return outputs.flatMap(({ name }, output) => {
     const own = loss[name];
     if (own === undefined) return [];
-    return [{ output, settings: typeof own === 'object' ? own : { of: own } }];
+    return [{ output, settings: resolve(own) }];
   });
 }
 
-const isSettings = (loss: Exclude<Loss, string | LossFunction>): loss is LossSettings => 'of' in loss;
+const isList = (loss: Loss): loss is readonly OutputLoss[] => Array.isArray(loss);
+const isSettings = (loss: Exclude<Loss, string | LossFunction>): loss is LossSettings => 'fn' in loss;

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { generator } from '../../engine/random.ts';
-import { type Batch, defineTraining } from '../define.ts';
+import { type Batch, type DataContext, defineTraining } from '../define.ts';
 import { permutation } from '../permutation.ts';
 import { type Digits, pixelsPerDigit, readDigits } from './digits.ts';
 
@@ -27,20 +27,12 @@ export default defineTraining({
     }),
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: ({ learningRate }) => ({ kind: 'adam', learningRate }),
-  *data({ rank, worldSize, batchSize, seed, startStep }) {
-    const digits = allDigits();
-    const training = permutation(digits.count, 0).subarray(heldOut);
-    const globalBatch = batchSize * worldSize;
-    const perPass = Math.floor(training.length / globalBatch);
-    if (perPass === 0) throw new Error(`globalBatchSize is above the ${training.length} digits to train on`);
-    let order = new Uint32Array();
-    for (let step = startStep; ; step++) {
-      const place = step % perPass;
-      if (place === 0 || order.length === 0) order = permutation(training.length, seed, Math.floor(step / perPass));
-      const first = place * globalBatch + rank * batchSize;
-      const chosen = Array.from(order.subarray(first, first + batchSize), (index) => training[index] as number);
-      yield pick(digits, chosen, (i) => shiftOf(generator(seed, step, rank * batchSize + i)));
-    }
+  data(context) {
+    const size = allDigits().count - heldOut;
+    // Each epoch drops its last, incomplete batch.
+    return Object.assign(trainingBatches(context), {
+      samples: size - (size % (context.batchSize * context.worldSize)),
+    });
   },
   validation: {
     *data() {
@@ -52,6 +44,22 @@ export default defineTraining({
     everySteps: 50,
   },
 });
+
+function* trainingBatches({ rank, worldSize, batchSize, seed, startStep }: DataContext<unknown>): Generator<Batch> {
+  const digits = allDigits();
+  const training = permutation(digits.count, 0).subarray(heldOut);
+  const globalBatch = batchSize * worldSize;
+  const perPass = Math.floor(training.length / globalBatch);
+  if (perPass === 0) throw new Error(`globalBatchSize is above the ${training.length} digits to train on`);
+  let order = new Uint32Array();
+  for (let step = startStep; ; step++) {
+    const place = step % perPass;
+    if (place === 0 || order.length === 0) order = permutation(training.length, seed, Math.floor(step / perPass));
+    const first = place * globalBatch + rank * batchSize;
+    const chosen = Array.from(order.subarray(first, first + batchSize), (index) => training[index] as number);
+    yield pick(digits, chosen, (i) => shiftOf(generator(seed, step, rank * batchSize + i)));
+  }
+}
 
 let known: Digits | undefined;
 

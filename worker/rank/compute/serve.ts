@@ -6,6 +6,7 @@ import { openExchange } from '../../communication/open.ts';
 import { buildTraining, describePlan, describeTraining, type Training } from '../../compile/build.ts';
 import type { Built, DeviceIntroduction } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
+import { totalSteps } from '../../data/epochs.ts';
 import { calibrateDevices } from '../../engine/calibrate-devices.ts';
 import type { DeviceExchange } from '../../engine/device-exchange.ts';
 import type { Engine, EngineName, EngineSettings } from '../../engine/engine.ts';
@@ -48,7 +49,7 @@ type Start = Extract<ToCompute, { kind: 'start' }>;
 class Compute {
   readonly #port: MessagePort;
   readonly #change: (opened: Opened) => Opened;
-  #built: { training: Training; config: WorkerConfig } | undefined;
+  #built: { training: Training; config: WorkerConfig; steps: number } | undefined;
   /** Path of the program's module. */
   #module: string | undefined;
   #stepsDone: number | undefined;
@@ -108,7 +109,7 @@ class Compute {
       rank: config.rank,
       ranks: { worldSize, order: communication.order },
     });
-    this.#built = { training: made, config };
+    this.#built = { training: made, config, steps: totalSteps(training, made.data.samples) };
     const { exchange } = made.request.engine;
     const built = await describeTraining(made);
     this.#post({
@@ -119,12 +120,12 @@ class Compute {
   }
 
   async #connect({ invitation, watch }: Connect): Promise<void> {
-    const { training: built, config } = this.#known();
+    const { training: built, config, steps } = this.#known();
     const { engine } = built.request;
     const { exchange: ids, convolutions } = readInvitation(invitation);
     const isSame = isDeepStrictEqual(convolutions, built.layout?.convolutions);
     const training = isSame ? built : await buildTraining({ ...built.request, data: built.data, convolutions });
-    this.#built = { training, config };
+    this.#built = { training, config, steps };
     const exchange = deviceExchange(engine);
     exchange.connect(ids, config, watch);
     const constants = calibrateDevices(engine, exchange, config);
@@ -132,7 +133,7 @@ class Compute {
   }
 
   async #start({ state, exchange }: Start): Promise<void> {
-    const { training, config } = this.#known();
+    const { training, config, steps } = this.#known();
     this.#stepsDone = state.step;
     const finished = await runTraining({
       training,
@@ -140,7 +141,7 @@ class Compute {
       state,
       rank: config.rank,
       worldSize: config.worldSize,
-      steps: config.training.steps,
+      steps,
       checkpointEverySteps: config.checkpoint.everySteps,
       clock: () => performance.now(),
       post: (message) => this.#post(message),
@@ -152,12 +153,12 @@ class Compute {
 
   async #judge(measured: Measured): Promise<Verdict | undefined> {
     const { promise, resolve } = Promise.withResolvers<Verdict | undefined>();
-    this.#judging = { isLast: measured.step === this.#known().config.training.steps, resolve };
+    this.#judging = { isLast: measured.step === this.#known().steps, resolve };
     this.#post({ kind: 'measured', measured });
     return await promise;
   }
 
-  #known(): { training: Training; config: WorkerConfig } {
+  #known(): { training: Training; config: WorkerConfig; steps: number } {
     if (this.#built === undefined) throw new Error('the first message is build');
     return this.#built;
   }

@@ -20,6 +20,7 @@ export interface Run {
   rank: number;
   worldSize: number;
   globalBatchSize: number;
+  /** With training.epochs, 0 until the size of the dataset is known. */
   totalSteps: number;
   step: number;
   engine: EngineName;
@@ -65,7 +66,7 @@ export function beginRun(config: WorkerConfig, engine: EngineName, settings: Eng
     rank: config.rank,
     worldSize: config.worldSize,
     globalBatchSize: config.training.globalBatchSize,
-    totalSteps: config.training.steps,
+    totalSteps: config.training.steps ?? 0,
     step: 0,
     engine,
     settings,

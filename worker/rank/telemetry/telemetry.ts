@@ -4,6 +4,7 @@ import { disk } from '../../checkpoint/directory.ts';
 import { type History, type ValidationResult, withValidation } from '../../checkpoint/history.ts';
 import type { Outcome } from '../../checkpoint/outcome.ts';
 import type { Built } from '../../compile/summary.ts';
+import { totalSteps } from '../../data/epochs.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { gapOf } from '../../timeline/gap.ts';
 import type { RecordedStep } from '../../timeline/recorded-step.ts';
@@ -69,7 +70,7 @@ export class Telemetry {
       ...telemetryAddress(this.#context.environment),
       metrics: this.#metrics.render,
       ready: () => this.#ready,
-      status: () => (this.#run.rank === 0 ? workerReport(this.#run) : undefined),
+      status: () => (this.#run.rank === 0 && this.#run.totalSteps > 0 ? workerReport(this.#run) : undefined),
     });
     return async () => {
       await Promise.all([close(), this.#board?.close()]);
@@ -115,6 +116,7 @@ export class Telemetry {
       ...this.#run,
       built,
       agreed,
+      totalSteps: totalSteps(this.#context.config.training, built.datasetSize),
       step,
       spans,
       validations,
@@ -133,6 +135,7 @@ export class Telemetry {
     const onFailure = (message: string) => log.warn(`${message}; the training goes on`);
     return new TensorBoardRun({
       config,
+      steps: this.#run.totalSteps,
       directory: checkpointDirectory(this.#context),
       step,
       now,

@@ -42,8 +42,9 @@ describe("a training's files for TensorBoard", () => {
     new TensorBoardRun({
       config: {
         job: { uid, namespace: 'team', name: 'net', attempt: 1 },
-        training: { steps, globalBatchSize: 8 } as never,
+        training: { globalBatchSize: 8 } as never,
       },
+      steps,
       directory,
       step: 0,
       now: () => new Date('2026-01-01'),

@@ -14,6 +14,8 @@ export interface TensorBoardOptions {
   directory: string;
   /** Steps done before this start of the training. */
   step: number;
+  /** Steps of the whole job. */
+  steps: number;
   now: () => Date;
   storage: Storage;
   /** Called with a sentence for people when nothing can be written; the training goes on. */
@@ -38,7 +40,8 @@ export class TensorBoardRun {
   }
 
   stepped({ step, loss, learningRate, seconds, exposedSeconds }: StepDone): void {
-    const { steps, globalBatchSize } = this.#options.config.training;
+    const { steps, config } = this.#options;
+    const { globalBatchSize } = config.training;
     if (step % Math.ceil(steps / mostPoints) !== 0 && step !== steps) return;
     const values = {
       ...(loss !== undefined && { loss }),

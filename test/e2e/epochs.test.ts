@@ -1,0 +1,37 @@
+import assert from 'node:assert/strict';
+import path from 'node:path';
+import { exitCodes } from '@hayate/crds/exit-codes.ts';
+import { type GroupSetting, small, WorkerRig } from './worker-group.ts';
+
+const program = { module: path.resolve(import.meta.dirname, 'programs/scheduled.ts') };
+
+describe('training.epochs', function () {
+  this.timeout(300_000);
+  let rig: WorkerRig;
+  beforeEach(() => {
+    rig = new WorkerRig();
+  });
+  afterEach(async () => await rig.close());
+
+  async function run(setting: GroupSetting, exitCode = 0): Promise<string> {
+    const workers = rig.start({ program, worldSize: 2, globalBatchSize: 8, ...setting });
+    for (const worker of workers) assert.equal((await worker.ended).code, exitCode, worker.output);
+    return workers[0]?.output ?? '';
+  }
+
+  it('trains to the same weights as the equivalent steps, and resumes with more epochs', async () => {
+    await run({ steps: 19, jobUid: 'uid-2' });
+    const expected = rig.reports(2).map(({ weightsDigest }) => weightsDigest);
+    assert.match(await run({ epochs: 3 }), /from step 0 to 19/);
+    assert.deepEqual(
+      rig.reports(2).map(({ weightsDigest }) => weightsDigest),
+      expected,
+    );
+    assert.match(await run({ epochs: 4, attempt: 2 }), /from step 19 to 25/);
+  });
+
+  it('is a configuration error if the size of the dataset is unknown', async () => {
+    const output = await run({ program: small, worldSize: 1, epochs: 1 }, exitCodes.configuration);
+    assert.match(output, /training.epochs needs the size of the dataset/);
+  });
+});

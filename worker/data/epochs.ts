@@ -1,0 +1,26 @@
+import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { ConfigurationError } from '../program/program-error.ts';
+
+const maxSteps = 2 ** 31 - 1;
+
+/**
+ * The number of steps of a job: `steps`, or ⌈epochs × datasetSize / globalBatchSize⌉. Batches are always full and span
+ * epoch boundaries, so the count is rounded up once, not once per epoch.
+ * @param datasetSize training samples of all ranks; undefined if the program does not declare it
+ * @throws ConfigurationError if `epochs` is set and the size is unknown, or the count exceeds 32 bits
+ */
+export function totalSteps(
+  { steps, epochs = 1, globalBatchSize }: Pick<WorkerConfig['training'], 'steps' | 'epochs' | 'globalBatchSize'>,
+  datasetSize: number | undefined,
+): number {
+  if (steps !== undefined) return steps;
+  if (datasetSize === undefined) {
+    throw new ConfigurationError([
+      "training.epochs needs the size of the dataset, but the program's data returns a stream of unknown length",
+      'set training.steps instead, or declare the size: return Object.assign(stream, { samples: 50_000 })',
+    ]);
+  }
+  const total = Math.ceil((epochs * datasetSize) / globalBatchSize);
+  if (total <= maxSteps) return total;
+  throw new ConfigurationError([`training.epochs amounts to ${total} steps, more than ${maxSteps}; lower it`]);
+}

@@ -1,0 +1,53 @@
+import { nearest } from '@hayate/crds/nearest.ts';
+import { z } from 'zod';
+import { textOf } from './program-error.ts';
+
+/** All issues of `value` as sentences. Each schema's message continues the path of its option, which starts at `root`. */
+export function optionProblems(schema: z.ZodType, value: unknown, ...root: string[]): string[] {
+  const issues = schema.safeParse(value).error?.issues ?? [];
+  return issues.map(({ path, message }) => `${[...root, ...path].join('.')} ${message}`.trim());
+}
+
+/** zod error parameter for "must be `expected`, not …". */
+export const mustBe = (expected: string) => ({
+  error: ({ input }: { input?: unknown }) => `must be ${expected}, not ${textOf(input)}`,
+});
+
+/** Unlike `z.custom` and `z.int`, a refinement does not keep zod from checking the enclosing object. */
+export const matching = (accepts: (value: unknown) => boolean, error: Parameters<z.ZodType['refine']>[1]) =>
+  z.unknown().refine(accepts, error);
+export const callable = (message: string) => matching((value) => typeof value === 'function', message);
+export const nonNegative = z.number(mustBe('a number of at least 0')).min(0);
+export const integer = (min: number) =>
+  matching((value) => Number.isInteger(value) && Number(value) >= min, mustBe(`an integer of at least ${min}`));
+
+export const isRecord = (value: unknown): value is Readonly<Record<string, unknown>> =>
+  typeof value === 'object' && value !== null && !Array.isArray(value);
+
+/** Runs an object's refinement even if a field is invalid, so that all problems are reported at once. */
+export const always = { when: ({ value }: { value: unknown }) => isRecord(value) };
+
+/** A union that reports only the issues of the branch that `choose` returns; `z.union` reports those of all. */
+export const select = (choose: (value: unknown) => z.ZodType) =>
+  z.unknown().superRefine((value, context) => {
+    for (const { path, message } of choose(value).safeParse(value).error?.issues ?? [])
+      context.addIssue({ code: 'custom', path, message });
+  });
+
+/** Like `z.strictObject`, with one issue per unknown key and a hint: `advice` for that key, or the nearest key. */
+export function options<Shape extends z.ZodRawShape>(
+  shape: Shape,
+  { subject = '', advice }: { subject?: string; advice?: (key: string) => string | undefined } = {},
+) {
+  const known = Object.keys(shape);
+  return z.looseObject(shape, mustBe(`{ ${known.join(', ')} }`)).superRefine((given, context) => {
+    for (const [key, value] of Object.entries(given)) {
+      if (value === undefined || known.includes(key)) continue;
+      const meant = nearest(key, known);
+      const hint = advice?.(key) ?? (meant === undefined ? `it has ${known.join(', ')}` : `did you mean ${meant}?`);
+      context.addIssue({ code: 'custom', message: `${subject} has no option ${key}; ${hint}`.trim() });
+    }
+  }, always);
+}
+
+export const didYouMean = (name: string | undefined) => (name === undefined ? '' : `; did you mean ${name}?`);
