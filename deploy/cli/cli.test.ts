@@ -170,7 +170,8 @@ describe('hayate', () => {
 
   it('shows all that a program prints, and refuses a loss that takes no weights where batches have them', async () => {
     const model = `(tf) => { for (const at of Array(300).keys()) console.log('line', at); return tf.sequential({ layers: [tf.layers.dense({ inputShape: [2], units: 1 })] }); }`;
-    const data = '() => ({ samples: 2, x: new Float32Array(4), y: new Float32Array(2), weight: new Float32Array(2) })';
+    const data =
+      '() => ({ numSamples: 2, x: new Float32Array(4), y: new Float32Array(2), sampleWeight: new Float32Array(2) })';
     const others = `loss: (tf, y, p) => tf.mean(p), optimizer: () => ({ kind: 'sgd', learningRate: 0.1 }), data: ${data}`;
     writeFileSync(join(directory, 'prints.mjs'), `export default { model: ${model}, ${others} }`);
     const training = { program: { module: './prints.mjs' }, globalBatchSize: 2, steps: 1 };

@@ -10,7 +10,7 @@ import type { StockRun } from './stock-run.ts';
 import { openStockBackend } from './stock-tensorflow/backend.ts';
 
 export interface StockNodeRun extends StockRun, EngineSettings {
-  warmUpSteps: number;
+  warmupSteps: number;
   /** All steps use the same batch, which is copied to the device once. */
   isBatchResident: boolean;
 }
@@ -21,7 +21,7 @@ export interface StockNodeRun extends StockRun, EngineSettings {
  * the last loss has arrived, divided by their number. The other `losses` are read after that.
  */
 export async function runStockNode(run: StockNodeRun) {
-  const { program, parameters, batchSize, seed, steps, warmUpSteps } = run;
+  const { program, parameters, batchSize, seed, steps, warmupSteps } = run;
   const backend = openStockBackend(run);
   await tf.setBackend(backend.name);
   const model = await buildModel({ program, parameters, batchSize, seed });
@@ -38,8 +38,8 @@ export async function runStockNode(run: StockNodeRun) {
   const losses: Tensor[] = [];
   const seconds: number[] = [];
   let begun = 0;
-  for (let step = 0; step < warmUpSteps + steps; step++) {
-    if (step === warmUpSteps) {
+  for (let step = 0; step < warmupSteps + steps; step++) {
+    if (step === warmupSteps) {
       losses.at(-1)?.dataSync();
       backend.takePeakBytes();
       begun = performance.now();
@@ -59,7 +59,7 @@ export async function runStockNode(run: StockNodeRun) {
   const allocatorPeakBytes = backend.takePeakBytes();
   const values = losses.map((loss) => loss.dataSync()[0] as number);
   tf.dispose([losses, resident === undefined ? [] : [resident.x, ...resident.loss.fed]]);
-  return { losses: values, seconds: seconds.slice(warmUpSteps), windowSeconds, allocatorPeakBytes };
+  return { losses: values, seconds: seconds.slice(warmupSteps), windowSeconds, allocatorPeakBytes };
 }
 
 function iteratorOf(batches: AsyncIterable<Batch> | Iterable<Batch>): () => Promise<Batch> {

@@ -33,7 +33,7 @@ describe("TensorFlow.js's Node backend", () => {
         const opened = { program: asked.program, engine: await openEngine('wasm') };
         const request = { ...asked, ...(isBatchResident ? withResidentBatch(opened) : opened), recycling: true };
         const ours = await trainAlone(await buildTraining(request), 2, 1);
-        const run = { ...asked, ...hostFloat32, warmUpSteps: 1, steps: 2, isBatchResident };
+        const run = { ...asked, ...hostFloat32, warmupSteps: 1, steps: 2, isBatchResident };
         const stock = await runStockNode(run);
         assert.equal(stock.losses.length, 3);
         for (const [step, loss] of stock.losses.slice(0, comparedSteps).entries()) {

@@ -1,6 +1,6 @@
 import { type LayersModel, type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
 import { weightOrigins } from '../../worker/graph/model.ts';
-import type { OptimizerSettings } from '../../worker/program/define.ts';
+import type { OptimizerOptions } from '../../worker/program/define.ts';
 import { plainOptimizer, type Updated } from './plain-optimizer.ts';
 import { allSteps, type Outcome } from './trained.ts';
 
@@ -36,11 +36,11 @@ export function heldBy(model: LayersModel): Held {
 /** Trains by TensorFlow.js's ops and optimizers alone, with the gradients that `slopeAt` returns for a step. */
 export function descend(
   { weights, constraints }: Held,
-  settings: OptimizerSettings,
+  settings: OptimizerOptions,
   steps: number,
   slopeAt: (step: number) => Slope,
 ): Omit<Outcome, 'metrics'> {
-  const { accumulateSteps = 1 } = settings;
+  const { gradientAccumulationSteps = 1 } = settings;
   const update = plainOptimizer(settings, allSteps);
   for (const variable of weights.values()) assign(variable, numbersOf(variable));
   const losses: number[] = [];
@@ -51,8 +51,8 @@ export function descend(
     losses.push(loss);
     const before = sums;
     sums = new Map([...gradients].map(([name, gradient]) => [name, tf.add(gradient, before.get(name) ?? 0)]));
-    const count = (step % accumulateSteps) + 1;
-    if (count < accumulateSteps && step + 1 < allSteps) continue;
+    const count = (step % gradientAccumulationSteps) + 1;
+    if (count < gradientAccumulationSteps && step + 1 < allSteps) continue;
     first ??= sums;
     const updated = [...sums].map(([name, sum]): Updated => {
       const variable = weights.get(name) as Variable;

@@ -1,5 +1,5 @@
 import type { LayersModel, Tensor, Tf } from '../../worker/engine/tf.ts';
-import type { LossName, LossSettings, OptimizerSettings } from '../../worker/program/define.ts';
+import type { LossName, LossOptions, OptimizerOptions } from '../../worker/program/define.ts';
 
 /** A layer as data: `tf.layers[kind](config)`. Layers inside its config are described in the same way. */
 export interface DescribedLayer {
@@ -21,12 +21,12 @@ export interface Described {
   layers: readonly DescribedLayer[];
   /** `own` stands for losses that a program writes itself. */
   loss: LossName | 'own';
-  lossSettings?: Omit<LossSettings, 'fn'>;
+  lossSettings?: Omit<LossOptions, 'fn'>;
   /** The samples have weights. */
   isWeighted?: boolean;
   /** Another output, of what the last layer gets, with a loss of its own. */
   second?: { layer: DescribedLayer; loss: LossName; weight: number };
-  optimizer: OptimizerSettings;
+  optimizer: OptimizerOptions;
   /** As BuildRequest has them. */
   recycling: boolean;
   alone: boolean;

@@ -39,7 +39,7 @@ async function assertLikeFit(actual: readonly number[], loss: string[], activati
   const model = classifier(activations);
   model.compile({ optimizer: tf.train.sgd(0.1), loss });
   const targets = ys.map((y) => tf.tensor(y, [4, y.length / 4]));
-  const { history } = await model.fit(tf.tensor(x, [4, 2]), targets, { epochs: 3, shuffle: false, verbose: 0 });
+  const { history } = await model.fit(tf.tensor(x, [4, 2]), targets, { epochs: 3, shuffle: false });
   for (const [step, expected] of (history['loss'] as number[]).entries()) {
     const error = Math.abs((actual[step] as number) - expected);
     assert.ok(error < 1e-4 * Math.max(1, expected), `step ${step}: ${actual[step]}, expected ${expected}`);

@@ -1,7 +1,7 @@
 import { learningRateAt } from '../../worker/compile/optimizer/learning-rate.ts';
 import { type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
 import { stockOptimizer } from '../../worker/graph/stock/stock-optimizer.ts';
-import type { OptimizerSettings } from '../../worker/program/define.ts';
+import type { OptimizerOptions } from '../../worker/program/define.ts';
 
 /** A weight with its gradient, and what its layer holds it to after each update. */
 export interface Updated {
@@ -16,7 +16,7 @@ export interface Updated {
  * from 0, whose gradients are in.
  */
 export function plainOptimizer(
-  settings: OptimizerSettings,
+  settings: OptimizerOptions,
   steps: number,
 ): (all: readonly Updated[], step: number) => void {
   const { kind, learningRate, clip } = settings;
@@ -58,7 +58,7 @@ export function plainOptimizer(
 const norm = (tensors: readonly Tensor[]) =>
   Math.sqrt(tensors.reduce((sum, tensor) => sum + (tf.sum(tf.square(tensor)).dataSync()[0] as number), 0));
 
-function limit(gradient: Tensor, clip: OptimizerSettings['clip'], common: number): Tensor {
+function limit(gradient: Tensor, clip: OptimizerOptions['clip'], common: number): Tensor {
   if (clip === undefined) return gradient;
   if ('value' in clip) return tf.clipByValue(gradient, -clip.value, clip.value);
   const [most, own] = 'norm' in clip ? [clip.norm, norm([gradient])] : [clip.globalNorm, common];
@@ -66,7 +66,7 @@ function limit(gradient: Tensor, clip: OptimizerSettings['clip'], common: number
 }
 
 /** Algorithm 2 of arXiv 1904.00962. */
-function lambOf(settings: OptimizerSettings) {
+function lambOf(settings: OptimizerOptions) {
   if (settings.kind !== 'lamb') return undefined;
   const { beta1 = 0.9, beta2 = 0.999, epsilon = 1e-6 } = settings;
   const kept = new Map<Variable, { m: Tensor; v: Tensor; step: number }>();

@@ -48,7 +48,7 @@ export function batchOf(described: Described, step: number): Batch {
   return {
     x,
     y: second === undefined ? y : { main: y, second: batchOfOne(second, step).y },
-    ...(described.isWeighted === true && { weight }),
+    ...(described.isWeighted === true && { sampleWeight: weight }),
   };
 }
 

@@ -1,6 +1,6 @@
 import '../../worker/engine/tfjs/cpu.ts';
 import type { Tf } from '../../worker/engine/tf.ts';
-import type { OptimizerSettings } from '../../worker/program/define.ts';
+import type { OptimizerOptions } from '../../worker/program/define.ts';
 import { Choice } from './choice.ts';
 import { closingActivation, type Described, type DescribedLayer, shapeAfter } from './described.ts';
 import { randomEnding, randomLayer } from './random-layer.ts';
@@ -82,7 +82,7 @@ export function randomTraining(tf: Tf, seed: number, index: number): Described {
   };
   const settings = choice.some(0.2, {
     labelSmoothing: () => 0.1,
-    classWeights: () => ({ 0: 2, 1: 0.5 }),
+    classWeight: () => ({ 0: 2, 1: 0.5 }),
     weight: () => 0.7,
   });
   return {
@@ -102,10 +102,10 @@ export function randomTraining(tf: Tf, seed: number, index: number): Described {
 }
 
 /** Epsilons are large: with the usual ones a gradient of 0 that rounding makes 1e-9 would move a weight by the whole rate. */
-function randomOptimizer(choice: Choice): OptimizerSettings {
+function randomOptimizer(choice: Choice): OptimizerOptions {
   const learningRate = choice.of([0.001, 0.01, 0.05]);
   const epsilon = 0.01;
-  const own = choice.of<() => OptimizerSettings>([
+  const own = choice.of<() => OptimizerOptions>([
     () => ({ kind: 'sgd', learningRate }),
     () => ({ kind: 'momentum', learningRate, momentum: 0.9, nesterov: choice.chance(0.5) }),
     () => ({
@@ -126,13 +126,13 @@ function randomOptimizer(choice: Choice): OptimizerSettings {
     ...own,
     ...choice.some(0.2, {
       learningRate: () => ({
-        start: learningRate,
-        warmUpSteps: choice.of([0, 2]),
-        decay: choice.of(['cosine', 'linear', { steps: [2, 4], factor: 0.5 }]),
+        peak: learningRate,
+        warmupSteps: choice.of([0, 2]),
+        decay: choice.of(['cosine', 'linear', { milestones: [2, 4], gamma: 0.5 }]),
       }),
       clip: () => choice.of([{ value: 0.01 }, { norm: 0.1 }, { globalNorm: 0.1 }]),
       weightDecay: () => choice.of([0.1, { rate: 0.1, except: ['*e*'] }]),
-      accumulateSteps: () => 2,
+      gradientAccumulationSteps: () => 2,
     }),
   };
 }

@@ -1,4 +1,4 @@
-import type { OptimizerSettings } from '../../worker/program/define.ts';
+import type { OptimizerOptions } from '../../worker/program/define.ts';
 import type { Described, DescribedLayer } from './described.ts';
 
 /** The smallest training found of which `holds` is still true, one thing being left out at a time. */
@@ -30,14 +30,14 @@ function simpler(described: Described): Described[] {
 }
 
 /** Plain descent with the same settings, or the same optimizer without one of them. */
-function simplerOptimizers(optimizer: OptimizerSettings): OptimizerSettings[] {
-  const { kind, learningRate, clip, weightDecay, accumulateSteps } = optimizer;
-  const shared = { learningRate, clip, weightDecay, accumulateSteps };
+function simplerOptimizers(optimizer: OptimizerOptions): OptimizerOptions[] {
+  const { kind, learningRate, clip, weightDecay, gradientAccumulationSteps } = optimizer;
+  const shared = { learningRate, clip, weightDecay, gradientAccumulationSteps };
   const given = Object.entries(shared).filter(([, value]) => value !== undefined);
   return [
-    ...(kind === 'sgd' ? [] : [{ kind: 'sgd', ...Object.fromEntries(given) } as OptimizerSettings]),
+    ...(kind === 'sgd' ? [] : [{ kind: 'sgd', ...Object.fromEntries(given) } as OptimizerOptions]),
     ...(typeof learningRate === 'number' ? [] : [{ ...optimizer, learningRate: 0.01 }]),
-    ...(['clip', 'weightDecay', 'accumulateSteps'] as const).flatMap((name) =>
+    ...(['clip', 'weightDecay', 'gradientAccumulationSteps'] as const).flatMap((name) =>
       optimizer[name] === undefined ? [] : [{ ...optimizer, [name]: undefined }],
     ),
   ];

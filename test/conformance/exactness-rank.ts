@@ -4,7 +4,7 @@ import { openExchange } from '../../worker/communication/open.ts';
 import type { Bucket } from '../../worker/communication/types.ts';
 import { buildTraining, type Training } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
-import type { OptimizerSettings } from '../../worker/program/define.ts';
+import type { OptimizerOptions } from '../../worker/program/define.ts';
 import { loadProgram } from '../../worker/program/load.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';
 import { HostSums } from '../../worker/step/host-sums.ts';
@@ -18,7 +18,7 @@ export type ToRank =
       worldSize: number;
       bucketBytes: number;
       mostBytes: number | undefined;
-      optimizer: OptimizerSettings | undefined;
+      optimizer: OptimizerOptions | undefined;
     }
   | { kind: 'train'; exchange: SharedExchange; steps: number; lateMs: readonly number[] };
 

@@ -5,7 +5,7 @@ import { Worker } from 'node:worker_threads';
 import { type Lanes, startLanes } from '../../worker/communication/lanes.ts';
 import { type ExchangeInputs, planExchange } from '../../worker/communication/schedule/plan.ts';
 import type { LinkConstants } from '../../worker/communication/types.ts';
-import type { OptimizerSettings } from '../../worker/program/define.ts';
+import type { OptimizerOptions } from '../../worker/program/define.ts';
 import type { FromRank, ToRank } from './exactness-rank.ts';
 
 const steps = 20;
@@ -29,7 +29,7 @@ interface Setting {
   /** Milliseconds by which rank r's n-th gradient leaves late, over and over. */
   lateMs?: (rank: number) => number[];
   /** In place of the program's own. */
-  optimizer?: OptimizerSettings;
+  optimizer?: OptimizerOptions;
 }
 
 /** Ranks as threads of this process, with real lanes between them. */
@@ -174,7 +174,7 @@ describe('weights after 20 steps on 4 ranks', function () {
       bucketBytes: 16 << 10,
       mostBytes: 1024,
       lateMs: (rank) => [rank % 3, 0],
-      optimizer: { kind: 'lamb', learningRate: 0.01, clip: { globalNorm: 0.5 }, accumulateSteps: 3 },
+      optimizer: { kind: 'lamb', learningRate: 0.01, clip: { globalNorm: 0.5 }, gradientAccumulationSteps: 3 },
     });
     assert.ok(buckets >= 30, `${buckets} buckets`);
     assert.notEqual(digest(all[0]!), reference);
@@ -189,11 +189,11 @@ describe('weights after 20 steps on 4 ranks', function () {
       bucketBytes: 16 << 10,
       optimizer: {
         kind: 'momentum',
-        learningRate: { start: 0.05, decay: 'linear' },
+        learningRate: { peak: 0.05, decay: 'linear' },
         momentum: 0.9,
         clip: { globalNorm: 1 },
         weightDecay: 0.001,
-        accumulateSteps: 2,
+        gradientAccumulationSteps: 2,
       },
     };
     const [shared] = (await ranks.train(setting)).weights;

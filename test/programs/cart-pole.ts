@@ -16,6 +16,6 @@ export default defineTraining({
     samples(context, (random) => {
       const x = noise(random, 4);
       const action = Number(random() < 0.5);
-      return { x, y: action, weight: action === Number((x[2] ?? 0) > 0) ? 1 : 0.1 };
+      return { x, y: action, sampleWeight: action === Number((x[2] ?? 0) > 0) ? 1 : 0.1 };
     }),
 });

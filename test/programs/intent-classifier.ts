@@ -17,7 +17,7 @@ export default defineTraining({
         tf.layers.activation({ activation: 'softmax' }),
       ],
     }),
-  loss: { fn: 'softmaxCrossEntropy', classWeights: { 0: 1, 1: 5, 2: 5 } },
+  loss: { fn: 'softmaxCrossEntropy', classWeight: { 0: 1, 1: 5, 2: 5 } },
   optimizer: () => ({ kind: 'adam', learningRate: 0.02 }),
   data: (context) =>
     samples(context, (random) => {

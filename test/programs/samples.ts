@@ -6,7 +6,7 @@ type Values = number | readonly number[];
 interface Sample {
   x: Values | Readonly<Record<string, Values>>;
   y?: Values | Readonly<Record<string, Values>>;
-  weight?: number;
+  sampleWeight?: number;
 }
 
 /** Endless batches of made-up samples: `make` gets random numbers from 0 to 1, others for each sample of all ranks. */
@@ -16,11 +16,11 @@ export function* samples(context: DataContext<unknown>, make: (random: () => num
     const first = (step * worldSize + rank) * batchSize;
     const made = Array.from({ length: batchSize }, (_, at) => make(generator(seed, first + at)));
     const y = joined(made.map((sample) => sample.y ?? []));
-    const weight = made.flatMap((sample) => sample.weight ?? []);
+    const sampleWeight = made.flatMap((sample) => sample.sampleWeight ?? []);
     yield {
       x: joined(made.map(({ x }) => x)),
       ...(made[0]?.y !== undefined && { y }),
-      ...(weight.length > 0 && { weight: Float32Array.from(weight) }),
+      ...(sampleWeight.length > 0 && { sampleWeight: Float32Array.from(sampleWeight) }),
     };
   }
 }

@@ -96,7 +96,9 @@ describe('buildTraining', () => {
     const other = require('@tensorflow/tfjs-layers') as Tf;
     require.cache[file] = ours;
     Object.assign(registered, own);
-    const theirs = other.sequential({ layers: [other.layers.dense({ inputShape: [6, 6, 1], units: 3 })] });
+    const theirs = other.sequential({
+      layers: [other.layers.dense({ inputShape: [6, 6, 1], name: 'foreign', units: 3 })],
+    });
     const failure = /made by another copy of TensorFlow\.js; write model: \(tf\) => …/;
     await assert.rejects(build({ model: () => theirs }), failure);
     theirs.dispose();

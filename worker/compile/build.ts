@@ -17,7 +17,7 @@ import { stockPeakBytes } from '../graph/stock/stock.ts';
 import { layersOf } from '../graph/work.ts';
 import { onePass } from '../memory/actions.ts';
 import { type Plan, planStep } from '../memory/plan.ts';
-import type { OptimizerSettings, TrainingProgram } from '../program/define.ts';
+import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
 import { ofProgram } from '../program/program-error.ts';
 import { checkEpochs } from '../validation/due.ts';
 import { type Monitor, monitorOf } from '../validation/monitor.ts';
@@ -56,7 +56,7 @@ export interface BuildRequest {
 /** A program made ready for training. */
 export interface Training extends LaidOut {
   request: BuildRequest;
-  optimizer: OptimizerSettings;
+  optimizer: OptimizerOptions;
   /** What the settings of the optimizer cost, in sentences for people. */
   optimizerCosts: readonly string[];
   data: DataSource;
@@ -128,7 +128,7 @@ export async function planTraining(
       gpu,
       recycling,
     });
-  const wholeOf = (graph: Graph) => ((optimizer.accumulateSteps ?? 1) > 1 ? accumulating(graph) : graph);
+  const wholeOf = (graph: Graph) => ((optimizer.gradientAccumulationSteps ?? 1) > 1 ? accumulating(graph) : graph);
   const laid = choose(captured, (graph) => planOf(wholeOf(graph)));
   const graph = wholeOf(laid.graph);
   const plan = planOf(graph);
@@ -189,7 +189,7 @@ export async function describeTraining(training: Training): Promise<Built> {
     layers: graph.layerCount,
     parameters: parameterCount(graph),
     datasetSize: training.data.samples,
-    ...((optimizer.accumulateSteps ?? 1) === 1 && { work: layersOf(graph, 1) }),
+    ...((optimizer.gradientAccumulationSteps ?? 1) === 1 && { work: layersOf(graph, 1) }),
   };
 }
 

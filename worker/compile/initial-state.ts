@@ -2,13 +2,13 @@ import type { TrainingState } from '../checkpoint/state.ts';
 import { slotNamesOf } from '../engine/updates.ts';
 import type { Graph, Variable } from '../graph/graph.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
-import type { OptimizerSettings } from '../program/define.ts';
+import type { OptimizerOptions } from '../program/define.ts';
 
 /** State at step 0: the variables' start values, and what the optimizer begins with. */
 export function initialState(
   graph: Pick<Graph, 'variables'>,
   initial: readonly Float32Array[],
-  optimizer: OptimizerSettings,
+  optimizer: OptimizerOptions,
 ): TrainingState {
   const start = optimizer.kind === 'adagrad' ? (optimizer.initialAccumulatorValue ?? 0.1) : 0;
   const tensors = graph.variables.flatMap((variable) => {
@@ -21,7 +21,7 @@ export function initialState(
 }
 
 /** Names of a variable's tensors in a state. Accumulated gradients have none, since a state is saved after an update. */
-export function tensorNames({ name, kind }: Variable, optimizer: OptimizerSettings): string[] {
+export function tensorNames({ name, kind }: Variable, optimizer: OptimizerOptions): string[] {
   if (kind === 'accumulated') return [];
   return kind === 'averaged' ? [name] : [name, ...slotNamesOf(optimizer).map((slot) => `${name}/${slot}`)];
 }

@@ -1,13 +1,13 @@
 import { createHash } from 'node:crypto';
 import type { Graph } from '../graph/graph.ts';
 import type { Plan } from '../memory/plan.ts';
-import type { OptimizerSettings } from '../program/define.ts';
+import type { OptimizerOptions } from '../program/define.ts';
 
 /**
  * sha256 of all that must be equal on all ranks: the graph, its constants, the events of a step, the optimizer. The
  * algorithms of convolutions are left out, since they change no event.
  */
-export function planHash(graph: Graph, plan: Plan, optimizer: OptimizerSettings): string {
+export function planHash(graph: Graph, plan: Plan, optimizer: OptimizerOptions): string {
   const hash = createHash('sha256');
   const { constants, nodes, ...structure } = graph;
   const alike = nodes.map((node) => ({

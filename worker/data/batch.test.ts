@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Graph } from '../graph/graph.ts';
-import type { Batch, BatchData as Data } from '../program/define.ts';
+import type { Batch, BatchData as Dataset } from '../program/define.ts';
 import { batchesOf, feedsOf, wantedBy } from './batch.ts';
 import { batchesOfSamples } from './samples.ts';
 
@@ -35,13 +35,13 @@ describe('batchesOf', () => {
 
   it('says how to return samples that are given without their number, in lists or in tensors', async () => {
     const counted = batchesOf('data', () => ({ x: [1], y: [2] }) as never);
-    await assert.rejects(allOf(counted), /not \{ x, y \}; if these are all samples, return \{ samples, x, y \}/);
+    await assert.rejects(allOf(counted), /not \{ x, y \}; if these are all samples, return \{ numSamples, x, y \}/);
     const tensor = { shape: [1], dtype: 'float32' };
     for (const [x, y] of [
       [[[1, 2]], [1]],
       [tensor, tensor],
     ]) {
-      const made = batchesOfSamples({ samples: 1, x, y } as never, place);
+      const made = batchesOfSamples({ numSamples: 1, x, y } as never, place);
       await assert.rejects(allOf(made), /data must return x and y as a Float32Array or an Int32Array, row by row;/);
     }
   });
@@ -54,13 +54,16 @@ describe('batchesOf', () => {
   });
 
   it('refuses what nobody would read, such as weights under another name', async () => {
-    const batch = { x: Float32Array.of(1), sampleWeight: Float32Array.of(1) };
+    const batch = { x: Float32Array.of(1), sample_weight: Float32Array.of(1) };
     const made = batchesOf('data', () => [batch]);
-    await assert.rejects(allOf(made), /a batch of data has sampleWeight; it can have x, y, weight/);
-    const ofRead = batchesOfSamples({ samples: 1, read: () => batch }, place);
-    await assert.rejects(allOf(ofRead), /what read returns has sampleWeight/);
-    const inMemory = batchesOfSamples({ samples: 1, ...batch }, place);
-    await assert.rejects(allOf(inMemory), /what data returns has sampleWeight; it can have samples, x, y, weight/);
+    await assert.rejects(allOf(made), /a batch of data has sample_weight; it can have x, y, sampleWeight/);
+    const ofRead = batchesOfSamples({ numSamples: 1, getItem: () => batch }, place);
+    await assert.rejects(allOf(ofRead), /what getItem returns has sample_weight/);
+    const inMemory = batchesOfSamples({ numSamples: 1, ...batch }, place);
+    await assert.rejects(
+      allOf(inMemory),
+      /what data returns has sample_weight; it can have numSamples, x, y, sampleWeight/,
+    );
   });
 
   it('names the part whose promise is broken', async () => {
@@ -74,15 +77,24 @@ describe('feedsOf', () => {
     const feeds = ['left', 'right', 'y'].map((name, value) => ({ part: name === 'y' ? 'y' : 'x', name, value }));
     const values = feeds.map(({ value: id }) => ({ id, shape: [2, 1], dtype: 'float32', bytes: 8 }));
     const graph = { feeds, values, nodes: [] } as unknown as Graph;
-    const [left, right, y] = [1, 2, 3].map((value) => Float32Array.of(value, value)) as [Data, Data, Data];
+    const [left, right, y] = [1, 2, 3].map((value) => Float32Array.of(value, value)) as [Dataset, Dataset, Dataset];
     assert.deepEqual(feedsOf(wantedBy(graph), { x: { left, right }, y }, 'batch 1'), [left, right, y]);
     assert.throws(() => feedsOf(wantedBy(graph), { x: left, y }, 'batch 1'), /batch 1: x must be \{ left, right \}/);
   });
 
   it('says where weights of time steps belong', () => {
-    const weight = { part: 'weight', name: 'weight', shape: [2], dtype: 'float32', classes: undefined } as const;
-    const batch = { x: new Float32Array(), weight: new Float32Array(6) };
-    assert.throws(() => feedsOf([weight], batch, 'batch 1'), /for each time step, yield y: \{ labels, weights \}/);
+    const sampleWeight = {
+      part: 'sampleWeight',
+      name: 'sampleWeight',
+      shape: [2],
+      dtype: 'float32',
+      classes: undefined,
+    } as const;
+    const batch = { x: new Float32Array(), sampleWeight: new Float32Array(6) };
+    assert.throws(
+      () => feedsOf([sampleWeight], batch, 'batch 1'),
+      /for each time step, yield y: \{ labels, weights \}/,
+    );
   });
 
   it('says which loss fits the labels that there are', () => {

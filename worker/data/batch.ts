@@ -1,14 +1,14 @@
 import { elementsOf, type HostData } from '../engine/tensor.ts';
 import type { Feed, Graph, Value } from '../graph/graph.ts';
 import { dataOf } from '../graph/loss/objective.ts';
-import type { Batch, Batches } from '../program/define.ts';
+import type { Batch, IterableDataset } from '../program/define.ts';
 import { ProgramError, textOf, threw } from '../program/program-error.ts';
 import { refuseOthers } from './samples.ts';
 
 /** The batches of a program, one at a time. Errors of the program become a {@link ProgramError}. */
 export async function* batchesOf(
   part: 'data' | 'validation.data',
-  make: () => Batches | Promise<Batches>,
+  make: () => IterableDataset | Promise<IterableDataset>,
 ): AsyncGenerator<Batch, void, undefined> {
   try {
     const made = await make();
@@ -39,7 +39,7 @@ function notBatches(part: string, made: unknown): ProgramError {
   const advice =
     xs === undefined
       ? ''
-      : '; if these are all samples, return { samples, x, y } and say in samples how many there are';
+      : '; if these are all samples, return { numSamples, x, y } and say in numSamples how many there are';
   return new ProgramError(
     'badBatch',
     `${part} must return batches one after the other, as a generator (function*) or a list does, not ${formOf(made)}${advice}`,
@@ -71,7 +71,7 @@ export function feedsOf(wanted: readonly Wanted[], batch: Batch, which: string):
   const feeds = wanted.map((feed) => {
     // A sample without a weight counts as usual.
     const data =
-      dataOf(batch, feed) ?? (feed.part === 'weight' ? new Float32Array(feed.shape[0] ?? 0).fill(1) : undefined);
+      dataOf(batch, feed) ?? (feed.part === 'sampleWeight' ? new Float32Array(feed.shape[0] ?? 0).fill(1) : undefined);
     problems.push(...problemsOf(feed, data));
     return data ?? new Float32Array();
   });
@@ -88,7 +88,7 @@ function* problemsOfParts(feeds: readonly Wanted[], batch: Batch): Iterable<stri
     yield `${part} must be { ${names.join(', ')} }, an array for each ${whose} of the model, not one for all`;
   }
   const isTraining = feeds.some(({ part }) => part !== 'x');
-  if (isTraining && batch.weight !== undefined && !feeds.some(({ part }) => part === 'weight'))
+  if (isTraining && batch.sampleWeight !== undefined && !feeds.some(({ part }) => part === 'sampleWeight'))
     yield 'it has weights, which the first batch had not; give them to all batches, 1 where a sample counts as usual';
 }
 
@@ -116,7 +116,7 @@ function problemsOf(feed: Wanted, data: unknown): string[] {
  * is needed.
  */
 function adviceOn({ part, shape, classes }: Wanted, share: number): string {
-  if (part === 'weight' && share > 1 && Number.isInteger(share))
+  if (part === 'sampleWeight' && share > 1 && Number.isInteger(share))
     return '; for a weight for each time step, yield y: { labels, weights } and write the loss as a function';
   if (part !== 'y') return '';
   if (share === classes) return '; for a number for each class, write softmaxCrossEntropy';

@@ -70,7 +70,7 @@ describe('the data thread', () => {
   });
 
   it('reads held-out samples while it trains', async () => {
-    const heldOut = `validation: { data: () => ({ samples: 7, x: new Float32Array(7), y: Int32Array.of(0, 1, 2, 3, 4, 5, 6) }) },`;
+    const heldOut = `validation: { data: () => ({ numSamples: 7, x: new Float32Array(7), y: Int32Array.of(0, 1, 2, 3, 4, 5, 6) }) },`;
     const data = await open(steps, undefined, heldOut);
     const training = data.training(wanted, { ...place, startStep: 0, steps: 1000 });
     await training.next();

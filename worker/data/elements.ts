@@ -1,15 +1,15 @@
-import type { Batch, BatchData, Data, Dataset } from '../program/define.ts';
+import type { Batch, BatchData, Dataset, TfDataset } from '../program/define.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
 import { refuseOthers } from './samples.ts';
 
 /** Whether a program's `data` returned a dataset of `tf.data`, of any copy of TensorFlow.js. */
-export function isDataset(made: Data): made is Dataset {
-  const { iterator, batch } = (made ?? {}) as Partial<Dataset>;
+export function isTfDataset(made: Dataset): made is TfDataset {
+  const { iterator, batch } = (made ?? {}) as Partial<TfDataset>;
   return typeof iterator === 'function' && typeof batch === 'function';
 }
 
 /** One pass over the elements of a dataset, as batches of any sizes. Throws {@link ProgramError} if an element has no numbers. */
-export async function* elementsOf(dataset: Dataset): AsyncGenerator<Batch, void, undefined> {
+export async function* elementsOf(dataset: TfDataset): AsyncGenerator<Batch, void, undefined> {
   const iterator = await dataset.iterator();
   for (;;) {
     const next = await iterator.next();
@@ -19,15 +19,15 @@ export async function* elementsOf(dataset: Dataset): AsyncGenerator<Batch, void,
 }
 
 function batchOf(element: unknown): Batch {
-  const { xs, ys, x = xs, y = ys, weight } = (element ?? {}) as Readonly<Record<string, unknown>>;
+  const { xs, ys, x = xs, y = ys, sampleWeight } = (element ?? {}) as Readonly<Record<string, unknown>>;
   if (x === undefined) {
     throw new ProgramError('badBatch', `elements of a dataset must be { xs, ys }, not ${textOf(element)}`);
   }
-  refuseOthers('an element of the dataset', element as object, ['xs', 'ys', 'x', 'y', 'weight']);
+  refuseOthers('an element of the dataset', element as object, ['xs', 'ys', 'x', 'y', 'sampleWeight']);
   return {
     x: arraysOf('xs', x),
     ...(y !== undefined && { y: arraysOf('ys', y) }),
-    ...(weight !== undefined && { weight: Float32Array.from(arrayOf('weight', weight)) }),
+    ...(sampleWeight !== undefined && { sampleWeight: Float32Array.from(arrayOf('sampleWeight', sampleWeight)) }),
   };
 }
 

@@ -17,7 +17,7 @@ export function totalSteps(
   if (datasetSize === undefined) {
     throw new ConfigurationError([
       "training.epochs needs the size of the dataset, but the program's data returns a stream of unknown length",
-      'set training.steps instead, or declare the size: return Object.assign(stream, { samples: 50_000 })',
+      'set training.steps instead, or declare the size: return Object.assign(stream, { numSamples: 50_000 })',
     ]);
   }
   const total = Math.ceil((epochs * datasetSize) / globalBatchSize);

@@ -16,10 +16,10 @@ describe('picturesIn', () => {
   after(() => rmSync(directory, { recursive: true }));
 
   it('reads JPEG and PNG files in the size asked for, with the number of their folder', async () => {
-    const { samples, classes, read } = picturesIn(stripes, { height: 8, width: 10 });
-    assert.deepEqual([samples, classes], [36, ['diagonal', 'horizontal', 'vertical']]);
+    const { numSamples, classes, getItem } = picturesIn(stripes, { height: 8, width: 10 });
+    assert.deepEqual([numSamples, classes], [36, ['diagonal', 'horizontal', 'vertical']]);
     for (const [index, label] of [0, 1, 12, 35].map((index) => [index, Math.floor(index / 12)] as const)) {
-      const { x, y } = await read(index);
+      const { x, y } = await getItem(index);
       assert.deepEqual(y, Int32Array.of(label));
       const numbers = [...x];
       assert.equal(numbers.length, 8 * 10 * 3);
@@ -37,11 +37,11 @@ describe('picturesIn', () => {
     );
     writeFileSync(path.join(directory, 'cats/text.png'), 'hello');
     await assert.rejects(
-      async () => picturesIn(directory, size).read(0),
+      async () => picturesIn(directory, size).getItem(0),
       /cats\/text\.png cannot be read: .*neither a JPEG nor a PNG/,
     );
     cpSync(path.join(stripes, 'diagonal/1.png'), path.join(directory, 'cats/a.png'));
-    assert.equal(picturesIn(directory, size).samples, 2);
+    assert.equal(picturesIn(directory, size).numSamples, 2);
     assert.throws(() => picturesIn(path.join(directory, 'dogs'), size), /dogs cannot be read: .*ENOENT/);
   });
 });

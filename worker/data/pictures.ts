@@ -22,15 +22,18 @@ export interface Picture extends Batch {
 /** Pictures of a folder, and the names of its classes. */
 export interface Pictures extends SamplesToRead {
   classes: readonly string[];
-  read: (index: number) => Promise<Picture>;
+  getItem: (index: number) => Promise<Picture>;
 }
 
 const endings = /\.(jpe?g|png)$/i;
 
 /**
- * The JPEG and PNG files of a folder that has one folder for each class. They are read when they are needed. `x` is
- * [height, width, 3], red, green and blue from 0 to 1. `y` is the index of the class in the order of names. Throws
- * {@link ProgramError} if there are no pictures.
+ * A dataset of the JPEG and PNG files in `folder/CLASS/`, like PyTorch's `ImageFolder` with `Resize` and `ToTensor`,
+ * but channels last. Images are decoded on demand and resized to `height` × `width` pixels. `x` is `[height, width,
+ * 3]`, RGB from 0 to 1. `y` is the index into `classes`, the sorted names of the subfolders.
+ * @throws ProgramError if the folder is unreadable or has no images; `getItem` rejects if a file cannot be decoded
+ * @example
+ * const data = () => picturesIn(new URL('train', import.meta.url), { height: 224, width: 224 });
  */
 export function picturesIn(folder: string | URL, { height, width }: PictureSize): Pictures {
   const root = folder instanceof URL ? fileURLToPath(folder) : folder;
@@ -44,7 +47,7 @@ export function picturesIn(folder: string | URL, { height, width }: PictureSize)
       `${root} needs a folder for each class, with JPEG or PNG files; it has ${classes.join(', ') || 'no folder'}`,
     );
   }
-  const read = async (index: number): Promise<Picture> => {
+  const getItem = async (index: number): Promise<Picture> => {
     const { file, label } = files[index] as (typeof files)[number];
     try {
       const pixels = await decodePicture(await readFile(file));
@@ -57,7 +60,7 @@ export function picturesIn(folder: string | URL, { height, width }: PictureSize)
       throw new ProgramError('badBatch', `the picture ${file} cannot be read: ${String(error)}`, { cause: error });
     }
   };
-  return { samples: files.length, read, classes };
+  return { numSamples: files.length, getItem, classes };
 }
 
 /** Names in the same order on every machine. */

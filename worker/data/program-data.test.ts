@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { dataTf as tf } from '../engine/data-tf.ts';
-import type { Data, TrainingProgram } from '../program/define.ts';
+import type { Dataset, TrainingProgram } from '../program/define.ts';
 import type { Wanted } from './batch.ts';
 import { ProgramData } from './program-data.ts';
 
@@ -19,13 +19,13 @@ interface Asked {
   steps?: number;
 }
 
-async function open(data: () => Data, { rank = 0, worldSize = 1, batchSize = 4 }: Asked = {}) {
+async function open(data: () => Dataset, { rank = 0, worldSize = 1, batchSize = 4 }: Asked = {}) {
   const program = { data, validation: { data } } as unknown as TrainingProgram;
   return await ProgramData.open(program, { parameters: {}, rank, worldSize, batchSize, seed: 5, startStep: 0 });
 }
 
 /** The labels of each batch. */
-async function labelsOf(data: () => Data, asked: Asked = {}, part: 'training' | 'heldOut' = 'training') {
+async function labelsOf(data: () => Dataset, asked: Asked = {}, part: 'training' | 'heldOut' = 'training') {
   const { rank = 0, worldSize = 1, batchSize = 4, startStep = 0, steps = 6 } = asked;
   const opened = await open(data, asked);
   const place = { rank, worldSize, batchSize, seed: 5, startStep, steps };
@@ -43,15 +43,15 @@ async function labelsOf(data: () => Data, asked: Asked = {}, part: 'training' | 
 
 const numbers = Array.from({ length: 10 }, (_, at) => at);
 const singles = () => tf.data.array(numbers.map(sampleOf));
-const kinds: Readonly<Record<string, () => Data>> = {
+const kinds: Readonly<Record<string, () => Dataset>> = {
   'a dataset of samples': singles,
   'a dataset of batches': () => singles().batch(3),
   'samples that are read one by one': () => ({
-    samples: 10,
-    read: async (index) => ({ x: Float32Array.from(sampleOf(index).xs), y: Int32Array.of(index) }),
+    numSamples: 10,
+    getItem: async (index) => ({ x: Float32Array.from(sampleOf(index).xs), y: Int32Array.of(index) }),
   }),
   'samples in memory': () => ({
-    samples: 10,
+    numSamples: 10,
     x: Float32Array.from(numbers.flatMap((label) => sampleOf(label).xs)),
     y: Int32Array.from(numbers),
   }),
@@ -130,7 +130,7 @@ describe("a program's data", () => {
     const batches = () =>
       numbers.map((label) => ({ x: Float32Array.from(sampleOf(label).xs), y: Int32Array.of(label) }));
     for (const stream of [singles, batches]) {
-      const sized = (size = 10) => Object.assign(stream(), { samples: size });
+      const sized = (size = 10) => Object.assign(stream(), { numSamples: size });
       assert.equal((await open(stream)).samples, undefined);
       assert.equal((await open(() => sized())).samples, 10);
       assert.deepEqual(await labelsOf(() => sized(), { batchSize: 1 }), await labelsOf(stream, { batchSize: 1 }));

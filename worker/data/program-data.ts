@@ -1,10 +1,10 @@
 import { generator } from '../engine/random.ts';
 import type { Example } from '../graph/example.ts';
-import type { Batch, Batches, Data, DataContext, TrainingProgram } from '../program/define.ts';
+import type { Batch, DataContext, Dataset, IterableDataset, TrainingProgram } from '../program/define.ts';
 import { ProgramError, threw } from '../program/program-error.ts';
 import { withTf } from '../program/with-tf.ts';
 import { batchesOf, feedsOf, type Wanted } from './batch.ts';
-import { elementsOf, isDataset } from './elements.ts';
+import { elementsOf, isTfDataset } from './elements.ts';
 import type { PreparedBatch } from './queue.ts';
 import { batchesOfRows, perSample, repeated, rowsOf, shuffled, wantedOf } from './rows.ts';
 import { batchesOfSamples, batchOfSamples, datasetSize, isSamples } from './samples.ts';
@@ -23,13 +23,19 @@ export class ProgramData implements DataSource {
   readonly samples: number | undefined;
   readonly #program: TrainingProgram;
   readonly #context: Context;
-  readonly #made: Data;
+  readonly #made: Dataset;
   /** The batches that `open` has begun to read, for the first call of `training`. */
   #opened: { first: Batch; rest: BatchesToDo } | undefined;
   /** What validation.data returned, if it can be read several times. */
-  #heldOut: Data | undefined;
+  #heldOut: Dataset | undefined;
 
-  private constructor(program: TrainingProgram, context: Context, made: Data, example?: Example, rest?: BatchesToDo) {
+  private constructor(
+    program: TrainingProgram,
+    context: Context,
+    made: Dataset,
+    example?: Example,
+    rest?: BatchesToDo,
+  ) {
     this.#program = program;
     this.#context = context;
     this.#made = made;
@@ -41,7 +47,7 @@ export class ProgramData implements DataSource {
   /** Calls the program's `data` and reads the first batch, which decides the inputs of the graph. */
   static async open(program: TrainingProgram, context: Context): Promise<ProgramData> {
     const made = await callData(program, context);
-    if (isDataset(made)) {
+    if (isTfDataset(made)) {
       const elements = elementsOf(made);
       const first = await elements.next().catch(rethrown('data'));
       await elements.return();
@@ -55,7 +61,7 @@ export class ProgramData implements DataSource {
 
   async *training(wanted: readonly Wanted[], place: Place & Span): AsyncGenerator<PreparedBatch, void, undefined> {
     const { startStep, steps, batchSize } = place;
-    if (isDataset(this.#made)) {
+    if (isTfDataset(this.#made)) {
       const batches = this.#ofDataset(wanted, place);
       for (let step = startStep; step < steps; step++) yield (await batches.next()).value as PreparedBatch;
       return;
@@ -79,10 +85,10 @@ export class ProgramData implements DataSource {
     try {
       const made = this.#heldOut ?? (await this.#program.validation?.data(withTf({ parameters, seed })));
       if (made === undefined) return;
-      if (isSamples(made) || isDataset(made) || Array.isArray(made)) this.#heldOut = made;
+      if (isSamples(made) || isTfDataset(made) || Array.isArray(made)) this.#heldOut = made;
       if (isSamples(made)) {
-        for (let first = rank * batchSize; first < made.samples; first += worldSize * batchSize) {
-          const samples = Math.min(batchSize, made.samples - first);
+        for (let first = rank * batchSize; first < made.numSamples; first += worldSize * batchSize) {
+          const samples = Math.min(batchSize, made.numSamples - first);
           const batch = await batchOfSamples(
             made,
             Array.from({ length: samples }, (_, at) => first + at),
@@ -92,7 +98,7 @@ export class ProgramData implements DataSource {
         }
         return;
       }
-      const batches = isDataset(made) ? elementsOf(made) : batchesOf(part, () => made);
+      const batches = isTfDataset(made) ? elementsOf(made) : batchesOf(part, () => made);
       yield* batchesOfRows(rowsOf(batches, wanted, 'held-out batch'), wanted, place);
     } catch (error) {
       throw threw(part, error);
@@ -145,7 +151,7 @@ export async function* openBatches(program: TrainingProgram, context: Context): 
   yield* batchesOfMade(await callData(program, context), context);
 }
 
-async function callData(program: TrainingProgram, context: Context): Promise<Data> {
+async function callData(program: TrainingProgram, context: Context): Promise<Dataset> {
   try {
     return await program.data(withTf(context));
   } catch (error) {
@@ -153,8 +159,8 @@ async function callData(program: TrainingProgram, context: Context): Promise<Dat
   }
 }
 
-function batchesOfMade(made: Data, context: Context): BatchesToDo {
-  return batchesOf('data', () => (isSamples(made) ? batchesOfSamples(made, context) : (made as Batches)));
+function batchesOfMade(made: Dataset, context: Context): BatchesToDo {
+  return batchesOf('data', () => (isSamples(made) ? batchesOfSamples(made, context) : (made as IterableDataset)));
 }
 
 async function* resumed(first: Batch, rest: BatchesToDo): BatchesToDo {

@@ -4,10 +4,10 @@ import type { Batch } from '../program/define.ts';
 import { batchesOfSamples } from './samples.ts';
 
 /** Samples whose numbers say which they are. */
-const data = (samples: number) => ({
-  samples,
-  x: Float32Array.from({ length: 2 * samples }, (_, at) => at),
-  y: { label: Int32Array.from({ length: samples }, (_, at) => at) },
+const data = (numSamples: number) => ({
+  numSamples,
+  x: Float32Array.from({ length: 2 * numSamples }, (_, at) => at),
+  y: { label: Int32Array.from({ length: numSamples }, (_, at) => at) },
 });
 
 const take = async (batches: AsyncIterator<Batch>, count: number): Promise<Batch[]> => {
@@ -19,19 +19,19 @@ const take = async (batches: AsyncIterator<Batch>, count: number): Promise<Batch
 describe('samples in memory', () => {
   it('come in the same batches for any number of ranks, all of them once in every pass, also after a restart', async () => {
     const cases = fc.record({
-      samples: fc.integer({ min: 1, max: 40 }),
+      numSamples: fc.integer({ min: 1, max: 40 }),
       worldSize: fc.integer({ min: 1, max: 4 }),
       batchSize: fc.integer({ min: 1, max: 9 }),
       seed: fc.nat(),
       startStep: fc.nat(5),
     });
     await fc.assert(
-      fc.asyncProperty(cases, async ({ samples, worldSize, batchSize, seed, startStep }) => {
-        const steps = Math.ceil((3 * samples) / (worldSize * batchSize)) + startStep;
+      fc.asyncProperty(cases, async ({ numSamples, worldSize, batchSize, seed, startStep }) => {
+        const steps = Math.ceil((3 * numSamples) / (worldSize * batchSize)) + startStep;
         const labels = async (rank: number, ranks: number, size: number, start: number): Promise<number[][]> =>
           (
             await take(
-              batchesOfSamples(data(samples), { rank, worldSize: ranks, batchSize: size, seed, startStep: start }),
+              batchesOfSamples(data(numSamples), { rank, worldSize: ranks, batchSize: size, seed, startStep: start }),
               steps - start,
             )
           ).map(({ x, y }) => {
@@ -50,10 +50,10 @@ describe('samples in memory', () => {
           whole.slice(startStep),
           whole.slice(startStep).map((_, step) => ranks.flatMap((of) => of[step])),
         );
-        const firstPass = whole.flat().slice(0, samples);
+        const firstPass = whole.flat().slice(0, numSamples);
         assert.deepEqual(
           firstPass.toSorted((a, b) => a - b),
-          Array.from({ length: samples }, (_, at) => at),
+          Array.from({ length: numSamples }, (_, at) => at),
         );
       }),
       { numRuns: 100 },
@@ -61,9 +61,9 @@ describe('samples in memory', () => {
   });
 
   it('are read with random numbers that are new in each pass, and the same for any number of ranks and after a restart', async () => {
-    const read = (index: number, random: () => number) => ({ x: Float32Array.of(index, random(), random()) });
+    const getItem = (index: number, random: () => number) => ({ x: Float32Array.of(index, random(), random()) });
     const from = (rank: number, worldSize: number, batchSize: number, startStep: number) =>
-      batchesOfSamples({ samples: 4, read }, { rank, worldSize, batchSize, seed: 3, startStep });
+      batchesOfSamples({ numSamples: 4, getItem }, { rank, worldSize, batchSize, seed: 3, startStep });
     const numbers = (batches: readonly Batch[]) => batches.flatMap(({ x }) => [...(x as Float32Array)]);
     const whole = numbers(await take(from(0, 1, 4, 0), 3));
     const drawn = whole.filter((_, at) => at % 3 !== 0);
@@ -74,13 +74,13 @@ describe('samples in memory', () => {
 
   it('are refused where arrays do not divide into them, all at once', async () => {
     const context = { rank: 0, worldSize: 1, batchSize: 2, seed: 1, startStep: 0 };
-    const uneven = { samples: 4, x: new Float32Array(8), y: { a: new Int32Array(3), b: new Int32Array(5) } };
+    const uneven = { numSamples: 4, x: new Float32Array(8), y: { a: new Int32Array(3), b: new Int32Array(5) } };
     await assert.rejects(
       batchesOfSamples(uneven, context).next(),
       /4 samples, but y\.a has 3 numbers, y\.b has 5 numbers/,
     );
     await assert.rejects(
-      batchesOfSamples({ samples: 0, x: new Float32Array(8) }, context).next(),
+      batchesOfSamples({ numSamples: 0, x: new Float32Array(8) }, context).next(),
       /there are 0 samples/,
     );
   });

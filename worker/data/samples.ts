@@ -1,19 +1,19 @@
 import { generator } from '../engine/random.ts';
 import { withArrays } from '../graph/example.ts';
 import { dataOf } from '../graph/loss/objective.ts';
-import type { Batch, BatchData, Data, DataContext, Samples, SamplesToRead } from '../program/define.ts';
+import type { ArrayDataset, Batch, BatchData, DataContext, Dataset, SamplesToRead } from '../program/define.ts';
 import { permutation } from '../program/permutation.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
 
 /** Whether a program's `data` returned samples, not batches of them. */
-export function isSamples(made: Data): made is Samples | SamplesToRead {
+export function isSamples(made: Dataset): made is ArrayDataset | SamplesToRead {
   const streamKeys = [Symbol.iterator, Symbol.asyncIterator, 'iterator'];
-  return typeof made === 'object' && made !== null && 'samples' in made && !streamKeys.some((key) => key in made);
+  return typeof made === 'object' && made !== null && 'numSamples' in made && !streamKeys.some((key) => key in made);
 }
 
 /** The number of samples per epoch, if the data declares it. Throws {@link ProgramError} if it is invalid. */
-export function datasetSize(data: Data): number | undefined {
-  const { samples: size } = data as Partial<Samples>;
+export function datasetSize(data: Dataset): number | undefined {
+  const { numSamples: size } = data as Partial<ArrayDataset>;
   if (size === undefined || (Number.isInteger(size) && size > 0)) return size;
   throw new ProgramError('badBatch', `data declares ${textOf(size)} samples; that must be a positive integer`);
 }
@@ -24,7 +24,7 @@ export function datasetSize(data: Data): number | undefined {
  * multiple of the number of samples.
  */
 export async function* batchesOfSamples(
-  data: Samples | SamplesToRead,
+  data: ArrayDataset | SamplesToRead,
   {
     rank,
     worldSize,
@@ -33,15 +33,15 @@ export async function* batchesOfSamples(
     startStep,
   }: Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize' | 'seed' | 'startStep'>,
 ): AsyncGenerator<Batch, never, undefined> {
-  const { samples } = data;
+  const { numSamples } = data;
   refuseUneven(data);
   let pass = -1;
   let order = new Uint32Array();
   const sampleAt = (place: number): number => {
-    const wanted = Math.floor(place / samples);
-    if (wanted !== pass) order = permutation(samples, seed, wanted);
+    const wanted = Math.floor(place / numSamples);
+    if (wanted !== pass) order = permutation(numSamples, seed, wanted);
     pass = wanted;
-    return order[place % samples] as number;
+    return order[place % numSamples] as number;
   };
   for (let step = startStep; ; step++) {
     const first = (step * worldSize + rank) * batchSize;
@@ -54,7 +54,7 @@ export async function* batchesOfSamples(
 }
 
 /** Throws {@link ProgramError} if `batch` has parts that nobody would read, such as weights under another name. */
-export function refuseOthers(what: string, batch: object, known: readonly string[] = ['x', 'y', 'weight']): void {
+export function refuseOthers(what: string, batch: object, known: readonly string[] = ['x', 'y', 'sampleWeight']): void {
   const others = Object.keys(batch).filter((name) => !known.includes(name));
   if (others.length === 0) return;
   throw new ProgramError('badBatch', `${what} has ${others.join(', ')}; it can have ${known.join(', ')}`);
@@ -62,18 +62,20 @@ export function refuseOthers(what: string, batch: object, known: readonly string
 
 /**
  * The samples of these indices, in this order. `first` is the place of the first among all that are read. It decides the
- * random numbers that `read` gets, so these are the same for any number of ranks and after a restart.
+ * random numbers that `getItem` gets, so these are the same for any number of ranks and after a restart.
  */
 export async function batchOfSamples(
-  data: Samples | SamplesToRead,
+  data: ArrayDataset | SamplesToRead,
   chosen: readonly number[],
   { seed, first }: { seed: number; first: number },
 ): Promise<Batch> {
-  if ('read' in data) {
-    return joined(await Promise.all(chosen.map(async (index, i) => data.read(index, generator(seed, first + i, 1)))));
+  if ('getItem' in data) {
+    return joined(
+      await Promise.all(chosen.map(async (index, i) => data.getItem(index, generator(seed, first + i, 1)))),
+    );
   }
   return withArrays(data, (all) => {
-    const size = all.length / data.samples;
+    const size = all.length / data.numSamples;
     const batch = emptyLike(all, size * chosen.length);
     chosen.forEach((sample, i) => batch.set(all.subarray(sample * size, (sample + 1) * size), i * size));
     return batch;
@@ -83,8 +85,8 @@ export async function batchOfSamples(
 /** Joins batches of one sample. */
 function joined(parts: readonly Batch[]): Batch {
   const wrong = parts.find((part) => typeof part?.x !== 'object');
-  if (wrong !== undefined) throw new ProgramError('badBatch', `read must return { x, y }, not ${textOf(wrong)}`);
-  for (const part of parts) refuseOthers('what read returns', part);
+  if (wrong !== undefined) throw new ProgramError('badBatch', `getItem must return { x, y }, not ${textOf(wrong)}`);
+  for (const part of parts) refuseOthers('what getItem returns', part);
   return withArrays(parts[0] as Batch, (first, feed) => {
     const arrays = parts.map((part) => dataOf(part, feed) ?? emptyLike(first, 0));
     const all = emptyLike(
@@ -104,11 +106,15 @@ const emptyLike = (array: BatchData, length: number): BatchData =>
   array instanceof Int32Array ? new Int32Array(length) : new Float32Array(length);
 
 /** Throws {@link ProgramError} if samples are in lists or tensors. */
-function refuseLists({ x, y, weight }: Samples): void {
+function refuseLists({ x, y, sampleWeight }: ArrayDataset): void {
   const isArray = (part: unknown) =>
     ArrayBuffer.isView(part) ||
     (typeof part === 'object' && part !== null && Object.values(part).every((each) => ArrayBuffer.isView(each)));
-  const wrong = Object.entries({ x, ...(y !== undefined && { y }), ...(weight !== undefined && { weight }) })
+  const wrong = Object.entries({
+    x,
+    ...(y !== undefined && { y }),
+    ...(sampleWeight !== undefined && { sampleWeight }),
+  })
     .filter(([, part]) => !isArray(part))
     .map(([name]) => name);
   if (wrong.length === 0) return;
@@ -119,21 +125,21 @@ function refuseLists({ x, y, weight }: Samples): void {
   );
 }
 
-function refuseUneven(data: Samples | SamplesToRead): void {
-  const { samples } = data;
-  if (!('read' in data)) refuseOthers('what data returns', data, ['samples', 'x', 'y', 'weight']);
+function refuseUneven(data: ArrayDataset | SamplesToRead): void {
+  const { numSamples } = data;
+  if (!('getItem' in data)) refuseOthers('what data returns', data, ['numSamples', 'x', 'y', 'sampleWeight']);
   const problems: string[] = [];
-  if (!('read' in data)) {
+  if (!('getItem' in data)) {
     refuseLists(data);
     withArrays(data, (array, { part, name }) => {
-      if (array.length === 0 || array.length % samples !== 0)
+      if (array.length === 0 || array.length % numSamples !== 0)
         problems.push(`${part === name ? part : `${part}.${name}`} has ${array.length} numbers`);
       return array;
     });
   }
-  if (Number.isInteger(samples) && samples > 0 && problems.length === 0) return;
+  if (Number.isInteger(numSamples) && numSamples > 0 && problems.length === 0) return;
   throw new ProgramError(
     'badBatch',
-    `data says that there are ${samples} samples, but ${problems.join(', ') || 'that is no count'}`,
+    `data says that there are ${numSamples} samples, but ${problems.join(', ') || 'that is no count'}`,
   );
 }

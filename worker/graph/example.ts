@@ -23,7 +23,10 @@ export function wholeExample(example: Example, inputName: string, perSample: num
 }
 
 /** A batch of the same form with other arrays. */
-export function withArrays({ x, y, weight }: Batch, change: (array: BatchData, place: Place) => BatchData): Batch {
+export function withArrays(
+  { x, y, sampleWeight }: Batch,
+  change: (array: BatchData, place: Place) => BatchData,
+): Batch {
   const changed = (part: Place['part'], data: Batch['x']) =>
     ArrayBuffer.isView(data)
       ? change(data, { part, name: part })
@@ -31,7 +34,7 @@ export function withArrays({ x, y, weight }: Batch, change: (array: BatchData, p
   return {
     x: changed('x', x),
     ...(y !== undefined && { y: changed('y', y) }),
-    ...(weight !== undefined && { weight: changed('weight', weight) as Float32Array }),
+    ...(sampleWeight !== undefined && { sampleWeight: changed('sampleWeight', sampleWeight) as Float32Array }),
   };
 }
 

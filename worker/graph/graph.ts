@@ -72,7 +72,7 @@ export interface Draw {
 
 /** A tensor that comes with each batch: an input of the model, labels for the loss, or the weights of the samples. */
 export interface Feed {
-  part: 'x' | 'y' | 'weight';
+  part: 'x' | 'y' | 'sampleWeight';
   /** Its key in that part of the batch. If the part is a single array, the name of the part. */
   name: string;
   value: ValueId;

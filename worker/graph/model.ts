@@ -79,7 +79,7 @@ function notAModel(returned: unknown): GraphError {
     return wrong('an object that holds it; return the model itself');
   if ([returned, ...parts].flat().some((each) => each instanceof tf.layers.Layer))
     return wrong('layers; return tf.sequential({ layers: [ … ] })');
-  if (typeof (returned as { getWeights?: unknown } | null)?.getWeights !== 'function')
+  if (!(returned instanceof Object && 'getWeights' in returned))
     return wrong(`${textOf(returned)}; put custom ops into a subclass of tf.layers.Layer`);
   return new GraphError(
     'modelFailed',

@@ -9,7 +9,7 @@ describe('lossSchema', () => {
     const losses = [
       'meanSquaredError',
       () => undefined,
-      { fn: 'softmaxCrossEntropy', labelSmoothing: 0.1, classWeights: { 0: 1, 7: 2.5 }, weight: 3 },
+      { fn: 'softmaxCrossEntropy', labelSmoothing: 0.1, classWeight: { 0: 1, 7: 2.5 }, weight: 3 },
       { fn: () => undefined, weight: 0.5 },
       { scores: 'sigmoidCrossEntropy', box: { fn: 'huber', weight: 2 } },
       'categoricalCrossentropy',
@@ -30,14 +30,14 @@ describe('lossSchema', () => {
 
   it('names everything that is wrong, with its output', () => {
     const problems = lossProblems({
-      scores: { fn: 'softmaxCrossEntropy', labelSmoothing: 2, classWeights: { cat: 1 }, smoothing: 1 },
+      scores: { fn: 'softmaxCrossEntropy', labelSmoothing: 2, classWeight: { cat: 1 }, smoothing: 1 },
       box: { fn: 'huber', labelSmoothing: 0.1, weight: 'much' },
     });
     assert.deepEqual(
       problems.map((problem) => problem.split(' ')[0]),
       [
         'loss.scores.labelSmoothing',
-        'loss.scores.classWeights',
+        'loss.scores.classWeight',
         'loss.scores',
         'loss.box.weight',
         'loss.box.labelSmoothing',

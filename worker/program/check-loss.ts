@@ -27,12 +27,12 @@ const withOptions = options({
   weight: z.number(mustBe('a number')).optional(),
   fromLogits: z.boolean(mustBe('true or false')).optional(),
   labelSmoothing: z.number(mustBe('a number from 0 to 1')).min(0).max(1).optional(),
-  classWeights: matching(
+  classWeight: matching(
     (value) => byClass.safeParse(value).success,
     mustBe('numbers of at least 0 by class index, such as { 0: 1, 1: 5 }'),
   ).optional(),
 }).superRefine((loss, context) => {
-  for (const key of isCrossEntropy(loss.fn) ? [] : ['fromLogits', 'labelSmoothing', 'classWeights'])
+  for (const key of isCrossEntropy(loss.fn) ? [] : ['fromLogits', 'labelSmoothing', 'classWeight'])
     if (loss[key] !== undefined) context.addIssue({ code: 'custom', path: [key], message: 'needs a cross entropy' });
 }, always);
 

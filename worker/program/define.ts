@@ -1,188 +1,287 @@
 import type { z } from 'zod';
 import type { DataTf } from '../engine/data-tf.ts';
-import type { LayersModel, Tensor, Tf } from '../engine/tf.ts';
+import type { LayersModel, Tf, Tensor as TfTensor } from '../engine/tf.ts';
 import type { BuiltinLoss, KerasLossName } from './loss-names.ts';
-import type { OptimizerSettings } from './optimizer.ts';
+import type { OptimizerOptions } from './optimizer.ts';
 
-export type { OptimizerSettings, Tensor };
+export type { OptimizerOptions };
 
 /**
- * Losses by name, each the mean over the batch. `softmaxCrossEntropy`, `sparseSoftmaxCrossEntropy` and
- * `sigmoidCrossEntropy` take logits, or the probabilities of a model that ends with that activation. `y` has the shape
- * of the prediction; for `sparseSoftmaxCrossEntropy` it has the indices of the classes. The other losses are those of
- * the same name in Keras, except `huber` (with a delta of 1) and `cosineDistance`, which are those of `tf.losses`.
+ * A TensorFlow.js tensor. Models, losses and metrics are traced, as by Keras's `tf.function`: their tensors have a
+ * shape and a dtype but no values, and reading one with `dataSync` fails the job.
+ * @example
+ * const batchSize = (x: Tensor) => x.shape[0];
+ */
+export type Tensor = TfTensor;
+
+/**
+ * A built-in loss, averaged over the batch. `y` has the shape of the prediction. For the sparse cross entropies it
+ * holds class indices: `[batchSize]` for a prediction of `[batchSize, classes]`.
+ *
+ * - `softmaxCrossEntropy`, `sparseSoftmaxCrossEntropy` and `sigmoidCrossEntropy` take logits, like PyTorch's
+ *   `CrossEntropyLoss` and `BCEWithLogitsLoss`. If the model ends with that activation, they use its input.
+ * - Keras's names work in camelCase and snake_case. Its cross entropies take probabilities: a model that does not end
+ *   with a softmax (binary: sigmoid) is rejected unless {@link LossOptions.fromLogits} is true.
+ * - `huber` (delta 1) and `cosineDistance` are those of `tf.losses`.
+ * @example
+ * const loss: LossName = 'categorical_crossentropy';
  */
 export type LossName = BuiltinLoss | KerasLossName;
 
 /**
- * Returns the loss as a scalar, the mean over the batch. It is written with tf ops and must not read data. `y` has the
- * shape of the prediction if it has as many elements, otherwise [batch size] or [batch size, elements of a sample]. If
- * the batch's `y` is a record, so is this one. For a model with several outputs `prediction` is an array. `weight` has
- * the shape [batch size], and is there if batches have it.
+ * A custom loss, like Keras's `loss(y_true, y_pred)` but already reduced. It must be synchronous and use only tf ops.
+ * @param y has the shape of the prediction if it has as many elements, otherwise `[batchSize]` or `[batchSize, n]`; a
+ * record if the batch's `y` is one
+ * @param prediction `[batchSize, …]`; an array if the model has several outputs
+ * @param sampleWeight `[batchSize]`; if batches have it, a function without this parameter is rejected
+ * @returns a scalar, the mean over the batch; more than one element is rejected
+ * @example
+ * const l1: LossFunction = (tf, y, prediction) => tf.mean(tf.abs(tf.sub(y, prediction)));
  */
 export type LossFunction<Y = Tensor, Prediction = Tensor> = (
   tf: Tf,
   y: Y,
   prediction: Prediction,
-  weight: Tensor,
+  sampleWeight: Tensor,
 ) => Tensor;
 
-/** A loss with settings. */
-export interface LossSettings {
+/**
+ * A loss with options, like an instance of a Keras loss class. `fromLogits`, `labelSmoothing` and `classWeight` are
+ * rejected unless `fn` names a cross entropy.
+ * @example
+ * const loss: LossOptions = { fn: 'categoricalCrossentropy', fromLogits: true, labelSmoothing: 0.1 };
+ */
+export interface LossOptions {
+  /** The loss itself. */
   fn: LossName | LossFunction;
-  fromLogits?: boolean;
-  /** Factor of this loss in the sum of all outputs' losses; 1 by default. */
+  /** Factor of this loss in the total, as in Keras's `loss_weights`. Default: 1. */
   weight?: number;
-  /** For cross entropies: the share of each label that is spread evenly over all classes, from 0 to 1. */
+  /** Whether the model predicts logits; a mismatch is rejected. Default: false for Keras's names, else inferred. */
+  fromLogits?: boolean;
+  /** Fraction of each label that is spread evenly over all classes, from 0 to 1. Default: 0. */
   labelSmoothing?: number;
-  /** For cross entropies: factors of the samples of a class, by its index; 1 for classes that are left out. */
-  classWeights?: Readonly<Record<number, number>>;
+  /** Factor of a sample's loss by class index, as Keras's `class_weight`. Default: 1 for each class. */
+  classWeight?: Readonly<Record<number, number>>;
 }
 
 /**
- * One loss for every output, or a loss for each output by the name of its layer. They are added up. Outputs that are
- * left out have no loss. A function that is not in a record gets all outputs.
+ * What training minimizes, as `loss` of Keras's `compile`: one loss for every output, a list in the order of the
+ * outputs, or a record by output layer name, which may omit outputs. The losses are summed. A bare function gets all
+ * outputs at once. A list of the wrong length or an unknown layer name is rejected.
+ * @example
+ * const inOrder: Loss = ['binary_crossentropy', 'mse'];
+ * const byName: Loss = { label: 'binary_crossentropy', box: { fn: 'huber', weight: 0.1 } };
  */
 export type Loss<Y = Tensor, Prediction = Tensor> =
   | LossName
   | LossFunction<Y, Prediction>
-  | LossSettings
-  | readonly (LossName | LossFunction | LossSettings)[]
-  | Readonly<Record<string, LossName | LossFunction | LossSettings>>;
+  | LossOptions
+  | readonly (LossName | LossFunction | LossOptions)[]
+  | Readonly<Record<string, LossName | LossFunction | LossOptions>>;
 
 /**
- * A typed array, row by row. Its length is a multiple of the batch size, and the rest of the shape comes from the
- * model.
+ * The elements of a `[batchSize, …]` tensor in row-major order, like PyTorch's `tensor.flatten()`. The shape comes from
+ * the model; a length that does not match fails the job.
+ * @example
+ * const twoByThree: BatchData = Float32Array.of(1, 2, 3, 4, 5, 6);
  */
 export type BatchData = Float32Array | Int32Array;
 
-/** One batch of one rank. */
+/**
+ * One rank's batch, like Keras's `(x, y, sample_weight)`. Any other key fails the job.
+ * @example
+ * const batch: Batch = { x: new Float32Array(2 * 28 * 28), y: Int32Array.of(7, 1) };
+ */
 export interface Batch {
-  /** For a model with several inputs an array for each, by the name of its layer. */
+  /** Inputs, `[batchSize, …inputShape]`. For several inputs, a record by layer name. */
   x: BatchData | Readonly<Record<string, BatchData>>;
-  /** For several outputs an array for each, by the name of its layer. A loss function that does not need it can do without. */
+  /** Targets, see {@link LossName}. For several outputs, a record by layer name. Optional with a custom loss. */
   y?: BatchData | Readonly<Record<string, BatchData>>;
-  /** A factor for the loss of each sample. Either all batches have it, or none. */
-  weight?: Float32Array;
+  /** Factor of each sample's loss, `[batchSize]`. Allowed only if the first batch has it. */
+  sampleWeight?: Float32Array;
 }
 
 /**
- * Samples that are all in memory, one after the other in each array. Hayate shuffles them for every pass and divides
- * them among the ranks.
+ * A dataset in memory, like PyTorch's `TensorDataset`: each array is `[numSamples, …]`. Hayate shuffles it every epoch
+ * and shards it across ranks. An array whose length is not a multiple of `numSamples` fails the job.
+ * @example
+ * const dataset: ArrayDataset = { numSamples: 2, x: Float32Array.of(0, 1, 1, 1), y: Int32Array.of(1, 0) };
  */
-export interface Samples extends Batch {
-  /** How many there are. */
-  samples: number;
+export interface ArrayDataset extends Batch {
+  /** Size of the dataset, a positive integer. */
+  numSamples: number;
 }
 
-/** Samples that are read when they are needed, as pictures from their files; like a map-style dataset in PyTorch. */
+/**
+ * A dataset that loads samples on demand, like a map-style `Dataset` in PyTorch. Hayate shuffles the indices every
+ * epoch, and each rank loads only its shard. An error in `getItem` fails the job.
+ * @example
+ * const squares: SamplesToRead = {
+ *   numSamples: 100,
+ *   getItem: (index) => ({ x: Float32Array.of(index), y: Float32Array.of(index ** 2) }),
+ * };
+ */
 export interface SamplesToRead {
-  /** How many there are. */
-  samples: number;
+  /** Size of the dataset, as `__len__`. */
+  numSamples: number;
   /**
-   * A batch of one sample, by its index from 0. Each rank reads its own samples only, all of a batch at the same time.
-   * `random` is for changes at random: as Math.random, but the same again after a restart.
+   * Returns the sample at a zero-based index as a batch of one, as `__getitem__`. The calls of a batch run
+   * concurrently. Use `random` for augmentation: it is like `Math.random`, but reproducible after a restart.
    */
-  read: (index: number, random: () => number) => Batch | Promise<Batch>;
+  getItem: (index: number, random: () => number) => Batch | Promise<Batch>;
 }
 
 /**
- * A dataset of `tf.data`, also of another copy of TensorFlow.js. Its elements are `{ xs, ys }`, as for
- * `model.fitDataset`, or `{ x, y }`, of tensors, arrays and numbers. They are samples or batches of any sizes. All
- * ranks read the whole dataset, and each keeps its part.
+ * A `tf.data` dataset of any copy of TensorFlow.js, as for Keras's `fit(dataset)`. Elements are `{ xs, ys }` or
+ * `{ x, y }` of tensors, arrays or numbers: single samples, or batches of any size. Every rank reads the whole dataset
+ * and keeps its shard. An empty dataset or a non-numeric element fails the job.
+ * @example
+ * const data = ({ tf }: DataContext<unknown>): TfDataset => tf.data.array([{ xs: [0, 1], ys: 1 }]);
  */
-export interface Dataset {
+export interface TfDataset {
+  /** Starts an epoch. */
   iterator(): Promise<{ next(): Promise<IteratorResult<unknown>> }>;
+  /** Identifies a `tf.data` dataset; never called. */
   batch(size: number): unknown;
+  /** Samples per epoch. `training.epochs` needs it; add it with `Object.assign`. */
+  numSamples?: number;
 }
 
-export type Batches = AsyncIterable<Batch> | Iterable<Batch>;
-
-/** What data may be. */
-export type Data = Batches | Samples | SamplesToRead | Dataset;
+/**
+ * Batches that the program shuffles and shards itself, like PyTorch's `IterableDataset`. For training, each has
+ * `batchSize` samples, and the job fails if they end before its last step.
+ * @example
+ * function* zeros({ batchSize }: DataContext<unknown>): IterableDataset {
+ *   for (;;) yield { x: new Float32Array(batchSize * 4), y: new Int32Array(batchSize) };
+ * }
+ */
+export type IterableDataset = (AsyncIterable<Batch> | Iterable<Batch>) & {
+  /** Samples per epoch, over all ranks. `training.epochs` needs it; add it with `Object.assign`. */
+  numSamples?: number;
+};
 
 /**
- * What can be measured on held-out samples, by name. `accuracy` counts right answers in the way that fits the loss,
- * `top5Accuracy` those where the right class is among the five likeliest. `precision`, `recall` and `f1Score` are
- * about probabilities above 0.5. Every loss can be measured, too.
+ * Any form of training or validation data, like the `x` of Keras's `fit`.
+ * @example
+ * const data: Dataset = picturesIn('/data/train', { height: 224, width: 224 });
+ */
+export type Dataset = IterableDataset | ArrayDataset | SamplesToRead | TfDataset;
+
+/**
+ * A built-in metric, from 0 to 1, or any loss. As in Keras, `accuracy` is binary, categorical or sparse to match the
+ * loss. `top5Accuracy` (or another k) is rejected unless there are more than k classes. `precision`, `recall` and
+ * `f1Score` are micro-averaged with a threshold of 0.5.
+ * @example
+ * const metric: MetricName = 'top3Accuracy';
  */
 export type MetricName = 'accuracy' | `top${number}Accuracy` | 'precision' | 'recall' | 'f1Score' | LossName;
 
 /**
- * A metric as a scalar, the mean over the batch. Written with tf ops, as a loss function is; `prediction` is what the
- * model predicts. Batches are weighted by their samples.
+ * A custom metric, like Keras's `metric(y_true, y_pred)`, with the shapes and restrictions of a {@link LossFunction}.
+ * It returns the mean over the batch as a scalar. Batches are weighted by their size.
+ * @example
+ * const bias: MetricFunction = (tf, y, prediction) => tf.mean(tf.sub(prediction, y));
  */
 export type MetricFunction<Y = Tensor, Prediction = Tensor> = (tf: Tf, y: Y, prediction: Prediction) => Tensor;
 
-/** Metrics by name, and functions by the names that their results get: `['accuracy', { bias: (tf, y, prediction) => … }]`. */
+/**
+ * Built-in metrics and named functions, as `metrics` of Keras's `compile`. A function named `loss` is rejected.
+ * @example
+ * const metrics: Metrics = ['mae', { bias: (tf, y, prediction) => tf.mean(tf.sub(prediction, y)) }];
+ */
 export type Metrics<Y = Tensor, Prediction = Tensor> = readonly (
   | MetricName
   | Readonly<Record<string, MetricFunction<Y, Prediction>>>
 )[];
 
-/** Held-out samples, and what is measured on them: the loss, and `metrics`. */
-export interface Validation<P = unknown, Y = Tensor, Prediction = Tensor> {
-  /**
-   * Returns held-out samples, in any form that the training's `data` may have. Batches may have any sizes, and must
-   * end. The ranks divide the samples.
-   */
-  data: (context: Pick<DataContext<P>, 'tf' | 'parameters' | 'seed'>) => Data | Promise<Data>;
-  /** Measures after every so many steps. After the last step the model is always measured. */
+/**
+ * Keras's `validation_data`, `EarlyStopping` and `ModelCheckpoint(save_best_only=True)` in one. Validation always
+ * computes the loss, and always runs after the last step.
+ * @example
+ * const data = () => picturesIn('/data/validation', { height: 32, width: 32 });
+ * const validation: ValidationOptions = { data, metrics: ['accuracy'], everyEpochs: 1, patience: 3 };
+ */
+export interface ValidationOptions<P = unknown, Y = Tensor, Prediction = Tensor> {
+  /** Returns the whole validation set, which Hayate shards. It must be finite; batches may have any size. */
+  data: (context: Pick<DataContext<P>, 'tf' | 'parameters' | 'seed'>) => Dataset | Promise<Dataset>;
+  /** Interval in steps. Rejected together with `everyEpochs`. */
   everySteps?: number;
-  /** Measures after every so many passes over the training's samples. For that, `data` must return all of them. */
+  /** Interval in epochs, as `validation_freq`. Rejected unless the training data has `numSamples`. */
   everyEpochs?: number;
-  /**
-   * For a model with several outputs, also a list for each by the name of its layer. Results then have names such as
-   * `size_meanAbsoluteError`.
-   */
+  /** For several outputs, also a list per output layer name. Results are then named like `box_mae`. */
   metrics?: Metrics<Y, Prediction> | Readonly<Record<string, Metrics>>;
-  /** The metric that decides which model is the best, `loss` by default. The best model is kept. */
+  /** The metric that selects the best model, which is saved. Default: `loss`. */
   monitor?: string;
-  /** Whether the lowest or the highest value is the best. Needed if `monitor` is a function of the program. */
+  /** Whether lower or higher is better. Required if `monitor` is a custom metric. */
   mode?: 'min' | 'max';
-  /** Early stopping: the training ends after so many measurements without a better value. */
+  /** Stops training after this many validations without improvement. Requires an interval. */
   patience?: number;
-  /** The smallest change that counts as better for `patience`; 0 by default. */
+  /** Smallest absolute change that counts as an improvement for `patience`. Default: 0. */
   minDelta?: number;
 }
 
+/**
+ * The argument of a program's `data`: what PyTorch's `DistributedSampler` needs to shard and to resume.
+ * @example
+ * const firstSample = (c: DataContext<unknown>) => (c.startStep * c.worldSize + c.rank) * c.batchSize;
+ */
 export interface DataContext<P> {
-  /** TensorFlow.js with `tf.data`, to read and prepare data on the CPU. */
+  /** TensorFlow.js with `tf.data`, running eagerly on the CPU. */
   tf: DataTf;
+  /** `training.parameters`, parsed by the program's schema. */
   parameters: P;
+  /** From 0 to `worldSize` − 1. */
   rank: number;
+  /** Number of ranks. */
   worldSize: number;
-  /** Samples of this rank in each step: globalBatchSize / worldSize. */
+  /** Samples per rank and step: `training.globalBatchSize` / `worldSize`. */
   batchSize: number;
+  /** `training.seed`; the same on all ranks. */
   seed: number;
-  /** The first step to yield. A restarted training goes on exactly here. */
+  /** The first step to yield a batch for: 0, or the checkpoint's step after a restart. */
   startStep: number;
 }
 
-/** A training program: what a user's module exports as default. */
+/**
+ * The default export of a program's module, like a PyTorch Lightning module. See {@link defineTraining}.
+ * @example
+ * const withHuber = (program: TrainingProgram): TrainingProgram => ({ ...program, loss: 'huber' });
+ */
 export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
-  /** zod schema of training.parameters. */
+  /** zod schema of the hyperparameters in `training.parameters`. */
   parameters?: z.ZodType<P>;
-  /** Builds the model with tf.layers, or loads one. Meanwhile training.seed decides what Math.random returns. */
+  /** Builds or loads the model with this `tf`. Only the batch axis may be unknown. `Math.random` is seeded here. */
   model: (tf: Tf, parameters: P) => LayersModel | Promise<LayersModel>;
   /**
-   * Weights to start from: a `model.json` or a safetensors file, as a URL or as a path relative to the program's
-   * folder. Or `job:NAME` for an earlier job with the same checkpoint.directory. Weights are matched by name, those of
-   * PyTorch by the names of their modules. `hayate validate` lists those that do not match.
+   * Pretrained weights, matched by name as by `load_state_dict(strict=False)`: the URL or program-relative path of a
+   * `model.json` or safetensors file, or `job:NAME` for an earlier job with the same `checkpoint.directory`.
+   * `hayate validate` lists the weights that do not match.
    */
   initialWeights?: string | ((parameters: P) => string | undefined);
+  /** The penalties of the layers' regularizers are added to it. */
   loss: Loss<Y, Prediction>;
-  optimizer: (parameters: P) => OptimizerSettings;
-  /**
-   * Returns this rank's part of each batch, step after step without end. Or all samples, which Hayate shuffles and
-   * divides.
-   */
-  data: (context: DataContext<P>) => Data | Promise<Data>;
-  /** Measures the model on samples that it is not trained on. */
-  validation?: Validation<P, Y, Prediction>;
+  /** One optimizer for all trainable weights. Must be synchronous. */
+  optimizer: (parameters: P) => OptimizerOptions;
+  /** Returns the training data. Runs on its own thread, so it shares no variables with `model`. */
+  data: (context: DataContext<P>) => Dataset | Promise<Dataset>;
+  /** Default: no validation. */
+  validation?: ValidationOptions<P, Y, Prediction>;
 }
 
-/** Returns the program as it is, with the types of its parts. */
+/**
+ * Defines a training program: the model and the arguments of Keras's `compile` and `fit`. Batch size, steps or epochs,
+ * and the number of workers are set in the TrainingJob.
+ *
+ * Returns its argument with inferred types, and never throws. An invalid program is rejected by `hayate validate`, or
+ * fails its job before the first step.
+ * @example
+ * export default defineTraining({
+ *   model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [1], units: 1 })] }),
+ *   loss: 'mse',
+ *   optimizer: () => ({ kind: 'sgd', learningRate: 0.1 }),
+ *   data: () => ({ numSamples: 3, x: Float32Array.of(0, 1, 2), y: Float32Array.of(1, 3, 5) }),
+ * });
+ */
 export function defineTraining<P, Y = Tensor, Prediction = Tensor>(
   program: TrainingProgram<P, Y, Prediction>,
 ): TrainingProgram<P> {

@@ -109,7 +109,7 @@ const programSchema = options(
     parameters: matching((value) => isRecord(value) && 'safeParse' in value, 'must be a zod schema').optional(),
     model: callable('must be a function: (tf) => tf.sequential(…)'),
     optimizer: callable("must be a function: () => ({ kind: 'adam', learningRate: 0.001 })"),
-    data: callable('must be a function: () => ({ samples, x, y })'),
+    data: callable('must be a function: () => ({ numSamples, x, y })'),
     initialWeights: z
       .union(
         [z.string(), z.function()],
@@ -125,8 +125,8 @@ const programSchema = options(
 /** Says where a setting belongs that people often write at the top. */
 function adviceFor(name: string): string | undefined {
   if (name === 'classWeights' || name === 'classWeight')
-    return "write loss: { fn: 'softmaxCrossEntropy', classWeights: { 0: 1, 1: 5 } }";
-  if (name === 'sampleWeights' || name === 'sampleWeight') return 'batches have them: yield { x, y, weight }';
+    return "write loss: { fn: 'softmaxCrossEntropy', classWeight: { 0: 1, 1: 5 } }";
+  if (name === 'sampleWeights' || name === 'sampleWeight') return 'batches have them: yield { x, y, sampleWeight }';
   if (name === 'epochs' || name === 'steps' || name === 'batchSize')
     return 'the manifest has training.steps, training.epochs and training.globalBatchSize';
   if (name === 'callbacks' || name === 'earlyStopping' || name === 'patience')

@@ -1,46 +1,49 @@
-/**
- * The learning rate of each step: a number, a function of the steps done before (from 0), or a schedule. In a schedule
- * the rate rises in a straight line to `start` over `warmUpSteps`. Then it falls to `end` (0 by default) until
- * `totalSteps` (all steps of the job by default), or is multiplied by `factor` at each of `steps`.
- */
+/** A constant, a function of the zero-based step, or a schedule. A negative or non-finite rate fails the job. */
 export type LearningRate = number | ((step: number) => number) | LearningRateSchedule;
 
+/** Linear warmup followed by decay, like Hugging Face's `get_cosine_schedule_with_warmup`. */
 export interface LearningRateSchedule {
-  start: number;
-  warmUpSteps?: number;
-  decay?: 'cosine' | 'linear' | { steps: readonly number[]; factor: number };
+  /** The rate at the end of the warmup, or at step 0 without one. */
+  peak: number;
+  /** Default: 0. */
+  warmupSteps?: number;
+  /** Decays to `end`, or by the factor `gamma` at each step in `milestones` as `MultiStepLR`. Default: constant. */
+  decay?: 'cosine' | 'linear' | { milestones: readonly number[]; gamma: number };
+  /** The step at which the rate reaches `end`, warmup included. Default: the job's number of steps. */
   totalSteps?: number;
+  /** The final rate. Default: 0. */
   end?: number;
 }
 
-/**
- * Limits gradients before anything else is done with them: `value` each element, `norm` the norm of each weight's
- * gradient, and `globalNorm` the norm of all gradients together.
- */
+/** Keras's `clipvalue` (per element), `clipnorm` (per weight) or `global_clipnorm` (PyTorch's `clip_grad_norm_`). */
 export type Clip = { value: number } | { norm: number } | { globalNorm: number };
 
-/**
- * `except` has the names of weights that do not decay, such as `dense1/bias`. In these `*` stands for any characters.
- */
+/** `except` names weights that do not decay, such as `dense1/bias`; `*` is a wildcard. Each must match a weight. */
 export type WeightDecay = number | { rate: number; except?: readonly string[] };
 
-interface SharedSettings {
+interface SharedOptions {
+  /** Schedules count steps (batches), also with gradient accumulation. */
   learningRate: LearningRate;
+  /** Gradient clipping, applied before weight decay. Default: none. */
   clip?: Clip;
-  /**
-   * Pulls weights towards 0. With adamw and lamb (0.01 by default) the pull does not depend on the gradient. With the
-   * others, the weight times this number is added to the gradient.
-   */
+  /** Decoupled for adamw and lamb (default: 0.01). Otherwise an L2 term added to the gradient (default: 0). */
   weightDecay?: WeightDecay;
-  /** Number of steps whose gradients are averaged before they are exchanged and weights are updated. */
-  accumulateSteps?: number;
+  /** Steps whose gradients are averaged for one all-reduce and one update. Default: 1. */
+  gradientAccumulationSteps?: number;
 }
 
 /**
- * Formulas and defaults are those of TensorFlow.js's `tf.train`. Those of adamw are PyTorch's, and those of lamb are
- * from its paper (arXiv 1904.00962).
+ * An optimizer and its hyperparameters, like a Keras optimizer's config. Formulas and defaults are those of
+ * TensorFlow.js's `tf.train`; adamw follows PyTorch, and lamb arXiv 1904.00962. Unknown options and values out of range
+ * are rejected.
+ * @example
+ * const optimizer: OptimizerOptions = {
+ *   kind: 'adamw',
+ *   learningRate: { peak: 1e-3, warmupSteps: 100, decay: 'cosine' },
+ *   clip: { globalNorm: 1 },
+ * };
  */
-export type OptimizerSettings = SharedSettings &
+export type OptimizerOptions = SharedOptions &
   (
     | { kind: 'sgd' }
     | { kind: 'momentum'; momentum: number; nesterov?: boolean }

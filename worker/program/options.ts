@@ -2,7 +2,7 @@ import { nearest } from '@hayate/crds/nearest.ts';
 import { z } from 'zod';
 import { textOf } from './program-error.ts';
 
-/** All issues of `value` as sentences. Each schema's message continues the path of its option, which starts at `root`. */
+/** All issues of `value` as sentences: the option's path from `root`, followed by the schema's message. */
 export function optionProblems(schema: z.ZodType, value: unknown, ...root: string[]): string[] {
   const issues = schema.safeParse(value).error?.issues ?? [];
   return issues.map(({ path, message }) => `${[...root, ...path].join('.')} ${message}`.trim());

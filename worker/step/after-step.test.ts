@@ -5,7 +5,7 @@ const usual: AfterStepInputs = {
   step: 7,
   steps: 100,
   accumulates: false,
-  accumulateSteps: 1,
+  gradientAccumulationSteps: 1,
   checkpointEverySteps: 10,
   isMeasuringDue: false,
   stopAfter: undefined,
@@ -24,7 +24,7 @@ describe('after a step', () => {
   });
 
   it('a checkpoint waits until accumulated gradients have been applied', () => {
-    const accumulating = { ...usual, accumulateSteps: 4 };
+    const accumulating = { ...usual, gradientAccumulationSteps: 4 };
     assert.deepEqual(afterStep({ ...accumulating, step: 10, accumulates: true }), none);
     assert.equal(afterStep({ ...accumulating, step: 12 }).isSaved, true);
     assert.equal(afterStep({ ...accumulating, step: 16 }).isSaved, false);

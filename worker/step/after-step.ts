@@ -4,7 +4,7 @@ export interface AfterStepInputs {
   steps: number;
   /** The step keeps its gradients for a later update. */
   accumulates: boolean;
-  accumulateSteps: number;
+  gradientAccumulationSteps: number;
   checkpointEverySteps: number;
   /** Held-out samples are to be measured after this step. */
   isMeasuringDue: boolean;
@@ -27,7 +27,7 @@ export function afterStep(inputs: AfterStepInputs): AfterStep {
     step,
     steps,
     accumulates,
-    accumulateSteps,
+    gradientAccumulationSteps,
     checkpointEverySteps,
     isMeasuringDue,
     stopAfter = Infinity,
@@ -36,6 +36,6 @@ export function afterStep(inputs: AfterStepInputs): AfterStep {
   // If the group stops, other ranks may take no part in a measurement any more. The resumed training measures instead.
   const isStopped = !accumulates && step < steps && (step >= stopAfter || (isMeasured && stopAfter < Infinity));
   // A state has no accumulated gradients, so it is saved after the next update.
-  const isSaved = !accumulates && step < steps && step % checkpointEverySteps < accumulateSteps;
+  const isSaved = !accumulates && step < steps && step % checkpointEverySteps < gradientAccumulationSteps;
   return { isStopped, isMeasured, isSaved, isDrained: isStopped || isMeasured || isSaved || step === steps };
 }

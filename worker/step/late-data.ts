@@ -1,7 +1,7 @@
 import { formatPercent } from '../format.ts';
 
 /** The first steps begin before the data thread is ahead. */
-const warmUpSteps = 10;
+const warmupSteps = 10;
 const watchedSteps = 20;
 const tolerableShare = 0.2;
 
@@ -17,10 +17,10 @@ export class LateData {
    */
   ready(startedMs: number, readyMs: number): string | undefined {
     this.#steps += 1;
-    if (this.#steps === warmUpSteps) this.#sinceMs = readyMs;
-    if (this.#steps <= warmUpSteps) return undefined;
+    if (this.#steps === warmupSteps) this.#sinceMs = readyMs;
+    if (this.#steps <= warmupSteps) return undefined;
     this.#waitedMs += readyMs - startedMs;
-    if (this.#steps !== warmUpSteps + watchedSteps) return undefined;
+    if (this.#steps !== warmupSteps + watchedSteps) return undefined;
     const share = this.#waitedMs / (readyMs - this.#sinceMs);
     if (!(share > tolerableShare)) return undefined;
     return `this rank waits ${formatPercent(share)} of the time for the program's data; make data faster, for example with smaller files or fewer computations for each sample`;

@@ -76,9 +76,9 @@ export class Trainer {
   /** Trains on the next batch and returns what is due. If anything is, the weights are up to date. */
   async step(isValidationDue?: (step: number) => boolean): Promise<{ validation: boolean; checkpoint: boolean }> {
     const { training, steps, checkpointEverySteps, stopAfter } = this.#request;
-    const { accumulateSteps = 1 } = training.optimizer;
+    const { gradientAccumulationSteps = 1 } = training.optimizer;
     const step = this.#completedSteps + 1;
-    const accumulates = step % accumulateSteps !== 0 && step < steps;
+    const accumulates = step % gradientAccumulationSteps !== 0 && step < steps;
 
     const { feeds, ...timing } = await this.#nextBatch();
     const current = { step, ...timing, ...this.#forwardBackward(feeds, accumulates) };
@@ -87,7 +87,7 @@ export class Trainer {
     this.#inFlight = current;
 
     const isMeasuringDue = isValidationDue?.(step) === true;
-    const position = { step, steps, accumulates, accumulateSteps, checkpointEverySteps, isMeasuringDue };
+    const position = { step, steps, accumulates, gradientAccumulationSteps, checkpointEverySteps, isMeasuringDue };
     const { isStopped, isMeasured, isSaved, isDrained } = afterStep({ ...position, stopAfter: stopAfter() });
     if (isStopped) this.stop();
     this.#recordings?.ended(step, isDrained || accumulates);

@@ -86,7 +86,7 @@ describe('a training with held-out samples', () => {
     const own = defineTraining({
       ...everything,
       loss: (tf, y, prediction) => tf.losses.softmaxCrossEntropy(tf.oneHot(y, 3), prediction),
-      validation: { data: () => ({ samples: 11, x: new Float32Array(11 * 36), y: new Int32Array(11) }) },
+      validation: { data: () => ({ numSamples: 11, x: new Float32Array(11 * 36), y: new Int32Array(11) }) },
     });
     const training = await build(own, 8);
     // As the thread does that reads the data of workers.

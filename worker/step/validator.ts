@@ -22,11 +22,11 @@ export function openValidator(
   const options = request.program.validation;
   if (validation === undefined || options === undefined || judge === undefined) return undefined;
   const warn = (message: string) => post({ kind: 'warning', message });
-  const { accumulateSteps = 1 } = optimizer;
+  const { gradientAccumulationSteps = 1 } = optimizer;
   const globalBatchSize = request.batchSize * worldSize;
   const { weights, context: on } = trainer;
   const measurer = new Measurer({ training, measuring: validation.measuring, weights, on, worldSize, clock, warn });
-  const isDue = measuredAfter(options, { steps, globalBatchSize, samples: data.samples, accumulateSteps });
+  const isDue = measuredAfter(options, { steps, globalBatchSize, samples: data.samples, gradientAccumulationSteps });
   // With a single validation, the final model is also the best one.
   const savesBest = rank === 0 && (options.everySteps !== undefined || options.everyEpochs !== undefined);
 

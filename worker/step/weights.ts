@@ -11,7 +11,7 @@ import type { Constant, Graph, Value, Variable } from '../graph/graph.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
 import type { Pass } from '../memory/event.ts';
 import { Ledger } from '../memory/ledger.ts';
-import type { OptimizerSettings } from '../program/define.ts';
+import type { OptimizerOptions } from '../program/define.ts';
 
 /**
  * Variables and optimizer slots on an engine. There they have the layout `stored`, as have the sums that they are
@@ -20,7 +20,7 @@ import type { OptimizerSettings } from '../program/define.ts';
 export class Weights {
   readonly #engine: Engine;
   readonly #variables: readonly Variable[];
-  readonly #settings: OptimizerSettings;
+  readonly #settings: OptimizerOptions;
   readonly #worldSize: number;
   readonly #steps: number;
   /** Steps done when the state was taken. */
@@ -39,7 +39,7 @@ export class Weights {
   constructor(
     engine: Engine,
     variables: readonly Variable[],
-    settings: OptimizerSettings,
+    settings: OptimizerOptions,
     worldSize: number,
     state: TrainingState,
     steps: number,
@@ -75,8 +75,8 @@ export class Weights {
 
   /** Learning rate of the update that uses the gradients of `step`, from 0. */
   learningRateOf(step: number): number {
-    const { learningRate, accumulateSteps = 1 } = this.#settings;
-    return learningRateAt(learningRate, step - (step % accumulateSteps), this.#steps);
+    const { learningRate, gradientAccumulationSteps = 1 } = this.#settings;
+    return learningRateAt(learningRate, step - (step % gradientAccumulationSteps), this.#steps);
   }
 
   /**
@@ -86,8 +86,8 @@ export class Weights {
   update(variable: number, sum: Sum, step: number, first = 0, pass: Pass = 'update'): void {
     const [handle, ...slots] = this.#handles[variable] as [Handle, ...Handle[]];
     const asked = this.#stepOf(variable, step, first, pass);
-    const { accumulateSteps = 1 } = this.#settings;
-    const accumulated = Math.min((step % accumulateSteps) + 1, step + 1 - this.#start);
+    const { gradientAccumulationSteps = 1 } = this.#settings;
+    const accumulated = Math.min((step % gradientAccumulationSteps) + 1, step + 1 - this.#start);
     const scale = 1 / (this.#worldSize * accumulated);
     if (!this.#engine.update(handle, slots, sum, scale, asked, variable + 1, first)) {
       throw this.#nonFinite(variable, step);

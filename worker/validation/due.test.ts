@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { checkEpochs, measuredAfter } from './due.ts';
 
-const schedule = { steps: 20, globalBatchSize: 8, samples: undefined, accumulateSteps: 1 };
+const schedule = { steps: 20, globalBatchSize: 8, samples: undefined, gradientAccumulationSteps: 1 };
 const stepsOf = (...asked: Parameters<typeof measuredAfter>) =>
   Array.from({ length: 20 }, (_, at) => at + 1).filter(measuredAfter(...asked));
 
@@ -18,14 +18,14 @@ describe('measuredAfter', () => {
   });
 
   it('waits for the update where gradients of several steps are added up', () => {
-    const isDue = measuredAfter({ everySteps: 5 }, { ...schedule, accumulateSteps: 4 });
+    const isDue = measuredAfter({ everySteps: 5 }, { ...schedule, gradientAccumulationSteps: 4 });
     assert.deepEqual([4, 8, 12, 16, 20].filter(isDue), [8, 12, 16, 20]);
   });
 
   it('refuses epochs where nobody knows how long one is', () => {
     checkEpochs({ everyEpochs: 1 }, 10);
     checkEpochs({}, undefined);
-    const advice = /return \{ samples, x, y \} from data, or give everySteps instead/;
+    const advice = /return \{ numSamples, x, y \} from data, or give everySteps instead/;
     assert.throws(() => checkEpochs({ everyEpochs: 1 }, undefined), advice);
   });
 });

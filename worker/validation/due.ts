@@ -1,4 +1,4 @@
-import type { Validation } from '../program/define.ts';
+import type { ValidationOptions } from '../program/define.ts';
 import { ProgramError } from '../program/program-error.ts';
 
 export interface Schedule {
@@ -8,26 +8,29 @@ export interface Schedule {
   /** Samples of an epoch; undefined if `data` yields batches without end. */
   samples: number | undefined;
   /** Steps between two updates. Weights are measured right after an update. */
-  accumulateSteps: number;
+  gradientAccumulationSteps: number;
 }
 
 /** Throws {@link ProgramError} if `everyEpochs` is set but the number of samples is not known. */
-export function checkEpochs({ everyEpochs }: Pick<Validation, 'everyEpochs'>, samples: number | undefined): void {
+export function checkEpochs(
+  { everyEpochs }: Pick<ValidationOptions, 'everyEpochs'>,
+  samples: number | undefined,
+): void {
   if (everyEpochs === undefined || samples !== undefined) return;
   const why =
     'validation.everyEpochs needs to know how many samples an epoch has, which batches and datasets do not say';
-  throw new ProgramError('notAProgram', `${why}; return { samples, x, y } from data, or give everySteps instead`);
+  throw new ProgramError('notAProgram', `${why}; return { numSamples, x, y } from data, or give everySteps instead`);
 }
 
 /** Returns whether held-out samples are measured after a step: after the last one, and as `everySteps` or `everyEpochs` says. */
 export function measuredAfter(
-  { everySteps, everyEpochs }: Pick<Validation, 'everySteps' | 'everyEpochs'>,
-  { steps, globalBatchSize, samples, accumulateSteps }: Schedule,
+  { everySteps, everyEpochs }: Pick<ValidationOptions, 'everySteps' | 'everyEpochs'>,
+  { steps, globalBatchSize, samples, gradientAccumulationSteps }: Schedule,
 ): (step: number) => boolean {
   const countBy = (step: number): number => {
     if (everySteps !== undefined) return Math.floor(step / everySteps);
     if (everyEpochs === undefined || samples === undefined) return 0;
     return Math.floor((step * globalBatchSize) / (everyEpochs * samples));
   };
-  return (step) => step === steps || countBy(step) > countBy(Math.max(0, step - accumulateSteps));
+  return (step) => step === steps || countBy(step) > countBy(Math.max(0, step - gradientAccumulationSteps));
 }

@@ -1,4 +1,4 @@
-import type { Validation } from '../program/define.ts';
+import type { ValidationOptions } from '../program/define.ts';
 import { ProgramError } from '../program/program-error.ts';
 
 /** What decides which model is the best, and when a training ends early. */
@@ -18,7 +18,7 @@ const higherIsBetter = /(^|_)(accuracy|top\d+Accuracy|precision|recall|f1Score)$
  * @throws ProgramError if `monitor` is none of them, or if it is not known whether less or more is better
  */
 export function monitorOf(
-  { monitor: metric = 'loss', mode, patience, minDelta = 0, metrics = [] }: Validation,
+  { monitor: metric = 'loss', mode, patience, minDelta = 0, metrics = [] }: ValidationOptions,
   names: readonly string[],
 ): Monitor {
   if (!names.includes(metric)) {

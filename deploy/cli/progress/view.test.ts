@@ -40,13 +40,6 @@ describe('progressLine', () => {
     );
   });
 
-  it('shows the epoch, and takes the number of steps from the workers', () => {
-    const spec = { workers: { replicas: 4 }, training: { epochs: 5, globalBatchSize: 256 } };
-    const byEpochs = { ...job({ phase: 'Running', attempt: 1 }), spec } as TrainingJob;
-    const { state } = observeReport(observeJob(initialState(byEpochs), byEpochs).state, 'u1', report(200), 0);
-    assert.match(progressLine(observeJob(state, byEpochs).state, 120, 0), /50 % +step 200\/400 +epoch 3\/5/);
-  });
-
   it('leaves out whole figures where the terminal is narrow', () => {
     assert.equal(progressLine(halfway(), 60, 10_000), 'mnist  ██████████░░░░░░░░░░  50 %  step 200/400  loss 0.213');
     assert.equal(progressLine(halfway(), 10, 10_000), 'mnist  ██…');

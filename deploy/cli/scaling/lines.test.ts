@@ -32,7 +32,7 @@ function scaling(worlds: number[], more: Partial<Scaling> = {}): Scaling {
     asked: { worlds, bitsPerSecond: 8 / betaSecondsPerByte, latencySeconds: 0, stepSeconds: undefined },
     computeSeconds: 1,
     gradientBytes: 9 * mib,
-    accumulateSteps: 1,
+    gradientAccumulationSteps: 1,
     layerOf: [1, 2],
     worlds: worlds.map((worldSize) => predictWorld(training, worldSize)),
     ...more,
@@ -58,7 +58,7 @@ describe('scalingLines', () => {
   });
 
   it('count steps that exchange nothing where gradients are accumulated', () => {
-    const lines = scalingLines(scaling([2], { accumulateSteps: 4 }), 32, 'rank');
+    const lines = scalingLines(scaling([2], { gradientAccumulationSteps: 4 }), 32, 'rank');
     assert.match(lines.join('\n'), /One of 4 steps exchanges gradients[^]*Ranks of one worker share its link/);
     // 4 steps of 2 ranks in 1.625 + 3 s.
     assert.match(lines.find((line) => /^ +2 /.test(line)) ?? '', / 55$/);

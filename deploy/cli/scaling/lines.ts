@@ -11,7 +11,7 @@ import type { Scaling } from './predict.ts';
  * @param one what exchanges gradients: a worker, or a rank where workers have several
  */
 export function scalingLines(scaling: Scaling, batchSize: number, one: 'worker' | 'rank'): string[] {
-  const { asked, computeSeconds, gradientBytes, accumulateSteps, worlds } = scaling;
+  const { asked, computeSeconds, gradientBytes, gradientAccumulationSteps, worlds } = scaling;
   const { bitsPerSecond, latencySeconds, stepSeconds } = asked;
   const source = stepSeconds === undefined ? 'measured on this machine' : 'as --step-ms says';
   const rate = `${Number((bitsPerSecond / 1e9).toPrecision(3))} Gbit/s`;
@@ -19,9 +19,9 @@ export function scalingLines(scaling: Scaling, batchSize: number, one: 'worker' 
   return [
     `  How long a step would take with other numbers of ${one}s. Each ${one} computes ${count(batchSize, 'sample')} in ${formatSeconds(computeSeconds)},`,
     `  ${source}, and exchanges ${formatBytes(gradientBytes)} of gradients over a link of ${rate} and ${formatSeconds(latencySeconds)} latency.`,
-    ...(accumulateSteps === 1
+    ...(gradientAccumulationSteps === 1
       ? []
-      : [`  One of ${accumulateSteps} steps exchanges gradients; times are those of that step.`]),
+      : [`  One of ${gradientAccumulationSteps} steps exchanges gradients; times are those of that step.`]),
     ...(one === 'worker' ? [] : ['  Ranks of one worker share its link.']),
     '',
     ...table([
@@ -44,8 +44,10 @@ export function scalingLines(scaling: Scaling, batchSize: number, one: 'worker' 
 
 /** On average over steps that exchange gradients and steps that do not. */
 function samplesPerSecond(scaling: Scaling, { worldSize, seconds }: PredictedWorld, batchSize: number): number {
-  const { accumulateSteps, computeSeconds } = scaling;
-  return (worldSize * batchSize * accumulateSteps) / (seconds + (accumulateSteps - 1) * computeSeconds);
+  const { gradientAccumulationSteps, computeSeconds } = scaling;
+  return (
+    (worldSize * batchSize * gradientAccumulationSteps) / (seconds + (gradientAccumulationSteps - 1) * computeSeconds)
+  );
 }
 
 /** When each bucket is exchanged, and how. */

@@ -19,7 +19,7 @@ export interface Scaling {
   computeSeconds: number;
   gradientBytes: number;
   /** One of so many steps exchanges gradients: `worlds` are about that one. */
-  accumulateSteps: number;
+  gradientAccumulationSteps: number;
   /** By index of a variable. */
   layerOf: readonly number[];
   worlds: readonly PredictedWorld[];
@@ -63,7 +63,7 @@ export async function predictScaling(of: ScalingRequest): Promise<Scaling> {
     asked,
     computeSeconds,
     gradientBytes: layers.reduce((sum, layer) => sum + layer.gradientBytes, 0),
-    accumulateSteps: optimizer.accumulateSteps ?? 1,
+    gradientAccumulationSteps: optimizer.gradientAccumulationSteps ?? 1,
     layerOf: graph.variables.map(({ layer }) => layer),
     worlds: asked.worlds.map((worldSize) => predictWorld(training, worldSize)),
   };

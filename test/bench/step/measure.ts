@@ -38,7 +38,7 @@ export interface MeasuredSteps {
 }
 
 /** Steps that do not count, until lanes and sockets are warm. */
-const warmUpSteps = 3;
+const warmupSteps = 3;
 
 /** Emulates trainings on `ranks`, one after another. */
 export async function measureSteps(ranks: readonly RankProcess[], asked: StepsAsked): Promise<MeasuredSteps> {
@@ -51,10 +51,10 @@ export async function measureSteps(ranks: readonly RankProcess[], asked: StepsAs
   const secondsOf = async (policy: Policy, layers: readonly Layer[]): Promise<number> => {
     const plan = planPolicy(policy, variables, { worldSize, constants, scale });
     const { leaves, awaits } = policy;
-    const order = { kind: 'emulate', plan, step: { layers, leaves, awaits }, steps: warmUpSteps + steps } as const;
+    const order = { kind: 'emulate', plan, step: { layers, leaves, awaits }, steps: warmupSteps + steps } as const;
     const answers = await Promise.all(ranks.map((rank) => rank.ask(order, 'emulated')));
     const ends = answers[0]!.endedMs.map((_, step) => Math.max(...answers.map(({ endedMs }) => endedMs[step]!)));
-    return median(ends.slice(warmUpSteps).map((end, i) => (end - ends[warmUpSteps + i - 1]!) / 1000));
+    return median(ends.slice(warmupSteps).map((end, i) => (end - ends[warmupSteps + i - 1]!) / 1000));
   };
   const serialSeconds = await secondsOf(policies.serial, timed(asked.layers, variables, 0));
   const results: MeasuredPolicy[] = [];

@@ -24,10 +24,10 @@ interface Observer {
 export async function trainAlone(
   training: Training,
   steps: number,
-  warmUpSteps: number = usualWarmUpSteps,
+  warmupSteps: number = usualWarmUpSteps,
   observer?: Observer,
 ) {
-  const counted = warmUpSteps + steps;
+  const counted = warmupSteps + steps;
   const observed = counted + (observer?.steps ?? 0);
   const seconds: number[] = [];
   const exposedSeconds: number[] = [];
@@ -49,7 +49,7 @@ export async function trainAlone(
     post: (message) => {
       if (message.kind !== 'step') return;
       endedMs.push(performance.now());
-      if (message.step === warmUpSteps) {
+      if (message.step === warmupSteps) {
         engine.resetPeak(); // forgets what choosing algorithms took
       }
       if (message.step === counted) {
@@ -69,7 +69,7 @@ export async function trainAlone(
     // The last step also takes in its own sums. A training that stops before its end evaluates and saves nothing.
     stopAfter: () => observed + 1,
   });
-  const [first, last] = [endedMs[warmUpSteps - 1], endedMs[counted - 1]] as [number, number];
+  const [first, last] = [endedMs[warmupSteps - 1], endedMs[counted - 1]] as [number, number];
   return {
     peakBytes: measuredPeakBytes,
     /** Most bytes that the device's own allocator held in the counted steps; undefined if there is none. */
@@ -78,8 +78,8 @@ export async function trainAlone(
     allocatorReservedBytes: held?.reserved,
     /** How much of the planned reuse of memory there was in one step; undefined if the engine has no addresses. */
     reuse,
-    seconds: seconds.slice(warmUpSteps, counted),
-    exposedSeconds: exposedSeconds.slice(warmUpSteps, counted),
+    seconds: seconds.slice(warmupSteps, counted),
+    exposedSeconds: exposedSeconds.slice(warmupSteps, counted),
     /**
      * Time from the end of the last step before the counted ones to the end of the last counted one, divided by their
      * number.

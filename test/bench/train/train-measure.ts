@@ -21,7 +21,7 @@ export type EngineChoice = 'wasm' | 'native' | 'stock' | 'stock-node';
 export interface Asked extends Awaited<ReturnType<typeof trainingOf>>, EngineSettings {
   engine: EngineChoice;
   steps: number;
-  warmUpSteps: number;
+  warmupSteps: number;
   /** All steps use the same batch, which stays on the device. */
   isBatchResident: boolean;
   /** Also measures further steps kernel by kernel. Only for our engines. */
@@ -84,7 +84,7 @@ async function ours(asked: Asked, name: 'wasm' | 'native'): Promise<Measured> {
   } = await trainAlone(
     training,
     asked.steps,
-    asked.warmUpSteps,
+    asked.warmupSteps,
     profiler && { steps: profiledSteps, start: () => profiler.start(), stop: () => profiler.stop() },
   );
   const profile = profiler?.result(training.graph);

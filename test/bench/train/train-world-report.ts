@@ -44,11 +44,11 @@ async function measure(asked: WorldAsked, env: NodeJS.ProcessEnv): Promise<Summa
 
 async function documentOf({ name: model }: Model, asked: WorldAsked, summary: Summary): Promise<BenchDocument<object>> {
   const { batchSize: batch, world, lanes, engine, device, precision, isBatchResident: residentBatch } = asked;
-  const { isGpuShared: sharedGpu, parameters, seed, warmUpSteps, steps } = asked;
+  const { isGpuShared: sharedGpu, parameters, seed, warmupSteps, steps } = asked;
   const settings = { model, batch, world, sharedGpu, lanes, engine, device, precision, residentBatch };
   return {
     bench: 'train-world',
-    settings: { ...settings, parameters, seed, warmUpSteps },
+    settings: { ...settings, parameters, seed, warmupSteps },
     machine: await machineWith(device),
     repeats: steps,
     results: [{ ...settings, ...summary }],

@@ -5,14 +5,14 @@ import type { WorldAsked, WorldMeasured } from './train-world.ts';
 /** Summary over the ranks: of each step the slowest rank, of each peak the highest. */
 export function summaryOfWorld(
   { ranks, plan, predictedPeakBytes }: WorldMeasured,
-  asked: Pick<WorldAsked, 'steps' | 'warmUpSteps' | 'world' | 'batchSize'>,
+  asked: Pick<WorldAsked, 'steps' | 'warmupSteps' | 'world' | 'batchSize'>,
 ) {
-  const { steps, warmUpSteps, world, batchSize } = asked;
-  const counted = (all: readonly number[]) => all.slice(warmUpSteps, warmUpSteps + steps);
+  const { steps, warmupSteps, world, batchSize } = asked;
+  const counted = (all: readonly number[]) => all.slice(warmupSteps, warmupSteps + steps);
   const windowOf = ({ endedMs }: TrainedRank) =>
-    ((endedMs[warmUpSteps + steps - 1] ?? NaN) - (endedMs[warmUpSteps - 1] ?? NaN)) / 1000 / steps;
+    ((endedMs[warmupSteps + steps - 1] ?? NaN) - (endedMs[warmupSteps - 1] ?? NaN)) / 1000 / steps;
   const slowest = Array.from({ length: steps }, (_, i) =>
-    Math.max(...ranks.map(({ seconds }) => seconds[warmUpSteps + i] as number)),
+    Math.max(...ranks.map(({ seconds }) => seconds[warmupSteps + i] as number)),
   );
   const stepSeconds = median(slowest);
   const details = ranks.map((trained, rank) => {

@@ -110,7 +110,7 @@ describe('summaryOfWorld', () => {
     allocatorPeakBytes: null,
     processPeakBytes: 9,
   });
-  const asked = { steps: 3, warmUpSteps: 1, world: 2, batchSize: 4 };
+  const asked = { steps: 3, warmupSteps: 1, world: 2, batchSize: 4 };
   const plan = { worldSize: 2, ranksPerHost: 1, order: 'Priority', chunkBytes: 64, buckets: [] } as const;
   const summary = (...ranks: TrainedRank[]) => summaryOfWorld({ ranks, plan, predictedPeakBytes: 8 }, asked);
 

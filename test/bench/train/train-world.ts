@@ -23,7 +23,7 @@ export interface WorldAsked extends EngineSettings {
   lanes: number;
   engine: 'wasm' | 'native';
   steps: number;
-  warmUpSteps: number;
+  warmupSteps: number;
   isBatchResident: boolean;
   /** All ranks use the first GPU. */
   isGpuShared: boolean;
@@ -147,7 +147,7 @@ const communication = {
 
 /** A worker's configuration, as far as its compute thread reads it. */
 function configOf(asked: WorldAsked, rank: number): WorkerConfig {
-  const { source, parameters, batchSize, seed, world, device, precision, steps, warmUpSteps } = asked;
+  const { source, parameters, batchSize, seed, world, device, precision, steps, warmupSteps } = asked;
   return {
     job: { uid: 'bench', namespace: 'default', name: 'bench', attempt: 1 },
     rank,
@@ -161,7 +161,7 @@ function configOf(asked: WorldAsked, rank: number): WorkerConfig {
       globalBatchSize: world * batchSize,
       // The last step also takes in its own sums. Ranks that do not wait for each other go on until all have finished
       // their counted steps.
-      steps: warmUpSteps + steps + 1 + (world === 1 ? warmUpSteps : 0),
+      steps: warmupSteps + steps + 1 + (world === 1 ? warmupSteps : 0),
       seed,
       precision: precision === 'tf32' ? 'TF32' : 'Float32',
     },

@@ -74,7 +74,7 @@ export async function run(argv: string[]): Promise<void> {
     ...settings,
     engine,
     steps: wholeNumber('steps', values.steps, 1, 100_000),
-    warmUpSteps: wholeNumber('warm-up', values['warm-up'] ?? usualWarmUp, 1, 1000),
+    warmupSteps: wholeNumber('warm-up', values['warm-up'] ?? usualWarmUp, 1, 1000),
     isBatchResident: values['resident-batch'],
     isProfiling: values.profile,
   };
@@ -110,10 +110,10 @@ function engineChoice(text: string): EngineChoice {
 
 async function documentOf(result: Result, asked: Asked): Promise<BenchDocument<Result>> {
   const { model, batch, engine, device, precision, residentBatch } = result;
-  const { parameters, seed, warmUpSteps, steps } = asked;
+  const { parameters, seed, warmupSteps, steps } = asked;
   return {
     bench: 'train',
-    settings: { model, batch, engine, device, precision, residentBatch, parameters, seed, warmUpSteps },
+    settings: { model, batch, engine, device, precision, residentBatch, parameters, seed, warmupSteps },
     machine: await machineWith(device),
     repeats: steps,
     results: [result],

@@ -6,6 +6,6 @@ const x = Float32Array.from({ length: 50 }, (_, at) => Math.sin(at));
 export default defineTraining({
   model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [1], units: 1 })] }),
   loss: 'mse',
-  optimizer: () => ({ kind: 'adamw', learningRate: { start: 0.1, decay: 'cosine' }, weightDecay: { rate: 0.1 } }),
-  data: () => ({ samples: 50, x, y: x }),
+  optimizer: () => ({ kind: 'adamw', learningRate: { peak: 0.1, decay: 'cosine' }, weightDecay: { rate: 0.1 } }),
+  data: () => ({ numSamples: 50, x, y: x }),
 });

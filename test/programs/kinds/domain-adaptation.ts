@@ -28,6 +28,6 @@ export default defineTraining({
     samples(context, (random) => {
       const [label, source] = [below(random, classes), below(random, 2)];
       const x = noise(random, 8).map((value, at) => 0.5 * value + Number(at === label) + source * Number(at > 5));
-      return { x, y: { label: oneHot([label], classes), source }, weight: 0.5 + random() };
+      return { x, y: { label: oneHot([label], classes), source }, sampleWeight: 0.5 + random() };
     }),
 });

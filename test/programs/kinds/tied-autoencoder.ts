@@ -30,7 +30,7 @@ export default defineTraining({
     });
   },
   loss: 'meanSquaredError',
-  optimizer: () => ({ kind: 'adam', learningRate: 0.02, clip: { globalNorm: 0.1 }, accumulateSteps: 2 }),
+  optimizer: () => ({ kind: 'adam', learningRate: 0.02, clip: { globalNorm: 0.1 }, gradientAccumulationSteps: 2 }),
   data: (context) =>
     samples(context, (random) => {
       const x = picture(random, below(random, 5), pixels);

@@ -55,7 +55,7 @@ export default defineTraining({
   loss: { fn: 'sparseSoftmaxCrossEntropy', labelSmoothing: 0.1 },
   optimizer: () => ({
     kind: 'adamw',
-    learningRate: { start: 0.01, warmUpSteps: 5, decay: 'cosine' },
+    learningRate: { peak: 0.01, warmupSteps: 5, decay: 'cosine' },
     weightDecay: { rate: 0.01, except: ['*/bias', '*/gamma', '*/beta'] },
     clip: { globalNorm: 1 },
   }),

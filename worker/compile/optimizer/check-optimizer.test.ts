@@ -19,8 +19,17 @@ describe('checkOptimizer', () => {
       { kind: 'momentum', learningRate: 0.1, momentum: 0.9, nesterov: true },
       { kind: 'adam', learningRate: 0.1, beta1: 0, beta2: 0.99, epsilon: 1e-8, clipNorm: undefined },
       { kind: 'rmsprop', learningRate: () => 1, decay: 0.9, momentum: 0.5, centered: true, clip: { norm: 1 } },
-      { kind: 'adagrad', learningRate: { start: 1, decay: 'cosine' }, initialAccumulatorValue: 0, accumulateSteps: 4 },
-      { kind: 'lamb', learningRate: { start: 1, warmUpSteps: 5, decay: { steps: [9], factor: 0.1 } }, weightDecay: 0 },
+      {
+        kind: 'adagrad',
+        learningRate: { peak: 1, decay: 'cosine' },
+        initialAccumulatorValue: 0,
+        gradientAccumulationSteps: 4,
+      },
+      {
+        kind: 'lamb',
+        learningRate: { peak: 1, warmupSteps: 5, decay: { milestones: [9], gamma: 0.1 } },
+        weightDecay: 0,
+      },
       { kind: 'adamw', learningRate: 1, weightDecay: { rate: 0.1, except: ['*/bias'] }, clip: { globalNorm: 1 } },
       { kind: 'adamw', learningRate: 1, weightDecay: { rate: 0.1 } },
     ])
@@ -47,11 +56,11 @@ describe('checkOptimizer', () => {
   it('names what is wrong inside a setting', () => {
     const problems = (settings: object) => problemOf({ kind: 'sgd', learningRate: 1, ...settings });
     assert.match(
-      problems({ learningRate: { start: 1, warmUpStep: 3 } }),
-      /learningRate has no option warmUpStep; did you mean warmUpSteps\?/,
+      problems({ learningRate: { peak: 1, warmUpStep: 3 } }),
+      /learningRate has no option warmUpStep; did you mean warmupSteps\?/,
     );
     assert.match(
-      problems({ learningRate: { start: 1, decay: 'exp' } }),
+      problems({ learningRate: { peak: 1, decay: 'exp' } }),
       /learningRate.decay must be 'cosine', 'linear' or/,
     );
     assert.match(problems({ clip: { norm: 0 } }), /clip.norm must be a number above 0, not 0/);
@@ -66,7 +75,10 @@ describe('checkOptimizer', () => {
       problems({ weightDecay: { rate: 1, except: 'bias' } }),
       /weightDecay.except must be a list of names of weights/,
     );
-    assert.match(problems({ accumulateSteps: 0.5 }), /accumulateSteps must be an integer of at least 1, not 0.5/);
+    assert.match(
+      problems({ gradientAccumulationSteps: 0.5 }),
+      /gradientAccumulationSteps must be an integer of at least 1, not 0.5/,
+    );
   });
 
   it('says which optimizers there are', () => {

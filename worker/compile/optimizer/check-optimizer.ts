@@ -1,6 +1,6 @@
 import { nearest } from '@hayate/crds/nearest.ts';
 import { z } from 'zod';
-import type { OptimizerSettings } from '../../program/define.ts';
+import type { OptimizerOptions } from '../../program/define.ts';
 import {
   didYouMean,
   integer,
@@ -18,11 +18,11 @@ const fraction = z.number(mustBe('a number of at least 0 and below 1')).min(0).l
 const flag = z.boolean(mustBe('true or false')).optional();
 const amount = nonNegative.optional();
 
-const stepDecay = options({ steps: z.array(integer(0), mustBe('a list of steps')), factor: nonNegative });
-const namedDecay = z.enum(['cosine', 'linear'], mustBe("'cosine', 'linear' or { steps, factor }"));
+const stepDecay = options({ milestones: z.array(integer(0), mustBe('a list of steps')), gamma: nonNegative });
+const namedDecay = z.enum(['cosine', 'linear'], mustBe("'cosine', 'linear' or { milestones, gamma }"));
 const schedule = options({
-  start: nonNegative,
-  warmUpSteps: integer(0).optional(),
+  peak: nonNegative,
+  warmupSteps: integer(0).optional(),
   decay: select((decay) => (isRecord(decay) ? stepDecay : namedDecay)).optional(),
   totalSteps: integer(0).optional(),
   end: amount,
@@ -38,11 +38,11 @@ const shared = {
       : z.never(mustBe('one of { value }, { norm } and { globalNorm }')),
   ).optional(),
   weightDecay: select((decay) => (isRecord(decay) ? weightDecay : nonNegative)).optional(),
-  accumulateSteps: integer(1).optional(),
+  gradientAccumulationSteps: integer(1).optional(),
 };
 const moments = { beta1: fraction, beta2: fraction, epsilon: amount };
 
-const optimizers: Readonly<Record<OptimizerSettings['kind'], z.ZodRawShape>> = {
+const optimizers: Readonly<Record<OptimizerOptions['kind'], z.ZodRawShape>> = {
   sgd: {},
   momentum: { momentum: nonNegative, nesterov: flag },
   rmsprop: { decay: fraction, momentum: amount, centered: flag, epsilon: amount },
@@ -58,11 +58,10 @@ const translations = new Map([
   ['clipnorm', 'write clip: { norm: … }'],
   ['clipvalue', 'write clip: { value: … }'],
   ['globalclipnorm', 'write clip: { globalNorm: … }'],
-  ['gradientaccumulationsteps', 'write accumulateSteps'],
 ]);
 
 /** Settings that a program's `optimizer` returned. Throws {@link ProgramError} with all that is wrong with them. */
-export function checkOptimizer(returned: unknown): OptimizerSettings {
+export function checkOptimizer(returned: unknown): OptimizerOptions {
   const kinds = Object.keys(optimizers);
   const wanted = `optimizer must return { kind: ${kinds.join(' | ')}, learningRate, … }`;
   if (returned instanceof Promise)
@@ -73,7 +72,7 @@ export function checkOptimizer(returned: unknown): OptimizerSettings {
   }
   if (!isRecord(returned)) throw new ProgramError('badOptimizer', `${wanted}, not ${textOf(returned)}`);
   const { kind, ...given } = returned;
-  const known = kinds.find((name) => name === kind) as OptimizerSettings['kind'] | undefined;
+  const known = kinds.find((name) => name === kind) as OptimizerOptions['kind'] | undefined;
   if (known === undefined) {
     const hint = didYouMean(typeof kind === 'string' ? nearest(kind, kinds) : undefined);
     throw new ProgramError('badOptimizer', `${wanted}; its kind is ${textOf(kind)}${hint}`);
@@ -83,5 +82,5 @@ export function checkOptimizer(returned: unknown): OptimizerSettings {
   if (problems.length > 0) {
     throw new ProgramError('badOptimizer', `optimizer returned wrong settings: ${problems.join('; ')}`);
   }
-  return returned as unknown as OptimizerSettings;
+  return returned as unknown as OptimizerOptions;
 }

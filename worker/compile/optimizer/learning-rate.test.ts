@@ -15,12 +15,12 @@ describe('learningRateAt', () => {
   });
 
   it('rises to its start during the warm-up, and then falls to its end as the decay says', () => {
-    assert.deepEqual(ratesOf({ start: 1, warmUpSteps: 4 }), [0.25, 0.5, 0.75, 1, 1, 1, 1, 1]);
-    const falling = { start: 1, warmUpSteps: 2, decay: 'linear', totalSteps: 6, end: 0.2 } as const;
+    assert.deepEqual(ratesOf({ peak: 1, warmupSteps: 4 }), [0.25, 0.5, 0.75, 1, 1, 1, 1, 1]);
+    const falling = { peak: 1, warmupSteps: 2, decay: 'linear', totalSteps: 6, end: 0.2 } as const;
     assert.deepEqual(ratesOf(falling), [0.5, 1, 1, 0.8, 0.6, 0.4, 0.2, 0.2]);
-    assert.deepEqual(ratesOf({ start: 1, decay: 'cosine' }, 4), [1, 0.8536, 0.5, 0.1464]);
+    assert.deepEqual(ratesOf({ peak: 1, decay: 'cosine' }, 4), [1, 0.8536, 0.5, 0.1464]);
     assert.deepEqual(
-      ratesOf({ start: 1, decay: { steps: [2, 5], factor: 0.1 } }, 7),
+      ratesOf({ peak: 1, decay: { milestones: [2, 5], gamma: 0.1 } }, 7),
       [1, 1, 0.1, 0.1, 0.1, 0.01, 0.01],
     );
   });

@@ -10,11 +10,11 @@ export function learningRateAt(rate: LearningRate, step: number, steps: number):
     const problem = `learningRate must return a number of at least 0; for step ${step} it returned ${textOf(returned)}`;
     throw new ProgramError('badOptimizer', problem);
   }
-  const { start, warmUpSteps = 0, decay, totalSteps = steps, end = 0 } = rate;
-  if (step < warmUpSteps) return (start * (step + 1)) / warmUpSteps;
-  if (decay === undefined) return start;
-  if (typeof decay === 'object') return start * decay.factor ** decay.steps.filter((at) => at <= step).length;
-  const share = Math.min(1, (step - warmUpSteps) / Math.max(1, totalSteps - warmUpSteps));
+  const { peak, warmupSteps = 0, decay, totalSteps = steps, end = 0 } = rate;
+  if (step < warmupSteps) return (peak * (step + 1)) / warmupSteps;
+  if (decay === undefined) return peak;
+  if (typeof decay === 'object') return peak * decay.gamma ** decay.milestones.filter((at) => at <= step).length;
+  const share = Math.min(1, (step - warmupSteps) / Math.max(1, totalSteps - warmupSteps));
   const left = decay === 'linear' ? 1 - share : (1 + Math.cos(Math.PI * share)) / 2;
-  return end + (start - end) * left;
+  return end + (peak - end) * left;
 }

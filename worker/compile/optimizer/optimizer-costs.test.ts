@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import mnist from '../../program/builtin/mnist.ts';
-import type { OptimizerSettings, TrainingProgram } from '../../program/define.ts';
+import type { OptimizerOptions, TrainingProgram } from '../../program/define.ts';
 import { outputBytes, planTraining } from '../build.ts';
 
 describe('optimizerCosts', () => {
-  const costsOf = async (settings: Partial<OptimizerSettings>, alone: boolean) => {
-    const optimizer = () => ({ kind: 'sgd', learningRate: 0.1, ...settings }) as OptimizerSettings;
+  const costsOf = async (settings: Partial<OptimizerOptions>, alone: boolean) => {
+    const optimizer = () => ({ kind: 'sgd', learningRate: 0.1, ...settings }) as OptimizerOptions;
     const program = { ...mnist, optimizer } as TrainingProgram;
     const bucketSizes = { bucketBytes: 4096, mostBytes: 8192 };
     const request = { program, parameters: { learningRate: 0.1 }, batchSize: 4, seed: 1, recycling: true, alone };
@@ -27,7 +27,7 @@ describe('optimizerCosts', () => {
     assert.match(keeps!, /all gradients are kept until the end of a step: [\d.]+ KiB more at the peak$/);
     const [divided] = await costsOf({ kind: 'lamb' }, false);
     assert.match(divided!, /^lamb: .*dense1\/kernel.* can be updated only when the sums of all its parts are there$/);
-    const [accumulates] = await costsOf({ accumulateSteps: 4 }, false);
+    const [accumulates] = await costsOf({ gradientAccumulationSteps: 4 }, false);
     assert.match(accumulates!, /gradients are exchanged and weights updated every 4 steps; [\d.]+ KiB hold gradients/);
   });
 });

@@ -1,10 +1,10 @@
 import type { Bucket } from '../../communication/types.ts';
 import { formatBytes } from '../../format.ts';
 import type { Graph } from '../../graph/graph.ts';
-import type { OptimizerSettings } from '../../program/define.ts';
+import type { OptimizerOptions } from '../../program/define.ts';
 
 interface Planned {
-  optimizer: OptimizerSettings;
+  optimizer: OptimizerOptions;
   graph: Graph;
   buckets: readonly Bucket[];
   /** How much higher the peak is because updates wait for the norm of all gradients. */
@@ -13,7 +13,7 @@ interface Planned {
 
 /** What settings of the optimizer cost in time or memory, in sentences for people. */
 export function optimizerCosts({ optimizer, graph, buckets, moreBytes }: Planned): string[] {
-  const { kind, clip = {}, accumulateSteps = 1 } = optimizer;
+  const { kind, clip = {}, gradientAccumulationSteps = 1 } = optimizer;
   const costs: string[] = [];
   const isAlone = buckets.length === 0;
   if ('globalNorm' in clip) {
@@ -30,12 +30,12 @@ export function optimizerCosts({ optimizer, graph, buckets, moreBytes }: Planned
     const names = graph.variables.flatMap(({ index, name }) => (divided.has(index) ? name : []));
     costs.push(`${reason}: ${names.join(', ')} can be updated only when the sums of all its parts are there`);
   }
-  if (accumulateSteps > 1) {
+  if (gradientAccumulationSteps > 1) {
     const accumulated = graph.variables.filter((variable) => variable.kind === 'accumulated');
     const bytes = accumulated.reduce((sum, { value }) => sum + (graph.values[value]?.bytes ?? 0), 0);
     const exchange = isAlone ? 'weights are updated' : 'gradients are exchanged and weights updated';
     costs.push(
-      `accumulateSteps: ${exchange} every ${accumulateSteps} steps; ${formatBytes(bytes)} hold gradients meanwhile`,
+      `gradientAccumulationSteps: ${exchange} every ${gradientAccumulationSteps} steps; ${formatBytes(bytes)} hold gradients meanwhile`,
     );
   }
   return costs;

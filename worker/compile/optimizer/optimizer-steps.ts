@@ -1,14 +1,14 @@
 import type { OptimizerStep } from '../../engine/updates.ts';
 import type { Graph } from '../../graph/graph.ts';
 import type { Pass, Passes } from '../../memory/event.ts';
-import type { OptimizerSettings } from '../../program/define.ts';
+import type { OptimizerOptions } from '../../program/define.ts';
 import { ProgramError } from '../../program/program-error.ts';
 
 /** The epsilon of TensorFlow.js's optimizers. */
 const usualEpsilon = 1e-7;
 
 /** The passes over a gradient that the optimizer needs. */
-export function passesOf({ kind, clip }: Pick<OptimizerSettings, 'kind' | 'clip'>): Passes {
+export function passesOf({ kind, clip }: Pick<OptimizerOptions, 'kind' | 'clip'>): Passes {
   return {
     all: clip !== undefined && 'globalNorm' in clip ? ['gradientNorm'] : [],
     own: [
@@ -23,8 +23,8 @@ export function passesOf({ kind, clip }: Pick<OptimizerSettings, 'kind' | 'clip'
 export type Asked = Readonly<Record<Pass, OptimizerStep>>;
 
 /** @param step from 0 */
-export function askedIn(settings: OptimizerSettings, step: number, learningRate: number, decays: boolean): Asked {
-  const updates = Math.floor(step / (settings.accumulateSteps ?? 1));
+export function askedIn(settings: OptimizerOptions, step: number, learningRate: number, decays: boolean): Asked {
+  const updates = Math.floor(step / (settings.gradientAccumulationSteps ?? 1));
   const own = formula(settings, learningRate, updates + 1);
   const update: OptimizerStep = { ...own, ...clipping(settings), ...(decays && decaying(settings)) };
   return {
@@ -34,7 +34,7 @@ export function askedIn(settings: OptimizerSettings, step: number, learningRate:
   };
 }
 
-function formula(settings: OptimizerSettings, learningRate: number, step: number): OptimizerStep {
+function formula(settings: OptimizerOptions, learningRate: number, step: number): OptimizerStep {
   switch (settings.kind) {
     case 'sgd':
       return { kind: 'sgd', learningRate };
@@ -57,16 +57,16 @@ function formula(settings: OptimizerSettings, learningRate: number, step: number
 
 const epsilons = { adam: usualEpsilon, adamw: 1e-8, lamb: 1e-6 } as const;
 
-function clipping({ clip }: OptimizerSettings): { clipValue?: number; clipNorm?: number } {
+function clipping({ clip }: OptimizerOptions): { clipValue?: number; clipNorm?: number } {
   if (clip === undefined) return {};
   if ('value' in clip) return { clipValue: clip.value };
   return { clipNorm: 'norm' in clip ? clip.norm : clip.globalNorm };
 }
 
 /** Whether the weight decay is decoupled from the gradient, as in AdamW. */
-const isDecoupled = ({ kind }: OptimizerSettings) => kind === 'adamw' || kind === 'lamb';
+const isDecoupled = ({ kind }: OptimizerOptions) => kind === 'adamw' || kind === 'lamb';
 
-function decaying(settings: OptimizerSettings): { l2?: number; weightDecay?: number } {
+function decaying(settings: OptimizerOptions): { l2?: number; weightDecay?: number } {
   const { weightDecay = isDecoupled(settings) ? 0.01 : 0 } = settings;
   const rate = typeof weightDecay === 'number' ? weightDecay : weightDecay.rate;
   if (rate === 0) return {};
@@ -74,7 +74,7 @@ function decaying(settings: OptimizerSettings): { l2?: number; weightDecay?: num
 }
 
 /** Whether weight decay applies to the weight of this name. */
-export function mayDecay({ weightDecay }: OptimizerSettings, name: string): boolean {
+export function mayDecay({ weightDecay }: OptimizerOptions, name: string): boolean {
   return typeof weightDecay !== 'object' || !(weightDecay.except ?? []).some((pattern) => matches(pattern, name));
 }
 
@@ -84,7 +84,7 @@ function matches(pattern: string, name: string): boolean {
 }
 
 /** Throws {@link ProgramError} if a name in `weightDecay.except` matches no trained weight. */
-export function checkExceptions({ weightDecay }: OptimizerSettings, { variables }: Pick<Graph, 'variables'>): void {
+export function checkExceptions({ weightDecay }: OptimizerOptions, { variables }: Pick<Graph, 'variables'>): void {
   if (typeof weightDecay !== 'object') return;
   const names = variables.flatMap(({ kind, name }) => (kind === 'trained' ? [name] : []));
   const useless = (weightDecay.except ?? []).filter((pattern) => !names.some((name) => matches(pattern, name)));

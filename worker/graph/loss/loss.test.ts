@@ -70,14 +70,14 @@ describe('losses by name', () => {
     const mean = (factor: (row: number) => number) =>
       Array.from(each).reduce((sum, loss, row) => sum + loss * factor(row), 0) / rows;
     const ofClass = (row: number) => [1, 5, 2][labels[row] as number] as number;
-    const classWeights = { 1: 5, 2: 2 };
+    const classWeight = { 1: 5, 2: 2 };
     near(
-      lossOf('softmaxCrossEntropy', { y: oneHot, weight }),
+      lossOf('softmaxCrossEntropy', { y: oneHot, sampleWeight: weight }),
       mean((row) => weight[row] as number),
     );
-    near(lossOf({ fn: 'softmaxCrossEntropy', classWeights }, { y: oneHot }), mean(ofClass));
+    near(lossOf({ fn: 'softmaxCrossEntropy', classWeight }, { y: oneHot }), mean(ofClass));
     near(
-      lossOf({ fn: 'sparseSoftmaxCrossEntropy', classWeights }, { y: labels, weight }),
+      lossOf({ fn: 'sparseSoftmaxCrossEntropy', classWeight }, { y: labels, sampleWeight: weight }),
       mean((row) => ofClass(row) * (weight[row] as number)),
     );
   });
@@ -139,7 +139,7 @@ describe('a loss function of the program', () => {
   it('is told of weights that it does not take', () => {
     const weight = new Float32Array(rows);
     const loss = (_: unknown, y: Tensor, prediction: Tensor) => tf.mean(tf.sub(y, prediction));
-    assert.throws(() => lossOf(loss, { y: shares, weight }), /give it a fourth parameter, weight/);
+    assert.throws(() => lossOf(loss, { y: shares, sampleWeight: weight }), /give it a fourth parameter, weight/);
   });
 
   it('says what to write for a loss of TensorFlow.js or Keras, which gets no tf', () => {

@@ -18,7 +18,7 @@ export function lossOf(
   scores: readonly Tensor[],
   ofTerm: LossOfTerm,
 ): Tensor {
-  const weight = targets.at(-1)?.part === 'weight' ? fed.at(-1) : undefined;
+  const weight = targets.at(-1)?.part === 'sampleWeight' ? fed.at(-1) : undefined;
   if (whole !== undefined) {
     const names = targets.flatMap(({ part, name }) => (part === 'y' ? [name] : []));
     const isSingle = names.length === 1 && names[0] === 'y';
@@ -113,12 +113,12 @@ function smoothed({ labelSmoothing = 0 }: Term, rows: Tensor): Tensor {
 
 /** The product of the weights of samples and classes, by which each loss is multiplied. Undefined if there are none. */
 function factorOf(
-  { fn, classWeights }: Term,
+  { fn, classWeight }: Term,
   y: Tensor,
   scores: Tensor,
   weight: Tensor | undefined,
 ): Tensor | undefined {
-  const ofClass = classWeights === undefined ? undefined : classFactors(classWeights, fn, y, scores);
+  const ofClass = classWeight === undefined ? undefined : classFactors(classWeight, fn, y, scores);
   if (weight === undefined) return ofClass;
   const axes = ofClass?.rank ?? scores.rank - Number(typeof fn === 'string' && ofRows.has(fn));
   const ofSample = tf.reshape(weight, [-1, ...Array.from({ length: axes - 1 }, () => 1)]);
@@ -134,7 +134,7 @@ const ofRows: ReadonlySet<BuiltinLoss> = new Set([
   'cosineDistance',
 ]);
 
-function classFactors(given: NonNullable<Term['classWeights']>, fn: Term['fn'], y: Tensor, scores: Tensor): Tensor {
+function classFactors(given: NonNullable<Term['classWeight']>, fn: Term['fn'], y: Tensor, scores: Tensor): Tensor {
   if (fn === 'sigmoidCrossEntropy') {
     const [no, yes] = [given[0] ?? 1, given[1] ?? 1];
     return tf.add(tf.mul(y, yes - no), no);

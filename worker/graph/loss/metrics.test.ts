@@ -3,12 +3,12 @@ import { openEngine } from '../../engine/open.ts';
 import { tf } from '../../engine/tf.ts';
 import { metricsOf } from '../../membership/aggregate.ts';
 import type { Measure } from '../../membership/generated/control.ts';
-import type { Batch, LossName, TrainingProgram, Validation } from '../../program/define.ts';
+import type { Batch, LossName, TrainingProgram, ValidationOptions } from '../../program/define.ts';
 import { captureMeasuring } from '../capture.ts';
 import { runGraph } from '../run-graph.ts';
 import { dataOf } from './objective.ts';
 
-type Asked = Validation['metrics'];
+type Asked = ValidationOptions['metrics'];
 
 /** A model that predicts its inputs, three numbers each. */
 const program = (loss: TrainingProgram['loss'], metrics: Asked, outputs = ['main']): TrainingProgram => ({

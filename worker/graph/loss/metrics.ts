@@ -1,5 +1,5 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
-import type { MetricFunction, Metrics, Validation } from '../../program/define.ts';
+import type { MetricFunction, Metrics, ValidationOptions } from '../../program/define.ts';
 import { asGraphError, GraphError } from '../graph-error.ts';
 import { adviceOnArguments, scalarOf } from './loss.ts';
 import { type Answer, measured } from './metric-by-name.ts';
@@ -28,7 +28,7 @@ export function yOf({ whole, terms, targets }: Objective, fed: readonly Tensor[]
 }
 
 /** The metrics that the program asks for besides the loss. Throws {@link GraphError} if one does not fit the model. */
-export function measuresOf(metrics: Validation['metrics'], answers: Answers): Measure[] {
+export function measuresOf(metrics: ValidationOptions['metrics'], answers: Answers): Measure[] {
   if (metrics === undefined) return [];
   const { outputs } = answers;
   const samples = outputs[0]?.prediction.shape[0] as number;
@@ -57,7 +57,7 @@ export function meanOf(name: string, mean: Tensor, samples: number): Measure {
   return { name, sum: tf.mul(tf.cast(mean, 'float32'), samples), count: tf.scalar(samples) };
 }
 
-const isList = (metrics: NonNullable<Validation['metrics']>): metrics is Metrics => Array.isArray(metrics);
+const isList = (metrics: NonNullable<ValidationOptions['metrics']>): metrics is Metrics => Array.isArray(metrics);
 const refused = (why: string) => new GraphError('unsupported', `validation.metrics ${why}`);
 
 function namedOf(metrics: Metrics, output: Answers['outputs'][number], prefix: string): Measure[] {

@@ -1,5 +1,5 @@
 import { type DType, elementsOf } from '../../engine/tensor.ts';
-import type { Batch, BatchData, Loss, LossFunction, LossName, LossSettings } from '../../program/define.ts';
+import type { Batch, BatchData, Loss, LossFunction, LossName, LossOptions } from '../../program/define.ts';
 import { type BuiltinLoss, builtinLoss, isCrossEntropy } from '../../program/loss-names.ts';
 import { ProgramError } from '../../program/program-error.ts';
 import type { Feed } from '../graph.ts';
@@ -19,7 +19,7 @@ export interface Target extends Omit<Feed, 'value'> {
 }
 
 /** The loss of one output. */
-export interface Term extends LossSettings {
+export interface Term extends LossOptions {
   fn: BuiltinLoss | LossFunction;
   /** Index in the model's outputs. */
   output: number;
@@ -44,7 +44,9 @@ export interface Objective {
 export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Batch): Objective {
   const samples = outputs[0]?.shape[0] ?? 0;
   const weight: Target[] =
-    example?.weight === undefined ? [] : [{ part: 'weight', name: 'weight', shape: [samples], dtype: 'float32' }];
+    example?.sampleWeight === undefined
+      ? []
+      : [{ part: 'sampleWeight', name: 'sampleWeight', shape: [samples], dtype: 'float32' }];
   if (typeof loss === 'function' && (outputs.length > 1 || isRecord(example?.y))) {
     return { whole: loss, terms: [], targets: [...targetsOfAll(outputs, example), ...weight] };
   }
@@ -114,7 +116,7 @@ function likeData(
 }
 
 type Each = { output: number; settings: Omit<Term, 'output' | 'y'> };
-type OutputLoss = LossName | LossFunction | LossSettings;
+type OutputLoss = LossName | LossFunction | LossOptions;
 
 /** Resolves a Keras name. Keras's cross entropies take probabilities unless `fromLogits` is true. */
 function resolve(loss: OutputLoss): Each['settings'] {
@@ -151,4 +153,4 @@ function settingsOf(loss: Loss, outputs: readonly Output[]): Each[] {
 }
 
 const isList = (loss: Loss): loss is readonly OutputLoss[] => Array.isArray(loss);
-const isSettings = (loss: Exclude<Loss, string | LossFunction>): loss is LossSettings => 'fn' in loss;
+const isSettings = (loss: Exclude<Loss, string | LossFunction>): loss is LossOptions => 'fn' in loss;

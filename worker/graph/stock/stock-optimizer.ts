@@ -1,11 +1,11 @@
 import { tf } from '../../engine/tf.ts';
-import type { LearningRate, OptimizerSettings } from '../../program/optimizer.ts';
+import type { LearningRate, OptimizerOptions } from '../../program/optimizer.ts';
 
 /**
  * TensorFlow.js's own optimizer with these settings. It keeps the learning rate of the first step. It has neither decay nor clipping, and
  * its adam takes the place of adamw and lamb.
  */
-export function stockOptimizer(settings: OptimizerSettings): InstanceType<typeof tf.Optimizer> {
+export function stockOptimizer(settings: OptimizerOptions): InstanceType<typeof tf.Optimizer> {
   const rate = firstRate(settings.learningRate);
   switch (settings.kind) {
     case 'sgd':
@@ -25,5 +25,5 @@ export function stockOptimizer(settings: OptimizerSettings): InstanceType<typeof
 
 function firstRate(rate: LearningRate): number {
   if (typeof rate === 'number') return rate;
-  return typeof rate === 'function' ? rate(0) : rate.start;
+  return typeof rate === 'function' ? rate(0) : rate.peak;
 }

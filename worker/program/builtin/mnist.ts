@@ -31,7 +31,7 @@ export default defineTraining({
     const size = allDigits().count - heldOut;
     // Each epoch drops its last, incomplete batch.
     return Object.assign(trainingBatches(context), {
-      samples: size - (size % (context.batchSize * context.worldSize)),
+      numSamples: size - (size % (context.batchSize * context.worldSize)),
     });
   },
   validation: {

@@ -8,23 +8,23 @@ import { stagingProblem } from '../../engine/install/staged.ts';
 import { openEngine } from '../../engine/open.ts';
 import { EmulatedExchange } from '../../engine/testing/emulated-exchange.ts';
 import { tested } from '../../engine/testing/tested.ts';
-import type { OptimizerSettings, TrainingProgram } from '../../program/define.ts';
+import type { OptimizerOptions, TrainingProgram } from '../../program/define.ts';
 import { sumsOfOne } from '../../step/loopback.ts';
 import { runTraining } from '../../step/run.ts';
 import { everything } from '../../step/testing/small-programs.ts';
 import type { FromCompute } from './messages.ts';
 
 const steps = 13;
-const cosine = { start: 0.02, warmUpSteps: 3, decay: 'cosine' } as const;
+const cosine = { peak: 0.02, warmupSteps: 3, decay: 'cosine' } as const;
 const biases = { rate: 0.1, except: ['*/bias', '*/beta'] };
 
 /** Together all kinds, all ways to limit gradients, and all that changes what a step does. */
-const optimizers: Readonly<Record<string, OptimizerSettings>> = {
+const optimizers: Readonly<Record<string, OptimizerOptions>> = {
   'momentum with decay by steps': {
     kind: 'momentum',
     momentum: 0.9,
     nesterov: true,
-    learningRate: { start: 0.05, decay: { steps: [4, 8], factor: 0.5 } },
+    learningRate: { peak: 0.05, decay: { milestones: [4, 8], gamma: 0.5 } },
     weightDecay: 0.001,
   },
   'centred rmsprop with limited elements': {
@@ -34,19 +34,23 @@ const optimizers: Readonly<Record<string, OptimizerSettings>> = {
     momentum: 0.5,
     clip: { value: 0.01 },
   },
-  'adagrad over two steps each': { kind: 'adagrad', learningRate: (step) => 0.1 / (1 + step), accumulateSteps: 2 },
+  'adagrad over two steps each': {
+    kind: 'adagrad',
+    learningRate: (step) => 0.1 / (1 + step),
+    gradientAccumulationSteps: 2,
+  },
   'adamw with limited norms': { kind: 'adamw', learningRate: cosine, clip: { norm: 0.1 }, weightDecay: biases },
   'lamb with one norm for all, over three steps each': {
     kind: 'lamb',
     learningRate: cosine,
     clip: { globalNorm: 0.1 },
     weightDecay: biases,
-    accumulateSteps: 3,
+    gradientAccumulationSteps: 3,
   },
 };
 
 /** Batch normalisation, dropout and constraints. */
-const programOf = (settings: OptimizerSettings): TrainingProgram => ({
+const programOf = (settings: OptimizerOptions): TrainingProgram => ({
   ...everything,
   optimizer: () => settings,
   model: (tf) =>
@@ -106,7 +110,7 @@ for (const name of ['wasm', 'native'] as const) {
       engine = await openEngine(name, name === 'native' ? tested : undefined);
     });
 
-    const build = (settings: OptimizerSettings, changes: { alone?: boolean; bucketSizes?: BucketSizes } = {}) =>
+    const build = (settings: OptimizerOptions, changes: { alone?: boolean; bucketSizes?: BucketSizes } = {}) =>
       buildTraining({
         program: programOf(settings),
         parameters: {},
@@ -120,8 +124,8 @@ for (const name of ['wasm', 'native'] as const) {
     for (const [optimizer, settings] of Object.entries(optimizers)) {
       it(`go on from a checkpoint as if nothing had been, by ${optimizer}`, async () => {
         const whole = await run(await build(settings));
-        const { accumulateSteps = 1 } = settings;
-        const first = Math.ceil(5 / accumulateSteps) * accumulateSteps;
+        const { gradientAccumulationSteps = 1 } = settings;
+        const first = Math.ceil(5 / gradientAccumulationSteps) * gradientAccumulationSteps;
         assert.deepEqual(whole.snapshots.map(({ step }) => step)[0], first);
         for (const snapshot of whole.snapshots) {
           const resumed = await run(await build(settings), snapshot);
