@@ -17,7 +17,7 @@ const models = [
   { values: { model: 'resnet50', batch: '8', 'image-size': '64', width: '0.125' }, comparedSteps: 1 },
 ];
 
-describe("TensorFlow.js's Node backend", () => {
+describe("TensorFlow.js's Node backend @native", () => {
   before(function () {
     if (existsSync(stockPaths(process.env, 'cpu').folder)) return;
     console.log('      skipped: it is not set up here; npm run bench -- stock-setup');

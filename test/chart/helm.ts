@@ -9,7 +9,7 @@ const program = process.env['HELM'] ?? 'helm';
 
 /** Describes tests that render the chart; they are left out, with the reason, where Helm cannot be run. */
 export function describeChart(what: string, tests: () => void): void {
-  describe(what, function () {
+  describe(`${what} @cluster`, function () {
     this.timeout(120_000);
     before(function () {
       if (spawnSync(program, ['version']).status === 0) return;

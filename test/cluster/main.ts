@@ -4,19 +4,19 @@ import path from 'node:path';
 import { parseArgs } from 'node:util';
 import { cachePaths } from '@hayate/worker/engine/install/cache.ts';
 import { cpuRelease } from '@hayate/worker/engine/install/release.ts';
+import { skipCommand } from '@hayate/worker/engine/testing/skip.ts';
 import { findPrometheus } from '../dashboards/prometheus.ts';
 import { nodeBinaries } from './binaries.ts';
 import { makeImages } from './images.ts';
 import { startNode } from './node.ts';
 import { missing, UnavailableError } from './requirements.ts';
 
-const usage = `usage: npm run test:cluster -- [--if-possible] [--minutes N] [-- COMMAND...]
+const usage = `usage: npm run test:cluster -- [--minutes N] [-- COMMAND...]
 Starts a Kubernetes cluster of one node on this machine and runs the tests of test/cluster on it, or COMMAND.
-  --if-possible  where no cluster can run, say why and succeed
+Exits with 77 (skipped) if this machine cannot run a cluster.
   --minutes N    leave out what does not fit into this time, and say what`;
 
 const options = {
-  'if-possible': { type: 'boolean', default: false },
   minutes: { type: 'string', default: '600' },
   help: { type: 'boolean', default: false },
 } as const;
@@ -29,17 +29,13 @@ async function main(argv: string[]): Promise<number> {
     console.log(usage);
     return 0;
   }
-  const leftOut = (reasons: readonly string[]): number => {
-    console.error(['The tests on a cluster are left out:', ...reasons].join('\n'));
-    return values['if-possible'] ? 0 : 1;
-  };
   const lacks = missing(([program = '', ...args]) => spawnSync(program, args).status === 0);
-  if (lacks.length > 0) return leftOut(lacks);
+  if (lacks.length > 0) return skipCommand(lacks.join('\n'));
 
   try {
     return await runOnCluster(positionals.length > 0 ? positionals : tests, Number(values.minutes) * 60_000);
   } catch (error) {
-    if (error instanceof UnavailableError) return leftOut([error.message]);
+    if (error instanceof UnavailableError) return skipCommand(error.message);
     throw error;
   }
 }

@@ -74,7 +74,7 @@ const traps: Readonly<Record<string, Described>> = {
 const perTest = 25;
 
 for (const engine of ['wasm', 'native'] as const) {
-  describe(`the engine ${engine}${engine === 'native' ? ` on the ${tested.device}` : ''}`, () => {
+  describe(`the engine ${engine}${engine === 'native' ? ` on the ${tested.device}` : ''}${engine === 'native' ? ' @native' : ''}`, () => {
     before(async function () {
       await shapeBackends(); // leaves TensorFlow.js on its plain backend
       const problem = engine === 'native' ? stagingProblem(env, tested.device) : undefined;

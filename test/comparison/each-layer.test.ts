@@ -12,7 +12,7 @@ import { Tally } from './tally.ts';
 import { buildDescribed } from './trained.ts';
 
 for (const engine of ['wasm', 'native'] as const) {
-  describe(`layers on the engine ${engine}`, () => {
+  describe(`layers on the engine ${engine}${engine === 'native' ? ' @native' : ''}`, () => {
     const tally = new Tally();
     const open = () => openEngine(engine, engine === 'native' ? tested : undefined);
 

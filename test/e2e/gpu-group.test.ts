@@ -33,7 +33,7 @@ const pictures = {
 const long: GroupSetting = { ...onGpus, steps: 100_000, parameters: { batchMs: 20 }, everySteps: 100_000 };
 
 /** On a GPU that all ranks share, or on an emulated one: HAYATE_TEST_DEVICE=gpu. */
-describe('workers whose GPUs exchange gradients', function () {
+describe('workers whose GPUs exchange gradients @gpu', function () {
   this.timeout(180_000);
   let rig: WorkerRig;
   let mps: Mps | undefined;

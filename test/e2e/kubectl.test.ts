@@ -11,7 +11,7 @@ import { freshCluster, isOver, mnistJob, waitForJob, workerPids } from './local-
 const run = promisify(execFile);
 const installed = spawnSync('kubectl', ['version', '--client']).status === 0;
 
-describe('the walk-through with kubectl', () => {
+describe('the walk-through with kubectl @cluster', () => {
   let cluster: Awaited<ReturnType<typeof freshCluster>>;
   let home: string;
   let environment: NodeJS.ProcessEnv;

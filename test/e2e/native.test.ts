@@ -9,7 +9,7 @@ import { WorkerRig } from './worker-group.ts';
 /** Where the cache with the staged engine is found. */
 const places = Object.fromEntries(['HOME', 'XDG_CACHE_HOME'].flatMap((name) => (env[name] ? [[name, env[name]]] : [])));
 
-describe('workers on the native engine', function () {
+describe('workers on the native engine @native', function () {
   this.timeout(90_000);
   let rig: WorkerRig;
 
@@ -48,7 +48,7 @@ describe('workers on the native engine', function () {
     assert.ok(accuracy! > 0.5, `accuracy ${accuracy}`);
   });
 
-  it('exit 15 where no GPU answers, and say so themselves: nothing of TensorFlow comes before it', async function () {
+  it('exit 15 where no GPU answers, and say so themselves: nothing of TensorFlow comes before it @gpu', async function () {
     const problem = stagingProblem(env, 'gpu');
     if (problem !== undefined) {
       console.log(`      left out: ${problem}`);

@@ -17,7 +17,7 @@ const steps = 40;
 const [batchSize, seed] = [16, 1];
 
 for (const engine of ['wasm', 'native'] as const) {
-  describe(`programs such as people have, on the engine ${engine}`, function () {
+  describe(`programs such as people have, on the engine ${engine}${engine === 'native' ? ' @native' : ''}`, function () {
     before(function () {
       const problem = engine === 'native' ? stagingProblem(env, tested.device) : undefined;
       if (problem === undefined) return;

@@ -116,7 +116,7 @@ describe('a training that is laid out for its engine', () => {
     }
   }
 
-  it('ends with the weights of a plain one on the native engine, in each layout that it knows', async function () {
+  it('ends with the weights of a plain one on the native engine, in each layout that it knows @gpu', async function () {
     this.timeout(120_000);
     const problem = stagingProblem(env, tested.device);
     const native = problem === undefined ? await openEngine('native', tested) : undefined;

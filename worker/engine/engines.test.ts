@@ -16,7 +16,7 @@ describe('cpu engine', () => {
   engineContract(() => openEngine('cpu'));
 });
 
-describe('node engine', () => {
+describe('node engine @native', () => {
   before(function () {
     if (existsSync(stockPaths(env, 'cpu').folder)) openStockBackend(hostFloat32);
     try {

@@ -49,7 +49,7 @@ async function train(engine: Engine, placeOf: Engine['placeOf'] = (handle) => en
 
 describe('a watched step', () => {
   for (const name of ['wasm', 'native'] as const satisfies readonly EngineName[]) {
-    it(`of mnist on the ${name} engine reuses memory as planned, and no two live buffers overlap`, async function () {
+    it(`of mnist on the ${name} engine reuses memory as planned, and no two live buffers overlap${name === 'native' ? ' @native' : ''}`, async function () {
       const problem = name === 'native' ? stagingProblem(env, tested.device) : undefined;
       if (problem !== undefined) {
         console.log(`      left out: ${problem}`);

@@ -20,7 +20,7 @@ static node_module module = {1, 0, nullptr, "old.cc", nullptr, nullptr, "old", n
 __attribute__((constructor)) static void Register() { node_module_register(&module); }
 `;
 
-describe('loading the addon', () => {
+describe('loading the addon @native', () => {
   let root: string;
   before(() => {
     root = mkdtempSync(path.join(tmpdir(), 'hayate-load-'));

@@ -27,7 +27,7 @@ const able: Machine = {
 };
 const all = { library: true, addon: true };
 
-describe('missingFor', () => {
+describe('missingFor @native', () => {
   it('finds nothing missing on a machine that has everything', () => {
     assert.deepEqual(missingFor(cpuRelease, able, all), []);
   });
@@ -70,7 +70,7 @@ describe('missingFor', () => {
   });
 });
 
-describe('cachePaths', () => {
+describe('cachePaths @native', () => {
   it('lie in XDG_CACHE_HOME, else in the home directory, else in a place of the system', () => {
     const roots = [{ XDG_CACHE_HOME: '/x', HOME: '/h' }, { XDG_CACHE_HOME: '', HOME: '/h' }, {}].map(
       (env) => cachePaths(env, cpuRelease).root,
@@ -84,7 +84,7 @@ describe('cachePaths', () => {
   });
 });
 
-describe('withLock', () => {
+describe('withLock @native', () => {
   it('lets one in after the other', async () => {
     const name = `test ${process.pid}`;
     const log: string[] = [];
@@ -132,7 +132,7 @@ describe('withLock', () => {
   });
 });
 
-describe('stageLibrary', () => {
+describe('stageLibrary @native', () => {
   let root: string;
   let release: Release;
   const wheelText = 'a wheel';

@@ -9,7 +9,7 @@ import { UpdateRequest } from './update-request.ts';
 
 const float32 = 1;
 
-describe('addon of the native engine', () => {
+describe('addon of the native engine @native', () => {
   let addon: Addon;
   let context: Context;
 

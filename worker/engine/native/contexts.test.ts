@@ -49,7 +49,7 @@ function train(seed: number, threads: number): Promise<string> {
   });
 }
 
-describe('two contexts of the native engine in one process', () => {
+describe('two contexts of the native engine in one process @native', () => {
   for (const threads of [1, 2]) {
     it(`train at once to the bits of a training alone, each on ${threads} thread(s)`, async function () {
       const problem = stagingProblem(env, 'cpu');

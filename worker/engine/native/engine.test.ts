@@ -43,7 +43,7 @@ const optimizers: Readonly<Record<string, readonly OptimizerStep[]>> = {
   ],
 };
 
-describe(`native engine on the ${tested.device}`, () => {
+describe(`native engine on the ${tested.device} @native`, () => {
   before(function () {
     const problem = stagingProblem(env, tested.device);
     if (problem === undefined) return;

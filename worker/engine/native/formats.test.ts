@@ -31,7 +31,7 @@ const windows = [
   { what: '3 × 3, dilated', size: 13, filter: 3, strides: 1, pad: 'same', dilations: 2 },
 ] as const;
 
-describe(`formats of pictures and filters on a GPU`, () => {
+describe(`formats of pictures and filters on a GPU @gpu`, () => {
   let gpu: Engine;
   let wasm: Engine;
   const random = generator(11);

@@ -42,7 +42,7 @@ function digestsOf({ tensors }: TrainingState): string[] {
   return tensors.map(({ name, data }) => `${name} ${createHash('sha256').update(data).digest('hex')}`);
 }
 
-describe(`a training on the ${tested.device} that exchanges its gradients with itself`, () => {
+describe(`a training on the ${tested.device} that exchanges its gradients with itself @native`, () => {
   const deterministic = env['HAYATE_GPU_DETERMINISTIC'];
   before(function () {
     const problem = stagingProblem(env, tested.device);

@@ -55,7 +55,7 @@ function onesMet(size: readonly number[], filter: readonly number[], margin: rea
   return down! * right!;
 }
 
-describe('kernels of our own on the host', () => {
+describe('kernels of our own on the host @native', () => {
   let addon: Addon;
 
   before(function () {

@@ -14,7 +14,7 @@ import { kernels } from './kernels/table.ts';
 /** Largest difference between engines, relative to the largest element. */
 const tolerance = 1e-5;
 
-describe(`kernels of the native engine on the ${tested.device}`, () => {
+describe(`kernels of the native engine on the ${tested.device} @native`, () => {
   let native: Engine;
   let wasm: Engine;
   let worst = { kernel: '', off: 0 };

@@ -9,7 +9,7 @@ import { sessionConfig } from './session-config.ts';
 
 type Own = Pick<Addon, 'multiply' | 'elementwise' | 'planeSums' | 'maxPool' | 'crossEntropy' | 'crossEntropyGrad'>;
 
-describe('trustedOps', () => {
+describe('trustedOps @native', () => {
   let addon: Addon;
   let context: Context;
 

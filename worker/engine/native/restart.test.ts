@@ -57,7 +57,7 @@ async function restored(state: TrainingState): Promise<TrainingState> {
   return read.value;
 }
 
-describe(`a training on the ${tested.device} that is restarted from its checkpoint`, () => {
+describe(`a training on the ${tested.device} that is restarted from its checkpoint @native`, () => {
   it('ends with the weights of one that ran through, to the bit, whichever algorithms are faster then', async function () {
     this.timeout(120_000);
     const problem = stagingProblem(env, tested.device);

@@ -24,7 +24,7 @@ const products = `
   }
   console.log(sums.size);`;
 
-describe('native engine under a profiler', () => {
+describe('native engine under a profiler @native', () => {
   it('computes the same, whatever signals come in', async function () {
     const problem = stagingProblem(env, 'cpu');
     if (problem !== undefined) {

@@ -9,6 +9,7 @@ import { compileElsewhere } from '../install/compile.ts';
 import { inspectMachine } from '../install/machine.ts';
 import { cpuRelease } from '../install/release.ts';
 import { findingsOf } from './sanitizer-report.ts';
+import { skipCommand } from './skip.ts';
 
 const checkout = path.resolve(import.meta.dirname, '../../..');
 const mocha = path.join(checkout, 'node_modules', 'mocha', 'bin', 'mocha.js');
@@ -91,32 +92,25 @@ async function sanitizerLibraries(): Promise<string[] | undefined> {
 }
 
 /**
- * `npm run native -- sanitize`: compiles the addon with AddressSanitizer and UndefinedBehaviorSanitizer, and runs its tests and a training.
- * If TensorFlow or the sanitizers are not installed, it says so and does nothing. Returns the exit status, 0 if nothing was found.
+ * `npm run test:sanitizers`: builds the addon with AddressSanitizer and UndefinedBehaviorSanitizer, then runs its tests
+ * and a training run. Returns the exit code.
  */
-export async function sanitize(): Promise<number> {
+async function sanitize(): Promise<number> {
   const paths = cachePaths(process.env, cpuRelease);
   const { compiler, nodeHeaders } = await inspectMachine(paths.root, process.env);
-  const leaveOut = (reason: string) => console.log(`sanitizers: left out, ${reason}`);
-  if (!existsSync(paths.library)) leaveOut('TensorFlow is not installed here; run npx hayate native cpu');
-  else if (compiler === undefined || nodeHeaders === undefined) leaveOut("g++ or Node's headers are missing");
-  else {
-    const preload = await sanitizerLibraries();
-    if (preload === undefined) {
-      leaveOut('g++ has no sanitizers here (Debian: libasan, libubsan)');
-      return 0;
-    }
-    const caches = await mkdtemp(path.join(tmpdir(), 'hayate-sanitized-'));
-    try {
-      await compileElsewhere(paths, cpuRelease, nodeHeaders, caches, { flags });
-      let passed = true;
-      for (const args of runs) passed = (await runSanitized(args, caches, preload)) && passed;
-      return passed ? 0 : 1;
-    } finally {
-      await rm(caches, { recursive: true, force: true });
-    }
+  if (!existsSync(paths.library)) return skipCommand('TensorFlow is not installed; run npx hayate native cpu');
+  if (compiler === undefined || nodeHeaders === undefined) return skipCommand("g++ or Node's headers are missing");
+  const preload = await sanitizerLibraries();
+  if (preload === undefined) return skipCommand('g++ has no sanitizer runtimes (Debian: libasan, libubsan)');
+  const caches = await mkdtemp(path.join(tmpdir(), 'hayate-sanitized-'));
+  try {
+    await compileElsewhere(paths, cpuRelease, nodeHeaders, caches, { flags });
+    let passed = true;
+    for (const args of runs) passed = (await runSanitized(args, caches, preload)) && passed;
+    return passed ? 0 : 1;
+  } finally {
+    await rm(caches, { recursive: true, force: true });
   }
-  return 0;
 }
 
-if (import.meta.main) process.exitCode = await sanitize();
+process.exitCode = await sanitize();

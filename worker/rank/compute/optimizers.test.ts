@@ -99,7 +99,7 @@ const bits = ({ tensors }: TrainingState) =>
   );
 
 for (const name of ['wasm', 'native'] as const) {
-  describe(`trainings on the engine ${name}`, () => {
+  describe(`trainings on the engine ${name}${name === 'native' ? ' @native' : ''}`, () => {
     let engine: Engine;
     before(async function () {
       const problem = name === 'native' ? stagingProblem(env, tested.device) : undefined;

@@ -41,7 +41,7 @@ const wheels = [
   wheelOf('two', 'libtwo.so.2', ...linkedBesideLibrary),
 ];
 
-describe('stageCuda', () => {
+describe('stageCuda @native', () => {
   let root: string;
   beforeEach(() => {
     root = mkdtempSync(path.join(tmpdir(), 'hayate-cuda-'));
@@ -133,7 +133,7 @@ printf "$name" > "$last/$name.whl"
   });
 });
 
-describe('cudaDiskBytes', () => {
+describe('cudaDiskBytes @native', () => {
   it('is what the libraries take and the largest wheel, and less when part is there', () => {
     const all = cudaDiskBytes(cudaWheels, cudaWheels);
     assert.equal(all, cudaLibraryBytes + 716_538_495);
@@ -142,7 +142,7 @@ describe('cudaDiskBytes', () => {
   });
 });
 
-describe('cudaWheels', () => {
+describe('cudaWheels @native', () => {
   it('name every library once', () => {
     const names = cudaWheels.flatMap(({ libraries }) => libraries);
     assert.equal(new Set(names).size, names.length);
@@ -150,7 +150,7 @@ describe('cudaWheels', () => {
   });
 });
 
-describe('findCudaFiles', () => {
+describe('findCudaFiles @native', () => {
   it('looks in LD_LIBRARY_PATH, then in the cache, then where the system says', () => {
     const root = mkdtempSync(path.join(tmpdir(), 'hayate-cuda-'));
     const own = path.join(root, 'own');

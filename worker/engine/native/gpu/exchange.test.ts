@@ -18,7 +18,7 @@ const worlds = [1, 2, 3, 4, 5, 6, 7, 8].flatMap((worldSize) =>
     .map((perHost) => [worldSize, perHost] as const),
 );
 
-describe('gradients exchanged between devices', () => {
+describe('gradients exchanged between devices @native', () => {
   let program: Program | undefined;
   let folder: string;
   let ranks: Rank[];
@@ -162,7 +162,7 @@ describe('gradients exchanged between devices', () => {
     );
   });
 
-  it('are refused where the GPU has no memory to receive them', async function () {
+  it('are refused where the GPU has no memory to receive them @gpu', async function () {
     if (!isReal) this.skip(); // the program for an emulated GPU uses memory of the host
     await connect(2);
     const answers = await Promise.all(ranks.map((rank) => rank.prepare(planOf([2, 1], [2 ** 40], ['split-sum']))));

@@ -14,7 +14,7 @@ const exact = new Set(
 const rounded = 'BatchNorm BatchNormGrad CrossEntropy CrossEntropyGrad PlaneSums'.split(' ');
 const tolerance = 3e-6;
 
-describe('kernels for GPUs, on an emulated one', () => {
+describe('kernels for GPUs, on an emulated one @native', () => {
   let program: Program;
   let kernels: string[];
 

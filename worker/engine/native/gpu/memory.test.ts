@@ -41,7 +41,7 @@ interface Give {
   give: number;
 }
 
-describe('memory of our own on a GPU', () => {
+describe('memory of our own on a GPU @native', () => {
   let program: Program;
 
   before(async function () {

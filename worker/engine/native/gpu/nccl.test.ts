@@ -31,7 +31,7 @@ async function invited(more: Record<string, string>) {
   return JSON.parse(stdout.trim().split('\n').at(-1) ?? '') as { code: string; message: string; blocking: string };
 }
 
-describe('the installed NCCL', function () {
+describe('the installed NCCL @gpu', function () {
   this.timeout(60_000);
   before(function () {
     const problem = stagingProblem(env, 'gpu');

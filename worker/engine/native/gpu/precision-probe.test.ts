@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { compileProgram, type Program } from '../../testing/emulated-gpu/program.ts';
 
-describe('a probe of a convolution', () => {
+describe('a probe of a convolution @native', () => {
   let program: Program;
 
   before(async () => {

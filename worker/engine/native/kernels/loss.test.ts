@@ -14,7 +14,7 @@ const labelsOf = {
   'rows of weights': [Float32Array.of(0, 0, 1, 1, 0, 0, 0, 0.5, 0.25), [3, 3], 'float32'],
 } as const;
 
-describe('cross entropy where every run must give the same bits', () => {
+describe('cross entropy where every run must give the same bits @native', () => {
   before(function () {
     const problem = stagingProblem(env);
     if (problem === undefined) return;

@@ -7,6 +7,7 @@ import { addonSources, type CachePaths, cachePaths, compilerFlags, sourceFolder 
 import { compileElsewhere } from '../../install/compile.ts';
 import { inspectMachine } from '../../install/machine.ts';
 import { gpuRelease } from '../../install/release.ts';
+import { skipCommand } from '../skip.ts';
 import { writeKernels } from './kernel-sources.ts';
 
 const checkout = path.resolve(import.meta.dirname, '../../../..');
@@ -71,19 +72,15 @@ async function runEmulated(args: readonly string[], caches: string): Promise<boo
 }
 
 /**
- * `npm run native -- emulate`: compiles the addon for GPUs with an emulated one (emulated-device.cc), and runs its tests and a few
+ * `npm run test:emulated-gpu`: compiles the addon for GPUs with an emulated one (emulated-device.cc), and runs its tests and a few
  * trainings. If TensorFlow for GPUs or g++ is not installed, it says so and does nothing. Returns the exit status.
  */
-export async function emulate(): Promise<number> {
+async function emulate(): Promise<number> {
   const paths = cachePaths(process.env, gpuRelease);
   const { compiler, nodeHeaders } = await inspectMachine(paths.root, process.env);
-  const leaveOut = (reason: string) => {
-    console.log(`emulated GPU: left out, ${reason}`);
-    return 0;
-  };
   if (!existsSync(paths.library))
-    return leaveOut('TensorFlow for GPUs is not installed here; run npx hayate native gpu');
-  if (compiler === undefined || nodeHeaders === undefined) return leaveOut("g++ or Node's headers are missing");
+    return skipCommand('TensorFlow for GPUs is not installed here; run npx hayate native gpu');
+  if (compiler === undefined || nodeHeaders === undefined) return skipCommand("g++ or Node's headers are missing");
   const caches = await mkdtemp(path.join(tmpdir(), 'hayate-emulated-'));
   try {
     await build(paths, nodeHeaders, caches);
@@ -95,4 +92,4 @@ export async function emulate(): Promise<number> {
   }
 }
 
-if (import.meta.main) process.exitCode = await emulate();
+process.exitCode = await emulate();

@@ -1,0 +1,29 @@
+# Runs CI steps and tallies steps and mocha tests as passed, failed or skipped.
+SKIPPED=77 # Automake's exit code for a skipped test
+passed=0 failed=0 skipped=0 summary=''
+log=$(mktemp)
+trap 'rm -f "$log"' EXIT
+
+mocha_count() { awk -v word="$1" '$1 ~ /^[0-9]+$/ && $2 == word { n += $1 } END { print n + 0 }' "$log"; }
+
+# step NAME COMMAND [--repeated-later]. The option keeps tests that a later step runs again from counting twice.
+step() {
+  local started=$SECONDS result
+  echo "== $1: $2"
+  bash -c "$2" 2>&1 | tee "$log"
+  case ${PIPESTATUS[0]} in
+    0) result=ok passed=$((passed + 1)) ;;
+    "$SKIPPED") result=SKIPPED skipped=$((skipped + 1)) ;;
+    *) result=FAILED failed=$((failed + 1)) ;;
+  esac
+  local pending=$(mocha_count pending)
+  [ "$pending" = 0 ] || result+=" (tests skipped: $pending)"
+  [ $# = 3 ] || passed=$((passed + $(mocha_count passing)))
+  failed=$((failed + $(mocha_count failing))) skipped=$((skipped + pending))
+  summary+=$(printf '%-26s %5d s  %s' "$1" $((SECONDS - started)) "$result")$'\n'
+}
+
+summarize() {
+  printf '\n%s\n%d passed, %d failed, %d skipped\n' "$summary" "$passed" "$failed" "$skipped"
+  [ "$failed" = 0 ]
+}

@@ -1,0 +1,29 @@
+/** Formats TypeScript, Markdown and C++, and reports overlong comments. With `--check`, changes nothing. */
+import { spawnSync } from 'node:child_process';
+import { globSync, readFileSync } from 'node:fs';
+import { overlongComments } from './comment-width.ts';
+
+const isCheck = process.argv.includes('--check');
+const files = globSync(['*', '.ci/*', '{charts,crds,deploy,docs,operator,test,worker}/**'], {
+  exclude: ['**/node_modules', '**/generated'],
+});
+const matching = (pattern: RegExp) => files.filter((file) => pattern.test(file));
+
+const formatters = {
+  biome: isCheck ? ['ci', '--error-on-warnings'] : ['check', '--write'],
+  prettier: [isCheck ? '--check' : '--write', '--log-level=warn', ...matching(/\.md$/)],
+  'clang-format': [...(isCheck ? ['--dry-run', '-Werror'] : ['-i']), ...matching(/\.(cc|h|cu)$/)],
+};
+for (const [command, args] of Object.entries(formatters)) {
+  const { status, error } = spawnSync(command, args, { stdio: 'inherit' });
+  if (status === 0) continue;
+  console.error(error?.message ?? `${command} found problems${isCheck ? '; run npm run format' : ''}`);
+  process.exitCode = 1;
+}
+
+for (const file of matching(/\.(m?[jt]s|as|proto|css|yaml|sh|py)$|Dockerfile$|^\.ci\//)) {
+  for (const line of overlongComments(file, readFileSync(file, 'utf8'))) {
+    console.error(`${file}:${line}: wrap this comment at 120 columns`);
+    process.exitCode = 1;
+  }
+}

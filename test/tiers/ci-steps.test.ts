@@ -1,0 +1,22 @@
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import path from 'node:path';
+
+const library = path.resolve(import.meta.dirname, '../../.ci/steps.sh');
+const ci = (steps: string) =>
+  spawnSync('bash', ['-c', `source "$0"; ${steps}; summarize`, library], { encoding: 'utf8' });
+
+describe('CI steps', () => {
+  it('count skipped steps and pending tests as skipped', () => {
+    const { status, stdout } = ci(`step cluster 'exit 77'; step e2e 'echo "  5 passing"; echo "  2 pending"'`);
+    assert.match(stdout, /^cluster +\d+ s {2}SKIPPED$/m);
+    assert.match(stdout, /^6 passed, 0 failed, 3 skipped$/m);
+    assert.equal(status, 0);
+  });
+
+  it('continue after a failure, and fail at the end', () => {
+    const { status, stdout } = ci('step first false; step second true');
+    assert.match(stdout, /^1 passed, 1 failed, 0 skipped$/m);
+    assert.equal(status, 1);
+  });
+});

@@ -1,0 +1,32 @@
+/** Runs one test tier: `node test/tiers/main.ts TIER [MOCHA OPTION...]`. */
+import { globSync, readFileSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
+import { type Tier, tiers } from './tiers.ts';
+
+const [name = '', ...mochaOptions] = process.argv.slice(2);
+const tier = new Map<string, Tier>(Object.entries(tiers)).get(name);
+if (tier === undefined) {
+  console.error(`unknown test tier "${name}"; use one of ${Object.keys(tiers).join(', ')}`);
+  process.exit(2);
+}
+
+const files = globSync(tier.files, { exclude: ['**/node_modules'] })
+  .filter((file) => tier.tag === undefined || readFileSync(file, 'utf8').includes(tier.tag))
+  .sort();
+
+// execve instead of a child process, so that signals and the exit code need no forwarding.
+process.execve?.(
+  process.execPath,
+  [
+    process.execPath,
+    fileURLToPath(import.meta.resolve('mocha/bin/mocha.js')),
+    `--grep=${tier.titles}`,
+    '--fail-zero',
+    ...(tier.parallel ? ['--parallel', '--jobs=2'] : []),
+    ...(tier.allowsSkips ? [] : ['--forbid-pending']),
+    ...mochaOptions,
+    ...files,
+  ],
+  process.env,
+);
+throw new Error('the tests need Linux or macOS; on Windows, use WSL');

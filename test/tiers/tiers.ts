@@ -1,0 +1,39 @@
+/**
+ * Test tiers. A tag in the title of a test or suite selects its tier; with several tags, the last one in this list wins.
+ * Untagged tests are unit tests if they sit beside the code, and integration tests if they are in test/.
+ */
+const tags = ['@integration', '@e2e', '@native', '@gpu', '@cluster'] as const;
+type Tag = (typeof tags)[number];
+
+const besideCode = '{crds,operator,worker,deploy}/**/*.test.ts';
+const everywhere = '{crds,operator,worker,deploy,test}/**/*.test.ts';
+
+export interface Tier {
+  files: string;
+  /** Matches the full titles of the tier's tests. */
+  titles: RegExp;
+  /** Files that do not contain this tag need not be loaded. */
+  tag?: Tag;
+  /** Runs two files at a time. Off for tiers whose tests already use every core. */
+  parallel: boolean;
+  /** A test may skip itself if a prerequisite is missing. In other tiers, a skipped test fails. */
+  allowsSkips: boolean;
+}
+
+const noneFrom = (index: number) => `^(?!.*(${tags.slice(index).join('|')}))`;
+const below = (tag: Tag) => new RegExp(noneFrom(tags.indexOf(tag)), 's');
+const tagged = (tag: Tag) => ({
+  files: everywhere,
+  tag,
+  titles: new RegExp(`${noneFrom(tags.indexOf(tag) + 1)}.*${tag}`, 's'),
+});
+
+/** `@cluster` tests are run by test/cluster/main.ts, which first starts a Kubernetes cluster. */
+export const tiers = {
+  unit: { files: besideCode, titles: below('@integration'), parallel: true, allowsSkips: false },
+  /** Includes the unit tests. */
+  integration: { files: everywhere, titles: below('@e2e'), parallel: true, allowsSkips: false },
+  e2e: { ...tagged('@e2e'), parallel: false, allowsSkips: true },
+  native: { ...tagged('@native'), parallel: true, allowsSkips: false },
+  gpu: { ...tagged('@gpu'), parallel: false, allowsSkips: true },
+} satisfies Record<string, Tier>;
