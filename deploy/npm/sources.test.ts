@@ -28,6 +28,11 @@ describe('A source file in the package', () => {
     }
   });
 
+  it('rewrites an import with a comment and non-ASCII names', () => {
+    const { text } = forPackage('a.ts', `import { /* it's */ größe } from './größe.ts';`, new Set(['größe.ts']));
+    assert.equal(text, `import { /* it's */ größe } from './größe.js';`);
+  });
+
   it('keeps the names of files that are not ours', () => {
     for (const text of [`const module = './train.ts';`, `const endings = ['.ts', '.js'];`, `import 'mine.ts';`]) {
       assert.equal(packed(text).text, text);

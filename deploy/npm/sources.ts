@@ -11,7 +11,8 @@ const workspaces: Readonly<Record<string, string>> = {
 };
 
 const workspaceFile = /^@hayate\/(\w+)\/(.+)$/;
-const namedSource = /(['"`])([\w@./-]+\.ts)\1/g;
+/** Any quoted file name, not only import specifiers: threads and child processes are started by file name too. */
+const namedSource = /(['"`])([^'"`\n]+\.ts)\1/g;
 
 /**
  * A source file as the package has it. Node strips no types below node_modules, so TypeScript becomes JavaScript, line by line. Every text in

@@ -1,4 +1,6 @@
+import { stripTypeScriptTypes } from 'node:module';
 import path from 'node:path';
+import { parse } from 'es-module-lexer';
 import type { Reference } from './resolution.ts';
 
 /** What one file says that it needs. */
@@ -8,17 +10,9 @@ export interface References {
   files: string[];
 }
 
-/** Only names and braces stand between `import` and `from`. */
-const fromClause = /\b(?:import|export)\b([\w\s{},*$]*?)\bfrom\s*['"]([^'"\n]+)['"]/g;
-const sideEffect = /(?:^|[;\n])\s*import\s*['"]([^'"\n]+)['"]/g;
-const dynamic = /\bimport\(\s*['"]([^'"\n]+)['"]/g;
-const resolved = /\bimport\.meta\.resolve\(\s*['"]([^'"\n]+)['"]/g;
-const required = /\brequire(?:\.resolve)?\(\s*['"]([^'"\n]+)['"]/g;
-const ownUrl = /\bnew URL\(\s*['"]([^'"\n]+)['"],\s*import\.meta\.url/g;
-const ownFolder = /\bimport\.meta\.dirname,\s*['"]([^'"\n]+)['"]/g;
-/** A line of a comment; an example in there imports nothing. */
-const commentLine = /^\s*(?:\/\/|\/?\*[\s*]).*$/gm;
+/** Data files are a heuristic: any string with one of these extensions, unless it is on a comment line. */
 const data = /['"]([\w@.][\w@./-]*\.(?:wasm|proto|py|cc))['"]/g;
+const commentLine = /^\s*(?:\/\/|\/?\*[\s*]).*$/gm;
 
 /** Python's own modules are no files beside the script. */
 const pythonImport = /^(?:from|import) (\w+)/gm;
@@ -33,14 +27,71 @@ export function referencesIn(file: string, source: string): References {
     return { modules: [], files: [...source.matchAll(pythonImport)].map(beside) };
   }
   if (!/\.[cm]?[jt]s$/.test(file)) return { modules: [], files: [] };
-  const text = source.replace(commentLine, '');
-  const all = (pattern: RegExp) => [...text.matchAll(pattern)].map(([, specifier]) => specifier as string);
-  const clauses = [...text.matchAll(fromClause)].filter(([, names]) => !/^\s*type\s*[\w{*]/.test(names as string));
-  const imported = [...clauses.map(([, , specifier]) => specifier as string), ...all(sideEffect), ...all(dynamic)];
+  const code = stripTypes(file, source);
+  const [imports = []] = lex(code) ?? [];
+  const imported = [...imports.flatMap(constantSpecifier), ...firstArguments(code, /\bimport\.meta\.resolve\b/g)];
+  const required = firstArguments(code, /(?<![\w$]|[^.]\.)require(?:\.resolve)?(?=\s*\()/g);
   const modules = [
-    ...[...imported, ...all(resolved)].map((specifier) => ({ reference: 'import' as const, specifier })),
-    ...all(required).map((specifier) => ({ reference: 'require' as const, specifier })),
+    ...imported.map((specifier) => ({ reference: 'import' as const, specifier })),
+    ...required.map((specifier) => ({ reference: 'require' as const, specifier })),
   ];
-  const files = [...all(ownUrl), ...all(ownFolder), ...all(data)].map((name) => path.join(path.dirname(file), name));
-  return { modules, files };
+  const names = [
+    ...firstArguments(code, /\bnew URL\b/g, /^\s*,\s*import\.meta\.url\b/),
+    ...imports
+      .filter(({ type }) => type === 'import-meta')
+      .flatMap(({ end }) => /^\.dirname,\s*['"]([^'"\n]+)['"]/.exec(code.slice(end))?.[1] ?? []),
+    ...[...code.replace(commentLine, '').matchAll(data)].map(([, name]) => name as string),
+  ];
+  return { modules, files: names.map((name) => path.join(path.dirname(file), name)) };
+}
+
+/** Whether a file has ES module syntax. A malformed file counts as a module, so that Node reports its real error. */
+export function isEsModule(file: string, source: string): boolean {
+  const [, , , hasModuleSyntax = true] = lex(stripTypes(file, source)) ?? [];
+  return hasModuleSyntax;
+}
+
+type Lexed = ReturnType<typeof parse>;
+
+/** Undefined for malformed code. Node reports the syntax error, with its location, when it loads the file. */
+function lex(code: string): Lexed | undefined {
+  try {
+    return parse(code);
+  } catch {
+    return undefined;
+  }
+}
+
+function constantSpecifier(record: Lexed[0][number]): string[] {
+  const isSkipped = record.type === 'dynamic' ? record.glob : record.typeOnly;
+  return isSkipped || !record.specifier ? [] : [record.specifier];
+}
+
+/**
+ * Returns the constant first argument of each call to `callee` whose remaining arguments match `rest`. The lexer only
+ * reports imports, so the calls are rewritten to `import(…)`. It then skips those in strings and comments.
+ */
+function firstArguments(code: string, callee: RegExp, rest = /^/): string[] {
+  const offsets = new Set([...code.matchAll(callee)].map((match) => match.index + match[0].length - 'import'.length));
+  if (offsets.size === 0) return [];
+  const [calls = []] = lex(code.replace(callee, (name) => 'import'.padStart(name.length))) ?? [];
+  return calls
+    .filter(({ importStart, end }) => offsets.has(importStart) && rest.test(code.slice(end)))
+    .flatMap(constantSpecifier);
+}
+
+/** Returns the source unchanged if it is JavaScript, or if Node cannot strip its types. */
+function stripTypes(file: string, source: string): string {
+  if (!file.endsWith('ts')) return source;
+  // Keeps Node's ExperimentalWarning for this function out of the CLI's output and the workers' logs.
+  // oxlint-disable-next-line typescript/unbound-method
+  const { emitWarning } = process;
+  process.emitWarning = () => {};
+  try {
+    return stripTypeScriptTypes(source);
+  } catch {
+    return source;
+  } finally {
+    process.emitWarning = emitWarning;
+  }
 }

@@ -1,12 +1,10 @@
 import { readFileSync } from 'node:fs';
 import { type ResolveFnOutput, registerHooks } from 'node:module';
 import { fileURLToPath } from 'node:url';
+import { isEsModule } from '../bundle/references.ts';
 
 /** Packages that come with Hayate: a program may import them wherever it lies. */
 export const provided = /^(hayate|@hayate\/worker|zod)(\/|$)/;
-/** Matches lines that only an ES module may have. */
-const moduleLine =
-  /^(?:import\s*(?:[\w{*]|['"])|export\s*(?:[{*]|default|const|let|class|function|async|type|interface)\b)/m;
 /** Names under which a program may import the public API. */
 const ownNames: readonly string[] = ['hayate', '@hayate/worker'];
 const programApi = new URL('../api.ts', import.meta.url).href;
@@ -39,6 +37,7 @@ export function provideToPrograms(): void {
 function asModule(found: ResolveFnOutput): ResolveFnOutput {
   const { format, url } = found;
   if (!format?.startsWith('commonjs') || !url.startsWith('file:') || url.includes('/node_modules/')) return found;
-  if (!moduleLine.test(readFileSync(fileURLToPath(url), 'utf8'))) return found;
+  const file = fileURLToPath(url);
+  if (!isEsModule(file, readFileSync(file, 'utf8'))) return found;
   return { ...found, format: format.replace('commonjs', 'module') };
 }

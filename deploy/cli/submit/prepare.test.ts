@@ -55,6 +55,11 @@ describe('what a cluster is given of a job', () => {
     assert.notEqual(submission().program?.metadata.name, name);
   });
 
+  it('includes a file whose import has a comment inside the braces', () => {
+    write({ 'train.ts': `import {\n  model, // two layers\n} from './model.ts';`, 'model.ts': '' });
+    assert.deepEqual(Object.keys(submission().program?.data ?? {}), ['model.ts', 'train.ts']);
+  });
+
   it('is a ConfigMap for each job of a manifest with generateName, since it is deleted with its job', () => {
     write({ 'train.ts': '' });
     const [one, two] = ['aaaaa', 'bbbbb'].map((letters) =>
