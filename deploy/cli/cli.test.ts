@@ -105,7 +105,7 @@ describe('hayate', () => {
     assert.deepEqual(await run('strat'), {
       status: 2,
       out: '',
-      err: 'hayate: unknown command "strat"; did you mean start?\n',
+      err: "hayate: unknown command 'strat'\n(Did you mean start?)\nSee 'hayate --help'.\n",
     });
   });
 
@@ -244,7 +244,7 @@ describe('hayate', () => {
   });
 
   it('predicts steps of other numbers of workers, without measuring where it is told how long one takes', async () => {
-    const options = ['--world', '1,8', '--bandwidth', '1Gbit/s', '--step-ms', '20', '--json'];
+    const options = ['--world-size', '1,8', '--bandwidth', '1Gbit/s', '--step-ms', '20', '--json'];
     const { status, out, err } = await run('plan', manifest('small', 'steps'), ...options);
     assert.equal(status, 0, err);
     const { worlds } = JSON.parse(out) as { worlds: Record<string, number>[] };

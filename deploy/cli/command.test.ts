@@ -1,16 +1,23 @@
 import assert from 'node:assert/strict';
+import { version } from '@hayate/crds/version.ts';
 import { parseCommand } from './command.ts';
 
-function sentence(...args: string[]): string {
-  const parsed = parseCommand(args);
-  assert.equal(parsed.ok, false);
-  return parsed.ok ? '' : parsed.sentence;
+function parse(...args: string[]) {
+  const output = { out: '', err: '' };
+  const result = parseCommand(args, {
+    write: (text) => (output.out += text),
+    writeError: (text) => (output.err += text),
+    columns: () => 80,
+  });
+  return { result, ...output };
 }
 
-function command(...args: string[]): unknown {
-  const parsed = parseCommand(args);
-  assert.ok(parsed.ok, parsed.ok ? '' : parsed.sentence);
-  return parsed.command;
+const command = (...args: string[]) => parse(...args).result;
+
+function help(...args: string[]): string {
+  const { result, out, err } = parse(...args);
+  assert.deepEqual([result, err], [0, '']);
+  return out;
 }
 
 describe('parseCommand', () => {
@@ -32,12 +39,16 @@ describe('parseCommand', () => {
       files: ['a'],
       json: false,
       workspaceMib: 0,
+      bandwidth: 10e9,
+      latency: 50e-6,
     });
     assert.deepEqual(command('plan', 'a', '--json', '--workspace-mib', '256'), {
       kind: 'plan',
       files: ['a'],
       json: true,
       workspaceMib: 256,
+      bandwidth: 10e9,
+      latency: 50e-6,
     });
     assert.deepEqual(command('validate', 'a'), { kind: 'validate', files: ['a'] });
     const exported = { kind: 'export', source: 'a', output: '.', best: false };
@@ -57,44 +68,82 @@ describe('parseCommand', () => {
       bandwidth: 1e9,
       latency: 0.002,
     });
-    assert.deepEqual(command('--version'), { kind: 'version' });
+    assert.deepEqual(command('native', 'gpu'), { kind: 'native', target: 'gpu' });
+    assert.equal(help('--version'), `${version}\n`);
   });
 
-  it('shows help where somebody may look for it', () => {
-    assert.deepEqual(command(), { kind: 'help', topic: undefined });
-    assert.deepEqual(command('--help'), { kind: 'help', topic: undefined });
-    assert.deepEqual(command('help', 'up'), { kind: 'help', topic: 'up' });
-    assert.deepEqual(command('help', '--help'), { kind: 'help', topic: 'help' });
-    assert.deepEqual(command('run', '-h'), { kind: 'help', topic: 'run' });
+  it('has defaults for all scaling options but the world size', () => {
+    const plan = { kind: 'plan', files: ['a'], json: false, workspaceMib: 0, bandwidth: 10e9, latency: 50e-6 };
+    assert.deepEqual(command('plan', 'a', '--world-size=8'), { ...plan, worldSize: [8] });
   });
 
-  it('says what is wrong in one sentence with the nearest right word', () => {
-    assert.equal(sentence('strat'), 'unknown command "strat"; did you mean start?');
-    assert.equal(sentence('frobnicate'), 'unknown command "frobnicate"; see hayate --help');
-    assert.equal(sentence('start', '--jsno'), 'hayate start has no option --jsno; did you mean --json?');
-    assert.equal(sentence('start', 'now'), 'hayate start takes no argument "now"; see hayate help start');
-    assert.equal(
-      sentence('export', 'a', '--format', 'safetensor'),
-      '--format safetensor is none of tfjs, safetensors; did you mean safetensors?',
+  it('parses rates and durations with their units', () => {
+    assert.partialDeepStrictEqual(
+      command('plan', 'a', '--world-size=2,8,1024', '--bandwidth=400Mbit/s', '--latency=1.5ms', '--step-ms=250'),
+      { worldSize: [2, 8, 1024], bandwidth: 400e6, latency: 0.0015, stepMs: 250 },
     );
-    assert.equal(sentence('up', '--port'), '--port needs a value; see hayate help up');
-    assert.equal(
-      sentence('up', '--port', '99999'),
-      '--port 99999 is not a port number between 1 and 65535; see hayate help up',
-    );
-    assert.equal(
-      sentence('plan', 'a', '--workspace-mib=much'),
-      '--workspace-mib much is not a number of MiB; see hayate help plan',
-    );
-    assert.equal(sentence('run'), 'hayate run needs a file, for example: hayate run job.yaml; see hayate help run');
-    assert.equal(
-      sentence('explain', 'a', '--bucket=x'),
-      '--bucket x is not the number of a bucket; they count from 0; see hayate help explain',
-    );
-    assert.equal(
-      sentence('replay', 'a', '--bandwidth=fast'),
-      '--bandwidth fast is not a rate such as 10Gbit/s; see hayate help replay',
-    );
-    assert.equal(sentence('run', 'a', '--json=yes'), '--json takes no value; see hayate help run');
+    const fast = command('plan', 'a', '--world-size=2', '--bandwidth=25Gbps', '--latency=0us');
+    assert.partialDeepStrictEqual(fast, { worldSize: [2], bandwidth: 25e9, latency: 0 });
+  });
+
+  it('prints the overview if no command is given', () => {
+    for (const args of [[], ['--help'], ['help'], ['help', '--help'], ['help', 'help']]) {
+      assert.match(help(...args), /^Usage: hayate \[options\] \[command\]/);
+    }
+  });
+
+  it('prints wrapped help with a valid example for every command', () => {
+    const names = help().match(/(?<=^ {2})(?!help)\w+/gm) ?? [];
+    assert.ok(names.length >= 10);
+    for (const name of names) {
+      const text = help('help', name);
+      assert.equal(help(name, '-h'), text);
+      assert.doesNotMatch(text, /.{81}/);
+      const [, example = ''] = /^Example:\n {2}hayate (.*)/m.exec(text) ?? [];
+      assert.partialDeepStrictEqual(command(...example.split(' ')), { kind: name });
+    }
+  });
+
+  it('suggests a similar command for an unknown one', () => {
+    const err = "hayate: unknown command 'strat'\n(Did you mean start?)\nSee 'hayate --help'.\n";
+    assert.deepEqual(parse('strat'), { result: 2, out: '', err });
+    assert.deepEqual(parse('help', 'strat'), { result: 2, out: '', err });
+    assert.equal(parse('frobnicate').err, "hayate: unknown command 'frobnicate'\nSee 'hayate --help'.\n");
+  });
+
+  function assertUsageError(line: string, message: string): void {
+    const args = line.split(' ');
+    const err = `hayate: ${message}\nSee 'hayate help ${args[0]}'.\n`;
+    assert.deepEqual(parse(...args), { result: 2, out: '', err });
+  }
+
+  it('rejects unknown, missing and conflicting arguments', () => {
+    assertUsageError('start --jsno', "unknown option '--jsno'\n(Did you mean --json?)");
+    assertUsageError('start now', "too many arguments for 'start'. Expected 0 arguments but got 1: now.");
+    assertUsageError('up --port', "option '--port <n>' argument missing");
+    assertUsageError('run', "missing required argument 'files'");
+    assertUsageError('run a --json=yes', "unknown option '--json=yes'");
+    assertUsageError('export a --best --step 1', "option '--step <n>' cannot be used with option '--best'");
+    assertUsageError('plan a --bandwidth 10Gbit/s', "option '--bandwidth <rate>' requires --world-size");
+  });
+
+  it('says which value an option expects', () => {
+    for (const [start, flags, values, expected] of [
+      ['export a', '--format <name>', ['safetensor'], 'tfjs or safetensors.\n(Did you mean safetensors?)'],
+      ['up', '--port <n>', ['99999'], 'an integer from 1 to 65535.'],
+      ['start', '--directory <dir>', ['', '--json'], 'a value.'],
+      ['explain a', '--bucket <n>', ['x', ''], 'an integer of at least 0.'],
+      ['replay a', '--bandwidth <rate>', ['fast'], 'a rate such as 10Gbit/s.'],
+      ['plan a', '--workspace-mib <n>', ['much'], 'a size in MiB.'],
+      ['plan a', '--world-size <list>', ['0', '1025', '2.5', 'many', '2,,8'], 'an integer from 1 to 1024.'],
+      ['plan a', '--bandwidth <rate>', ['10GB/s'], 'a rate such as 10Gbit/s.'],
+      ['plan a', '--latency <time>', ['50'], 'a duration such as 50us or 2ms.'],
+      ['plan a', '--step-ms <n>', ['fast'], 'a positive number of milliseconds.'],
+    ] as const) {
+      for (const value of values) {
+        const message = `option '${flags}' argument '${value}' is invalid. Expected ${expected}`;
+        assertUsageError(`${start} ${flags.replace(/<.*/, value)}`, message);
+      }
+    }
   });
 });

@@ -1,187 +1,267 @@
-import { parseArgs } from 'node:util';
+import { Argument, Command, CommanderError, InvalidArgumentError, Option } from '@commander-js/extra-typings';
 import { nearest } from '@hayate/crds/nearest.ts';
-import { z } from 'zod';
-import { parseLatency, parseRate } from './link-options.ts';
-
-/** First port that `hayate up` tries by default. It is fixed, so that a kubeconfig usually stays valid. */
-export const defaultPort = 7080;
+import { version } from '@hayate/crds/version.ts';
+import type { Terminal } from './output.ts';
 
 export const defaultDirectory = '.hayate';
+/** Fixed, so that a kubeconfig stays valid when `hayate up` restarts. */
+const defaultPort = 7080;
+const maxWorldSize = 1024;
 
-/** What follows the command without dashes: manifests; a run or a job; what to install. COMMAND stands for the command. */
-const operands = {
-  files: z.array(z.string()).min(1, 'needs a file, for example: hayate COMMAND job.yaml'),
-  source: z.string('needs a run or a job, for example: hayate COMMAND mnist'),
-  what: z.enum(['cpu', 'gpu', 'doctor'], 'needs one of cpu, gpu, doctor'),
-};
-const { files, source, what } = operands;
-
-const flag = z.boolean().default(false);
-const text = z.string().optional();
-const directory = z.string().default(defaultDirectory);
-
-/** Reads an option's text as a number. `problem` follows the option and its text where these are wrong. */
-function number(isRight: (value: number) => boolean, problem: string, read: (text: string) => number = Number) {
-  return z.string().transform(read).refine(isRight, problem);
+function invalid(expected: string): never {
+  throw new InvalidArgumentError(`Expected ${expected}.`);
 }
 
-const wholeFrom = (least: number, problem: string) =>
-  number((value) => Number.isInteger(value) && value >= least, problem).optional();
-const isPort = (port: number) => Number.isInteger(port) && port >= 1 && port <= 65_535;
-const bandwidth = number(Number.isFinite, 'is not a rate such as 10Gbit/s', parseRate).optional();
-const latency = number(Number.isFinite, 'is not a time such as 50us or 2ms', parseLatency).optional();
-/** Options of the commands that read recorded steps. */
-const recording = {
-  source,
-  step: wholeFrom(1, 'is not the number of a step'),
-  json: flag,
-  context: text,
-  namespace: text,
-};
+const number = (expected: string, isValid: (value: number) => boolean) => (text: string) =>
+  text.trim() !== '' && Number.isFinite(Number(text)) && isValid(Number(text)) ? Number(text) : invalid(expected);
 
-const mostWorkers = 1024;
-const world = z
-  .string()
-  .transform((numbers) => numbers.split(',').map(Number))
-  .refine(
-    (numbers) => numbers.every((workers) => Number.isInteger(workers) && workers >= 1 && workers <= mostWorkers),
-    `is not a number from 1 to ${mostWorkers}, or several as in 2,8,64`,
-  )
-  .optional();
+const integer = (min: number, max = Infinity) =>
+  number(
+    max === Infinity ? `an integer of at least ${min}` : `an integer from ${min} to ${max}`,
+    (value) => Number.isInteger(value) && value >= min && value <= max,
+  );
 
-/** Every command with its operands and options. An option's name is that of its field, with dashes: `--workspace-mib`. */
-const commands = {
-  start: z.object({ json: flag, directory }),
-  run: z.object({ files, json: flag, keep: flag, directory }),
-  submit: z.object({ files, json: flag, context: text, namespace: text }),
-  up: z.object({ port: number(isPort, 'is not a port number between 1 and 65535').default(defaultPort), directory }),
-  validate: z.object({ files }),
-  plan: z
-    .object({
-      files,
-      json: flag,
-      workspaceMib: number((mib) => mib >= 0 && mib < Infinity, 'is not a number of MiB').default(0),
-      world,
-      bandwidth,
-      latency,
-      stepMs: number((ms) => ms > 0 && ms < Infinity, 'is not a number of milliseconds').optional(),
-    })
-    .superRefine(({ world, bandwidth, latency, stepMs }, context) => {
-      const alone = Object.entries({ bandwidth, latency, stepMs }).find(([, value]) => value !== undefined);
-      if (world !== undefined || alone === undefined) return;
-      const option = optionOf(alone[0]);
-      context.addIssue(`${option} is for --world N, which says how many workers to predict a step for`);
-    }),
-  export: z
-    .object({
-      source,
-      format: z.enum(['tfjs', 'safetensors']).optional(),
-      output: z.string().default('.'),
-      best: flag,
-      step: wholeFrom(0, 'is not a number of steps'),
-      context: text,
-      namespace: text,
-    })
-    .refine(({ best, step }) => !best || step === undefined, '--best and --step ask for different checkpoints'),
-  explain: z.object({
-    ...recording,
-    bucket: wholeFrom(0, 'is not the number of a bucket; they count from 0'),
-    trace: text,
-  }),
-  replay: z.object({ ...recording, bandwidth, latency }),
-  native: z.object({ what }),
-};
+/** Commander would accept an empty string, or consume the next option as the value. */
+const string = (text: string) => (text === '' || text.startsWith('--') ? invalid('a value') : text);
 
-type Commands = typeof commands;
-export type CommandName = keyof Commands | 'help';
+function bitsPerSecond(text: string): number {
+  const [, value, prefix = ''] = /^([\d.]+) ?([kmgt])(?:bit|bit\/s|bps)$/.exec(text.toLowerCase()) ?? [];
+  return Number(value) * ({ k: 1e3, m: 1e6, g: 1e9, t: 1e12 }[prefix] ?? NaN) || invalid('a rate such as 10Gbit/s');
+}
 
-/** What a person asked for. */
-export type Command =
-  | { [Name in keyof Commands]: { kind: Name } & z.output<Commands[Name]> }[keyof Commands]
-  | { kind: 'help'; topic: CommandName | undefined }
-  | { kind: 'version' };
+function seconds(text: string): number {
+  const [, value, unit = ''] = /^([\d.]+) ?(us|µs|ms|s)$/.exec(text) ?? [];
+  const result = Number(value) / ({ us: 1e6, µs: 1e6, ms: 1e3, s: 1 }[unit] ?? NaN);
+  return Number.isFinite(result) ? result : invalid('a duration such as 50us or 2ms');
+}
 
-/** The command of one name, with its options. */
-export type CommandOf<Name extends keyof Commands> = z.output<Commands[Name]>;
+function modelFormat(text: string): 'tfjs' | 'safetensors' {
+  if (text === 'tfjs' || text === 'safetensors') return text;
+  const suggestion = nearest(text, ['tfjs', 'safetensors']);
+  const hint = suggestion === undefined ? '' : `\n(Did you mean ${suggestion}?)`;
+  throw new InvalidArgumentError(`Expected tfjs or safetensors.${hint}`);
+}
 
-export type ParsedCommand = { ok: true; command: Command } | { ok: false; sentence: string };
+const files = new Argument('<files...>', 'YAML or JSON manifests; a file may contain several documents');
+const source = new Argument(
+  '<source>',
+  'a run directory, checkpoint directory, checkpoint file or job name. A job is looked up in the latest local run ' +
+    'that trained it, then on the cluster; with --context or --namespace, only on the cluster',
+);
+const json = (per: string) => new Option('--json', `print one JSON object per ${per}`).default(false);
+const directory = new Option('--directory <dir>', 'directory for runs').argParser(string).default(defaultDirectory);
+const context = new Option('--context <name>', 'kubeconfig context (default: the current context)').argParser(string);
+const namespace = new Option('-n, --namespace <name>', "job namespace (default: the context's)").argParser(string);
+const recordedStep = new Option('--step <n>', 'recorded step (default: the latest)').argParser(integer(1));
+const bandwidth = () =>
+  new Option('--bandwidth <rate>', 'link bandwidth in each direction, such as 25Gbit/s').argParser(bitsPerSecond);
+const latency = () => new Option('--latency <time>', 'link latency, such as 2ms').argParser(seconds);
 
-const commandNames = [...Object.keys(commands), 'help'] as CommandName[];
+const trainingExitStatus =
+  'Exit status: 0 if all jobs succeeded, 1 if a job failed, 2 for invalid arguments or manifests, 130 if interrupted.';
 
-/** Parses the arguments after `hayate`. An error is one sentence, with the most similar valid word. */
-export function parseCommand(args: readonly string[]): ParsedCommand {
-  const commandOf = (word: string) => {
-    const name = /^(-h|--help)$/.test(word) ? 'help' : word;
-    return commandNames.find((known) => known === name);
+function defineCommands(program: Command) {
+  const command = (name: string, example: string, summary: string, ...paragraphs: string[]) =>
+    program
+      .command(name)
+      .summary(summary)
+      .description([`${summary}.`, ...paragraphs].join('\n\n'))
+      .addHelpText('after', `\nExample:\n  hayate ${name} ${example}`.trimEnd())
+      .showHelpAfterError(`See 'hayate help ${name}'.`);
+  return {
+    start: command(
+      'start',
+      '',
+      'Train the MNIST example on four local workers',
+      'Starts a local cluster with the operator, trains crds/examples/mnist.yaml, prints progress and a report, and ' +
+        'shuts down. Press Ctrl-C to stop at any time.',
+      trainingExitStatus,
+    )
+      .addOption(json('event'))
+      .addOption(directory),
+    run: command(
+      'run',
+      'job.yaml',
+      'Run TrainingJobs on this machine',
+      'A relative training.program.module is resolved against its manifest. ConfigMaps and Secrets in the manifests ' +
+        'are created first.',
+      trainingExitStatus,
+    )
+      .addArgument(files)
+      .addOption(json('event'))
+      .option('--keep', 'keep the cluster running after the jobs finish, until Ctrl-C', false)
+      .addOption(directory),
+    submit: command(
+      'submit',
+      'job.yaml --namespace research',
+      'Run TrainingJobs on a Kubernetes cluster',
+      'If training.program.module is a relative path, the program and its relative imports are uploaded in a ' +
+        'ConfigMap (at most 1 MiB) that is deleted with the job. A program that imports other npm packages needs a ' +
+        'custom image (docs/images.md). A namespace in the manifest takes precedence over --namespace.',
+      'Ctrl-C leaves the job running. Run the same command again to reattach.',
+      trainingExitStatus,
+    )
+      .addArgument(files)
+      .addOption(json('event'))
+      .addOption(context)
+      .addOption(namespace),
+    up: command(
+      'up',
+      '--port 8080',
+      'Run a local cluster for kubectl',
+      'Runs a Kubernetes API server, the operator, and a kubelet that starts workers as processes, until Ctrl-C. ' +
+        'The cluster starts empty and listens on loopback only.',
+    )
+      .option('--port <n>', 'port of the API server', integer(1, 65_535), defaultPort)
+      .addOption(directory),
+    validate: command(
+      'validate',
+      'job.yaml',
+      'Validate manifests and training programs',
+      'Checks each TrainingJob, builds its model and checks its first batch, without a cluster. A program that is ' +
+        'not on this machine is reported as not checked.',
+      'Exit status: 0 if all jobs are valid, otherwise 2.',
+    ).addArgument(files),
+    plan: command(
+      'plan',
+      'job.yaml --world-size 2,8,64 --bandwidth 25Gbit/s',
+      'Predict peak memory and step time without training',
+      "Prints each job's device, precision and peak memory per worker. If the workers' engine or GPU is not " +
+        'available on this machine, memory is estimated from tensor shapes and excludes convolution workspaces.',
+      'With --world-size, also predicts the step time, its lower bound and the exposed communication time. For a ' +
+        "single world size, prints the all-reduce schedule. The prediction keeps the job's per-worker batch size " +
+        'and assumes equally fast workers with one link each.',
+      'Exit status: 0 if all jobs could be planned, otherwise 2.',
+    )
+      .addArgument(files)
+      .option(
+        '--workspace-mib <n>',
+        'largest convolution workspace, added to the peak',
+        number('a size in MiB', (mib) => mib >= 0),
+        0,
+      )
+      .option('--world-size <list>', `comma-separated numbers of ranks, up to ${maxWorldSize}`, (text) =>
+        text.split(',').map(integer(1, maxWorldSize)),
+      )
+      .addOption(bandwidth().default(10e9, '10Gbit/s'))
+      .addOption(latency().default(50e-6, '50us'))
+      .option(
+        '--step-ms <n>',
+        'compute time per step (default: measured on this machine)',
+        number('a positive number of milliseconds', (ms) => ms > 0),
+      )
+      .addOption(json('job'))
+      .action((_files, { worldSize }, plan) => {
+        const dependent = plan.options
+          .filter((option) => ['bandwidth', 'latency', 'step-ms'].includes(option.name()))
+          .find((option) => plan.getOptionValueSource(option.attributeName()) === 'cli');
+        if (dependent && worldSize === undefined) plan.error(`option '${dependent.flags}' requires --world-size`);
+      }),
+    export: command(
+      'export',
+      'mnist --best --output models',
+      'Export a trained model',
+      'Writes the model of the latest checkpoint to a directory named after the job: model.json and weights for ' +
+        'tf.loadLayersModel, model.safetensors, and the training report index.html.',
+    )
+      .addArgument(source)
+      .option('--format <name>', 'write only the model, as tfjs or safetensors', modelFormat)
+      .option('--output <dir>', 'parent of the exported directory', string, '.')
+      .option('--best', 'export the best checkpoint; requires periodic validation', false)
+      .addOption(new Option('--step <n>', 'export the checkpoint of this step').argParser(integer(0)).conflicts('best'))
+      .addOption(context)
+      .addOption(namespace),
+    explain: command(
+      'explain',
+      'mnist --trace step.json',
+      'Break down the time of a recorded training step',
+      'Compares the step time with its lower bound. Shows when each gradient bucket was ready, when its all-reduce ' +
+        'started and finished, and how long the next forward pass waited for it. Rank 0 records the 11th step, then ' +
+        'steps at growing intervals, and saves them in checkpoints.',
+    )
+      .addArgument(source)
+      .addOption(recordedStep)
+      .option('--bucket <n>', 'show the delays, all-reduce algorithm and slowest rank of one bucket', integer(0))
+      .option('--trace <file>', 'write a trace for https://ui.perfetto.dev', string)
+      .addOption(json('job'))
+      .addOption(context)
+      .addOption(namespace),
+    replay: command(
+      'replay',
+      'mnist --bandwidth 1Gbit/s',
+      'Simulate a recorded step on another network',
+      'Predicts the step time for each all-reduce order, with the recorded compute times and collectives. Bandwidth ' +
+        'and latency default to the recorded values.',
+    )
+      .addArgument(source)
+      .addOption(recordedStep)
+      .addOption(bandwidth())
+      .addOption(latency())
+      .addOption(json('job'))
+      .addOption(context)
+      .addOption(namespace),
+    native: command(
+      'native',
+      'cpu',
+      'Install or diagnose the native engine',
+      'Downloads the TensorFlow library to your cache directory and builds the native engine, which trains two to ' +
+        'four times as fast as the default engine. Requires Linux on x64, pip and g++.',
+      'cpu takes 1 GB. gpu includes the CUDA libraries for NVIDIA GPUs and takes 8 GB. doctor reports what is ' +
+        'installed and why a GPU is or is not used.',
+      'Exit status: 0 if the engine is ready, 1 if something is missing, 2 for invalid arguments.',
+    ).addArgument(new Argument('<target>', 'a device, or doctor').choices(['cpu', 'gpu', 'doctor'] as const)),
   };
-  const [first = 'help', ...rest] = args;
-  if (first === '--version') return { ok: true, command: { kind: 'version' } };
-  const name = commandOf(first);
-  if (name === undefined) return wrong(`unknown command "${first}"`, nearest(first, commandNames));
-  if (name !== 'help') return parseOptions(name, rest);
-  const [asked] = rest;
-  const topic = asked === undefined ? undefined : commandOf(asked);
-  if (asked === undefined || topic !== undefined) return help(topic);
-  return wrong(`unknown command "${asked}"`, nearest(asked, commandNames));
 }
 
-/** Parses what follows the name of a command. */
-function parseOptions(name: keyof Commands, args: string[]): ParsedCommand {
-  const shape: Readonly<Record<string, z.ZodType>> = commands[name].shape;
-  const fields = new Map(Object.keys(shape).map((field) => [optionOf(field).slice(2), field]));
-  for (const operand of Object.keys(operands)) fields.delete(operand);
-  const typeOf = (option: string) => (shape[fields.get(option) ?? ''] === flag ? 'boolean' : 'string');
-  const options = [...fields.keys()].map((option) => {
-    // kubectl knows the namespace as -n too.
-    return [option, { type: typeOf(option), ...(option === 'namespace' && { short: 'n' }) }] as const;
-  });
-  const { values, positionals, tokens } = parseArgs({
-    args,
-    options: { ...Object.fromEntries(options), help: { type: 'boolean', short: 'h' } },
-    strict: false,
-    allowPositionals: true,
-    tokens: true,
-  });
-  if (values['help'] === true) return help(name);
-  for (const token of tokens) {
-    if (token.kind !== 'option') continue;
-    const { rawName, value } = token;
-    if (!fields.has(token.name)) {
-      const near = nearest(token.name, [...fields.keys()]);
-      return wrong(`hayate ${name} has no option ${rawName}`, near && `--${near}`, name);
-    }
-    const isFlag = typeOf(token.name) === 'boolean';
-    if (isFlag && value !== undefined) return wrong(`${rawName} takes no value`, undefined, name);
-    if (!isFlag && (!value || value.startsWith('--'))) return wrong(`${rawName} needs a value`, undefined, name);
+type Commands = ReturnType<typeof defineCommands>;
+
+/** Commander infers the types of positional arguments, but not their names. */
+type NamedArgument<Args> = Args extends [string[]]
+  ? { files: string[] }
+  : Args extends [infer Value]
+    ? string extends Value
+      ? { source: string }
+      : { target: Value }
+    : unknown;
+
+/** The argument and options of one command. */
+export type CommandOf<Name extends keyof Commands> = NamedArgument<Commands[Name]['processedArgs']> &
+  ReturnType<Commands[Name]['opts']>;
+
+export type ParsedCommand = { [Name in keyof Commands]: { kind: Name } & CommandOf<Name> }[keyof Commands];
+
+/**
+ * Parses the arguments after `hayate`.
+ * @returns the command to run, or the exit status after printing help (0), the version (0) or a usage error (2)
+ */
+export function parseCommand(
+  args: readonly string[],
+  terminal: Pick<Terminal, 'write' | 'writeError' | 'columns'>,
+): ParsedCommand | number {
+  const program = new Command('hayate')
+    .description('Data-parallel training on this machine or on Kubernetes.')
+    .version(version, '--version', 'print the version')
+    .helpCommand('help [command]', 'Show help for a command')
+    .showHelpAfterError("See 'hayate --help'.")
+    .configureHelp({ helpWidth: Math.min(terminal.columns() || 80, 120), subcommandTerm: (command) => command.name() })
+    .configureOutput({
+      writeOut: (text) => terminal.write(text),
+      writeErr: (text) => terminal.writeError(text),
+      outputError: (text, write) => write(`hayate: ${text.replace(/^error: /, '')}`),
+    })
+    .exitOverride();
+  const commands = defineCommands(program);
+  const [first = 'help', topic = 'help'] = args;
+  // Commander suggests a command for `hayate strat`, but not for `hayate help strat`.
+  const helpArgs = topic === 'help' ? ['--help'] : Object.hasOwn(commands, topic) ? ['help', topic] : [topic];
+  try {
+    program.parse(['help', '--help', '-h'].includes(first) ? helpArgs : args, { from: 'user' });
+  } catch (error) {
+    if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : 2;
+    throw error;
   }
-  const extra = 'files' in shape ? undefined : positionals['source' in shape || 'what' in shape ? 1 : 0];
-  if (extra !== undefined) return wrong(`hayate ${name} takes no argument "${extra}"`, undefined, name);
-  const given = Object.fromEntries(Object.entries(values).map(([option, value]) => [fields.get(option) ?? '', value]));
-  const [operand] = positionals;
-  const parsed = commands[name].safeParse({ ...given, files: positionals, source: operand, what: operand });
-  if (parsed.success) return { ok: true, command: { kind: name, ...parsed.data } as Command };
-  const { path, message, ...issue } = parsed.error.issues[0]!;
-  const field = String(path[0] ?? '');
-  if (field === '') return wrong(message, undefined, name);
-  if (Object.hasOwn(operands, field))
-    return wrong(`hayate ${name} ${message.replace('COMMAND', name)}`, undefined, name);
-  const value = String(given[field]);
-  const choices = issue.code === 'invalid_value' ? issue.values.map(String) : [];
-  const problem = choices.length > 0 ? `is none of ${choices.join(', ')}` : message;
-  return wrong(`${optionOf(field)} ${value} ${problem}`, nearest(value, choices), name);
-}
-
-/** `workspaceMib` → `--workspace-mib`. */
-function optionOf(field: string): string {
-  return `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
-}
-
-function help(topic: CommandName | undefined): ParsedCommand {
-  return { ok: true, command: { kind: 'help', topic } };
-}
-
-function wrong(what: string, suggestion: string | undefined, topic?: CommandName): ParsedCommand {
-  const see = topic === undefined ? 'hayate --help' : `hayate help ${topic}`;
-  const hint = suggestion === undefined ? `see ${see}` : `did you mean ${suggestion}?`;
-  return { ok: false, sentence: `${what}; ${hint}` };
+  const kind = program.args[0] as keyof Commands;
+  const command = commands[kind];
+  const positionals = command.registeredArguments.map((argument, at) => [argument.name(), command.processedArgs[at]]);
+  return { kind, ...Object.fromEntries(positionals), ...command.opts() } as ParsedCommand;
 }

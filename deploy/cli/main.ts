@@ -1,11 +1,9 @@
 import { existsSync, readFileSync } from 'node:fs';
-import { version } from '@hayate/crds/version.ts';
 import { diskProblem } from '@hayate/local/kubelet/logs/logs.ts';
-import { type Command, parseCommand } from './command.ts';
+import { type ParsedCommand, parseCommand } from './command.ts';
 import { exampleManifest } from './example.ts';
 import { count } from './format.ts';
 import type { OfferedGpus } from './gpus.ts';
-import { helpText } from './help.ts';
 import { abortOnInterrupt } from './interrupt.ts';
 import { isUnderNohup, watchLaunchers } from './launcher.ts';
 import { type Manifest, type ManifestFile, type Manifests, problemLine, readManifests } from './manifest.ts';
@@ -32,7 +30,7 @@ const slowCommands = {
 };
 
 /** Runs one command. @returns the exit status */
-async function execute(command: Command, terminal: Terminal, signal: AbortSignal): Promise<number> {
+async function execute(command: ParsedCommand, terminal: Terminal, signal: AbortSignal): Promise<number> {
   switch (command.kind) {
     case 'start': {
       const read = readJobs([exampleManifest], terminal);
@@ -69,14 +67,8 @@ async function execute(command: Command, terminal: Terminal, signal: AbortSignal
     case 'native': {
       const say = (line: string) => terminal.write(`${line}\n`);
       const complain = (line: string) => terminal.writeError(`${line}\n`);
-      return (await slowCommands.prepareEngine())(command.what, process.env, say, complain);
+      return (await slowCommands.prepareEngine())(command.target, process.env, say, complain);
     }
-    case 'help':
-      terminal.write(helpText(command.topic));
-      return 0;
-    case 'version':
-      terminal.write(`${version}\n`);
-      return 0;
   }
 }
 
@@ -108,7 +100,7 @@ function readFile(path: string): ManifestFile {
 }
 
 /** Errors with a code have a message for people. Any other error is a bug in Hayate, so its stack is printed. */
-function sentenceOf(error: unknown, command: Command): string {
+function sentenceOf(error: unknown, command: ParsedCommand): string {
   const { code, message, path, stack } = error as NodeJS.ErrnoException;
   if (error instanceof CommandProblem || code === undefined)
     return (code === undefined ? stack : message) ?? String(error);
@@ -117,7 +109,7 @@ function sentenceOf(error: unknown, command: Command): string {
   return message;
 }
 
-function directoryOf(command: Command): string {
+function directoryOf(command: ParsedCommand): string {
   return 'directory' in command ? command.directory : '.';
 }
 
@@ -156,22 +148,21 @@ const terminal: Terminal = {
   cwd: process.cwd(),
 };
 
-const parsed = parseCommand(process.argv.slice(2));
-if (parsed.ok) {
+const command = parseCommand(process.argv.slice(2), terminal);
+if (typeof command === 'number') {
+  process.exitCode = command;
+} else {
   const interrupt = endWithLauncher(() => process.exit(interruptedStatus));
   // Stop when nobody reads the output any more, as with `| head`.
   process.stdout.on('error', () => interrupt.abort());
   process.stderr.on('error', () => {});
   try {
-    process.exitCode = await execute(parsed.command, terminal, interrupt.signal);
+    process.exitCode = await execute(command, terminal, interrupt.signal);
   } catch (error) {
     process.exitCode = error instanceof CommandProblem ? error.exitCode : 1;
     if (interrupt.signal.aborted) process.exitCode = interruptedStatus;
-    else terminal.writeError(`hayate: ${sentenceOf(error, parsed.command)}\n`);
+    else terminal.writeError(`hayate: ${sentenceOf(error, command)}\n`);
   }
   // Do not wait for timers or sockets that a library has left open.
   process.exit();
-} else {
-  terminal.writeError(`hayate: ${parsed.sentence}\n`);
-  process.exitCode = 2;
 }

@@ -1,5 +1,4 @@
 import type { CommandOf } from './command.ts';
-import { scalingOf } from './link-options.ts';
 import type { Manifests } from './manifest.ts';
 import type { Terminal } from './output.ts';
 import { CommandProblem } from './problem.ts';
@@ -12,11 +11,13 @@ export async function plan(
   terminal: Terminal,
   signal: AbortSignal,
 ): Promise<number> {
+  const { worldSize: worldSizes, bandwidth: bitsPerSecond, latency: latencySeconds, stepMs } = command;
+  const stepSeconds = stepMs === undefined ? undefined : stepMs / 1000;
   for (const job of command.jobs) {
     const options = {
       workspaceBytes: command.workspaceMib * 2 ** 20,
       readsData: false,
-      scaling: scalingOf(command),
+      scaling: worldSizes && { worldSizes, bitsPerSecond, latencySeconds, stepSeconds },
     };
     const tried = await tryProgram(job, command.configuration, options, signal);
     if (!tried.ok) throw new CommandProblem('BadInput', tried.problem);

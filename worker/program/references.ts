@@ -30,7 +30,8 @@ export function referencesIn(file: string, source: string): References {
   const code = stripTypes(file, source);
   const [imports = []] = lex(code) ?? [];
   const imported = [...imports.flatMap(constantSpecifier), ...firstArguments(code, /\bimport\.meta\.resolve\b/g)];
-  const required = firstArguments(code, /(?<![\w$]|[^.]\.)require(?:\.resolve)?(?=\s*\()/g);
+  // Includes a spread operator, since the lexer reads `...import(…)` as a method call.
+  const required = firstArguments(code, /(?:\.\.\.\s*)?\brequire(?:\.resolve)?(?=\s*\()/g);
   const modules = [
     ...imported.map((specifier) => ({ reference: 'import' as const, specifier })),
     ...required.map((specifier) => ({ reference: 'require' as const, specifier })),
@@ -72,9 +73,9 @@ function constantSpecifier(record: Lexed[0][number]): string[] {
  * reports imports, so the calls are rewritten to `import(…)`. It then skips those in strings and comments.
  */
 function firstArguments(code: string, callee: RegExp, rest = /^/): string[] {
-  const offsets = new Set([...code.matchAll(callee)].map((match) => match.index + match[0].length - 'import'.length));
+  const offsets = new Set([...code.matchAll(callee)].map(({ index }) => index));
   if (offsets.size === 0) return [];
-  const [calls = []] = lex(code.replace(callee, (name) => 'import'.padStart(name.length))) ?? [];
+  const [calls = []] = lex(code.replace(callee, (name) => 'import'.padEnd(name.length))) ?? [];
   return calls
     .filter(({ importStart, end }) => offsets.has(importStart) && rest.test(code.slice(end)))
     .flatMap(constantSpecifier);

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { type ResolveFnOutput, registerHooks } from 'node:module';
 import { fileURLToPath } from 'node:url';
-import { isEsModule } from '../bundle/references.ts';
+import { isEsModule } from './references.ts';
 
 /** Packages that come with Hayate: a program may import them wherever it lies. */
 export const provided = /^(hayate|@hayate\/worker|zod)(\/|$)/;

@@ -71,11 +71,9 @@ describe('checkpoints that are exported', () => {
     const terminal = { cwd: root, write: (text: string) => written.push(text) } as unknown as Terminal;
     const request = {
       source: 'vgg',
-      format: undefined,
+
       output: '.',
       best: false,
-      context: undefined,
-      namespace: undefined,
     };
     const before = process.cwd();
     process.chdir(root);

@@ -29,7 +29,7 @@ function scaling(worlds: number[], more: Partial<Scaling> = {}): Scaling {
     computeThreadBytes: 0,
   } as const;
   return {
-    asked: { worlds, bitsPerSecond: 8 / betaSecondsPerByte, latencySeconds: 0, stepSeconds: undefined },
+    asked: { worldSizes: worlds, bitsPerSecond: 8 / betaSecondsPerByte, latencySeconds: 0, stepSeconds: undefined },
     computeSeconds: 1,
     gradientBytes: 9 * mib,
     gradientAccumulationSteps: 1,

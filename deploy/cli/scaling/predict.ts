@@ -9,8 +9,15 @@ import type { Engine } from '@hayate/worker/engine/engine.ts';
 import { failureOf } from '@hayate/worker/errors/classify.ts';
 import { layersOf } from '@hayate/worker/graph/work.ts';
 import { timeStep } from '@hayate/worker/rank/compute/time-step.ts';
-import type { ScalingAsked } from '../link-options.ts';
 import { CommandProblem } from '../problem.ts';
+
+export interface ScalingAsked {
+  worldSizes: readonly number[];
+  bitsPerSecond: number;
+  latencySeconds: number;
+  /** Compute time of one rank per step. Measured on this machine if undefined. */
+  stepSeconds: number | undefined;
+}
 
 /** How long steps take on other numbers of ranks, each with as many samples as now. */
 export interface Scaling {
@@ -65,7 +72,7 @@ export async function predictScaling(of: ScalingRequest): Promise<Scaling> {
     gradientBytes: layers.reduce((sum, layer) => sum + layer.gradientBytes, 0),
     gradientAccumulationSteps: optimizer.gradientAccumulationSteps ?? 1,
     layerOf: graph.variables.map(({ layer }) => layer),
-    worlds: asked.worlds.map((worldSize) => predictWorld(training, worldSize)),
+    worlds: asked.worldSizes.map((worldSize) => predictWorld(training, worldSize)),
   };
 }
 

@@ -16,10 +16,9 @@ import { loadProgram, moduleFile } from '@hayate/worker/program/load.ts';
 import { parseParameters } from '@hayate/worker/program/parameters.ts';
 import { checkEpochs } from '@hayate/worker/validation/due.ts';
 import { defaultDirectory } from '../command.ts';
-import type { ScalingAsked } from '../link-options.ts';
 import type { Manifest } from '../manifest.ts';
 import { CommandProblem } from '../problem.ts';
-import { predictScaling } from '../scaling/predict.ts';
+import { predictScaling, type ScalingAsked } from '../scaling/predict.ts';
 import { type CheckedFiles, checkFiles } from './check-read.ts';
 import { figuresOf, type Prediction } from './prediction.ts';
 

@@ -87,7 +87,7 @@ async function ours(settings: Settings, transport: Settings['transports'][number
 }
 
 function ofGloo({ world, bytes, repeats }: Settings, python: string): Contender {
-  const options = ['--device', 'cpu', '--world', world, '--repeats', repeats, '--bytes', ...bytes].map(String);
+  const options = ['--device', 'cpu', '--world-size', world, '--repeats', repeats, '--bytes', ...bytes].map(String);
   const measure = async () => {
     const { stdout } = await promisify(execFile)(python, [script, ...options]).catch(({ message }: Error) => {
       const why = message.trim().split('\n').at(-1);

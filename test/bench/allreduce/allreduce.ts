@@ -102,7 +102,7 @@ function parse(argv: string[]): Settings {
     options: {
       device: engineOptions.device,
       'share-gpu': { type: 'boolean', default: false },
-      world: { type: 'string', default: '4' },
+      'world-size': { type: 'string', default: '4' },
       bytes: { type: 'string', default: '4096,65536,1048576,16777216' },
       repeats: { type: 'string', default: '10' },
       lanes: { type: 'string', default: String(usualLanes(availableParallelism())) },
@@ -122,7 +122,7 @@ function parse(argv: string[]): Settings {
   const settings = {
     device: deviceOption(values.device),
     isGpuShared: values['share-gpu'],
-    world: whole('world', values.world, 1, 64),
+    world: whole('world-size', values['world-size'], 1, 64),
     bytes: values.bytes.split(',').map((text) => whole('bytes', text, 4, 256 << 20)),
     repeats: whole('repeats', values.repeats, 1, 10_000),
     lanes: whole('lanes', values.lanes, 1, 4),

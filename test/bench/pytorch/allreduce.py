@@ -1,6 +1,6 @@
 """Seconds of PyTorch's all_reduce by size, over NCCL or Gloo: what `npm run bench -- allreduce` is compared with.
 
-python3 test/bench/pytorch/allreduce.py --world 2 --bytes 65536 16777216 --device cpu
+python3 test/bench/pytorch/allreduce.py --world-size 2 --bytes 65536 16777216 --device cpu
 Options for ranks that share a GPU are those of ddp.py.
 """
 
@@ -48,7 +48,7 @@ def measure(rank, asked):
     results = []
     for size in asked.bytes:
         seconds = seconds_of(torch.zeros(size // 4, device=device), asked.repeats)
-        results.append({"engine": "pytorch", "world": asked.world, "bytes": size, "seconds": seconds})
+        results.append({"engine": "pytorch", "world": asked.world_size, "bytes": size, "seconds": seconds})
     if rank == 0:
         print_document("allreduce", {"sharedGpu": asked.share_gpu}, device, asked.repeats, results)
 

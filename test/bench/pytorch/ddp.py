@@ -1,6 +1,6 @@
 """What exchanging gradients adds to a training step in PyTorch: ranks that train alone at the same time, then with DistributedDataParallel.
 
-python3 test/bench/pytorch/ddp.py --model resnet50 --batch 64 --precision tf32 --layout NHWC --world 2
+python3 test/bench/pytorch/ddp.py --model resnet50 --batch 64 --precision tf32 --layout NHWC --world-size 2
 Each rank takes one GPU, or all share the first with --share-gpu. That needs NCCL 2.30 or newer (--nccl names its libnccl.so.2, where PyTorch's
 own is older). Start NVIDIA's MPS before (nvidia-cuda-mps-control -d), or ranks that share a GPU take turns.
 """
@@ -19,17 +19,17 @@ from train import checked, options_parser, runs, set_precision, training_step, w
 
 
 def add_rank_options(parser):
-    parser.add_argument("--world", type=int, default=2, help="ranks, each a process")
+    parser.add_argument("--world-size", type=int, default=2, help="ranks, each a process")
     parser.add_argument("--share-gpu", action="store_true", help="all ranks on the first GPU")
     parser.add_argument("--nccl", help="path of the libnccl.so.2 to use instead of PyTorch's")
 
 
 def refuse_missing_gpus(parser, asked):
-    if asked.world < 2:
-        parser.error("--world is 2 or more")
+    if asked.world_size < 2:
+        parser.error("--world-size is 2 or more")
     found = torch.cuda.device_count()
-    if found < (1 if asked.share_gpu else asked.world):
-        parser.error(f"--world {asked.world} takes one GPU a rank, and there are {found}; add --share-gpu")
+    if found < (1 if asked.share_gpu else asked.world_size):
+        parser.error(f"--world-size {asked.world_size} takes one GPU a rank, and there are {found}; add --share-gpu")
 
 
 def start_ranks(run, asked):
@@ -39,7 +39,7 @@ def start_ranks(run, asked):
     if asked.nccl:
         os.environ["LD_PRELOAD"] = os.path.abspath(asked.nccl)
     with tempfile.TemporaryDirectory() as folder:
-        multiprocessing.spawn(connected, args=(run, asked, os.path.join(folder, "rendezvous")), nprocs=asked.world)
+        multiprocessing.spawn(connected, args=(run, asked, os.path.join(folder, "rendezvous")), nprocs=asked.world_size)
 
 
 def connected(rank, run, asked, rendezvous):
@@ -47,7 +47,7 @@ def connected(rank, run, asked, rendezvous):
     if device.type == "cuda":
         torch.cuda.set_device(device)
     backend = "nccl" if device.type == "cuda" else "gloo"
-    dist.init_process_group(backend, init_method=f"file://{rendezvous}", rank=rank, world_size=asked.world)
+    dist.init_process_group(backend, init_method=f"file://{rendezvous}", rank=rank, world_size=asked.world_size)
     run(rank, asked)
     dist.destroy_process_group()
 
@@ -93,7 +93,7 @@ def train(rank, asked):
             times = f"{1000 * alone:.2f} ms alone, {1000 * together:.2f} ms with DDP"
             print(*told.values(), times, file=sys.stderr, flush=True)
     if rank == 0:
-        settings = {"engine": "pytorch", "world": asked.world, "sharedGpu": asked.share_gpu}
+        settings = {"engine": "pytorch", "world": asked.world_size, "sharedGpu": asked.share_gpu}
         settings["imageSize"] = asked.image_size
         if device.type == "cuda":
             settings["nccl"] = ".".join(map(str, torch.cuda.nccl.version()))

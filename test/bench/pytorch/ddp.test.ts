@@ -35,12 +35,15 @@ describe('pytorch/ddp.py', () => {
   };
 
   it('lets ranks share a GPU with the NCCL that is named', () => {
-    const { stdout, stderr } = run('--world', '3', '--share-gpu', '--nccl', '/cuda/libnccl.so.2');
+    const { stdout, stderr } = run('--world-size', '3', '--share-gpu', '--nccl', '/cuda/libnccl.so.2');
     assert.match(stdout, /^3 1 8 \/cuda\/libnccl\.so\.2$/m, stderr);
   });
 
   it('refuses ranks without a GPU of their own, and a single one', () => {
-    assert.match(run('--world', '2').stderr, /--world 2 takes one GPU a rank, and there are 1; add --share-gpu$/m);
-    assert.match(run('--world', '1', '--share-gpu').stderr, /--world is 2 or more$/m);
+    assert.match(
+      run('--world-size', '2').stderr,
+      /--world-size 2 takes one GPU a rank, and there are 1; add --share-gpu$/m,
+    );
+    assert.match(run('--world-size', '1', '--share-gpu').stderr, /--world-size is 2 or more$/m);
   });
 });

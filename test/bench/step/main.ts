@@ -37,7 +37,7 @@ export function parse(argv: string[]): Settings {
     args: argv,
     options: {
       profile: { type: 'string', default: 'alexnet' },
-      world: { type: 'string', default: '4' },
+      'world-size': { type: 'string', default: '4' },
       ratio: { type: 'string', default: '0.59' },
       policy: { type: 'string', default: policyNames.join(',') },
       steps: { type: 'string', default: '10' },
@@ -58,7 +58,7 @@ export function parse(argv: string[]): Settings {
     problems.push(`--profile ${values.profile}: one of ${Object.keys(profiles).join(', ')} is needed`);
   const settings = {
     profile: values.profile,
-    world: number('world', values.world, 2, 16),
+    world: number('world-size', values['world-size'], 2, 16),
     ratios: values.ratio.split(',').map((text) => number('ratio', text, 0.01, 100, false)),
     policies: values.policy.split(',').flatMap((text) => {
       const known = policyNames.find((name) => name === text);

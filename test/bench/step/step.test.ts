@@ -14,8 +14,8 @@ describe('the benchmark of a training step', function () {
   this.timeout(300_000);
 
   it('names everything that is wrong with its arguments', () => {
-    const wrong = ['--profile', 'lenet', '--ratio', '1,x', '--policy', 'scheduled,fast', '--world', '1'];
-    assert.throws(() => parse(wrong), /lenet[^]*--world 1[^]*--ratio x[^]*--policy fast/);
+    const wrong = ['--profile', 'lenet', '--ratio', '1,x', '--policy', 'scheduled,fast', '--world-size', '1'];
+    assert.throws(() => parse(wrong), /lenet[^]*--world-size 1[^]*--ratio x[^]*--policy fast/);
   });
 
   describe('on this machine', () => {

@@ -20,9 +20,9 @@ export async function runWorld(
 ): Promise<void> {
   const { engine } = asked;
   if (engine === 'stock' || engine === 'stock-node') {
-    throw new RangeError(`--engine ${engine} has no exchange between ranks; leave --world out`);
+    throw new RangeError(`--engine ${engine} has no exchange between ranks; leave --world-size out`);
   }
-  if (asked.isProfiling) throw new RangeError('--profile looks at one process; leave --world out');
+  if (asked.isProfiling) throw new RangeError('--profile looks at one process; leave --world-size out');
   const request: WorldAsked = { ...asked, engine, source: sourceOf(model), world, lanes, isGpuShared };
   const summary = await (isGpuShared
     ? onSharedGpu(world, process.env, (env) => measure(request, env))

@@ -22,11 +22,11 @@ async function bench(...args: string[]): Promise<Result> {
   return results[0] as Result;
 }
 
-describe('bench train --world', function () {
+describe('bench train --world-size', function () {
   this.timeout(120_000);
 
   it('trains ranks as processes of their own, to the very weights of a group of workers', async () => {
-    const result = await bench('--world', '2', '--batch', '16', '--warm-up', '2', '--steps', '3');
+    const result = await bench('--world-size', '2', '--batch', '16', '--warm-up', '2', '--steps', '3');
     assert.deepEqual([result.world, result.identical, result.ranks.length], [2, true, 2]);
     assert.ok(result.stepSeconds > 0 && result.windowSeconds > 0 && result.exchangedBytes > 0);
     assert.equal(result.samplesPerSecond, 32 / result.stepSeconds);
@@ -50,7 +50,7 @@ describe('bench train --world', function () {
   });
 
   it('takes one batch a rank for all steps where it is resident, another on every rank', async () => {
-    const args = ['--world', '2', '--batch', '16', '--steps', '3'];
+    const args = ['--world-size', '2', '--batch', '16', '--steps', '3'];
     const [fresh, resident] = [await bench(...args), await bench(...args, '--resident-batch')];
     assert.deepEqual([resident.residentBatch, resident.identical], [true, true]);
     assert.notEqual(resident.ranks[0]?.weightsDigest, fresh.ranks[0]?.weightsDigest);
@@ -65,9 +65,12 @@ describe('bench train --world', function () {
         assert.match(stderr.trim(), sentence);
         return code === 2;
       });
-    await refused(['--world', '0'], /^--world 0: a whole number from 1 to 64/);
-    await refused(['--world', '2', '--engine', 'stock'], /^--engine stock has no exchange between ranks/);
-    await refused(['--world', '2', '--share-gpu'], /^--share-gpu is for several ranks on one GPU; add --device gpu/);
+    await refused(['--world-size', '0'], /^--world-size 0: a whole number from 1 to 64/);
+    await refused(['--world-size', '2', '--engine', 'stock'], /^--engine stock has no exchange between ranks/);
+    await refused(
+      ['--world-size', '2', '--share-gpu'],
+      /^--share-gpu is for several ranks on one GPU; add --device gpu/,
+    );
   });
 });
 

@@ -1,5 +1,5 @@
 /**
- * `npm run bench -- train --world N`: trains with N ranks, each in a process, with a worker's exchange or without any.
+ * `npm run bench -- train --world-size N`: trains with N ranks, each in a process, with a worker's exchange or without any.
  */
 import { availableParallelism } from 'node:os';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
@@ -76,7 +76,7 @@ async function trainGroups(
   } catch (error) {
     if (!(error instanceof RankError) || error.code !== 'EngineMissing') throw error;
     const each =
-      asked.device === 'gpu' && !asked.isGpuShared ? '; --world takes one GPU a rank, or add --share-gpu' : '';
+      asked.device === 'gpu' && !asked.isGpuShared ? '; --world-size takes one GPU a rank, or add --share-gpu' : '';
     throw new RangeError(`--engine ${asked.engine}: ${error.message}${each}`, { cause: error });
   } finally {
     await Promise.all(groups.flatMap(({ ranks }) => ranks.map((rank) => rank.end())));

@@ -43,7 +43,7 @@ export async function run(argv: string[]): Promise<void> {
       'warm-up': { type: 'string' },
       'resident-batch': { type: 'boolean', default: false },
       profile: { type: 'boolean', default: false },
-      world: { type: 'string', default: '1' },
+      'world-size': { type: 'string', default: '1' },
       'share-gpu': { type: 'boolean', default: false },
       lanes: { type: 'string' },
       json: { type: 'boolean', default: false },
@@ -78,11 +78,11 @@ export async function run(argv: string[]): Promise<void> {
     isBatchResident: values['resident-batch'],
     isProfiling: values.profile,
   };
-  const world = wholeNumber('world', values.world, 1, 64);
+  const world = wholeNumber('world-size', values['world-size'], 1, 64);
   const lanes = wholeNumber('lanes', values.lanes ?? String(usualLanes(availableParallelism())), 1, 16);
   const isGpuShared = values['share-gpu'];
   if (isGpuShared && (world === 1 || settings.device === 'cpu')) {
-    throw new RangeError('--share-gpu is for several ranks on one GPU; add --device gpu --world 2');
+    throw new RangeError('--share-gpu is for several ranks on one GPU; add --device gpu --world-size 2');
   }
   if (world > 1) return runWorld(model, asked, { world, lanes, isGpuShared, json: values.json });
   const measured = await measure(asked);

@@ -23,7 +23,7 @@ const tests = [
 function byTwo(model: string, imageSize: number): string[] {
   const small = ['--image-size', String(imageSize), '--width', '0.0625', '--batch', '2'];
   const how = ['--engine', 'native', '--device', 'gpu', '--resident-batch', '--warm-up', '3', '--steps', '4'];
-  return ['test/bench/main.ts', 'train', '--model', model, ...small, ...how, '--world', '2'];
+  return ['test/bench/main.ts', 'train', '--model', model, ...small, ...how, '--world-size', '2'];
 }
 
 const runs: readonly (readonly string[])[] = [
