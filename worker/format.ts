@@ -57,3 +57,13 @@ export function rankNames(ranks: readonly number[]): string {
   const rest = ranks.length > most ? ` and ${ranks.length - most} more` : '';
   return `${ranks.length === 1 ? 'rank' : 'ranks'} ${ranks.slice(0, most).join(', ')}${rest}`;
 }
+
+/** For example `validation after step 20: loss 0.312, accuracy 97.8 %, the best so far`. */
+export function formatValidation(result: {
+  step: number;
+  metrics: Readonly<Record<string, number>>;
+  isBest?: boolean | undefined;
+}): string {
+  const { step, metrics, isBest } = result;
+  return `validation after step ${step}: ${formatMetrics(metrics)}${isBest ? ', the best so far' : ''}`;
+}

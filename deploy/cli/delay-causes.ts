@@ -1,7 +1,7 @@
-import type { MeasuredCause } from '@hayate/worker/timeline/gap.ts';
+import type { DelayCause } from '@hayate/worker/inspect/recording.ts';
 
 /** What makes steps longer than they could be, for people. */
-export const causes: Readonly<Record<MeasuredCause, string>> = {
+export const causes: Readonly<Record<DelayCause, string>> = {
   latePeer: 'another rank was late',
   slowLink: 'the link was slower than at the start',
   held: 'other programs, and whatever else held this rank up',

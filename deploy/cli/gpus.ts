@@ -1,40 +1,19 @@
 import { acceleratorOf, gpuResource } from '@hayate/crds/accelerator.ts';
 import { ranksOf } from '@hayate/crds/ranks.ts';
 import { type TrainingJobSpec, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
-import { type VisibleDevice, visibleDevices } from '@hayate/worker/engine/install/cuda/verdict.ts';
-import { findGpus } from '@hayate/worker/engine/install/machine.ts';
-import { sharedGpuEnvironment } from '@hayate/worker/engine/native/gpu/shared-gpu.ts';
+import { allocateGpus, type OfferedGpus, type VisibleGpus, visibleGpus } from '@hayate/worker/inspect/gpus.ts';
 import type { Manifest } from './manifest.ts';
 import { CommandProblem } from './problem.ts';
 
-/** What a cluster on this machine is started with. */
-export interface OfferedGpus {
-  /** Names for CUDA_VISIBLE_DEVICES. A GPU that several ranks share is listed several times. */
-  gpus: readonly string[];
-  /** With what ranks that share a GPU need. */
-  environment: NodeJS.ProcessEnv;
-}
-
 /** Offers the GPUs of this machine that CUDA_VISIBLE_DEVICES permits. */
 export async function machineGpus(jobs: readonly Manifest[], env: NodeJS.ProcessEnv): Promise<OfferedGpus> {
-  return offerGpus(jobs, visibleDevices({ gpus: await findGpus(), visibleDevices: env['CUDA_VISIBLE_DEVICES'] }), env);
+  return offerGpus(jobs, await visibleGpus(env), env);
 }
 
-/** Offers each GPU once. With HAYATE_SHARE_GPU=1, and fewer GPUs than the largest job has ranks, each is offered several times. */
-export function offerGpus(
-  jobs: readonly Manifest[],
-  devices: readonly VisibleDevice[],
-  env: NodeJS.ProcessEnv,
-): OfferedGpus {
-  const gpus = devices.map(({ name }) => name);
+/** Allocates the GPUs for the largest job. */
+export function offerGpus(jobs: readonly Manifest[], devices: VisibleGpus, env: NodeJS.ProcessEnv): OfferedGpus {
   const ranks = Math.max(0, ...jobs.map(workersOf).filter(asksForGpus).map(ranksOf));
-  const ranksOfEach = Math.ceil(ranks / gpus.length);
-  if (env['HAYATE_SHARE_GPU'] !== '1' || gpus.length === 0 || ranksOfEach <= 1) return { gpus, environment: env };
-  const memoryMiB = Math.min(...devices.map(({ gpu }) => gpu.memoryMiB));
-  return {
-    gpus: Array.from({ length: ranksOfEach }, () => gpus).flat(),
-    environment: { ...sharedGpuEnvironment(ranksOfEach, { memoryMiB }), ...env },
-  };
+  return allocateGpus(ranks, devices, env);
 }
 
 const workersOf = ({ object }: Manifest) => trainingJobSpec.parse(object.spec).workers;

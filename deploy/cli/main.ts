@@ -1,12 +1,18 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { diskProblem } from '@hayate/local/kubelet/logs/logs.ts';
+import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
 import { type ParsedCommand, parseCommand } from './command.ts';
-import { exampleManifest } from './example.ts';
 import { count } from './format.ts';
-import type { OfferedGpus } from './gpus.ts';
 import { abortOnInterrupt } from './interrupt.ts';
 import { isUnderNohup, watchLaunchers } from './launcher.ts';
-import { type Manifest, type ManifestFile, type Manifests, problemLine, readManifests } from './manifest.ts';
+import {
+  exampleManifest,
+  type Manifest,
+  type ManifestFile,
+  type Manifests,
+  problemLine,
+  readManifests,
+} from './manifest.ts';
 import type { Terminal } from './output.ts';
 import { CommandProblem } from './problem.ts';
 import type { TrainRequest } from './train.ts';
@@ -20,7 +26,7 @@ const slowCommands = {
   train: async () => (await import('./train.ts')).train,
   submit: async () => (await import('./submit/submit.ts')).submit,
   up: async () => (await import('./up.ts')).up,
-  plan: async () => (await import('./plan.ts')).plan,
+  plan: async () => (await import('./plan/plan.ts')).plan,
   exportModels: async () => (await import('./export/export.ts')).exportModels,
   explain: async () => (await import('./explain/explain.ts')).explain,
   replayStep: async () => (await import('./explain/replay.ts')).replayStep,

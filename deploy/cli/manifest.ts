@@ -1,4 +1,5 @@
 import { dirname, isAbsolute, resolve } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { labelProblems, podSpecProblems, unknownFields } from '@hayate/crds/pod-template.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
@@ -210,3 +211,6 @@ export function problemLine({ file, line, column, field = '', message }: Manifes
   if (field === '' || message.startsWith(field)) return `${place}: ${message}`;
   return `${place}: ${field}: ${message}`;
 }
+
+/** The manifest that `hayate start` trains. */
+export const exampleManifest = fileURLToPath(new URL('../../crds/examples/mnist.yaml', import.meta.url));

@@ -7,8 +7,9 @@ import { configurationResource } from '@hayate/local/kubelet/inputs/configuratio
 import { leftOutSentence } from '@hayate/local/kubelet/inputs/left-out.ts';
 import { isAlreadyExists } from '@hayate/operator/kube/errors.ts';
 import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
+import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
 import { logTail, shownPath } from './format.ts';
-import { type OfferedGpus, refuseMissingGpus } from './gpus.ts';
+import { refuseMissingGpus } from './gpus.ts';
 import { type Configuration, type Manifest, refuseMissingConfiguration } from './manifest.ts';
 import { jsonOutput, type Output, peopleOutput, type Terminal } from './output.ts';
 import { directReports } from './progress/direct-reports.ts';

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
+import { dryRunJob } from './dry-run.ts';
 import { type Configuration, type Manifest, type Manifests, missingConfiguration } from './manifest.ts';
 import type { Terminal } from './output.ts';
-import { tryProgram } from './trial/try-program.ts';
 
 /**
  * Builds the models of jobs whose manifests are valid, checks their first batches, and prints the result for each: valid, what is wrong, or why its
@@ -15,14 +15,14 @@ export async function validate(
   let status = 0;
   for (const job of jobs) {
     const unchecked = whyUnchecked(job, configuration);
-    const options = { workspaceBytes: 0, readsData: true };
-    const tried = unchecked === undefined ? await tryProgram(job, configuration, options, signal) : undefined;
-    if (tried?.ok === false) {
-      terminal.writeError(`${tried.problem}\n`);
+    const options = { workspaceBytes: 0, checksInputs: true };
+    const result = unchecked === undefined ? await dryRunJob(job, configuration, options, signal) : undefined;
+    if (result?.ok === false) {
+      terminal.writeError(`${result.problem}\n`);
       status = 2;
     } else {
-      const but = unchecked === undefined ? (tried?.unread ?? []) : [`its program was not checked: ${unchecked}`];
-      const sentences = [[`${job.file}: ${job.name} is right`, ...but].join('; '), ...(tried?.initialWeights ?? [])];
+      const but = unchecked === undefined ? (result?.skipped ?? []) : [`its program was not checked: ${unchecked}`];
+      const sentences = [[`${job.file}: ${job.name} is right`, ...but].join('; '), ...(result?.initialWeights ?? [])];
       terminal.write(`${sentences.join('\n  ')}\n`);
     }
   }

@@ -161,6 +161,28 @@ describe('imports go one way', () => {
     assert.deepEqual(found, []);
   });
 
+  it('lets the CLI import only a small interface of the worker, types included', () => {
+    const imports = sources.filter(({ file }) => file.startsWith('deploy/cli/')).flatMap((source) => source.imports);
+    assert.deepEqual([...new Set(imports.filter((target) => target.startsWith('worker/')))].sort(), [
+      'worker/engine/install/prepare.ts',
+      'worker/format.ts',
+      'worker/inspect/dry-run.ts',
+      'worker/inspect/gpus.ts',
+      'worker/inspect/model.ts',
+      'worker/inspect/prediction.ts',
+      'worker/inspect/recording.ts',
+      'worker/program/own-files.ts',
+    ]);
+  });
+
+  it('lets nothing else in worker/ import worker/inspect', () => {
+    const found = offenders(
+      (s) => /^worker\/(?!inspect\/)/.test(s.file),
+      (t) => t.startsWith('worker/inspect/'),
+    );
+    assert.deepEqual(found, []);
+  });
+
   it('lets only tests import from testing/ folders', () => {
     assert.deepEqual(
       offenders((s) => !isTestHelper(s.file), isTestHelper),

@@ -1,5 +1,4 @@
 import { z } from 'zod';
-import { formatMetrics } from '../format.ts';
 import { stepMemory } from '../memory/over-step.ts';
 import { timeline } from '../timeline/recorded-step.ts';
 
@@ -103,9 +102,4 @@ export function rounded(history: History): History {
     waitedSeconds: round(each.waitedSeconds),
   }));
   return { ...history, spans };
-}
-
-/** For people, as in `validation after step 20: loss 0.312, accuracy 97.8 %, the best so far`. */
-export function measuredSentence({ step, metrics, isBest }: ValidationResult): string {
-  return `validation after step ${step}: ${formatMetrics(metrics)}${isBest ? ', the best so far' : ''}`;
 }

@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises';
-import { measuredSentence } from '../checkpoint/history.ts';
 import { jobFileOf } from '../checkpoint/jobs.ts';
 import type { Ending } from '../errors/ending.ts';
+import { formatValidation } from '../format.ts';
 import type { Stop } from '../membership/generated/control.ts';
 import { reuseSentence } from '../memory/measured-reuse.ts';
 import { openCarrier } from './carrier.ts';
@@ -75,7 +75,7 @@ export async function work(
       },
       judge: (step, metrics) => judge.judge(step, metrics),
       onJudged: ({ ending, ...result }) => {
-        if (config.rank === 0) log.info(measuredSentence(result));
+        if (config.rank === 0) log.info(formatValidation(result));
         telemetry.validated(result);
         compute.judged({ isBest: result.isBest, ending });
       },

@@ -56,7 +56,7 @@ describe('hayate explain and replay', () => {
   let checkpoint: string;
   const written: string[] = [];
   const terminal = { write: (text: string) => written.push(text) } as unknown as Terminal;
-  const asked = { json: false };
+  const options = { json: false };
 
   async function write(recorded: Timeline | undefined): Promise<void> {
     const state = { step: 20, tensors: [{ name: 'dense1/bias', shape: [1], data: Float32Array.of(1) }] };
@@ -86,14 +86,14 @@ describe('hayate explain and replay', () => {
   afterEach(() => rmSync(root, { recursive: true, force: true }));
 
   it('say how long a step took, and what made it longer', async () => {
-    await explain({ ...asked, source: checkpoint }, terminal, {});
+    await explain({ ...options, source: checkpoint }, terminal, {});
     const text = written.join('');
     assert.match(text, /took 60\.0 ms, 1\.\d\d times the shortest possible/);
     assert.match(text, /\n +\d\d\.\d ms {2}another rank was late\n/);
   });
 
   it('say of a bucket what it waited for, and who was last', async () => {
-    await explain({ ...asked, source: checkpoint, bucket: 0 }, terminal, {});
+    await explain({ ...options, source: checkpoint, bucket: 0 }, terminal, {});
     const text = written.join('');
     assert.match(text, /gradients of conv2d1, 3\.81 MiB/);
     assert.match(text, /sent +4\.00 ms later, behind bucket 1\n/);
@@ -103,7 +103,7 @@ describe('hayate explain and replay', () => {
   });
 
   it('write a trace in which each bucket begins and ends', async () => {
-    await explain({ ...asked, source: checkpoint, trace: 'step.json' }, terminal, {});
+    await explain({ ...options, source: checkpoint, trace: 'step.json' }, terminal, {});
     const { traceEvents } = JSON.parse(readFileSync(join(root, 'step.json'), 'utf8')) as {
       traceEvents: { ph: string; name: string; ts: number; dur?: number; id?: number }[];
     };
@@ -117,7 +117,7 @@ describe('hayate explain and replay', () => {
 
   it('replay a step over another link', async () => {
     const link = { bandwidth: 8e8 };
-    await replayStep({ ...asked, source: checkpoint, json: true, ...link }, terminal, {});
+    await replayStep({ ...options, source: checkpoint, json: true, ...link }, terminal, {});
     const { recordedSeconds, replayedSeconds, changed, shortestSeconds } = JSON.parse(written.join(''));
     assert.equal(recordedSeconds, 0.06);
     assert.ok(Math.abs(replayedSeconds - recordedSeconds) < 0.001);
@@ -129,7 +129,7 @@ describe('hayate explain and replay', () => {
   });
 
   it('say what there is where the step or the bucket was not recorded', async () => {
-    const all = { ...asked, source: checkpoint };
+    const all = { ...options, source: checkpoint };
     await assert.rejects(explain({ ...all, step: 7 }, terminal, {}), /step 7 of .* was not recorded, but 10/);
     await assert.rejects(explain({ ...all, bucket: 2 }, terminal, {}), /no bucket 2; its buckets are 0 to 1/);
     await write(undefined);

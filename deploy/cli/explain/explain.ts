@@ -1,39 +1,30 @@
-import { writeFileSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { gapOf } from '@hayate/worker/timeline/gap.ts';
-import type { RecordedStep, Timeline } from '@hayate/worker/timeline/recorded-step.ts';
-import { traceOf } from '@hayate/worker/timeline/trace.ts';
+import { analyzeRecording, type Recording, writeTrace } from '@hayate/worker/inspect/recording.ts';
 import type { CommandOf } from '../command.ts';
 import { modelsOf } from '../export/export.ts';
 import type { Terminal } from '../output.ts';
 import { CommandProblem } from '../problem.ts';
-import { bucketLines } from './bucket.ts';
-import { stepLines } from './lines.ts';
+import { bucketLines, stepLines } from './report.ts';
 
 type Env = Readonly<Record<string, string | undefined>>;
 
-export interface Recorded {
-  job: string;
-  timeline: Timeline;
-  step: RecordedStep;
-}
-
 /** Says why a recorded step took as long as it did. @returns the exit status */
-export async function explain(asked: CommandOf<'explain'>, terminal: Terminal, env: Env): Promise<number> {
-  const { bucket, trace, json } = asked;
-  for await (const { job, timeline, step } of recordedSteps(asked, terminal, env)) {
+export async function explain(options: CommandOf<'explain'>, terminal: Terminal, env: Env): Promise<number> {
+  const { bucket, trace, json } = options;
+  for await (const { job, timeline, step } of recordedSteps(options, terminal, env)) {
     const last = timeline.buckets.length - 1;
     if (bucket !== undefined && bucket > last) {
       throw new CommandProblem('BadInput', `${job} has no bucket ${bucket}; its buckets are 0 to ${last}`);
     }
+    const analysis = analyzeRecording({ timeline, step });
     if (trace !== undefined) {
-      writeFileSync(resolve(terminal.cwd, trace), JSON.stringify(traceOf(timeline, step)));
+      writeTrace(resolve(terminal.cwd, trace), analysis);
       terminal.write(`step ${step.step} of ${job} is in ${trace}; open it in https://ui.perfetto.dev\n`);
     } else if (json) {
       const { steps: _, ...plan } = timeline;
-      terminal.write(`${JSON.stringify({ job, ...plan, step, gap: gapOf(timeline, step) })}\n`);
+      terminal.write(`${JSON.stringify({ job, ...plan, step, gap: analysis.gap })}\n`);
     } else {
-      const lines = bucket === undefined ? stepLines(timeline, step) : bucketLines(timeline, step, bucket);
+      const lines = bucket === undefined ? stepLines(analysis) : bucketLines(analysis, bucket);
       terminal.write(`${[job, ...lines, ''].join('\n')}\n`);
     }
   }
@@ -45,7 +36,7 @@ export async function* recordedSteps(
   { step: wanted, ...from }: Pick<CommandOf<'explain'>, 'source' | 'step' | 'context' | 'namespace'>,
   terminal: Terminal,
   env: Env,
-): AsyncGenerator<Recorded> {
+): AsyncGenerator<Recording & { job: string }> {
   for await (const { job, model } of modelsOf(from, undefined, terminal, env)) {
     const timeline = model.history?.timeline;
     if (timeline === undefined) {

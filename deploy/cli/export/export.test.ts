@@ -71,7 +71,6 @@ describe('checkpoints that are exported', () => {
     const terminal = { cwd: root, write: (text: string) => written.push(text) } as unknown as Terminal;
     const request = {
       source: 'vgg',
-
       output: '.',
       best: false,
     };

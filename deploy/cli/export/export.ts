@@ -1,12 +1,9 @@
-import { randomUUID } from 'node:crypto';
 import { join, resolve } from 'node:path';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { ExecError } from '@hayate/operator/kube/exec.ts';
-import { disk } from '@hayate/worker/checkpoint/directory.ts';
-import { type CheckpointModel, modelIn, readModel } from '@hayate/worker/model-files/read-model.ts';
-import { allFormats, writeModel } from '@hayate/worker/model-files/write-model.ts';
+import { exportModel, loadModel } from '@hayate/worker/inspect/model.ts';
 import { type CommandOf, defaultDirectory } from '../command.ts';
 import { count, shownPath } from '../format.ts';
 import type { Terminal } from '../output.ts';
@@ -22,11 +19,10 @@ type Env = Readonly<Record<string, string | undefined>>;
 
 /** Writes the trained models of a run on this machine, or of a job of a cluster. @returns the exit status */
 export async function exportModels(request: CommandOf<'export'>, terminal: Terminal, env: Env): Promise<number> {
-  const formats = request.format === undefined ? allFormats : [request.format];
   const wanted = request.best ? 'best' : request.step;
   for await (const { job, step, model } of modelsOf(request, wanted, terminal, env)) {
     const folder = join(resolve(terminal.cwd, request.output), job);
-    await writeModel(folder, model, formats, randomUUID(), disk);
+    await exportModel(folder, model, request.format);
     const weights = count(model.layers.weights.length, 'weight');
     terminal.write(`${job}: ${weights} after ${count(step, 'step')}, in ${shownPath(folder, terminal.cwd)}\n`);
   }
@@ -34,12 +30,7 @@ export async function exportModels(request: CommandOf<'export'>, terminal: Termi
 }
 
 /** The models of a run on this machine, or of a job of a cluster. */
-export async function* modelsOf(
-  request: Source,
-  step: WantedCheckpoint,
-  terminal: Terminal,
-  env: Env,
-): AsyncGenerator<CheckpointModel & { job: string }> {
+export async function* modelsOf(request: Source, step: WantedCheckpoint, terminal: Terminal, env: Env) {
   const { source, context, namespace } = request;
   const isNamed = !/[./]/.test(source); // else it is a path: names of jobs have neither
   const isOnCluster = context !== undefined || namespace !== undefined;
@@ -49,7 +40,7 @@ export async function* modelsOf(
     return;
   }
   for (const { job, file } of findCheckpoints(place ?? source, step)) {
-    if (!isNamed || job === source) yield { job, ...(await readModel(file, disk)) };
+    if (!isNamed || job === source) yield { job, ...(await loadModel(file)) };
   }
 }
 
@@ -74,7 +65,7 @@ async function fromCluster({ source, ...request }: Source, step: WantedCheckpoin
   });
   try {
     const { name, bytes } = await downloadCheckpoint(client, kubeconfig, { namespace, name: source }, step);
-    return modelIn(name, bytes);
+    return await loadModel(name, bytes);
   } catch (error) {
     if (error instanceof ApiError) {
       const also = error.code === 404 ? `nothing here is called ${source}, and on ` : '';

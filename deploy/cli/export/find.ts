@@ -1,6 +1,7 @@
 import { lstatSync, readdirSync, readlinkSync, statSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { runDirectory } from '@hayate/local/kubelet/pod-process.ts';
+import { stepOf } from '@hayate/worker/inspect/model.ts';
 
 import { CommandProblem } from '../problem.ts';
 
@@ -31,8 +32,8 @@ export function findCheckpoints(place: string, wanted: WantedCheckpoint): FoundC
   );
   const all = jobs.length > 0 ? jobs : [{ job: basename(place), checkpoints: checkpointsBelow(place) }];
   const found = all.flatMap(({ job, checkpoints }) => {
-    const asked = checkpoints.filter(({ step }) => isWanted(step, wanted));
-    const newest = asked.toSorted((a, b) => Number(b.step) - Number(a.step) || b.writtenMs - a.writtenMs)[0];
+    const matching = checkpoints.filter(({ step }) => isWanted(step, wanted));
+    const newest = matching.toSorted((a, b) => Number(b.step) - Number(a.step) || b.writtenMs - a.writtenMs)[0];
     return newest === undefined ? [] : [{ job, file: newest.file }];
   });
   if (found.length > 0) return found;
@@ -49,12 +50,6 @@ export const noBest =
   'no best model: programs keep one that have validation with everySteps or everyEpochs; leave --best out for the newest';
 
 type CheckpointStep = Exclude<WantedCheckpoint, undefined>;
-
-/** What the name of a file says; undefined if it is no checkpoint. */
-export function stepOf(file: string): CheckpointStep | undefined {
-  const [, name, step] = /(?:^|\/)(best|step-(\d+))\.safetensors$/.exec(file) ?? [];
-  return name === undefined ? undefined : step === undefined ? 'best' : Number(step);
-}
 
 export function isWanted(step: CheckpointStep, wanted: WantedCheckpoint): boolean {
   return wanted === undefined ? step !== 'best' : step === wanted;

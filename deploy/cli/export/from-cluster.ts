@@ -9,9 +9,10 @@ import { type Container, type Pod, podResource } from '@hayate/operator/kube/cor
 import { execInPod } from '@hayate/operator/kube/exec.ts';
 import { withCheckpointVolume } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
 import { desiredPod } from '@hayate/operator/trainingjob/desired/pod.ts';
+import { stepOf } from '@hayate/worker/inspect/model.ts';
 
 import { CommandProblem } from '../problem.ts';
-import { isWanted, noBest, stepOf, type WantedCheckpoint } from './find.ts';
+import { isWanted, noBest, type WantedCheckpoint } from './find.ts';
 
 /** Where a job is. */
 export interface ClusterJob {

@@ -21,7 +21,7 @@ export interface JobState {
   /** Step of the newest validation that was told of. */
   validatedStep?: number;
   /** When the current attempt was first seen training, and at which step, to estimate the remaining time. */
-  pace?: { sinceMs: number; fromStep: number };
+  baseline?: { sinceMs: number; fromStep: number };
   failures: Failure[];
   /** What keeps the workers from starting, in the operator's words; absent while nothing does. */
   waitsFor?: string;
@@ -87,7 +87,7 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   };
   if (attempt !== before.attempt) {
     delete state.report;
-    delete state.pace;
+    delete state.baseline;
   }
   const events: JobEvent[] = [];
   for (const failure of newFailures(before.failures, state.failures)) {
@@ -126,8 +126,8 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
   }
   const state: JobState = { ...before, report, totalSteps: report.totalSteps };
   // A restarted training reports the step of its checkpoint long before it does the next one.
-  const isWaiting = before.pace === undefined || before.pace.fromStep === report.step;
-  if (report.step > 0 && isWaiting) state.pace = { sinceMs: nowMs, fromStep: report.step };
+  const isWaiting = before.baseline === undefined || before.baseline.fromStep === report.step;
+  if (report.step > 0 && isWaiting) state.baseline = { sinceMs: nowMs, fromStep: report.step };
   const events: JobEvent[] = [];
   const { initialWeights } = report;
   if (initialWeights !== undefined && before.initialWeights === undefined) {
@@ -149,11 +149,11 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
   return { state, events };
 }
 
-/** Seconds until the last step at the pace of this attempt so far; undefined while there is no pace. */
+/** Seconds until the last step at the mean step time of this attempt; undefined until that is known. */
 export function remainingSeconds(state: JobState, nowMs: number): number | undefined {
-  const { report, pace } = state;
-  if (report === undefined || pace === undefined || report.step <= pace.fromStep) return undefined;
-  const secondsPerStep = (nowMs - pace.sinceMs) / 1000 / (report.step - pace.fromStep);
+  const { report, baseline } = state;
+  if (report === undefined || baseline === undefined || report.step <= baseline.fromStep) return undefined;
+  const secondsPerStep = (nowMs - baseline.sinceMs) / 1000 / (report.step - baseline.fromStep);
   return Math.max(0, (state.totalSteps - report.step) * secondsPerStep);
 }
 

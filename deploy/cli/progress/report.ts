@@ -1,14 +1,13 @@
 import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import { classSentences, type FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { FinalReport } from '@hayate/crds/worker-config.ts';
 import { formatBytes, formatMetrics, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
-import { pageName } from '@hayate/worker/model-files/page/page.ts';
+import { reportUrl } from '@hayate/worker/inspect/model.ts';
 import { count } from '../format.ts';
 import { sharedVolume } from '../run-directory.ts';
-import { distanceOf, distanceText } from './distance.ts';
 import type { FollowedJob } from './follow.ts';
 import { hopelessFailure, isOver, type JobState, lastCause } from './job-state.ts';
+import { slowdownOf, slowdownText } from './slowdown.ts';
 
 /** The result of a job. `seconds` count from its creation; `ranks` are in order of rank. */
 export interface JobResult {
@@ -154,11 +153,11 @@ function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): s
   const { steps, seconds } = first.trained ?? first;
   const share = seconds > 0 ? ` (${formatPercent(exposed / seconds)} of the time)` : '';
   const perStep = formatSeconds(exposed / Math.max(1, steps));
-  const distance = distanceOf(ranks);
+  const slowdown = slowdownOf(ranks);
   return [
     row('sent', `${sent.join(', ')} (rank 0)`),
     row('waiting', `${perStep} a step for gradients of others${share}, slowest rank`),
-    ...(distance === undefined ? [] : [row('', distanceText(distance))]),
+    ...(slowdown === undefined ? [] : [row('', slowdownText(slowdown))]),
   ];
 }
 
@@ -205,7 +204,7 @@ function row(name: string, text: string): string {
 export function nextSteps(kind: 'start' | 'run', directory: string, results: readonly JobResult[]): string[] {
   const pages = results.flatMap(({ ranks }) => {
     const folder = ranks[0]?.model;
-    return folder === undefined ? [] : [`  ${pathToFileURL(join(folder, pageName)).href}`];
+    return folder === undefined ? [] : [`  ${reportUrl(folder)}`];
   });
   const isExplained = results.some(({ ranks }) => ranks[0]?.communication.limits?.causes !== undefined);
   const volume = kind === 'run' ? sharedVolume : 'volume';
@@ -246,7 +245,7 @@ export function finishedEvent(result: JobResult): object {
     stoppedEarly: first?.stoppedEarly ?? null,
     ranks: ranks.map((r) => ({ rank: r.rank, weightsDigest: r.weightsDigest })),
     communication: {
-      distanceToOptimum: distanceOf(ranks)?.ratio ?? null,
+      slowdown: slowdownOf(ranks)?.ratio ?? null,
       bytesByCollective: first?.communication.bytesByCollective ?? {},
       bucketsByCollective: first?.communication.bucketsByCollective ?? {},
       exposedSeconds: largest((r) => r.communication.exposedSeconds),

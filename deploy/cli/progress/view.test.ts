@@ -350,7 +350,7 @@ describe('finishedEvent', () => {
       stoppedEarly: null,
       ranks: [0, 1, 2, 3].map((r) => ({ rank: r, weightsDigest: '13703473a104a46fcdbfc0dc' })),
       communication: {
-        distanceToOptimum: null,
+        slowdown: null,
         bytesByCollective: { 'gather-sum': 37_958_451, 'split-sum': 0 },
         bucketsByCollective: { 'gather-sum': 2, 'split-sum': 0 },
         exposedSeconds: 7,

@@ -1,6 +1,5 @@
 import { classSentences, type FailureClass } from '@hayate/crds/exit-codes.ts';
-import { measuredSentence } from '@hayate/worker/checkpoint/history.ts';
-import { digits, formatMetric, formatSeconds } from '@hayate/worker/format.ts';
+import { digits, formatMetric, formatSeconds, formatValidation } from '@hayate/worker/format.ts';
 import { count, formatWholeSeconds } from '../format.ts';
 import { isOver, type JobEvent, type JobState, remainingSeconds } from './job-state.ts';
 
@@ -84,7 +83,7 @@ export function eventLines(event: JobEvent, state: JobState): string[] {
     case 'initialWeights':
       return event.sentences.map((sentence, at) => (at === 0 ? `${event.job}: ${sentence}` : `  ${sentence}`));
     case 'validation':
-      return [`${event.job}: ${measuredSentence(event)}`];
+      return [`${event.job}: ${formatValidation(event)}`];
     case 'waiting':
     case 'losesModel':
       return [`${event.job}: ${event.message}`];

@@ -14,7 +14,7 @@ import { ApiError } from '@hayate/operator/kube/errors.ts';
 const usualContainer = 'worker';
 /** A worker logs its report last, but its libraries may still log a few lines after it. */
 const linesWithReport = 20;
-const askedAtOnce = 16;
+const maxConcurrentRequests = 16;
 
 type LogReader = Pick<KubeClient, 'podLog'>;
 
@@ -69,8 +69,8 @@ function inNumbers({ step, metrics }: NonNullable<Progress['validation']>): Repo
 export async function readFinalReports(client: LogReader, job: TrainingJob): Promise<FinalReport[]> {
   const { replicas, processesPerWorker } = job.spec.workers;
   const found: FinalReport[] = [];
-  for (let first = 0; first < replicas; first += askedAtOnce) {
-    const workers = Array.from({ length: Math.min(askedAtOnce, replicas - first) }, (_, i) => first + i);
+  for (let first = 0; first < replicas; first += maxConcurrentRequests) {
+    const workers = Array.from({ length: Math.min(maxConcurrentRequests, replicas - first) }, (_, i) => first + i);
     const logs = await Promise.all(
       workers.map((worker) => endOfPodLog(client, job, podOf(job, worker), linesWithReport * processesPerWorker)),
     );

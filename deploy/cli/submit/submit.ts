@@ -15,7 +15,7 @@ import { isOver, type JobState, lastCause } from '../progress/job-state.ts';
 import { exitStatus, type JobResult, resultOf } from '../progress/report.ts';
 import { accessOf } from './access.ts';
 import { applyAll } from './apply.ts';
-import { lastWords, options } from './last-words.ts';
+import { nextSteps, options } from './next-steps.ts';
 import { prepare, type Submission } from './prepare.ts';
 import { endOfPodLog, readFinalReports, reportsThroughApi } from './reports.ts';
 import { typeProblems } from './strip-types.ts';
@@ -55,7 +55,7 @@ export async function submit(
     const jobs = await applyAll(client, access, submissions, configuration);
     for (const job of jobs) output.notice(whereabouts(job, access));
     const results = await follow(client, jobs, output, terminal, signal);
-    output.end(lastWords(jobs, results, access), signal.aborted);
+    output.end(nextSteps(jobs, results, access), signal.aborted);
     return signal.aborted ? 130 : exitStatus(results);
   } finally {
     await client.close();

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { type Manifest, readManifests } from '../manifest.ts';
-import { predictionLines } from './prediction.ts';
-import { tryProgram } from './try-program.ts';
+import { dryRunJob } from './dry-run.ts';
+import { type Manifest, readManifests } from './manifest.ts';
+import { predictionLines } from './plan/report.ts';
 
 describe('a program that is validated', () => {
   it('finds nothing at a relative path, as in a worker, and says what to write', async () => {
@@ -16,8 +16,8 @@ describe('a program that is validated', () => {
     const text = JSON.stringify({ ...job, spec: { workers: { replicas: 1 }, training } });
     const { jobs } = readManifests([{ path: join(folder, 'job.json'), text }], () => true);
     const before = process.cwd();
-    const options = { workspaceBytes: 0, readsData: true };
-    const answer = await tryProgram(jobs[0] as Manifest, [], options, new AbortController().signal);
+    const options = { workspaceBytes: 0, checksInputs: true };
+    const answer = await dryRunJob(jobs[0] as Manifest, [], options, new AbortController().signal);
     assert.ok(!answer.ok);
     assert.match(answer.problem, /ENOENT.*write new URL\('package\.json', import\.meta\.url\) \(at .*train\.mjs:2/);
     assert.equal(process.cwd(), before);
@@ -30,7 +30,12 @@ describe('a program that is validated', () => {
       const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'epochs' } };
       const text = JSON.stringify({ ...job, spec: { workers: { replicas: 20 }, training } });
       const { jobs } = readManifests([{ path: 'job.json', text }], () => true);
-      return tryProgram(jobs[0] as Manifest, [], { workspaceBytes: 0, readsData: false }, new AbortController().signal);
+      return dryRunJob(
+        jobs[0] as Manifest,
+        [],
+        { workspaceBytes: 0, checksInputs: false },
+        new AbortController().signal,
+      );
     };
     const [sized, endless] = [await tryEpochs('mnist'), await tryEpochs('alexnet')];
     assert.ok(sized.ok && !endless.ok);

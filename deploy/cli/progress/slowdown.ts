@@ -2,7 +2,7 @@ import type { FinalReport } from '@hayate/crds/worker-config.ts';
 import { causes } from '../delay-causes.ts';
 
 /** Ratio of the mean step time to the shortest possible one, and the main reason for the difference if steps were recorded. */
-export interface Distance {
+export interface Slowdown {
   ratio: number;
   cause: string | undefined;
 }
@@ -11,7 +11,7 @@ export interface Distance {
 const fewestSteps = 20;
 
 /** For the rank that computes longest, since no step can be shorter. Undefined if that is not known, or after a few steps. */
-export function distanceOf(ranks: readonly Pick<FinalReport, 'trained' | 'communication'>[]): Distance | undefined {
+export function slowdownOf(ranks: readonly Pick<FinalReport, 'trained' | 'communication'>[]): Slowdown | undefined {
   const known = ranks.flatMap(({ trained, communication: { limits } }) =>
     trained === undefined || trained.steps < fewestSteps || limits === undefined
       ? []
@@ -26,7 +26,7 @@ export function distanceOf(ranks: readonly Pick<FinalReport, 'trained' | 'commun
 }
 
 /** One sentence for the report of a job. */
-export function distanceText({ ratio, cause }: Distance): string {
+export function slowdownText({ ratio, cause }: Slowdown): string {
   if (ratio < 1.01) return 'no order of the exchange could have made steps shorter';
   const most = cause === undefined ? '' : `; the main reason: ${cause}`;
   return `steps took ${ratio.toFixed(2)} times the shortest possible${most}`;

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { distanceOf, distanceText } from './distance.ts';
+import { slowdownOf, slowdownText } from './slowdown.ts';
 
 const communication = { bytesByCollective: {}, bucketsByCollective: {}, exposedSeconds: 1, reasons: [] };
 /** Ranks whose steps took 120 ms. */
@@ -12,25 +12,25 @@ const ranksOf = (causes: Record<string, number> | undefined, ...shortest: number
     },
   }));
 
-describe('distanceOf', () => {
+describe('slowdownOf', () => {
   it('is that of the rank that computes longest', () => {
-    assert.equal(distanceOf(ranksOf(undefined, 0.08, 0.1))?.ratio.toFixed(2), '1.20');
+    assert.equal(slowdownOf(ranksOf(undefined, 0.08, 0.1))?.ratio.toFixed(2), '1.20');
   });
 
   it('names the largest cause where steps were recorded', () => {
-    const recorded = distanceOf(ranksOf({ copies: 0.001, latePeer: 0.018, adding: 0.001 }, 0.1));
-    const others = distanceOf(ranksOf(undefined, 0.1));
+    const recorded = slowdownOf(ranksOf({ copies: 0.001, latePeer: 0.018, adding: 0.001 }, 0.1));
+    const others = slowdownOf(ranksOf(undefined, 0.1));
     assert.ok(recorded && others);
     assert.equal(
-      distanceText(recorded),
+      slowdownText(recorded),
       'steps took 1.20 times the shortest possible; the main reason: another rank was late',
     );
-    assert.equal(distanceText(others), 'steps took 1.20 times the shortest possible');
-    assert.match(distanceText({ ratio: 1, cause: undefined }), /^no order of the exchange/);
+    assert.equal(slowdownText(others), 'steps took 1.20 times the shortest possible');
+    assert.match(slowdownText({ ratio: 1, cause: undefined }), /^no order of the exchange/);
   });
 
   it('is unknown unless all ranks have said what they computed', () => {
-    assert.equal(distanceOf([...ranksOf(undefined, 0.1), { communication }]), undefined);
-    assert.equal(distanceOf([]), undefined);
+    assert.equal(slowdownOf([...ranksOf(undefined, 0.1), { communication }]), undefined);
+    assert.equal(slowdownOf([]), undefined);
   });
 });

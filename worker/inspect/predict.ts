@@ -1,56 +1,55 @@
 import { dirname, resolve } from 'node:path';
 import { acceleratorOf } from '@hayate/crds/accelerator.ts';
 import { ranksOf } from '@hayate/crds/ranks.ts';
-import { type TrainingJobSpec, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
-import { totalSteps } from '@hayate/worker/data/epochs.ts';
-import { ProgramData } from '@hayate/worker/data/program-data.ts';
-import { chooseEngine } from '@hayate/worker/engine/choose-engine.ts';
-import { type Engine, EngineError, type EngineSettings } from '@hayate/worker/engine/engine.ts';
-import { isStaged } from '@hayate/worker/engine/install/staged.ts';
-import { openEngine } from '@hayate/worker/engine/open.ts';
-import { failureOf } from '@hayate/worker/errors/classify.ts';
-import { wantsExample } from '@hayate/worker/graph/loss/objective.ts';
-import type { DataContext, TrainingProgram } from '@hayate/worker/program/define.ts';
-import { programDirectory } from '@hayate/worker/program/directory.ts';
-import { loadProgram, moduleFile } from '@hayate/worker/program/load.ts';
-import { parseParameters } from '@hayate/worker/program/parameters.ts';
-import { checkEpochs } from '@hayate/worker/validation/due.ts';
-import { defaultDirectory } from '../command.ts';
-import type { Manifest } from '../manifest.ts';
-import { CommandProblem } from '../problem.ts';
-import { predictScaling, type ScalingAsked } from '../scaling/predict.ts';
-import { type CheckedFiles, checkFiles } from './check-read.ts';
-import { figuresOf, type Prediction } from './prediction.ts';
+import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { totalSteps } from '../data/epochs.ts';
+import { ProgramData } from '../data/program-data.ts';
+import { chooseEngine } from '../engine/choose-engine.ts';
+import { type Engine, EngineError, type EngineSettings } from '../engine/engine.ts';
+import { isStaged } from '../engine/install/staged.ts';
+import { openEngine } from '../engine/open.ts';
+import { failureOf } from '../errors/classify.ts';
+import { wantsExample } from '../graph/loss/objective.ts';
+import type { DataContext, TrainingProgram } from '../program/define.ts';
+import { programDirectory } from '../program/directory.ts';
+import { loadProgram, moduleFile } from '../program/load.ts';
+import { parseParameters } from '../program/parameters.ts';
+import { checkEpochs } from '../validation/due.ts';
+import { checkInputs, type InputCheck } from './check-inputs.ts';
+import { predictMemory } from './memory.ts';
+import { DryRunError, type DryRunOptions, type Prediction } from './prediction.ts';
+import { predictScaling } from './scaling.ts';
 
 type Env = Readonly<Record<string, string | undefined>>;
 
-export interface PredictOptions {
-  workspaceBytes: number;
-  /** Whether the first batch and the initial weights are checked. */
-  readsData: boolean;
-  /** Where steps are to be predicted too. */
-  scaling?: ScalingAsked | undefined;
+export interface DryRunRequest {
+  job: { name: string; namespace: string; spec: TrainingJobSpec };
+  options: DryRunOptions;
+  /** Base for a relative program path. */
+  cwd: string;
+  /** Absolute path of the checkpoint volume, for initial weights from an earlier job. */
+  volume: string;
 }
 
 /** Called with the part of a program that starts to run, and with undefined when it has returned. */
 export type OnRunning = (part: string | undefined) => void;
 
-export interface Predicted extends CheckedFiles {
+export interface DryRunReport extends InputCheck {
   prediction: Prediction;
 }
 
 /**
- * Loads a job's program, builds its model and plans a step. Throws a CommandProblem with the reason if that fails.
- * @param where working directory and environment of a worker
+ * Loads a job's program, builds its model and plans a step. Throws a DryRunError with the reason if that fails.
+ * @param env environment of a worker
  */
 export async function predict(
-  job: Manifest,
-  { workspaceBytes, readsData, scaling: asked }: PredictOptions,
-  { cwd, env }: { cwd: string; env: Env },
+  { job, options, cwd, volume }: DryRunRequest,
+  env: Env,
   onRunning: OnRunning,
-): Promise<Predicted> {
-  const spec = trainingJobSpec.parse(job.object.spec);
-  const { engine, settings } = await workersEngine(job, spec, env);
+): Promise<DryRunReport> {
+  const { spec } = job;
+  const { workspaceBytes, checksInputs } = options;
+  const { engine, settings } = await workersEngine(spec, env);
   const { training, workers, memory, communication } = spec;
   const ranks = ranksOf(workers);
   const batchSize = training.globalBatchSize / ranks;
@@ -80,22 +79,22 @@ export async function predict(
       ranks: { worldSize: ranks, order: communication.order },
     };
     const isOnGpu = settings.device === 'gpu';
-    let files: CheckedFiles = { unread: [] };
-    const checkRead = async (planned: Parameters<typeof checkFiles>[1]) => {
+    let files: InputCheck = { skipped: [] };
+    const checkRead = async (planned: Parameters<typeof checkInputs>[1]) => {
       const module = moduleFile(training.program, directory);
       const places = {
         program: module === undefined ? directory : dirname(module),
-        checkpoints: resolve(cwd, defaultDirectory, 'volume', spec.checkpoint.directory),
+        checkpoints: resolve(volume, spec.checkpoint.directory),
         job: { namespace: job.namespace, uid: '' },
       };
-      files = await checkFiles({ program: loaded, context, data, places, onRunning }, planned);
+      files = await checkInputs({ program: loaded, context, data, places, onRunning }, planned);
       onRunning(undefined);
     };
-    const figures = await figuresOf(request, engine, isOnGpu, readsData ? checkRead : undefined);
+    const memoryPrediction = await predictMemory(request, engine, isOnGpu, checksInputs ? checkRead : undefined);
     const scaling =
-      asked &&
+      options.scaling &&
       (await predictScaling({
-        asked,
+        options: options.scaling,
         request,
         engine,
         openData: async () => data ?? (await ProgramData.open(loaded, context)),
@@ -113,17 +112,17 @@ export async function predict(
       settings,
       engine: engine?.name,
       workspaceBytes,
-      ...figures,
+      ...memoryPrediction,
       ...(duration && { duration }),
       ...(scaling && { scaling }),
     };
     return { prediction, ...files };
   } catch (error) {
     const message =
-      error instanceof CommandProblem
+      error instanceof DryRunError
         ? error.message
         : failureOf(error, undefined, moduleFile(training.program, directory)).message;
-    throw new CommandProblem('BadInput', `${job.file}: ${message}`, error);
+    throw new DryRunError(message, { cause: error });
   } finally {
     engine?.dispose();
   }
@@ -160,7 +159,6 @@ async function dataOf(
 
 /** The engine that a worker of this job would use; undefined if it is not installed on this machine. */
 async function workersEngine(
-  { file }: Manifest,
   { workers, training }: TrainingJobSpec,
   env: Env,
 ): Promise<{ engine: Engine | undefined; settings: EngineSettings }> {
@@ -169,7 +167,7 @@ async function workersEngine(
   const choice = chooseEngine(forced, { device, precision: training.precision }, (on) => isStaged(env, on));
   if (!choice.ok) {
     if (choice.class === 'engineMissing') return { engine: undefined, settings: choice.settings };
-    throw new CommandProblem('BadInput', `${file}: ${choice.problems.join('; ')}`);
+    throw new DryRunError(choice.problems.join('; '));
   }
   const { settings } = choice;
   try {

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { planBuckets } from '@hayate/worker/communication/schedule/buckets.ts';
 import { predictWorld } from '@hayate/worker/communication/schedule/predict-world.ts';
-import { scalingEvents, scalingLines } from './lines.ts';
-import type { Scaling } from './predict.ts';
+import type { Scaling } from '@hayate/worker/inspect/prediction.ts';
+import { scalingEvents, scalingLines } from './scaling-report.ts';
 
 const mib = 2 ** 20;
 
@@ -29,7 +29,7 @@ function scaling(worlds: number[], more: Partial<Scaling> = {}): Scaling {
     computeThreadBytes: 0,
   } as const;
   return {
-    asked: { worldSizes: worlds, bitsPerSecond: 8 / betaSecondsPerByte, latencySeconds: 0, stepSeconds: undefined },
+    options: { worldSizes: worlds, bitsPerSecond: 8 / betaSecondsPerByte, latencySeconds: 0, stepSeconds: undefined },
     computeSeconds: 1,
     gradientBytes: 9 * mib,
     gradientAccumulationSteps: 1,

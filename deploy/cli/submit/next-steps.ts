@@ -12,7 +12,7 @@ export const options = (
  * What `hayate submit` says at its end: how to download the models that have been trained, and how to follow and to stop the jobs that go on.
  * @param results of the jobs that have ended
  */
-export function lastWords(
+export function nextSteps(
   jobs: readonly Pick<TrainingJob, 'metadata'>[],
   results: readonly Pick<JobResult, 'state'>[],
   access: Pick<ClusterAccess, 'context'>,
@@ -27,11 +27,11 @@ export function lastWords(
   const heading = 'To download the model, and a page that shows how it was trained:';
   return [
     ...(commands.length === 0 ? [] : [heading, ...commands]),
-    ...jobs.filter((job) => stateOf(job) === undefined).flatMap((job) => howToGoOn(job, access)),
+    ...jobs.filter((job) => stateOf(job) === undefined).flatMap((job) => detachHints(job, access)),
   ];
 }
 
-function howToGoOn(job: Pick<TrainingJob, 'metadata'>, access: Pick<ClusterAccess, 'context'>): string[] {
+function detachHints(job: Pick<TrainingJob, 'metadata'>, access: Pick<ClusterAccess, 'context'>): string[] {
   const { name } = job.metadata;
   const kubectl = `kubectl ${options(job, access)}`;
   return [

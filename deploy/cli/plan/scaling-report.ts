@@ -1,18 +1,18 @@
-import type { PredictedBucket } from '@hayate/worker/communication/schedule/predict-step.ts';
-import type { PredictedWorld } from '@hayate/worker/communication/schedule/predict-world.ts';
 import { formatBytes, formatSeconds } from '@hayate/worker/format.ts';
+import type { Scaling } from '@hayate/worker/inspect/prediction.ts';
 import { causes } from '../delay-causes.ts';
-import { count } from '../format.ts';
-import { table } from '../table.ts';
-import type { Scaling } from './predict.ts';
+import { count, table } from '../format.ts';
+
+type PredictedWorld = Scaling['worlds'][number];
+type PredictedBucket = PredictedWorld['buckets'][number];
 
 /**
  * A prediction for people: a row for each number of workers; and where there is only one, what is exchanged when.
  * @param one what exchanges gradients: a worker, or a rank where workers have several
  */
 export function scalingLines(scaling: Scaling, batchSize: number, one: 'worker' | 'rank'): string[] {
-  const { asked, computeSeconds, gradientBytes, gradientAccumulationSteps, worlds } = scaling;
-  const { bitsPerSecond, latencySeconds, stepSeconds } = asked;
+  const { options, computeSeconds, gradientBytes, gradientAccumulationSteps, worlds } = scaling;
+  const { bitsPerSecond, latencySeconds, stepSeconds } = options;
   const source = stepSeconds === undefined ? 'measured on this machine' : 'as --step-ms says';
   const rate = `${Number((bitsPerSecond / 1e9).toPrecision(3))} Gbit/s`;
   const [only, ...others] = worlds;

@@ -1,8 +1,6 @@
 import assert from 'node:assert/strict';
-import { openEngine } from '@hayate/worker/engine/open.ts';
-import { loadBuiltin } from '@hayate/worker/program/load.ts';
-import { parseParameters } from '@hayate/worker/program/parameters.ts';
-import { figuresOf, type Prediction, predictionEvent, predictionLines } from './prediction.ts';
+import type { Prediction } from '@hayate/worker/inspect/prediction.ts';
+import { predictionEvent, predictionLines } from './report.ts';
 
 const mib = 2 ** 20;
 const onCpu: Prediction = {
@@ -107,34 +105,5 @@ describe('predictionEvent', () => {
         stockPeakBytes: 400 * mib,
       },
     });
-  });
-});
-
-describe('figuresOf', () => {
-  it('counts what kernels hold for themselves where there is an engine, and only outputs where there is none', async () => {
-    const program = await loadBuiltin('mnist');
-    const parameters = parseParameters(program, {});
-    const request = { program, parameters, batchSize: 16, seed: 1, recycling: true };
-    const engine = await openEngine('wasm');
-    const [exact, fromShapes] = [await figuresOf(request, engine, false), await figuresOf(request, undefined, false)];
-    engine.dispose();
-    assert.equal(exact.parameters, 11_274);
-    assert.equal(exact.baseBytes, fromShapes.baseBytes);
-    assert.ok(fromShapes.baseBytes < fromShapes.peakBytes && fromShapes.peakBytes <= exact.peakBytes);
-    const keeping = await figuresOf({ ...request, recycling: false }, undefined, false);
-    assert.ok(keeping.peakBytes > fromShapes.peakBytes);
-    assert.equal(keeping.allocatedBytes, fromShapes.allocatedBytes);
-    assert.ok(keeping.reusedBytes === 0 && fromShapes.reusedBytes > 0);
-  });
-
-  it('counts what GPUs of several workers receive gradients in, and pack them into', async () => {
-    const program = await loadBuiltin('mnist');
-    const request = { program, parameters: parseParameters(program, {}), batchSize: 16, seed: 1, recycling: true };
-    const order = 'Priority';
-    const [one, two] = [
-      await figuresOf({ ...request, alone: true, ranks: { worldSize: 1, order } }, undefined, true),
-      await figuresOf({ ...request, ranks: { worldSize: 2, order } }, undefined, true),
-    ];
-    assert.ok(two.baseBytes > one.baseBytes && two.peakBytes - two.baseBytes >= one.peakBytes - one.baseBytes);
   });
 });

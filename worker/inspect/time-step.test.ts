@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
-import { openEngine } from '../../engine/open.ts';
-import { loadBuiltin } from '../../program/load.ts';
-import { parseParameters } from '../../program/parameters.ts';
+import { openEngine } from '../engine/open.ts';
+import { loadBuiltin } from '../program/load.ts';
+import { parseParameters } from '../program/parameters.ts';
 import { timeStep } from './time-step.ts';
 
 describe('timeStep', () => {

@@ -1,23 +1,23 @@
 import { isAbsolute } from 'node:path';
-import { disk } from '@hayate/worker/checkpoint/directory.ts';
-import { earlierJob } from '@hayate/worker/checkpoint/jobs.ts';
-import type { Training } from '@hayate/worker/compile/build.ts';
-import { wantedBy } from '@hayate/worker/data/batch.ts';
-import { ProgramData } from '@hayate/worker/data/program-data.ts';
-import { givenWeights, jobIn, type Places } from '@hayate/worker/model-files/given-weights.ts';
-import { fitSentences, sourceOf, withWeights } from '@hayate/worker/model-files/initial-weights.ts';
-import type { DataContext, TrainingProgram } from '@hayate/worker/program/define.ts';
-import { adviceOnPath } from '@hayate/worker/program/program-error.ts';
+import { disk } from '../checkpoint/directory.ts';
+import { earlierJob } from '../checkpoint/jobs.ts';
+import type { Training } from '../compile/build.ts';
+import { wantedBy } from '../data/batch.ts';
+import { ProgramData } from '../data/program-data.ts';
+import { givenWeights, jobIn, type Places } from '../model-files/given-weights.ts';
+import { fitSentences, sourceOf, withWeights } from '../model-files/initial-weights.ts';
+import type { DataContext, TrainingProgram } from '../program/define.ts';
+import { adviceOnPath } from '../program/program-error.ts';
 
 /** What is known of the files that a program reads. */
-export interface CheckedFiles {
+export interface InputCheck {
   /** What was not checked and why. */
-  unread: readonly string[];
+  skipped: readonly string[];
   /** How the weights of a file that the program starts with fit the model, in sentences. */
   initialWeights?: readonly string[];
 }
 
-export interface ReadRequest {
+export interface InputCheckRequest {
   program: TrainingProgram;
   context: Omit<DataContext<unknown>, 'tf'>;
   /** If it is open already. */
@@ -28,22 +28,22 @@ export interface ReadRequest {
 }
 
 /** Checks a program's first batch and its initial weights. Throws if the program is wrong. */
-export async function checkFiles(
-  { program, context, data, places, onRunning }: ReadRequest,
+export async function checkInputs(
+  { program, context, data, places, onRunning }: InputCheckRequest,
   { graph, initial, model }: Pick<Training, 'graph' | 'initial' | 'model'>,
-): Promise<CheckedFiles> {
-  const unread: string[] = [];
+): Promise<InputCheck> {
+  const skipped: string[] = [];
   onRunning('data');
   const noBatch = await whyMissing(async () => {
     const opened = data ?? (await ProgramData.open(program, context));
     await opened.training(wantedBy(graph), { ...context, steps: 1 }).next();
   });
-  if (noBatch !== undefined) unread.push(`its data was not checked: ${noBatch}`);
+  if (noBatch !== undefined) skipped.push(`its data was not checked: ${noBatch}`);
   const source = sourceOf(program, context.parameters);
-  if (source === undefined) return { unread };
+  if (source === undefined) return { skipped };
   const name = jobIn(source);
   if (name !== undefined && (await earlierJob(places.checkpoints, { ...places.job, name }, disk)) === undefined)
-    return { unread: [...unread, `its weights were not checked: no job ${name} was trained here`] };
+    return { skipped: [...skipped, `its weights were not checked: no job ${name} was trained here`] };
   onRunning('initialWeights');
   let initialWeights: readonly string[] = [];
   const check = async () => {
@@ -54,8 +54,8 @@ export async function checkFiles(
   const isElsewhere = isAbsolute(source) || URL.canParse(source);
   if (!isElsewhere) await check();
   const noWeights = isElsewhere ? await whyMissing(check) : undefined;
-  if (noWeights !== undefined) unread.push(`its weights were not checked: ${noWeights}`);
-  return { unread, initialWeights };
+  if (noWeights !== undefined) skipped.push(`its weights were not checked: ${noWeights}`);
+  return { skipped, initialWeights };
 }
 
 /** Runs `check`. Returns the reason if a file or a server is missing on this machine, since workers may have it. */

@@ -1,9 +1,9 @@
-import type { CommandOf } from './command.ts';
-import type { Manifests } from './manifest.ts';
-import type { Terminal } from './output.ts';
-import { CommandProblem } from './problem.ts';
-import { predictionEvent, predictionLines } from './trial/prediction.ts';
-import { tryProgram } from './trial/try-program.ts';
+import type { CommandOf } from '../command.ts';
+import { dryRunJob } from '../dry-run.ts';
+import type { Manifests } from '../manifest.ts';
+import type { Terminal } from '../output.ts';
+import { CommandProblem } from '../problem.ts';
+import { predictionEvent, predictionLines } from './report.ts';
 
 /** Predicts the memory of jobs and prints it. @returns the exit status; throws CommandProblem where a job cannot be planned */
 export async function plan(
@@ -16,12 +16,12 @@ export async function plan(
   for (const job of command.jobs) {
     const options = {
       workspaceBytes: command.workspaceMib * 2 ** 20,
-      readsData: false,
+      checksInputs: false,
       scaling: worldSizes && { worldSizes, bitsPerSecond, latencySeconds, stepSeconds },
     };
-    const tried = await tryProgram(job, command.configuration, options, signal);
-    if (!tried.ok) throw new CommandProblem('BadInput', tried.problem);
-    const { prediction } = tried;
+    const result = await dryRunJob(job, command.configuration, options, signal);
+    if (!result.ok) throw new CommandProblem('BadInput', result.problem);
+    const { prediction } = result;
     const lines = command.json ? [JSON.stringify(predictionEvent(prediction))] : [...predictionLines(prediction), ''];
     terminal.write(lines.map((line) => `${line}\n`).join(''));
   }

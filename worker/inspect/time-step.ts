@@ -1,6 +1,6 @@
-import { type BuildRequest, buildTraining } from '../../compile/build.ts';
-import { sumsOfOne } from '../../step/loopback.ts';
-import { runTraining } from '../../step/run.ts';
+import { type BuildRequest, buildTraining } from '../compile/build.ts';
+import { sumsOfOne } from '../step/loopback.ts';
+import { runTraining } from '../step/run.ts';
 
 const mostSteps = 20;
 const mostMs = 3000;

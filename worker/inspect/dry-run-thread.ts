@@ -1,0 +1,24 @@
+import { parentPort, workerData } from 'node:worker_threads';
+import { type DryRunReport, type DryRunRequest, predict } from './predict.ts';
+import { DryRunError } from './prediction.ts';
+
+export type DryRunResult = ({ ok: true } & DryRunReport) | { ok: false; problem: string };
+
+/** The program function that is running (undefined if none), and finally the result. */
+export type DryRunMessage = { running: string | undefined } | { result: DryRunResult };
+
+const post = (message: DryRunMessage) => parentPort?.postMessage(message);
+
+async function finish(result: DryRunResult): Promise<void> {
+  // The parent terminates this thread on the result, so flush the program's output first.
+  for (const stream of [process.stdout, process.stderr]) await new Promise((done) => stream.write('', done));
+  post({ result });
+}
+
+try {
+  const report = await predict(workerData as DryRunRequest, process.env, (running) => post({ running }));
+  await finish({ ok: true, ...report });
+} catch (error) {
+  if (!(error instanceof DryRunError)) throw error;
+  await finish({ ok: false, problem: error.message });
+}

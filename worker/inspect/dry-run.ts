@@ -1,0 +1,57 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { Worker } from 'node:worker_threads';
+import { withPlace } from '../program/place.ts';
+import { textOf } from '../program/program-error.ts';
+import type { DryRunMessage, DryRunResult } from './dry-run-thread.ts';
+import type { DryRunRequest, OnRunning } from './predict.ts';
+
+/**
+ * Loads a job's program, builds its model and predicts its memory. Runs in a separate thread, because a program may
+ * loop forever or call process.exit. Changes the working directory until it returns, so calls must not overlap.
+ * @param env the environment of a worker
+ * @throws the reason of `signal` if it aborts
+ */
+export async function dryRun(
+  request: DryRunRequest,
+  env: NodeJS.ProcessEnv,
+  onRunning: OnRunning,
+  signal: AbortSignal,
+): Promise<DryRunResult> {
+  const cwd = process.cwd();
+  // Like a worker, the program runs in an empty working directory.
+  const folder = mkdtempSync(join(tmpdir(), 'hayate-dry-run-'));
+  process.chdir(folder);
+  const thread = new Worker(new URL('./dry-run-thread.ts', import.meta.url), {
+    workerData: request,
+    env,
+    stdout: true,
+    execArgv: ['--no-warnings'],
+  });
+  // Keeps the program's output out of --json output.
+  thread.stdout.pipe(process.stderr);
+  try {
+    return await new Promise<DryRunResult>((resolve, reject) => {
+      const fail = (reason: string) => resolve({ ok: false, problem: `the program of ${request.job.name} ${reason}` });
+      signal.addEventListener('abort', () => reject(signal.reason), { once: true });
+      thread.on('message', (message: DryRunMessage) =>
+        'result' in message ? resolve(message.result) : onRunning(message.running),
+      );
+      thread.once('error', (error) => fail(withPlace(`throws outside of its functions: ${textOf(error)}`, error)));
+      thread.once('exit', (code) => fail(describeExit(code)));
+    });
+  } finally {
+    await thread.terminate();
+    process.chdir(cwd);
+    rmSync(folder, { recursive: true, force: true });
+  }
+}
+
+/** Node's exit code for a top-level await that never settles. */
+const unsettledAwait = 13;
+
+function describeExit(code: number): string {
+  if (code === unsettledAwait) return 'waits for a promise that never settles';
+  return `ends its process (exit code ${code}); it must not call process.exit`;
+}

@@ -1,0 +1,37 @@
+import assert from 'node:assert/strict';
+import { openEngine } from '../engine/open.ts';
+import { loadBuiltin } from '../program/load.ts';
+import { parseParameters } from '../program/parameters.ts';
+import { predictMemory } from './memory.ts';
+
+describe('predictMemory', () => {
+  it('counts what kernels hold for themselves where there is an engine, and only outputs where there is none', async () => {
+    const program = await loadBuiltin('mnist');
+    const parameters = parseParameters(program, {});
+    const request = { program, parameters, batchSize: 16, seed: 1, recycling: true };
+    const engine = await openEngine('wasm');
+    const [exact, fromShapes] = [
+      await predictMemory(request, engine, false),
+      await predictMemory(request, undefined, false),
+    ];
+    engine.dispose();
+    assert.equal(exact.parameters, 11_274);
+    assert.equal(exact.baseBytes, fromShapes.baseBytes);
+    assert.ok(fromShapes.baseBytes < fromShapes.peakBytes && fromShapes.peakBytes <= exact.peakBytes);
+    const keeping = await predictMemory({ ...request, recycling: false }, undefined, false);
+    assert.ok(keeping.peakBytes > fromShapes.peakBytes);
+    assert.equal(keeping.allocatedBytes, fromShapes.allocatedBytes);
+    assert.ok(keeping.reusedBytes === 0 && fromShapes.reusedBytes > 0);
+  });
+
+  it('counts what GPUs of several workers receive gradients in, and pack them into', async () => {
+    const program = await loadBuiltin('mnist');
+    const request = { program, parameters: parseParameters(program, {}), batchSize: 16, seed: 1, recycling: true };
+    const order = 'Priority';
+    const [one, two] = [
+      await predictMemory({ ...request, alone: true, ranks: { worldSize: 1, order } }, undefined, true),
+      await predictMemory({ ...request, ranks: { worldSize: 2, order } }, undefined, true),
+    ];
+    assert.ok(two.baseBytes > one.baseBytes && two.peakBytes - two.baseBytes >= one.peakBytes - one.baseBytes);
+  });
+});

@@ -1,0 +1,64 @@
+import { layoutFor, nodeBytes, outputBytes, parameterCount, peakBytes, planTraining } from '../compile/build.ts';
+import { wantedBy } from '../data/batch.ts';
+import { queueSize } from '../data/queue.ts';
+import type { Engine } from '../engine/engine.ts';
+import { formatBytes } from '../format.ts';
+import { stockPeakBytes } from '../graph/stock/stock.ts';
+import { describeEvent } from '../memory/explain.ts';
+import { plannedReuse } from '../memory/planned-reuse.ts';
+import type { Prediction } from './prediction.ts';
+
+type MemoryPrediction = Pick<
+  Prediction,
+  | 'parameters'
+  | 'layers'
+  | 'peakBytes'
+  | 'baseBytes'
+  | 'peakAt'
+  | 'readAheadBytes'
+  | 'allocatedBytes'
+  | 'reusedBytes'
+  | 'choices'
+  | 'optimizerCosts'
+  | 'stockPeakBytes'
+>;
+
+type Planned = Awaited<ReturnType<typeof planTraining>>;
+
+/**
+ * Plans a step and predicts its memory. Without an engine, kernels count only with their outputs, and `isOnGpu` says where workers
+ * compute. `check` gets what was planned. Throws what buildTraining throws.
+ */
+export async function predictMemory(
+  request: Parameters<typeof planTraining>[0],
+  engine: Engine | undefined,
+  isOnGpu: boolean,
+  check: (planned: Planned) => Promise<void> = async () => {},
+): Promise<MemoryPrediction> {
+  const planned = await planTraining(
+    request,
+    engine === undefined ? outputBytes : (of) => nodeBytes(engine, of),
+    engine === undefined ? isOnGpu : engine.exchange !== undefined,
+    engine && layoutFor(engine),
+  );
+  const { graph, plan, layout, optimizerCosts } = planned;
+  await check(planned);
+  const moreBytes = peakBytes(planned) - plan.peak.bytes;
+  const { allocatedBytes, plannedBytes } = plannedReuse(graph, plan.steady.events);
+  return {
+    parameters: parameterCount(graph),
+    layers: graph.layerCount,
+    peakBytes: peakBytes(planned),
+    baseBytes: plan.baseBytes,
+    peakAt:
+      moreBytes > 0
+        ? `the measurement of held-out samples, which needs ${formatBytes(moreBytes)} more than a step`
+        : describeEvent(graph, plan.steady.events[plan.peak.event]),
+    readAheadBytes: queueSize(wantedBy(graph)).bytes,
+    allocatedBytes,
+    reusedBytes: plannedBytes,
+    choices: layout?.reasons ?? [],
+    optimizerCosts,
+    stockPeakBytes: await stockPeakBytes(request),
+  };
+}

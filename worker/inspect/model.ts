@@ -1,0 +1,38 @@
+import { randomUUID } from 'node:crypto';
+import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { disk } from '../checkpoint/directory.ts';
+import { pageName } from '../model-files/page/page.ts';
+import { type CheckpointModel, modelIn, readModel } from '../model-files/read-model.ts';
+import { allFormats, type ModelFormat, writeModel } from '../model-files/write-model.ts';
+
+/** Parses the file name of a checkpoint. Undefined for other files. */
+export function stepOf(file: string): number | 'best' | undefined {
+  const [, name, step] = /(?:^|\/)(best|step-(\d+))\.safetensors$/.exec(file) ?? [];
+  return name === undefined ? undefined : step === undefined ? 'best' : Number(step);
+}
+
+/**
+ * Loads the model of a checkpoint from `file`, or from `bytes` if the file was downloaded.
+ * @throws StorageError if the checkpoint is unreadable or corrupt
+ */
+export async function loadModel(file: string, bytes?: Uint8Array): Promise<CheckpointModel> {
+  return bytes === undefined ? readModel(file, disk) : modelIn(file, bytes);
+}
+
+/**
+ * Writes a model to `folder`, by default in all formats.
+ * @throws StorageError
+ */
+export async function exportModel(
+  folder: string,
+  model: CheckpointModel['model'],
+  format?: ModelFormat,
+): Promise<void> {
+  await writeModel(folder, model, format === undefined ? allFormats : [format], randomUUID(), disk);
+}
+
+/** URL of the HTML training report of an exported model. */
+export function reportUrl(folder: string): string {
+  return pathToFileURL(join(folder, pageName)).href;
+}
