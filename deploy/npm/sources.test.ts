@@ -3,13 +3,8 @@ import { describePackage } from './description.ts';
 import { forPackage } from './sources.ts';
 
 describe('A source file in the package', () => {
-  const sources = new Set([
-    'worker/main.ts',
-    'worker/model-files/page/page.ts',
-    'crds/ranks.ts',
-    'deploy/local/cluster.ts',
-  ]);
-  const packed = (text: string, file = 'worker/model-files/page/page.ts') => forPackage(file, text, sources);
+  const sources = new Set(['worker/main.ts', 'worker/page/page.ts', 'crds/ranks.ts', 'deploy/local/cluster.ts']);
+  const packed = (text: string, file = 'worker/page/page.ts') => forPackage(file, text, sources);
 
   it('is JavaScript, with each statement on its line', () => {
     const { file, text } = packed(`interface A {\n  a: number;\n}\nexport const one: number = 1 as number;`);
