@@ -6,7 +6,7 @@ const document = {
   rank: 0,
   worldSize: 3,
   processesPerWorker: 1,
-  peers: 'j-w{rank}.j.n.svc:29600',
+  peers: 'j-w{worker}.j.n.svc:29600',
   device: 'cpu',
   training: {
     program: { builtin: 'mnist' },

@@ -15,9 +15,6 @@ export const labels = {
   workerIndex: 'hayate.dev/worker-index',
 } as const;
 
-/** Placeholder for the number of a worker in an address pattern. Older workers know `{rank}` only. */
-const workerPlace = /\{(?:worker|rank)\}/g;
-
 /** More jobs than that in a namespace are too many for a pod's environment. */
 export const maxNeighbours = 500;
 
@@ -113,7 +110,7 @@ export function parseWorkerConfig(text: string | undefined, process = 0): Parsed
 function addresses({ peers, worldSize, processesPerWorker }: WorkerDocument): string[] {
   if (typeof peers !== 'string') return peers;
   const workers = Math.ceil(worldSize / processesPerWorker);
-  return Array.from({ length: workers }, (_, worker) => peers.replaceAll(workerPlace, String(worker)));
+  return Array.from({ length: workers }, (_, worker) => peers.replaceAll('{worker}', String(worker)));
 }
 
 function crossFieldProblems(config: WorkerConfig): string[] {
@@ -224,9 +221,9 @@ export const finalReport = z.object({
   seconds: z.number(),
   /**
    * The steps that this process did itself, and how long they took. `dataSeconds` is the part of this time that was spent waiting for
-   * the program's data. Older workers do not report these.
+   * the program's data.
    */
-  trained: z.object({ steps: z.int(), seconds: z.number(), dataSeconds: z.number().optional() }).optional(),
+  trained: z.object({ steps: z.int(), seconds: z.number(), dataSeconds: z.number() }),
   communication: z.object({
     bytesByCollective: z.record(z.string(), z.number()),
     bucketsByCollective: z.record(z.string(), z.number()),

@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { stringify } from 'yaml';
+import { processesMentioning } from './testing/processes.ts';
 import { scriptedWorker } from './testing/scripted-worker.ts';
 
 const hayate = fileURLToPath(new URL('./hayate.js', import.meta.url));
@@ -19,7 +20,7 @@ interface Run {
 describe('hayate', () => {
   let directory: string;
   beforeEach(() => {
-    directory = mkdtempSync(join(tmpdir(), 'hayate-cli-'));
+    directory = realpathSync(mkdtempSync(join(tmpdir(), 'hayate-cli-')));
   });
   afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
@@ -79,20 +80,7 @@ describe('hayate', () => {
     return path;
   }
 
-  /** Command lines of living processes that mention this test's directory: workers, guards, anything left. */
-  function leftovers(): string[] {
-    return readdirSync('/proc')
-      .filter((pid) => /^\d+$/.test(pid) && Number(pid) !== process.pid)
-      .filter((pid) => ['cmdline', 'environ'].some((file) => textOf(`/proc/${pid}/${file}`).includes(directory)));
-  }
-
-  function textOf(path: string): string {
-    try {
-      return readFileSync(path, 'utf8');
-    } catch {
-      return '';
-    }
-  }
+  const leftovers = () => processesMentioning(directory);
 
   async function outputHas(out: () => string, child: ChildProcess, text: string): Promise<void> {
     while (!out().includes(text)) {
@@ -390,7 +378,7 @@ describe('hayate', () => {
     writeFileSync(join(directory, 'x', 'file'), '');
     for (const [place, why] of [
       ['x/file', 'could not be created: a part of this path is a file; choose another directory'],
-      ['/proc/x', 'could not be written: ENOENT.*'],
+      ...(process.platform === 'linux' ? [['/proc/x', 'could not be written: ENOENT.*'] as const] : []),
     ] as const) {
       const { status, err } = await run('run', manifest('job', 'steps'), '--directory', place);
       assert.equal(status, 1);

@@ -74,7 +74,7 @@ function variablesOf(job: Manifest, configuration: readonly Configuration[]): Re
   const [container] = containers;
   if (container === undefined) return {};
   const metadata = { ...template?.metadata, name: `${job.name}-w0-a1`, namespace: job.namespace, uid: '' };
-  const facts = { ip: '127.0.0.1', nodeName: 'local', capacity: {}, configuration: valuesOf(configuration) };
+  const facts = { nodeName: 'local', capacity: {}, configuration: valuesOf(configuration) };
   return containerVariables({ metadata, spec: { containers } } as Pod, container, facts, {});
 }
 

@@ -40,7 +40,8 @@ if (Number(process.versions.node.split('.')[0]) >= 24) {
 /** Path of the Node that came with npm ci, if it is there. */
 function installedNode() {
   try {
-    const name = `node-${process.platform}-${process.arch}`;
+    const target = `${process.platform}-${process.arch}`;
+    const name = target === 'darwin-arm64' ? `node-bin-${target}` : `node-${target}`;
     return join(dirname(createRequire(import.meta.url).resolve(`${name}/package.json`)), 'bin', 'node');
   } catch {
     return undefined;

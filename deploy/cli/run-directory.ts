@@ -46,11 +46,20 @@ export function holdDirectory(path: string, pid: number): HeldDirectory {
 
 /** Id of the running process that holds a directory; undefined if none does. */
 function holderOf(path: string): number | undefined {
-  const [pid, start] = textOf(join(path, lockFile)).trim().split(' ');
-  return pid !== undefined && start !== undefined && startOf(Number(pid)) === start ? Number(pid) : undefined;
+  const [id, start = ''] = textOf(join(path, lockFile)).trim().split(' ');
+  const pid = Number(id);
+  return pid > 0 && isRunning(pid) && startOf(pid) === start ? pid : undefined;
 }
 
-/** Start time of a process in ticks since boot; empty if it does not run. Distinguishes it from a later process with its id. */
+function isRunning(pid: number): boolean {
+  try {
+    return process.kill(pid, 0);
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'EPERM';
+  }
+}
+
+/** Start time in ticks since boot, which detects a reused process id. Empty without /proc or if the process ended. */
 function startOf(pid: number): string {
   return statOf(pid)[19] ?? '';
 }

@@ -12,12 +12,12 @@ import { startOperator } from '@hayate/operator/main.ts';
 import { startMps, withoutMps } from '@hayate/worker/engine/native/gpu/mps.ts';
 import type { Logger } from 'pino';
 import { kubeconfig, startEmbeddedApi, writeKubeconfig } from './api/server.ts';
-import { claimAddressBlock } from './kubelet/addresses.ts';
 import { leftOutSentence } from './kubelet/inputs/left-out.ts';
 import { startKubelet } from './kubelet/kubelet.ts';
 import { podApi } from './kubelet/pod-api.ts';
 import { podLogs } from './kubelet/pod-logs.ts';
 import { runDirectory } from './kubelet/pod-process.ts';
+import { PortAllocator } from './kubelet/port-allocator.ts';
 
 /** A whole cluster in this process: Kubernetes API, operator and kubelet; workers are its child processes. */
 export interface Cluster {
@@ -86,7 +86,7 @@ export async function startCluster(options: ClusterOptions): Promise<Cluster> {
     if (mps !== undefined) closers.push(() => mps.stop());
     else if (isShared) log.warn(withoutMps);
     const kubelet = await unlessAborted(
-      startKubelet(podApi(client, Math.random, onProblem), await claimAddressBlock(process.pid % 1024), {
+      startKubelet(podApi(client, Math.random, onProblem), new PortAllocator(process.pid), {
         directory: run,
         nodeName,
         gpus,

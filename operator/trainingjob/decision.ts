@@ -18,6 +18,7 @@ export interface ReportSource {
   uid: string;
   attempt: number;
   address: string;
+  port: number;
 }
 
 /** What to do. A decision is written to the status first, and the next reconcile acts on it. */

@@ -123,7 +123,7 @@ describe('planJob: progress', () => {
 
   it('asks rank 0 of the running attempt', () => {
     const world = runningWorld();
-    assert.deepEqual(world.plan()?.reportSource, { uid: 'job-1', attempt: 1, address: '127.0.0.9' });
+    assert.deepEqual(world.plan()?.reportSource, { uid: 'job-1', attempt: 1, address: '127.0.0.9', port: 9464 });
   });
 
   it('writes a report at most every 15 s, and the last one at the end at once', () => {

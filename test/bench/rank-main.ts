@@ -17,7 +17,7 @@ export async function runRank(
       const answer = isOfLinks(order) ? link(lanes, order) : obey(order, lanes, options);
       answer.then(post, (error: unknown) => post(failure(error)));
     });
-    post({ kind: 'listening', ports: [...lanes.ports] });
+    post({ kind: 'listening', endpoint: lanes.endpoint });
   } catch (error) {
     post(failure(error));
     process.exitCode = 1;

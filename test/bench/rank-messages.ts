@@ -1,4 +1,5 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { type Endpoint } from '@hayate/worker/communication/lanes.ts';
 import type { LanesOptions } from '../../worker/communication/lanes.ts';
 import type { Bucket, ExchangePlan, LinkConstants } from '../../worker/communication/types.ts';
 import type { Planned } from '../../worker/compile/summary.ts';
@@ -9,7 +10,7 @@ export type RankOptions = LanesOptions;
 
 /** Orders about connections, for all ranks; see rank-main.ts. */
 export type LinkOrder =
-  | { kind: 'connect'; peers: { host: string; lanePorts: number[] }[] }
+  | { kind: 'connect'; peers: ({ host: string } & Endpoint)[] }
   | { kind: 'calibrate' }
   | { kind: 'close' }
   /** Ends the process at once. */
@@ -56,7 +57,7 @@ export interface TimedBucket {
 
 /** Messages from a rank to the parent. Each order gets one answer, or `failed`. */
 export type FromRank =
-  | { kind: 'listening'; ports: number[] }
+  | { kind: 'listening'; endpoint: Endpoint }
   | { kind: 'connected' }
   /** `planned` takes the place of what a rank of a training has built before. */
   | { kind: 'constants'; constants: LinkConstants; planned?: Planned }

@@ -97,7 +97,7 @@ export async function startRanks(options: GroupOptions): Promise<RankProcess[]> 
   const { world, lanes, timeoutMs = 30_000, transport = 'Auto', envOf = () => process.env } = options;
   const script = options.script ?? new URL('./allreduce/allreduce-rank.ts', import.meta.url);
   const fence = { jobUid: `allreduce-${process.pid}-${performance.timeOrigin}`, attempt: 1 };
-  const places = options.places ?? Array.from({ length: world }, (_, r) => ({ host: `127.0.0.${r + 1}`, enter: [] }));
+  const places = options.places ?? Array.from({ length: world }, () => ({ host: '127.0.0.1', enter: [] }));
   const ranks = places.map(
     ({ host, enter }, rank) =>
       new RankProcess(
@@ -109,7 +109,7 @@ export async function startRanks(options: GroupOptions): Promise<RankProcess[]> 
   );
   try {
     const listening = await Promise.all(ranks.map((rank) => rank.hear('listening')));
-    const peers = listening.map(({ ports }, rank) => ({ host: places[rank]!.host, lanePorts: ports }));
+    const peers = listening.map(({ endpoint }, rank) => ({ host: places[rank]!.host, ...endpoint }));
     await Promise.all(ranks.map((rank) => rank.ask({ kind: 'connect', peers }, 'connected')));
     return ranks;
   } catch (error) {

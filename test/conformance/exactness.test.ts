@@ -37,7 +37,8 @@ class Ranks {
   readonly #threads: readonly Worker[];
   readonly #lanes: readonly Lanes[];
 
-  static async start(size: number, host: string): Promise<Ranks> {
+  static async start(size: number): Promise<Ranks> {
+    const host = '127.0.0.1';
     const lanes = await Promise.all(
       Array.from({ length: size }, (_, rank) =>
         startLanes({
@@ -52,7 +53,7 @@ class Ranks {
         }),
       ),
     );
-    const peers = lanes.map(({ ports }) => ({ host, lanePorts: [...ports] }));
+    const peers = lanes.map(({ endpoint }) => ({ host, ...endpoint }));
     await Promise.all(lanes.map((l) => l.connect(peers)));
     return new Ranks(lanes);
   }
@@ -122,7 +123,7 @@ describe('weights after 20 steps on 4 ranks', function () {
   let weights: Weights;
 
   before(async () => {
-    ranks = await Ranks.start(worldSize, '127.0.8.1');
+    ranks = await Ranks.start(worldSize);
     const first = await ranks.train({ algorithm: 'GatherSum', bucketBytes: 16 << 10 });
     assert.deepEqual(first.collectives, new Set(['gather-sum']));
     weights = first.weights[0]!;
@@ -197,7 +198,7 @@ describe('weights after 20 steps on 4 ranks', function () {
       },
     };
     const [shared] = (await ranks.train(setting)).weights;
-    const alone = await Ranks.start(1, '127.0.8.2');
+    const alone = await Ranks.start(1);
     const [whole] = (await alone.train(setting)).weights;
     await alone.close();
     // float32 sums of other groupings differ in the last place of a step.

@@ -17,7 +17,7 @@ const offenders = (where: (source: Source) => boolean, forbidden: (target: strin
 
 /** Files that decide and never act: arguments in, values out. */
 const pure = [
-  /^crds\/(accelerator|communication|ranks|trainingjob|checkpoint|program|worker-config|exit-codes|object-meta|nearest|failure-policy|pod-template|quantity|version)\.ts$/,
+  /^crds\/(accelerator|communication|host-ports|ranks|trainingjob|checkpoint|program|worker-config|exit-codes|object-meta|nearest|failure-policy|pod-template|quantity|version)\.ts$/,
   /^crds\/schema\//,
   /^operator\/trainingjob\/(plan|decision|conditions|advice|restart|refusal|removal|startup|unmounted|spec-change|metrics)\.ts$/,
   /^operator\/trainingjob\/status\/(conclude|status)\.ts$/,

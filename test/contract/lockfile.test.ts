@@ -5,13 +5,24 @@ import path from 'node:path';
 interface Locked {
   link?: boolean;
   integrity?: string;
+  bin?: Record<string, string>;
+  os?: string;
+  cpu?: string;
 }
 
 const file = path.resolve(import.meta.dirname, '../../package-lock.json');
 
 describe('The lockfile', () => {
+  const { packages } = JSON.parse(readFileSync(file, 'utf8')) as { packages: Record<string, Locked> };
+
+  it('has a Node binary for every supported platform', () => {
+    const platforms = Object.values(packages).flatMap(({ bin, os, cpu }) =>
+      bin?.['node'] === undefined ? [] : `${os}-${cpu}`,
+    );
+    assert.deepEqual(platforms.sort(), ['darwin-arm64', 'darwin-x64', 'linux-arm64', 'linux-x64']);
+  });
+
   it('carries the digest of every package that is fetched, for all platforms', () => {
-    const { packages } = JSON.parse(readFileSync(file, 'utf8')) as { packages: Record<string, Locked> };
     // Everything else is a folder of this repository.
     const fetched = Object.entries(packages).filter(([at, { link }]) => at.includes('node_modules/') && link !== true);
     assert.ok(fetched.length > 0);

@@ -1,4 +1,5 @@
 import { writeFileSync } from 'node:fs';
+import { publishedPort } from '@hayate/crds/host-ports.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { type Pod, podResource } from '@hayate/operator/kube/core.ts';
@@ -11,11 +12,12 @@ interface Target {
 }
 
 /** The targets that Prometheus' pod discovery would find: every port of every container, with the same labels. */
-function portsOf({ metadata, spec, status }: Pod): Target[] {
+function portsOf(pod: Pod): Target[] {
+  const { metadata, spec, status } = pod;
   return spec.containers
     .flatMap(({ ports = [] }) => ports)
     .map(({ name = '', containerPort }) => ({
-      targets: [`${status?.podIP}:${containerPort}`],
+      targets: [`${status?.podIP}:${publishedPort(pod, containerPort)}`],
       labels: {
         __meta_kubernetes_namespace: metadata.namespace ?? '',
         __meta_kubernetes_pod_name: metadata.name,

@@ -2,6 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { type HostPorts, hostPortsVariable, localPodIp } from '@hayate/crds/host-ports.ts';
 import {
   configVariable,
   encodeWorkerConfig,
@@ -11,6 +12,7 @@ import {
   terminationMessage,
   type WorkerConfig,
 } from '@hayate/crds/worker-config.ts';
+import { PortAllocator } from '@hayate/local/kubelet/port-allocator.ts';
 
 const main = path.resolve(import.meta.dirname, '../../worker/main.ts');
 
@@ -56,20 +58,26 @@ export interface Ended {
 /** One worker process, run as a process kubelet runs it. */
 export class WorkerProcess {
   readonly rank: number;
-  readonly host: string;
+  readonly hostPorts: HostPorts;
   readonly ended: Promise<Ended>;
   readonly #child: ChildProcess;
   #output = '';
   #heard: (() => void)[] = [];
 
-  constructor(rank: number, host: string, directory: string, env: Record<string, string>, cwd = directory) {
+  constructor(rank: number, hostPorts: HostPorts, directory: string, env: Record<string, string>, cwd = directory) {
     this.rank = rank;
-    this.host = host;
+    this.hostPorts = hostPorts;
     const log = path.join(directory, `termination-${rank}`);
     writeFileSync(log, '');
     this.#child = spawn(process.execPath, [main], {
       cwd,
-      env: { PATH: process.env['PATH'] ?? '', HAYATE_TERMINATION_LOG: log, HAYATE_POD_IP: host, ...env },
+      env: {
+        PATH: process.env['PATH'] ?? '',
+        HAYATE_TERMINATION_LOG: log,
+        HAYATE_POD_IP: localPodIp,
+        [hostPortsVariable]: JSON.stringify(hostPorts),
+        ...env,
+      },
       stdio: ['pipe', 'pipe', 'pipe'],
     });
     const hear = (text: Buffer) => {
@@ -124,41 +132,49 @@ export class WorkerProcess {
   }
 
   async get(page: string): Promise<{ status: number; text: string }> {
-    const response = await fetch(`http://${this.host}:9464${page}`);
+    const response = await fetch(`http://${localPodIp}:${this.hostPorts[9464]}${page}`);
     return { status: response.status, text: await response.text() };
   }
 }
 
-let nets = 0;
+/** Reserved in advance, so that workers start synchronously. Enough for 64 workers at a time. */
+const allocator = new PortAllocator(process.pid);
+const portPool = await Promise.all(range(128).map(() => allocator.allocate()));
+let portsTaken = 0;
+
+/** Host ports for one more worker. */
+export function nextHostPorts(): HostPorts {
+  const next = () => portPool[portsTaken++ % portPool.length]!;
+  return { 29600: next(), 9464: next() };
+}
+
+export const controlAddress = (hostPorts: HostPorts) => `${localPodIp}:${hostPorts[29_600]}`;
 
 /** Processes and directories of one test; close() leaves nothing behind. */
 export class WorkerRig {
   readonly directory = mkdtempSync(path.join(tmpdir(), 'hayate-worker-'));
   /** Where the workers start. */
   workingDirectory = this.directory;
-  readonly #net = `127.${90 + (process.pid % 100)}.${(nets += 1)}`;
   readonly #workers: WorkerProcess[] = [];
-  #hosts = 10;
 
-  /** Starts the workers of one attempt, or some of them, on addresses of their own. */
+  /** Starts the workers of one attempt, or some of them, on ports of their own. */
   start(setting: GroupSetting = {}, workers?: readonly number[]): WorkerProcess[] {
     const config = this.config(setting);
-    const hosts = config.peers.map((_, worker) => `${this.#net}.${this.#hosts + worker}`);
-    this.#hosts += hosts.length;
+    const ports = config.peers.map(nextHostPorts);
     const hostsFile = path.join(this.directory, `hosts-${config.job.attempt}.json`);
-    const names = config.peers.map((peer, worker) => [peer.split(':')[0], hosts[worker]]);
+    const names = config.peers.map((peer, worker) => [peer, controlAddress(ports[worker]!)]);
     writeFileSync(hostsFile, JSON.stringify(Object.fromEntries(names)));
     const env = { HAYATE_HOSTS_FILE: hostsFile, ...setting.env };
-    return (workers ?? range(hosts.length)).map((worker) =>
-      this.startOne(config, worker * config.processesPerWorker, hosts[worker] ?? '', env),
+    return (workers ?? range(ports.length)).map((worker) =>
+      this.startOne(config, worker * config.processesPerWorker, ports[worker]!, env),
     );
   }
 
-  startOne(config: WorkerConfig, rank: number, host: string, env: Record<string, string>): WorkerProcess {
+  startOne(config: WorkerConfig, rank: number, hostPorts: HostPorts, env: Record<string, string>): WorkerProcess {
     const document = encodeWorkerConfig({ ...config, rank });
     const worker = new WorkerProcess(
       rank,
-      host,
+      hostPorts,
       this.directory,
       { [configVariable]: document, ...env },
       this.workingDirectory,
@@ -196,7 +212,7 @@ export class WorkerRig {
 
   /** Starts a process with a configuration that need not be one. */
   startRaw(env: Record<string, string>): WorkerProcess {
-    const worker = new WorkerProcess(0, `${this.#net}.${(this.#hosts += 1)}`, this.directory, env);
+    const worker = new WorkerProcess(0, nextHostPorts(), this.directory, env);
     this.#workers.push(worker);
     return worker;
   }

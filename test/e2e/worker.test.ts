@@ -1,10 +1,19 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, truncateSync } from 'node:fs';
-import { createServer } from 'node:net';
+import { type AddressInfo, createServer } from 'node:net';
 import path from 'node:path';
 import { workerReport } from '@hayate/crds/worker-config.ts';
-import { type GroupSetting, large, range, small, type WorkerProcess, WorkerRig } from './worker-group.ts';
+import {
+  controlAddress,
+  type GroupSetting,
+  large,
+  nextHostPorts,
+  range,
+  small,
+  type WorkerProcess,
+  WorkerRig,
+} from './worker-group.ts';
 
 const ends = (workers: readonly WorkerProcess[]) => Promise.all(workers.map(({ ended }) => ended));
 const outputs = (workers: readonly WorkerProcess[]) => workers.map(({ output }) => output).join('\n');
@@ -175,12 +184,14 @@ describe('worker processes', function () {
   });
 
   it('say in one sentence which port another program holds', async () => {
-    for (const port of [29_600, 29_601, 9464]) {
+    for (const containerPort of [29_600, 29_601, 9464]) {
       const config = rig.config({ worldSize: 1 });
-      const host = `127.${200 + (process.pid % 50)}.1.${port % 250}`;
-      const squatter = createServer().listen(port, host);
+      const host = '127.0.0.1';
+      const squatter = createServer().listen(0, host);
       await new Promise((resolve) => squatter.once('listening', resolve));
-      const worker = rig.startOne({ ...config, peers: [`${host}:29600`] }, 0, host, {});
+      const { port } = squatter.address() as AddressInfo;
+      const ports = { ...nextHostPorts(), [containerPort]: port };
+      const worker = rig.startOne({ ...config, peers: [controlAddress(ports)] }, 0, ports, {});
       const { code, termination } = await worker.ended;
       squatter.close();
       assert.equal(code, 2, worker.output);
@@ -209,10 +220,11 @@ describe('worker processes', function () {
 
   it('exit 2 where the settings are not those of rank 0, and name what differs', async () => {
     const config = rig.config(pair);
-    const peers = [1, 2].map((n) => `127.${200 + (process.pid % 50)}.4.${n}:29600`);
-    const workers = peers.map((peer, rank) => {
+    const ports = [0, 1].map(nextHostPorts);
+    const peers = ports.map(controlAddress);
+    const workers = ports.map((hostPorts, rank) => {
       const training = { ...config.training, seed: 42 + rank };
-      return rig.startOne({ ...config, peers, training }, rank, peer.split(':')[0]!, {});
+      return rig.startOne({ ...config, peers, training }, rank, hostPorts, {});
     });
     const all = await codes(workers, [10, 2]);
     for (const end of all) assert.match(end.termination?.message ?? '', /rank 1 .*: the training settings/);
@@ -279,13 +291,13 @@ describe('worker processes', function () {
     const setting: GroupSetting = { worldSize: 2, steps: 10 };
     await digest(setting);
     const config = rig.config({ ...setting, attempt: 2, steps: 14 });
-    const hosts = [1, 2].map((n) => `127.${200 + (process.pid % 50)}.2.${n}`);
-    const peers = hosts.map((host) => `${host}:29600`);
-    const workers = hosts.map((host, rank) =>
+    const ports = [0, 1].map(nextHostPorts);
+    const peers = ports.map(controlAddress);
+    const workers = ports.map((hostPorts, rank) =>
       rig.startOne(
         { ...config, peers, checkpoint: { ...config.checkpoint, directory: rank === 0 ? 'checkpoints' : 'elsewhere' } },
         rank,
-        host,
+        hostPorts,
         {},
       ),
     );
@@ -297,15 +309,15 @@ describe('worker processes', function () {
 
   it('refuse a rank of an attempt that is over', async () => {
     const config = rig.config({ ...long, worldSize: 2, attempt: 2 });
-    const hosts = [1, 2, 3].map((n) => `127.${200 + (process.pid % 50)}.3.${n}`);
-    const peers = hosts.slice(0, 2).map((host) => `${host}:29600`);
-    const chief = rig.startOne({ ...config, peers }, 0, hosts[0]!, {});
+    const ports = [0, 1, 2].map(nextHostPorts);
+    const peers = ports.slice(0, 2).map(controlAddress);
+    const chief = rig.startOne({ ...config, peers }, 0, ports[0]!, {});
     await chief.says(/engine wasm/);
-    const stale = rig.startOne({ ...config, peers, job: { ...config.job, attempt: 1 } }, 1, hosts[2]!, {});
+    const stale = rig.startOne({ ...config, peers, job: { ...config.job, attempt: 1 } }, 1, ports[2]!, {});
     const { code, termination } = await stale.ended;
     assert.equal(code, 16, stale.output);
     assert.match(termination?.message ?? '', /attempt 1 is over/);
-    const right = rig.startOne({ ...config, peers }, 1, hosts[1]!, {});
+    const right = rig.startOne({ ...config, peers }, 1, ports[1]!, {});
     await started([chief, right]);
   });
 

@@ -14,13 +14,17 @@ const files = globSync(tier.files, { exclude: ['**/node_modules'] })
   .filter((file) => tier.tag === undefined || readFileSync(file, 'utf8').includes(tier.tag))
   .sort();
 
+// The tag @linux selects no tier. It marks tests of features that other platforms lack.
+const platformFilter = process.platform === 'linux' ? '' : '^(?!.*@linux)';
+if (platformFilter !== '') console.log(`tests tagged @linux are excluded on ${process.platform}`);
+
 // execve instead of a child process, so that signals and the exit code need no forwarding.
 process.execve?.(
   process.execPath,
   [
     process.execPath,
     fileURLToPath(import.meta.resolve('mocha/bin/mocha.js')),
-    `--grep=${tier.titles}`,
+    `--grep=${new RegExp(platformFilter + tier.titles.source, tier.titles.flags)}`,
     '--fail-zero',
     ...(tier.parallel ? ['--parallel', '--jobs=2'] : []),
     ...(tier.allowsSkips ? [] : ['--forbid-pending']),

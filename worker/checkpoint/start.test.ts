@@ -42,7 +42,8 @@ describe('the start of an attempt', () => {
     const file = path.join(directory, 'file');
     writeFileSync(file, '');
     assert.match(await refused(disk, file), /^unusable: a file is in the place of a folder/);
-    assert.match(await refused(disk, '/proc/checkpoints'), /^unusable: it does not exist and cannot be made/);
+    if (process.platform === 'linux')
+      assert.match(await refused(disk, '/proc/checkpoints'), /^unusable: it does not exist and cannot be made/);
   });
 
   it('is tried again where the job has written before, or where the volume may only be out of order', async () => {

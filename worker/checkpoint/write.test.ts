@@ -186,7 +186,10 @@ describe('checkpoints on a disk', () => {
     'a pipe': (file) => void execFileSync('mkfifo', [file]),
     'a socket': (file) =>
       new Promise((resolve) => {
-        const server = createServer().listen(file, () => {
+        // macOS limits the path of a socket to 104 bytes.
+        const shortPath = path.join(directory, 'socket');
+        const server = createServer().listen(shortPath, () => {
+          renameSync(shortPath, file);
           // Closing would remove the file.
           server.unref();
           resolve();

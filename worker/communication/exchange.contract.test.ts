@@ -16,8 +16,8 @@ const largest = 1_000_003;
 const chunks = [16_384, 65_536, 262_144];
 
 const ways: readonly { way: string; options: Partial<LanesOptions>; ranksPerHost: number }[] = [
-  { way: 'TCP within a machine', options: { transport: 'Tcp', hasLargeSockets: true }, ranksPerHost: 1 },
-  { way: 'TCP between machines', options: { transport: 'Tcp', hasLargeSockets: false }, ranksPerHost: 2 },
+  { way: 'TCP within a machine @linux', options: { transport: 'Tcp', hasLargeSockets: true }, ranksPerHost: 1 },
+  { way: 'TCP between machines @linux', options: { transport: 'Tcp', hasLargeSockets: false }, ranksPerHost: 2 },
   { way: 'gRPC', options: { transport: 'Grpc' }, ranksPerHost: 4 },
 ];
 
@@ -47,7 +47,7 @@ async function start(worldSize: number, options: Partial<LanesOptions>): Promise
       startLanes({ ...common, rank, lanes: 1 + (worldSize % 2), ...options }),
     ),
   );
-  const peers = ranks.map(({ ports }) => ({ host: '127.0.0.1', lanePorts: ports }));
+  const peers = ranks.map(({ endpoint }) => ({ host: '127.0.0.1', ...endpoint }));
   await Promise.all(ranks.map((lanes) => lanes.connect(peers)));
   return ranks;
 }

@@ -7,9 +7,9 @@ import type { ExchangeError } from './exchange-error.ts';
 import { fenceHash } from './fence.ts';
 import { startLanes } from './lanes.ts';
 import { planExchange } from './schedule/plan.ts';
+import { chooseTransport } from './transport/choose.ts';
 import { openStream } from './transport/connection.ts';
 import { Mesh } from './transport/mesh.ts';
-import { TcpConnector } from './transport/tcp.ts';
 
 const constants = { alphaSeconds: 1e-5, betaSecondsPerByte: 1e-9, gammaSecondsPerByte: 1e-10, overheadSeconds: 1e-5 };
 const planOf = (worldSize: number) =>
@@ -69,36 +69,45 @@ describe('an exchange with a faulty rank', function () {
     ['lies', 1000, 1, 'corruptFrame'],
     ['closes the connection in the middle of a message', 10, undefined, 'peerLost'],
   ] as const)
-    it(`names the one that ${fault}`, async () => {
-      const fence = { jobUid: 'job', attempt: 1 };
-      const group = { host: '127.0.0.1', port: 0, worldSize: 2 };
-      const honest = await startLanes({ ...group, rank: 0, lanes: 1, fence, timeoutMs: 500, connectTimeoutMs: 10_000 });
-      const faulty = await Mesh.listen(new TcpConnector(), { ...group, rank: 1, fence: fenceHash(fence) });
-      const ports = [honest.ports[0]!, faulty.port];
-      await Promise.all([
-        honest.connect(ports.map((port) => ({ host: '127.0.0.1', lanePorts: [port] }))),
-        faulty.connect(
-          ports.map((port) => ({ host: '127.0.0.1', port })),
-          2,
-          10_000,
-        ),
-      ]);
-      const failed = new Promise<ExchangeError>((resolve) => honest.onFailure(resolve));
-      const plan = planOf(2);
-      const thread = new Worker(new URL('../../test/bench/allreduce/allreduce-thread.ts', import.meta.url));
-      thread.postMessage({
-        order: { kind: 'steps', plan, steps: 1 },
-        shared: await honest.open(plan),
-      } satisfies ToThread);
-      const stream = openStream(faulty.connections(1)[0])!;
-      const send = () => stream.write(new Uint8Array(bytes).fill(7), new Uint8Array());
-      send();
-      if (everyMs === undefined) faulty.cut();
-      const sending = everyMs === undefined ? undefined : setInterval(send, everyMs);
-      const { code: found, blamedRank } = await failed;
-      clearInterval(sending);
-      assert.deepEqual([found, blamedRank], [code, 1]);
-      await Promise.all([honest.close(), thread.terminate()]);
-      faulty.close();
-    });
+    for (const transport of ['Auto', 'Grpc'] as const)
+      it(`names the one that ${fault}, with transport ${transport}`, async () => {
+        const fence = { jobUid: 'job', attempt: 1 };
+        const group = { host: '127.0.0.1', port: 0, worldSize: 2, transport };
+        const honest = await startLanes({
+          ...group,
+          rank: 0,
+          lanes: 1,
+          fence,
+          timeoutMs: 500,
+          connectTimeoutMs: 10_000,
+        });
+        const { connector } = await chooseTransport(transport);
+        const faulty = await Mesh.listen(connector, { ...group, rank: 1, fence: fenceHash(fence) });
+        const ports = [honest.endpoint.port, faulty.port];
+        await Promise.all([
+          honest.connect(ports.map((port) => ({ host: '127.0.0.1', port, lanes: 1 }))),
+          faulty.connect(
+            ports.map((port) => ({ host: '127.0.0.1', port })),
+            2,
+            10_000,
+          ),
+        ]);
+        const failed = new Promise<ExchangeError>((resolve) => honest.onFailure(resolve));
+        const plan = planOf(2);
+        const thread = new Worker(new URL('../../test/bench/allreduce/allreduce-thread.ts', import.meta.url));
+        thread.postMessage({
+          order: { kind: 'steps', plan, steps: 1 },
+          shared: await honest.open(plan),
+        } satisfies ToThread);
+        const stream = openStream(faulty.connections(1)[0])!;
+        const send = () => stream.write(new Uint8Array(bytes).fill(7), new Uint8Array());
+        send();
+        if (everyMs === undefined) faulty.cut();
+        const sending = everyMs === undefined ? undefined : setInterval(send, everyMs);
+        const { code: found, blamedRank } = await failed;
+        clearInterval(sending);
+        assert.deepEqual([found, blamedRank], [code, 1]);
+        await Promise.all([honest.close(), thread.terminate()]);
+        faulty.close();
+      });
 });

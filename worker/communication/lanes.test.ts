@@ -30,7 +30,7 @@ function planOf(worldSize: number, algorithm: AlgorithmSetting = 'Auto'): Exchan
 
 async function startPair(options: Partial<LanesOptions>[] = [{}, {}]): Promise<Lanes[]> {
   const pair = await Promise.all(options.map((o, rank) => startLanes({ ...base, worldSize: 2, rank, ...o })));
-  const peers = pair.map(({ ports }) => ({ host: '127.0.0.1', lanePorts: ports }));
+  const peers = pair.map(({ endpoint }) => ({ host: '127.0.0.1', ...endpoint }));
   await Promise.all(pair.map((lanes) => lanes.connect(peers)));
   return pair;
 }
@@ -134,10 +134,10 @@ describe('startLanes', () => {
   it('refuses a port that is in use, by name', async () => {
     const first = await startLanes(base);
     started.push(first);
-    const port = first.ports[0]! - 1;
+    const { port } = first.endpoint;
     await assert.rejects(startLanes({ ...base, port }), {
       code: 'portInUse',
-      message: new RegExp(`127.0.0.1:${port + 1} `),
+      message: new RegExp(`127.0.0.1:${port} `),
     });
   });
 
@@ -145,8 +145,8 @@ describe('startLanes', () => {
     const lanes = await startLanes({ ...base, worldSize: 2, rank: 0, connectTimeoutMs: 300 });
     started.push(lanes);
     const peers = [
-      { host: '127.0.0.1', lanePorts: lanes.ports },
-      { host: '127.0.0.1', lanePorts: [1] },
+      { host: '127.0.0.1', ...lanes.endpoint },
+      { host: '127.0.0.1', port: 1, lanes: 1 },
     ];
     const message =
       /rank 1 .* within 0.3 s: nobody answers at 127.0.0.1:1; .* communication.port and the ports after it/;
@@ -158,7 +158,7 @@ describe('startLanes', () => {
       startLanes({ ...base, worldSize: 2, rank, connectTimeoutMs: 300, ...o }),
     );
     started.push(...(await Promise.all(pair)));
-    const peers = started.map(({ ports }) => ({ host: '127.0.0.1', lanePorts: ports }));
+    const peers = started.map(({ endpoint }) => ({ host: '127.0.0.1', ...endpoint }));
     await assert.rejects(started[0]!.connect(peers), { code: 'peerLost', blamedRank: 1, message: /another attempt/ });
   });
 });

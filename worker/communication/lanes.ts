@@ -24,7 +24,7 @@ import type { ExchangePlan, LinkConstants } from './types.ts';
 export interface LanesOptions {
   /** Address to listen on. */
   host: string;
-  /** The exchange listens on the port after this one. 0 stands for any free port. */
+  /** 0 stands for any free port. */
   port: number;
   lanes: number;
   rank: number;
@@ -43,6 +43,12 @@ export interface LanesOptions {
   hasLargeSockets?: boolean;
 }
 
+/** What peers need to connect to a rank, besides its host. */
+export interface Endpoint {
+  port: number;
+  lanes: number;
+}
+
 /** With more lanes an exchange is no faster. */
 const maxLanes = 4;
 
@@ -57,7 +63,7 @@ export async function startLanes(options: LanesOptions): Promise<Lanes> {
   const transport = await chooseTransport(options.transport ?? 'Auto');
   const mesh = await Mesh.listen(transport.connector, {
     host,
-    port: port === 0 ? 0 : port + 1,
+    port,
     rank,
     worldSize,
     fence: fenceHash(options.fence),
@@ -91,8 +97,7 @@ interface Opened {
  */
 export class Lanes {
   readonly transport: Transport;
-  /** The port for each lane. At present all lanes share one. */
-  readonly ports: readonly number[];
+  readonly endpoint: Endpoint;
   readonly #options: LanesOptions;
   readonly #mesh: Mesh;
   readonly #stalls: Stalls;
@@ -115,7 +120,7 @@ export class Lanes {
     this.#mesh = mesh;
     this.#stalls = new Stalls(options.timeoutMs);
     this.#lanes = options.lanes;
-    this.ports = Array.from({ length: options.lanes }, () => mesh.port);
+    this.endpoint = { port: mesh.port, lanes: options.lanes };
     process.on('exit', this.#cut);
   }
 
@@ -123,9 +128,9 @@ export class Lanes {
    * Connects to all ranks, by as many lanes as the rank with the fewest has. After connectTimeoutMs it rejects with
    * `peerLost`, which names the missing ranks.
    */
-  async connect(peers: readonly { host: string; lanePorts: readonly number[] }[]): Promise<void> {
-    this.#lanes = Math.min(...peers.map((peer) => peer.lanePorts.length));
-    const addresses = peers.map(({ host, lanePorts }) => ({ host, port: lanePorts[0]! }));
+  async connect(peers: readonly ({ host: string } & Endpoint)[]): Promise<void> {
+    this.#lanes = Math.min(...peers.map((peer) => peer.lanes));
+    const addresses = peers.map(({ host, port }) => ({ host, port }));
     await this.#mesh.connect(addresses, firstLaneChannel + this.#lanes - 1, this.#options.connectTimeoutMs);
     for (const [rank, link] of this.#mesh.links().entries()) if (link !== undefined) void this.#listen(rank, link);
   }

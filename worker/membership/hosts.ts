@@ -24,35 +24,35 @@ export function formatAddress({ host, port }: Address): string {
 }
 
 /**
- * Resolves names of pods by the JSON file `hostsFile` (name → address), or by DNS if there is none. Both know a pod
- * only some time after it was created, so they are asked again until `signal` aborts.
+ * Resolves names of pods by the JSON file `hostsFile` (`name:port` → `ip:port`), or by DNS if there is none. Both know
+ * a pod only some time after it was created, so they are asked again until `signal` aborts.
  */
-export function resolver(hostsFile: string | undefined): (host: string, signal: AbortSignal) => Promise<string> {
-  return async (host, signal) => {
+export function resolver(hostsFile: string | undefined): (peer: Address, signal: AbortSignal) => Promise<Address> {
+  return async (peer, signal) => {
     // Ever longer: pods may wait long for one that has no node yet, and each look-up is several questions to the cluster's DNS.
     for (let waitMs = 100; ; waitMs = Math.min(1.5 * waitMs, 1000)) {
-      const address = hostsFile === undefined ? await fromDns(host) : await fromFile(hostsFile, host);
+      const address = hostsFile === undefined ? await fromDns(peer) : await fromFile(hostsFile, peer);
       if (address !== undefined) return address;
       await sleep(waitMs, undefined, { signal });
     }
   };
 }
 
-async function fromDns(host: string): Promise<string | undefined> {
+async function fromDns({ host, port }: Address): Promise<Address | undefined> {
   try {
-    return (await lookup(host)).address;
+    return { host: (await lookup(host)).address, port };
   } catch {
     return undefined;
   }
 }
 
 /** A file that is missing, half written or without the name is read again later. IP addresses need no entry. */
-async function fromFile(file: string, host: string): Promise<string | undefined> {
-  if (/^[\d.]+$|:/.test(host)) return host;
+async function fromFile(file: string, peer: Address): Promise<Address | undefined> {
+  if (/^[\d.]+$|:/.test(peer.host)) return peer;
   try {
-    const names: unknown = JSON.parse(await readFile(file, 'utf8'));
-    const address = typeof names === 'object' && names !== null ? (names as Record<string, unknown>)[host] : undefined;
-    return typeof address === 'string' ? address : undefined;
+    const names = JSON.parse(await readFile(file, 'utf8')) as Record<string, unknown>;
+    const address = names[formatAddress(peer)];
+    return typeof address === 'string' ? parseAddress(address) : undefined;
   } catch {
     return undefined;
   }

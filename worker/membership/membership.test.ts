@@ -8,7 +8,7 @@ import type { Hello, Introduction, Judged, Ready, Stop } from './generated/contr
 import { Member, type MemberOptions, MembershipError } from './member.ts';
 import { protocolVersion } from './quorum.ts';
 
-const host = '127.0.7.1';
+const host = '127.0.0.1';
 const constants: LinkConstants = {
   alphaSeconds: 1e-4,
   betaSecondsPerByte: 1e-9,
@@ -105,7 +105,8 @@ describe('membership over gRPC', () => {
       m.member.introduce({
         ...gpu,
         invitation: Uint8Array.from(rank === 0 ? invitation : []),
-        lanePorts: [7000 + rank],
+        port: 7000 + rank,
+        lanes: 1,
         ...changes[rank],
       }),
     );
@@ -134,7 +135,7 @@ describe('membership over gRPC', () => {
     const members = group(coordinator);
     const { tables, agreed, starts } = await start(members);
     for (const table of tables) {
-      assert.equal(JSON.stringify(table.map(({ lanePorts }) => lanePorts)), '[[7000],[7001],[7002]]');
+      assert.equal(JSON.stringify(table.map(({ port }) => port)), '[7000,7001,7002]');
       assert.deepEqual([...(table[0]?.invitation ?? [])], invitation);
     }
     const merged = { ...constants, alphaSeconds: 3, localBetaSecondsPerByte: undefined };

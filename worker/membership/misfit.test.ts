@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { misfit } from './misfit.ts';
 
-const on = (device: string, library: string) => ({ device, library, invitation: new Uint8Array(), lanePorts: [] });
+const on = (device: string, library: string) => ({ device, library, invitation: new Uint8Array(), port: 0, lanes: 0 });
 
 describe('misfit', () => {
   it('finds nothing wrong with ranks of one kind', () => {

@@ -45,7 +45,7 @@ const hello = (rank: number, changes: Partial<Hello> = {}): QuorumEvent => ({
 
 /** The introduction of a rank on the CPU. */
 const introductionOf = (rank: number): Introduction => {
-  return { device: 'cpu', library: '', invitation: Uint8Array.of(rank), lanePorts: [rank] };
+  return { device: 'cpu', library: '', invitation: Uint8Array.of(rank), port: rank, lanes: 1 };
 };
 const introduction = (rank: number, changes: Partial<Introduction> = {}): QuorumEvent =>
   message(rank, { $case: 'introduction', value: { ...introductionOf(rank), ...changes } });

@@ -26,7 +26,7 @@ import { misfit } from './misfit.ts';
  */
 
 /** Version of the control messages; both ends must have the same. */
-export const protocolVersion = 5;
+export const protocolVersion = 6;
 
 /** What does not change while an attempt lives. Times are of one monotonic clock. */
 export interface Group {

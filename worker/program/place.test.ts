@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { loadProgram } from './load.ts';
@@ -9,7 +9,7 @@ import { ofProgram, ProgramError } from './program-error.ts';
 describe('withPlace', () => {
   let folder: string;
   before(() => {
-    folder = mkdtempSync(path.join(tmpdir(), 'hayate-place-'));
+    folder = realpathSync(mkdtempSync(path.join(tmpdir(), 'hayate-place-')));
   });
   after(() => rmSync(folder, { recursive: true }));
 

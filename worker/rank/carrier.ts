@@ -8,6 +8,7 @@ import type { Introduction } from '../membership/generated/control.ts';
 import type { GradientExchange } from './compute/messages.ts';
 import type { ComputeLink } from './compute-link.ts';
 import { type Context, times } from './context.ts';
+import { listenAddress } from './environment.ts';
 import type { Group } from './group.ts';
 
 /** The result of connecting: what this rank has measured, and the facts about its training, which may have changed. */
@@ -48,8 +49,7 @@ async function openLanes(
   { group, built, onFailure }: CarrierOptions,
 ): Promise<Carrier> {
   const lanes = await startLanes({
-    host: environment.podIp,
-    port: config.communication.port + (environment.process ?? 0),
+    ...listenAddress(environment, config.communication.port + 1 + (environment.process ?? 0)),
     lanes: usualLanes(availableParallelism() / config.processesPerWorker),
     rank: config.rank,
     worldSize: config.worldSize,
@@ -62,11 +62,11 @@ async function openLanes(
   lanes.onFailure(onFailure);
   let opened: ExchangePlan | undefined;
   return {
-    introduction: { device: 'cpu', library: '', invitation: new Uint8Array(), lanePorts: lanes.ports },
+    introduction: { device: 'cpu', library: '', invitation: new Uint8Array(), ...lanes.endpoint },
     sizes: sizes.cpu,
     connect: async (ranks) => {
       const hosts = await group.hosts();
-      await lanes.connect(hosts.map((host, rank) => ({ host, lanePorts: ranks[rank]?.lanePorts ?? [] })));
+      await lanes.connect(ranks.map((peer, rank) => ({ host: hosts[rank]!, port: peer.port, lanes: peer.lanes })));
       const { name, reason } = lanes.transport;
       const choices = [...built.choices, `gradients travel by ${name === 'tcp' ? 'TCP' : 'gRPC'}: ${reason}`];
       return { constants: await lanes.calibrate(), built: { ...built, choices } };
@@ -87,7 +87,7 @@ function overDevices(
 ): Carrier {
   let opened: ExchangePlan | undefined;
   return {
-    introduction: { ...device, lanePorts: [] },
+    introduction: { ...device, port: 0, lanes: 0 },
     sizes: sizes.gpu,
     connect: async ([rank0]) => {
       const settings = environment.nccl.length === 0 ? 'no NCCL_ variable is set' : environment.nccl.join(' ');

@@ -1,4 +1,5 @@
 import { accessSync, constants, fstatSync } from 'node:fs';
+import { type HostPorts, hostPortsVariable } from '@hayate/crds/host-ports.ts';
 import { configVariable, telemetryPort } from '@hayate/crds/worker-config.ts';
 import type { Address } from '../membership/hosts.ts';
 
@@ -16,6 +17,8 @@ export interface Environment {
   process: number | undefined;
   /** Address of this pod: servers listen there. */
   podIp: string;
+  /** Port mapping of a local cluster, whose pods share one IP address. Undefined on Kubernetes. */
+  hostPorts: HostPorts | undefined;
   /** Names of pods on one machine; undefined where DNS knows them. */
   hostsFile: string | undefined;
   /** Where a relative checkpoint.directory counts from: the mounted volume in a cluster, a directory that all jobs share on one machine. */
@@ -37,10 +40,12 @@ const everyAddress = '0.0.0.0';
 export function readEnvironment(env: Readonly<Record<string, string | undefined>>): Environment {
   const podIp = env['HAYATE_POD_IP'];
   const process = env[processVariable];
+  const hostPorts = env[hostPortsVariable];
   return {
     config: env[configVariable],
     process: process === undefined ? undefined : Number(process),
     podIp: podIp ?? everyAddress,
+    hostPorts: hostPorts === undefined ? undefined : (JSON.parse(hostPorts) as HostPorts),
     hostsFile: env['HAYATE_HOSTS_FILE'],
     volume: env['HAYATE_VOLUME'],
     terminationLog:
@@ -52,13 +57,17 @@ export function readEnvironment(env: Readonly<Record<string, string | undefined>
   };
 }
 
+/** Address to listen on for `containerPort`. In a local cluster, an unmapped port becomes 0: any free port. */
+export function listenAddress({ podIp, hostPorts }: Environment, containerPort: number): Address {
+  return { host: podIp, port: hostPorts === undefined ? containerPort : (hostPorts[containerPort] ?? 0) };
+}
+
 /**
- * Address where a process serves /metrics, /status and the probes. In a worker with several ranks each has a port of its own, from
- * which the worker's first process reads. In a cluster these ports are on loopback, so nobody else can read them.
+ * Address at which a process serves /metrics, /status and the probes. In a worker with several ranks, each rank takes a
+ * free loopback port and reports it to the worker's first process, its only client.
  */
-export function telemetryAddress({ process, podIp }: Pick<Environment, 'process' | 'podIp'>): Address {
-  if (process === undefined) return { host: podIp, port: telemetryPort };
-  return { host: podIp === everyAddress ? '127.0.0.1' : podIp, port: telemetryPort + 1 + process };
+export function telemetryAddress(environment: Environment): Address {
+  return environment.process === undefined ? listenAddress(environment, telemetryPort) : { host: '127.0.0.1', port: 0 };
 }
 
 /** Whether another process holds the other end. That is not so for a file, a terminal or /dev/null. */

@@ -6,6 +6,7 @@ import { type Address, formatAddress, parseAddress, resolver } from '../membersh
 import { Member } from '../membership/member.ts';
 import { protocolVersion } from '../membership/quorum.ts';
 import { type Context, times } from './context.ts';
+import { listenAddress } from './environment.ts';
 
 export interface GroupHandlers {
   /** The mean over all ranks of a recent step's losses. */
@@ -49,8 +50,7 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
             deadMs: times.deadMs,
             mergeConstants,
           },
-          host: environment.podIp,
-          port: config.communication.port,
+          ...listenAddress(environment, config.communication.port),
           heartbeatMs: times.heartbeatMs,
           helloMs: times.helloMs,
           clock,
@@ -59,7 +59,7 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
         });
   const reach = async (signal: AbortSignal): Promise<OpenLink> => {
     if (coordinator !== undefined) return (owner) => localLink(coordinator, owner);
-    const address = formatAddress({ host: await resolve(rank0.host, signal), port: rank0.port });
+    const address = formatAddress(await resolve(rank0, signal));
     return (owner) => grpcLink(address, owner);
   };
   const member = new Member({
@@ -81,8 +81,8 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
   });
   const hosts = async () => {
     const late = AbortSignal.timeout(startupMs);
-    const addressOf = async ({ host }: Address) =>
-      environment.hostsFile === undefined ? host : await resolve(host, late);
+    const addressOf = async (peer: Address) =>
+      environment.hostsFile === undefined ? peer.host : (await resolve(peer, late)).host;
     const workers = await Promise.all(peers.map(addressOf));
     return workers.flatMap((host) => Array.from({ length: config.processesPerWorker }, () => host));
   };

@@ -1,3 +1,4 @@
+import { publishedPort } from '@hayate/crds/host-ports.ts';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { telemetryPort, type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
@@ -20,7 +21,7 @@ export function directReports(
 async function addressOf(client: KubeClient, namespace: string, name: string): Promise<string | undefined> {
   try {
     const pod = await client.get<Pod>(podResource, namespace, name);
-    return pod.status?.phase === 'Running' ? pod.status.podIP : undefined;
+    return pod.status?.phase === 'Running' ? `${pod.status.podIP}:${publishedPort(pod, telemetryPort)}` : undefined;
   } catch {
     return undefined;
   }
@@ -29,7 +30,7 @@ async function addressOf(client: KubeClient, namespace: string, name: string): P
 /** Undefined if the worker does not answer, as while it starts or ends; the caller asks again later. */
 async function readStatus(address: string): Promise<WorkerReport | undefined> {
   try {
-    const answer = await fetch(`http://${address}:${telemetryPort}/status`, { signal: AbortSignal.timeout(2000) });
+    const answer = await fetch(`http://${address}/status`, { signal: AbortSignal.timeout(2000) });
     return workerReport.parse(await answer.json());
   } catch {
     return undefined;

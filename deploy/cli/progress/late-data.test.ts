@@ -3,7 +3,7 @@ import { reportLines } from './report.ts';
 
 describe('the report of a job', () => {
   /** Ranks that have trained 10 steps in 4 s, of which they waited for data as long as given, in seconds. */
-  const text = (...dataSeconds: readonly (number | undefined)[]) => {
+  const text = (...dataSeconds: readonly number[]) => {
     const ranks = dataSeconds.map((waited, rank) => ({
       rank,
       worldSize: dataSeconds.length,
@@ -20,7 +20,7 @@ describe('the report of a job', () => {
     assert.match(text(0, 3, 2), /data +rank 1 waited 300 ms a step for the program's data \(75\.0 % of the time\)/);
   });
 
-  it('says nothing of data that came in time, nor of workers that do not tell', () => {
-    assert.doesNotMatch(text(0.1, undefined), /waited/);
+  it('says nothing of data that came in time', () => {
+    assert.doesNotMatch(text(0.1, 0), /waited/);
   });
 });

@@ -70,7 +70,7 @@ function headline({ state, seconds }: JobResult, first: FinalReport): string {
 
 function trainingText(state: JobState, first: FinalReport): string {
   const loss = first.loss === undefined ? '' : `, last loss ${first.loss.toFixed(4)}`;
-  const { steps, seconds } = first.trained ?? first;
+  const { steps, seconds } = first.trained;
   const rate = seconds > 0 ? `, ${formatSeconds(seconds / Math.max(1, steps))} a step` : '';
   return `${count(first.steps, 'step')} of ${count(state.globalBatchSize, 'sample')}${rate}${loss} (${engineText(first)})`;
 }
@@ -80,7 +80,7 @@ const leastDataShare = 0.1;
 
 /** Of the rank that waits longest for the program's data: the others then wait for its gradients. */
 function dataRows(ranks: readonly FinalReport[]): string[] {
-  const waits = ranks.flatMap(({ rank, trained: { steps, seconds, dataSeconds = 0 } = { steps: 0, seconds: 0 } }) =>
+  const waits = ranks.flatMap(({ rank, trained: { steps, seconds, dataSeconds } }) =>
     dataSeconds > leastDataShare * seconds ? [{ rank, mean: dataSeconds / steps, share: dataSeconds / seconds }] : [],
   );
   const [most] = waits.toSorted((a, b) => b.mean - a.mean);
@@ -150,7 +150,7 @@ function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): s
   });
   if (sent.length === 0) return [row('sent', 'nothing: one worker has nobody to share with')];
   const exposed = Math.max(...ranks.map((r) => r.communication.exposedSeconds));
-  const { steps, seconds } = first.trained ?? first;
+  const { steps, seconds } = first.trained;
   const share = seconds > 0 ? ` (${formatPercent(exposed / seconds)} of the time)` : '';
   const perStep = formatSeconds(exposed / Math.max(1, steps));
   const slowdown = slowdownOf(ranks);

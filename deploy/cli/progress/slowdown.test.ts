@@ -2,10 +2,11 @@ import assert from 'node:assert/strict';
 import { slowdownOf, slowdownText } from './slowdown.ts';
 
 const communication = { bytesByCollective: {}, bucketsByCollective: {}, exposedSeconds: 1, reasons: [] };
+const trained = { steps: 100, seconds: 12, dataSeconds: 0 };
 /** Ranks whose steps took 120 ms. */
 const ranksOf = (causes: Record<string, number> | undefined, ...shortest: number[]) =>
   shortest.map((shortestStepSeconds) => ({
-    trained: { steps: 100, seconds: 12 },
+    trained,
     communication: {
       ...communication,
       limits: { shortestStepSeconds, predictedStepSeconds: 0.1, ...(causes && { causes }) },
@@ -30,7 +31,7 @@ describe('slowdownOf', () => {
   });
 
   it('is unknown unless all ranks have said what they computed', () => {
-    assert.equal(slowdownOf([...ranksOf(undefined, 0.1), { communication }]), undefined);
+    assert.equal(slowdownOf([...ranksOf(undefined, 0.1), { trained, communication }]), undefined);
     assert.equal(slowdownOf([]), undefined);
   });
 });

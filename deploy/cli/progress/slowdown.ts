@@ -13,9 +13,7 @@ const fewestSteps = 20;
 /** For the rank that computes longest, since no step can be shorter. Undefined if that is not known, or after a few steps. */
 export function slowdownOf(ranks: readonly Pick<FinalReport, 'trained' | 'communication'>[]): Slowdown | undefined {
   const known = ranks.flatMap(({ trained, communication: { limits } }) =>
-    trained === undefined || trained.steps < fewestSteps || limits === undefined
-      ? []
-      : { ...limits, seconds: trained.seconds / trained.steps },
+    trained.steps < fewestSteps || limits === undefined ? [] : { ...limits, seconds: trained.seconds / trained.steps },
   );
   const [slowest] = known.toSorted((a, b) => b.shortestStepSeconds - a.shortestStepSeconds);
   if (slowest === undefined || known.length < ranks.length) return undefined;

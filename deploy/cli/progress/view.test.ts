@@ -206,6 +206,7 @@ const rank = (number: number, more: Partial<FinalReport> = {}): FinalReport => (
   device: 'cpu',
   precision: 'float32',
   seconds: 40,
+  trained: { steps: 400, seconds: 40, dataSeconds: 0 },
   communication: {
     bytesByCollective: { 'gather-sum': 37_958_451, 'split-sum': 0 },
     bucketsByCollective: { 'gather-sum': 2, 'split-sum': 0 },
@@ -267,7 +268,7 @@ describe('reportLines', () => {
   });
 
   it('counts the time of steps without that of starting, and after a restart only the steps since then', () => {
-    const ranks = [0, 1, 2, 3].map((r) => rank(r, { trained: { steps: 100, seconds: 20 } }));
+    const ranks = [0, 1, 2, 3].map((r) => rank(r, { trained: { steps: 100, seconds: 20, dataSeconds: 0 } }));
     const told = reportLines(result({ ranks })).join('\n');
     assert.match(told, /400 steps of 256 samples, 200 ms a step/);
     assert.match(told, /waiting {5}70\.0 ms a step for gradients of others \(35\.0 % of the time\)/);
@@ -307,14 +308,12 @@ describe('reportLines', () => {
       'mnist failed after 44.3 s: gave up after 10 restarts',
     ]);
   });
-});
 
-describe('a report', () => {
   it('compares steps with the shortest possible, where all ranks know it', () => {
     const limits = { shortestStepSeconds: 0.1, predictedStepSeconds: 0.101 };
     const communication = { ...rank(0).communication, limits };
-    const measured = result({ ranks: [rank(0, { trained: { steps: 100, seconds: 12 }, communication })] });
-    assert.match(reportLines(measured).join('\n'), /slowest rank\n +steps took 1\.20 times/);
+    const ranks = [rank(0, { trained: { steps: 100, seconds: 12, dataSeconds: 0 }, communication })];
+    assert.match(reportLines(result({ ranks })).join('\n'), /slowest rank\n +steps took 1\.20 times/);
   });
 });
 

@@ -12,6 +12,7 @@ describe('final reports in the logs of pods', () => {
     device: 'cpu',
     precision: 'float32',
     seconds: 1,
+    trained: { steps: 1, seconds: 1, dataSeconds: 0 },
     communication: { bytesByCollective: {}, bucketsByCollective: {}, exposedSeconds: 0, reasons: [] },
     memory: { predictedPeakBytes: 1, measuredPeakBytes: 1, stockPeakBytes: 1 },
   });

@@ -15,7 +15,7 @@ const report = () => ({ job: { uid: job.uid, attempt: job.attempt }, step, total
 require('node:http').createServer((request, response) => {
   response.setHeader('content-type', 'application/json');
   response.end(JSON.stringify(report()));
-}).listen(9464, process.env.HAYATE_POD_IP);
+}).listen(JSON.parse(process.env.HAYATE_HOST_PORTS)[9464], process.env.HAYATE_POD_IP);
 if (how === 'hang') process.on('SIGTERM', () => {}); else process.on('SIGTERM', () => process.exit(143));
 const timer = setInterval(() => {
   if (how === 'hang') return;
@@ -32,6 +32,7 @@ const timer = setInterval(() => {
   fs.writeFileSync('reports/' + rank + '.json', JSON.stringify({ rank, worldSize, steps: step, loss: 0.25, 
     validation: { step, metrics: { loss: 0.3, accuracy: 0.98 } },
     weightsDigest: 'd1', engine: 'scripted', device: 'cpu', precision: 'float32', seconds: step * 0.02,
+    trained: { steps: step, seconds: step * 0.02, dataSeconds: 0 },
     communication: { bytesByCollective: { 'gather-sum': 2048 }, bucketsByCollective: { 'gather-sum': 2 },
       exposedSeconds: 0.01, reasons: ['two small tensors: gather-sum'] },
     memory: { predictedPeakBytes: 1024, measuredPeakBytes: 1024, stockPeakBytes: 4096 } }));

@@ -46,7 +46,7 @@ describe('ProcessGuard', () => {
 });
 
 describe('endLeftovers', () => {
-  it('ends what names this hosts file and nothing else that has the same number', async () => {
+  it('ends what names this hosts file and nothing else that has the same number @linux', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'hayate-leftovers-'));
     const ours = endless({ HAYATE_HOSTS_FILE: '/run/a/hosts.json' });
     const other = endless({ HAYATE_HOSTS_FILE: '/run/b/hosts.json' });

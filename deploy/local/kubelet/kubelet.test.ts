@@ -3,12 +3,13 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { publishedPort } from '@hayate/crds/host-ports.ts';
 import type { Container } from '@hayate/operator/kube/core.ts';
-import { claimAddressBlock } from './addresses.ts';
 import { type ConfigurationSource, sourceKey } from './inputs/configuration.ts';
 import { type Kubelet, type PodApi, startKubelet } from './kubelet.ts';
 import type { Pod } from './pod.ts';
 import { logPath, type PodHost, runDirectory } from './pod-process.ts';
+import { PortAllocator } from './port-allocator.ts';
 import type { PodStatus } from './status.ts';
 
 /** The least of an API: pods in memory, deletion with grace, removal by uid. */
@@ -40,6 +41,10 @@ class MemoryPods implements PodApi {
   }
   bind(pod: Pod, nodeName: string) {
     this.get(pod.metadata.uid).spec.nodeName = nodeName;
+    return Promise.resolve();
+  }
+  annotate(pod: Pod, annotations: Record<string, string>) {
+    this.get(pod.metadata.uid).metadata.annotations = annotations;
     return Promise.resolve();
   }
   writeStatus(pod: Pod, status: PodStatus) {
@@ -109,7 +114,7 @@ describe('startKubelet', () => {
       steadyMs: () => performance.now(),
       onProblem: (sentence) => problems.push(sentence),
     };
-    kubelet = await startKubelet(api, await claimAddressBlock(500), host);
+    kubelet = await startKubelet(api, new PortAllocator(process.pid), host);
   });
 
   afterEach(async () => {
@@ -126,6 +131,8 @@ describe('startKubelet', () => {
     const path = logPath(host.directory, api.get(uid));
     return existsSync(path) ? readFileSync(path, 'utf8') : '';
   };
+  const ports = [{ name: 'http', containerPort: 80 }];
+  const addressOf = (uid: string) => `${api.get(uid).status?.podIP}:${publishedPort(api.get(uid), 80)}`;
   const pidOf = (uid: string) => Number(api.get(uid).status?.containerStatuses[0]?.containerID?.slice(10));
 
   it('runs the command of the first container to its end and reports like a kubelet', async () => {
@@ -171,19 +178,19 @@ describe('startKubelet', () => {
     const print = script('console.log(JSON.stringify(process.env))');
     const env = [{ name: 'OWN', value: 'at $(POD_NAME)' }];
     const field = { name: 'POD_NAME', valueFrom: { fieldRef: { fieldPath: 'metadata.name' } } };
-    api.put(pod('a', { command: print, env: [field, ...env] }, { hostname: 'job-w0', subdomain: 'job' }));
-    api.put(pod('b', { command: print }, { hostname: 'job-w1', subdomain: 'job' }));
+    api.put(pod('a', { command: print, ports, env: [field, ...env] }, { hostname: 'job-w0', subdomain: 'job' }));
+    api.put(pod('b', { command: print, ports }, { hostname: 'job-w1', subdomain: 'job' }));
     await until('both ends', () => ended('uid-a') !== undefined && ended('uid-b') !== undefined);
-    const [ipA, ipB] = ['uid-a', 'uid-b'].map((uid) => api.get(uid).status?.podIP);
-    assert.match(ipA ?? '', /^127\.\d+\.\d+\.\d+$/);
-    assert.notEqual(ipA, ipB);
+    const [addressA, addressB] = ['uid-a', 'uid-b'].map(addressOf);
+    assert.match(addressA ?? '', /^127\.0\.0\.1:\d+$/);
+    assert.notEqual(addressA, addressB);
     assert.deepEqual(JSON.parse(readFileSync(host.directory.hostsFile, 'utf8')), {
-      'job-w0.job.default.svc': ipA,
-      'job-w1.job.default.svc': ipB,
+      'job-w0.job.default.svc:80': addressA,
+      'job-w1.job.default.svc:80': addressB,
     });
     const seen = JSON.parse(log('uid-a').replace(/^\S+ stdout F /, '')) as Record<string, string>;
     assert.equal(seen['OWN'], 'at a');
-    assert.equal(seen['HAYATE_POD_IP'], ipA);
+    assert.equal(`${seen['HAYATE_POD_IP']}:${JSON.parse(seen['HAYATE_HOST_PORTS']!)[80]}`, addressA);
     assert.equal(seen['HAYATE_HOSTS_FILE'], host.directory.hostsFile);
     assert.equal(seen['SECRET'], undefined);
     assert.equal(seen['NODE_OPTIONS'], undefined);
@@ -295,7 +302,7 @@ describe('startKubelet', () => {
 
   it('is ready when the probe on its own address answers', async () => {
     const server = `require('http').createServer((q, r) => r.writeHead(q.url === '/readyz' ? 200 : 404).end())
-      .listen(9464, process.env.HAYATE_POD_IP)`;
+      .listen(JSON.parse(process.env.HAYATE_HOST_PORTS)[9464], process.env.HAYATE_POD_IP)`;
     const readinessProbe = { httpGet: { path: '/readyz', port: 'telemetry' }, periodSeconds: 1 };
     api.put(pod('a', { command: script(server), ports: [{ name: 'telemetry', containerPort: 9464 }], readinessProbe }));
     await until('readiness', () => api.get('uid-a').status?.containerStatuses[0]?.ready === true);
@@ -303,8 +310,7 @@ describe('startKubelet', () => {
     assert.equal(api.get('uid-a').status?.conditions.find((c) => c.type === 'Ready')?.status, 'True');
   });
 
-  it('kills a process that was stopped for good, whatever it had begun, and not one that goes on', async function () {
-    if (process.platform !== 'linux') this.skip(); // only Linux tells that a process is stopped
+  it('kills a process that was stopped for good, whatever it had begun, and not one that goes on @linux', async () => {
     for (const name of ['a', 'b']) api.put(pod(name, { command: script('setInterval(() => {}, 1000)') }));
     await until('both', () => ['uid-a', 'uid-b'].every((uid) => pidOf(uid) > 1));
     process.kill(pidOf('uid-a'), 'SIGSTOP');
@@ -360,14 +366,14 @@ describe('startKubelet', () => {
   it('gives a name to the youngest pod of a job, and to none that nobody owns while another has it', async () => {
     const names = { hostname: 'j-w0', subdomain: 'j' };
     const waiting = (made: Pod): Pod => {
-      made.spec = { ...made.spec, ...names, containers: [{ name: 'c', image: 'x', command: script(patient) }] };
+      made.spec = { ...made.spec, ...names, containers: [{ name: 'c', ports, command: script(patient) }] };
       return made;
     };
-    const address = () => JSON.parse(readFileSync(host.directory.hostsFile, 'utf8'))['j-w0.j.default.svc'];
+    const address = () => JSON.parse(readFileSync(host.directory.hostsFile, 'utf8'))['j-w0.j.default.svc:80'];
     const start = async (made: Pod) => {
       api.put(waiting(made));
       await until('the start', () => log(made.metadata.uid).includes('up'));
-      return api.get(made.metadata.uid).status?.podIP;
+      return addressOf(made.metadata.uid);
     };
     const first = await start(owned('a1', 'u1'));
     await start(pod('copy', {}));

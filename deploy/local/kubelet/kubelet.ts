@@ -1,13 +1,13 @@
 import { mkdirSync } from 'node:fs';
-import { controllerOf } from '@hayate/operator/kube/object.ts';
-import type { AddressBlock } from './addresses.ts';
+import { type HostPorts, hostPortAnnotation } from '@hayate/crds/host-ports.ts';
 import { grantGpus } from './gpus.ts';
 import { endLeftovers, ProcessGuard } from './guard.ts';
-import { HostsFile, hostName } from './hosts.ts';
+import { HostsFile } from './hosts.ts';
 import type { ConfigurationSource } from './inputs/configuration.ts';
 import { type PodInputs, readInputs } from './inputs/pod-inputs.ts';
 import { type Pod, podKey } from './pod.ts';
 import { type PodHost, removePodDirectory, startPod, terminationMessage, unwritable } from './pod-process.ts';
+import type { PortAllocator } from './port-allocator.ts';
 import { watchLiveness, watchReadiness, watchStopped } from './probes.ts';
 import type { Ended, RunningChild } from './process.ts';
 import { type PodStatus, podStatus, unscheduledStatus } from './status.ts';
@@ -18,6 +18,7 @@ export interface PodApi {
   /** Reports every pod of every namespace, now and at each change, until stopped. */
   watch(onPod: (pod: Pod) => void, onGone: (pod: Pod) => void): Promise<{ stop(): Promise<void> }>;
   bind(pod: Pod, nodeName: string): Promise<void>;
+  annotate(pod: Pod, annotations: Record<string, string>): Promise<void>;
   writeStatus(pod: Pod, status: PodStatus): Promise<void>;
   /** Values of a ConfigMap or Secret of the pod's namespace; undefined if there is none. */
   readValues(pod: Pod, source: ConfigurationSource): Promise<Readonly<Record<string, string>> | undefined>;
@@ -37,6 +38,8 @@ interface PodRecord {
   pod: Pod;
   gone: boolean;
   process: ProcessState;
+  /** Reserved until the pod is deleted. */
+  hostPorts: Record<number, number>;
   child?: RunningChild;
   status?: PodStatus;
   written: string;
@@ -53,10 +56,10 @@ const longestTimerMs = 2 ** 31 - 1;
 const retryMs = 1000;
 
 /** Runs the pods of one cluster as processes of this machine; see {@link planSync} for what it decides. */
-export async function startKubelet(api: PodApi, addresses: AddressBlock, host: PodHost): Promise<Kubelet> {
+export async function startKubelet(api: PodApi, ports: PortAllocator, host: PodHost): Promise<Kubelet> {
   endLeftovers(host.directory.pids, host.directory.hostsFile);
   mkdirSync(host.directory.logs, { recursive: true });
-  const kubelet = new PodRunner(api, addresses, host);
+  const kubelet = new PodRunner(api, ports, host);
   const watch = await api.watch(
     (pod) => kubelet.observe(pod),
     (pod) => kubelet.lose(pod),
@@ -72,7 +75,7 @@ export async function startKubelet(api: PodApi, addresses: AddressBlock, host: P
 
 class PodRunner {
   readonly #api: PodApi;
-  readonly #addresses: AddressBlock;
+  readonly #ports: PortAllocator;
   readonly #host: PodHost;
   readonly #hosts: HostsFile;
   readonly #guard: ProcessGuard;
@@ -82,9 +85,9 @@ class PodRunner {
   readonly #gpus = new Map<string, readonly string[]>();
   #closing = false;
 
-  constructor(api: PodApi, addresses: AddressBlock, host: PodHost) {
+  constructor(api: PodApi, ports: PortAllocator, host: PodHost) {
     this.#api = api;
-    this.#addresses = addresses;
+    this.#ports = ports;
     this.#host = host;
     this.#hosts = new HostsFile(host.directory.hostsFile);
     this.#guard = new ProcessGuard(host.directory.pids);
@@ -95,6 +98,7 @@ class PodRunner {
       pod,
       gone: false,
       process: { kind: 'none' },
+      hostPorts: {},
       written: '',
       probe: new AbortController(),
       busy: false,
@@ -131,7 +135,7 @@ class PodRunner {
     await Promise.all(ends);
     clearTimeout(kill);
     await this.#guard.close();
-    await this.#addresses.close();
+    this.#ports.close();
   }
 
   /** Syncs one pod at a time. A change during a sync causes another one. */
@@ -193,30 +197,30 @@ class PodRunner {
   }
 
   async #start(record: PodRecord, gpus: readonly string[]): Promise<void> {
-    const { pod } = record;
+    const { pod, hostPorts } = record;
     if (gpus.length > 0) this.#gpus.set(pod.metadata.uid, gpus);
     if ((pod.spec.nodeName ?? '') === '') await this.#api.bind(pod, this.#host.nodeName);
     const needed = await readInputs(pod, (source) => this.#api.readValues(pod, source));
+    if (needed.ok) await this.#publishPorts(record);
     if (record.gone || this.#closing) return;
     if (!needed.ok) {
       record.process = { kind: 'none', missing: needed.message };
       this.#wake(record, retryMs);
       return;
     }
-    const ip = this.#addresses.allocate();
     const startedMs = this.#host.now();
-    const started = await this.#launch(pod, ip, gpus, needed.inputs);
+    const started = await this.#launch(pod, hostPorts, gpus, needed.inputs);
     if ('exitCode' in started) {
-      this.#finish(record, ip, startedMs, started);
+      this.#finish(record, startedMs, started);
       return;
     }
     record.child = started;
-    record.process = { kind: 'running', pid: started.pid, ip, startedMs, ready: false };
+    record.process = { kind: 'running', pid: started.pid, startedMs, ready: false };
     // If close() was called while the process was being started, it did not know this process.
     if (this.#closing) started.signal('SIGKILL');
     void started.ended.then((ended) => {
       this.#guard.remove(started.pid);
-      this.#finish(record, ip, startedMs, { ...ended, problem: record.hung ?? ended.problem });
+      this.#finish(record, startedMs, { ...ended, problem: record.hung ?? ended.problem });
     });
     const kill = (reason: string) => {
       if (record.process.kind !== 'running' || record.process.stopping !== undefined) return;
@@ -226,21 +230,33 @@ class PodRunner {
     void watchStopped(started.pid, record.probe.signal, kill);
     const container = pod.spec.containers[0];
     if (container === undefined) return;
-    void watchLiveness(container, ip, record.probe.signal, kill);
-    void watchReadiness(container, ip, record.probe.signal, (ready) => {
+    void watchLiveness(container, hostPorts, record.probe.signal, kill);
+    void watchReadiness(container, hostPorts, record.probe.signal, (ready) => {
       if (record.process.kind !== 'running') return;
       record.process = { ...record.process, ready };
       this.#poke(record);
     });
   }
 
+  async #publishPorts({ pod, hostPorts }: PodRecord): Promise<void> {
+    for (const { containerPort } of pod.spec.containers[0]?.ports ?? []) {
+      hostPorts[containerPort] ??= await this.#ports.allocate();
+    }
+    const annotations = Object.entries(hostPorts).map(([from, to]) => [hostPortAnnotation(from), String(to)] as const);
+    if (annotations.length > 0) await this.#api.annotate(pod, Object.fromEntries(annotations));
+  }
+
   /** Enters the pod into the hosts file and starts its process. The process ends with the kubelet. If anything fails, returns an ended process. */
-  async #launch(pod: Pod, ip: string, gpus: readonly string[], inputs: PodInputs): Promise<RunningChild | Ended> {
-    const name = hostName(pod);
+  async #launch(
+    pod: Pod,
+    hostPorts: HostPorts,
+    gpus: readonly string[],
+    inputs: PodInputs,
+  ): Promise<RunningChild | Ended> {
     let child: RunningChild | undefined;
     try {
-      if (name !== undefined) this.#hosts.set(name, ip, controllerOf(pod) !== undefined);
-      const started = await startPod(pod, ip, gpus, inputs, this.#host);
+      this.#hosts.add(pod, hostPorts);
+      const started = await startPod(pod, hostPorts, gpus, inputs, this.#host);
       if ('exitCode' in started) return started;
       child = started;
       this.#guard.add(child.pid, podKey(pod));
@@ -252,12 +268,11 @@ class PodRunner {
     }
   }
 
-  #finish(record: PodRecord, ip: string, startedMs: number, ended: Ended): void {
+  #finish(record: PodRecord, startedMs: number, ended: Ended): void {
     record.probe.abort();
     delete record.child;
     record.process = {
       kind: 'ended',
-      ip,
       startedMs,
       finishedMs: this.#host.now(),
       exitCode: ended.exitCode,
@@ -289,13 +304,9 @@ class PodRunner {
 
   #forget(record: PodRecord): void {
     clearTimeout(record.timer);
-    const ip = record.process.kind === 'none' ? undefined : record.process.ip;
-    const name = hostName(record.pod);
-    if (ip !== undefined) {
-      this.#addresses.release(ip);
-      if (name !== undefined) this.#hosts.remove(name, ip);
-    }
+    this.#hosts.remove(record.pod, record.hostPorts);
     removePodDirectory(this.#host.directory, record.pod);
+    for (const port of Object.values(record.hostPorts)) this.#ports.release(port);
     this.#records.delete(record.pod.metadata.uid);
     this.#releaseGpus(record);
   }

@@ -31,6 +31,10 @@ export function podApi(client: KubeClient, random: () => number, onProblem: (sen
       const binding = { apiVersion: 'v1', kind: 'Binding', metadata: { namespace, name, uid }, target };
       return unlessGone(client.bind(podResource, binding));
     },
+    annotate(pod, annotations) {
+      const { namespace, name, uid } = pod.metadata;
+      return unlessGone(client.mergePatch(podResource, namespace, name, { metadata: { uid, annotations } }));
+    },
     writeStatus(pod, status) {
       const { namespace, name, uid } = pod.metadata;
       return unlessGone(client.patchStatus(podResource, namespace, name, { metadata: { uid }, status }));

@@ -1,5 +1,6 @@
 import { lstatSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
+import { type HostPorts } from '@hayate/crds/host-ports.ts';
 import type { Container } from '@hayate/operator/kube/core.ts';
 import { controllerOf } from '@hayate/operator/kube/object.ts';
 import { expand, podEnvironment } from './inputs/environment.ts';
@@ -105,7 +106,7 @@ function link(path: string, target: string): void {
 /** Starts the first container of a pod. If that fails, returns an ended process whose `problem` says what to do. */
 export async function startPod(
   pod: Pod,
-  ip: string,
+  hostPorts: HostPorts,
   gpus: readonly string[],
   { configuration, program }: PodInputs,
   host: PodHost,
@@ -114,7 +115,7 @@ export async function startPod(
   if (container === undefined) return startError('the pod has no container');
   const programFolder = join(host.directory.pods, pod.metadata.uid, 'program');
   const facts = {
-    ip,
+    hostPorts,
     nodeName: host.nodeName,
     hostsFile: host.directory.hostsFile,
     terminationLog: terminationLog(host.directory, pod),

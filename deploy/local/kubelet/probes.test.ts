@@ -26,7 +26,7 @@ describe('watchLiveness', () => {
       startupProbe: { ...probe, failureThreshold: starts },
       livenessProbe: { ...probe, failureThreshold: 2 },
     };
-    return new Promise((resolve) => void watchLiveness(container, '127.0.0.1', over.signal, resolve));
+    return new Promise((resolve) => void watchLiveness(container, {}, over.signal, resolve));
   }
 
   /** Answers from the `first`th request on, and no longer from the `last`th on. */

@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { type HostPorts, localPodIp } from '@hayate/crds/host-ports.ts';
 import type { Container } from '@hayate/operator/kube/core.ts';
 import type { Probe } from './pod.ts';
 
@@ -12,7 +13,7 @@ const unreadyPeriodMs = 500;
  */
 export async function watchReadiness(
   container: Container,
-  ip: string,
+  hostPorts: HostPorts,
   signal: AbortSignal,
   onChange: (ready: boolean) => void,
 ): Promise<void> {
@@ -26,7 +27,7 @@ export async function watchReadiness(
   let failures = 0;
   await pause((probe.initialDelaySeconds ?? 0) * 1000, signal);
   while (!signal.aborted) {
-    const answered = await answers(container, ip, probe);
+    const answered = await answers(container, hostPorts, probe);
     failures = answered ? 0 : failures + 1;
     const next: boolean = answered || (ready && failures < (probe.failureThreshold ?? 3));
     if (next !== ready && !signal.aborted) onChange(next);
@@ -41,7 +42,7 @@ export async function watchReadiness(
  */
 export async function watchLiveness(
   container: Container,
-  ip: string,
+  hostPorts: HostPorts,
   signal: AbortSignal,
   onHung: (reason: string) => void,
 ): Promise<void> {
@@ -52,7 +53,7 @@ export async function watchLiveness(
     let failures = 0;
     await pause((probe.initialDelaySeconds ?? 0) * 1000, signal);
     while (!signal.aborted && failures < threshold) {
-      const answered = await answers(container, ip, probe);
+      const answered = await answers(container, hostPorts, probe);
       if (answered && kind === 'startupProbe') break;
       failures = answered ? 0 : failures + 1;
       if (failures < threshold) await pause((probe.periodSeconds ?? 10) * 1000, signal);
@@ -86,11 +87,16 @@ function isStopped(pid: number): boolean {
   }
 }
 
-async function answers({ ports }: Container, ip: string, { httpGet, timeoutSeconds = 1 }: Probe): Promise<boolean> {
+async function answers(
+  { ports }: Container,
+  hostPorts: HostPorts,
+  { httpGet, timeoutSeconds = 1 }: Probe,
+): Promise<boolean> {
   const port =
     typeof httpGet?.port === 'number' ? httpGet.port : ports?.find((p) => p.name === httpGet?.port)?.containerPort;
+  if (port === undefined) return false;
   try {
-    const response = await fetch(`http://${ip}:${port}${httpGet?.path ?? '/'}`, {
+    const response = await fetch(`http://${localPodIp}:${hostPorts[port] ?? port}${httpGet?.path ?? '/'}`, {
       signal: AbortSignal.timeout(timeoutSeconds * 1000),
       redirect: 'manual',
     });

@@ -84,7 +84,9 @@ export function signalGroup(pid: number, name: 'SIGTERM' | 'SIGKILL'): void {
   try {
     process.kill(-pid, name);
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error;
+    const { code } = error as NodeJS.ErrnoException;
+    // macOS returns EPERM if only zombies are left in the group.
+    if (code !== 'ESRCH' && code !== 'EPERM') throw error;
   }
 }
 

@@ -1,10 +1,8 @@
+import { localPodIp } from '@hayate/crds/host-ports.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { ContainerStatus } from '@hayate/operator/kube/core.ts';
 import type { Pod } from './pod.ts';
 import type { ProcessState } from './sync.ts';
-
-/** Address of the only node, as the pods see it. */
-export const hostAddress = '127.0.0.1';
 
 /** What a kubelet writes into a pod's status subresource. */
 export type PodStatus = Status & Required<Pick<Status, 'conditions' | 'containerStatuses'>>;
@@ -26,7 +24,7 @@ export function podStatus(pod: Pod, process: ProcessState, previous: PodStatus |
     const reason = holds ? {} : { reason: notReady };
     return { type, status, ...reason, lastTransitionTime: old?.lastTransitionTime ?? now };
   };
-  const ip = process.kind === 'none' ? undefined : process.ip;
+  const ip = process.kind === 'none' ? undefined : localPodIp;
   return {
     phase: phaseOf(process),
     conditions: [
@@ -35,7 +33,7 @@ export function podStatus(pod: Pod, process: ProcessState, previous: PodStatus |
       condition('ContainersReady', ready),
       condition('Ready', ready),
     ],
-    hostIP: hostAddress,
+    hostIP: localPodIp,
     ...(ip === undefined ? {} : { podIP: ip, podIPs: [{ ip }] }),
     startTime: process.kind === 'none' ? now : timestamp(process.startedMs),
     qosClass: 'BestEffort',

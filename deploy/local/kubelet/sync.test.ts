@@ -6,7 +6,7 @@ import { type ProcessState, planSync, type RunningProcess } from './sync.ts';
 
 const nowMs = 1_000_000;
 const granted: Grant = { ok: true, gpus: [] };
-const running: RunningProcess = { kind: 'running', pid: 7, ip: '127.64.0.1', startedMs: 0, ready: true };
+const running: RunningProcess = { kind: 'running', pid: 7, startedMs: 0, ready: true };
 const ended: ProcessState = {
   kind: 'ended',
   startedMs: 0,

@@ -8,7 +8,6 @@ export type ProcessState =
   | RunningProcess
   | {
       kind: 'ended';
-      ip?: string;
       startedMs: number;
       finishedMs: number;
       exitCode: number;
@@ -19,7 +18,6 @@ export type ProcessState =
 export interface RunningProcess {
   kind: 'running';
   pid: number;
-  ip: string;
   startedMs: number;
   ready: boolean;
   /** `killAtMs` by the clock of {@link planSync}. */

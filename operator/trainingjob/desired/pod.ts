@@ -113,14 +113,12 @@ function probe(path: string) {
 function configOf(job: Job, index: number, attempt: number, neighbours?: Neighbours): string {
   const { workers, training, communication, memory, checkpoint, limits } = job.spec;
   const { processesPerWorker } = workers;
-  // Workers of older images know {rank} only, and have one process.
-  const place = processesPerWorker === 1 ? '{rank}' : '{worker}';
   return encodeWorkerConfig({
     job: { uid: job.uid, namespace: job.namespace, name: job.name, attempt },
     rank: index * processesPerWorker,
     worldSize: ranksOf(workers),
     processesPerWorker,
-    peers: `${job.name}-w${place}.${job.name}.${job.namespace}.svc:${communication.port}`,
+    peers: `${job.name}-w{worker}.${job.name}.${job.namespace}.svc:${communication.port}`,
     device: acceleratorOf(workers) === '' ? 'cpu' : 'gpu',
     training: { ...training, program: withoutMount(training.program) },
     communication,

@@ -1,4 +1,6 @@
 import { acceleratorOf } from '@hayate/crds/accelerator.ts';
+import { publishedPort } from '@hayate/crds/host-ports.ts';
+import { telemetryPort } from '@hayate/crds/worker-config.ts';
 import { accepted, conditionOf, isTrue, normal, type Wanted, warning } from '../conditions.ts';
 import type { Action, Plan, PlanSettings, ReportSource } from '../decision.ts';
 import { checkpointsKept, withCheckpointVolume } from '../desired/checkpoint-volume.ts';
@@ -99,7 +101,7 @@ function reportSource({ uid }: Job, attempt: number, members: readonly Member[])
   const address = zero?.pod.status?.podIP;
   // Until rank 0 is ready it has not read its checkpoint and would report step 0.
   if (address === undefined || zero?.state.kind !== 'running' || !zero.state.ready) return undefined;
-  return { uid, attempt, address };
+  return { uid, attempt, address, port: publishedPort(zero.pod, telemetryPort) };
 }
 
 function serviceActions(observed: Observed, job: Job): Action[] {

@@ -1,13 +1,14 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:http';
-import { telemetryPort, type WorkerReport } from '@hayate/crds/worker-config.ts';
+import { type AddressInfo } from 'node:net';
+import { type WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../../kube/core.ts';
 import { ManualClock } from '../../kube/testing/manual-clock.ts';
 import { believe, ReportReader } from './progress.ts';
 
 const report: WorkerReport = { job: { uid: 'u', attempt: 2 }, step: 5, totalSteps: 10, engine: 'wasm' };
-const source = { uid: 'u', attempt: 2, address: '127.83.19.7' };
+const source = { uid: 'u', attempt: 2, address: '127.0.0.1', port: 0 };
 
 describe('ReportReader', () => {
   let server: Server | undefined;
@@ -26,8 +27,9 @@ describe('ReportReader', () => {
       requests += 1;
       response.end(request.url === '/status' ? body : '');
     });
-    server.listen(telemetryPort, source.address);
+    server.listen(0, source.address);
     await once(server, 'listening');
+    source.port = (server.address() as AddressInfo).port;
     return () => requests;
   };
 

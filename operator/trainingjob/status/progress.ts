@@ -1,5 +1,5 @@
 import { isIPv6 } from 'node:net';
-import { telemetryPort, type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
+import { type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
 import type { Clock } from '../../kube/clock.ts';
 import type { Pod } from '../../kube/core.ts';
 import { controllerOf } from '../../kube/object.ts';
@@ -89,14 +89,19 @@ export class ReportReader {
 }
 
 function isSame(left: ReportSource | undefined, right: ReportSource | undefined): boolean {
-  return left?.uid === right?.uid && left?.attempt === right?.attempt && left?.address === right?.address;
+  return (
+    left?.uid === right?.uid &&
+    left?.attempt === right?.attempt &&
+    left?.address === right?.address &&
+    left?.port === right?.port
+  );
 }
 
 /** One report, or undefined when nobody answers, or the answer is not a report of this job's attempt. */
 async function readReport(source: ReportSource): Promise<WorkerReport | undefined> {
   const host = isIPv6(source.address) ? `[${source.address}]` : source.address;
   try {
-    const answer = await fetch(`http://${host}:${telemetryPort}/status`, {
+    const answer = await fetch(`http://${host}:${source.port}/status`, {
       signal: AbortSignal.timeout(timeoutMs),
       redirect: 'error',
     });

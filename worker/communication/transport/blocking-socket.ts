@@ -28,7 +28,9 @@ interface DatagramHandle {
 const handleOf = (socket: Socket | Server) => (socket as unknown as { _handle: Partial<StreamHandle> | null })._handle;
 
 /** Whether threads of this runtime can block on a socket, and be woken. */
-export async function canBlock(): Promise<boolean> {
+export async function canBlock(platform = process.platform): Promise<boolean> {
+  // Only Linux resets a TCP connection on connect(AF_UNSPEC). Elsewhere a blocked thread could never be woken.
+  if (platform !== 'linux') return false;
   const server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
   const handle = handleOf(server);

@@ -26,11 +26,8 @@ export async function chooseTransport(setting: TransportSetting, isBlocking = ca
     const reason = setting === 'Tcp' ? 'communication.transport is Tcp' : 'the fastest way between CPUs';
     return { name: 'tcp', reason, connector: new TcpConnector() };
   }
-  const why = `sockets of Node ${process.version} cannot be read by threads`;
+  const why = `sockets of Node ${process.version} on ${process.platform} cannot be read by threads`;
   if (setting === 'Tcp')
-    throw new ExchangeError(
-      'transportMissing',
-      `${why}; set communication.transport to Auto or Grpc, or use another version`,
-    );
+    throw new ExchangeError('transportMissing', `${why}; set communication.transport to Auto or Grpc`);
   return { name: 'grpc', reason: why, connector: new GrpcConnector() };
 }

@@ -46,6 +46,8 @@ export function pump(stream: Duplex): { incoming: SharedArrayBuffer; outgoing: S
   const end = () => {
     incoming.close();
     outgoing.close();
+    // Destroying a gRPC call does not notify the peer.
+    stream.end();
     stream.destroy();
   };
   stream.on('close', end);

@@ -15,7 +15,12 @@ export async function prepareEngine(
   env: Readonly<Record<string, string | undefined>>,
   say: (line: string) => void,
   complain: (line: string) => void,
+  platform = `${process.platform}-${process.arch}`,
 ): Promise<number> {
+  if (platform !== 'linux-x64') {
+    complain(`the native engine requires linux-x64, and this machine is ${platform}; use the default wasm engine here`);
+    return 1;
+  }
   if (what === 'doctor') return (await doctor(env, probeApart, say)) ? 0 : 1;
   try {
     const { root } = await stage(what === 'cpu' ? cpuRelease : gpuRelease, env, say);

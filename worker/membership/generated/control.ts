@@ -85,8 +85,9 @@ export interface Introduction {
   readonly library: string;
   /** With rank 0's invitation all GPUs find each other. Other ranks have none. */
   readonly invitation: Uint8Array;
-  /** Ports of the threads that exchange gradients on the host. */
-  readonly lanePorts: readonly number[];
+  /** Port for the gradient exchange between CPUs, and the number of lanes that the rank offers. Both are 0 on a GPU. */
+  readonly port: number;
+  readonly lanes: number;
 }
 
 /** The introductions of all members, by rank. They fit each other. */
@@ -682,7 +683,7 @@ export const Refusal: MessageFns<Refusal> = {
 };
 
 function createBaseIntroduction(): Introduction {
-  return { device: "", library: "", invitation: new Uint8Array(0), lanePorts: [] };
+  return { device: "", library: "", invitation: new Uint8Array(0), port: 0, lanes: 0 };
 }
 
 export const Introduction: MessageFns<Introduction> = {
@@ -696,12 +697,11 @@ export const Introduction: MessageFns<Introduction> = {
     if (message.invitation.length !== 0) {
       writer.uint32(26).bytes(message.invitation);
     }
-    if (message.lanePorts.length !== 0) {
-      writer.uint32(34).fork();
-      for (const v of message.lanePorts) {
-        writer.uint32(v);
-      }
-      writer.join();
+    if (message.port !== 0) {
+      writer.uint32(32).uint32(message.port);
+    }
+    if (message.lanes !== 0) {
+      writer.uint32(40).uint32(message.lanes);
     }
     return writer;
   },
@@ -744,22 +744,20 @@ export const Introduction: MessageFns<Introduction> = {
             continue;
           }
           case 4: {
-            if (tag === 32) {
-              message.lanePorts.push(reader.uint32());
-
-              continue;
+            if (tag !== 32) {
+              break;
             }
 
-            if (tag === 34) {
-              const end2 = reader.uint32() + reader.pos;
-              while (reader.pos < end2) {
-                message.lanePorts.push(reader.uint32());
-              }
-
-              continue;
+            message.port = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
             }
 
-            break;
+            message.lanes = reader.uint32();
+            continue;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {

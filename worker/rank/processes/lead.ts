@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { telemetryPort, type WorkerConfig, workerReport } from '@hayate/crds/worker-config.ts';
+import { type WorkerConfig, workerReport } from '@hayate/crds/worker-config.ts';
 import type { Logger } from 'pino';
 import { Registry } from 'prom-client';
 import { WorkerError } from '../ending.ts';
@@ -36,7 +36,7 @@ export async function leadRanks({ config, environment, env, log, stopping }: Lea
   if (missing !== undefined) throw new WorkerError({ class: 'engineMissing', reason: 'TooFewGpus', message: missing });
 
   const ranks: RankProcess[] = [];
-  await serveFor(ranks, environment.podIp);
+  await serveFor(ranks, environment);
   const folder = mkdtempSync(path.join(tmpdir(), 'hayate-'));
   log.info(`starting ranks ${first} to ${first + count - 1} of ${config.worldSize}, one process each`);
   for (let process = 0; process < count; process += 1) {
@@ -44,7 +44,6 @@ export async function leadRanks({ config, environment, env, log, stopping }: Lea
     ranks.push(
       new RankProcess({
         rank: first + process,
-        telemetry: telemetryAddress({ ...environment, process }),
         terminationLog,
         env: {
           ...env,
@@ -82,12 +81,11 @@ async function allEnds(ranks: readonly RankProcess[], log: Logger): Promise<Proc
 }
 
 /** Serves the pages of the running ranks: their joint metrics, the status of rank 0, and healthy or ready if all are. */
-async function serveFor(ranks: readonly RankProcess[], host: string): Promise<void> {
+async function serveFor(ranks: readonly RankProcess[], environment: Environment): Promise<void> {
   const askAll = (page: string) => Promise.all(ranks.filter((rank) => rank.isRunning).map((rank) => rank.get(page)));
   const all = async (page: string) => (await askAll(page)).every((answer) => answer !== undefined);
   await serveTelemetry({
-    host,
-    port: telemetryPort,
+    ...telemetryAddress(environment),
     metrics: async () => {
       const texts = await askAll('/metrics');
       return {

@@ -3,14 +3,11 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { type TerminationMessage, terminationMessage } from '@hayate/crds/worker-config.ts';
-import type { Address } from '../../membership/hosts.ts';
 import type { ProcessEnd } from './first-cause.ts';
 
 /** How to start the process of one rank. */
 export interface RankStart {
   rank: number;
-  /** Where it serves /metrics, /status and the probes. */
-  telemetry: Address;
   terminationLog: string;
   env: NodeJS.ProcessEnv;
 }
@@ -22,8 +19,9 @@ const answerMs = 1500;
 export class RankProcess {
   readonly rank: number;
   readonly ended: Promise<ProcessEnd>;
-  readonly #telemetry: Address;
   readonly #kill: (signal: NodeJS.Signals) => void;
+  /** The process sends it over the IPC channel once it listens. */
+  #telemetryPort: number | undefined;
   #isRunning = true;
   #isLeftover = false;
 
@@ -31,12 +29,17 @@ export class RankProcess {
    * Starts the process, which shares this process's output. Its input is a pipe that closes when this process ends, so that it
    * ends too.
    */
-  constructor({ rank, telemetry, terminationLog, env }: RankStart) {
+  constructor({ rank, terminationLog, env }: RankStart) {
     this.rank = rank;
-    this.#telemetry = telemetry;
     const main = fileURLToPath(new URL('../../main.ts', import.meta.url));
-    const child = spawn(process.execPath, [...process.execArgv, main], { env, stdio: ['pipe', 'inherit', 'inherit'] });
-    child.stdin.on('error', () => {});
+    const child = spawn(process.execPath, [...process.execArgv, main], {
+      env,
+      stdio: ['pipe', 'inherit', 'inherit', 'ipc'],
+    });
+    child.stdin?.on('error', () => {});
+    child.on('message', (message) => {
+      if (typeof message === 'number') this.#telemetryPort = message;
+    });
     this.#kill = (signal) => void child.kill(signal);
     this.ended = once(child, 'exit').then(
       ([code, signal]) => this.#end(code as number | null, signal as NodeJS.Signals | null, lastWords(terminationLog)),
@@ -62,9 +65,10 @@ export class RankProcess {
 
   /** Returns the answer to a GET; undefined if it is an error or does not come in time. */
   async get(page: string): Promise<string | undefined> {
-    const { host, port } = this.#telemetry;
+    const port = this.#telemetryPort;
+    if (port === undefined) return undefined;
     try {
-      const response = await fetch(`http://${host}:${port}${page}`, { signal: AbortSignal.timeout(answerMs) });
+      const response = await fetch(`http://127.0.0.1:${port}${page}`, { signal: AbortSignal.timeout(answerMs) });
       const text = await response.text();
       return response.ok ? text : undefined;
     } catch {

@@ -178,7 +178,12 @@ function processMetrics(): Metric[] {
       help: 'Resident memory of the process.',
       registers: [],
       collect() {
-        this.set(process.memoryUsage.rss());
+        try {
+          this.set(process.memoryUsage.rss());
+        } catch {
+          // On Linux, Node reads the RSS from /proc. Without it, the other metrics are still served.
+          this.remove();
+        }
       },
     }),
     new Gauge({

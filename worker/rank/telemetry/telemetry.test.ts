@@ -18,7 +18,7 @@ import { createMetrics } from './metrics.ts';
 import { beginRun, finalReport, stepSeconds, withStep, workerReport } from './report.ts';
 import { writeReport } from './write-report.ts';
 
-const host = '127.0.7.2';
+const host = '127.0.0.1';
 
 function config(): WorkerConfig {
   const document = {

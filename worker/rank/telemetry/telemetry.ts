@@ -66,12 +66,13 @@ export class Telemetry {
 
   /** Opens the port; throws PortInUseError. Resolves to a function that closes it, and whatever else was opened since. */
   async serve(): Promise<() => Promise<void>> {
-    const { close } = await serveTelemetry({
+    const { port, close } = await serveTelemetry({
       ...telemetryAddress(this.#context.environment),
       metrics: this.#metrics.render,
       ready: () => this.#ready,
       status: () => (this.#run.rank === 0 && this.#run.totalSteps > 0 ? workerReport(this.#run) : undefined),
     });
+    if (this.#context.environment.process !== undefined) process.send?.(port);
     return async () => {
       await Promise.all([close(), this.#board?.close()]);
     };

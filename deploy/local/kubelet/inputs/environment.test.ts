@@ -14,7 +14,7 @@ describe('podEnvironment', () => {
     ['Secret/token', { key: 's3' }],
   ]);
   const capacity = { cpu: 8, memory: 2 ** 34 };
-  const process = { ip: '127.0.0.9', nodeName: 'here', hostsFile: '/h', terminationLog: '/t', volume: '/v' };
+  const process = { hostPorts: {}, nodeName: 'here', hostsFile: '/h', terminationLog: '/t', volume: '/v' };
   const facts = { ...process, gpus: [], capacity, configuration };
   const environmentOf = (more: Partial<Container>) =>
     podEnvironment(pod, { ...container, ...more }, facts, {}, '/node');

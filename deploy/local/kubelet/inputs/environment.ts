@@ -1,14 +1,14 @@
 import { delimiter, dirname } from 'node:path';
+import { type HostPorts, hostPortsVariable, localPodIp } from '@hayate/crds/host-ports.ts';
 import { programMount } from '@hayate/crds/program.ts';
 import { parseQuantity } from '@hayate/crds/quantity.ts';
 import type { Container } from '@hayate/operator/kube/core.ts';
 import type { Pod } from '../pod.ts';
-import { hostAddress } from '../status.ts';
 import { type Configuration, sourceKey } from './configuration.ts';
 
 /** What the kubelet adds to a pod's own spec. */
 export interface PodFacts {
-  ip: string;
+  hostPorts: HostPorts;
   nodeName: string;
   hostsFile: string;
   terminationLog: string;
@@ -70,7 +70,8 @@ export function podEnvironment(
   env['HOSTNAME'] = pod.spec.hostname ?? pod.metadata.name;
   containerVariables(pod, container, facts, env);
   if (facts.gpus.length > 0) env['CUDA_VISIBLE_DEVICES'] = facts.gpus.join(',');
-  env['HAYATE_POD_IP'] = facts.ip;
+  env['HAYATE_POD_IP'] = localPodIp;
+  env[hostPortsVariable] = JSON.stringify(facts.hostPorts);
   env['HAYATE_HOSTS_FILE'] = facts.hostsFile;
   env['HAYATE_TERMINATION_LOG'] = facts.terminationLog;
   env['HAYATE_VOLUME'] = facts.volume;
@@ -92,7 +93,7 @@ export function inheritedVariables(host: NodeJS.ProcessEnv): Record<string, stri
 export function containerVariables(
   pod: Pod,
   container: Container,
-  facts: Pick<PodFacts, 'ip' | 'nodeName' | 'capacity' | 'configuration'>,
+  facts: Pick<PodFacts, 'nodeName' | 'capacity' | 'configuration'>,
   env: Record<string, string>,
 ): Record<string, string> {
   for (const { prefix = '', configMapRef, secretRef } of container.envFrom ?? []) {
@@ -170,10 +171,9 @@ function podField(pod: Pod, facts: VariableFacts, fieldPath: string): string | u
       return facts.nodeName;
     case 'status.podIP':
     case 'status.podIPs':
-      return facts.ip;
     case 'status.hostIP':
     case 'status.hostIPs':
-      return hostAddress;
+      return localPodIp;
     case 'spec.serviceAccountName':
       return 'default';
     default:

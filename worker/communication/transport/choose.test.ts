@@ -1,0 +1,17 @@
+import assert from 'node:assert/strict';
+import { canBlock } from './blocking-socket.ts';
+import { chooseTransport } from './choose.ts';
+
+describe('chooseTransport on macOS', () => {
+  const onMacOs = () => canBlock('darwin');
+
+  it('defaults to gRPC', async () => {
+    const { name, connector } = await chooseTransport('Auto', onMacOs);
+    connector.close();
+    assert.equal(name, 'grpc');
+  });
+
+  it('rejects TCP and names the setting', async () => {
+    await assert.rejects(chooseTransport('Tcp', onMacOs), /set communication\.transport to Auto/);
+  });
+});
