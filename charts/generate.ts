@@ -7,7 +7,7 @@ import { stringify } from 'yaml';
 import { fleet } from '../deploy/dashboards/fleet.ts';
 import { job } from '../deploy/dashboards/job.ts';
 import { operator } from '../deploy/dashboards/operator.ts';
-import { policyRules, rightsTable } from './rights.ts';
+import { policyRules, rbacTable } from './rbac.ts';
 import { valuesSchema, valuesYaml } from './values-files.ts';
 
 const root = path.resolve(import.meta.dirname, '..');
@@ -23,11 +23,11 @@ const wanted: Record<string, string> = {
   'crds/trainingjob.yaml': yaml('crds/trainingjob.ts', trainingJobDefinition()),
   'charts/hayate/values.yaml': valuesYaml(),
   'charts/hayate/values.schema.json': `${JSON.stringify(valuesSchema(), null, 2)}\n`,
-  'charts/hayate/generated/definition.yaml': yaml('crds/trainingjob.ts', trainingJobDefinition().spec),
+  'charts/hayate/generated/crd.yaml': yaml('crds/trainingjob.ts', trainingJobDefinition().spec),
   'charts/hayate/generated/rules-jobs.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'jobs')),
   'charts/hayate/generated/rules-lease.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'lease')),
   'charts/hayate/generated/rules-cluster.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'cluster')),
-  'docs/security.md': withSection(readFileSync(path.join(root, 'docs/security.md'), 'utf8'), rightsTable(permissions)),
+  'docs/security.md': withSection(readFileSync(path.join(root, 'docs/security.md'), 'utf8'), rbacTable(permissions)),
 };
 const stale = Object.entries(wanted).filter(([file, text]) => current(file) !== text);
 

@@ -112,7 +112,7 @@ export const values = z.strictObject({
     .enum(['cluster', 'namespace', 'definition'])
     .default('cluster')
     .describe(
-      "What to install. cluster: everything, with an operator for all namespaces; needs a cluster administrator. namespace: only an operator for the release's own namespace; needs no rights outside it, but the definition must be installed. definition: only the definition of TrainingJob and the rights to it; needs a cluster administrator.",
+      "What to install. cluster: everything, with an operator for all namespaces; needs a cluster administrator. namespace: only an operator for the release's own namespace; needs no permissions outside it, but the definition must be installed. definition: only the definition of TrainingJob and the permissions to it; needs a cluster administrator.",
     ),
   crds,
   operator,

@@ -1,26 +1,26 @@
 import { z } from 'zod';
 
 export const transport = z
-  .enum(['Auto', 'Tcp', 'Grpc'])
+  .enum(['Auto', 'TCP', 'GRPC'])
   .default('Auto')
   .describe(
-    'What carries gradients between workers on CPUs. Tcp is several times as fast as Grpc, which is for networks that allow nothing else. Auto: Tcp if the worker can use it. GPUs exchange gradients by NCCL, and accept only Auto.',
+    'What carries gradients between workers on CPUs. TCP is several times as fast as GRPC, which is for networks that allow nothing else. Auto: TCP if the worker can use it. GPUs exchange gradients by NCCL, and accept only Auto.',
   );
 
 /** `communication` of a TrainingJob. */
 export const communication = z
   .object({
     order: z
-      .enum(['Priority', 'Fifo'])
+      .enum(['Priority', 'FIFO'])
       .default('Priority')
       .describe(
-        'Priority: the gradients that the next forward pass needs first are sent first. Fifo: gradients are sent in the order in which they are ready.',
+        'Priority: the gradients that the next forward pass needs first are sent first. FIFO: gradients are sent in the order in which they are ready.',
       ),
     algorithm: z
-      .enum(['Auto', 'GatherSum', 'SplitSum'])
+      .enum(['Auto', 'OneShot', 'TwoShot'])
       .default('Auto')
       .describe(
-        'How gradients are summed. GatherSum: each worker receives all gradients and adds them (all-gather). SplitSum: each worker adds one part, then all exchange the sums (reduce-scatter and all-gather). Auto: the faster way for each size.',
+        'How gradients are summed. OneShot: each worker receives all gradients and adds them (all-gather). TwoShot: each worker adds one part, then all exchange the sums (reduce-scatter and all-gather). Auto: the faster way for each size.',
       ),
     transport,
     port: z

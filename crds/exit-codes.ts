@@ -4,7 +4,7 @@ export const exitCodes = {
   configuration: 2,
   program: 3,
   peerLost: 10,
-  exchangeTimeout: 11,
+  allReduceTimeout: 11,
   outOfMemory: 12,
   memoryPlanInfeasible: 13,
   nonFinite: 14,
@@ -50,7 +50,7 @@ export const permanentClasses: ReadonlySet<FailureClass> = new Set<FailureClass>
  */
 export const causeDistances: Readonly<Record<FailureClass, number>> = {
   peerLost: 3,
-  exchangeTimeout: 2,
+  allReduceTimeout: 2,
   fenced: 2,
   terminated: 1,
   done: 0,
@@ -73,7 +73,7 @@ export const classSentences: Readonly<Record<FailureClass, string>> = {
   configuration: 'the configuration is wrong; correct the manifest and apply it again',
   program: 'the training program failed, and would fail again; correct it',
   peerLost: 'lost a peer; another rank failed first',
-  exchangeTimeout: 'a gradient exchange did not finish in communication.timeoutSeconds',
+  allReduceTimeout: 'a gradient exchange did not finish in communication.timeoutSeconds',
   outOfMemory: 'ran out of device memory; lower globalBatchSize or use more workers',
   memoryPlanInfeasible: 'the memory plan does not fit its budget',
   nonFinite: 'the loss or a gradient became NaN or infinite; lower the learning rate or check the data',

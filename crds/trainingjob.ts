@@ -304,7 +304,7 @@ export const progress = z.object({
   step: z.int(),
   totalSteps: z.int(),
   loss: decimal.optional(),
-  validation: validation.optional().describe('The last metrics of the model on held-out samples.'),
+  validation: validation.optional().describe('The last metrics of the model on validation samples.'),
   best: validation.optional().describe('The metrics of the best model so far.'),
   stoppedEarly: z.string().max(1024).optional().describe('Why the training ended before its last step.'),
   samplesPerSecond: decimal.optional(),

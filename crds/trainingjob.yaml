@@ -328,27 +328,27 @@ spec:
                   properties:
                     order:
                       type: string
-                      description: "Priority: the gradients that the next forward pass needs first are sent first. Fifo: gradients are sent in the order in which they are ready."
+                      description: "Priority: the gradients that the next forward pass needs first are sent first. FIFO: gradients are sent in the order in which they are ready."
                       default: Priority
                       enum:
                         - Priority
-                        - Fifo
+                        - FIFO
                     algorithm:
                       type: string
-                      description: "How gradients are summed. GatherSum: each worker receives all gradients and adds them (all-gather). SplitSum: each worker adds one part, then all exchange the sums (reduce-scatter and all-gather). Auto: the faster way for each size."
+                      description: "How gradients are summed. OneShot: each worker receives all gradients and adds them (all-gather). TwoShot: each worker adds one part, then all exchange the sums (reduce-scatter and all-gather). Auto: the faster way for each size."
                       default: Auto
                       enum:
                         - Auto
-                        - GatherSum
-                        - SplitSum
+                        - OneShot
+                        - TwoShot
                     transport:
                       type: string
-                      description: "What carries gradients between workers on CPUs. Tcp is several times as fast as Grpc, which is for networks that allow nothing else. Auto: Tcp if the worker can use it. GPUs exchange gradients by NCCL, and accept only Auto."
+                      description: "What carries gradients between workers on CPUs. TCP is several times as fast as GRPC, which is for networks that allow nothing else. Auto: TCP if the worker can use it. GPUs exchange gradients by NCCL, and accept only Auto."
                       default: Auto
                       enum:
                         - Auto
-                        - Tcp
-                        - Grpc
+                        - TCP
+                        - GRPC
                     port:
                       type: integer
                       description: Port for control messages (gRPC). Workers on CPUs exchange gradients on the ports after it, one for each process of a worker. GPUs exchange gradients by NCCL, on ports that it chooses.
@@ -623,7 +623,7 @@ spec:
                       maxLength: 32
                     validation:
                       type: object
-                      description: The last metrics of the model on held-out samples.
+                      description: The last metrics of the model on validation samples.
                       required:
                         - step
                         - metrics
@@ -829,7 +829,7 @@ spec:
           type: integer
           jsonPath: .status.progress.step
           description: Training steps done.
-        - name: Of
+        - name: Steps
           type: integer
           jsonPath: .status.progress.totalSteps
           description: Training steps in all.
@@ -853,12 +853,12 @@ spec:
         - name: Validation-Loss
           type: string
           jsonPath: .status.progress.validation.metrics.loss
-          description: Loss on held-out samples.
+          description: Loss on validation samples.
           priority: 1
         - name: Accuracy
           type: string
           jsonPath: .status.progress.validation.metrics.accuracy
-          description: Share of the held-out samples that the model gets right, from 0 to 1.
+          description: Share of the validation samples that the model gets right, from 0 to 1.
           priority: 1
         - name: Message
           type: string

@@ -139,7 +139,7 @@ function crossFieldProblems(config: WorkerConfig): string[] {
   return problems;
 }
 
-/** Metrics of the model on held-out samples after a step. */
+/** Metrics of the model on validation samples after a step. */
 const validation = z.object({
   step: z.int(),
   /** By the name of the metric; `loss` is always there. */

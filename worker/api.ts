@@ -1,4 +1,4 @@
 // Entry point of the `hayate` package: the API of training programs. Nothing inside the worker imports it.
 /// <reference types="node" preserve="true" />
-export { picturesIn } from './data/pictures.ts';
+export { imageFolder } from './data/images.ts';
 export * from './program/define.ts';

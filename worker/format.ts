@@ -28,7 +28,7 @@ export function digits(value: number): string {
   return value.toFixed(2);
 }
 
-/** What was measured on held-out samples, for people: `loss 0.0712, accuracy 97.8 %`. */
+/** What was measured on validation samples, for people: `loss 0.0712, accuracy 97.8 %`. */
 export function formatMetrics(metrics: Readonly<Record<string, number>>): string {
   return Object.entries(metrics)
     .map(([name, value]) => `${name} ${formatMetric(name, value)}`)

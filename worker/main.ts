@@ -4,14 +4,14 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseWorkerConfig } from '@hayate/crds/worker-config.ts';
 import pino from 'pino';
 import { chooseEngine } from './engine/choose-engine.ts';
-import { isStaged } from './engine/install/staged.ts';
-import type { Ending } from './errors/ending.ts';
+import { isInstalled } from './engine/install/installed.ts';
+import type { Termination } from './errors/termination.ts';
 import { programDirectory } from './program/directory.ts';
 import { sourceFiles } from './program/source-files.ts';
-import { endingOf, exitCode, finished, terminationText } from './rank/ending.ts';
 import { readEnvironment } from './rank/environment.ts';
 import { leadRanks } from './rank/processes/lead.ts';
 import { Telemetry } from './rank/telemetry/telemetry.ts';
+import { exitCode, finished, terminationOf, terminationText } from './rank/termination.ts';
 import { work } from './rank/work.ts';
 
 /** Used if the configuration cannot be read, so that problems of the environment are reported with it. */
@@ -20,7 +20,9 @@ const nothingAsked = { device: 'cpu', training: { precision: 'Float32' } } as co
 const environment = readEnvironment(process.env);
 const parsed = parseWorkerConfig(environment.config, environment.process);
 const { device, training } = parsed.ok ? parsed.config : nothingAsked;
-const choice = chooseEngine(environment, { device, precision: training.precision }, (on) => isStaged(process.env, on));
+const choice = chooseEngine(environment, { device, precision: training.precision }, (on) =>
+  isInstalled(process.env, on),
+);
 const rank = parsed.ok ? parsed.config.rank : -1;
 const log = pino(
   { base: parsed.ok ? { rank, attempt: parsed.config.job.attempt } : {}, timestamp: pino.stdTimeFunctions.isoTime },
@@ -32,7 +34,7 @@ const lastSecondsMs = 3000;
 const stopping = new AbortController();
 let telemetry: Telemetry | undefined;
 
-process.on('uncaughtException', (error) => end(endingOf(error)));
+process.on('uncaughtException', (error) => end(terminationOf(error)));
 process.on('SIGTERM', () => {
   if (!stopping.signal.aborted) log.info('was asked to end');
   stopping.abort();
@@ -56,7 +58,7 @@ if (!parsed.ok || !choice.ok) {
   );
 } else if (parsed.config.processesPerWorker > 1 && environment.process === undefined) {
   const leading = { config: parsed.config, environment, env: process.env, log, stopping: stopping.signal };
-  const ended = await leadRanks(leading).catch((error) => end(endingOf(error)));
+  const ended = await leadRanks(leading).catch((error) => end(terminationOf(error)));
   leave(ended.message, ended.exitCode);
 } else {
   const { engine, settings, why } = choice;
@@ -81,15 +83,18 @@ if (!parsed.ok || !choice.ok) {
     stopping: stopping.signal,
   };
   telemetry = new Telemetry(context);
-  const ending = await work(context, telemetry, open).catch(endingOf);
+  const termination = await work(context, telemetry, open).catch(terminationOf);
   await Promise.race([open.disposeAsync().catch(() => {}), sleep(lastSecondsMs)]);
-  end(ending);
+  end(termination);
 }
 
 /** Writes the termination message and exits. Without an argument the worker has succeeded. */
-function end(ending: Ending = finished): never {
-  if (ending !== finished) log.error(ending.message);
-  leave(terminationText(ending, rank, telemetry?.lastReport), ending === finished ? 0 : exitCode(ending));
+function end(termination: Termination = finished): never {
+  if (termination !== finished) log.error(termination.message);
+  leave(
+    terminationText(termination, rank, telemetry?.lastReport),
+    termination === finished ? 0 : exitCode(termination),
+  );
 }
 
 function leave(message: string, code: number): never {

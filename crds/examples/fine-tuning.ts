@@ -41,7 +41,7 @@ export default defineTraining({
     for (let step = startStep; ; step++) yield training((step * worldSize + rank) * batchSize, batchSize);
   },
   validation: {
-    data: ({ parameters: { first } }) => [fiveDigits(first).heldOut(0, 400)],
+    data: ({ parameters: { first } }) => [fiveDigits(first).validationData(0, 400)],
     metrics: ['accuracy'],
   },
 });
@@ -66,6 +66,6 @@ function fiveDigits(first: number) {
     };
   return {
     training: batchesOf(mixed.filter((_, at) => at % 10 > 0)),
-    heldOut: batchesOf(mixed.filter((_, at) => at % 10 === 0)),
+    validationData: batchesOf(mixed.filter((_, at) => at % 10 === 0)),
   };
 }

@@ -1,9 +1,9 @@
-import { defineTraining, picturesIn } from 'hayate';
+import { defineTraining, imageFolder } from 'hayate';
 import { z } from 'zod';
 
 const size = { height: 16, width: 16 };
 
-/** Which way do the stripes go? The pictures of each class are in a folder with its name. */
+/** Which way do the stripes go? The images of each class are in a folder with its name. */
 export default defineTraining({
   parameters: z.object({ folder: z.string().default(`${import.meta.dirname}/stripes`) }),
   model: (tf) =>
@@ -18,6 +18,9 @@ export default defineTraining({
     }),
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: () => ({ kind: 'adam', learningRate: 0.01 }),
-  data: ({ parameters: { folder } }) => picturesIn(`${folder}/training`, size),
-  validation: { data: ({ parameters: { folder } }) => picturesIn(`${folder}/held-out`, size), metrics: ['accuracy'] },
+  data: ({ parameters: { folder } }) => imageFolder(`${folder}/training`, size),
+  validation: {
+    data: ({ parameters: { folder } }) => imageFolder(`${folder}/validation`, size),
+    metrics: ['accuracy'],
+  },
 });

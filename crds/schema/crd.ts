@@ -11,7 +11,7 @@ const columns: PrinterColumn[] = [
     description: 'Workers that are ready, of those wanted.',
   },
   { name: 'Step', type: 'integer', jsonPath: '.status.progress.step', description: 'Training steps done.' },
-  { name: 'Of', type: 'integer', jsonPath: '.status.progress.totalSteps', description: 'Training steps in all.' },
+  { name: 'Steps', type: 'integer', jsonPath: '.status.progress.totalSteps', description: 'Training steps in all.' },
   {
     name: 'Restarts',
     type: 'integer',
@@ -37,14 +37,14 @@ const columns: PrinterColumn[] = [
     name: 'Validation-Loss',
     type: 'string',
     jsonPath: '.status.progress.validation.metrics.loss',
-    description: 'Loss on held-out samples.',
+    description: 'Loss on validation samples.',
     priority: 1,
   },
   {
     name: 'Accuracy',
     type: 'string',
     jsonPath: '.status.progress.validation.metrics.accuracy',
-    description: 'Share of the held-out samples that the model gets right, from 0 to 1.',
+    description: 'Share of the validation samples that the model gets right, from 0 to 1.',
     priority: 1,
   },
   {

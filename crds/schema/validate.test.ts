@@ -84,7 +84,7 @@ describe('validateTrainingJob', () => {
     );
     assert.equal(
       message('spec.communication.order'),
-      'spec.communication.order is "priority"; it must be one of "Priority", "Fifo".',
+      'spec.communication.order is "priority"; it must be one of "Priority", "FIFO".',
     );
     assert.equal(
       problemsOf(bad.find(({ what }) => what === 'TF32 without a GPU')?.manifest)[0]?.message,

@@ -42,7 +42,7 @@ const every = {
     parameters: { a: { b: [1, null, 'x'] } },
     precision: 'TF32',
   },
-  communication: { order: 'Fifo', algorithm: 'SplitSum', transport: 'Auto', port: 65_000, timeoutSeconds: 1 },
+  communication: { order: 'FIFO', algorithm: 'TwoShot', transport: 'Auto', port: 65_000, timeoutSeconds: 1 },
   memory: { recycling: false },
   checkpoint: { everySteps: 1, keep: 1000, directory: '/volume/x', volumeClaimName: 'data.1' },
   failurePolicy: {
@@ -60,7 +60,7 @@ const inConfigMap = (configMap: Fields, module = 'train.ts'): Fields =>
 export const good: readonly Sample[] = [
   { what: 'the least manifest', manifest: least },
   { what: 'every field set', manifest: spec(every) },
-  { what: 'gRPC between CPUs', manifest: spec({ communication: { transport: 'Grpc' } }) },
+  { what: 'gRPC between CPUs', manifest: spec({ communication: { transport: 'GRPC' } }) },
   { what: 'Float32 without a GPU', manifest: spec({ training: { precision: 'Float32' } }) },
   {
     what: 'Float32 on a GPU',
@@ -262,7 +262,7 @@ export const bad: readonly Sample[] = [
   },
   {
     what: 'a transport for GPUs',
-    manifest: spec({ workers: { resourceName: 'nvidia.com/gpu' }, communication: { transport: 'Tcp' } }),
+    manifest: spec({ workers: { resourceName: 'nvidia.com/gpu' }, communication: { transport: 'TCP' } }),
     field: 'spec.communication.transport',
   },
   { what: 'TF32 without a GPU', manifest: spec({ training: { precision: 'TF32' } }), field: 'spec.training.precision' },

@@ -5,18 +5,18 @@ describe('parseRequest', () => {
   const parse = (line: string) => parseRequest(line.split(' '), '/here');
 
   it('reads what is wanted', () => {
-    assert.deepEqual(parse('gpu --arch sm_90,sm_80 --cuda host --pieces 57MiB --out there'), {
+    assert.deepEqual(parse('gpu --arch sm_90,sm_80 --cuda host --chunks 57MiB --out there'), {
       device: 'gpu',
       architectures: [90, 80],
       cuda: 'host',
-      pieceBytes: 57 * 2 ** 20,
+      chunkBytes: 57 * 2 ** 20,
       out: '/here/there',
     });
   });
 
   it('packs everything into one file where nothing is said', () => {
-    const { architectures, cuda, pieceBytes, out } = parse('gpu');
-    assert.deepEqual([architectures, cuda, pieceBytes, out], [[], 'include', undefined, '/here/.hayate/bundle-gpu']);
+    const { architectures, cuda, chunkBytes, out } = parse('gpu');
+    assert.deepEqual([architectures, cuda, chunkBytes, out], [[], 'include', undefined, '/here/.hayate/bundle-gpu']);
   });
 
   it('refuses what makes no sense', () => {
@@ -27,8 +27,8 @@ describe('parseRequest', () => {
       'gpu --arch 90',
       'gpu --arch sm_90,',
       'gpu --cuda maybe',
-      'gpu --pieces 57MB',
-      'gpu --pieces 1KiB',
+      'gpu --chunks 57MB',
+      'gpu --chunks 1KiB',
     ];
     for (const line of wrong) assert.throws(() => parse(line), RangeError, line);
   });

@@ -10,7 +10,7 @@ export interface BundleRequest {
   /** Whether CUDA's libraries are packed, or those of the host are used. */
   cuda: 'include' | 'host';
   /** Most bytes in one file; undefined: there is one file. */
-  pieceBytes: number | undefined;
+  chunkBytes: number | undefined;
   /** Folder of the result. */
   out: string;
 }
@@ -18,11 +18,11 @@ export interface BundleRequest {
 export const usage = `usage: npm run bundle -- cpu | gpu [options]
   --arch sm_90[,sm_80]    of a GPU bundle: keep programs for these GPUs alone (default: for all)
   --cuda include|host     of a GPU bundle: pack CUDA's libraries, or use the host's (default: include)
-  --pieces 57MiB          split the archive into files of at most this size
+  --chunks 57MiB          split the archive into files of at most this size
   --out DIR               where it goes (default: .hayate/bundle-cpu, .hayate/bundle-gpu)`;
 
 const units: Readonly<Record<string, number>> = { '': 1, KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30 };
-const leastPieceBytes = 2 ** 20;
+const minChunkBytes = 2 ** 20;
 
 /** Reads the command line. Throws RangeError, or Node's ERR_PARSE_ARGS error, for wrong arguments. */
 export function parseRequest(argv: readonly string[], workingDirectory: string): BundleRequest {
@@ -32,7 +32,7 @@ export function parseRequest(argv: readonly string[], workingDirectory: string):
     options: {
       arch: { type: 'string' },
       cuda: { type: 'string' },
-      pieces: { type: 'string' },
+      chunks: { type: 'string' },
       out: { type: 'string' },
     },
   });
@@ -45,7 +45,7 @@ export function parseRequest(argv: readonly string[], workingDirectory: string):
     device,
     architectures: values.arch === undefined ? [] : values.arch.split(',').map(architectureOf),
     cuda: cudaChoice(values.cuda ?? 'include'),
-    pieceBytes: values.pieces === undefined ? undefined : pieceSize(values.pieces),
+    chunkBytes: values.chunks === undefined ? undefined : chunkSize(values.chunks),
     out: path.resolve(workingDirectory, values.out ?? path.join('.hayate', `bundle-${device}`)),
   };
 }
@@ -61,9 +61,9 @@ function cudaChoice(text: string): BundleRequest['cuda'] {
   throw new RangeError(`--cuda ${text}: include or host is needed`);
 }
 
-function pieceSize(text: string): number {
+function chunkSize(text: string): number {
   const [, number, unit = ''] = /^(\d+)(KiB|MiB|GiB)?$/.exec(text) ?? [];
   const bytes = Number(number) * (units[unit] as number);
-  if (bytes >= leastPieceBytes) return bytes;
-  throw new RangeError(`--pieces ${text}: a size from 1MiB up, like 57MiB, is needed`);
+  if (bytes >= minChunkBytes) return bytes;
+  throw new RangeError(`--chunks ${text}: a size from 1MiB up, like 57MiB, is needed`);
 }

@@ -8,7 +8,7 @@ import type { BundleRequest } from './arguments.ts';
 import { makeBundle } from './make-bundle.ts';
 import type { BundlePlan } from './plan.ts';
 
-describe('a bundle', () => {
+describe('a bundle @e2e', () => {
   let root: string;
   let plan: BundlePlan;
   let request: BundleRequest;
@@ -45,19 +45,19 @@ describe('a bundle', () => {
       files: [[at('main.ts'), 'app/worker/main.ts']],
       links: [['app/node_modules/@hayate/worker', '../../worker']],
     };
-    request = { device: 'gpu', architectures: [90], cuda: 'include', pieceBytes: 1 << 20, out: at('out') };
+    request = { device: 'gpu', architectures: [90], cuda: 'include', chunkBytes: 1 << 20, out: at('out') };
   });
   afterEach(() => rmSync(root, { recursive: true }));
 
-  it('comes in pieces that unpack to the same bytes, links and commands, from several folders', async () => {
-    const pieces = await make();
-    assert.ok(pieces.length >= 3 && pieces.every(({ bytes }) => bytes <= 1 << 20));
+  it('comes in chunks that unpack to the same bytes, links and commands, from several folders', async () => {
+    const chunks = await make();
+    assert.ok(chunks.length >= 3 && chunks.every(({ bytes }) => bytes <= 1 << 20));
     assert.deepEqual(
       readdirSync(root).filter((name) => name.endsWith('.partial')),
       [],
     );
     mkdirSync(at('elsewhere'));
-    const first = pieces[0] as { name: string };
+    const first = chunks[0] as { name: string };
     writeFileSync(at('elsewhere', first.name), readFileSync(at('out', first.name)));
     rmSync(at('out', first.name));
     assert.match(unpack([at('new')]).stderr, /hayate-gpu-sm_90\.tar\.00 is missing; put it beside/);
@@ -69,7 +69,7 @@ describe('a bundle', () => {
   });
 
   it("looks for the host's CUDA where it was linked", async () => {
-    request = { ...request, cuda: 'host', pieceBytes: undefined };
+    request = { ...request, cuda: 'host', chunkBytes: undefined };
     await make();
     unpack([at('new')]);
     const { stdout } = spawnSync(at('new', 'hayate'), ['doctor'], {
@@ -92,9 +92,9 @@ describe('a bundle', () => {
     assert.match(unpack([at('other')], { PATH: at('bin') }).stderr, /^xz is missing, and python3 too/);
   });
 
-  it('names the piece that is damaged and leaves nothing', async () => {
-    const pieces = await make();
-    const { name } = pieces[1] as { name: string };
+  it('names the chunk that is damaged and leaves nothing', async () => {
+    const chunks = await make();
+    const { name } = chunks[1] as { name: string };
     const bytes = readFileSync(at('out', name));
     bytes[1000]! ^= 1;
     writeFileSync(at('out', name), bytes);

@@ -6,9 +6,9 @@ import path from 'node:path';
 import { formatBytes } from '../../worker/format.ts';
 import type { BundleRequest } from './arguments.ts';
 import { BundleError } from './bundle-error.ts';
+import { type Chunk, writeChunks } from './chunks.ts';
 import { compressed } from './compress.ts';
 import { launcherScript } from './launcher.ts';
-import { type Piece, writePieces } from './pieces.ts';
 import type { BundlePlan } from './plan.ts';
 import { packBinary } from './prepare.ts';
 import { runShell } from './shell.ts';
@@ -30,7 +30,7 @@ export async function makeBundle(
   request: BundleRequest,
   facts: BundleFacts,
   say: (line: string) => void,
-): Promise<Piece[]> {
+): Promise<Chunk[]> {
   const partial = `${request.out}.partial`;
   const folders = { work: path.join(partial, 'work'), cache: facts.cache };
   const packed = path.join(partial, 'archive', packedFolder);
@@ -52,15 +52,15 @@ export async function makeBundle(
     members.push(`${member} ${binary.target}\n`);
   }
   writeFileSync(path.join(packed, memberList), members.join(''));
-  const pieces = await archive(path.join(partial, 'archive'), result, archiveName(request), request.pieceBytes);
-  const packedBytes = pieces.reduce((sum, piece) => sum + piece.bytes, 0);
-  const script = unpackScript({ pieces, bytes: bytes + packedBytes, glibc: facts.glibc });
+  const chunks = await archive(path.join(partial, 'archive'), result, archiveName(request), request.chunkBytes);
+  const packedBytes = chunks.reduce((sum, chunk) => sum + chunk.bytes, 0);
+  const script = unpackScript({ chunks, bytes: bytes + packedBytes, glibc: facts.glibc });
   writeFileSync(path.join(result, 'unpack.sh'), script, { mode: 0o755 });
   await rm(request.out, { recursive: true, force: true });
   await rename(result, request.out);
   await rm(partial, { recursive: true });
-  say(`${formatBytes(packedBytes)} in ${pieces.length} file(s), ${formatBytes(bytes)} unpacked, glibc ${facts.glibc}`);
-  return pieces;
+  say(`${formatBytes(packedBytes)} in ${chunks.length} file(s), ${formatBytes(bytes)} unpacked, glibc ${facts.glibc}`);
+  return chunks;
 }
 
 function archiveName({ device, architectures }: BundleRequest): string {
@@ -100,13 +100,13 @@ async function packFiles(
   return bytes;
 }
 
-async function archive(folder: string, into: string, name: string, pieceBytes: number | undefined): Promise<Piece[]> {
+async function archive(folder: string, into: string, name: string, chunkBytes: number | undefined): Promise<Chunk[]> {
   const tar = spawn('tar', ['--mtime=@0', '--owner=0', '--group=0', '--sort=name', '-cf', '-', '-C', folder, '.'], {
     stdio: ['ignore', 'pipe', 'inherit'],
   });
   const ended = once(tar, 'close');
-  const pieces = await writePieces(tar.stdout, into, name, pieceBytes);
+  const chunks = await writeChunks(tar.stdout, into, name, chunkBytes);
   const [code] = await ended;
   if (code !== 0) throw new BundleError([`tar ended with ${code}; is the disk full?`]);
-  return pieces;
+  return chunks;
 }

@@ -19,7 +19,7 @@ describe('what a bundle holds of this checkout', () => {
       'train/train-rank-resident.ts',
       'programs/vgg.ts',
     ];
-    const threads = ['worker/rank/compute/thread.ts', 'worker/communication/lane-thread.ts'];
+    const threads = ['worker/rank/compute/thread.ts', 'worker/communication/comm-thread.ts'];
     for (const file of [...bench.map((name) => `test/bench/${name}`), ...threads]) assert.ok(files.has(file), file);
   });
 });

@@ -1,7 +1,7 @@
 import path from 'node:path';
 import type { CachePaths } from '../../worker/engine/install/cache.ts';
+import { cudaLibraryFolder, linkedBesideLibrary } from '../../worker/engine/install/cuda/install.ts';
 import { ncclLibrary } from '../../worker/engine/install/cuda/nccl.ts';
-import { cudaLibraryFolder, linkedBesideLibrary } from '../../worker/engine/install/cuda/stage.ts';
 import { cudaWheels } from '../../worker/engine/install/cuda/wheels.ts';
 import type { BundleRequest } from './arguments.ts';
 

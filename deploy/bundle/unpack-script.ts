@@ -1,7 +1,7 @@
-import type { Piece } from './pieces.ts';
+import type { Chunk } from './chunks.ts';
 
 export interface UnpackFacts {
-  pieces: readonly Piece[];
+  chunks: readonly Chunk[];
   /** Disk space for the archive and for what it unpacks to. */
   bytes: number;
   /** Oldest glibc that everything in it runs with. */
@@ -14,12 +14,12 @@ export const memberList = 'members';
 export const filesMember = 'files.tar.xz';
 
 /**
- * The script beside the pieces of the archive. It joins them, checks their digests and unpacks them. The folder appears
+ * The script beside the chunks of the archive. It joins them, checks their digests and unpacks them. The folder appears
  * only if everything has succeeded. Needs a POSIX shell, tar, sha256sum, and xz or python3.
  */
-export function unpackScript({ pieces, bytes, glibc }: UnpackFacts): string {
+export function unpackScript({ chunks, bytes, glibc }: UnpackFacts): string {
   return `#!/bin/sh
-# usage: sh unpack.sh TARGET [FOLDER...]   TARGET: a new folder; pieces are searched beside this script and in FOLDERs
+# usage: sh unpack.sh TARGET [FOLDER...]   TARGET: a new folder; chunks are searched beside this script and in FOLDERs
 set -eu
 fail() { echo "$1" >&2; exit 1; }
 [ $# -ge 1 ] || fail "usage: sh unpack.sh TARGET [FOLDER...]"
@@ -53,15 +53,15 @@ trap 'exit 1' HUP INT TERM
 free=$(df -Pk -- "$partial" | awk 'NR == 2 { print $4 }')
 [ "$free" -ge ${Math.ceil(bytes / 1024)} ] || fail "Unpacking needs ${Math.ceil(bytes / 2 ** 20)} MiB of disk and $((free / 1024)) MiB are free; make room."
 
-list=$partial/pieces
-while read -r digest piece; do
+list=$partial/chunks
+while read -r digest chunk; do
   for folder; do
-    [ ! -f "$folder/$piece" ] || break
+    [ ! -f "$folder/$chunk" ] || break
   done
-  [ -f "$folder/$piece" ] || fail "$piece is missing; put it beside this script, or name its folder."
-  echo "$digest  $folder/$piece" >>"$list"
+  [ -f "$folder/$chunk" ] || fail "$chunk is missing; put it beside this script, or name its folder."
+  echo "$digest  $folder/$chunk" >>"$list"
 done <<'EOF'
-${pieces.map(({ sha256, name }) => `${sha256} ${name}`).join('\n')}
+${chunks.map(({ sha256, name }) => `${sha256} ${name}`).join('\n')}
 EOF
 sha256sum -c "$list" >"$partial/digests" 2>/dev/null ||
   fail "$(grep -v ': OK$' "$partial/digests" | cut -d: -f1 | tr '\\n' ' ')is damaged; carry it here again."

@@ -17,7 +17,7 @@ interface Run {
   err: string;
 }
 
-describe('hayate', () => {
+describe('hayate @integration', () => {
   let directory: string;
   beforeEach(() => {
     directory = realpathSync(mkdtempSync(join(tmpdir(), 'hayate-cli-')));

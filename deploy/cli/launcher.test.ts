@@ -17,7 +17,7 @@ const oldNode = `data:text/javascript,Object.defineProperty(process,'versions',{
 /** What ends with its launcher looks for it twice a second. */
 const longerThanNoticingMs = 2000;
 
-describe('a command whose launcher ends', () => {
+describe('a command whose launcher ends @e2e', () => {
   let directory: string;
   let job: string;
   let started: ChildProcess | undefined;

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 const logModules = `import { registerHooks } from 'node:module';
 registerHooks({ load: (url, context, next) => (console.log(url), next(url, context)) });`;
 
-describe('hayate help', () => {
+describe('hayate help @integration', () => {
   it('loads neither TensorFlow.js nor the Kubernetes client', () => {
     const hook = `--import=data:text/javascript,${encodeURIComponent(logModules)}`;
     const args = [hook, join(import.meta.dirname, 'main.ts'), 'help'];

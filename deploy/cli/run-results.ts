@@ -15,7 +15,7 @@ export function readReports(directory: string, jobUid: string): FinalReport[] {
   return reports.sort((a, b) => a.rank - b.rank);
 }
 
-/** Longest piece of a log's line that is printed; the file has it whole. */
+/** Longest chunk of a log's line that is printed; the file has it whole. */
 const shownCharacters = 400;
 
 /** The last lines of a pod's log and where the rest is. */

@@ -47,7 +47,7 @@ function progress() {
     numbers({
       title: 'Done',
       description:
-        'Share of the steps that are done. Up to 15 s old. A job that has succeeded with less has stopped early, since the loss on held-out samples fell no more.',
+        'Share of the steps that are done. Up to 15 s old. A job that has succeeded with less has stopped early, since the loss on validation samples fell no more.',
       queries: { done: `max(hayate_job_step{${chosen}} / hayate_job_steps)` },
       unit: 'percentunit',
       decimals: 0,
@@ -84,7 +84,7 @@ function progress() {
     numbers({
       title: 'Accuracy',
       description:
-        'Share of the held-out samples that the network gets right, if the program has `validation` with the metric `accuracy`.',
+        'Share of the validation samples that the network gets right, if the program has `validation` with the metric `accuracy`.',
       queries: { accuracy: `max(hayate_job_validation{${chosen}, metric="accuracy"})` },
       unit: 'percentunit',
       decimals: 1,
@@ -134,7 +134,7 @@ function speed() {
     lines({
       title: 'Loss',
       description:
-        'Of training, mean over all workers, and of held-out samples. Both should fall, quickly at first. If they rise or jump, lower the learning rate. If only that of held-out samples rises, the network learns its training data by heart: stop there, or find more data.',
+        'Of training, mean over all workers, and of validation samples. Both should fall, quickly at first. If they rise or jump, lower the learning rate. If only that of validation samples rises, the network learns its training data by heart: stop there, or find more data.',
       queries: {
         training: `max(hayate_loss{${chosen}})`,
         validation: `max(hayate_job_validation{${chosen}, metric="loss"})`,
@@ -156,7 +156,7 @@ function resources() {
     lines({
       title: 'Gradients sent, by collective',
       description:
-        'Bytes per second that all workers send. `gather-sum` and `recursive-doubling` carry small tensors, `split-sum` large ones. If the total comes close to the bandwidth of the network, use fewer workers with larger batches.',
+        'Bytes per second that all workers send. `one-shot` and `recursive-doubling` carry small tensors, `two-shot` large ones. If the total comes close to the bandwidth of the network, use fewer workers with larger batches.',
       queries: {
         '{{collective}}': `sum by (collective) (rate(hayate_communication_bytes_total{${chosen}}[$__rate_interval]))`,
       },

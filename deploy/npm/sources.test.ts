@@ -29,7 +29,7 @@ describe('A source file in the package', () => {
   });
 
   it('keeps the names of files that are not ours', () => {
-    for (const text of [`const module = './train.ts';`, `const endings = ['.ts', '.js'];`, `import 'mine.ts';`]) {
+    for (const text of [`const module = './train.ts';`, `const extensions = ['.ts', '.js'];`, `import 'mine.ts';`]) {
       assert.equal(packed(text).text, text);
     }
   });

@@ -60,7 +60,7 @@ export interface ClientOptions {
   requestTimeoutMs?: number;
 }
 
-const usualTimeoutMs = 30_000;
+const defaultTimeoutMs = 30_000;
 const credentialsFreshMs = 30_000;
 const triesOfIdempotentRequests = 3;
 
@@ -163,9 +163,9 @@ export class KubeClient {
   /** The last lines of a container's log. */
   async podLog(namespace: string, name: string, container: string, tailLines: number): Promise<string> {
     const query = { container, tailLines: String(tailLines) };
-    const signal = AbortSignal.timeout(usualTimeoutMs);
+    const signal = AbortSignal.timeout(defaultTimeoutMs);
     const path = pathOf(podResource, namespace, name, 'log');
-    const answer = await this.#send('GET', path, { query, signal, bodyTimeoutMs: usualTimeoutMs });
+    const answer = await this.#send('GET', path, { query, signal, bodyTimeoutMs: defaultTimeoutMs });
     return answer.body.text();
   }
 
@@ -216,7 +216,7 @@ export class KubeClient {
     content: { query?: Query; body?: object; contentType?: string; signal?: AbortSignal | undefined } = {},
   ): Promise<unknown> {
     const tries = method === 'GET' || method === 'DELETE' ? triesOfIdempotentRequests : 1;
-    const { requestTimeoutMs = usualTimeoutMs } = this.#options;
+    const { requestTimeoutMs = defaultTimeoutMs } = this.#options;
     for (let attempt = 1; ; attempt++) {
       try {
         const timeout = AbortSignal.timeout(Math.min(requestTimeoutMs, this.#allowedMs(method, path)));
@@ -264,7 +264,7 @@ export class KubeClient {
         },
         body: options.body === undefined ? null : JSON.stringify(options.body),
         signal: options.signal,
-        headersTimeout: usualTimeoutMs,
+        headersTimeout: defaultTimeoutMs,
         bodyTimeout: options.bodyTimeoutMs,
       });
       this.#options.onRequest?.(method, answer.statusCode);

@@ -94,7 +94,7 @@ export const jobMetrics: readonly JobMetric[] = [
   },
   {
     name: 'hayate_job_validation',
-    help: 'What held-out samples said of the model last, by metric: loss, accuracy from 0 to 1, and others.',
+    help: 'What validation samples said of the model last, by metric: loss, accuracy from 0 to 1, and others.',
     labels: ['metric'],
     read: ({ status }) =>
       Object.entries(status.progress?.validation?.metrics ?? {}).flatMap(([metric, value]) =>

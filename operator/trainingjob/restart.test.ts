@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import * as fc from 'fast-check';
-import { delaySeconds, type Ending, firstCause, judge } from './restart.ts';
+import { delaySeconds, firstCause, judge, type Termination } from './restart.ts';
 import { SimulatedWorld, specOf } from './testing/simulated-world.ts';
 
-const ending = (rank: number, kind: Ending['class'], timeMs = 0): Ending => ({
+const termination = (rank: number, kind: Termination['class'], timeMs = 0): Termination => ({
   class: kind,
   rank,
   pod: `vgg-w${rank}-a1`,
@@ -15,37 +15,49 @@ const ending = (rank: number, kind: Ending['class'], timeMs = 0): Ending => ({
 const policy = trainingJobSpec.parse(specOf()).failurePolicy;
 
 describe('firstCause', () => {
-  const rankOf = (endings: [Ending, ...Ending[]]) => {
-    const cause = firstCause(endings, 0, 0);
-    return cause.kind === 'known' ? cause.ending.rank : cause;
+  const rankOf = (terminations: [Termination, ...Termination[]]) => {
+    const cause = firstCause(terminations, 0, 0);
+    return cause.kind === 'known' ? cause.termination.rank : cause;
   };
 
   it('takes the earliest by finish time, in whatever order they were seen', () => {
-    assert.equal(rankOf([ending(0, 'killed', 2000), ending(1, 'program', 1000), ending(2, 'killed', 3000)]), 1);
+    assert.equal(
+      rankOf([termination(0, 'killed', 2000), termination(1, 'program', 1000), termination(2, 'killed', 3000)]),
+      1,
+    );
   });
 
   it('never takes a lost peer while somebody has a reason of its own, even a later one', () => {
-    assert.equal(rankOf([ending(0, 'peerLost', 0), ending(1, 'peerLost', 0), ending(2, 'killed', 2000)]), 2);
-    assert.equal(rankOf([ending(0, 'peerLost', 0), ending(3, 'podDeleted', 5000)]), 3);
-    assert.equal(rankOf([ending(0, 'exchangeTimeout', 0), ending(1, 'program', 500)]), 1);
+    assert.equal(
+      rankOf([termination(0, 'peerLost', 0), termination(1, 'peerLost', 0), termination(2, 'killed', 2000)]),
+      2,
+    );
+    assert.equal(rankOf([termination(0, 'peerLost', 0), termination(3, 'podDeleted', 5000)]), 3);
+    assert.equal(rankOf([termination(0, 'allReduceTimeout', 0), termination(1, 'program', 500)]), 1);
   });
 
   it('waits for the culprit when only lost peers are known and somebody is still to end', () => {
-    assert.deepEqual(firstCause([ending(0, 'peerLost')], 1, 2000), { kind: 'wait', delayMs: 2000 });
-    assert.equal(firstCause([ending(0, 'peerLost')], 1, 0).kind, 'known');
-    assert.equal(firstCause([ending(0, 'peerLost')], 0, 2000).kind, 'known');
+    assert.deepEqual(firstCause([termination(0, 'peerLost')], 1, 2000), { kind: 'wait', delayMs: 2000 });
+    assert.equal(firstCause([termination(0, 'peerLost')], 1, 0).kind, 'known');
+    assert.equal(firstCause([termination(0, 'peerLost')], 0, 2000).kind, 'known');
   });
 
   it('does not depend on the order of what it is given', () => {
-    const kinds = fc.constantFrom<Ending['class']>('peerLost', 'killed', 'program', 'podDeleted', 'exchangeTimeout');
+    const kinds = fc.constantFrom<Termination['class']>(
+      'peerLost',
+      'killed',
+      'program',
+      'podDeleted',
+      'allReduceTimeout',
+    );
     const some = fc.array(fc.tuple(kinds, fc.nat(3)), { minLength: 1, maxLength: 6 });
     fc.assert(
       fc.property(some, fc.infiniteStream(fc.nat()), (list, order) => {
-        const endings = list.map(([kind, time], rank) => ending(rank, kind, time * 1000));
-        const shuffled = endings.map((e) => ({ e, at: order.next().value as number })).sort((a, b) => a.at - b.at);
+        const terminations = list.map(([kind, time], rank) => termination(rank, kind, time * 1000));
+        const shuffled = terminations.map((e) => ({ e, at: order.next().value as number })).sort((a, b) => a.at - b.at);
         assert.deepEqual(
-          firstCause(shuffled.map(({ e }) => e) as [Ending, ...Ending[]], 0, 0),
-          firstCause(endings as [Ending, ...Ending[]], 0, 0),
+          firstCause(shuffled.map(({ e }) => e) as [Termination, ...Termination[]], 0, 0),
+          firstCause(terminations as [Termination, ...Termination[]], 0, 0),
         );
       }),
     );
@@ -55,7 +67,7 @@ describe('firstCause', () => {
 describe('judge', () => {
   it('fails at once where a restart would fail the same way', () => {
     for (const kind of ['configuration', 'program', 'nonFinite', 'engineMissing', 'memoryPlanInfeasible'] as const) {
-      assert.equal(judge(ending(0, kind), 1, [], 0, policy).kind, 'fail', kind);
+      assert.equal(judge(termination(0, kind), 1, [], 0, policy).kind, 'fail', kind);
     }
   });
 
@@ -70,14 +82,14 @@ describe('judge', () => {
       'unknown',
     ] as const;
     for (const kind of passing) {
-      assert.equal(judge(ending(0, kind), 1, [], 9, policy).kind, 'restart', kind);
-      assert.equal(judge(ending(0, kind), 1, [], 10, policy).kind, 'fail', kind);
+      assert.equal(judge(termination(0, kind), 1, [], 9, policy).kind, 'restart', kind);
+      assert.equal(judge(termination(0, kind), 1, [], 10, policy).kind, 'fail', kind);
     }
   });
 
   it('keeps the newest ten failures, newest first, each within its bounds', () => {
     let failures: ReturnType<typeof judge>['failures'] = [];
-    const long = { ...ending(0, 'killed'), message: 'x'.repeat(5000) };
+    const long = { ...termination(0, 'killed'), message: 'x'.repeat(5000) };
     for (let attempt = 1; attempt <= 12; attempt++) failures = judge(long, attempt, failures, 0, policy).failures;
     assert.equal(failures.length, 10);
     assert.equal(failures[0]?.attempt, 12);

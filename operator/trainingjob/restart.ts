@@ -16,13 +16,20 @@ import {
 } from '@hayate/crds/worker-config.ts';
 import type { Container, ContainerStatus, Pod, Terminated } from '../kube/core.ts';
 import { withAdvice } from './advice.ts';
-import { usualWorkerName } from './desired/pod.ts';
+import { defaultWorkerName } from './desired/pod.ts';
 
 /** Why a worker ended: by its exit code, or what the operator saw happen to its pod. */
-type CauseClass = FailureClass | 'podDeleted' | 'podFailed' | 'podRefused' | 'evicted' | 'endUnseen' | 'startupTimeout';
+type CauseClass =
+  | FailureClass
+  | 'podDeleted'
+  | 'podFailed'
+  | 'podRefused'
+  | 'evicted'
+  | 'exitCodeUnknown'
+  | 'startupTimeout';
 
 /** A worker that will not finish its work. */
-export interface Ending {
+export interface Termination {
   class: CauseClass;
   rank: number;
   pod: string;
@@ -38,7 +45,7 @@ export type WorkerState =
   | { kind: 'waiting'; problem: string | undefined }
   | { kind: 'running'; ready: boolean }
   | { kind: 'succeeded' }
-  | { kind: 'failed'; ending: Ending };
+  | { kind: 'failed'; termination: Termination };
 
 /** True for a worker that trains or has finished. */
 export function isUp(state: WorkerState): boolean {
@@ -73,7 +80,7 @@ function labelNumber(pod: Pod, label: string): number {
 function workerContainer({ spec }: Pod): Container | undefined {
   return (
     spec.containers.find(({ env }) => env?.some((variable) => variable.name === configVariable)) ??
-    spec.containers.find(({ name }) => name === usualWorkerName) ??
+    spec.containers.find(({ name }) => name === defaultWorkerName) ??
     spec.containers[0]
   );
 }
@@ -94,22 +101,22 @@ export function workerState(pod: Pod, nowMs: number): WorkerState {
   const terminated = status?.state?.terminated;
   if (terminated !== undefined) {
     if (terminated.exitCode === 0) return { kind: 'succeeded' };
-    return { kind: 'failed', ending: orEvicted(pod, endingOf(pod, terminated, nowMs)) };
+    return { kind: 'failed', termination: orEvicted(pod, terminationOf(pod, terminated, nowMs)) };
   }
   if (pod.status?.phase === 'Succeeded') return { kind: 'succeeded' };
   if (pod.status?.phase === 'Failed') {
     const reason = pod.status.reason ?? 'PodFailed';
     const message = pod.status.message ?? 'the pod failed without an exit code of its worker';
-    return { kind: 'failed', ending: orEvicted(pod, podEnding(pod, 'podFailed', reason, message, nowMs)) };
+    return { kind: 'failed', termination: orEvicted(pod, podTermination(pod, 'podFailed', reason, message, nowMs)) };
   }
   if (pod.metadata.deletionTimestamp !== undefined || disruptionOf(pod) !== undefined) {
-    const ending = podEnding(pod, 'podDeleted', 'PodDeleted', 'the pod was deleted while the job ran', nowMs);
-    return { kind: 'failed', ending: orEvicted(pod, ending) };
+    const termination = podTermination(pod, 'podDeleted', 'PodDeleted', 'the pod was deleted while the job ran', nowMs);
+    return { kind: 'failed', termination: orEvicted(pod, termination) };
   }
   if (status?.state?.running !== undefined) return { kind: 'running', ready: status.ready === true };
   const stuck = stuckContainer(pod);
   if (stuck?.reason === 'InvalidImageName') {
-    return { kind: 'failed', ending: podEnding(pod, 'configuration', stuck.reason, stuck.message, nowMs) };
+    return { kind: 'failed', termination: podTermination(pod, 'configuration', stuck.reason, stuck.message, nowMs) };
   }
   return { kind: 'waiting', problem: waitingProblem(pod, stuck) };
 }
@@ -119,7 +126,7 @@ const tooLarge = /argument list too long|E2BIG/;
 /** Exit code that kubelets report for a container that could not be started. */
 const startFailed = 128;
 
-function endingOf(pod: Pod, terminated: Terminated, nowMs: number): Ending {
+function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termination {
   const said = parseMessage(terminated.message);
   const finishedMs = Date.parse(terminated.finishedAt ?? '');
   const isTooLarge = terminated.exitCode === startFailed && tooLarge.test(terminated.message ?? '');
@@ -138,8 +145,14 @@ function endingOf(pod: Pod, terminated: Terminated, nowMs: number): Ending {
   };
 }
 
-/** The ending of a worker that could not say itself why it ended. */
-export function podEnding(pod: Pod, kind: CauseClass, reason: string, message: string, nowMs: number): Ending {
+/** The termination of a worker that could not say itself why it ended. */
+export function podTermination(
+  pod: Pod,
+  kind: CauseClass,
+  reason: string,
+  message: string,
+  nowMs: number,
+): Termination {
   return { class: kind, rank: firstRankOf(pod), pod: pod.metadata.name, reason, message, timeMs: nowMs };
 }
 
@@ -150,7 +163,7 @@ const stoppedClasses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'podDeleted',
   'podFailed',
   'peerLost',
-  'exchangeTimeout',
+  'allReduceTimeout',
 ]);
 
 /** Kubernetes marks a pod that it evicts or preempts with the first condition, and Kueue with the second, before the worker is asked to end. */
@@ -164,14 +177,14 @@ function disruptionOf({ status }: Pod) {
  * An eviction or preemption explains why a worker was stopped; so does a kubelet that finds no room for a scheduled pod and
  * says OutOfcpu, OutOfmemory and the like. A worker that ended for a reason of its own keeps that reason.
  */
-function orEvicted(pod: Pod, ending: Ending): Ending {
-  if (!stoppedClasses.has(ending.class)) return ending;
+function orEvicted(pod: Pod, termination: Termination): Termination {
+  if (!stoppedClasses.has(termination.class)) return termination;
   const disruption = disruptionOf(pod);
   const noRoom = pod.status?.reason?.startsWith('OutOf') === true;
-  if (disruption === undefined && !noRoom) return ending;
+  if (disruption === undefined && !noRoom) return termination;
   const reason = disruption?.reason ?? pod.status?.reason ?? 'Evicted';
   const message = disruption?.message ?? pod.status?.message ?? 'the pod was evicted from its node';
-  return { ...ending, class: 'evicted', reason, message };
+  return { ...termination, class: 'evicted', reason, message };
 }
 
 function parseMessage(text: string | undefined): TerminationMessage | undefined {
@@ -224,7 +237,7 @@ function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): str
 const distances: Readonly<Record<CauseClass, number>> = {
   ...causeDistances,
   podDeleted: 1,
-  endUnseen: 1,
+  exitCodeUnknown: 1,
   startupTimeout: 1,
   podFailed: 0,
   podRefused: 0,
@@ -234,22 +247,26 @@ const distances: Readonly<Record<CauseClass, number>> = {
 /** If workers report only lost peers, the operator waits this long for the report of the first cause. */
 export const causeGraceMs = 3000;
 
-export type FirstCause = { kind: 'known'; ending: Ending } | { kind: 'wait'; delayMs: number };
+export type FirstCause = { kind: 'known'; termination: Termination } | { kind: 'wait'; delayMs: number };
 
 /**
  * Finds the worker that failed first: by its class (see {@link causeDistances}), then by its own clock, then by rank. If only lost peers
  * have been reported and `others` workers still run, says to wait for `leftMs`: the report of the cause may still come.
  */
-export function firstCause(endings: readonly [Ending, ...Ending[]], others: number, leftMs: number): FirstCause {
-  const [ending] = endings.toSorted(
+export function firstCause(
+  terminations: readonly [Termination, ...Termination[]],
+  others: number,
+  leftMs: number,
+): FirstCause {
+  const [termination] = terminations.toSorted(
     (a, b) => distances[a.class] - distances[b.class] || a.timeMs - b.timeMs || a.rank - b.rank,
-  ) as [Ending, ...Ending[]];
-  const worthwhile = ending.class === 'peerLost' && others > 0 && leftMs > 0;
-  return worthwhile ? { kind: 'wait', delayMs: leftMs } : { kind: 'known', ending };
+  ) as [Termination, ...Termination[]];
+  const worthwhile = termination.class === 'peerLost' && others > 0 && leftMs > 0;
+  return worthwhile ? { kind: 'wait', delayMs: leftMs } : { kind: 'known', termination };
 }
 
 /** The job is not to blame for these causes, so the restarts that follow do not count towards `failurePolicy.maxRestarts`. */
-const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['evicted', 'endUnseen', 'noRoom']);
+const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['evicted', 'exitCodeUnknown', 'noRoom']);
 
 /** `counted`: the restart is one of `failurePolicy.maxRestarts`. */
 export type Verdict =
@@ -275,18 +292,18 @@ const historyLength = 10;
 
 /** What a failed attempt leads to: another one after a delay, or the end. `failures` is the new history, newest first. */
 export function judge(
-  ending: Ending,
+  termination: Termination,
   attempt: number,
   history: readonly Failure[],
   restarts: number,
   policy: TrainingJobSpec['failurePolicy'],
 ): Verdict {
-  const failures = [recordOf(ending, attempt), ...history].slice(0, historyLength);
-  const reason = capitalised(ending.class);
-  const message = describe(ending);
-  const isPermanent = ending.class === 'podRefused' || permanentClasses.has(ending.class as FailureClass);
+  const failures = [recordOf(termination, attempt), ...history].slice(0, historyLength);
+  const reason = capitalised(termination.class);
+  const message = describe(termination);
+  const isPermanent = termination.class === 'podRefused' || permanentClasses.has(termination.class as FailureClass);
   if (isPermanent) return { kind: 'fail', failures, reason, message };
-  const counted = !uncountedCauses.has(ending.class);
+  const counted = !uncountedCauses.has(termination.class);
   if (counted && restarts >= policy.maxRestarts) {
     const used = policy.maxRestarts === 0 ? 'no restart is allowed' : `all ${policy.maxRestarts} restarts are used`;
     return { kind: 'fail', failures, reason: 'MaxRestartsReached', message: `${message}; ${used}` };
@@ -295,23 +312,26 @@ export function judge(
 }
 
 /** One sentence: which pod ended, its exit code, and its own message. */
-function describe(ending: Ending): string {
-  if (ending.class === 'podRefused') return `the API server refuses a pod: ${ending.message}`.slice(0, 1024);
-  const code = ending.exitCode === undefined ? '' : ` (exit code ${ending.exitCode})`;
-  return `${ending.pod} (rank ${ending.rank}) ended first${code}: ${ending.reason}: ${ending.message}`.slice(0, 1024);
+function describe(termination: Termination): string {
+  if (termination.class === 'podRefused') return `the API server refuses a pod: ${termination.message}`.slice(0, 1024);
+  const code = termination.exitCode === undefined ? '' : ` (exit code ${termination.exitCode})`;
+  return `${termination.pod} (rank ${termination.rank}) ended first${code}: ${termination.reason}: ${termination.message}`.slice(
+    0,
+    1024,
+  );
 }
 
-function recordOf(ending: Ending, attempt: number): Failure {
+function recordOf(termination: Termination, attempt: number): Failure {
   return {
     attempt,
-    class: ending.class,
-    rank: ending.rank,
-    pod: ending.pod,
-    ...(ending.exitCode === undefined ? {} : { exitCode: ending.exitCode }),
-    reason: ending.reason.slice(0, 256),
-    message: ending.message.slice(0, 1024),
-    ...(ending.step === undefined ? {} : { step: ending.step }),
-    time: timestamp(ending.timeMs),
+    class: termination.class,
+    rank: termination.rank,
+    pod: termination.pod,
+    ...(termination.exitCode === undefined ? {} : { exitCode: termination.exitCode }),
+    reason: termination.reason.slice(0, 256),
+    message: termination.message.slice(0, 1024),
+    ...(termination.step === undefined ? {} : { step: termination.step }),
+    time: timestamp(termination.timeMs),
   };
 }
 
@@ -336,7 +356,7 @@ export function delaySeconds(
   return delayOf(Math.max(1, row));
 }
 
-/** `exchangeTimeout` → `ExchangeTimeout`, the form that condition reasons have. */
+/** `allReduceTimeout` → `AllReduceTimeout`, the form that condition reasons have. */
 function capitalised(word: string): string {
   return word.charAt(0).toUpperCase() + word.slice(1);
 }

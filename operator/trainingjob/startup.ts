@@ -2,7 +2,7 @@ import type { Pod } from '../kube/core.ts';
 import { startMessage, type Wanted } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
 import type { Observed } from './observe.ts';
-import { type Ending, isUp, podEnding, stuckContainer, type WorkerState } from './restart.ts';
+import { isUp, podTermination, stuckContainer, type Termination, type WorkerState } from './restart.ts';
 import { unmountedOf } from './unmounted.ts';
 
 /** A worker's pod and its state. */
@@ -19,7 +19,7 @@ export type Startup =
   | { kind: 'starting'; why: Wanted; leftMs: number }
   /** Some workers held their nodes for too long while others found none. */
   | { kind: 'giveBack'; message: string }
-  | { kind: 'late'; ending: Ending };
+  | { kind: 'late'; termination: Termination };
 
 /** Within this time a kubelet tries at least five times to pull an image. A group that had less is tried again. */
 const correctionSeconds = 300;
@@ -44,7 +44,7 @@ export function judgeStartup(observed: Observed, job: Job, members: readonly Mem
   const sinceMs = isWhole ? Math.max(...times) : Math.min(...times);
   const leftMs = observed.timeLeft(isWhole ? 'startup' : 'nodes for all', limitMs, sinceMs);
   if (leftMs > 0) return { kind: 'starting', why, leftMs: Math.min(leftMs, mounting?.leftMs ?? leftMs) };
-  if (isWhole) return { kind: 'late', ending: tooSlow(observed, job, members) };
+  if (isWhole) return { kind: 'late', termination: tooSlow(observed, job, members) };
   const seconds = job.spec.limits.startupSeconds;
   const message = `attempt ${attempt}: after ${seconds} s (limits.startupSeconds) only ${times.length} of ${size} workers had a node`;
   return { kind: 'giveBack', message };
@@ -90,7 +90,7 @@ const runsUnready =
  * Names the worker that the others wait for. If its container cannot be started and the job has never trained, the manifest is probably
  * wrong: the job fails, instead of holding its nodes in further attempts. A job that has trained may only have lost its registry for a while.
  */
-function tooSlow({ status, nowMs }: Observed, job: Job, members: readonly Member[]): Ending {
+function tooSlow({ status, nowMs }: Observed, job: Job, members: readonly Member[]): Termination {
   const waiting = members.filter(({ state }) => state.kind === 'waiting');
   const stuck = waiting.find(({ pod }) => stuckContainer(pod) !== undefined);
   const { pod, state } = (stuck ?? waiting[0] ?? members.find((member) => !isUp(member.state)) ?? members[0]) as Member;
@@ -99,8 +99,8 @@ function tooSlow({ status, nowMs }: Observed, job: Job, members: readonly Member
   const late = `not ready within limits.startupSeconds (${startupSeconds} s)`;
   const message = problem === undefined ? late : `${late}: ${problem}`;
   return stuck !== undefined && status.progress === undefined && startupSeconds >= correctionSeconds
-    ? podEnding(pod, 'configuration', 'CannotStart', message, nowMs)
-    : podEnding(pod, 'startupTimeout', 'StartupTimeout', message, nowMs);
+    ? podTermination(pod, 'configuration', 'CannotStart', message, nowMs)
+    : podTermination(pod, 'startupTimeout', 'StartupTimeout', message, nowMs);
 }
 
 /**
@@ -108,8 +108,8 @@ function tooSlow({ status, nowMs }: Observed, job: Job, members: readonly Member
  * differs from job to job and from attempt to attempt, so that one of two jobs comes back first.
  */
 export function nextTryMs({ uid, spec: { limits, failurePolicy } }: Job, attempt: number): number {
-  const longestMs = Math.min(limits.startupSeconds, failurePolicy.backoff.maxSeconds) * 1000;
-  return Math.round(longestMs * spread(`${uid}/${attempt}`));
+  const maxDurationMs = Math.min(limits.startupSeconds, failurePolicy.backoff.maxSeconds) * 1000;
+  return Math.round(maxDurationMs * spread(`${uid}/${attempt}`));
 }
 
 /** A number in 0 … 1 that looks random but is the same for the same text (FNV-1a). */

@@ -7,7 +7,7 @@ const bytes = z.number().nonnegative().nullish();
 const trainResult = z.object({
   model: z.string(),
   batch: z.number(),
-  /** Height and width of pictures; null if the model has one size only. */
+  /** Height and width of images; null if the model has one size only. */
   imageSize: z.number().nullish(),
   engine: z.enum(['wasm', 'native', 'stock', 'stock-node', 'pytorch']),
   device: z.enum(['cpu', 'gpu']),
@@ -15,7 +15,7 @@ const trainResult = z.object({
   layout: z.string().nullish(),
   /** For PyTorch, how its optimizer runs: `default` or `fused`. */
   variant: z.string().nullish(),
-  /** For PyTorch, how it pads pictures: `exact` as TensorFlow does, or `symmetric`, which takes less time. */
+  /** For PyTorch, how it pads images: `exact` as TensorFlow does, or `symmetric`, which takes less time. */
   padding: z.string().nullish(),
   residentBatch: z.boolean(),
   windowSeconds: z.number().positive(),
@@ -44,7 +44,7 @@ export interface Run {
   peakBytes: number | undefined;
 }
 
-/** The results for one model, batch, picture size, device and precision. Each side has its fastest run here. */
+/** The results for one model, batch, image size, device and precision. Each side has its fastest run here. */
 export interface Comparison {
   model: string;
   batch: number;
@@ -64,7 +64,7 @@ export interface Comparison {
 
 type Side = 'ours' | 'stock' | 'pytorch' | 'pytorchFused';
 
-/** Groups results by model, batch, picture size, device and precision, in the order in which they first appear. */
+/** Groups results by model, batch, image size, device and precision, in the order in which they first appear. */
 export function compareResults(documents: readonly TrainDocument[]): Comparison[] {
   const all = documents.flatMap(({ machine, results }) =>
     results.map((result) => ({ ...result, machine: result.device === 'gpu' ? machine.gpu : machine.cpu })),

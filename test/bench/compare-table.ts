@@ -8,8 +8,8 @@ export interface Table {
 
 const none = '-';
 
-/** Height and width of pictures. Only other sizes are printed. */
-const usualSize = 224;
+/** Height and width of images. Only other sizes are printed. */
+const defaultSize = 224;
 
 /** Step times in milliseconds, and how they compare. */
 export function timeTable(comparisons: readonly Comparison[]): Table {
@@ -87,8 +87,8 @@ function widthsOf(lines: readonly (readonly string[])[]): number[] {
 
 const named = {
   head: ['model', 'batch', 'precision'],
-  row: ({ model, batch, imageSize = usualSize, precision, device }: Comparison) => [
-    imageSize === usualSize ? model : `${model} ${imageSize} px`,
+  row: ({ model, batch, imageSize = defaultSize, precision, device }: Comparison) => [
+    imageSize === defaultSize ? model : `${model} ${imageSize} px`,
     String(batch),
     device === 'cpu' ? `${precision}, CPU` : precision,
   ],

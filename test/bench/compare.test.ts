@@ -53,7 +53,7 @@ describe('bench compare', () => {
     assert.deepEqual(notesOf(comparisons), []);
   });
 
-  it('compares within one precision, batch, picture size and device only, and leaves out what was not measured', () => {
+  it('compares within one precision, batch, image size and device only, and leaves out what was not measured', () => {
     const others: Partial<Result>[] = [
       { precision: 'float32' },
       { batch: 32, imageSize: 64 },

@@ -5,7 +5,7 @@ import { stockPeakBytes } from '../../worker/graph/stock/stock.ts';
 import mnist from '../../worker/program/builtin/mnist.ts';
 import type { TrainingProgram } from '../../worker/program/define.ts';
 import type { FromCompute } from '../../worker/rank/compute/messages.ts';
-import { sumsOfOne } from '../../worker/step/loopback.ts';
+import { singleRankReducer } from '../../worker/step/loopback.ts';
 import { runTraining } from '../../worker/step/run.ts';
 import vgg from './programs/vgg.ts';
 import { runStock } from './stock-run.ts';
@@ -27,7 +27,7 @@ describe('memory of a training step', () => {
       const warnings: string[] = [];
       const { measuredPeakBytes } = await runTraining({
         training,
-        sums: sumsOfOne(training),
+        sums: singleRankReducer(training),
         state: training.initial,
         rank: 1,
         worldSize: 1,

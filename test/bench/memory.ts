@@ -11,7 +11,7 @@ import { stockPeakBytes } from '../../worker/graph/stock/stock.ts';
 import { describeEvent } from '../../worker/memory/explain.ts';
 import { planStep } from '../../worker/memory/plan.ts';
 import { type BenchDocument, median, thisMachine, wholeNumber } from './document.ts';
-import { chosenModels, type Model, modelOptions, mostWasmBytes, trainingOf } from './models.ts';
+import { chosenModels, type Model, maxWasmBytes, modelOptions, trainingOf } from './models.ts';
 import { runStock } from './stock-run.ts';
 import { trainAlone } from './train/train-alone.ts';
 
@@ -90,8 +90,8 @@ async function measure(model: Model, { values, repeats, planOnly }: Settings): P
   const keeping = await buildTraining({ ...request, recycling: false });
   const stockPeak = await stockPeakBytes(request);
   const { peak, steady } = training.plan;
-  const ours = planOnly || peak.bytes > mostWasmBytes ? undefined : await trainAlone(training, repeats);
-  const stock = planOnly || stockPeak > mostWasmBytes ? undefined : await runStock({ ...asked, steps: repeats });
+  const ours = planOnly || peak.bytes > maxWasmBytes ? undefined : await trainAlone(training, repeats);
+  const stock = planOnly || stockPeak > maxWasmBytes ? undefined : await runStock({ ...asked, steps: repeats });
   return {
     model: model.name,
     batch: asked.batchSize,

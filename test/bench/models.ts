@@ -54,7 +54,7 @@ export function chosenModels(values: ModelValues): Model[] {
   }
   for (const { name, isSized } of chosen) {
     if (!isSized && (size ?? width) !== undefined) {
-      throw new RangeError(`--image-size and --width are not for ${name}, whose pictures have one size`);
+      throw new RangeError(`--image-size and --width are not for ${name}, whose images have one size`);
     }
   }
   return chosen;
@@ -87,4 +87,4 @@ const seed = 42;
  * Largest step that is tried on the WASM engine, in bytes. Its memory ends at 4 GiB, of which copies of weights and
  * gaps between buffers take a part.
  */
-export const mostWasmBytes = 3 * 2 ** 30;
+export const maxWasmBytes = 3 * 2 ** 30;

@@ -1,4 +1,4 @@
-import { type Lanes, startLanes } from '../../worker/communication/lanes.ts';
+import { type Channels, startChannels } from '../../worker/communication/channels.ts';
 import type { FromRank, LinkOrder, RankOptions, RankOrder, ToRank } from './rank-messages.ts';
 
 /**
@@ -6,18 +6,18 @@ import type { FromRank, LinkOrder, RankOptions, RankOrder, ToRank } from './rank
  * others by `obey`. The options are in the first argument of the process.
  */
 export async function runRank(
-  obey: (order: RankOrder, lanes: Lanes, options: RankOptions) => Promise<FromRank>,
+  obey: (order: RankOrder, channels: Channels, options: RankOptions) => Promise<FromRank>,
 ): Promise<void> {
   const options = JSON.parse(process.argv[2]!) as RankOptions;
   const post = (message: FromRank) => process.send!(message);
   try {
-    const lanes = await startLanes(options);
-    lanes.onFailure((error) => post(failure(error)));
+    const channels = await startChannels(options);
+    channels.onFailure((error) => post(failure(error)));
     process.on('message', (order: ToRank) => {
-      const answer = isOfLinks(order) ? link(lanes, order) : obey(order, lanes, options);
+      const answer = isOfLinks(order) ? link(channels, order) : obey(order, channels, options);
       answer.then(post, (error: unknown) => post(failure(error)));
     });
-    post({ kind: 'listening', endpoint: lanes.endpoint });
+    post({ kind: 'listening', endpoint: channels.endpoint });
   } catch (error) {
     post(failure(error));
     process.exitCode = 1;
@@ -28,15 +28,15 @@ function isOfLinks(order: ToRank): order is LinkOrder {
   return order.kind === 'connect' || order.kind === 'calibrate' || order.kind === 'close' || order.kind === 'exit';
 }
 
-async function link(lanes: Lanes, order: LinkOrder): Promise<FromRank> {
+async function link(channels: Channels, order: LinkOrder): Promise<FromRank> {
   switch (order.kind) {
     case 'connect':
-      await lanes.connect(order.peers);
+      await channels.connect(order.peers);
       return { kind: 'connected' };
     case 'calibrate':
-      return { kind: 'constants', constants: await lanes.calibrate() };
+      return { kind: 'constants', constants: await channels.calibrate() };
     case 'close':
-      await lanes.close();
+      await channels.close();
       setImmediate(() => process.exit());
       return { kind: 'closed' };
     case 'exit':

@@ -1,12 +1,12 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import { type Endpoint } from '@hayate/worker/communication/lanes.ts';
-import type { LanesOptions } from '../../worker/communication/lanes.ts';
-import type { Bucket, ExchangePlan, LinkConstants } from '../../worker/communication/types.ts';
+import { type Endpoint } from '@hayate/worker/communication/channels.ts';
+import type { ChannelsOptions } from '../../worker/communication/channels.ts';
+import type { AllReducePlan, Bucket, LinkConstants } from '../../worker/communication/types.ts';
 import type { Planned } from '../../worker/compile/summary.ts';
 import type { EngineName, EngineSettings } from '../../worker/engine/engine.ts';
 import type { EmulatedStep } from './step/emulate.ts';
 
-export type RankOptions = LanesOptions;
+export type RankOptions = ChannelsOptions;
 
 /** Orders about connections, for all ranks; see rank-main.ts. */
 export type LinkOrder =
@@ -18,16 +18,16 @@ export type LinkOrder =
 
 /** Orders for the ranks of one benchmark. */
 export type RankOrder =
-  | { kind: 'steps'; plan: ExchangePlan; steps: number }
-  | { kind: 'time'; plan: ExchangePlan; repeats: number }
-  | { kind: 'emulate'; plan: ExchangePlan; step: EmulatedStep; steps: number }
+  | { kind: 'steps'; plan: AllReducePlan; steps: number }
+  | { kind: 'time'; plan: AllReducePlan; repeats: number }
+  | { kind: 'emulate'; plan: AllReducePlan; step: EmulatedStep; steps: number }
   /** Builds a training. With `isBatchResident`, all steps use the same batch, which stays on the device. */
   | { kind: 'build'; config: WorkerConfig; engine: EngineName; settings: EngineSettings; isBatchResident: boolean }
   /** Asks rank 0 for the bytes by which GPUs connect. */
   | { kind: 'invite' }
   /** Connects GPUs. All ranks get this at the same time, and answer with `constants`. */
-  | { kind: 'connect-gpus'; invitation: Uint8Array; timeoutMs: number }
-  | { kind: 'train'; plan: ExchangePlan };
+  | { kind: 'connect-gpus'; uniqueId: Uint8Array; timeoutMs: number }
+  | { kind: 'train'; plan: AllReducePlan };
 
 /** Messages from the parent to a rank. */
 export type ToRank = LinkOrder | RankOrder;
@@ -67,9 +67,9 @@ export type FromRank =
   | { kind: 'timed'; buckets: TimedBucket[] }
   /** `endedMs`: when each step was over, on a clock that all processes of the machine share. */
   | { kind: 'emulated'; endedMs: number[] }
-  /** `invitation` is there if GPUs exchange gradients among themselves. All ranks use that of rank 0. */
-  | { kind: 'built'; buckets: readonly Bucket[]; planned: Planned; invitation: Uint8Array | undefined }
+  /** `NCCL unique id` is there if GPUs exchange gradients among themselves. All ranks use that of rank 0. */
+  | { kind: 'built'; buckets: readonly Bucket[]; planned: Planned; uniqueId: Uint8Array | undefined }
   | { kind: 'trained'; result: TrainedRank }
-  | { kind: 'invited'; invitation: Uint8Array }
+  | { kind: 'invited'; uniqueId: Uint8Array }
   | { kind: 'closed' }
   | { kind: 'failed'; code: string; message: string; blamedRank?: number | undefined };

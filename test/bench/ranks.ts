@@ -81,7 +81,7 @@ export interface Place {
 
 export interface GroupOptions {
   world: number;
-  lanes: number;
+  channels: number;
   timeoutMs?: number;
   transport?: TransportSetting | undefined;
   /** The module that the processes run; by default a rank that only exchanges. */
@@ -94,7 +94,7 @@ export interface GroupOptions {
 
 /** Starts `world` ranks and connects them. */
 export async function startRanks(options: GroupOptions): Promise<RankProcess[]> {
-  const { world, lanes, timeoutMs = 30_000, transport = 'Auto', envOf = () => process.env } = options;
+  const { world, channels, timeoutMs = 30_000, transport = 'Auto', envOf = () => process.env } = options;
   const script = options.script ?? new URL('./allreduce/allreduce-rank.ts', import.meta.url);
   const fence = { jobUid: `allreduce-${process.pid}-${performance.timeOrigin}`, attempt: 1 };
   const places = options.places ?? Array.from({ length: world }, () => ({ host: '127.0.0.1', enter: [] }));
@@ -102,7 +102,7 @@ export async function startRanks(options: GroupOptions): Promise<RankProcess[]> 
     ({ host, enter }, rank) =>
       new RankProcess(
         script,
-        { host, port: 0, lanes, rank, worldSize: world, fence, timeoutMs, connectTimeoutMs: 20_000, transport },
+        { host, port: 0, channels, rank, worldSize: world, fence, timeoutMs, connectTimeoutMs: 20_000, transport },
         envOf(rank),
         enter,
       ),

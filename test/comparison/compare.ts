@@ -21,7 +21,7 @@ export type Verdict =
   | { kind: 'unchecked' };
 
 /** Weights for which quotients of differences are computed, for the steps up to the first snapshot. */
-const mostDifferences = 150;
+const maxDifferences = 150;
 /** Largest difference between equal tensors, as a share of the largest element. */
 const tolerance = 1e-4;
 /** Elements count as at least this share of the largest of all tensors: where large numbers cancel, rounding is left. */
@@ -32,7 +32,7 @@ const zero = 1e-7;
 const least = 0.1;
 
 /**
- * Trains on an engine and plainly, and compares losses, first gradients, weights at the end and metrics of held-out samples. Opens a new engine:
+ * Trains on an engine and plainly, and compares losses, first gradients, weights at the end and metrics of validation samples. Opens a new engine:
  * a training that fails leaves its memory behind.
  */
 export async function compare(open: () => Promise<Engine>, described: Described): Promise<Verdict> {
@@ -73,7 +73,7 @@ async function plainly(described: Described, training: Training | undefined): Pr
     }
   }
   const elements = variables.reduce((sum, { shape }) => sum + shape.reduce((product, size) => product * size, 1), 0);
-  return elements > mostDifferences ? undefined : trainPlainly(described, draws, snapshotSteps, true);
+  return elements > maxDifferences ? undefined : trainPlainly(described, draws, snapshotSteps, true);
 }
 
 const isMissing = (error: unknown) => error instanceof EngineError && error.code === 'kernelMissing';
@@ -109,7 +109,7 @@ function differencesOf(ours: Trained, plain: Outcome): string[] {
   for (const [name, expected] of Object.entries(plain.losses.length === allSteps ? plain.metrics : {})) {
     const value = ours.metrics[name] ?? Number.NaN;
     const off = Math.abs(value - expected) / Math.max(Math.abs(expected), rounding * least);
-    if (!(off <= tolerance)) found.push(`${name} of held-out samples ${value} where it is ${expected}`);
+    if (!(off <= tolerance)) found.push(`${name} of validation samples ${value} where it is ${expected}`);
   }
   return found;
 }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import { shapeBackends } from '../../worker/engine/capture/capture-backend.ts';
-import { stagingProblem } from '../../worker/engine/install/staged.ts';
+import { installProblem } from '../../worker/engine/install/installed.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { tested } from '../../worker/engine/testing/tested.ts';
 import { tf } from '../../worker/engine/tf.ts';
@@ -77,7 +77,7 @@ for (const engine of ['wasm', 'native'] as const) {
   describe(`the engine ${engine}${engine === 'native' ? ` on the ${tested.device}` : ''}${engine === 'native' ? ' @native' : ''}`, () => {
     before(async function () {
       await shapeBackends(); // leaves TensorFlow.js on its plain backend
-      const problem = engine === 'native' ? stagingProblem(env, tested.device) : undefined;
+      const problem = engine === 'native' ? installProblem(env, tested.device) : undefined;
       if (problem === undefined) return;
       console.log(`      left out: ${problem}`);
       this.skip();

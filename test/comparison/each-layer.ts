@@ -2,8 +2,8 @@ import type { Described, DescribedLayer } from './described.ts';
 
 type Config = DescribedLayer['config'];
 
-/** Small samples: a vector, a sequence, a picture, a volume. */
-const [vector, sequence, picture, volume] = [[4], [4, 3], [6, 5, 4], [4, 5, 4, 2]];
+/** Small samples: a vector, a sequence, an image, a volume. */
+const [vector, sequence, image, volume] = [[4], [4, 3], [6, 5, 4], [4, 5, 4, 2]];
 
 const recurrent = (units: number): Config[] => [
   { units },
@@ -34,11 +34,11 @@ export const eachLayer: readonly (readonly [kind: string, input: readonly number
   ['activation', vector, activations.split(' ').map((activation) => ({ activation }))],
   ['alphaDropout', vector, [{ rate: 0.3 }]],
   ['averagePooling1d', sequence, [{ poolSize: 2 }, { poolSize: 2, strides: 1, padding: 'same' }]],
-  ['averagePooling2d', picture, [...pool, first]],
+  ['averagePooling2d', image, [...pool, first]],
   ['averagePooling3d', volume, [...pool, first]],
   [
     'batchNormalization',
-    picture,
+    image,
     [{}, { scale: false }, { center: false }, { axis: 1 }, { scale: false, center: false, axis: 2 }],
   ],
   ['batchNormalization', volume, [{}, { scale: false }]],
@@ -51,8 +51,8 @@ export const eachLayer: readonly (readonly [kind: string, input: readonly number
     })),
   ],
   ['conv1d', [7, 3], filters(2, { dilationRate: 2 }, { padding: 'causal' })],
-  ['conv2d', picture, filters([2, 3], { dilationRate: 2 }, { dilationRate: [1, 2], padding: 'same' }, first)],
-  ['conv2dTranspose', picture, filters([2, 3], first)],
+  ['conv2d', image, filters([2, 3], { dilationRate: 2 }, { dilationRate: [1, 2], padding: 'same' }, first)],
+  ['conv2dTranspose', image, filters([2, 3], first)],
   ['conv3d', volume, filters(2, { dilationRate: 2 }, first)],
   ['conv3dTranspose', volume, filters(2, first)],
   [
@@ -65,7 +65,7 @@ export const eachLayer: readonly (readonly [kind: string, input: readonly number
   ],
   [
     'cropping2D',
-    picture,
+    image,
     [
       { cropping: 1 },
       {
@@ -84,7 +84,7 @@ export const eachLayer: readonly (readonly [kind: string, input: readonly number
   ],
   [
     'depthwiseConv2d',
-    picture,
+    image,
     [
       { kernelSize: 2 },
       { kernelSize: 3, depthMultiplier: 2, padding: 'same' },
@@ -94,27 +94,27 @@ export const eachLayer: readonly (readonly [kind: string, input: readonly number
   ],
   ['dropout', sequence, [{ rate: 0.5 }, { rate: 0.5, noiseShape: [2, 1, 3] }]],
   ['elu', vector, [{}]],
-  ['flatten', picture, [{}, first]],
+  ['flatten', image, [{}, first]],
   ['gaussianDropout', vector, [{ rate: 0.3 }]],
   ['gaussianNoise', vector, [{ stddev: 0.3 }]],
   ['globalAveragePooling1d', sequence, [{}]],
-  ['globalAveragePooling2d', picture, [{}, first]],
+  ['globalAveragePooling2d', image, [{}, first]],
   ['globalMaxPooling1d', sequence, [{}]],
-  ['globalMaxPooling2d', picture, [{}, first]],
+  ['globalMaxPooling2d', image, [{}, first]],
   ['gru', sequence, recurrent(2)],
-  ['layerNormalization', picture, [{}, { scale: false }, { center: false }, { axis: [1, 3] }]],
+  ['layerNormalization', image, [{}, { scale: false }, { center: false }, { axis: [1, 3] }]],
   ['leakyReLU', vector, [{}, { alpha: 0.1 }]],
   ['lstm', sequence, [...recurrent(2), { units: 2, unitForgetBias: false }]],
   ['masking', sequence, [{}, { maskValue: 1 }]],
   ['maxPooling1d', sequence, [{ poolSize: 2 }, { poolSize: 2, strides: 1, padding: 'same' }]],
-  ['maxPooling2d', picture, [...pool, first]],
+  ['maxPooling2d', image, [...pool, first]],
   ['maxPooling3d', volume, [...pool, first]],
-  ['permute', picture, [{ dims: [3, 1, 2] }]],
-  ['prelu', picture, [{ alphaInitializer: 'randomUniform' }, { alphaInitializer: 'ones', sharedAxes: [1, 2] }]],
+  ['permute', image, [{ dims: [3, 1, 2] }]],
+  ['prelu', image, [{ alphaInitializer: 'randomUniform' }, { alphaInitializer: 'ones', sharedAxes: [1, 2] }]],
   ['reLU', vector, [{}, { maxValue: 0.5 }]],
   ['repeatVector', vector, [{ n: 3 }]],
-  ['rescaling', picture, [{ scale: 0.5, offset: 1 }]],
-  ['reshape', picture, [{ targetShape: [5, -1] }]],
+  ['rescaling', image, [{ scale: 0.5, offset: 1 }]],
+  ['reshape', image, [{ targetShape: [5, -1] }]],
   [
     'rnn',
     sequence,
@@ -125,7 +125,7 @@ export const eachLayer: readonly (readonly [kind: string, input: readonly number
   ],
   [
     'separableConv2d',
-    picture,
+    image,
     filters([2, 3], { depthMultiplier: 2 }, { dilationRate: 2 }, { ...first, useBias: false }),
   ],
   // Of the others TensorFlow.js draws masks that it never uses.
@@ -135,17 +135,17 @@ export const eachLayer: readonly (readonly [kind: string, input: readonly number
   ['thresholdedReLU', vector, [{ theta: 0.2 }]],
   [
     'timeDistributed',
-    picture,
+    image,
     [
       { layer: { kind: 'dense', config: { units: 3 } } },
       { layer: { kind: 'conv1d', config: { filters: 2, kernelSize: 2 } } },
       { layer: { kind: 'batchNormalization', config: {} } },
     ],
   ],
-  ['upSampling2d', picture, [{}, { size: [1, 3], interpolation: 'bilinear' }, first]],
+  ['upSampling2d', image, [{}, { size: [1, 3], interpolation: 'bilinear' }, first]],
   [
     'zeroPadding2d',
-    picture,
+    image,
     [
       {},
       {
@@ -181,19 +181,14 @@ export const refusedLayers: readonly (readonly [
   config: Config,
   why: RegExp,
 ])[] = [
-  ['resizing', picture, { height: 3, width: 4 }, /^resizing\w+ cannot be trained: .* resize pictures in data/],
-  [
-    'randomWidth',
-    picture,
-    { factor: 0.5 },
-    /^random_width\w+ cannot be trained: .* change the width of pictures in data/,
-  ],
-  ['centerCrop', picture, { height: 3, width: 2 }, /^CropAndResize .* has no gradient; write cropping2D/],
+  ['resizing', image, { height: 3, width: 4 }, /^resizing\w+ cannot be trained: .* resize images in data/],
+  ['randomWidth', image, { factor: 0.5 }, /^random_width\w+ cannot be trained: .* change the width of images in data/],
+  ['centerCrop', image, { height: 3, width: 2 }, /^CropAndResize .* has no gradient; write cropping2D/],
   ['softmax', sequence, {}, /^the layer softmax\w+: .*; write softmax\(\{ axis: -1 \}\)/],
   ['categoryEncoding', vector, { numTokens: 5 }, /^category_encoding\w+ cannot be trained: .* or use embedding/],
   [
     'separableConv2d',
-    picture,
+    image,
     { filters: 3, kernelSize: 2, ...first },
     /^the layer separable_conv2d\w+: .*; write dataFormat: 'channelsLast', or useBias: false/,
   ],

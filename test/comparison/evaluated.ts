@@ -4,19 +4,19 @@ import { stockLossOf } from '../../worker/graph/stock/stock-loss.ts';
 import type { BatchData } from '../../worker/program/define.ts';
 import type { Described } from './described.ts';
 import { scores } from './plain.ts';
-import { heldOutOf, programOf } from './program.ts';
+import { programOf, validationDataOf } from './program.ts';
 
 /** Nearer to each other than this, float32 may have two numbers in another order. */
 const closeCall = 1e-4;
 
 /**
- * What `model.evaluate` of TensorFlow.js says of the held-out samples; nothing where it cannot say: it knows no weights of samples. Accuracy is
+ * What `model.evaluate` of TensorFlow.js says of the validation samples; nothing where it cannot say: it knows no weights of samples. Accuracy is
  * left out where rounding may decide.
  */
 export function evaluated(described: Described, model: LayersModel): Record<string, number> {
   const { second, isWeighted = false, loss, batchSize, input, indicesBelow } = described;
   if (second !== undefined || isWeighted) return {};
-  const batches = heldOutOf(described);
+  const batches = validationDataOf(described);
   const together = (part: 'x' | 'y') => batches.flatMap((batch) => Array.from(batch[part] as BatchData));
   const x = tf.tensor(together('x'), [batchSize + 1, ...input], indicesBelow === undefined ? 'float32' : 'int32');
   const predictions = model.apply(x, { training: false }) as Tensor;

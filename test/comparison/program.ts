@@ -22,7 +22,10 @@ export function programOf(described: Described): TrainingProgram {
     *data({ startStep }) {
       for (let step = startStep; ; step++) yield batchOf(described, step);
     },
-    validation: { data: () => heldOutOf(described), metrics: ['accuracy', 'meanSquaredError', 'meanAbsoluteError'] },
+    validation: {
+      data: () => validationDataOf(described),
+      metrics: ['accuracy', 'meanSquaredError', 'meanAbsoluteError'],
+    },
   };
 }
 
@@ -33,7 +36,7 @@ function lossOf({ loss, lossSettings, second }: Described): Loss {
 }
 
 /** Two batches of different sizes, if a batch has more than one sample. */
-export function heldOutOf(described: Described): Batch[] {
+export function validationDataOf(described: Described): Batch[] {
   const { batchSize } = described;
   const first = withArrays(batchOf(described, 1001), (array) => array.subarray(0, array.length / batchSize));
   return [batchOf(described, 1000), first];

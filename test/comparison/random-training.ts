@@ -6,7 +6,7 @@ import { closingActivation, type Described, type DescribedLayer, shapeAfter } fr
 import { randomEnding, randomLayer } from './random-layer.ts';
 
 /** What a sample may hold behind any layer: plain TensorFlow.js computes it in JavaScript. */
-const mostElements = 400;
+const maxElements = 400;
 
 /** Layers that have weights, mostly. */
 const weighted = new Set(
@@ -59,7 +59,7 @@ export function randomTraining(tf: Tf, seed: number, index: number): Described {
   const add = (...more: DescribedLayer[]) => {
     const shape = shapeAfter(tf, input, [...layers, ...more]);
     const fits = shape !== undefined && shape.length > 0 && shape.every((axis) => axis > 0);
-    if (fits && shape.reduce((product, axis) => product * axis, 1) <= mostElements) layers.push(...more);
+    if (fits && shape.reduce((product, axis) => product * axis, 1) <= maxElements) layers.push(...more);
   };
   const wanted = choice.of([2, 3]);
   for (let tries = 0; layers.length < wanted && tries < 20; tries++) {

@@ -4,9 +4,9 @@ import type { Engine } from '../../worker/engine/engine.ts';
 import { fromStored } from '../../worker/engine/formats.ts';
 import type { Variable } from '../../worker/graph/graph.ts';
 import { metricsOf } from '../../worker/membership/aggregate.ts';
-import { sumsOfOne } from '../../worker/step/loopback.ts';
+import type { GradientReducer } from '../../worker/step/gradient-reducer.ts';
+import { singleRankReducer } from '../../worker/step/loopback.ts';
 import { runTraining } from '../../worker/step/run.ts';
-import type { Sums } from '../../worker/step/sums.ts';
 import type { Described } from './described.ts';
 import { programOf } from './program.ts';
 
@@ -76,18 +76,18 @@ export async function train(training: Training, steps = allSteps): Promise<Train
 }
 
 /** The sums of a group of one; the first gradient of every weight is copied to `gradients`. */
-function noting(gradients: Map<string, Float32Array>, training: Training): Sums {
+function noting(gradients: Map<string, Float32Array>, training: Training): GradientReducer {
   const { graph, buckets, request } = training;
-  const sums = sumsOfOne(training);
-  const handOver = sums.handOver.bind(sums);
+  const sums = singleRankReducer(training);
+  const markReady = sums.markReady.bind(sums);
   return Object.assign(sums, {
-    handOver(...[part, gradient]: Parameters<Sums['handOver']>) {
+    markReady(...[part, gradient]: Parameters<GradientReducer['markReady']>) {
       const own = buckets[part.bucket]?.parts.find(({ offset }) => offset === part.offset);
       const { name, kind, shape, stored = 'plain' } = graph.variables[own?.variable ?? -1] as Variable;
       if (kind === 'trained' && !gradients.has(name)) {
         gradients.set(name, fromStored(request.engine.read(gradient) as Float32Array, shape, stored));
       }
-      handOver(part, gradient);
+      markReady(part, gradient);
     },
   });
 }

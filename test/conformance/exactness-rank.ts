@@ -1,13 +1,13 @@
 import { parentPort } from 'node:worker_threads';
-import type { SharedExchange } from '../../worker/communication/exchange.ts';
-import { openExchange } from '../../worker/communication/open.ts';
+import type { SharedAllReduce } from '../../worker/communication/all-reduce.ts';
+import { openAllReduce } from '../../worker/communication/open.ts';
 import type { Bucket } from '../../worker/communication/types.ts';
 import { buildTraining, type Training } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';
 import { loadProgram } from '../../worker/program/load.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';
-import { HostSums } from '../../worker/step/host-sums.ts';
+import { HostReducer } from '../../worker/step/host-reducer.ts';
 import { runTraining } from '../../worker/step/run.ts';
 
 /** What the exactness suite asks of a rank: plan with buckets of a size, then train over an exchange. */
@@ -17,10 +17,10 @@ export type ToRank =
       globalBatchSize: number;
       worldSize: number;
       bucketBytes: number;
-      mostBytes: number | undefined;
+      maxBytes: number | undefined;
       optimizer: OptimizerOptions | undefined;
     }
-  | { kind: 'train'; exchange: SharedExchange; steps: number; lateMs: readonly number[] };
+  | { kind: 'train'; exchange: SharedAllReduce; steps: number; lateMs: readonly number[] };
 
 export type FromRank =
   | { kind: 'planned'; buckets: readonly Bucket[] }
@@ -29,7 +29,7 @@ export type FromRank =
 let training: Training | undefined;
 
 async function plan(request: Extract<ToRank, { kind: 'plan' }>): Promise<FromRank> {
-  const { globalBatchSize, worldSize, bucketBytes, mostBytes, optimizer } = request;
+  const { globalBatchSize, worldSize, bucketBytes, maxBytes, optimizer } = request;
   training?.request.engine.dispose();
   const own = await loadProgram({ builtin: 'mnist' }, import.meta.dirname);
   const program = optimizer === undefined ? own : { ...own, optimizer: () => optimizer };
@@ -40,7 +40,7 @@ async function plan(request: Extract<ToRank, { kind: 'plan' }>): Promise<FromRan
     seed: 42,
     recycling: true,
     engine: await openEngine('wasm'),
-    bucketSizes: { bucketBytes, ...(mostBytes !== undefined && { mostBytes }) },
+    bucketSizes: { bucketBytes, ...(maxBytes !== undefined && { maxBytes }) },
   });
   return { kind: 'planned', buckets: training.buckets };
 }
@@ -48,12 +48,12 @@ async function plan(request: Extract<ToRank, { kind: 'plan' }>): Promise<FromRan
 async function train({ exchange, steps, lateMs }: Extract<ToRank, { kind: 'train' }>): Promise<FromRank> {
   if (training === undefined) throw new Error('train comes after plan');
   const { rank } = exchange;
-  const shared = openExchange(exchange);
+  const shared = openAllReduce(exchange);
   let submits = 0;
   const { state } = await runTraining({
     training,
     // Gradients leave late, by another time at every submit: arrival at the others is in any order.
-    sums: new HostSums(training.request.engine, {
+    sums: new HostReducer(training.request.engine, {
       ...shared,
       submit: (bucket) => {
         const until = performance.now() + (lateMs[(submits += 1) % lateMs.length] ?? 0);

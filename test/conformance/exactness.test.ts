@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
-import { type Lanes, startLanes } from '../../worker/communication/lanes.ts';
-import { type ExchangeInputs, planExchange } from '../../worker/communication/schedule/plan.ts';
+import { type Channels, startChannels } from '../../worker/communication/channels.ts';
+import { type AllReduceInputs, planAllReduce } from '../../worker/communication/schedule/plan.ts';
 import type { LinkConstants } from '../../worker/communication/types.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';
 import type { FromRank, ToRank } from './exactness-rank.ts';
@@ -12,7 +12,7 @@ const steps = 20;
 const globalBatchSize = 32;
 const worldSize = 4;
 
-/** Constants with which Auto takes gather-sum for the small buckets of the program and split-sum for the large. */
+/** Constants with which Auto takes one-shot for the small buckets of the program and two-shot for the large. */
 const constants: LinkConstants = {
   alphaSeconds: 100e-6,
   betaSecondsPerByte: 5e-9,
@@ -21,10 +21,10 @@ const constants: LinkConstants = {
 };
 
 interface Setting {
-  algorithm: ExchangeInputs['algorithm'];
+  algorithm: AllReduceInputs['algorithm'];
   bucketBytes: number;
-  mostBytes?: number;
-  order?: ExchangeInputs['order'];
+  maxBytes?: number;
+  order?: AllReduceInputs['order'];
   chunkBytes?: number;
   /** Milliseconds by which rank r's n-th gradient leaves late, over and over. */
   lateMs?: (rank: number) => number[];
@@ -32,19 +32,19 @@ interface Setting {
   optimizer?: OptimizerOptions;
 }
 
-/** Ranks as threads of this process, with real lanes between them. */
+/** Ranks as threads of this process, with real channels between them. */
 class Ranks {
   readonly #threads: readonly Worker[];
-  readonly #lanes: readonly Lanes[];
+  readonly #channels: readonly Channels[];
 
   static async start(size: number): Promise<Ranks> {
     const host = '127.0.0.1';
-    const lanes = await Promise.all(
+    const channels = await Promise.all(
       Array.from({ length: size }, (_, rank) =>
-        startLanes({
+        startChannels({
           host,
           port: 0,
-          lanes: 1,
+          channels: 1,
           rank,
           worldSize: size,
           fence: { jobUid: 'exactness', attempt: 1 },
@@ -53,38 +53,30 @@ class Ranks {
         }),
       ),
     );
-    const peers = lanes.map(({ endpoint }) => ({ host, ...endpoint }));
-    await Promise.all(lanes.map((l) => l.connect(peers)));
-    return new Ranks(lanes);
+    const peers = channels.map(({ endpoint }) => ({ host, ...endpoint }));
+    await Promise.all(channels.map((l) => l.connect(peers)));
+    return new Ranks(channels);
   }
 
-  private constructor(lanes: readonly Lanes[]) {
-    this.#lanes = lanes;
-    this.#threads = lanes.map(() => new Worker(new URL('exactness-rank.ts', import.meta.url)));
+  private constructor(channels: readonly Channels[]) {
+    this.#channels = channels;
+    this.#threads = channels.map(() => new Worker(new URL('exactness-rank.ts', import.meta.url)));
   }
 
   /** Trains from the start; returns every rank's weights, and which collectives carried the gradients. */
   async train(setting: Setting) {
-    const {
-      algorithm,
-      bucketBytes,
-      mostBytes,
-      order = 'Priority',
-      chunkBytes,
-      lateMs = () => [0],
-      optimizer,
-    } = setting;
-    const size = this.#lanes.length;
+    const { algorithm, bucketBytes, maxBytes, order = 'Priority', chunkBytes, lateMs = () => [0], optimizer } = setting;
+    const size = this.#channels.length;
     const planned = await Promise.all(
       this.#threads.map((thread) => {
-        const limits = { bucketBytes, mostBytes };
+        const limits = { bucketBytes, maxBytes };
         return ask(thread, { kind: 'plan', globalBatchSize, worldSize: size, ...limits, optimizer });
       }),
     );
     const buckets = planned[0]?.kind === 'planned' ? planned[0].buckets : [];
     const extra = chunkBytes === undefined ? {} : { chunkBytes };
-    const plan = planExchange({ buckets, worldSize: size, constants, order, algorithm, ...extra });
-    const exchanges = await Promise.all(this.#lanes.map((l) => l.open(plan)));
+    const plan = planAllReduce({ buckets, worldSize: size, constants, order, algorithm, ...extra });
+    const exchanges = await Promise.all(this.#channels.map((l) => l.open(plan)));
     const trained = await Promise.all(
       this.#threads.map((thread, rank) =>
         ask(thread, { kind: 'train', exchange: exchanges[rank]!, steps, lateMs: lateMs(rank) }),
@@ -95,7 +87,7 @@ class Ranks {
   }
 
   async close(): Promise<void> {
-    await Promise.all(this.#lanes.map((lanes) => lanes.close()));
+    await Promise.all(this.#channels.map((channels) => channels.close()));
     await Promise.all(this.#threads.map((thread) => thread.terminate()));
   }
 }
@@ -124,8 +116,8 @@ describe('weights after 20 steps on 4 ranks', function () {
 
   before(async () => {
     ranks = await Ranks.start(worldSize);
-    const first = await ranks.train({ algorithm: 'GatherSum', bucketBytes: 16 << 10 });
-    assert.deepEqual(first.collectives, new Set(['gather-sum']));
+    const first = await ranks.train({ algorithm: 'OneShot', bucketBytes: 16 << 10 });
+    assert.deepEqual(first.collectives, new Set(['one-shot']));
     weights = first.weights[0]!;
     reference = digest(weights);
     assert.deepEqual(first.weights.map(digest), Array(worldSize).fill(reference));
@@ -139,28 +131,28 @@ describe('weights after 20 steps on 4 ranks', function () {
   };
 
   it('are the same bits when every gradient is split, summed and gathered', async () => {
-    const { collectives } = await exact({ algorithm: 'SplitSum', bucketBytes: 16 << 10 });
-    assert.deepEqual(collectives, new Set(['split-sum']));
+    const { collectives } = await exact({ algorithm: 'TwoShot', bucketBytes: 16 << 10 });
+    assert.deepEqual(collectives, new Set(['two-shot']));
   });
 
   it('are the same bits when each bucket takes the collective that suits its size', async () => {
     const { collectives } = await exact({ algorithm: 'Auto', bucketBytes: 1 });
-    assert.deepEqual(collectives, new Set(['gather-sum', 'split-sum']));
+    assert.deepEqual(collectives, new Set(['one-shot', 'two-shot']));
   });
 
   it('are the same bits with one bucket for all gradients, in small chunks', async () => {
-    const { buckets } = await exact({ algorithm: 'SplitSum', bucketBytes: 64 << 20, chunkBytes: 4096 });
+    const { buckets } = await exact({ algorithm: 'TwoShot', bucketBytes: 64 << 20, chunkBytes: 4096 });
     assert.equal(buckets, 1);
   });
 
   it('are the same bits with a bucket a tensor, sent in order of readiness', async () => {
-    const { buckets } = await exact({ algorithm: 'GatherSum', bucketBytes: 1, order: 'Fifo' });
+    const { buckets } = await exact({ algorithm: 'OneShot', bucketBytes: 1, order: 'FIFO' });
     assert.ok(buckets >= 6, `${buckets} buckets`);
   });
 
   it('are the same bits when every large tensor is divided over several buckets', async () => {
     const lateMs = (rank: number) => [0, 0, rank % 2, 0, 0];
-    const { buckets } = await exact({ algorithm: 'Auto', bucketBytes: 16 << 10, mostBytes: 1024, lateMs });
+    const { buckets } = await exact({ algorithm: 'Auto', bucketBytes: 16 << 10, maxBytes: 1024, lateMs });
     assert.ok(buckets >= 30, `${buckets} buckets`);
   });
 
@@ -173,7 +165,7 @@ describe('weights after 20 steps on 4 ranks', function () {
     const { weights: all, buckets } = await ranks.train({
       algorithm: 'Auto',
       bucketBytes: 16 << 10,
-      mostBytes: 1024,
+      maxBytes: 1024,
       lateMs: (rank) => [rank % 3, 0],
       optimizer: { kind: 'lamb', learningRate: 0.01, clip: { globalNorm: 0.5 }, gradientAccumulationSteps: 3 },
     });

@@ -53,7 +53,7 @@ async function live(crashAt: number, when: 'before' | 'after'): Promise<{ writes
   }
 }
 
-describe('an operator that dies', () => {
+describe('an operator that dies @e2e', () => {
   it('is replaced by one that comes to the same end, wherever between two writes it died', async () => {
     const undisturbed = await live(Number.POSITIVE_INFINITY, 'before');
     assert.deepEqual(undisturbed.seen, {
@@ -75,12 +75,12 @@ describe('an operator that dies', () => {
     );
     assert.ok(points.length >= 20, `only ${points.length} crash points`);
     // Lives are mostly waiting: several at a time.
-    const lane = async () => {
+    const channel = async () => {
       for (let point = points.shift(); point !== undefined; point = points.shift()) {
         const { seen } = await live(point.write, point.when);
         assert.deepEqual(seen, undisturbed.seen, `crash ${point.when} write ${point.write}`);
       }
     };
-    await Promise.all([lane(), lane(), lane(), lane()]);
+    await Promise.all([channel(), channel(), channel(), channel()]);
   });
 });

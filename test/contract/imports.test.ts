@@ -32,7 +32,7 @@ const pure = [
   /^worker\/communication\/transport\/hello\.ts$/,
   /^worker\/timeline\/(recorded-step|gap|replay|layer-names|trace)\.ts$/,
   /^worker\/checkpoint\/(format|state|history|convolutions)\.ts$/,
-  /^worker\/membership\/(quorum|misfit)\.ts$/,
+  /^worker\/membership\/(quorum|mismatch)\.ts$/,
   /^worker\/validation\/(measure|standing)\.ts$/,
   /^worker\/format\.ts$/,
 ];

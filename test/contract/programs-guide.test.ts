@@ -17,7 +17,7 @@ const [whole = '', ...parts] = [...guide.matchAll(/^```ts\n(.*?)^```$/gms)].map(
 const withPart = (part: string) => `
   import { z } from 'zod';
   import program from './whole.ts';
-  import { defineTraining, picturesIn } from 'hayate';
+  import { defineTraining, imageFolder } from 'hayate';
   export default { ...program, ...defineTraining({ ${part} }) };`;
 
 describe('The guide to training programs', () => {

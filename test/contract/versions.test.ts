@@ -6,8 +6,8 @@ import { compatibilityWith, version } from '@hayate/crds/version.ts';
 import { configVariable, parseWorkerConfig, terminationMessage } from '@hayate/crds/worker-config.ts';
 import { desiredPod } from '@hayate/operator/trainingjob/desired/pod.ts';
 import { believe } from '@hayate/operator/trainingjob/status/progress.ts';
-import { terminationText } from '@hayate/worker/rank/ending.ts';
 import { beginRun, workerReport } from '@hayate/worker/rank/telemetry/report.ts';
+import { terminationText } from '@hayate/worker/rank/termination.ts';
 
 /*
  * versions/<minor version>/ holds what that version said, and stays as it is once the version is released:
@@ -69,8 +69,8 @@ describe('versions of operator and workers', () => {
       assert.ok(parsed.ok);
       const run = beginRun(parsed.config, 'native', { device: 'gpu', precision: 'tf32' });
       const report = workerReport({ ...run, step: 120 });
-      const ending = { class: 'program', reason: 'Threw', message: 'x is not defined' } as const;
-      assert.partialDeepStrictEqual(JSON.parse(terminationText(ending, 0, report)), message);
+      const termination = { class: 'program', reason: 'Threw', message: 'x is not defined' } as const;
+      assert.partialDeepStrictEqual(JSON.parse(terminationText(termination, 0, report)), message);
     });
   }
 });

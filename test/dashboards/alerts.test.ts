@@ -94,7 +94,7 @@ const causes: Record<string, { series: Hour; fires?: string }> = {
   },
 };
 
-describe('alerts', () => {
+describe('alerts @e2e', () => {
   let promtool: string;
   let directory: string;
   before(function () {

@@ -33,7 +33,7 @@ describe('dashboards', () => {
   });
 });
 
-describe('dashboards and alerts over a real run', function () {
+describe('dashboards and alerts over a real run @e2e', function () {
   this.timeout(1_200_000);
   let directory: string;
   let monitored: MonitoredCluster | undefined;

@@ -4,7 +4,7 @@ import { buildTraining } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { loadProgram } from '../../worker/program/load.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';
-import { sumsOfOne } from '../../worker/step/loopback.ts';
+import { singleRankReducer } from '../../worker/step/loopback.ts';
 import { runTraining } from '../../worker/step/run.ts';
 import { small, WorkerRig } from './worker-group.ts';
 
@@ -12,7 +12,7 @@ const steps = 20;
 const batchSize = 4;
 
 /** Digest of the weights to which the same training comes that hands its gradients over and takes them back. */
-async function digestByExchange(): Promise<string> {
+async function digestByAllReduce(): Promise<string> {
   const program = await loadProgram(small, '/');
   const training = await buildTraining({
     program,
@@ -25,7 +25,7 @@ async function digestByExchange(): Promise<string> {
   assert.ok(training.buckets.length > 0);
   const { state } = await runTraining({
     training,
-    sums: sumsOfOne(training),
+    sums: singleRankReducer(training),
     state: training.initial,
     rank: 0,
     worldSize: 1,
@@ -38,7 +38,7 @@ async function digestByExchange(): Promise<string> {
   return (await digestState(state)).weights;
 }
 
-describe('a worker that is the only one', function () {
+describe('a worker that is the only one @e2e', function () {
   this.timeout(90_000);
   let rig: WorkerRig;
   beforeEach(() => {
@@ -60,7 +60,7 @@ describe('a worker that is the only one', function () {
     assert.deepEqual(rig.checkpoints(), ['uid-1/1/step-8.safetensors', 'uid-1/1/step-12.safetensors']);
     const { report, output } = await trained(2, steps);
     assert.match(output, /resumes from the checkpoint of step 12/);
-    assert.equal(report.weightsDigest, await digestByExchange());
+    assert.equal(report.weightsDigest, await digestByAllReduce());
     assert.deepEqual(report.communication.bucketsByCollective, {});
     assert.equal(report.communication.exposedSeconds, 0);
     assert.equal(report.memory.measuredPeakBytes, report.memory.predictedPeakBytes);

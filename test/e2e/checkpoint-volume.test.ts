@@ -8,7 +8,7 @@ import { type GroupSetting, WorkerRig } from './worker-group.ts';
 const mount = (...how: string[]) => spawnSync('/bin/sh', ['-c', 'mount "$@"', 'mount', ...how]).status === 0;
 const unmount = (place: string) => spawnSync('/bin/sh', ['-c', 'umount "$0"', place]);
 
-describe('the volume for checkpoints, as a pod has it', function () {
+describe('the volume for checkpoints, as a pod has it @e2e', function () {
   this.timeout(90_000);
   let rig: WorkerRig;
   let mounted: string[];

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { workerReport } from '@hayate/crds/worker-config.ts';
 import { type GroupSetting, small, WorkerRig } from './worker-group.ts';
 
-describe('what a job goes on from', function () {
+describe('what a job goes on from @e2e', function () {
   this.timeout(120_000);
   let rig: WorkerRig;
   beforeEach(() => {
@@ -64,8 +64,8 @@ export default { ...small, optimizer: () => ({ kind: 'sgd', learningRate }) };`,
     const nobody = await run({ checkpoint: { resumeFrom: 'nobody' } }, 2);
     assert.match(nobody.message, /no earlier job nobody of namespace default has a checkpoint in \S+\/checkpoints;/);
     await run({ jobUid: 'first', program: { builtin: 'mnist' }, globalBatchSize: 8, steps: 2 });
-    const misfit = await run({ jobUid: 'second', checkpoint: { resumeFrom: 'job', acceptChangedProgram: true } }, 2);
-    assert.match(misfit.message, /step-2\.safetensors does not fit the model: it is of another model/);
+    const mismatch = await run({ jobUid: 'second', checkpoint: { resumeFrom: 'job', acceptChangedProgram: true } }, 2);
+    assert.match(mismatch.message, /step-2\.safetensors does not fit the model: it is of another model/);
     const short = await run({ jobUid: 'third', steps: 1, checkpoint: { resumeFrom: 'job' } }, 2);
     assert.match(short.message, /step-2\.safetensors: it is of step 2, beyond training\.steps 1/);
   });

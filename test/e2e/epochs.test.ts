@@ -5,7 +5,7 @@ import { type GroupSetting, small, WorkerRig } from './worker-group.ts';
 
 const program = { module: path.resolve(import.meta.dirname, 'programs/scheduled.ts') };
 
-describe('training.epochs', function () {
+describe('training.epochs @e2e', function () {
   this.timeout(300_000);
   let rig: WorkerRig;
   beforeEach(() => {

@@ -20,7 +20,7 @@ interface FinishedEvent {
   memory: { predictedPeakBytes: number; measuredPeakBytes: number; stockPeakBytes: number };
 }
 
-describe('every example', () => {
+describe('every example @e2e', () => {
   it('is there to be run', () => assert.ok(examples.length >= 2));
 
   let directory: string;

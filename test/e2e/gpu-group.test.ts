@@ -4,7 +4,7 @@ import path from 'node:path';
 import { env } from 'node:process';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as fc from 'fast-check';
-import { stagingProblem } from '../../worker/engine/install/staged.ts';
+import { installProblem } from '../../worker/engine/install/installed.ts';
 import { type Mps, startMps } from '../../worker/engine/native/gpu/mps.ts';
 import { isAlive, ranksOf } from './rank-processes.ts';
 import { type GroupSetting, range, type WorkerProcess, WorkerRig } from './worker-group.ts';
@@ -23,7 +23,7 @@ const onGpus = { device: 'gpu' as const, env: { ...places, ...shared } };
 const kills = Number(env['KILLS'] ?? 1);
 const steps = Number(env['STEPS'] ?? 8);
 /** Convolutions, for which a GPU has several algorithms. */
-const pictures = {
+const images = {
   ...onGpus,
   program: { builtin: 'vgg16' },
   parameters: { imageSize: 32, width: 1 / 16, classes: 10 },
@@ -44,7 +44,7 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
     Object.assign(onGpus.env, mps?.environment);
   };
   before(function () {
-    const problem = env['HAYATE_TEST_DEVICE'] === 'gpu' ? stagingProblem(env, 'gpu') : 'HAYATE_TEST_DEVICE is not gpu';
+    const problem = env['HAYATE_TEST_DEVICE'] === 'gpu' ? installProblem(env, 'gpu') : 'HAYATE_TEST_DEVICE is not gpu';
     if (problem === undefined) return;
     console.log(`      left out: ${problem}`);
     this.skip();
@@ -81,7 +81,7 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
 
   it('end with the same weights on all ranks, whatever the collective, and say how much they have sent', async () => {
     const digests = new Set<string>();
-    for (const [at, algorithm] of (['GatherSum', 'SplitSum'] as const).entries()) {
+    for (const [at, algorithm] of (['OneShot', 'TwoShot'] as const).entries()) {
       const workers = rig.start({ ...onGpus, algorithm, attempt: at + 1, jobUid: `uid-${at}` });
       assert.deepEqual(
         await endsOf(workers),
@@ -103,7 +103,7 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
   });
 
   it('end with the same weights if they are restarted on the way, though each measures that other algorithms are faster then', async () => {
-    const setting = { ...pictures, worldSize: 2, globalBatchSize: 4 };
+    const setting = { ...images, worldSize: 2, globalBatchSize: 4 };
     const run = async (more: GroupSetting, fastest: number) => {
       const workers = rig.start({ ...setting, ...more, env: { ...onGpus.env, EMULATED_GPU_FASTEST: `${fastest}` } });
       assert.deepEqual(await endsOf(workers), finished(2), outputs(workers));
@@ -121,7 +121,7 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
     const digests = new Set<string>();
     for (const processesPerWorker of [1, 2]) {
       const workers = rig.start({
-        ...pictures,
+        ...images,
         worldSize: 2,
         processesPerWorker,
         globalBatchSize: 4,
@@ -138,7 +138,7 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
 
   for (const worldSize of env['KILLS'] === undefined ? [3] : [2, 3, 4]) {
     it(`end with the same weights on ${worldSize} GPUs, however often one of them is killed`, async () => {
-      const setting = { ...pictures, worldSize, globalBatchSize: 2 * worldSize };
+      const setting = { ...images, worldSize, globalBatchSize: 2 * worldSize };
       const digests = () => new Set(rig.reports(worldSize).map(({ weightsDigest }) => weightsDigest));
       const through = rig.start(setting);
       await started(through);
@@ -171,7 +171,7 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
   }
 
   it("end with the same weights although a process is killed while all add in each other's memory", async () => {
-    const setting = { ...pictures, worldSize: 3, processesPerWorker: 3, globalBatchSize: 6, env: onOneGpu() };
+    const setting = { ...images, worldSize: 3, processesPerWorker: 3, globalBatchSize: 6, env: onOneGpu() };
     const digests = () => new Set(rig.reports(3).map(({ weightsDigest }) => weightsDigest));
     const through = rig.start(setting);
     assert.deepEqual(await endsOf(through), finished(1), outputs(through));

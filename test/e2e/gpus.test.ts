@@ -16,7 +16,7 @@ const container = (script: string) => ({
   env: [{ name: 'SCRIPT', value: script }],
 });
 
-describe('a job that asks for GPUs on a local cluster', () => {
+describe('a job that asks for GPUs on a local cluster @e2e', () => {
   let cluster: Cluster & { remove(): Promise<void> };
   beforeEach(async () => {
     cluster = await freshCluster(['GPU-0', 'GPU-1']);

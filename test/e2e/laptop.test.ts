@@ -85,7 +85,7 @@ describe('A machine with only 127.0.0.1, no /proc, and a symlinked temporary dir
 
   function manifest(name: string, spec: object): string {
     const file = path.join(directory, `${name}.yaml`);
-    const defaults = { workers: { replicas: 2 }, training, communication: { transport: 'Grpc' } };
+    const defaults = { workers: { replicas: 2 }, training, communication: { transport: 'GRPC' } };
     const job = { apiVersion, kind: 'TrainingJob', metadata: { name }, spec: { ...defaults, ...spec } };
     writeFileSync(file, JSON.stringify(job));
     return file;

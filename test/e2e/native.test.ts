@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { env } from 'node:process';
 import { cachePaths } from '../../worker/engine/install/cache.ts';
+import { installProblem } from '../../worker/engine/install/installed.ts';
 import { cpuRelease } from '../../worker/engine/install/release.ts';
-import { stagingProblem } from '../../worker/engine/install/staged.ts';
 import { WorkerRig } from './worker-group.ts';
 
 /** Where the cache with the staged engine is found. */
@@ -19,7 +19,7 @@ describe('workers on the native engine @native', function () {
   afterEach(async () => await rig.close());
 
   it('train mnist on four ranks to the same bits, in the bytes that the plan predicts', async function () {
-    const problem = stagingProblem(env);
+    const problem = installProblem(env);
     if (problem !== undefined) {
       console.log(`      left out: ${problem}`);
       this.skip();
@@ -49,7 +49,7 @@ describe('workers on the native engine @native', function () {
   });
 
   it('exit 15 where no GPU answers, and say so themselves: nothing of TensorFlow comes before it @gpu', async function () {
-    const problem = stagingProblem(env, 'gpu');
+    const problem = installProblem(env, 'gpu');
     if (problem !== undefined) {
       console.log(`      left out: ${problem}`);
       this.skip();

@@ -7,7 +7,7 @@ import { createJob, digests, freshCluster, isOver, mnistJob, waitForJob, workerP
 const small = readFileSync(new URL('./programs/small.ts', import.meta.url), 'utf8');
 const configMaps = { group: '', version: 'v1', plural: 'configmaps' };
 
-describe('a program in a ConfigMap', function () {
+describe('a program in a ConfigMap @e2e', function () {
   this.timeout(120_000);
   let cluster: Awaited<ReturnType<typeof freshCluster>>;
   before(async () => {

@@ -18,7 +18,7 @@ const alone: GroupSetting = {
 /** Two such workers. */
 const pair: GroupSetting = { ...alone, worldSize: 4 };
 
-describe('a worker of several ranks', function () {
+describe('a worker of several ranks @e2e', function () {
   this.timeout(240_000);
   let rig: WorkerRig;
   beforeEach(() => {
@@ -97,7 +97,7 @@ describe('a worker of several ranks', function () {
   });
 });
 
-describe('a job whose workers have several ranks', () => {
+describe('a job whose workers have several ranks @e2e', () => {
   it('ends with the very weights of one with as many workers of one rank, although a rank was killed and all were suspended', async function () {
     this.timeout(480_000);
     const cluster = await freshCluster();

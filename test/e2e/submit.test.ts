@@ -10,7 +10,7 @@ import { digests, freshCluster, jobOf } from './local-cluster.ts';
 const hayate = fileURLToPath(import.meta.resolve('@hayate/cli/hayate.js'));
 const configMaps = { group: '', version: 'v1', plural: 'configmaps' };
 
-describe('hayate submit', function () {
+describe('hayate submit @e2e', function () {
   this.timeout(180_000);
   let cluster: Awaited<ReturnType<typeof freshCluster>>;
   before(async () => {

@@ -6,7 +6,7 @@ import { type GroupSetting, type WorkerProcess, WorkerRig } from './worker-group
 
 const program = { module: path.resolve(import.meta.dirname, 'programs/overfitting.ts') };
 
-describe('a training with held-out samples', function () {
+describe('a training with validation samples @e2e', function () {
   this.timeout(300_000);
   let rig: WorkerRig;
   beforeEach(() => {
@@ -30,7 +30,7 @@ describe('a training with held-out samples', function () {
 
   it('ends early on all ranks after the same step, keeps the best model, and is finished for good', async () => {
     const { output } = await codes(start(), [0, 0]);
-    assert.match(output, /stopped early after step 20: loss on held-out samples has not improved since step 5/);
+    assert.match(output, /stopped early after step 20: loss on validation samples has not improved since step 5/);
     const reports = rig.reports(2);
     assert.deepEqual(
       reports.map(({ steps }) => steps),
@@ -66,8 +66,8 @@ describe('a training with held-out samples', function () {
   });
 
   it('ends within 2 s of the death of a rank that others wait for with their measurements, and names it', async () => {
-    const workers = start({ worldSize: 3, parameters: { heldOutMs: 30_000 } });
-    await workers[2]?.says(/held-out samples are read again/);
+    const workers = start({ worldSize: 3, parameters: { validationDataMs: 30_000 } });
+    await workers[2]?.says(/validation samples are read again/);
     const killedMs = performance.now();
     workers[2]?.signal('SIGKILL');
     const { all } = await codes(workers, [10, 10, null]);
@@ -78,8 +78,8 @@ describe('a training with held-out samples', function () {
   });
 
   it('leaves a measurement that it is asked to end in to the training that is resumed there', async () => {
-    const workers = start({ parameters: { heldOutMs: 3000 } });
-    await workers[1]?.says(/held-out samples are read again/);
+    const workers = start({ parameters: { validationDataMs: 3000 } });
+    await workers[1]?.says(/validation samples are read again/);
     workers[1]?.signal('SIGTERM');
     const { output } = await codes(workers, [10, 143]);
     assert.match(output, /ended after step 10/);

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { podResource } from '@hayate/operator/kube/core.ts';
 import { createJob, freshCluster, isOver, jobOf, jobs, mnistJob, waitForJob } from './local-cluster.ts';
 
-describe('what outlasts pods and jobs', function () {
+describe('what outlasts pods and jobs @e2e', function () {
   this.timeout(240_000);
   let cluster: Awaited<ReturnType<typeof freshCluster>>;
   before(async () => {

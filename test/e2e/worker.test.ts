@@ -30,7 +30,7 @@ const pair: GroupSetting = { worldSize: 2 };
 /** Slow enough that a test can act while it trains, for ever as far as the test is concerned. */
 const long: GroupSetting = { steps: 100_000, parameters: { batchMs: 20 }, everySteps: 100_000 };
 
-describe('worker processes', function () {
+describe('worker processes @e2e', function () {
   this.timeout(90_000);
   let rig: WorkerRig;
   beforeEach(() => {

@@ -16,20 +16,20 @@ const [steps, batchMs] = [30, 10];
 
 /** What rank 0 has said last before the victim dies, and how long ago that is at most. */
 const moments = {
-  connecting: { line: /has joined its group/, mostMs: 300 },
-  training: { line: /trains \d+ parameters/, mostMs: 2 * steps * batchMs },
-  ending: { line: new RegExp(`wrote .*step-${steps}\\.`), mostMs: 100 },
+  connecting: { line: /has joined its group/, maxMs: 300 },
+  training: { line: /trains \d+ parameters/, maxMs: 2 * steps * batchMs },
+  finishing: { line: new RegExp(`wrote .*step-${steps}\\.`), maxMs: 100 },
 };
 
 const fault = fc.record({
   signal: fc.constantFrom('SIGKILL', 'SIGKILL', 'SIGKILL', 'SIGSTOP'),
   worldSize: fc.integer({ min: 2, max: 4 }),
   victim: fc.nat(11),
-  moment: fc.constantFrom(...(['connecting', 'training', 'training', 'ending'] as const)),
+  moment: fc.constantFrom(...(['connecting', 'training', 'training', 'finishing'] as const)),
   percent: fc.nat(100),
 });
 
-describe('a rank that is killed or stopped at a random moment', function () {
+describe('a rank that is killed or stopped at a random moment @e2e', function () {
   this.timeout(600_000);
   let rig: WorkerRig;
   beforeEach(() => {
@@ -40,8 +40,8 @@ describe('a rank that is killed or stopped at a random moment', function () {
   for (const drawn of fc.sample(fault, { seed, numRuns: kills, unbiased: true })) {
     const { signal, worldSize, moment } = drawn;
     const victim = drawn.victim % worldSize;
-    const { line, mostMs } = moments[moment];
-    const delayMs = Math.round((drawn.percent * mostMs) / 100);
+    const { line, maxMs } = moments[moment];
+    const delayMs = Math.round((drawn.percent * maxMs) / 100);
     it(`is named by all others, which exit in time: ${signal}, rank ${victim} of ${worldSize}, ${moment} for ${delayMs} ms`, async () => {
       const workers = rig.start({ worldSize, steps, everySteps: 5, parameters: { batchMs } });
       await Promise.all(workers.map((worker) => worker.says(moments.connecting.line)));

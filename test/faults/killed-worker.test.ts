@@ -15,7 +15,7 @@ import {
 
 const kills = 20;
 
-describe('a worker killed at a random moment', () => {
+describe('a worker killed at a random moment @e2e', () => {
   let cluster: Awaited<ReturnType<typeof freshCluster>>;
   before(async () => {
     cluster = await freshCluster();

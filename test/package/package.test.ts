@@ -13,7 +13,7 @@ const largestBytes = 1_000_000;
 /** Without the Node that comes along, 190 MB: this one is as new. */
 const quickly = ['--omit=optional', '--prefer-offline', '--no-audit', '--no-fund'];
 
-describe('The package for a folder of your own', function () {
+describe('The package for a folder of your own @e2e', function () {
   this.timeout(600_000);
   let folder: string;
   before(() => {
@@ -53,8 +53,8 @@ describe('The package for a folder of your own', function () {
     const lacking = [...named].filter((guide) => !existsSync(path.join(installed, guide)));
     assert.deepEqual(lacking, [], 'help and errors name guides that are not there');
 
-    for (const ending of ['ts', 'yaml']) {
-      cpSync(path.join(root, `crds/examples/own-program.${ending}`), path.join(folder, `own-program.${ending}`));
+    for (const extension of ['ts', 'yaml']) {
+      cpSync(path.join(root, `crds/examples/own-program.${extension}`), path.join(folder, `own-program.${extension}`));
     }
     assert.equal(
       await run('npx', 'hayate', 'validate', 'own-program.yaml'),

@@ -18,7 +18,7 @@ import mnist from '../../worker/program/builtin/mnist.ts';
 import type { Batch, TrainingProgram } from '../../worker/program/define.ts';
 import { withTf } from '../../worker/program/with-tf.ts';
 import type { FromCompute } from '../../worker/rank/compute/messages.ts';
-import { sumsOfOne } from '../../worker/step/loopback.ts';
+import { singleRankReducer } from '../../worker/step/loopback.ts';
 import { runTraining } from '../../worker/step/run.ts';
 import { missing, openBrowser } from './browser.ts';
 import { strokesOf } from './strokes.ts';
@@ -44,7 +44,7 @@ async function trainInto(folder: string): Promise<void> {
   };
   const { state } = await runTraining({
     training,
-    sums: sumsOfOne(training),
+    sums: singleRankReducer(training),
     state: training.initial,
     rank: 0,
     worldSize: 1,
@@ -95,7 +95,7 @@ async function serve(folder: string): Promise<Server> {
   return server;
 }
 
-describe('The page that a training leaves', () => {
+describe('The page that a training leaves @e2e', () => {
   let browser: Browser;
   let folder: string;
   let page: Page;

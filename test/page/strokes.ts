@@ -1,4 +1,4 @@
-/** A point of a digit's picture, in pixels. */
+/** A point of a digit's image, in pixels. */
 type Point = readonly [x: number, y: number];
 
 const side = 28;
@@ -6,15 +6,15 @@ const side = 28;
 /** How a pen would draw a digit that is given as 28 × 28 grey values: along the middle of its lines. */
 export function strokesOf(pixels: ArrayLike<number>): Point[][] {
   const ink = thinned(Array.from({ length: side * side }, (_, at) => (pixels[at] as number) > 0.4));
-  const pieces = piecesOf(ink);
+  const chunks = chunksOf(ink);
   const strokes: Point[][] = [];
-  for (let piece = pieces.pop(); piece !== undefined; piece = pieces.pop()) {
-    const stroke = [...piece];
+  for (let chunk = chunks.pop(); chunk !== undefined; chunk = chunks.pop()) {
+    const stroke = [...chunk];
     const goOn = (): boolean => {
       const end = String(stroke.at(-1));
-      const next = pieces.findIndex((each) => each.some((point) => String(point) === end));
+      const next = chunks.findIndex((each) => each.some((point) => String(point) === end));
       if (next === -1) return false;
-      stroke.push(...(pieces.splice(next, 1)[0] ?? []).filter((point) => String(point) !== end));
+      stroke.push(...(chunks.splice(next, 1)[0] ?? []).filter((point) => String(point) !== end));
       return true;
     };
     while (goOn());
@@ -24,7 +24,7 @@ export function strokesOf(pixels: ArrayLike<number>): Point[][] {
 }
 
 /** Lines between neighbouring pixels. */
-function piecesOf(ink: readonly boolean[]): (readonly [Point, Point])[] {
+function chunksOf(ink: readonly boolean[]): (readonly [Point, Point])[] {
   const neighbours = [
     [1, 0],
     [0, 1],

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { globSync } from 'node:fs';
 import { env } from 'node:process';
 import { buildTraining } from '../../worker/compile/build.ts';
-import { stagingProblem } from '../../worker/engine/install/staged.ts';
+import { installProblem } from '../../worker/engine/install/installed.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { tested } from '../../worker/engine/testing/tested.ts';
 import { loadProgram } from '../../worker/program/load.ts';
@@ -19,7 +19,7 @@ const [batchSize, seed] = [16, 1];
 for (const engine of ['wasm', 'native'] as const) {
   describe(`programs such as people have, on the engine ${engine}${engine === 'native' ? ' @native' : ''}`, function () {
     before(function () {
-      const problem = engine === 'native' ? stagingProblem(env, tested.device) : undefined;
+      const problem = engine === 'native' ? installProblem(env, tested.device) : undefined;
       if (problem === undefined) return;
       console.log(`      left out: ${problem}`);
       this.skip();

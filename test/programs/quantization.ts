@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
-import mnist from './pictures/mnist.ts';
+import mnist from './vision/mnist.ts';
 
-/** Pictures by convolutions with normalisation, as quantization trains before it quantizes. */
+/** Images by convolutions with normalisation, as quantization trains before it quantizes. */
 export default defineTraining({
   ...mnist,
   model: (tf) =>

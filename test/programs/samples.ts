@@ -36,7 +36,7 @@ export const oneHot = (indices: readonly number[], classes: number): number[] =>
   indices.flatMap((index) => Array.from({ length: classes }, (_, at) => Number(at === index)));
 
 /** Noise with a bright band whose place tells the class, of ten. */
-export const picture = (random: () => number, label: number, pixels: number): number[] =>
+export const image = (random: () => number, label: number, pixels: number): number[] =>
   noise(random, pixels).map((value, at) => 0.3 * value + Number(Math.floor((10 * at) / pixels) === label));
 
 export const sum = (numbers: readonly number[]): number => numbers.reduce((total, each) => total + each, 0);

@@ -3,7 +3,7 @@ import { buildTraining } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { loadBuiltin } from '../../worker/program/load.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';
-import { sumsOfOne } from '../../worker/step/loopback.ts';
+import { singleRankReducer } from '../../worker/step/loopback.ts';
 import { runTraining } from '../../worker/step/run.ts';
 
 const engine = await openEngine('native');
@@ -13,7 +13,7 @@ const training = await buildTraining({ program, parameters, batchSize: 32, seed:
 const losses: number[] = [];
 await runTraining({
   training,
-  sums: sumsOfOne(training),
+  sums: singleRankReducer(training),
   state: training.initial,
   rank: 0,
   worldSize: 1,

@@ -18,7 +18,7 @@ print(json.dumps({run: {tag: points(run, tag) for tag in tags["scalars"]} for ru
 
 type Curves = Record<string, Record<string, [step: number, value: number][]>>;
 
-describe('TensorBoard', () => {
+describe('TensorBoard @e2e', () => {
   let packages: string;
   let directory: string;
   before(function () {
@@ -64,7 +64,7 @@ describe('TensorBoard', () => {
     await run.close();
   }
 
-  it('shows one curve of a training that was restarted, and that of held-out samples in the same chart', async () => {
+  it('shows one curve of a training that was restarted, and that of validation samples in the same chart', async () => {
     await train(0, 9, 100);
     await train(5, 12, 200);
     const env = { ...process.env, PYTHONPATH: packages };

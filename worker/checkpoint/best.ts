@@ -6,16 +6,16 @@ import type { WriteOptions } from './write.ts';
 
 /**
  * Writes the best model so far in the place of an earlier one, also of an earlier attempt. It does not count as a checkpoint.
- * @param pieces of encodeCheckpoint
+ * @param chunks of encodeCheckpoint
  * @throws StorageError
  */
-export async function writeBest(pieces: readonly Uint8Array[], options: Omit<WriteOptions, 'keep'>): Promise<void> {
+export async function writeBest(chunks: readonly Uint8Array[], options: Omit<WriteOptions, 'keep'>): Promise<void> {
   const { storage, incarnation, attempt, later = new Set<number>() } = options;
   const folder = attemptFolder(options);
   try {
     await refuseIfOver(options, later, storage);
     await makeFolder(folder, storage);
-    await writeWhole(path.join(folder, bestName), pieces, incarnation, storage);
+    await writeWhole(path.join(folder, bestName), chunks, incarnation, storage);
   } catch (cause) {
     throw storageError(folder, 'write the best model', cause);
   }

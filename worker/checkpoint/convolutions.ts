@@ -4,7 +4,7 @@ import { z } from 'zod';
 export const convolutions = z.strictObject({
   /** See ConvolutionChoices.convolver: the GPU for which the numbers of algorithms are valid. */
   convolver: z.string().max(1000),
-  /** Order of the axes of pictures in memory. */
+  /** Order of the axes of images in memory. */
   images: z.enum(['NHWC', 'NCHW']),
   /** Of each node that is a convolution, in a graph that is laid out for `images`. */
   nodes: z

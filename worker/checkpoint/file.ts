@@ -77,7 +77,7 @@ export async function readJson<T>(file: string, schema: z.ZodType<T>, storage: S
  */
 export async function writeWhole(
   file: string,
-  pieces: readonly Uint8Array[],
+  chunks: readonly Uint8Array[],
   mark: string,
   storage: Storage,
 ): Promise<void> {
@@ -87,7 +87,7 @@ export async function writeWhole(
     await storage.rm(temporary, { force: true });
     const handle = await storage.open(temporary, createFlags, 0o644);
     try {
-      for (const piece of pieces) await writeAll(handle, piece);
+      for (const chunk of chunks) await writeAll(handle, chunk);
       await handle.sync();
     } finally {
       await handle.close();
@@ -101,11 +101,11 @@ export async function writeWhole(
   await syncFolder(path.dirname(file), storage);
 }
 
-/** Writes all of `piece`, at byte `start` of the file or where the last write ended. */
-export async function writeAll(handle: FileHandle, piece: Uint8Array, start?: number): Promise<void> {
-  for (let at = 0; at < piece.length; ) {
+/** Writes all of `chunk`, at byte `start` of the file or where the last write ended. */
+export async function writeAll(handle: FileHandle, chunk: Uint8Array, start?: number): Promise<void> {
+  for (let at = 0; at < chunk.length; ) {
     const place = start === undefined ? null : start + at;
-    const { bytesWritten } = await handle.write(piece, at, piece.length - at, place);
+    const { bytesWritten } = await handle.write(chunk, at, chunk.length - at, place);
     at += bytesWritten;
   }
 }

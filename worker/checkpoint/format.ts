@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { z } from 'zod';
 import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
 import type { SourceFile } from '../program/source-files.ts';
-import { type Standing, standing } from '../validation/standing.ts';
+import { type EarlyStoppingState, earlyStopping } from '../validation/early-stopping.ts';
 import { type Convolutions, convolutions } from './convolutions.ts';
 import { type History, historySchema, rounded } from './history.ts';
 import type { TrainingState } from './state.ts';
@@ -32,7 +32,7 @@ const aboutSchema = z.strictObject({
     .max(10_000)
     .optional(),
   convolutions: convolutions.optional(),
-  standing: standing.optional(),
+  earlyStopping: earlyStopping.optional(),
   /** The state's tensors in their order; others in the file belong to the model, but are not trained. */
   state: digests,
   frozen: digests,
@@ -68,7 +68,7 @@ export interface Layout {
   step: number;
   program?: readonly SourceFile[] | undefined;
   convolutions?: Convolutions | undefined;
-  standing?: Standing | undefined;
+  earlyStopping?: EarlyStoppingState | undefined;
   model?: About['model'];
   history?: About['history'];
   /** Of the training state. */
@@ -92,7 +92,7 @@ interface Accompanying {
 }
 
 /**
- * A state as a checkpoint, in pieces to be written one after the other; the pieces alias the tensors.
+ * A state as a checkpoint, in chunks to be written one after the other; the chunks alias the tensors.
  * `digests` are those of {@link tensorDigest}, in the order of the tensors.
  */
 export function encodeCheckpoint(
@@ -107,7 +107,7 @@ export function encodeCheckpoint(
     step: state.step,
     program: [...program],
     ...(state.convolutions && { convolutions: state.convolutions }),
-    ...(state.standing && { standing: state.standing }),
+    ...(state.earlyStopping && { earlyStopping: state.earlyStopping }),
     state: state.tensors.map((tensor, at) => ({ name: tensor.name, sha256: digests[at] ?? '' })),
     frozen: frozen.map((tensor) => ({ name: tensor.name, sha256: tensorDigest(tensor) })),
     ...(model && { model: { topology: model.topology, weights: [...model.weights] } }),
@@ -116,7 +116,7 @@ export function encodeCheckpoint(
   const tensors = [...state.tensors, ...frozen];
   const header = safetensorsHeader(tensors, { sha256: '0'.repeat(64), hayate: JSON.stringify(about) });
   header.write(headerDigest(header), lengthBytes + opening.length, 'latin1');
-  return [header, ...tensors.map(({ data }) => bytesOf(data))].filter((piece) => piece.length > 0);
+  return [header, ...tensors.map(({ data }) => bytesOf(data))].filter((chunk) => chunk.length > 0);
 }
 
 /** Length and header of a safetensors file with these tensors, which follow it one after the other. */

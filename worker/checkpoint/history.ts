@@ -15,7 +15,7 @@ const span = z.object({
 });
 export type Span = z.output<typeof span>;
 
-/** What held-out samples say of the model after a step. */
+/** What validation samples say of the model after a step. */
 export const validationResult = z.object({
   step: z.int().min(0),
   /** By name; `loss` is always there. */
@@ -46,14 +46,14 @@ export const historySchema = z.object({
 export type History = z.output<typeof historySchema>;
 
 /** Most points of a curve. If there are more, each two become one, and from then on a point has twice as many steps. */
-const mostSpans = 256;
+const maxSpans = 256;
 
 /** Adds a step to a curve. */
 export function withStep(spans: readonly Span[], done: Omit<Span, 'steps'>): Span[] {
   const step = { ...done, steps: 1 };
   const last = spans.at(-1);
   if (last !== undefined && last.steps < (spans[0]?.steps ?? 1)) return [...spans.slice(0, -1), joined(last, step)];
-  if (spans.length < mostSpans) return [...spans, step];
+  if (spans.length < maxSpans) return [...spans, step];
   return [...halved(spans), step];
 }
 
@@ -79,7 +79,7 @@ function joined(first: Span, second: Span): Span {
   };
 }
 
-const mostValidations = 500;
+const maxValidations = 500;
 
 /**
  * Adds a result, or replaces an earlier one of the same step. If there are too many, every second one is left out, but
@@ -87,7 +87,7 @@ const mostValidations = 500;
  */
 export function withValidation(validations: readonly ValidationResult[], found: ValidationResult): ValidationResult[] {
   const all = [...validations.filter(({ step }) => step < found.step), found];
-  if (all.length <= mostValidations) return all;
+  if (all.length <= maxValidations) return all;
   const best = all.findLast(({ isBest }) => isBest);
   return all.filter((each, at) => at % 2 === 0 || each === best || each === found);
 }

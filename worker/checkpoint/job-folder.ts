@@ -7,7 +7,7 @@ import { startError } from './start.ts';
  * Where checkpoints lie:
  *   <checkpoint.directory>/<uid of the job>/job.json              names the job, for people and for resumeFrom
  *                                          /<attempt>/step-N.safetensors
- *                                          /<attempt>/best.safetensors  the model that did best on held-out samples
+ *                                          /<attempt>/best.safetensors  the model that did best on validation samples
  *                                          /<attempt>/result.json  how the training ended, beside its last checkpoint
  * Trained models are in <checkpoint.directory>/models (saver.ts), curves for TensorBoard in folders named after namespaces (tensorboard/run-folder.ts).
  * An attempt writes into its own folder only: a worker on a lost node may go on writing after the next attempt has begun.

@@ -22,8 +22,8 @@ export interface Wanted {
 export interface Found {
   /** Undefined if no file can be used, or if the newest checkpoint is of another model. */
   state: TrainingState | undefined;
-  /** The newest checkpoint; `misfit` says why it is not of this model. */
-  newest?: CheckpointFile & { program: readonly SourceFile[]; history: History | undefined; misfit?: string };
+  /** The newest checkpoint; `mismatch` says why it is not of this model. */
+  newest?: CheckpointFile & { program: readonly SourceFile[]; history: History | undefined; mismatch?: string };
   /** Files that could not be used, each with its reason. */
   skipped: readonly { file: string; reason: string }[];
 }
@@ -63,8 +63,8 @@ async function lookForNewest(
   usable.sort((a, b) => b.layout.step - a.layout.step);
   for (const { file, layout } of usable) {
     const newest = { ...file, step: layout.step, program: layout.program ?? [], history: layout.history };
-    const misfit = misfitOf(layout, wanted.initial);
-    if (misfit !== undefined) return { state: undefined, newest: { ...newest, misfit }, skipped, hasMissed };
+    const mismatch = mismatchOf(layout, wanted.initial);
+    if (mismatch !== undefined) return { state: undefined, newest: { ...newest, mismatch }, skipped, hasMissed };
     const read = await readCheckpoint(file.path, layout, wanted, storage);
     if (read.ok) return { state: read.value, newest, skipped, hasMissed };
     skip(file, read);
@@ -109,8 +109,8 @@ async function readCheckpoint(
 export async function checkState(bytes: Uint8Array, wanted: Wanted): Promise<Decoded<TrainingState>> {
   const layout = decodeLayout(bytes);
   if (!layout.ok) return layout;
-  const { step, convolutions, standing } = layout.value;
-  const wrong = foreign(layout.value, wanted) ?? misfitOf(layout.value, wanted.initial);
+  const { step, convolutions, earlyStopping } = layout.value;
+  const wrong = foreign(layout.value, wanted) ?? mismatchOf(layout.value, wanted.initial);
   if (wrong !== undefined) return { ok: false, reason: wrong };
   const read: StateTensor[] = [];
   for (const place of [...layout.value.tensors, ...layout.value.frozen]) {
@@ -125,7 +125,7 @@ export async function checkState(bytes: Uint8Array, wanted: Wanted): Promise<Dec
     step,
     tensors: read.slice(0, count),
     ...(convolutions && { convolutions }),
-    ...(standing && { standing }),
+    ...(earlyStopping && { earlyStopping }),
   };
   return { ok: true, value: { ...state, ...(frozen.length > 0 && { frozen }) } };
 }
@@ -145,7 +145,10 @@ function foreign({ jobUid, step }: Layout, wanted: Wanted): string | undefined {
 
 type Named = Pick<StateTensor, 'name' | 'shape'>;
 
-function misfitOf({ tensors, frozen }: Pick<Layout, 'tensors' | 'frozen'>, initial: TrainingState): string | undefined {
+function mismatchOf(
+  { tensors, frozen }: Pick<Layout, 'tensors' | 'frozen'>,
+  initial: TrainingState,
+): string | undefined {
   return modelProblem(tensors, initial.tensors) ?? modelProblem(frozen, initial.frozen ?? []);
 }
 

@@ -1,5 +1,5 @@
 import type { StateTensor } from '../graph/saved-model.ts';
-import type { Standing } from '../validation/standing.ts';
+import type { EarlyStoppingState } from '../validation/early-stopping.ts';
 import type { Convolutions } from './convolutions.ts';
 
 /**
@@ -12,7 +12,7 @@ export interface TrainingState {
   /** On a GPU, how convolutions are computed. With this a restarted training gets the same bits. */
   convolutions?: Convolutions | undefined;
   /** How good the models of the training were so far. Only rank 0 knows. */
-  standing?: Standing | undefined;
+  earlyStopping?: EarlyStoppingState | undefined;
   /** Weights that training does not change. A state on its way from the compute thread has none, since they are known already. */
   frozen?: readonly StateTensor[];
 }

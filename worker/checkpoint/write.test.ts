@@ -179,7 +179,7 @@ describe('checkpoints on a disk', () => {
     await write(other);
     const found = await newest();
     assert.equal(found.state, undefined);
-    assert.match(found.newest?.misfit ?? '', /kernel is \[2\] there and \[3, 5\] here/);
+    assert.match(found.newest?.mismatch ?? '', /kernel is \[2\] there and \[3, 5\] here/);
   });
 
   const odd: Record<string, (file: string) => void | Promise<void>> = {

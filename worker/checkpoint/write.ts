@@ -28,12 +28,12 @@ export interface WriteOptions extends Place {
 /**
  * Writes a checkpoint so that a crash at any moment leaves either the old files or the new one, then removes what
  * {@link superseded} names.
- * @param pieces of encodeCheckpoint
+ * @param chunks of encodeCheckpoint
  * @throws StorageError
  */
 export async function writeCheckpoint(
   step: number,
-  pieces: readonly Uint8Array[],
+  chunks: readonly Uint8Array[],
   options: WriteOptions,
 ): Promise<string> {
   const { storage, incarnation, later = new Set<number>() } = options;
@@ -42,7 +42,7 @@ export async function writeCheckpoint(
   try {
     await refuseIfOver(options, later, storage);
     await makeFolder(folder, storage);
-    await writeWhole(file, pieces, incarnation, storage);
+    await writeWhole(file, chunks, incarnation, storage);
   } catch (cause) {
     throw storageError(folder, `write the checkpoint of step ${step}`, cause);
   }

@@ -2,7 +2,7 @@ import { formatBytes } from '../format.ts';
 import { scratchBytes } from './reduce/kernel.ts';
 import type { Route } from './schedule/routes.ts';
 import { stateBytes } from './shared-state.ts';
-import type { ExchangePlan } from './types.ts';
+import type { AllReducePlan } from './types.ts';
 
 /** Addresses of the memory that belongs to one exchanging thread. */
 export interface ThreadSlots {
@@ -18,9 +18,9 @@ export interface ThreadSlots {
 /** Layout of the memory that the threads of a rank share. Addresses are in bytes. */
 export interface Arena {
   bytes: number;
-  /** For each bucket, the address of this rank's contribution, which the sum replaces. */
+  /** For each bucket, the address of this rank's local gradient, which the sum replaces. */
   buckets: readonly number[];
-  lanes: readonly ThreadSlots[];
+  channels: readonly ThreadSlots[];
   computeThread: ThreadSlots;
 }
 
@@ -29,9 +29,9 @@ export const headerBytes = 32;
 
 /** Lays out the memory for `plan`. Throws if it exceeds the 4 GiB that WebAssembly can address. */
 export function layArena(
-  { buckets, worldSize, chunkBytes }: ExchangePlan,
+  { buckets, worldSize, chunkBytes }: AllReducePlan,
   routes: readonly Route[],
-  lanes: number,
+  channels: number,
 ): Arena {
   let end = 0;
   const take = (bytes: number) => {
@@ -40,8 +40,8 @@ export function layArena(
     return start;
   };
   take(stateBytes(buckets.length));
-  const thread = (mostBytes: number): ThreadSlots => {
-    const receivedStride = Math.ceil(mostBytes / 64) * 64;
+  const thread = (maxBytes: number): ThreadSlots => {
+    const receivedStride = Math.ceil(maxBytes / 64) * 64;
     return {
       scratch: take(scratchBytes(worldSize)),
       headers: take(3 * headerBytes),
@@ -53,7 +53,7 @@ export function layArena(
     routes[id]!.by === 'computeThread' && worldSize > 1 ? 4 * elements : 0,
   );
   const arena = {
-    lanes: Array.from({ length: lanes }, () => thread(chunkBytes)),
+    channels: Array.from({ length: channels }, () => thread(chunkBytes)),
     computeThread: thread(Math.max(0, ...ofSmallBuckets)),
     buckets: buckets.map(({ elements }) => take(4 * elements)),
   };

@@ -1,15 +1,15 @@
-/** A thread that measures the links to other ranks, over the connections of one lane. See calibrate.ts. */
+/** A thread that measures the links to other ranks, over the connections of one channel. See calibrate.ts. */
 import { parentPort, workerData } from 'node:worker_threads';
 import { calibrate, neighbours, type Probe } from './calibrate.ts';
+import { receivers, senders } from './collective/chunks.ts';
 import { allRanks } from './collective/groups.ts';
-import { receivers, senders } from './collective/pieces.ts';
 import { type Connection, openStream } from './transport/connection.ts';
 import type { LinkConstants } from './types.ts';
 
 export interface CalibrateData {
   rank: number;
   ranksPerHost: number;
-  /** The lane's connection to each rank; undefined for this rank. */
+  /** The channel's connection to each rank; undefined for this rank. */
   connections: readonly (Connection | undefined)[];
 }
 

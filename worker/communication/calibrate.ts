@@ -43,8 +43,8 @@ const streamMessageBytes = 32 << 10;
 const sumBytes = 256 << 10;
 const sums = 8;
 /** The smallest results. They keep the cost formulas finite if the clock measures 0. */
-const leastSeconds = 1e-7;
-const leastSecondsPerByte = 1e-11;
+const minSeconds = 1e-7;
+const minSecondsPerByte = 1e-11;
 
 /**
  * Measures this rank's link, and how fast the rank adds. All ranks call it at the same time, so each link carries data
@@ -59,7 +59,7 @@ const leastSecondsPerByte = 1e-11;
 export function calibrate(probe: Probe | undefined, worldSize: number, seconds: () => number): LinkConstants {
   const gammaSecondsPerByte = summingRate(worldSize, seconds);
   if (probe === undefined)
-    return { alphaSeconds: 0, betaSecondsPerByte: leastSecondsPerByte, gammaSecondsPerByte, overheadSeconds: 0 };
+    return { alphaSeconds: 0, betaSecondsPerByte: minSecondsPerByte, gammaSecondsPerByte, overheadSeconds: 0 };
   const measure = (act: () => void, times = 1) =>
     Array.from({ length: repeats }, () => {
       const start = seconds();
@@ -73,11 +73,11 @@ export function calibrate(probe: Probe | undefined, worldSize: number, seconds: 
   const one = median(measure(() => probe.next(1, 0), trips));
   const all = median(measure(() => probe.everybody(), trips));
   // With two ranks both times are the same. Then only α + 2o is known, which is all that the formulas need.
-  const overheadSeconds = Math.max(leastSeconds, worldSize > 2 ? (all - one) / (worldSize - 2) / 2 : 0);
+  const overheadSeconds = Math.max(minSeconds, worldSize > 2 ? (all - one) / (worldSize - 2) / 2 : 0);
   const transfer = Math.min(...measure(stream)) - one;
   return {
-    alphaSeconds: Math.max(leastSeconds, one - 2 * overheadSeconds),
-    betaSecondsPerByte: Math.max(leastSecondsPerByte, transfer / (streamMessages * streamMessageBytes)),
+    alphaSeconds: Math.max(minSeconds, one - 2 * overheadSeconds),
+    betaSecondsPerByte: Math.max(minSecondsPerByte, transfer / (streamMessages * streamMessageBytes)),
     gammaSecondsPerByte,
     overheadSeconds,
   };
@@ -110,7 +110,7 @@ function summingRate(worldSize: number, seconds: () => number): number {
     sum(0, sources, sumBytes);
     times.push(seconds() - start);
   }
-  return Math.max(leastSeconds, median(times)) / ((inputs - 1) * sumBytes);
+  return Math.max(minSeconds, median(times)) / ((inputs - 1) * sumBytes);
 }
 
 /** The median; of an even number of values, the lower of the two in the middle. */

@@ -3,17 +3,17 @@ import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import type { ToThread } from '../../test/bench/allreduce/allreduce-thread.ts';
 import { type RankProcess, startRanks } from '../../test/bench/ranks.ts';
-import type { ExchangeError } from './exchange-error.ts';
+import type { AllReduceError } from './all-reduce-error.ts';
+import { startChannels } from './channels.ts';
 import { fenceHash } from './fence.ts';
-import { startLanes } from './lanes.ts';
-import { planExchange } from './schedule/plan.ts';
+import { planAllReduce } from './schedule/plan.ts';
 import { chooseTransport } from './transport/choose.ts';
 import { openStream } from './transport/connection.ts';
 import { Mesh } from './transport/mesh.ts';
 
 const constants = { alphaSeconds: 1e-5, betaSecondsPerByte: 1e-9, gammaSecondsPerByte: 1e-10, overheadSeconds: 1e-5 };
 const planOf = (worldSize: number) =>
-  planExchange({
+  planAllReduce({
     buckets: [100, 300_000].map((elements, id) => ({ id, layer: id, elements, parts: [] })),
     worldSize,
     constants,
@@ -34,7 +34,7 @@ describe('an exchange with a faulty rank', function () {
   ] as const)
     it(`names the one that is ${fault}, at whatever moment, and lets the others exit`, async () => {
       for (let round = 0; round < 5; round++) {
-        ranks = await startRanks({ world: 3, lanes: 1, timeoutMs: 1000 });
+        ranks = await startRanks({ world: 3, channels: 1, timeoutMs: 1000 });
         for (const rank of ranks) rank.tell({ kind: 'steps', plan: planOf(3), steps: 1_000_000 });
         const faulty = round % 3;
         await new Promise((resolve) => setTimeout(resolve, Math.random() * 1500));
@@ -53,7 +53,7 @@ describe('an exchange with a faulty rank', function () {
     });
 
   it('lets the others exit that are measuring their links to it', async () => {
-    ranks = await startRanks({ world: 3, lanes: 1 });
+    ranks = await startRanks({ world: 3, channels: 1 });
     ranks[2]!.child.kill('SIGSTOP');
     const others = ranks.slice(0, 2);
     for (const rank of others) rank.tell({ kind: 'calibrate' });
@@ -65,18 +65,18 @@ describe('an exchange with a faulty rank', function () {
   });
 
   for (const [fault, bytes, everyMs, code] of [
-    ['trickles', 1, 20, 'exchangeTimeout'],
+    ['trickles', 1, 20, 'allReduceTimeout'],
     ['lies', 1000, 1, 'corruptFrame'],
     ['closes the connection in the middle of a message', 10, undefined, 'peerLost'],
   ] as const)
-    for (const transport of ['Auto', 'Grpc'] as const)
+    for (const transport of ['Auto', 'GRPC'] as const)
       it(`names the one that ${fault}, with transport ${transport}`, async () => {
         const fence = { jobUid: 'job', attempt: 1 };
         const group = { host: '127.0.0.1', port: 0, worldSize: 2, transport };
-        const honest = await startLanes({
+        const honest = await startChannels({
           ...group,
           rank: 0,
-          lanes: 1,
+          channels: 1,
           fence,
           timeoutMs: 500,
           connectTimeoutMs: 10_000,
@@ -85,14 +85,14 @@ describe('an exchange with a faulty rank', function () {
         const faulty = await Mesh.listen(connector, { ...group, rank: 1, fence: fenceHash(fence) });
         const ports = [honest.endpoint.port, faulty.port];
         await Promise.all([
-          honest.connect(ports.map((port) => ({ host: '127.0.0.1', port, lanes: 1 }))),
+          honest.connect(ports.map((port) => ({ host: '127.0.0.1', port, channels: 1 }))),
           faulty.connect(
             ports.map((port) => ({ host: '127.0.0.1', port })),
             2,
             10_000,
           ),
         ]);
-        const failed = new Promise<ExchangeError>((resolve) => honest.onFailure(resolve));
+        const failed = new Promise<AllReduceError>((resolve) => honest.onFailure(resolve));
         const plan = planOf(2);
         const thread = new Worker(new URL('../../test/bench/allreduce/allreduce-thread.ts', import.meta.url));
         thread.postMessage({

@@ -20,7 +20,7 @@ const worlds = [
 
 const groups = fc.record({
   world: fc.constantFrom(...worlds),
-  collective: fc.constantFrom<Collective>('gather-sum', 'split-sum', 'recursive-doubling'),
+  collective: fc.constantFrom<Collective>('one-shot', 'two-shot', 'recursive-doubling'),
   sizes: fc.array(fc.integer({ min: 1, max: 600 }), { minLength: 1, maxLength: 4 }),
 });
 
@@ -32,7 +32,7 @@ function stepsOf(
   return Array.from({ length: worldSize }, (_, rank) => {
     const parts = sizes.map((elements, i) => ({
       offset: 1000 * i,
-      program: programOf(collective, { elements, pieceElements: 32, worldSize, rank, ranksPerHost }),
+      program: programOf(collective, { elements, chunkElements: 32, worldSize, rank, ranksPerHost }),
     }));
     return [...joined(parts)];
   });
@@ -73,7 +73,7 @@ describe('joined parts of a bucket', () => {
   });
 
   it('follow without a pause: the next begins before the last sums have come', () => {
-    const [steps] = stepsOf('split-sum', [2, 1], [64, 64]);
+    const [steps] = stepsOf('two-shot', [2, 1], [64, 64]);
     const nextBegins = steps!.findIndex(({ offset }) => offset === 1000);
     const lastSum = steps!.findLastIndex(({ act, offset }) => offset === 0 && act.kind === 'receive');
     assert.ok(nextBegins < lastSum);

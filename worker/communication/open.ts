@@ -1,8 +1,8 @@
+import type { AllReduce, SharedAllReduce } from './all-reduce.ts';
+import { AllReduceError } from './all-reduce-error.ts';
 import { programOf } from './collective/program.ts';
 import type { Step } from './collective/step.ts';
-import type { Exchange, SharedExchange } from './exchange.ts';
-import { ExchangeError } from './exchange-error.ts';
-import { ExchangingThread } from './exchanging-thread.ts';
+import { CollectiveExecutor } from './collective-executor.ts';
 import { fromRecord, type SharedState, toRecord } from './shared-state.ts';
 
 /**
@@ -15,9 +15,9 @@ const graceMs = 5000;
  * Opens the exchange for the compute thread, or any other thread that may block. It begins with `firstStep` of the
  * training.
  */
-export function openExchange(shared: SharedExchange, firstStep = 0): Exchange {
+export function openAllReduce(shared: SharedAllReduce, firstStep = 0): AllReduce {
   const { memory, arena, plan, routes, timeoutMs } = shared;
-  const thread = new ExchangingThread(shared, arena.lanes.length);
+  const thread = new CollectiveExecutor(shared, arena.channels.length);
   const { state, times } = thread;
   state.firstStep = firstStep;
   const small = new SmallBuckets(shared, thread);
@@ -28,7 +28,7 @@ export function openExchange(shared: SharedExchange, firstStep = 0): Exchange {
     transfer: (bucket) => times.read(bucket),
     submit(bucket) {
       const route = routes[bucket]!;
-      const step = state.submit(bucket, route.by === 'lanes' ? route.units.length : 0) - 1;
+      const step = state.submit(bucket, route.by === 'channels' ? route.units.length : 0) - 1;
       if (route.by === 'computeThread') orFail(state, () => small.send(bucket, step));
     },
     await(bucket) {
@@ -36,7 +36,7 @@ export function openExchange(shared: SharedExchange, firstStep = 0): Exchange {
       if (routes[bucket]!.by === 'computeThread') orFail(state, () => small.sumUntil(bucket));
       const outcome = state.wait(bucket, timeoutMs + graceMs);
       if (outcome === undefined) {
-        throw new ExchangeError('exchangeTimeout', `bucket ${bucket} was not summed within ${timeoutMs / 1000} s`);
+        throw new AllReduceError('allReduceTimeout', `bucket ${bucket} was not summed within ${timeoutMs / 1000} s`);
       }
       if (outcome !== 'done') throw fromRecord(outcome);
       return (performance.now() - started) / 1000;
@@ -49,26 +49,26 @@ function orFail(state: SharedState, act: () => void): void {
   try {
     act();
   } catch (error) {
-    if (error instanceof ExchangeError) state.fail(toRecord(error));
+    if (error instanceof AllReduceError) state.fail(toRecord(error));
     throw error;
   }
 }
 
 /**
  * Exchanges small buckets on the compute thread, since waking another thread would take longer than sending them.
- * `send` sends this rank's contribution to all others. Theirs wait in the buffers of the sockets until `sumUntil` reads
+ * `send` sends this rank's local gradient to all others. Theirs wait in the buffers of the sockets until `sumUntil` reads
  * them, in the order in which all ranks submit.
  */
 class SmallBuckets {
-  readonly #thread: ExchangingThread;
+  readonly #thread: CollectiveExecutor;
   /** For each bucket, the step that `send` takes, and the steps that `sumUntil` takes. */
   readonly #programs: readonly { sent: Step | undefined; summed: readonly Step[] }[];
   readonly #submitted: { bucket: number; step: number }[] = [];
 
-  constructor({ plan, rank }: SharedExchange, thread: ExchangingThread) {
+  constructor({ plan, rank }: SharedAllReduce, thread: CollectiveExecutor) {
     this.#thread = thread;
     this.#programs = plan.buckets.map(({ elements }) => {
-      const [sent, ...summed] = programOf('gather-sum', { ...plan, rank, elements, pieceElements: elements });
+      const [sent, ...summed] = programOf('one-shot', { ...plan, rank, elements, chunkElements: elements });
       return { sent, summed };
     });
   }

@@ -1,10 +1,10 @@
 /**
- * A thread that writes the messages of a lane, so that the lane can read at the same time. See
+ * A thread that writes the messages of a channel, so that the channel can read at the same time. See
  * transport/queued-stream.ts.
  */
 import { workerData } from 'node:worker_threads';
-import type { SharedExchange } from './exchange.ts';
-import { ExchangeError } from './exchange-error.ts';
+import type { SharedAllReduce } from './all-reduce.ts';
+import { AllReduceError } from './all-reduce-error.ts';
 import { SharedState, toRecord } from './shared-state.ts';
 import { openStream } from './transport/connection.ts';
 import { writeQueued } from './transport/queued-stream.ts';
@@ -12,8 +12,8 @@ import { Ring } from './transport/ring.ts';
 import { waitFor } from './waiting.ts';
 
 export interface SenderThreadData {
-  /** Its connections are those of the lane. */
-  shared: SharedExchange;
+  /** Its connections are those of the channel. */
+  shared: SharedAllReduce;
   queue: SharedArrayBuffer;
   /** Number of this thread in the shared state. */
   thread: number;
@@ -28,7 +28,7 @@ try {
     waitFor({ state, thread, rank, bucket }, () => streams[rank]!.write(header, payload)),
   );
 } catch (error) {
-  if (!(error instanceof ExchangeError)) throw error;
+  if (!(error instanceof AllReduceError)) throw error;
   state.fail(toRecord(error));
   queue.close();
 }

@@ -1,14 +1,14 @@
-import { ExchangeError, type ExchangeErrorCode } from './exchange-error.ts';
+import { AllReduceError, type AllReduceErrorCode } from './all-reduce-error.ts';
 
-/** An {@link ExchangeError} as data, for other threads and ranks. */
+/** An {@link AllReduceError} as data, for other threads and ranks. */
 export interface FailureRecord {
-  code: ExchangeErrorCode;
+  code: AllReduceErrorCode;
   message: string;
   blamedRank?: number | undefined;
 }
 
 /**
- * Words that belong to no single thread or bucket. Lanes wait for `bell` to change, and the main thread for `alarm`.
+ * Words that belong to no single thread or bucket. Channels wait for `bell` to change, and the main thread for `alarm`.
  */
 const words = {
   claimed: 0,
@@ -21,21 +21,21 @@ const words = {
   tickets: 7,
 } as const;
 
-/** Most threads of a rank that exchange: the compute thread, the lanes, and the threads that write for them. */
-export const mostThreads = 16;
+/** Most threads of a rank that exchange: the compute thread, the channels, and the threads that write for them. */
+export const maxThreads = 16;
 /** Words of a thread: how many messages it has sent and received, and the rank (+ 1) and bucket that it waits for. */
 const wordsPerThread = 4;
 const threadWords = { moved: 0, peer: 1, bucket: 2 } as const;
 
 /**
- * Words of a bucket: steps submitted, steps done, parts of the current step that lanes have not finished, and when it
+ * Words of a bucket: steps submitted, steps done, parts of the current step that channels have not finished, and when it
  * was last submitted.
  */
 const wordsPerBucket = 4;
 const bucketWords = { submitted: 0, done: 1, left: 2, ticket: 3 } as const;
 
 const firstThread = 8;
-const failureText = 4 * (firstThread + mostThreads * wordsPerThread);
+const failureText = 4 * (firstThread + maxThreads * wordsPerThread);
 const headerBytes = 4096;
 /** `done` of a bucket if the exchange has failed. */
 const failed = -1;
@@ -86,7 +86,7 @@ export class SharedState {
   }
 
   /**
-   * Called by the compute thread when its contribution to the next step of `bucket` is ready. Lanes will sum it in
+   * Called by the compute thread when its local gradient to the next step of `bucket` is ready. Channels will sum it in
    * `parts` parts. Returns the number of the step.
    */
   submit(bucket: number, parts: number): number {
@@ -122,7 +122,7 @@ export class SharedState {
   }
 
   /**
-   * Called by a lane: blocks until `find` returns something. `find` is called again after every submit. Returns
+   * Called by a channel: blocks until `find` returns something. `find` is called again after every submit. Returns
    * undefined if the exchange is over.
    */
   waitFor<T>(find: () => T | undefined): T | undefined {
@@ -139,7 +139,7 @@ export class SharedState {
     return Atomics.load(this.#words, words.closed) !== 0 || this.failure() !== undefined;
   }
 
-  /** Ends the exchange. Lanes finish what they are exchanging. */
+  /** Ends the exchange. Channels finish what they are exchanging. */
   close(): void {
     Atomics.store(this.#words, words.closed, 1);
     this.#ring();
@@ -168,7 +168,7 @@ export class SharedState {
 
   /** Whether any thread waits for another rank. */
   get isBlocked(): boolean {
-    return Array.from({ length: mostThreads }, (_, thread) => this.blocked(thread)).some((one) => one !== undefined);
+    return Array.from({ length: maxThreads }, (_, thread) => this.blocked(thread)).some((one) => one !== undefined);
   }
 
   /**
@@ -229,10 +229,10 @@ export class SharedState {
   }
 }
 
-export function toRecord(error: ExchangeError): FailureRecord {
+export function toRecord(error: AllReduceError): FailureRecord {
   return { code: error.code, message: error.message.slice(0, 1000), blamedRank: error.blamedRank };
 }
 
-export function fromRecord({ code, message, blamedRank }: FailureRecord): ExchangeError {
-  return new ExchangeError(code, message, { blamedRank });
+export function fromRecord({ code, message, blamedRank }: FailureRecord): AllReduceError {
+  return new AllReduceError(code, message, { blamedRank });
 }

@@ -1,8 +1,8 @@
 /**
- * Ways to sum a bucket over all ranks. In the terms of MPI and NCCL, gather-sum is an all-gather after which each rank
- * adds, and split-sum a reduce-scatter followed by an all-gather.
+ * Ways to sum a bucket over all ranks. In the terms of MPI and NCCL, one-shot is an all-gather after which each rank
+ * adds, and two-shot a reduce-scatter followed by an all-gather.
  */
-export const collectives = ['gather-sum', 'recursive-doubling', 'split-sum'] as const;
+export const collectives = ['one-shot', 'recursive-doubling', 'two-shot'] as const;
 export type Collective = (typeof collectives)[number];
 
 /** A variable's gradient in a bucket, or a part of it, in float32 elements. */
@@ -55,14 +55,14 @@ export interface Ranks {
 }
 
 /** How gradients are exchanged. All ranks must have the same plan before the first step. */
-export interface ExchangePlan extends Ranks {
-  order: 'Priority' | 'Fifo';
+export interface AllReducePlan extends Ranks {
+  order: 'Priority' | 'FIFO';
   /** Most bytes in a message. */
   chunkBytes: number;
-  /** Most bytes that a lane exchanges without a break; 4 MiB by default. */
+  /** Most bytes that a channel exchanges without a break; 4 MiB by default. */
   unitBytes?: number;
   buckets: readonly ScheduledBucket[];
 }
 
 /** The part of a plan on which costs depend. Without `chunkBytes` a message carries a whole bucket. */
-export type RanksAndChunks = Ranks & Partial<Pick<ExchangePlan, 'chunkBytes'>>;
+export type RanksAndChunks = Ranks & Partial<Pick<AllReducePlan, 'chunkBytes'>>;

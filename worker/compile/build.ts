@@ -2,7 +2,7 @@ import type { Convolutions } from '../checkpoint/convolutions.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { receiveBuffers } from '../communication/device/plan.ts';
 import { type BucketSizes, planBuckets } from '../communication/schedule/buckets.ts';
-import type { Bucket, ExchangePlan } from '../communication/types.ts';
+import type { AllReducePlan, Bucket } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSource } from '../data/source.ts';
 import type { Engine } from '../engine/engine.ts';
@@ -26,8 +26,8 @@ import { initialState } from './initial-state.ts';
 import { checkOptimizer } from './optimizer/check-optimizer.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
 import { checkExceptions, passesOf } from './optimizer/optimizer-steps.ts';
+import { type EvaluationPlan, planEvaluation } from './plan-evaluation.ts';
 import { planHash } from './plan-hash.ts';
-import { type PlannedMeasuring, planMeasuring } from './plan-measuring.ts';
 import type { Built, Planned } from './summary.ts';
 
 export interface BuildRequest {
@@ -48,7 +48,7 @@ export interface BuildRequest {
   /** The rank whose data is opened; 0 by default. */
   rank?: number;
   /** Decides the size of the receive buffers on a GPU. Absent for a single rank, which needs none. */
-  ranks?: Pick<ExchangePlan, 'worldSize' | 'order'>;
+  ranks?: Pick<AllReducePlan, 'worldSize' | 'order'>;
   /** Absent: the usual ones. */
   bucketSizes?: BucketSizes;
 }
@@ -65,8 +65,8 @@ export interface Training extends LaidOut {
   initial: TrainingState;
   model: SavedModel;
   objective: Objective;
-  /** Where the program has held-out samples. */
-  validation?: { measuring: PlannedMeasuring; monitor: Monitor };
+  /** Where the program has validation samples. */
+  validation?: { measuring: EvaluationPlan; monitor: Monitor };
 }
 
 /** program → graph → plan. Throws everything that is wrong with the program and can be known before the first step. */
@@ -135,7 +135,7 @@ export async function planTraining(
   const waits = passesOf(optimizer).all.length > 0;
   const moreBytes = waits ? plan.peak.bytes - planOf(graph, onePass).peak.bytes : 0;
   const { validation } = program;
-  const measuring = validation && (await planMeasuring(request, laid, bytesOf));
+  const measuring = validation && (await planEvaluation(request, laid, bytesOf));
   return {
     optimizer,
     optimizerCosts: optimizerCosts({ optimizer, graph, buckets, moreBytes }),
@@ -150,7 +150,7 @@ export async function planTraining(
   };
 }
 
-/** Most bytes alive on this rank, in a training step or while it measures held-out samples. */
+/** Most bytes alive on this rank, in a training step or while it measures validation samples. */
 export function peakBytes({ plan, validation }: Pick<Training, 'plan' | 'validation'>): number {
   return Math.max(plan.peak.bytes, plan.baseBytes + (validation?.measuring.moreBytes ?? 0));
 }

@@ -4,7 +4,7 @@ import type { TrainingState } from '../checkpoint/state.ts';
 import type { Algorithm } from '../engine/convolutions.ts';
 import type { Engine } from '../engine/engine.ts';
 import type { ImageFormat } from '../engine/formats.ts';
-import { stagingProblem } from '../engine/install/staged.ts';
+import { installProblem } from '../engine/install/installed.ts';
 import { openEngine } from '../engine/open.ts';
 import { layingOut } from '../engine/testing/laying-out.ts';
 import { tested } from '../engine/testing/tested.ts';
@@ -14,7 +14,7 @@ import type { TrainingProgram } from '../program/define.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import type { FromCompute } from '../rank/compute/messages.ts';
-import { sumsOfOne } from '../step/loopback.ts';
+import { singleRankReducer } from '../step/loopback.ts';
 import { runTraining } from '../step/run.ts';
 import { everything, plain, rectified } from '../step/testing/small-programs.ts';
 import { buildTraining, describeTraining, type Training } from './build.ts';
@@ -70,7 +70,7 @@ describe('a training that is laid out for its engine', () => {
     };
     const { state, measuredPeakBytes } = await runTraining({
       training,
-      sums: sumsOfOne(training),
+      sums: singleRankReducer(training),
       state: from,
       rank: 0,
       worldSize: 1,
@@ -118,7 +118,7 @@ describe('a training that is laid out for its engine', () => {
 
   it('ends with the weights of a plain one on the native engine, in each layout that it knows @gpu', async function () {
     this.timeout(120_000);
-    const problem = stagingProblem(env, tested.device);
+    const problem = installProblem(env, tested.device);
     const native = problem === undefined ? await openEngine('native', tested) : undefined;
     const choices = native?.convolutions;
     if (native === undefined || choices === undefined || choices.imageFormats.length === 0) {
@@ -163,11 +163,11 @@ describe('a training that is laid out for its engine', () => {
     assert.equal(alike.images, 'NHWC');
     assert.match(
       alike.reasons[0]!,
-      /^pictures lie in NHWC: 1900\.0 ms a step for convolutions and transposes, 1824\.0 ms in NCHW, which is not 5 % faster$/,
+      /^images lie in NHWC: 1900\.0 ms a step for convolutions and transposes, 1824\.0 ms in NCHW, which is not 5 % faster$/,
     );
     const faster = await layoutOf({ NHWC: 100, NCHW: 94 });
     assert.equal(faster.images, 'NCHW');
-    assert.match(faster.reasons[0]!, /^pictures lie in NCHW: 1786\.0 ms a step .*, 1900\.0 ms in NHWC$/);
+    assert.match(faster.reasons[0]!, /^images lie in NCHW: 1786\.0 ms a step .*, 1900\.0 ms in NHWC$/);
   });
 
   it('counts the transposes of a layout against it', async () => {
@@ -226,11 +226,7 @@ describe('a training that is laid out for its engine', () => {
           subject,
           /anew: before they were chosen for a GPU, and this is another GPU; weights may differ/,
         ],
-        [
-          on('a GPU', ['NCHW']),
-          subject,
-          /anew: before pictures lay in NHWC, which HAYATE_GPU_LAYOUT excludes; weights/,
-        ],
+        [on('a GPU', ['NCHW']), subject, /anew: before images lay in NHWC, which HAYATE_GPU_LAYOUT excludes; weights/],
         [
           on('a GPU'),
           { program: plain, parameters: {} },
@@ -248,7 +244,7 @@ describe('a training that is laid out for its engine', () => {
 
   it('says that it had no choice where one layout is all there is', async () => {
     const { layout } = await build(layingOut(wasm, ['NCHW']), { program: plain });
-    assert.equal(layout!.reasons[0], 'pictures lie in NCHW, which is the only layout to choose from');
+    assert.equal(layout!.reasons[0], 'images lie in NCHW, which is the only layout to choose from');
   });
 
   it('is as it was captured where the engine names no layout, or nothing is convolved', async () => {

@@ -30,7 +30,7 @@ const worthwhile = 0.05;
 const bytesPerMillisecond = 2e9;
 
 /**
- * Chooses the layout of pictures and filters, and the algorithm of each convolution. If the training has computed them
+ * Chooses the layout of images and filters, and the algorithm of each convolution. If the training has computed them
  * `before`, on the same kind of GPU and with the same graph, it keeps its choice. Else it takes the layout with the
  * fastest convolutions, within the workspaces that the plan allows. The engine's first layout wins unless
  * another is 5 % faster.
@@ -63,8 +63,7 @@ function obstacleTo(
 ): string | undefined {
   if (choices.convolver !== convolver)
     return `before they were chosen for ${convolver}, and this is ${choices.convolver}`;
-  if (!choices.imageFormats.includes(images))
-    return `before pictures lay in ${images}, which HAYATE_GPU_LAYOUT excludes`;
+  if (!choices.imageFormats.includes(images)) return `before images lay in ${images}, which HAYATE_GPU_LAYOUT excludes`;
   return nodes.every(({ node }) => isConvolution(laid.nodes[node]))
     ? undefined
     : 'the model has other convolutions than before';
@@ -138,10 +137,10 @@ function addedBytes(plain: Graph, laid: Graph): number {
 function layoutReason(best: Tried, tried: readonly Tried[]): string {
   const time = ({ milliseconds }: Tried) => `${milliseconds.toFixed(1)} ms`;
   const others = tried.filter((each) => each !== best);
-  if (others.length === 0) return `pictures lie in ${best.images}, which is the only layout to choose from`;
+  if (others.length === 0) return `images lie in ${best.images}, which is the only layout to choose from`;
   const against = others.map((other) => {
     const isFaster = other.milliseconds < best.milliseconds;
     return `${time(other)} in ${other.images}${isFaster ? `, which is not ${100 * worthwhile} % faster` : ''}`;
   });
-  return `pictures lie in ${best.images}: ${time(best)} a step for convolutions and transposes, ${against.join(', ')}`;
+  return `images lie in ${best.images}: ${time(best)} a step for convolutions and transposes, ${against.join(', ')}`;
 }

@@ -41,7 +41,7 @@ export interface Built extends Planned {
   stepMemory?: StepMemory;
   /** Of the program; on rank 0, which gives its state to the others. */
   initialWeights?: string;
-  /** On rank 0, which judges what all ranks have measured of held-out samples. */
+  /** On rank 0, which judges what all ranks have measured of validation samples. */
   monitor?: Monitor;
 }
 
@@ -51,6 +51,6 @@ export interface DeviceIntroduction {
   device: string;
   /** As 'NCCL 2.32.3'. */
   library: string;
-  /** Rank 0's, see invitation.ts; empty on other ranks. */
-  invitation: Uint8Array;
+  /** Rank 0's, see bootstrap.ts; empty on other ranks. */
+  uniqueId: Uint8Array;
 }

@@ -69,12 +69,12 @@ describe('the data thread', () => {
     await data.close();
   });
 
-  it('reads held-out samples while it trains', async () => {
-    const heldOut = `validation: { data: () => ({ numSamples: 7, x: new Float32Array(7), y: Int32Array.of(0, 1, 2, 3, 4, 5, 6) }) },`;
-    const data = await open(steps, undefined, heldOut);
+  it('reads validation samples while it trains', async () => {
+    const validationData = `validation: { data: () => ({ numSamples: 7, x: new Float32Array(7), y: Int32Array.of(0, 1, 2, 3, 4, 5, 6) }) },`;
+    const data = await open(steps, undefined, validationData);
     const training = data.training(wanted, { ...place, startStep: 0, steps: 1000 });
     await training.next();
-    assert.deepEqual(await read(data.heldOut(wanted, place)), [[2, 3], [6]]);
+    assert.deepEqual(await read(data.validationData(wanted, place)), [[2, 3], [6]]);
     assert.deepEqual([...((await training.next()).value as PreparedBatch).feeds[1]!], [6, 7]);
     await data.close();
   });
@@ -116,7 +116,7 @@ describe('the data thread', () => {
     );
     const message = await failing(
       read(later.training(wanted, { ...place, startStep: 0, steps: 9 })),
-      'exchangeTimeout',
+      'allReduceTimeout',
     );
     assert.match(message, /has not yielded the batch of step 2 in 0\.5 s/);
     assert.match(warnings.at(-1) ?? '', /step 2 in 0\.1 s; the training waits for it/);

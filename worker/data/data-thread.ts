@@ -1,5 +1,5 @@
 import { Worker } from 'node:worker_threads';
-import { ExchangeError } from '../communication/exchange-error.ts';
+import { AllReduceError } from '../communication/all-reduce-error.ts';
 import { DataError } from '../errors/data-error.ts';
 import type { Example } from '../graph/example.ts';
 import { ProgramError } from '../program/program-error.ts';
@@ -28,7 +28,7 @@ export class DataThread implements DataSource {
   readonly #opened = Promise.withResolvers<this>();
   readonly #queues = new Set<BatchQueue>();
   #isOver = false;
-  /** Memory of a queue that was read to its end, for the next pass over the held-out samples. */
+  /** Memory of a queue that was read to its end, for the next pass over the validation samples. */
   #spare: SharedArrayBuffer | undefined;
   /** The first thing that went wrong. */
   readonly #failed = Promise.withResolvers<Error>();
@@ -64,10 +64,10 @@ export class DataThread implements DataSource {
     );
   }
 
-  heldOut(wanted: readonly Wanted[], place: Place): AsyncGenerator<PreparedBatch, void, undefined> {
+  validationData(wanted: readonly Wanted[], place: Place): AsyncGenerator<PreparedBatch, void, undefined> {
     const queue = makeQueue(wanted, this.#spare);
     this.#spare = undefined;
-    return this.#read({ kind: 'heldOut', wanted, place, queue }, 'held-out batch', 0);
+    return this.#read({ kind: 'validationData', wanted, place, queue }, 'validation batch', 0);
   }
 
   async close(): Promise<void> {
@@ -77,7 +77,7 @@ export class DataThread implements DataSource {
   async *#read(order: ToData, what: string, first: number): AsyncGenerator<PreparedBatch, void, undefined> {
     const { queue, place } = order;
     // A disk or a network may be slow only once, so the job may start again.
-    const tooLate = (late: string) => new ExchangeError('exchangeTimeout', late, { blamedRank: place.rank });
+    const tooLate = (late: string) => new AllReduceError('allReduceTimeout', late, { blamedRank: place.rank });
     this.#thread.postMessage(order);
     this.#queues.add(queue);
     if (this.#isOver) endQueue(queue, 'failed');
@@ -95,16 +95,16 @@ export class DataThread implements DataSource {
     }
   }
 
-  /** Waits for `coming`. Warns after `slowMs`, and ends the thread after `mostMs`. */
-  async #inTime<T>(coming: Promise<T>, mostMs: number, what: string, tooLate: (late: string) => Error): Promise<T> {
+  /** Waits for `coming`. Warns after `slowMs`, and ends the thread after `maxMs`. */
+  async #inTime<T>(coming: Promise<T>, maxMs: number, what: string, tooLate: (late: string) => Error): Promise<T> {
     const late = (ms: number) => `data of the training program has not yielded ${what} in ${ms / 1000} s`;
-    const giveUp = () => this.#fail(tooLate(late(mostMs)));
+    const giveUp = () => this.#fail(tooLate(late(maxMs)));
     const { slowMs, warn } = this.#timeouts;
     const tell = () => {
       warn(`${late(slowMs)}; the training waits for it`);
-      timer = setTimeout(giveUp, mostMs - slowMs);
+      timer = setTimeout(giveUp, maxMs - slowMs);
     };
-    let timer = mostMs > slowMs ? setTimeout(tell, slowMs) : setTimeout(giveUp, mostMs);
+    let timer = maxMs > slowMs ? setTimeout(tell, slowMs) : setTimeout(giveUp, maxMs);
     try {
       return await coming;
     } finally {

@@ -1,4 +1,4 @@
-import type { ComputeFailure } from '../errors/ending.ts';
+import type { ComputeFailure } from '../errors/termination.ts';
 import type { Example } from '../graph/example.ts';
 import type { DataContext } from '../program/define.ts';
 import type { ProgramSource } from '../program/load.ts';
@@ -19,7 +19,7 @@ export interface OpenRequest {
 /** Compute thread → data thread: fill `queue` with batches. */
 export type ToData =
   | { kind: 'training'; wanted: readonly Wanted[]; place: Place & Span; queue: BatchQueue }
-  | { kind: 'heldOut'; wanted: readonly Wanted[]; place: Place; queue: BatchQueue };
+  | { kind: 'validationData'; wanted: readonly Wanted[]; place: Place; queue: BatchQueue };
 
 /** Data thread → compute thread. `failed` comes before the queue is marked as failed. */
 export type FromData =

@@ -25,7 +25,7 @@ async function open(data: () => Dataset, { rank = 0, worldSize = 1, batchSize = 
 }
 
 /** The labels of each batch. */
-async function labelsOf(data: () => Dataset, asked: Asked = {}, part: 'training' | 'heldOut' = 'training') {
+async function labelsOf(data: () => Dataset, asked: Asked = {}, part: 'training' | 'validationData' = 'training') {
   const { rank = 0, worldSize = 1, batchSize = 4, startStep = 0, steps = 6 } = asked;
   const opened = await open(data, asked);
   const place = { rank, worldSize, batchSize, seed: 5, startStep, steps };
@@ -82,7 +82,7 @@ describe("a program's data", () => {
     });
 
     it(`is divided over the ranks where it is held out, in its own order: ${kind}`, async () => {
-      const ranks = await Promise.all([0, 1].map((rank) => labelsOf(data, { rank, worldSize: 2 }, 'heldOut')));
+      const ranks = await Promise.all([0, 1].map((rank) => labelsOf(data, { rank, worldSize: 2 }, 'validationData')));
       assert.deepEqual(ranks, [
         [
           [0, 1, 2, 3],
@@ -105,7 +105,7 @@ describe("a program's data", () => {
         tf.data.generator(function* () {
           for (const label of numbers) yield make(label) as never;
         });
-      assert.deepEqual((await labelsOf(data, {}, 'heldOut')).flat(), numbers);
+      assert.deepEqual((await labelsOf(data, {}, 'validationData')).flat(), numbers);
     }
     assert.equal(tf.memory().numTensors, before);
   });

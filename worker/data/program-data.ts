@@ -14,8 +14,8 @@ type Context = Omit<DataContext<unknown>, 'tf'>;
 type BatchesToDo = AsyncGenerator<Batch, void, undefined>;
 
 /** Size of the buffer in which samples of a dataset are shuffled. */
-const mostShuffled = 10_000;
-const mostShuffledBytes = 64 << 20;
+const maxShuffled = 10_000;
+const maxShuffledBytes = 64 << 20;
 
 /** Reads a program's data on the calling thread. */
 export class ProgramData implements DataSource {
@@ -27,7 +27,7 @@ export class ProgramData implements DataSource {
   /** The batches that `open` has begun to read, for the first call of `training`. */
   #opened: { first: Batch; rest: BatchesToDo } | undefined;
   /** What validation.data returned, if it can be read several times. */
-  #heldOut: Dataset | undefined;
+  #validationData: Dataset | undefined;
 
   private constructor(
     program: TrainingProgram,
@@ -78,14 +78,14 @@ export class ProgramData implements DataSource {
     await batches.return();
   }
 
-  async *heldOut(wanted: readonly Wanted[], place: Place): AsyncGenerator<PreparedBatch, void, undefined> {
+  async *validationData(wanted: readonly Wanted[], place: Place): AsyncGenerator<PreparedBatch, void, undefined> {
     const part = 'validation.data';
     const { parameters, seed } = this.#context;
     const { rank, worldSize, batchSize } = place;
     try {
-      const made = this.#heldOut ?? (await this.#program.validation?.data(withTf({ parameters, seed })));
+      const made = this.#validationData ?? (await this.#program.validation?.data(withTf({ parameters, seed })));
       if (made === undefined) return;
-      if (isSamples(made) || isTfDataset(made) || Array.isArray(made)) this.#heldOut = made;
+      if (isSamples(made) || isTfDataset(made) || Array.isArray(made)) this.#validationData = made;
       if (isSamples(made)) {
         for (let first = rank * batchSize; first < made.numSamples; first += worldSize * batchSize) {
           const samples = Math.min(batchSize, made.numSamples - first);
@@ -94,12 +94,12 @@ export class ProgramData implements DataSource {
             Array.from({ length: samples }, (_, at) => first + at),
             { seed, first },
           );
-          yield { samples, feeds: feedsOf(wantedOf(wanted, samples), batch, `held-out samples from ${first} on`) };
+          yield { samples, feeds: feedsOf(wantedOf(wanted, samples), batch, `validation samples from ${first} on`) };
         }
         return;
       }
       const batches = isTfDataset(made) ? elementsOf(made) : batchesOf(part, () => made);
-      yield* batchesOfRows(rowsOf(batches, wanted, 'held-out batch'), wanted, place);
+      yield* batchesOfRows(rowsOf(batches, wanted, 'validation batch'), wanted, place);
     } catch (error) {
       throw threw(part, error);
     }
@@ -125,7 +125,7 @@ export class ProgramData implements DataSource {
     const dataset = this.#made as Parameters<typeof elementsOf>[0];
     const { example } = this;
     const bytes = wanted.reduce((sum, each) => sum + 4 * perSample(each), 0);
-    const held = Math.min(mostShuffled, Math.floor(mostShuffledBytes / bytes));
+    const held = Math.min(maxShuffled, Math.floor(maxShuffledBytes / bytes));
     const passOf = (pass: number) => {
       const rows = rowsOf(elementsOf(dataset), wanted, 'element');
       return isOneSample(example, wanted) ? shuffled(rows, held, generator(place.seed, pass)) : rows;

@@ -36,17 +36,17 @@ const ends = ['open', 'done', 'failed'] as const;
 export type End = Exclude<(typeof ends)[number], 'open'>;
 
 /** The step computes on one batch, the next one is ready, and the data thread writes a third. */
-const fewestSlots = 3;
-const mostSlots = 64;
+const minSlots = 3;
+const maxSlots = 64;
 /** Bytes of small batches that are read ahead, so that the threads need not wake each other in every step. */
-const usualBytes = 4 << 20;
+const defaultBytes = 4 << 20;
 
 const aligned = (part: Slice) => Math.ceil((4 * elementsOf(part.shape)) / 64) * 64;
 
 /** How many batches a queue holds, and its bytes. */
 export function queueSize(parts: readonly Slice[]): { slots: number; bytes: number } {
   const batchBytes = parts.reduce((sum, part) => sum + aligned(part), 0);
-  const slots = Math.min(mostSlots, Math.max(fewestSlots, Math.floor(usualBytes / Math.max(1, batchBytes))));
+  const slots = Math.min(maxSlots, Math.max(minSlots, Math.floor(defaultBytes / Math.max(1, batchBytes))));
   return { slots, bytes: slots * batchBytes };
 }
 

@@ -13,20 +13,20 @@ interface Share {
 }
 
 /**
- * Resizes a picture by linear interpolation. Where it gets smaller, a new pixel is the mean of all that it covers, as
+ * Resizes an image by linear interpolation. Where it gets smaller, a new pixel is the mean of all that it covers, as
  * in Pillow's `bilinear` and in tf.image.resize with antialias.
  */
-export function resize(picture: Pixels, width: number, height: number): Float32Array {
-  const { channels } = picture;
-  const across = shares(picture.width, width);
-  const rows = new Float32Array(picture.height * width * channels);
-  for (let y = 0, to = 0; y < picture.height; y++) {
+export function resize(image: Pixels, width: number, height: number): Float32Array {
+  const { channels } = image;
+  const across = shares(image.width, width);
+  const rows = new Float32Array(image.height * width * channels);
+  for (let y = 0, to = 0; y < image.height; y++) {
     for (const { first, weights } of across) {
       for (let channel = 0; channel < channels; channel++, to++) {
-        let from = (y * picture.width + first) * channels + channel;
+        let from = (y * image.width + first) * channels + channel;
         let sum = 0;
         for (let at = 0; at < weights.length; at++, from += channels) {
-          sum += (weights[at] as number) * (picture.data[from] as number);
+          sum += (weights[at] as number) * (image.data[from] as number);
         }
         rows[to] = sum;
       }
@@ -34,7 +34,7 @@ export function resize(picture: Pixels, width: number, height: number): Float32A
   }
   const line = width * channels;
   const resized = new Float32Array(height * line);
-  shares(picture.height, height).forEach(({ first, weights }, y) => {
+  shares(image.height, height).forEach(({ first, weights }, y) => {
     weights.forEach((weight, at) => {
       const from = (first + at) * line;
       for (let i = 0; i < line; i++)

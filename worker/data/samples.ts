@@ -1,12 +1,12 @@
 import { generator } from '../engine/random.ts';
 import { withArrays } from '../graph/example.ts';
 import { dataOf } from '../graph/loss/objective.ts';
-import type { ArrayDataset, Batch, BatchData, DataContext, Dataset, SamplesToRead } from '../program/define.ts';
+import type { ArrayDataset, Batch, BatchData, DataContext, Dataset, IndexedDataset } from '../program/define.ts';
 import { permutation } from '../program/permutation.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
 
 /** Whether a program's `data` returned samples, not batches of them. */
-export function isSamples(made: Dataset): made is ArrayDataset | SamplesToRead {
+export function isSamples(made: Dataset): made is ArrayDataset | IndexedDataset {
   const streamKeys = [Symbol.iterator, Symbol.asyncIterator, 'iterator'];
   return typeof made === 'object' && made !== null && 'numSamples' in made && !streamKeys.some((key) => key in made);
 }
@@ -24,7 +24,7 @@ export function datasetSize(data: Dataset): number | undefined {
  * multiple of the number of samples.
  */
 export async function* batchesOfSamples(
-  data: ArrayDataset | SamplesToRead,
+  data: ArrayDataset | IndexedDataset,
   {
     rank,
     worldSize,
@@ -65,7 +65,7 @@ export function refuseOthers(what: string, batch: object, known: readonly string
  * random numbers that `getItem` gets, so these are the same for any number of ranks and after a restart.
  */
 export async function batchOfSamples(
-  data: ArrayDataset | SamplesToRead,
+  data: ArrayDataset | IndexedDataset,
   chosen: readonly number[],
   { seed, first }: { seed: number; first: number },
 ): Promise<Batch> {
@@ -125,7 +125,7 @@ function refuseLists({ x, y, sampleWeight }: ArrayDataset): void {
   );
 }
 
-function refuseUneven(data: ArrayDataset | SamplesToRead): void {
+function refuseUneven(data: ArrayDataset | IndexedDataset): void {
   const { numSamples } = data;
   if (!('getItem' in data)) refuseOthers('what data returns', data, ['numSamples', 'x', 'y', 'sampleWeight']);
   const problems: string[] = [];

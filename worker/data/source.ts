@@ -20,6 +20,6 @@ export interface DataSource {
   readonly samples: number | undefined;
   /** This rank's part of each step's batch. */
   training(wanted: readonly Wanted[], place: Place & Span): AsyncIterator<PreparedBatch, unknown>;
-  /** This rank's part of the held-out samples, in pieces of `batchSize` and a smaller last one. */
-  heldOut(wanted: readonly Wanted[], place: Place): AsyncIterator<PreparedBatch, unknown>;
+  /** This rank's part of the validation samples, in chunks of `batchSize` and a smaller last one. */
+  validationData(wanted: readonly Wanted[], place: Place): AsyncIterator<PreparedBatch, unknown>;
 }

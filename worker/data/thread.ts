@@ -22,7 +22,7 @@ async function serveData(): Promise<void> {
   post({ kind: 'opened', example: example && withoutInput(example), samples });
   port.on('message', (order: ToData) => {
     const { kind, wanted, place, queue } = order;
-    const batches = kind === 'training' ? data.training(wanted, place) : data.heldOut(wanted, place);
+    const batches = kind === 'training' ? data.training(wanted, place) : data.validationData(wanted, place);
     void writeBatches(queue, batches, failed);
   });
 }

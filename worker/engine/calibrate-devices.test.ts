@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
+import { AllReduceError } from '../communication/all-reduce-error.ts';
 import type { DevicePlan } from '../communication/device/plan.ts';
-import { ExchangeError } from '../communication/exchange-error.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { calibrateDevices } from './calibrate-devices.ts';
-import type { DeviceExchange } from './device-exchange.ts';
+import type { DeviceAllReduce } from './device-all-reduce.ts';
 import type { Handle } from './tensor.ts';
 
 /** An engine and an exchange that take exactly as long as the constants say, but longer for the first message to each rank. */
@@ -23,7 +23,7 @@ function follows(constants: LinkConstants, failure?: Error) {
     between: (from: number, to: number) => 1000 * (to - from),
     clearMarks: () => {},
   };
-  const exchange: DeviceExchange = {
+  const exchange: DeviceAllReduce = {
     device: 'fake',
     library: 'fake 1.0',
     invite: () => new Uint8Array(),
@@ -87,7 +87,7 @@ describe('calibrateDevices', () => {
   });
 
   it('measures nothing with a group that has lost a rank', () => {
-    const lost = new ExchangeError('peerLost', 'rank 0 is gone');
+    const lost = new AllReduceError('peerLost', 'rank 0 is gone');
     const { engine, exchange } = follows(constants, lost);
     assert.throws(() => calibrateDevices(engine, exchange, { rank: 1, worldSize: 2 }), lost);
   });

@@ -1,7 +1,7 @@
 import type { DevicePlan } from '../communication/device/plan.ts';
 import { type DeviceStep, deviceSteps, type Message } from '../communication/device/steps.ts';
 import type { LinkConstants } from '../communication/types.ts';
-import type { DeviceExchange } from './device-exchange.ts';
+import type { DeviceAllReduce } from './device-all-reduce.ts';
 import type { Engine } from './engine.ts';
 
 /** 16 MiB. Latency no longer matters for so many bytes, and a link of 1 Gbit/s carries them in 0.13 s. */
@@ -10,7 +10,7 @@ const smallElements = 16;
 const train = 16;
 const repeats = 5;
 /** The smallest result. The cost formulas need numbers above 0, even if the clock sees no difference. */
-const leastSeconds = 1e-7;
+const minSeconds = 1e-7;
 
 type Timed = Pick<Engine, 'upload' | 'free' | 'mark' | 'between' | 'clearMarks'>;
 
@@ -23,11 +23,11 @@ type Timed = Pick<Engine, 'upload' | 'free' | 'mark' | 'between' | 'clearMarks'>
  * - β, seconds per byte: the time of a large message.
  * - γ, seconds per byte that is added: the time of a large addition.
  *
- * Throws as {@link DeviceExchange.check} does.
+ * Throws as {@link DeviceAllReduce.check} does.
  */
 export function calibrateDevices(
   engine: Timed,
-  exchange: DeviceExchange,
+  exchange: DeviceAllReduce,
   place: { rank: number; worldSize: number },
 ): LinkConstants {
   const plan = calibrationPlan(place);
@@ -48,11 +48,11 @@ export function calibrateDevices(
   const [one, many, large, addition] = [median(2), median(3), median(4), median(5)];
   engine.clearMarks();
   engine.free(tensor);
-  const overheadSeconds = Math.max(leastSeconds, (many - one) / (train - 1) / 2);
+  const overheadSeconds = Math.max(minSeconds, (many - one) / (train - 1) / 2);
   return {
-    alphaSeconds: Math.max(leastSeconds, one - 2 * overheadSeconds),
-    betaSecondsPerByte: Math.max(leastSeconds, large - one) / (4 * largeElements),
-    gammaSecondsPerByte: Math.max(leastSeconds, addition) / (4 * largeElements),
+    alphaSeconds: Math.max(minSeconds, one - 2 * overheadSeconds),
+    betaSecondsPerByte: Math.max(minSeconds, large - one) / (4 * largeElements),
+    gammaSecondsPerByte: Math.max(minSeconds, addition) / (4 * largeElements),
     overheadSeconds,
   };
 }
@@ -67,7 +67,7 @@ function calibrationPlan({ rank, worldSize }: { rank: number; worldSize: number 
     stream,
     elements: smallElements,
     steps: deviceSteps({
-      collective: 'gather-sum',
+      collective: 'one-shot',
       elements: smallElements,
       receiveElements: receiveElements[stream],
       rank,

@@ -7,12 +7,12 @@ const both: Devices = ['cpu', 'gpu'];
 const onCpu: Asked = { device: 'cpu', precision: 'Float32' };
 const onGpu: Asked = { device: 'gpu', precision: 'Float32' };
 
-const choose = (forced: Partial<Forced>, asked: Asked, staged: Devices) =>
-  chooseEngine({ engine: undefined, device: undefined, ...forced }, asked, (device) => staged.includes(device));
+const choose = (forced: Partial<Forced>, asked: Asked, installed: Devices) =>
+  chooseEngine({ engine: undefined, device: undefined, ...forced }, asked, (device) => installed.includes(device));
 
 /** `engine device precision`, or the class and what it says. */
-const chosen = (forced: Partial<Forced>, asked: Asked, staged: Devices = both) => {
-  const choice = choose(forced, asked, staged);
+const chosen = (forced: Partial<Forced>, asked: Asked, installed: Devices = both) => {
+  const choice = choose(forced, asked, installed);
   if (!choice.ok) return `${choice.class}: ${choice.problems.join('; ')}`;
   return `${choice.engine} ${choice.settings.device} ${choice.settings.precision}`;
 };
@@ -77,8 +77,8 @@ describe('chooseEngine', () => {
   });
 
   it('says why', () => {
-    const why = (forced: Partial<Forced>, asked: Asked, staged: Devices) => {
-      const choice = choose(forced, asked, staged);
+    const why = (forced: Partial<Forced>, asked: Asked, installed: Devices) => {
+      const choice = choose(forced, asked, installed);
       assert.ok(choice.ok);
       return choice.why;
     };

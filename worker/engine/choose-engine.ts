@@ -32,7 +32,7 @@ const devices: readonly EngineSettings['device'][] = ['cpu', 'gpu'];
 export function chooseEngine(
   forced: Forced,
   asked: Asked,
-  isStaged: (device: EngineSettings['device']) => boolean,
+  isInstalled: (device: EngineSettings['device']) => boolean,
 ): EngineChoice {
   const engine = oneOf(engines, forced.engine);
   const device = asked.device === 'gpu' ? 'gpu' : (oneOf(devices, forced.device) ?? 'cpu');
@@ -44,11 +44,11 @@ export function chooseEngine(
   if (problems.length > 0) return { ok: false, class: 'configuration', problems };
   const settings: EngineSettings = { device, precision: precisionOf(asked.precision) };
   if (device === 'gpu') {
-    if (!isStaged('gpu')) return { ok: false, class: 'engineMissing', settings, problems: [notStaged(asked)] };
+    if (!isInstalled('gpu')) return { ok: false, class: 'engineMissing', settings, problems: [notInstalled(asked)] };
     return { ok: true, engine: 'native', settings, why: `${wishOf(asked)} a GPU` };
   }
   if (engine !== undefined) return { ok: true, engine, settings, why: 'chosen by HAYATE_ENGINE' };
-  return isStaged('cpu')
+  return isInstalled('cpu')
     ? { ok: true, engine: 'native', settings, why: 'installed on this machine' }
     : { ok: true, engine: 'wasm', settings, why: 'the default' };
 }
@@ -70,7 +70,7 @@ function contradictions(forced: Forced, asked: Asked): string[] {
 
 const withoutGpu = "set workers.resourceName to '' in the manifest";
 
-function notStaged(asked: Asked): string {
+function notInstalled(asked: Asked): string {
   const advice = 'run npx hayate native gpu, or use a worker image built with it (npx hayate native doctor says why)';
   return `${wishOf(asked)} a GPU, and the native engine for GPUs is not installed here; ${advice}`;
 }

@@ -11,7 +11,7 @@ export interface Algorithm {
 
 /** How a GPU can compute convolutions: in which layouts of memory, and by which algorithms of cuDNN. */
 export interface ConvolutionChoices {
-  /** The formats of pictures among which can be chosen, the usual one first. If there are none, graphs stay as they were captured. */
+  /** The formats of images among which can be chosen, the usual one first. If there are none, graphs stay as they were captured. */
   readonly imageFormats: readonly ImageFormat[];
   /** The GPU, library and precision for which the numbers of algorithms are valid, such as 'NVIDIA H200, cuDNN 9.19.0, TF32'. */
   readonly convolver: string;

@@ -1,5 +1,5 @@
 import type { ConvolutionChoices } from './convolutions.ts';
-import type { DeviceExchange } from './device-exchange.ts';
+import type { DeviceAllReduce } from './device-all-reduce.ts';
 import type { Diagnostics } from './diagnostics.ts';
 import type { KernelCall } from './kernel-call.ts';
 import type { DType, Handle, HostData } from './tensor.ts';
@@ -29,7 +29,7 @@ export interface Engine extends Updates, Diagnostics {
   /** Only on a GPU. */
   readonly convolutions?: ConvolutionChoices | undefined;
   /** Adds gradients over the ranks from GPU to GPU. Without it the host adds them. */
-  readonly exchange?: DeviceExchange | undefined;
+  readonly exchange?: DeviceAllReduce | undefined;
   /** A new tensor with a copy of `data`, which is row-major. */
   upload(data: HostData, shape: readonly number[], dtype: DType): Handle;
   /** A new float32 tensor of random numbers, the same on all engines. */

@@ -1,19 +1,19 @@
 import type { KernelCall } from './kernel-call.ts';
 import { elementsOf } from './tensor.ts';
 
-/** Order in which the axes of pictures lie in memory. */
+/** Order in which the axes of images lie in memory. */
 export type ImageFormat = 'NHWC' | 'NCHW';
 
 /**
- * How a tensor lies in memory. `plain`: in the order of its logical axes, which are NHWC for pictures and HWIO (height, width, in, out) for
- * filters. The other formats reorder these four axes: NCHW is for pictures, OHWI and OIHW are for filters.
+ * How a tensor lies in memory. `plain`: in the order of its logical axes, which are NHWC for images and HWIO (height, width, in, out) for
+ * filters. The other formats reorder these four axes: NCHW is for images, OHWI and OIHW are for filters.
  */
 export type Format = 'plain' | 'NCHW' | 'OHWI' | 'OIHW';
 
-/** The {@link Format} of pictures in each order. */
-export const pictureFormats: Readonly<Record<ImageFormat, Format>> = { NHWC: 'plain', NCHW: 'NCHW' };
+/** The {@link Format} of images in each order. */
+export const imageFormats: Readonly<Record<ImageFormat, Format>> = { NHWC: 'plain', NCHW: 'NCHW' };
 
-/** The format in which cuDNN wants the filters for such pictures. */
+/** The format in which cuDNN wants the filters for such images. */
 export const filterFormats: Readonly<Record<ImageFormat, 'OHWI' | 'OIHW'>> = { NHWC: 'OHWI', NCHW: 'OIHW' };
 
 /** For each axis in memory, the logical axis. */
@@ -86,12 +86,12 @@ function reordered<T extends Float32Array | Int32Array | Uint8Array>(
 }
 
 /** What kind of tensor the input `name` of a convolution's kernel is. */
-export function convolutionInput(name: string): 'filter' | 'picture' | 'plain' {
+export function convolutionInput(name: string): 'filter' | 'image' | 'plain' {
   if (name === 'filter') return 'filter';
-  return name === 'x' || name === 'dy' ? 'picture' : 'plain';
+  return name === 'x' || name === 'dy' ? 'image' : 'plain';
 }
 
 /** What kind of tensor a convolution's kernel returns. */
-export function convolutionOutput({ kernel }: Pick<KernelCall, 'kernel'>): 'filter' | 'picture' {
-  return kernel === 'Conv2DBackpropFilter' ? 'filter' : 'picture';
+export function convolutionOutput({ kernel }: Pick<KernelCall, 'kernel'>): 'filter' | 'image' {
+  return kernel === 'Conv2DBackpropFilter' ? 'filter' : 'image';
 }

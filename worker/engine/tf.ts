@@ -3,15 +3,15 @@ import * as core from '@tensorflow/tfjs-core';
 import * as layers from '@tensorflow/tfjs-layers';
 import { chainOps } from './tfjs/chained-ops.ts';
 import { checkedLayers } from './tfjs/checked-layers.ts';
-import { mendLayers } from './tfjs/mended-layers.ts';
-import { mendedOps } from './tfjs/mended-ops.ts';
 import { loadLayersModel } from './tfjs/model-files.ts';
+import { patchLayers } from './tfjs/patched-layers.ts';
+import { patchedOps } from './tfjs/patched-ops.ts';
 
 chainOps();
-mendLayers();
+patchLayers();
 
 /** The `tf` that training programs get: ops, `tf.sequential`, `tf.model`, `tf.input` and `tf.layers`. */
-export const tf: Tf = { ...core, ...layers, ...mendedOps, layers: checkedLayers, loadLayersModel };
+export const tf: Tf = { ...core, ...layers, ...patchedOps, layers: checkedLayers, loadLayersModel };
 export type Tf = Omit<typeof core, keyof typeof layers> & typeof layers;
 export type Tensor = core.Tensor;
 export type Variable = core.Variable;

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { exitCodes, permanentClasses } from '@hayate/crds/exit-codes.ts';
-import { ExchangeError } from '../communication/exchange-error.ts';
+import { AllReduceError } from '../communication/all-reduce-error.ts';
 import { buildTraining } from '../compile/build.ts';
 import { EngineError, type EngineErrorCode } from '../engine/engine.ts';
 import { engineErrorOf } from '../engine/native/errors.ts';
@@ -11,7 +11,7 @@ import { openEngine } from '../engine/open.ts';
 import { loadProgram } from '../program/load.ts';
 import { threw } from '../program/program-error.ts';
 import { failureOf, withDoctor } from './classify.ts';
-import type { ComputeFailure } from './ending.ts';
+import type { ComputeFailure } from './termination.ts';
 
 describe('failureOf', () => {
   let directory: string;
@@ -140,10 +140,10 @@ describe('failureOf', () => {
   });
 
   it('keeps the class of what the exchange and the engine report', () => {
-    const lost = failureOf(new ExchangeError('peerLost', 'rank 2 is gone', { blamedRank: 2 }), 7);
+    const lost = failureOf(new AllReduceError('peerLost', 'rank 2 is gone', { blamedRank: 2 }), 7);
     assert.deepEqual([lost.class, lost.reason, lost.blamedRank, lost.step], ['peerLost', 'PeerLost', 2, 7]);
-    assert.equal(failureOf(new ExchangeError('exchangeTimeout', 'late'), 7).class, 'exchangeTimeout');
-    assert.equal(failureOf(new ExchangeError('corruptFrame', 'flipped'), 7).class, 'peerLost');
+    assert.equal(failureOf(new AllReduceError('allReduceTimeout', 'late'), 7).class, 'allReduceTimeout');
+    assert.equal(failureOf(new AllReduceError('corruptFrame', 'flipped'), 7).class, 'peerLost');
     assert.equal(failureOf(new RangeError('Array buffer allocation failed'), 7).class, 'outOfMemory');
   });
 
@@ -176,7 +176,7 @@ describe('failureOf', () => {
   });
 
   it('shows the stack of what nobody foresaw', () => {
-    assert.match(failureOf(new TypeError('x is undefined'), 1).message, /x is undefined[\s\S]*failure\.test\.ts/);
+    assert.match(failureOf(new TypeError('x is undefined'), 1).message, /x is undefined[\s\S]*classify\.test\.ts/);
     assert.match(failureOf('text', 1).message, /text/);
   });
 });

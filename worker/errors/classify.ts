@@ -1,12 +1,12 @@
-import { ExchangeError, exchangeClasses } from '../communication/exchange-error.ts';
+import { AllReduceError, allReduceClasses } from '../communication/all-reduce-error.ts';
 import { EngineError, type EngineErrorCode, type EngineSettings } from '../engine/engine.ts';
 import { isAddonError } from '../engine/install/addon-api.ts';
 import { GraphError } from '../graph/graph-error.ts';
 import { withPlace } from '../program/place.ts';
 import { ConfigurationError, ProgramError, textOf } from '../program/program-error.ts';
 import { DataError } from './data-error.ts';
-import type { ComputeFailure } from './ending.ts';
 import { NonFiniteError } from './non-finite.ts';
+import type { ComputeFailure } from './termination.ts';
 
 type Class = ComputeFailure['class'];
 
@@ -37,8 +37,8 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
     return failure('program', error.code, withPlace(error.message, error, module));
   }
   if (error instanceof NonFiniteError) return { ...failure('nonFinite', error.code, error.message), step: error.step };
-  if (error instanceof ExchangeError) {
-    return failure(exchangeClasses[error.code], error.code, error.message, error.blamedRank);
+  if (error instanceof AllReduceError) {
+    return failure(allReduceClasses[error.code], error.code, error.message, error.blamedRank);
   }
   if (error instanceof EngineError) return failure(engineClass(error), error.code, error.message);
   if (error instanceof RangeError && /allocation failed|out of memory|invalid array/i.test(error.message)) {

@@ -1,4 +1,4 @@
-import type { ComputeFailure } from './ending.ts';
+import type { ComputeFailure } from './termination.ts';
 
 /** A failure of the data thread, which the compute thread reports as it is. */
 export class DataError extends Error {

@@ -17,13 +17,13 @@ export function accumulating(graph: Graph): Graph {
     if (variable.kind !== 'trained') return variable;
     const [before, sum] = [like(variable.value), like(variable.value)];
     const { index: _, constraint: __, ...common } = variable;
-    const inputs = { a: before, b: variable.contribution };
+    const inputs = { a: before, b: variable.localGradient };
     const place = { layer: variable.layer, role: 'weightGradient' } as const;
     nodes.push({ id: nodes.length, kernel: 'Add', inputs, attrs: {}, outputs: [sum], ...place });
     const name = `the gradients of ${variable.name}`;
     const index = graph.variables.length + accumulated.length;
-    accumulated.push({ ...common, index, name, kind: 'accumulated', value: before, contribution: sum });
-    return { ...variable, contribution: sum };
+    accumulated.push({ ...common, index, name, kind: 'accumulated', value: before, localGradient: sum });
+    return { ...variable, localGradient: sum };
   });
   return { ...graph, values, nodes, variables: [...variables, ...accumulated] };
 }

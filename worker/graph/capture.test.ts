@@ -4,7 +4,7 @@ import { openEngine } from '../engine/open.ts';
 import { generator } from '../engine/random.ts';
 import type { Tensor, Tf } from '../engine/tf.ts';
 import type { LossFunction, LossName, TrainingProgram } from '../program/define.ts';
-import { captureMeasuring, captureTraining } from './capture.ts';
+import { captureEvaluation, captureTraining } from './capture.ts';
 import { drawInto } from './draw.ts';
 import type { Graph } from './graph.ts';
 import { GraphError } from './graph-error.ts';
@@ -259,13 +259,13 @@ describe('captureTraining', () => {
     ]);
     const engine = await openEngine('wasm');
     const feeds = feedsOf(graph, 1);
-    const { contributions } = runGraph(engine, graph, { variables: initial, feeds });
+    const { localGradients } = runGraph(engine, graph, { variables: initial, feeds });
     const mean = graph.variables.find(({ name }) => name.endsWith('moving_mean'))!;
     const x = feeds['x']!;
     const expected = [0, 1, 2, 3].map(
       (c) => 0.25 * (Array.from({ length: 8 }, (_, row) => x[row * 4 + c]!).reduce((a, b) => a + b) / 8),
     );
-    contributions[mean.index]!.forEach((value, c) => assert.ok(Math.abs(value - expected[c]!) < 1e-6));
+    localGradients[mean.index]!.forEach((value, c) => assert.ok(Math.abs(value - expected[c]!) < 1e-6));
   });
 
   it('refuses a program that reads data, and names what it read', async () => {
@@ -314,13 +314,13 @@ describe('captureTraining', () => {
   });
 });
 
-describe('captureMeasuring', () => {
+describe('captureEvaluation', () => {
   it('predicts what the training graph would, without dropout', async () => {
     const { graph, initial } = await captureTraining(request(vgg));
     const total = (_: Tf, __: Tensor, predicted: Tensor) => predicted.sum(-1).mean();
     const validation = { data: () => [], metrics: [{ total }] };
     const measured = request({ ...vgg, loss: 'meanSquaredError', validation });
-    const { graph: forward } = await captureMeasuring({ ...measured, batchSize: 3, variables: graph.variables });
+    const { graph: forward } = await captureEvaluation({ ...measured, batchSize: 3, variables: graph.variables });
     assert.deepEqual(
       forward.nodes.filter(({ role }) => role !== 'forward'),
       [],
@@ -330,7 +330,7 @@ describe('captureMeasuring', () => {
     const [, , sum, count] = outputs[0] as Float32Array;
     assert.ok(Math.abs(sum! / count! - 1) < 1e-5, 'probabilities of a sample sum to 1');
     const { variables } = (await captureTraining(request(digits))).graph;
-    const without = await captureMeasuring({ ...request(digits), variables });
+    const without = await captureEvaluation({ ...request(digits), variables });
     assert.deepEqual(without.graph.draws, []);
   });
 });
@@ -366,11 +366,11 @@ describe('a captured step on an engine', () => {
       const engine = await openEngine('wasm');
       const feeds = feedsOf(graph, 4);
       const run = (variables: Float32Array[]) => runGraph(engine, graph, { variables, feeds });
-      const { contributions } = run(initial);
+      const { localGradients } = run(initial);
       // Along the gradient itself, where float32 differences are largest: (L(w + hg) − L(w − hg)) / 2h = |g|², to 5 %:
       // ReLU and max pooling have kinks that a step of finite size crosses.
       for (const { index, name: variable } of graph.variables) {
-        const gradient = contributions[index] as Float32Array;
+        const gradient = localGradients[index] as Float32Array;
         const squared = gradient.reduce((sum, g) => sum + g * g, 0);
         const h = 1e-3 / Math.sqrt(squared);
         const moved = (sign: number) =>

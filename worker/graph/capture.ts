@@ -81,7 +81,7 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
 
 type ForwardRequest<P> = CaptureRequest<P> & { variables: readonly Variable[] };
 
-/** A graph that measures a model on a batch of held-out samples. */
+/** A graph that measures a model on a batch of validation samples. */
 export interface Measuring {
   /** Its only output has two numbers for each metric, the sum and the count of a {@link Measure}. */
   graph: Graph;
@@ -93,7 +93,7 @@ export interface Measuring {
  * Makes the graph of the model's inference and of the metrics in the program's `validation`. Throws {@link GraphError} if a metric does not
  * fit the model.
  */
-export async function captureMeasuring<P>(request: ForwardRequest<P>): Promise<Measuring> {
+export async function captureEvaluation<P>(request: ForwardRequest<P>): Promise<Measuring> {
   return capture(request, (session) => {
     const { recording, model } = session;
     const feeds = inputFeeds(session, request.batchSize);
@@ -134,7 +134,7 @@ function inference<P>(session: Session, request: ForwardRequest<P>, feeds: Feeds
   const variables = request.variables.flatMap((variable) => {
     const weight = recording.weights.find(({ name }) => name === variable.name);
     if (weight === undefined) return [];
-    return [{ ...variable, value: weight.value, contribution: weight.value, layer: weight.layer }];
+    return [{ ...variable, value: weight.value, localGradient: weight.value, layer: weight.layer }];
   });
   const read = outputs.map((output) => recording.valueOf(output));
   return finish(session, { variables, feeds: feeds.list, outputs: read });
@@ -283,8 +283,8 @@ function variablesOf(
         `the program assigns the trainable weight ${name} itself; make it not trainable`,
       );
     }
-    const contribution = trainable ? gradient : next;
-    if (contribution === undefined) continue;
+    const localGradient = trainable ? gradient : next;
+    if (localGradient === undefined) continue;
     variables.push({
       index: variables.length,
       name,
@@ -292,7 +292,7 @@ function variablesOf(
       shape,
       layer,
       kind: gradient === undefined ? 'averaged' : 'trained',
-      contribution,
+      localGradient,
     });
   }
   return variables;

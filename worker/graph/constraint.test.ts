@@ -21,9 +21,9 @@ describe('captureTraining', () => {
     const engine = await openEngine('wasm');
     const variables: Float32Array[] = [];
     variables[kernel!.index] = weight;
-    const { contributions } = runGraph(engine, kernel!.constraint!, { variables, feeds: {} });
+    const { localGradients } = runGraph(engine, kernel!.constraint!, { variables, feeds: {} });
     const norms = [0, 1, 2].map((unit) => Math.hypot(...weight.filter((_, at) => at % 3 === unit)));
-    contributions[0]!.forEach((allowed, at) => assert.ok(Math.abs(allowed - weight[at]! / norms[at % 3]!) < 1e-6));
+    localGradients[0]!.forEach((allowed, at) => assert.ok(Math.abs(allowed - weight[at]! / norms[at % 3]!) < 1e-6));
     assert.equal(engine.liveBytes(), 0);
   });
 });

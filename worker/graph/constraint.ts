@@ -15,7 +15,7 @@ export function constraintGraph(backend: CaptureBackend, variable: Variable, con
   const weight = recording.feed(variable.shape, 'float32');
   const allowed = backend.record(recording, () => constraint.apply(weight));
   const { index, name, shape } = variable;
-  const place = { value: recording.valueOf(weight), contribution: recording.valueOf(allowed) };
+  const place = { value: recording.valueOf(weight), localGradient: recording.valueOf(allowed) };
   return prune({
     values: recording.values,
     nodes: recording.nodes,

@@ -34,14 +34,14 @@ function fuseOnce(graph: Graph, join: Join): Graph {
   return { ...graph, nodes: nodes.filter((node) => !gone.has(node)).map((node, id) => ({ ...node, id })) };
 }
 
-/** For each value, how often it is read: by nodes, through aliases, as an output and as a contribution. */
+/** For each value, how often it is read: by nodes, through aliases, as an output and as a local gradient. */
 function readerCounts(graph: Graph): Map<ValueId, number> {
   const counts = new Map<ValueId, number>();
   const read = (id: ValueId) => counts.set(id, (counts.get(id) ?? 0) + 1);
   for (const node of graph.nodes) inputsOf(node).forEach(read);
   for (const value of graph.values) if (value.aliasOf !== undefined) read(value.aliasOf);
   graph.outputs.forEach(read);
-  for (const variable of graph.variables) read(variable.contribution);
+  for (const variable of graph.variables) read(variable.localGradient);
   if (graph.loss !== undefined) read(graph.loss);
   return counts;
 }

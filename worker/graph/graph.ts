@@ -34,7 +34,7 @@ export interface Node extends KernelCall {
  *
  * - `trained`: the gradient of the weight.
  * - `averaged`: the new value of the weight, which the program itself computes, such as a moving average. It is averaged over the ranks.
- * - `accumulated`: no weight, but a sum of gradients of this rank, see accumulate.ts. The contribution is the new sum.
+ * - `accumulated`: no weight, but a sum of gradients of this rank, see accumulate.ts. The local gradient is the new sum.
  */
 export interface Variable {
   index: number;
@@ -44,8 +44,8 @@ export interface Variable {
   shape: readonly number[];
   layer: number;
   kind: 'trained' | 'averaged' | 'accumulated';
-  contribution: ValueId;
-  /** Order of value and contribution in memory. Absent: plain. */
+  localGradient: ValueId;
+  /** Order of value and local gradient in memory. Absent: plain. */
   stored?: Format;
   /** Computes the variable's new value after each update, see constraint.ts. It is a graph that assigns the variable of the same index. */
   constraint?: Graph;

@@ -5,9 +5,8 @@ import type { Recording } from './recording.ts';
 /** Layers that cannot be trained, by their class, and what to do instead. */
 const instead: Readonly<Record<string, string>> = {
   CategoryEncoding: 'it reads its input before it computes; encode categories in data, or use embedding',
-  RandomWidth: 'it gives every step other shapes; change the width of pictures in data',
-  Resizing:
-    'TensorFlow.js gets the shape of its result wrong; resize pictures in data, or use upSampling2d or a pooling',
+  RandomWidth: 'it gives every step other shapes; change the width of images in data',
+  Resizing: 'TensorFlow.js gets the shape of its result wrong; resize images in data, or use upSampling2d or a pooling',
 };
 
 /** Advice for layers that fail with some settings, by their class. */

@@ -2,14 +2,14 @@ import { mapInputs } from '../engine/kernel-call.ts';
 import type { Graph, Node, Value, ValueId } from './graph.ts';
 
 /**
- * Removes nodes and values on which neither the loss, nor an output, nor a variable's contribution depends. The others are numbered anew
+ * Removes nodes and values on which neither the loss, nor an output, nor a variable's local gradient depends. The others are numbered anew
  * from 0, in their order.
  */
 export function prune(graph: Graph): Graph {
   const needed = new Set<ValueId>([
     ...graph.outputs,
     ...(graph.loss === undefined ? [] : [graph.loss]),
-    ...graph.variables.flatMap((variable) => [variable.value, variable.contribution]),
+    ...graph.variables.flatMap((variable) => [variable.value, variable.localGradient]),
     ...graph.feeds.map((feed) => feed.value),
   ]);
   const kept: Node[] = [];
@@ -34,7 +34,7 @@ export function prune(graph: Graph): Graph {
     variables: graph.variables.map((variable) => ({
       ...variable,
       value: renumbered(variable.value),
-      contribution: renumbered(variable.contribution),
+      localGradient: renumbered(variable.localGradient),
     })),
     constants: graph.constants
       .filter(({ value }) => needed.has(value))

@@ -7,7 +7,7 @@ import type { Graph, ValueId } from './graph.ts';
 export interface GraphRun {
   loss: number | undefined;
   /** In the order of the variables. */
-  contributions: HostData[];
+  localGradients: HostData[];
   outputs: HostData[];
 }
 
@@ -45,7 +45,7 @@ export function runGraph(
   }
   const result = {
     loss: graph.loss === undefined ? undefined : engine.read(handleAt(graph.loss))[0],
-    contributions: graph.variables.map(({ contribution }) => engine.read(handleAt(contribution))),
+    localGradients: graph.variables.map(({ localGradient }) => engine.read(handleAt(localGradient))),
     outputs: graph.outputs.map((id) => engine.read(handleAt(id))),
   };
   for (const handle of handles.values()) engine.free(handle);

@@ -25,16 +25,16 @@ function graphOf(
 }
 
 describe('productsOf', () => {
-  const picture = [8, 28, 28, 3];
+  const image = [8, 28, 28, 3];
   const filter = [5, 5, 3, 16];
   const result = [8, 24, 24, 16];
   const ofConvolution = 8 * 24 * 24 * 16 * 5 * 5 * 3;
 
   it('counts a convolution and both of its gradients alike', () => {
     const graph = graphOf([
-      { kernel: 'FusedConv2D', shapes: { x: picture, filter }, output: result },
-      { kernel: 'Conv2DBackpropInput', shapes: { dy: result, filter }, output: picture },
-      { kernel: 'Conv2DBackpropFilter', shapes: { x: picture, dy: result }, output: filter },
+      { kernel: 'FusedConv2D', shapes: { x: image, filter }, output: result },
+      { kernel: 'Conv2DBackpropInput', shapes: { dy: result, filter }, output: image },
+      { kernel: 'Conv2DBackpropFilter', shapes: { x: image, dy: result }, output: filter },
     ]);
     assert.deepEqual(
       graph.nodes.map((node) => productsOf(graph, node)),
@@ -73,7 +73,7 @@ describe('layersOf', () => {
         relu(2, 'inputGradient', 30),
         relu(1, 'weightGradient', 40),
       ]),
-      variables: [{ index: 0, name: 'w', value: 0, shape: [3, 4], layer: 2, kind: 'trained', contribution: 0 }],
+      variables: [{ index: 0, name: 'w', value: 0, shape: [3, 4], layer: 2, kind: 'trained', localGradient: 0 }],
     };
     assert.deepEqual(layersOf(graph, 10), [
       { forwardSeconds: 1, backwardSeconds: 4, gradientBytes: 0 },

@@ -52,7 +52,7 @@ export async function predictMemory(
     baseBytes: plan.baseBytes,
     peakAt:
       moreBytes > 0
-        ? `the measurement of held-out samples, which needs ${formatBytes(moreBytes)} more than a step`
+        ? `the measurement of validation samples, which needs ${formatBytes(moreBytes)} more than a step`
         : describeEvent(graph, plan.steady.events[plan.peak.event]),
     readAheadBytes: queueSize(wantedBy(graph)).bytes,
     allocatedBytes,

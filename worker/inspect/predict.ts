@@ -6,7 +6,7 @@ import { totalSteps } from '../data/epochs.ts';
 import { ProgramData } from '../data/program-data.ts';
 import { chooseEngine } from '../engine/choose-engine.ts';
 import { type Engine, EngineError, type EngineSettings } from '../engine/engine.ts';
-import { isStaged } from '../engine/install/staged.ts';
+import { isInstalled } from '../engine/install/installed.ts';
 import { openEngine } from '../engine/open.ts';
 import { failureOf } from '../errors/classify.ts';
 import { wantsExample } from '../graph/loss/objective.ts';
@@ -164,7 +164,7 @@ async function workersEngine(
 ): Promise<{ engine: Engine | undefined; settings: EngineSettings }> {
   const device = acceleratorOf(workers) === '' ? 'cpu' : 'gpu';
   const forced = { engine: env['HAYATE_ENGINE'], device: env['HAYATE_DEVICE'] };
-  const choice = chooseEngine(forced, { device, precision: training.precision }, (on) => isStaged(env, on));
+  const choice = chooseEngine(forced, { device, precision: training.precision }, (on) => isInstalled(env, on));
   if (!choice.ok) {
     if (choice.class === 'engineMissing') return { engine: undefined, settings: choice.settings };
     throw new DryRunError(choice.problems.join('; '));

@@ -4,7 +4,7 @@ import { shortestOver } from '../communication/schedule/predict-step.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { type Gap, gapOf } from '../timeline/gap.ts';
 import { layersIn } from '../timeline/layer-names.ts';
-import type { ExchangedBucket, RecordedStep, Timeline } from '../timeline/recorded-step.ts';
+import type { RecordedStep, ReducedBucket, Timeline } from '../timeline/recorded-step.ts';
 import { betweenSeconds, layersOf, recordedSeconds, replay } from '../timeline/replay.ts';
 import { traceOf } from '../timeline/trace.ts';
 
@@ -32,7 +32,7 @@ export function analyzeRecording({ timeline, step }: Recording): StepAnalysis {
 }
 
 /** Buckets that the link carried after `id` was ready and before it was sent. */
-function aheadOf(buckets: readonly ExchangedBucket[], id: number): number[] {
+function aheadOf(buckets: readonly ReducedBucket[], id: number): number[] {
   const { readyMs, startMs } = buckets[id]!;
   return buckets.flatMap((other, at) => (at !== id && other.startMs < startMs && other.endMs > readyMs ? [at] : []));
 }

@@ -1,9 +1,9 @@
 import { type BuildRequest, buildTraining } from '../compile/build.ts';
-import { sumsOfOne } from '../step/loopback.ts';
+import { singleRankReducer } from '../step/loopback.ts';
 import { runTraining } from '../step/run.ts';
 
-const mostSteps = 20;
-const mostMs = 3000;
+const maxSteps = 20;
+const maxMs = 3000;
 
 /**
  * Seconds that one rank takes for a step by itself. It trains a few steps and takes the fastest, since other programs
@@ -16,18 +16,18 @@ export async function timeStep(request: BuildRequest, clock: () => number): Prom
   const startedMs = clock();
   await runTraining({
     training,
-    sums: sumsOfOne(training),
+    sums: singleRankReducer(training),
     state: training.initial,
     rank: 0,
     worldSize: 1,
-    steps: mostSteps,
+    steps: maxSteps,
     checkpointEverySteps: Infinity,
     clock,
     post: (message) => {
       if (message.kind === 'step') steps.push(message.seconds);
     },
     // The first step is slow: kernels are compiled and memory is taken.
-    stopAfter: () => (steps.length > 1 && clock() - startedMs > mostMs ? 0 : undefined),
+    stopAfter: () => (steps.length > 1 && clock() - startedMs > maxMs ? 0 : undefined),
   });
   return Math.min(...steps);
 }

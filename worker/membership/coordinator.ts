@@ -5,10 +5,10 @@ import { type CoordinatorMessage, channelOptions, type MemberMessage } from './c
 import {
   type ControlServer,
   ControlService,
-  type Judged,
   type Measure,
   type Measured,
   type Refusal,
+  type ValidationDecision,
 } from './generated/control.ts';
 import { formatAddress } from './hosts.ts';
 import { type Effect, emptyQuorum, type Group, isOver, type Quorum, type QuorumEvent, transition } from './quorum.ts';
@@ -24,8 +24,8 @@ export interface CoordinatorOptions {
   clock: () => number;
   /** A step that no rank can have passed 1 s from now. */
   stopStep: () => number;
-  /** Decides what follows from the metrics of all held-out samples after `step`. */
-  judge: (step: number, metrics: Readonly<Record<string, number>>) => Judged;
+  /** Decides what follows from the metrics of all validation samples after `step`. */
+  judge: (step: number, metrics: Readonly<Record<string, number>>) => ValidationDecision;
 }
 
 /** How the coordinator sends to a member. */
@@ -101,8 +101,8 @@ export class Coordinator {
   }
 
   /** Offers rank 0's state, in the checkpoint format, to ranks that start from different bytes. */
-  offerState(pieces: readonly Uint8Array[]): void {
-    this.#state = pieces;
+  offerState(chunks: readonly Uint8Array[]): void {
+    this.#state = chunks;
   }
 
   /** Takes a new connection. Its rank is unknown until the hello. */
@@ -223,10 +223,10 @@ export class Coordinator {
       call.emit('error', { code: grpc.status.FAILED_PRECONDITION, details: 'no state for this job and attempt' });
       return;
     }
-    for (const piece of this.#state) {
-      for (let at = 0; at < piece.length; at += stateChunkBytes) {
+    for (const chunk of this.#state) {
+      for (let at = 0; at < chunk.length; at += stateChunkBytes) {
         if (call.cancelled) return;
-        const mayGoOn = call.write({ data: piece.subarray(at, at + stateChunkBytes) });
+        const mayGoOn = call.write({ data: chunk.subarray(at, at + stateChunkBytes) });
         if (!mayGoOn) await drained(call);
       }
     }

@@ -18,7 +18,7 @@ const options = {
   clock: () => performance.now(),
   onLoss: () => {},
   onStop: () => {},
-  onJudged: () => {},
+  onValidationDecision: () => {},
   onEnd: () => {},
 };
 

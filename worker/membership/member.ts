@@ -3,7 +3,17 @@ import type { FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import type { CoordinatorMessage } from './channel.ts';
 import { type Dialled, dial, type Link, type OpenLink } from './dial.ts';
-import type { Abort, Done, Hello, Introduction, Judged, Measured, Ready, Start, Stop } from './generated/control.ts';
+import type {
+  Abort,
+  Done,
+  Hello,
+  Introduction,
+  Measured,
+  Ready,
+  Start,
+  Stop,
+  ValidationDecision,
+} from './generated/control.ts';
 import { failureOf } from './quorum.ts';
 
 /** The attempt is over for this rank, which ends with the class `code`. */
@@ -39,13 +49,13 @@ export interface MemberOptions {
   onLoss: (loss: number) => void;
   onStop: (stop: Stop) => void;
   /** Called when all ranks have sent what they have {@link Member.measured}. */
-  onJudged: (judged: Judged) => void;
+  onValidationDecision: (judged: ValidationDecision) => void;
   /** Called once, if the attempt ends before its time. Every pending and later call throws the same error. */
   onEnd: (error: MembershipError) => void;
 }
 
 /** Longest message about a failure, in characters. The connection breaks if a message is too large. */
-const mostCharacters = 2048;
+const maxCharacters = 2048;
 
 /**
  * One rank's part in its group, from the first message to the last. Call the methods in the order in which they stand
@@ -134,7 +144,7 @@ export class Member {
     this.#losses.push(loss);
   }
 
-  /** Sends what this rank has measured on its held-out samples. The answer is `onJudged`. */
+  /** Sends what this rank has measured on its validation samples. The answer is `onValidationDecision`. */
   measured(value: Measured): void {
     this.#link?.send({ $case: 'measured', value });
   }
@@ -166,7 +176,7 @@ export class Member {
       : verdict(cause, -1);
     if (this.#link !== undefined) {
       if (mayBeFollowed(cause) && this.#options.hello.worldSize > 1) await this.#endWithin(1.5 * this.#options.deadMs);
-      const value = { ...cause, message: cause.message.slice(0, mostCharacters) };
+      const value = { ...cause, message: cause.message.slice(0, maxCharacters) };
       if (this.#end === undefined) this.#link.send({ $case: 'abort', value });
       await this.#endWithin(verdictMs);
     }
@@ -192,7 +202,7 @@ export class Member {
       case 'stop':
         return this.#options.onStop(value);
       case 'judged':
-        return this.#options.onJudged(value);
+        return this.#options.onValidationDecision(value);
       case 'dismissed':
         return this.#dismissed.resolve();
       case 'abort':
@@ -254,7 +264,7 @@ export class Member {
 
 /** Whether another rank may still say that it is to blame. After a timeout there is nothing more to wait for. */
 function mayBeFollowed({ class: cause, blamedRank }: Abort): boolean {
-  return blamedRank === undefined && cause !== 'exchangeTimeout';
+  return blamedRank === undefined && cause !== 'allReduceTimeout';
 }
 
 /** What the abort of the group means for one rank: its own failure, or that another rank has failed first. */

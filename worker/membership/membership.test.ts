@@ -4,7 +4,7 @@ import { createConnection, createServer } from 'node:net';
 import type { LinkConstants } from '../communication/types.ts';
 import { Coordinator, type CoordinatorOptions } from './coordinator.ts';
 import { grpcLink, localLink } from './dial.ts';
-import type { Hello, Introduction, Judged, Ready, Stop } from './generated/control.ts';
+import type { Hello, Introduction, Ready, Stop, ValidationDecision } from './generated/control.ts';
 import { Member, type MemberOptions, MembershipError } from './member.ts';
 import { protocolVersion } from './quorum.ts';
 
@@ -17,7 +17,7 @@ const constants: LinkConstants = {
 };
 const ready: Ready = { plan: [{ name: 'the memory plan', digest: 'aa' }], step: 3, stateDigest: 'dd', finished: false };
 /** Any bytes: the ranks only pass them on. */
-const invitation = Array.from({ length: 256 }, (_, at) => at);
+const uniqueId = Array.from({ length: 256 }, (_, at) => at);
 const clock = () => performance.now();
 
 interface Setting {
@@ -50,7 +50,7 @@ describe('membership over gRPC', () => {
       helloMs: 300,
       clock,
       stopStep: () => 12,
-      judge: (step, metrics) => ({ step, metrics, isBest: true, ending: 'enough' }),
+      judge: (step, metrics) => ({ step, metrics, isBest: true, stopReason: 'enough' }),
     };
     const coordinator = await Coordinator.listen(options);
     opened.push({ close: () => coordinator.close(0) });
@@ -62,7 +62,7 @@ describe('membership over gRPC', () => {
     const ends: MembershipError[] = [];
     const stops: Stop[] = [];
     const losses: number[] = [];
-    const judgements: Judged[] = [];
+    const judgements: ValidationDecision[] = [];
     const joined = new Member({
       hello: {
         jobUid,
@@ -86,7 +86,7 @@ describe('membership over gRPC', () => {
       clock,
       onLoss: (loss) => losses.push(loss),
       onStop: (stop) => stops.push(stop),
-      onJudged: (judged) => judgements.push(judged),
+      onValidationDecision: (judged) => judgements.push(judged),
       onEnd: (error) => ends.push(error),
       ...rest,
     });
@@ -104,9 +104,9 @@ describe('membership over gRPC', () => {
     return members.map((m, rank) =>
       m.member.introduce({
         ...gpu,
-        invitation: Uint8Array.from(rank === 0 ? invitation : []),
+        uniqueId: Uint8Array.from(rank === 0 ? uniqueId : []),
         port: 7000 + rank,
-        lanes: 1,
+        channels: 1,
         ...changes[rank],
       }),
     );
@@ -136,7 +136,7 @@ describe('membership over gRPC', () => {
     const { tables, agreed, starts } = await start(members);
     for (const table of tables) {
       assert.equal(JSON.stringify(table.map(({ port }) => port)), '[7000,7001,7002]');
-      assert.deepEqual([...(table[0]?.invitation ?? [])], invitation);
+      assert.deepEqual([...(table[0]?.uniqueId ?? [])], uniqueId);
     }
     const merged = { ...constants, alphaSeconds: 3, localBetaSecondsPerByte: undefined };
     for (const c of agreed) assert.deepEqual({ ...c, localBetaSecondsPerByte: undefined }, merged);
@@ -156,7 +156,7 @@ describe('membership over gRPC', () => {
     members.forEach(({ member }, rank) => member.measured({ step: 7, measures: rank === 0 ? [] : [measure(rank)] }));
     while (members.some(({ judgements }) => judgements.length === 0))
       await new Promise((resolve) => setTimeout(resolve, 5));
-    const judged = { step: 7, metrics: { accuracy: 3 / 8 }, isBest: true, ending: 'enough' };
+    const judged = { step: 7, metrics: { accuracy: 3 / 8 }, isBest: true, stopReason: 'enough' };
     for (const { judgements } of members) assert.deepEqual(judgements, [judged]);
   });
 
@@ -324,15 +324,15 @@ describe('membership over gRPC', () => {
   it('gives a rank with other weights the state of rank 0', async () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
-    const pieces = [Buffer.alloc(1_300_000, 1), Buffer.alloc(10, 2)];
-    coordinator.offerState(pieces);
+    const chunks = [Buffer.alloc(1_300_000, 1), Buffer.alloc(10, 2)];
+    coordinator.offerState(chunks);
     await Promise.all(await meet(members));
     await Promise.all(members.map((m) => m.member.agree(constants)));
     const starts = await Promise.all(
       members.map((m, r) => m.member.ready(r === 1 ? { ...ready, stateDigest: 'ee' } : ready)),
     );
     assert.deepEqual(starts[0]?.fetching, [1]);
-    assert.deepEqual(await members[1]!.member.fetchState(2 << 20), Buffer.concat(pieces));
+    assert.deepEqual(await members[1]!.member.fetchState(2 << 20), Buffer.concat(chunks));
     await assert.rejects(members[1]!.member.fetchState(1000), /larger than 1000 bytes/);
   });
 

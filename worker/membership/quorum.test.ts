@@ -45,7 +45,7 @@ const hello = (rank: number, changes: Partial<Hello> = {}): QuorumEvent => ({
 
 /** The introduction of a rank on the CPU. */
 const introductionOf = (rank: number): Introduction => {
-  return { device: 'cpu', library: '', invitation: Uint8Array.of(rank), port: rank, lanes: 1 };
+  return { device: 'cpu', library: '', uniqueId: Uint8Array.of(rank), port: rank, channels: 1 };
 };
 const introduction = (rank: number, changes: Partial<Introduction> = {}): QuorumEvent =>
   message(rank, { $case: 'introduction', value: { ...introductionOf(rank), ...changes } });
@@ -228,7 +228,7 @@ describe('transition', () => {
 
   it('blames the rank that has done fewer steps where GPUs cannot say for whom they wait, or whose NaN they have added', () => {
     const beats = ranks.map((r) => message(r, { $case: 'heartbeat', value: { step: r === 2 ? 0 : 1, losses: [] } }));
-    const timeout: Abort = { class: 'exchangeTimeout', message: 'gradients did not come within 60 s' };
+    const timeout: Abort = { class: 'allReduceTimeout', message: 'gradients did not come within 60 s' };
     const abortOf = (before: readonly QuorumEvent[], abort = timeout) => {
       const { effects } = play(group(4), [...before, message(0, { $case: 'abort', value: abort })], training());
       const [found] = said(effects);

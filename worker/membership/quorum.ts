@@ -3,7 +3,7 @@ import type { LinkConstants } from '../communication/types.ts';
 import { rankNames } from '../format.ts';
 import type { CoordinatorMessage, MemberMessage } from './channel.ts';
 import type { Abort, Done, Hello, Introduction, Ready, Refusal, Stop } from './generated/control.ts';
-import { misfit } from './misfit.ts';
+import { mismatch } from './mismatch.ts';
 
 /*
  * How the ranks of an attempt become a group, and how the group ends.
@@ -151,7 +151,7 @@ function introduction(group: Group, quorum: Quorum, rank: number, own: Introduct
   const { joined } = quorum.joined.get(rank)?.introduction ? quorum : withRank(quorum, rank, { introduction: own });
   const members = ranks(group).flatMap((r) => joined.get(r)?.introduction ?? []);
   if (members.length < group.worldSize) return same({ phase: 'gathering', joined });
-  const problem = misfit(members);
+  const problem = mismatch(members);
   if (problem !== undefined) return abort(quorum, 'configuration', problem.blamedRank, problem.message);
   return to({ phase: 'calibrating', joined, constants: new Map() }, { $case: 'table', value: { members } });
 }

@@ -11,15 +11,15 @@ interface Place {
   length: number;
 }
 
-/** A contribution that its variable can be updated from, since nothing in this step reads the variable any more. */
+/** A local gradient that its variable can be updated from, since nothing in this step reads the variable any more. */
 interface Applicable {
   variable: number;
   value: ValueId;
 }
 
-/** On a GPU, where each update costs a launch, updates from contributions up to this size are collected. */
-const mostSmallBytes = 256 << 10;
-const mostCollectedBytes = 4 << 20;
+/** On a GPU, where each update costs a launch, updates from local gradients up to this size are collected. */
+const maxSmallBytes = 256 << 10;
+const maxCollectedBytes = 4 << 20;
 
 /** An update that needs no norm. */
 export const onePass: Passes = { all: [], own: ['update'] };
@@ -39,7 +39,7 @@ export interface ActionOptions {
  * - Batch tensors and random numbers are uploaded right before their first use.
  * - The sum of a bucket is awaited right before the first use of one of its variables, and all its variables are
  *   updated then.
- * - A contribution (the gradient of a trained variable, or the new value of one that the program assigns) is handed
+ * - A local gradient (the gradient of a trained variable, or the new value of one that the program assigns) is handed
  *   over to its bucket as soon as it is final. The bucket is submitted with its last part.
  * - Loss and outputs are read last, when waiting for them delays no gradient.
  *
@@ -64,16 +64,16 @@ export function stepActions(
   const accumulatedFirst = graph.variables.toSorted(
     (a, b) => Number(b.kind === 'accumulated') - Number(a.kind === 'accumulated'),
   );
-  const waiting = Map.groupBy(accumulatedFirst, ({ contribution }) => contribution);
+  const waiting = Map.groupBy(accumulatedFirst, ({ localGradient }) => localGradient);
 
   const nodes = orderNodes(graph);
   const lastUse = lastUses(graph, nodes);
   const applicable = new Map<number, Applicable[]>();
-  const apply = applying(graph, actions, accumulates ? onePass : passes, together ? mostSmallBytes : 0);
+  const apply = applying(graph, actions, accumulates ? onePass : passes, together ? maxSmallBytes : 0);
 
-  const handOver = ({ index, value, contribution, kind }: Variable, at: number): void => {
+  const markReady = ({ index, value, localGradient, kind }: Variable, at: number): void => {
     if (kind === 'accumulated') {
-      actions.push({ kind: 'accumulate', variable: index, value: contribution, isLast: !accumulates });
+      actions.push({ kind: 'accumulate', variable: index, value: localGradient, isLast: !accumulates });
       return;
     }
     if (accumulates && kind === 'trained') {
@@ -83,32 +83,32 @@ export function stepActions(
     if (alone || accumulates) {
       prepare(rootOf(graph, value));
       const last = Math.max(at, lastUse.get(rootOf(graph, value)) ?? -1);
-      applicable.set(last, [...(applicable.get(last) ?? []), { variable: index, value: contribution }]);
+      applicable.set(last, [...(applicable.get(last) ?? []), { variable: index, value: localGradient }]);
       return;
     }
     const parts = places.get(index);
     if (parts === undefined) return;
     prepare(rootOf(graph, value)); // the last step's sum must be taken in before its bucket is filled again
-    prepare(rootOf(graph, contribution));
+    prepare(rootOf(graph, localGradient));
     for (const place of parts) {
-      actions.push({ kind: 'handOver', value: contribution, ...place });
+      actions.push({ kind: 'markReady', value: localGradient, ...place });
       const left = (missing.get(place.bucket) ?? 0) - 1;
       missing.set(place.bucket, left);
       if (left === 0) actions.push({ kind: 'submit', bucket: place.bucket });
     }
   };
-  const handOverAll = (contribution: ValueId, at: number): void => {
-    for (const variable of waiting.get(contribution) ?? []) handOver(variable, at);
-    waiting.delete(contribution);
+  const markAllReady = (localGradient: ValueId, at: number): void => {
+    for (const variable of waiting.get(localGradient) ?? []) markReady(variable, at);
+    waiting.delete(localGradient);
   };
 
   nodes.forEach((node, at) => {
     for (const id of inputsOf(node)) prepare(rootOf(graph, id));
     actions.push({ kind: 'run', node: node.id });
-    for (const id of node.outputs) handOverAll(id, at);
+    for (const id of node.outputs) markAllReady(id, at);
     apply(applicable.get(at) ?? []);
   });
-  for (const contribution of waiting.keys()) handOverAll(contribution, nodes.length);
+  for (const localGradient of waiting.keys()) markAllReady(localGradient, nodes.length);
   apply(applicable.get(nodes.length) ?? [], true);
   for (const value of [...(graph.loss === undefined ? [] : [graph.loss]), ...graph.outputs]) {
     prepare(rootOf(graph, value));
@@ -180,7 +180,7 @@ function constraining(graph: Graph, variable: number): Action[] {
 }
 
 /**
- * Returns a function that collects contributions and adds the updates from them, in their order. It does so when one of them is large, when
+ * Returns a function that collects local gradients and adds the updates from them, in their order. It does so when one of them is large, when
  * there are many, or at the end of the step. If the optimizer needs the norm of all gradients, it waits for the end.
  */
 function applying(
@@ -196,7 +196,7 @@ function applying(
     const bytes = ready.map(({ variable }) => graph.values[graph.variables[variable]?.value ?? -1]?.bytes ?? 0);
     waiting.push(...ready);
     waitingBytes += bytes.reduce((sum, each) => sum + each, 0);
-    const areFew = waitingBytes < mostCollectedBytes && bytes.every((each) => each <= smallBytes);
+    const areFew = waitingBytes < maxCollectedBytes && bytes.every((each) => each <= smallBytes);
     if (!isEnd && (areFew || all.length > 0)) return;
     const applicable = waiting.splice(0);
     const over = (passes: Passes['own'], some: readonly Applicable[]) =>

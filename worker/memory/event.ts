@@ -20,7 +20,7 @@ export type Event =
   | { kind: 'await'; bucket: number }
   /** Updates a trained variable in place, from its element `first` on, by its part of the bucket's sum. */
   | { kind: 'update'; pass: Pass; variable: number; first: number; bucket: number; offset: number; length: number }
-  /** Updates a variable in place by this rank's own contribution, where no other rank has one. */
+  /** Updates a variable in place by this rank's own local gradient, where no other rank has one. */
   | { kind: 'apply'; pass: Pass; variable: number; value: ValueId }
   /** Replaces a variable that the program assigns itself, from its element `first` on, by the mean over the ranks. */
   | { kind: 'average'; variable: number; first: number; bucket: number; offset: number; length: number }
@@ -34,8 +34,8 @@ export type Event =
   /** Frees the buffer that the bucket was packed into. */
   | { kind: 'release'; bucket: number; elements: number }
   | { kind: 'run'; node: number }
-  /** Copies a part of a final contribution, from its element `first` on, into the bucket. On a GPU `pack` copies. */
-  | { kind: 'handOver'; value: ValueId; first: number; bucket: number; offset: number; length: number }
+  /** Copies a part of a final local gradient, from its element `first` on, into the bucket. On a GPU `pack` copies. */
+  | { kind: 'markReady'; value: ValueId; first: number; bucket: number; offset: number; length: number }
   /** On a GPU: copies all parts of the bucket into a new buffer. */
   | { kind: 'pack'; bucket: number; elements: number }
   /** The bucket is complete. Its exchange with the other ranks begins. */
@@ -49,12 +49,12 @@ export type Event =
 export type Action = Exclude<Event, { kind: 'free' | 'pack' | 'release' }>;
 
 /** Whether the event changes a variable by a part of a bucket's sum. */
-export function takesInSum(event: Event): event is Extract<Event, { kind: 'update' | 'average' }> {
+export function consumesReducedGradient(event: Event): event is Extract<Event, { kind: 'update' | 'average' }> {
   return event.kind === 'update' || event.kind === 'average';
 }
 
 /** Events in order, with the bytes that are alive on the engine after each of them. */
-export interface Stream {
+export interface Schedule {
   events: readonly Event[];
   liveBytes: readonly number[];
 }

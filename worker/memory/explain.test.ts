@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { EngineError } from '../engine/engine.ts';
 import type { Graph } from '../graph/graph.ts';
-import type { Stream } from './event.ts';
+import type { Schedule } from './event.ts';
 import { withEvent } from './explain.ts';
 
 const graph = {
   nodes: [{ id: 0, kernel: 'Conv2D', inputs: {}, attrs: {}, outputs: [1], layer: 2, role: 'forward' }],
   values: [{}, { id: 1, shape: [8, 4, 4, 16], dtype: 'float32', bytes: 8192 }],
 } as unknown as Graph;
-const stream: Stream = {
+const stream: Schedule = {
   events: [
     { kind: 'feed', feed: 0, value: 0 },
     { kind: 'run', node: 0 },

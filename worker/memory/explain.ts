@@ -1,7 +1,7 @@
 import { EngineError } from '../engine/engine.ts';
 import { formatBytes } from '../format.ts';
 import { type Graph, type Node, rootOf, type ValueId } from '../graph/graph.ts';
-import type { Event, Stream } from './event.ts';
+import type { Event, Schedule } from './event.ts';
 
 /** An event in words, for people: which kernel of which layer. */
 export function describeEvent(graph: Graph, event: Event | undefined): string {
@@ -34,7 +34,7 @@ const roles: Readonly<Record<Node['role'], string>> = {
 };
 
 /** Adds the event of the plan to an error of the engine. Other errors stay as they are. */
-export function withEvent(error: unknown, graph: Graph, { events, liveBytes }: Stream, at: number): unknown {
+export function withEvent(error: unknown, graph: Graph, { events, liveBytes }: Schedule, at: number): unknown {
   if (!(error instanceof EngineError)) return error;
   const { code, message, retryable, cause = error } = error;
   const alive = at === 0 ? '' : `, with ${formatBytes(liveBytes[at - 1] ?? 0)} alive by the plan`;

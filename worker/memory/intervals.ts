@@ -28,7 +28,7 @@ export class Intervals {
         { start: part.start, end: start },
         { start: end, end: part.end },
       ];
-      return rest.filter((piece) => piece.start < piece.end);
+      return rest.filter((chunk) => chunk.start < chunk.end);
     });
   }
 

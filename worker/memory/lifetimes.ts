@@ -15,7 +15,7 @@ export function lifetimes(graph: Graph, actions: readonly Action[], together = f
   const found = new Map<ValueId, Lifetime>();
   const handed = new Map<number, ValueId[]>();
   actions.forEach((action, at) => {
-    if (action.kind === 'handOver') handed.set(action.bucket, [...(handed.get(action.bucket) ?? []), action.value]);
+    if (action.kind === 'markReady') handed.set(action.bucket, [...(handed.get(action.bucket) ?? []), action.value]);
     const submitted = together && action.kind === 'submit' ? (handed.get(action.bucket) ?? []) : [];
     for (const value of [...readsOf(graph, action), ...submitted]) {
       const lifetime = found.get(value);
@@ -36,6 +36,6 @@ export function makesOf(graph: Graph, event: Event): readonly ValueId[] {
 export function readsOf(graph: Graph, event: Event): readonly ValueId[] {
   if (event.kind === 'run') return inputsOf(graph.nodes[event.node] as Node);
   const reads =
-    event.kind === 'handOver' || event.kind === 'apply' || event.kind === 'accumulate' || event.kind === 'read';
+    event.kind === 'markReady' || event.kind === 'apply' || event.kind === 'accumulate' || event.kind === 'read';
   return reads ? [event.value] : [];
 }

@@ -24,8 +24,8 @@ describe('orderNodes', () => {
         const order = orderNodes(graph);
         const place = new Map(order.map((node, at) => [node.id, at]));
         const spine = order.filter(({ role }) => role !== 'weightGradient');
-        for (const { contribution } of graph.variables) {
-          const producer = graph.nodes.find(({ outputs }) => outputs.includes(contribution)) as Node;
+        for (const { localGradient } of graph.variables) {
+          const producer = graph.nodes.find(({ outputs }) => outputs.includes(localGradient)) as Node;
           if (producer.role !== 'weightGradient') continue;
           const needed = spine.filter((node) => ancestors(order, producer).has(node.id));
           const last = Math.max(-1, ...needed.map((node) => spine.indexOf(node)));

@@ -21,7 +21,7 @@ export function orderNodes(graph: Graph): Node[] {
   };
   captured.forEach((node, at) => {
     emit(node);
-    for (const contribution of available.get(at) ?? []) emit(contribution);
+    for (const localGradient of available.get(at) ?? []) emit(localGradient);
   });
   for (const node of graph.nodes) emit(node);
   return ordered;
@@ -39,8 +39,8 @@ function availableAfter(
     latest.set(node.id, Math.max(own, ...dependencies(node, producers).map(({ id }) => latest.get(id) ?? -1)));
   }
   const available = new Map<number, Node[]>();
-  for (const { contribution } of graph.variables) {
-    const producer = producers.get(contribution);
+  for (const { localGradient } of graph.variables) {
+    const producer = producers.get(localGradient);
     if (producer === undefined || place.has(producer.id)) continue;
     const at = latest.get(producer.id) ?? -1;
     available.set(

@@ -3,7 +3,7 @@ import type { Graph, Node } from '../graph/graph.ts';
 import type { Plan } from './plan.ts';
 
 /** More points than a chart can show. */
-const mostPoints = 240;
+const maxPoints = 240;
 
 const passes: Readonly<Record<Node['role'], string>> = {
   forward: 'forward pass',
@@ -22,7 +22,7 @@ export function layerNames({ variables, layerCount }: Pick<Graph, 'variables' | 
 /** The bytes that a planned step needs from its first event to its last, thinned so that no high point is lost. */
 export function memoryOverStep({ steady, peak }: Plan, graph: Graph): Omit<StepMemory, 'stockPeakBytes'> {
   const { events, liveBytes } = steady;
-  const perPoint = Math.ceil(events.length / mostPoints);
+  const perPoint = Math.ceil(events.length / maxPoints);
   const needed = liveBytes.map((bytes, at) => (at === peak.event ? peak.bytes : bytes));
   const bytes = Array.from({ length: Math.ceil(needed.length / perPoint) }, (_, point) =>
     Math.max(...needed.slice(point * perPoint, (point + 1) * perPoint)),

@@ -30,7 +30,7 @@ function replay({ graph, optimizerSlots }: ArbitraryStep, events: readonly Event
       node.outputs.forEach(make);
     }
     if (event.kind === 'feed' || event.kind === 'draw') make(event.value);
-    if (['handOver', 'apply', 'accumulate', 'read'].includes(event.kind)) read((event as { value: ValueId }).value);
+    if (['markReady', 'apply', 'accumulate', 'read'].includes(event.kind)) read((event as { value: ValueId }).value);
     if (event.kind === 'free') {
       read(event.value);
       alive.delete(event.value);
@@ -146,14 +146,14 @@ describe('planStep', () => {
         assert.equal(inBucket.at(-1), 'submit');
         assert.equal(inBucket.length, 2 + 2 * parts.length);
         for (const { variable, ...place } of parts) {
-          const { value, contribution, kind } = step.graph.variables[variable]!;
+          const { value, localGradient, kind } = step.graph.variables[variable]!;
           const way = kind === 'trained' ? { kind: 'update', pass: 'update' } : { kind: 'average' };
           const takes = { ...way, variable, bucket: id, ...place };
           const updated = at((event) => isDeepStrictEqual(event, takes));
           assert.notEqual(updated, -1);
           const read = at((event) => event.kind === 'run' && readsRoot(step.graph, event.node, value));
           assert.ok(read === -1 || updated < read);
-          const hands = { kind: 'handOver', value: contribution, bucket: id, ...place };
+          const hands = { kind: 'markReady', value: localGradient, bucket: id, ...place };
           assert.ok(at((event) => isDeepStrictEqual(event, hands)) > updated);
         }
       }
@@ -168,7 +168,7 @@ describe('planStep', () => {
       shape: [40],
       layer: 1,
       kind: 'trained',
-      contribution: 1,
+      localGradient: 1,
     } as const;
     const node = { kernel: 'Any', inputs: { x: 0 }, attrs: {}, layer: 1, role: 'weightGradient' } as const;
     const graph: Graph = {
@@ -181,7 +181,7 @@ describe('planStep', () => {
       outputs: [],
       layerCount: 1,
     };
-    const buckets = planBuckets([{ index: 0, layer: 1, elements: 40 }], { bucketBytes: 64, mostBytes: 64 });
+    const buckets = planBuckets([{ index: 0, layer: 1, elements: 40 }], { bucketBytes: 64, maxBytes: 64 });
     const { steady } = planStep({
       graph,
       nodeBytes: () => 0,
@@ -195,25 +195,25 @@ describe('planStep', () => {
       return [`${event.kind}${'bucket' in event ? ` ${event.bucket}` : ''}${place}`];
     });
     const takenIn = (bucket: number) => `await ${bucket}, update ${bucket} from ${16 * bucket}`;
-    const handedOver = (bucket: number) => {
-      return `handOver ${bucket} from ${16 * bucket}, submit ${bucket}`;
+    const markedReady = (bucket: number) => {
+      return `markReady ${bucket} from ${16 * bucket}, submit ${bucket}`;
     };
-    const [before, after] = [takenIn, handedOver].map((say) => [0, 1, 2].map(say).join(', '));
+    const [before, after] = [takenIn, markedReady].map((say) => [0, 1, 2].map(say).join(', '));
     assert.equal(said.join(', '), `${before}, free, run, ${after}`);
   });
 
-  it('hands a contribution over before any other node runs, once the node that makes it has run', () => {
+  it('hands a local gradient over before any other node runs, once the node that makes it has run', () => {
     holds((step) => {
       const { events } = planned(step).steady;
       events.forEach((event, index) => {
-        if (event.kind !== 'handOver') return;
+        if (event.kind !== 'markReady') return;
         const before = events.slice(0, index).findLast((earlier) => earlier.kind === 'run');
         assert.ok(step.graph.nodes[before?.node ?? -1]?.outputs.includes(event.value));
       });
     });
   });
 
-  it('takes contributions in alone: each once, when no node to come reads the variable, in the bytes predicted', () => {
+  it('takes local gradients in alone: each once, when no node to come reads the variable, in the bytes predicted', () => {
     holds((step) => {
       for (const gpu of [undefined, { receiveBytes: 0 }]) {
         const { events, liveBytes } = planStep({ ...step, buckets: [], alone: true, gpu, recycling: true }).steady;
@@ -233,7 +233,7 @@ describe('planStep', () => {
     });
   });
 
-  it('applies small contributions together on a GPU, at the next large one or at the end', () => {
+  it('applies small local gradients together on a GPU, at the next large one or at the end', () => {
     const sizes = [1000, 100_000, 2000, 3000].map((elements) => 4 * elements);
     const values = [...sizes, ...sizes].map((bytes, id) => ({
       id,
@@ -247,7 +247,7 @@ describe('planStep', () => {
       nodes: sizes.map((_, id) => ({ ...node, id, outputs: [id + 4] })),
       variables: sizes.map((bytes, index) => {
         const [name, shape] = [`w${index}`, [bytes / 4]];
-        return { index, name, value: index, shape, layer: 1, kind: 'trained', contribution: index + 4 };
+        return { index, name, value: index, shape, layer: 1, kind: 'trained', localGradient: index + 4 };
       }),
       constants: [],
       draws: [],

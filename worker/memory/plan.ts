@@ -1,10 +1,10 @@
 import type { Bucket } from '../communication/types.ts';
 import type { Graph, Node, ValueId } from '../graph/graph.ts';
-import { type Event, type Passes, type Stream, takesInSum } from './event.ts';
+import { keptGradients, withBucketBuffers } from './bucket-buffers.ts';
+import { consumesReducedGradient, type Event, type Passes, type Schedule } from './event.ts';
 import { makesOf } from './lifetimes.ts';
 import { type Carried, carriedBy, type Peak, simulate } from './simulate.ts';
 import { stepEvents } from './step-events.ts';
-import { keptGradients, withSumPlaces } from './sum-places.ts';
 
 /*
  * How the memory of a training step is planned, before the first step.
@@ -20,7 +20,7 @@ import { keptGradients, withSumPlaces } from './sum-places.ts';
  *   1. order.ts puts each weight gradient right after the last node that it needs. It leaves early, and frees the activation that it read.
  *   2. actions.ts lists everything that happens in a step: nodes in that order, and uploads, exchange and updates between them.
  *   3. step-events.ts adds a `free` after the last use of each value (liveness analysis, as compilers do it for registers).
- *   4. On a GPU, sum-places.ts decides which gradients are summed in place, and which are packed into one buffer for each bucket.
+ *   4. On a GPU, bucket-buffers.ts decides which gradients are summed in place, and which are packed into one buffer for each bucket.
  *   5. simulate.ts adds up the bytes alive after each event. The largest sum is the peak.
  *
  * The cost is linear in the nodes and their inputs. The plan assigns no addresses: the engine's allocator finds the memory that was freed,
@@ -38,7 +38,7 @@ export interface PlanRequest {
   passes?: Passes;
   /** Bytes that a constraint takes while it runs, by variable. */
   constraintBytes?: ReadonlyMap<number, number>;
-  /** This rank is the only one: its contributions go into the variables directly, and there are no buckets. */
+  /** This rank is the only one: its local gradients go into the variables directly, and there are no buckets. */
   alone?: boolean;
   /** Set for a GPU. GPUs exchange gradients among themselves, with receive buffers of `receiveBytes`. Small updates run together. */
   gpu?: { receiveBytes: number } | undefined;
@@ -48,9 +48,9 @@ export interface PlanRequest {
 
 interface Streams {
   /** A step whose predecessor's sums are still on their way. */
-  steady: Stream;
+  steady: Schedule;
   /** A step with nothing on its way: the first, and the one after a drain. */
-  first: Stream;
+  first: Schedule;
 }
 
 /** What every step does, when, and how many bytes are alive on the engine after each event. Plain data. */
@@ -58,7 +58,7 @@ export interface Plan extends Streams {
   /** A step that keeps its gradients for a later one, where gradients of several steps are added up. */
   accumulating?: Streams;
   /** Takes in all sums; afterwards the variables are those that a checkpoint holds. */
-  drain: Stream;
+  drain: Schedule;
   /** Variables, optimizer slots, constants and receive buffers: alive all the time. */
   baseBytes: number;
   /** Its `event` is one of `steady`; `bytes` are the most of all steps. */
@@ -72,12 +72,12 @@ export function planStep(request: PlanRequest): Plan {
   const options = { alone, together: gpu !== undefined, recycling, passes };
   const done = stepEvents(graph, buckets, options);
   const kept = gpu === undefined ? undefined : keptGradients(graph, done, buckets);
-  const placed = (events: Event[]) => (kept === undefined ? events : withSumPlaces(events, buckets, kept));
+  const placed = (events: Event[]) => (kept === undefined ? events : withBucketBuffers(events, buckets, kept));
   const events = placed(done);
   const carried = carriedBy(graph, events);
   const simulated = (part: readonly Event[], found?: Carried) =>
     simulate(graph, part, baseBytes, nodeBytes, found, constraintBytes);
-  const streamOf = (part: readonly Event[], found?: Carried): Stream => {
+  const streamOf = (part: readonly Event[], found?: Carried): Schedule => {
     return { events: part, liveBytes: simulated(part, found).liveBytes };
   };
   const streamsOf = (all: readonly Event[]): Streams => {
@@ -103,7 +103,7 @@ function divided(graph: Graph, events: readonly Event[], alone: boolean): { ofSu
     for (const value of makesOf(graph, event)) made.add(value);
     const belongsToSums =
       event.kind === 'await' ||
-      takesInSum(event) ||
+      consumesReducedGradient(event) ||
       event.kind === 'release' ||
       (event.kind === 'constrain' && !alone) ||
       (event.kind === 'free' && !made.has(event.value));

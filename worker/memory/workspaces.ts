@@ -24,7 +24,7 @@ export interface Workspaces {
 }
 
 /** Share by which workspaces may raise a plan's peak. */
-const mostRise = 0.25;
+const maxRise = 0.25;
 /** Share of the convolutions' time that is given up for less memory. */
 const slower = 0.02;
 
@@ -36,7 +36,7 @@ const slower = 0.02;
 export function chooseWorkspaces({ plan, nodeBytes, algorithms }: WorkspaceRequest): Workspaces {
   const convolutions = convolutionsOf(plan, nodeBytes, algorithms);
   const lowest = Math.max(plan.peak.bytes, ...convolutions.map(({ choices }) => choices[0]?.peakBytes ?? 0));
-  const limit = Math.max(lowest, Math.floor((1 + mostRise) * plan.peak.bytes));
+  const limit = Math.max(lowest, Math.floor((1 + maxRise) * plan.peak.bytes));
   const totals = totalsBelow(convolutions, lowest);
   const best = totals.findLast(({ peakBytes }) => peakBytes <= limit) as Total;
   const chosen = totals.find(({ milliseconds }) => milliseconds <= (1 + slower) * best.milliseconds) as Total;

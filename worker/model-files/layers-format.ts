@@ -11,10 +11,10 @@ export interface TrainedModel {
   history?: History | undefined;
 }
 
-/** A file of a model, in pieces that are written one after the other. */
+/** A file of a model, in chunks that are written one after the other. */
 export interface ModelFile {
   name: string;
-  pieces: readonly Uint8Array[];
+  chunks: readonly Uint8Array[];
 }
 
 /**
@@ -26,9 +26,9 @@ export function layersFormat({ layers, tensors }: TrainedModel): ModelFile[] {
     const tensor = tensors.get(name);
     return tensor === undefined ? [] : [{ layersName, ...tensor }];
   });
-  const pieces = weights.map(({ data }) => new Uint8Array(data.buffer, data.byteOffset, data.byteLength));
+  const chunks = weights.map(({ data }) => new Uint8Array(data.buffer, data.byteOffset, data.byteLength));
   const hash = createHash('sha256');
-  for (const piece of pieces) hash.update(piece);
+  for (const chunk of chunks) hash.update(chunk);
   const file = `weights-${hash.digest('hex').slice(0, 12)}.bin`;
   const manifest = weights.map(({ layersName, shape }) => ({ name: layersName, shape, dtype: 'float32' }));
   const json = {
@@ -39,7 +39,7 @@ export function layersFormat({ layers, tensors }: TrainedModel): ModelFile[] {
     weightsManifest: [{ paths: [file], weights: manifest }],
   };
   return [
-    { name: file, pieces },
-    { name: 'model.json', pieces: [Buffer.from(JSON.stringify(json))] },
+    { name: file, chunks },
+    { name: 'model.json', chunks: [Buffer.from(JSON.stringify(json))] },
   ];
 }

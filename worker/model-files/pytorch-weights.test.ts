@@ -29,14 +29,14 @@ describe('weights of PyTorch', () => {
     );
     return [...(layer.apply(input) as Tensor).dataSync()];
   };
-  const picture = () => tf.transpose(tf.tensor(numbers(1, 2, 3, 3), [1, 2, 3, 3]), [0, 2, 3, 1]);
+  const image = () => tf.transpose(tf.tensor(numbers(1, 2, 3, 3), [1, 2, 3, 3]), [0, 2, 3, 1]);
 
   // The expected numbers are those of torch.nn.Conv2d, Linear and so on, with these weights and inputs.
   it('make a convolution compute what it does there', () => {
     const file = new Map([weight('stem.0.weight', 3, 2, 2, 2), weight('stem.0.bias', 3)]);
     const layer = tf.layers.conv2d({ name: 'stem.0', filters: 3, kernelSize: 2 });
     assert.deepEqual(
-      outputOf(layer, picture(), file),
+      outputOf(layer, image(), file),
       [-0.1875, -0.8125, -0.5625, 0.9375, -0.0625, -0.1875, -0.75, 0.5625, -0.3125, -1.375, -0.875, 0.5],
     );
   });
@@ -45,7 +45,7 @@ describe('weights of PyTorch', () => {
     const file = new Map([weight('depth.weight', 4, 1, 2, 2)]);
     const layer = tf.layers.depthwiseConv2d({ name: 'depth', kernelSize: 2, depthMultiplier: 2, useBias: false });
     assert.deepEqual(
-      outputOf(layer, picture(), file),
+      outputOf(layer, image(), file),
       [
         0.8125, -0.625, 0.3125, -0.875, 0.4375, -0.4375, -0.25, 0, -0.3125, 1.25, -0.5, 1.3125, -0.25, 0.125, -0.1875,
         0,
@@ -57,7 +57,7 @@ describe('weights of PyTorch', () => {
     const file = new Map([weight('up.weight', 2, 3, 2, 2)]);
     const layer = tf.layers.conv2dTranspose({ name: 'up', filters: 3, kernelSize: 2, strides: 2, useBias: false });
     assert.deepEqual(
-      outputOf(layer, picture(), file).slice(0, 12),
+      outputOf(layer, image(), file).slice(0, 12),
       [0.4375, -0.125, 0.1875, 0.1875, -0.375, 0.375, 0.375, -0.125, 0.25, 0.25, -0.25, 0.125],
     );
   });
@@ -75,7 +75,7 @@ describe('weights of PyTorch', () => {
   });
 
   it('make a linear layer compute what it does there after a flatten, where channels come first', () => {
-    const channelsFirst = tf.layers.permute({ dims: [3, 1, 2] }).apply(picture()) as Tensor;
+    const channelsFirst = tf.layers.permute({ dims: [3, 1, 2] }).apply(image()) as Tensor;
     const flat = tf.layers.flatten().apply(channelsFirst) as Tensor;
     const linear = tf.layers.dense({ name: 'fc', units: 2, useBias: false });
     assert.deepEqual(outputOf(linear, flat, new Map([weight('fc.weight', 2, 18)])), [4.375, -2.375]);

@@ -122,8 +122,8 @@ describe('weights that a training starts from', () => {
   it('may lie in several files, which an index names', async () => {
     const tensors = [...model.tensors.values()];
     for (const [at, tensor] of tensors.entries()) {
-      const pieces = [safetensorsHeader([tensor], {}), Buffer.from(tensor.data.buffer)];
-      await writeFile(path.join(folder, `part-${at}.safetensors`), Buffer.concat(pieces));
+      const chunks = [safetensorsHeader([tensor], {}), Buffer.from(tensor.data.buffer)];
+      await writeFile(path.join(folder, `part-${at}.safetensors`), Buffer.concat(chunks));
     }
     const files = Object.fromEntries(tensors.map(({ name }, at) => [name, `part-${at}.safetensors`]));
     await writeFile(path.join(folder, 'whole.index.json'), JSON.stringify({ metadata: {}, weight_map: files }));
@@ -142,8 +142,8 @@ describe('weights that a training starts from', () => {
     const json = Buffer.from(`${[header, ...entries].join()}}`);
     const length = Buffer.alloc(8);
     length.writeBigUInt64LE(BigInt(json.length));
-    const pieces = [length, json, Buffer.from(words.buffer), Buffer.from(doubles.buffer)];
-    await writeFile(path.join(folder, 'halves.safetensors'), Buffer.concat(pieces));
+    const chunks = [length, json, Buffer.from(words.buffer), Buffer.from(doubles.buffer)];
+    await writeFile(path.join(folder, 'halves.safetensors'), Buffer.concat(chunks));
     const read = await readWeights('halves.safetensors', folder);
     assert.deepEqual(
       read.map(({ data }) => [...data]),

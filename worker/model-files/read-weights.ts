@@ -77,8 +77,8 @@ async function ofLayersModel(url: URL, json: unknown): Promise<StateTensor[]> {
   await tf.setBackend('cpu');
   const found: StateTensor[] = [];
   for (const { paths, weights } of weightsManifest) {
-    const pieces = await Promise.all(paths.map((file) => contentOf(new URL(file, url))));
-    const data = new Uint8Array(Buffer.concat(pieces)).buffer;
+    const chunks = await Promise.all(paths.map((file) => contentOf(new URL(file, url))));
+    const data = new Uint8Array(Buffer.concat(chunks)).buffer;
     const tensors = tf.io.decodeWeights(data, weights as never);
     for (const [name, tensor] of Object.entries(tensors)) {
       if (tensor.dtype !== 'float32') continue;

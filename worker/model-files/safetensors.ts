@@ -7,5 +7,5 @@ export function safetensorsFile({ layers, tensors }: TrainedModel): ModelFile {
   const data = weights.map(
     (tensor) => new Uint8Array(tensor.data.buffer, tensor.data.byteOffset, tensor.data.byteLength),
   );
-  return { name: 'model.safetensors', pieces: [safetensorsHeader(weights, { format: 'hayate' }), ...data] };
+  return { name: 'model.safetensors', chunks: [safetensorsHeader(weights, { format: 'hayate' }), ...data] };
 }

@@ -30,7 +30,7 @@ export function filesOf(model: TrainedModel, format: ModelFormat): ModelFile[] {
     case 'page':
       return model.history === undefined
         ? []
-        : [{ name: pageName, pieces: [Buffer.from(runPage(model, model.history))] }];
+        : [{ name: pageName, chunks: [Buffer.from(runPage(model, model.history))] }];
   }
 }
 
@@ -49,7 +49,7 @@ export async function writeModel(
   try {
     await makeFolder(folder, storage);
     const files = formats.flatMap((format) => filesOf(model, format));
-    for (const { name, pieces } of files) await writeWhole(path.join(folder, name), pieces, mark, storage);
+    for (const { name, chunks } of files) await writeWhole(path.join(folder, name), chunks, mark, storage);
     const written = new Set(files.map(({ name }) => name));
     const isOld = (name: string) => formats.includes('tfjs') && /^weights-[0-9a-f]{12}\.bin$/.test(name);
     for (const name of await storage.readdir(folder)) {

@@ -116,12 +116,12 @@ export interface ArrayDataset extends Batch {
  * A dataset that loads samples on demand, like a map-style `Dataset` in PyTorch. Hayate shuffles the indices every
  * epoch, and each rank loads only its shard. An error in `getItem` fails the job.
  * @example
- * const squares: SamplesToRead = {
+ * const squares: IndexedDataset = {
  *   numSamples: 100,
  *   getItem: (index) => ({ x: Float32Array.of(index), y: Float32Array.of(index ** 2) }),
  * };
  */
-export interface SamplesToRead {
+export interface IndexedDataset {
   /** Size of the dataset, as `__len__`. */
   numSamples: number;
   /**
@@ -163,9 +163,9 @@ export type IterableDataset = (AsyncIterable<Batch> | Iterable<Batch>) & {
 /**
  * Any form of training or validation data, like the `x` of Keras's `fit`.
  * @example
- * const data: Dataset = picturesIn('/data/train', { height: 224, width: 224 });
+ * const data: Dataset = imageFolder('/data/train', { height: 224, width: 224 });
  */
-export type Dataset = IterableDataset | ArrayDataset | SamplesToRead | TfDataset;
+export type Dataset = IterableDataset | ArrayDataset | IndexedDataset | TfDataset;
 
 /**
  * A built-in metric, from 0 to 1, or any loss. As in Keras, `accuracy` is binary, categorical or sparse to match the
@@ -198,7 +198,7 @@ export type Metrics<Y = Tensor, Prediction = Tensor> = readonly (
  * Keras's `validation_data`, `EarlyStopping` and `ModelCheckpoint(save_best_only=True)` in one. Validation always
  * computes the loss, and always runs after the last step.
  * @example
- * const data = () => picturesIn('/data/validation', { height: 32, width: 32 });
+ * const data = () => imageFolder('/data/validation', { height: 32, width: 32 });
  * const validation: ValidationOptions = { data, metrics: ['accuracy'], everyEpochs: 1, patience: 3 };
  */
 export interface ValidationOptions<P = unknown, Y = Tensor, Prediction = Tensor> {

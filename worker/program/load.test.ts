@@ -133,10 +133,14 @@ describe('loadProgram', () => {
     assert.deepEqual(said, ['3 rows have no price']);
   });
 
-  it('says how to write imports that lack an ending or an attribute', async () => {
+  it('says how to write imports that lack an extension or an attribute', async () => {
     write('layers.ts', 'export const units = 3;');
     write('sizes.json', '{}');
-    await refused(write('ending.ts', `import './layers';`), 'moduleFailed', /the ending of the file, too: layers\.ts$/);
+    await refused(
+      write('termination.ts', `import './layers';`),
+      'moduleFailed',
+      /the extension of the file, too: layers\.ts$/,
+    );
     await refused(write('json.ts', `import './sizes.json';`), 'moduleFailed', /with \{ type: 'json' \}$/);
   });
 });

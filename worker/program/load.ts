@@ -90,8 +90,8 @@ function adviceOn(message: string): string {
   }
   if (message.startsWith('Unknown file extension')) return '; a program is a module in TypeScript or JavaScript';
   const missing = /Cannot find module '(\/[^']+)'/.exec(message)?.[1];
-  const meant = ['.ts', '.js', '.mjs'].find((ending) => missing !== undefined && existsSync(missing + ending));
-  return meant === undefined ? '' : `; write the ending of the file, too: ${path.basename(missing ?? '')}${meant}`;
+  const meant = ['.ts', '.js', '.mjs'].find((extension) => missing !== undefined && existsSync(missing + extension));
+  return meant === undefined ? '' : `; write the extension of the file, too: ${path.basename(missing ?? '')}${meant}`;
 }
 
 function problemsOf(program: unknown): string[] {

@@ -73,10 +73,10 @@ const parts: Readonly<Record<string, string>> = {
   batch: 'data',
   dataset: 'data',
   layer: 'model',
-  'held-out': 'validation',
+  validation: 'validation',
 };
 const partWords =
-  /\b(learningRate|optimizer|loss|initialWeights|parameters|validation|held-out|data|dataset|batch|model|layer)\b/;
+  /\b(learningRate|optimizer|loss|initialWeights|parameters|validation|validation|data|dataset|batch|model|layer)\b/;
 
 function placeOfPart(sentence: string, module: string): string {
   const word = partWords.exec(sentence.replace(module, ''))?.[0] ?? '';

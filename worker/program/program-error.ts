@@ -60,16 +60,16 @@ export function adviceOnPath(error: unknown): string {
 }
 
 /** Longest text of an error, and of any other value. */
-const mostCharacters = { error: 4000, value: 200 };
+const maxCharacters = { error: 4000, value: 200 };
 
 /** Describes any value that a program threw or returned, even null and objects that have no text. */
 export function textOf(value: unknown): string {
   try {
     // An error of another thread is not a native one here.
     const isError = isNativeError(value) || value instanceof Error;
-    if (isError) return `${value.name}: ${value.message}`.slice(0, mostCharacters.error);
+    if (isError) return `${value.name}: ${value.message}`.slice(0, maxCharacters.error);
     const text = inspect(value, { depth: 1, compact: true, breakLength: Number.POSITIVE_INFINITY });
-    return text.length > mostCharacters.value ? `${text.slice(0, mostCharacters.value)} …` : text;
+    return text.length > maxCharacters.value ? `${text.slice(0, maxCharacters.value)} …` : text;
   } catch {
     return 'something that cannot be shown';
   }

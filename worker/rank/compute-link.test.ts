@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { ComputeLink } from './compute-link.ts';
-import type { WorkerError } from './ending.ts';
+import type { WorkerError } from './termination.ts';
 
 describe('ComputeLink', () => {
   const links: ComputeLink[] = [];
@@ -12,7 +12,7 @@ describe('ComputeLink', () => {
   const handlers = { onReport: never, onFailure: never };
 
   /** How a compute thread that runs `code` ends. */
-  const endingOf = (code: string) =>
+  const terminationOf = (code: string) =>
     new Promise<WorkerError>((resolve) => {
       const entry = new URL(`data:text/javascript,${encodeURIComponent(`${code}; setTimeout(() => {}, 60_000)`)}`);
       links.push(new ComputeLink(entry, { ...handlers, onFailure: resolve }));
@@ -26,11 +26,11 @@ describe('ComputeLink', () => {
       ['Object.create(null)', /threw \{\}/],
       ["new RangeError('too far')", /threw RangeError: too far[\s\S]*data:text/],
     ] as const) {
-      const { ending } = await endingOf(`setTimeout(() => { throw ${thrown}; })`);
-      assert.deepEqual([ending.class, ending.reason], ['program', 'Uncaught']);
-      assert.match(ending.message, words);
-      const rejected = await endingOf(`Promise.reject(${thrown})`);
-      assert.equal(rejected.ending.class, 'program');
+      const { termination } = await terminationOf(`setTimeout(() => { throw ${thrown}; })`);
+      assert.deepEqual([termination.class, termination.reason], ['program', 'Uncaught']);
+      assert.match(termination.message, words);
+      const rejected = await terminationOf(`Promise.reject(${thrown})`);
+      assert.equal(rejected.termination.class, 'program');
     }
   });
 
@@ -50,9 +50,9 @@ describe('ComputeLink', () => {
     assert.equal(cancelled[0], 1);
   });
 
-  it('blames it for ending its thread', async () => {
-    const { ending } = await endingOf('process.exit(0)');
-    assert.equal(ending.class, 'program');
-    assert.match(ending.message, /ended the thread that it runs in, with code 0/);
+  it('blames it for termination its thread', async () => {
+    const { termination } = await terminationOf('process.exit(0)');
+    assert.equal(termination.class, 'program');
+    assert.match(termination.message, /ended the thread that it runs in, with code 0/);
   });
 });

@@ -7,8 +7,8 @@ import type { EngineName, EngineSettings } from '../engine/engine.ts';
 import { withPlace } from '../program/place.ts';
 import { textOf } from '../program/program-error.ts';
 import type { Verdict } from '../validation/measure.ts';
-import type { Connected, FromCompute, GradientExchange, ToCompute } from './compute/messages.ts';
-import { WorkerError } from './ending.ts';
+import type { Connected, FromCompute, GradientAllReduce, ToCompute } from './compute/messages.ts';
+import { WorkerError } from './termination.ts';
 
 export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 
@@ -28,7 +28,7 @@ export class ComputeLink {
   readonly #built = Promise.withResolvers<Built>();
   readonly #connected = Promise.withResolvers<Connected>();
   readonly #finished = Promise.withResolvers<Finished>();
-  /** See ExchangeWatch. */
+  /** See AllReduceWatch. */
   readonly #cancelled = new Int32Array(new SharedArrayBuffer(4));
   #over = false;
   #training = false;
@@ -59,13 +59,13 @@ export class ComputeLink {
    * Connects this rank's GPU to those of all others, which do the same at the same time; see Connected.
    * @param timeoutMs how long the GPU may wait for others, now and in every step
    */
-  connect(invitation: Uint8Array, timeoutMs: number): Promise<Connected> {
-    this.#post({ kind: 'connect', invitation, watch: { cancelled: this.#cancelled, timeoutMs } });
+  connect(uniqueId: Uint8Array, timeoutMs: number): Promise<Connected> {
+    this.#post({ kind: 'connect', uniqueId, watch: { cancelled: this.#cancelled, timeoutMs } });
     return this.#connected.promise;
   }
 
   /** Trains from `state`; resolves when the compute thread has finished or stopped. */
-  train(state: TrainingState, exchange: GradientExchange): Promise<Finished> {
+  train(state: TrainingState, exchange: GradientAllReduce): Promise<Finished> {
     this.#post({ kind: 'start', state, exchange });
     this.#training = true;
     if (this.#stopAfter !== undefined) this.stop(this.#stopAfter);

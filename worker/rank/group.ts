@@ -1,7 +1,7 @@
 import { mergeConstants } from '../communication/calibrate.ts';
 import { Coordinator, type CoordinatorOptions } from '../membership/coordinator.ts';
 import { grpcLink, localLink, type OpenLink } from '../membership/dial.ts';
-import type { Judged, Stop } from '../membership/generated/control.ts';
+import type { Stop, ValidationDecision } from '../membership/generated/control.ts';
 import { type Address, formatAddress, parseAddress, resolver } from '../membership/hosts.ts';
 import { Member } from '../membership/member.ts';
 import { protocolVersion } from '../membership/quorum.ts';
@@ -16,7 +16,7 @@ export interface GroupHandlers {
   onStop: (stop: Stop) => void;
   /** On rank 0: see CoordinatorOptions. */
   judge: CoordinatorOptions['judge'];
-  onJudged: (judged: Judged) => void;
+  onValidationDecision: (judged: ValidationDecision) => void;
   onEnd: (error: unknown) => void;
 }
 
@@ -76,7 +76,7 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
     clock,
     onLoss: handlers.onLoss,
     onStop: handlers.onStop,
-    onJudged: handlers.onJudged,
+    onValidationDecision: handlers.onValidationDecision,
     onEnd: handlers.onEnd,
   });
   const hosts = async () => {

@@ -8,8 +8,8 @@ import { moduleFile } from '../program/load.ts';
 import { withPlace } from '../program/place.ts';
 import { ProgramError } from '../program/program-error.ts';
 import type { Context } from './context.ts';
-import { WorkerError } from './ending.ts';
 import { checkpointDirectory } from './restore.ts';
+import { WorkerError } from './termination.ts';
 
 /** How a training starts that no checkpoint continues. */
 export interface Start {

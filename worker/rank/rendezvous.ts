@@ -5,27 +5,27 @@ import type { History } from '../checkpoint/history.ts';
 import type { Outcome } from '../checkpoint/outcome.ts';
 import { checkState, maxBytes, type Wanted } from '../checkpoint/read.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { planExchange } from '../communication/schedule/plan.ts';
-import type { ExchangePlan, LinkConstants } from '../communication/types.ts';
+import { planAllReduce } from '../communication/schedule/plan.ts';
+import type { AllReducePlan, LinkConstants } from '../communication/types.ts';
 import type { Built } from '../compile/summary.ts';
 import { totalSteps } from '../data/epochs.ts';
-import type { Carrier } from './carrier.ts';
-import type { GradientExchange } from './compute/messages.ts';
+import type { Backend } from './backend.ts';
+import type { GradientAllReduce } from './compute/messages.ts';
 import type { Context } from './context.ts';
-import { WorkerError } from './ending.ts';
 import type { Group } from './group.ts';
 import { firstState } from './initial-weights.ts';
 import { restore, trainingDigest } from './restore.ts';
 import type { Saver } from './saver.ts';
+import { WorkerError } from './termination.ts';
 
 /** What all ranks have agreed on before the first step. */
 export interface Agreed {
   built: Built;
   /** training.steps, or what training.epochs amounts to. */
   steps: number;
-  plan: ExchangePlan;
+  plan: AllReducePlan;
   constants: LinkConstants;
-  exchange: GradientExchange;
+  exchange: GradientAllReduce;
   state: TrainingState;
   /** An earlier attempt has finished this training. */
   isFinished: boolean;
@@ -41,19 +41,19 @@ export interface Agreed {
 export async function rendezvous(
   context: Context,
   group: Group,
-  carrier: Carrier,
+  backend: Backend,
   saver: Saver | undefined,
 ): Promise<Agreed> {
   const { config, log } = context;
   const { member, coordinator } = group;
-  const ranks = await member.introduce(carrier.introduction);
-  const { built, constants: measured } = await carrier.connect(ranks);
+  const ranks = await member.introduce(backend.introduction);
+  const { built, constants: measured } = await backend.connect(ranks);
   const constants = await member.agree(measured);
   const { order, algorithm } = config.communication;
   const { buckets } = built;
   const { worldSize, processesPerWorker: ranksPerHost } = config;
-  const plan = planExchange({ buckets, worldSize, ranksPerHost, constants, order, algorithm, ...carrier.sizes });
-  const exchange = await carrier.open(plan);
+  const plan = planAllReduce({ buckets, worldSize, ranksPerHost, constants, order, algorithm, ...backend.sizes });
+  const exchange = await backend.open(plan);
 
   const steps = totalSteps(config.training, built.datasetSize);
   const wanted = { jobUid: config.job.uid, initial: built.initial, steps };

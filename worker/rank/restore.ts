@@ -11,7 +11,7 @@ import { type Found, readConvolutions, readNewest } from '../checkpoint/read.ts'
 import type { TrainingState } from '../checkpoint/state.ts';
 import { changesBetween } from '../program/source-files.ts';
 import type { Context } from './context.ts';
-import { WorkerError } from './ending.ts';
+import { WorkerError } from './termination.ts';
 
 /** checkpoint.directory as an absolute path. On one machine a relative one counts from the run's volume. */
 export function checkpointDirectory({ config, environment }: Pick<Context, 'config' | 'environment'>): string {
@@ -56,7 +56,7 @@ export async function restore(context: Context, initial: TrainingState, steps: n
   log.info(`resumes from the checkpoint of step ${found.state.step}${isOwn ? '' : ` of job ${resumeFrom}`}`);
   for (const change of changes) log.warn(`the training program has changed since that checkpoint: ${change}`);
   // Another job judges its models anew, and keeps the best of its own.
-  const state = isOwn ? found.state : { ...found.state, standing: undefined };
+  const state = isOwn ? found.state : { ...found.state, earlyStopping: undefined };
   return { state, unusable, isBorrowed: !isOwn, history: found.newest.history };
 }
 
@@ -126,14 +126,14 @@ function refusal(
   job: string,
 ): { reason: string; message: string } | undefined {
   if (newest === undefined) return undefined;
-  const { path: file, step, misfit } = newest;
+  const { path: file, step, mismatch } = newest;
   const again = `delete the job and apply it again with checkpoint.resumeFrom: ${job}`;
   if (changes.length > 0) {
     const message = `the training program is not the one that came to step ${step}: ${changes.join(', ')}. To go on from there, ${again}, and with the old program or checkpoint.acceptChangedProgram: true`;
     return { reason: 'ProgramChanged', message };
   }
-  if (misfit === undefined) return undefined;
-  const message = `checkpoint ${file} does not fit the model: ${misfit}. To go on from there, ${again} and the old model; to start anew, leave resumeFrom out`;
+  if (mismatch === undefined) return undefined;
+  const message = `checkpoint ${file} does not fit the model: ${mismatch}. To go on from there, ${again} and the old model; to start anew, leave resumeFrom out`;
   return { reason: 'ModelChanged', message };
 }
 

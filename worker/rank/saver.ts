@@ -127,12 +127,12 @@ export class Saver {
         if (state.step === this.#savedStep) continue;
         const { tensors } = await digestState(state);
         const { jobUid, program } = this.#options;
-        const pieces = encodeCheckpoint(jobUid, { frozen: this.#frozen, ...state }, tensors, {
+        const chunks = encodeCheckpoint(jobUid, { frozen: this.#frozen, ...state }, tensors, {
           program,
           model: this.#model,
           history,
         });
-        const file = await writeCheckpoint(state.step, pieces, {
+        const file = await writeCheckpoint(state.step, chunks, {
           ...this.#options,
           later: this.#later,
           unusable: this.#unusable,
@@ -165,7 +165,7 @@ export class Saver {
     const model = { step: state.step, tensors, frozen: this.#frozen };
     const { jobUid } = this.#options;
     const digests = await digestState(model);
-    const pieces = encodeCheckpoint(jobUid, model, digests.tensors, { model: this.#model, history });
-    await writeBest(pieces, { ...this.#options, later: this.#later });
+    const chunks = encodeCheckpoint(jobUid, model, digests.tensors, { model: this.#model, history });
+    await writeBest(chunks, { ...this.#options, later: this.#later });
   }
 }

@@ -1,32 +1,32 @@
 import { setImmediate } from 'node:timers/promises';
 import { jobFileOf } from '../checkpoint/jobs.ts';
-import type { Ending } from '../errors/ending.ts';
+import type { Termination } from '../errors/termination.ts';
 import { formatValidation } from '../format.ts';
 import type { Stop } from '../membership/generated/control.ts';
 import { reuseSentence } from '../memory/measured-reuse.ts';
-import { openCarrier } from './carrier.ts';
+import { openBackend } from './backend.ts';
 import { ComputeLink } from './compute-link.ts';
 import { type Context, times } from './context.ts';
-import { afterPeer, endingOf, isSuffered, terminated, WorkerError } from './ending.ts';
 import { FirstFailure } from './first-failure.ts';
 import { type Group, openGroup } from './group.ts';
 import { Judge } from './judge.ts';
 import { rendezvous } from './rendezvous.ts';
 import { convolutionsBefore, trainingDigest } from './restore.ts';
 import type { Telemetry } from './telemetry/telemetry.ts';
+import { afterPeer, isSuffered, terminated, terminationOf, WorkerError } from './termination.ts';
 import { cleanUpBeside, openSaver, train } from './train.ts';
 
 /**
  * The whole run of a worker: it opens everything, joins the group, trains, and leaves together with the group.
  * @param open closes everything that was opened
- * @returns undefined when the training is done, or the ending if the group was asked to stop before
+ * @returns undefined when the training is done, or the termination if the group was asked to stop before
  * @throws WorkerError that names the first cause of any other end
  */
 export async function work(
   context: Context,
   telemetry: Telemetry,
   open: AsyncDisposableStack,
-): Promise<Ending | undefined> {
+): Promise<Termination | undefined> {
   const { config, engine, settings, log } = context;
   const failure = new FirstFailure();
   let group: Group | undefined;
@@ -74,10 +74,10 @@ export async function work(
         compute.stop(agreed.afterStep);
       },
       judge: (step, metrics) => judge.judge(step, metrics),
-      onJudged: ({ ending, ...result }) => {
+      onValidationDecision: ({ stopReason, ...result }) => {
         if (config.rank === 0) log.info(formatValidation(result));
         telemetry.validated(result);
-        compute.judged({ isBest: result.isBest, ending });
+        compute.judged({ isBest: result.isBest, stopReason });
       },
       onEnd: failure.fail,
     });
@@ -86,10 +86,10 @@ export async function work(
 
     const [first] = await failure.or(Promise.all([building, group.member.join()]));
     log.info('has joined its group and built its training');
-    const carrier = await failure.or(openCarrier(context, { group, compute, built: first, onFailure: failure.fail }));
-    open.defer(carrier.close);
-    telemetry.countBytes(carrier.sentBytes);
-    const agreed = await failure.or(rendezvous(context, group, carrier, saver));
+    const backend = await failure.or(openBackend(context, { group, compute, built: first, onFailure: failure.fail }));
+    open.defer(backend.close);
+    telemetry.countBytes(backend.sentBytes);
+    const agreed = await failure.or(rendezvous(context, group, backend, saver));
     const { built, plan, constants, state } = agreed;
     for (const choice of built.choices) log.info(choice);
     log.info(
@@ -97,7 +97,7 @@ export async function work(
         ? `trains ${built.parameters} parameters from step ${state.step} to ${agreed.steps}`
         : `trains nothing: all ${state.step} steps were done before`,
     );
-    judge.begin(built.monitor, state.standing);
+    judge.begin(built.monitor, state.earlyStopping);
     telemetry.started(built, { plan, constants }, state.step, agreed);
     const cleaning = cleanUpBeside(context);
     const { finished, weightsDigest } = await failure.or(train(compute, agreed));
@@ -149,8 +149,8 @@ function endOnRequest({ stopping, config }: Context, group: Group, failure: Firs
 }
 
 /** How a rank ends after a common last step: because it was asked to end itself, or because a peer was. */
-function asked({ stopping, config }: Context, stop: Stop, step: number): Ending {
-  if (stopping.aborted) return terminated(config.rank, `after step ${step}, with all ranks`).ending;
+function asked({ stopping, config }: Context, stop: Stop, step: number): Termination {
+  if (stopping.aborted) return terminated(config.rank, `after step ${step}, with all ranks`).termination;
   const message = `rank ${stop.requestedBy} was asked to end, so all ranks ended after step ${step}`;
   return { class: 'peerLost', reason: 'PeerTerminated', message, step, blamedRank: stop.requestedBy };
 }
@@ -162,12 +162,16 @@ async function firstCause(
   { config: { rank }, stopping }: Context,
   step: number,
 ): Promise<WorkerError> {
-  const ending = endingOf(error);
-  const suffers = isSuffered(ending, rank);
-  const cause = { class: ending.class, blamedRank: suffers ? ending.blamedRank : rank, message: ending.message };
+  const termination = terminationOf(error);
+  const suffers = isSuffered(termination, rank);
+  const cause = {
+    class: termination.class,
+    blamedRank: suffers ? termination.blamedRank : rank,
+    message: termination.message,
+  };
   const verdict = await group?.member.abort(cause, times.verdictMs);
   // A SIGTERM that arrived together with the group's message is handled first.
   await setImmediate();
-  const said = suffers ? afterPeer(endingOf(verdict ?? error), rank, stopping.aborted) : ending;
+  const said = suffers ? afterPeer(terminationOf(verdict ?? error), rank, stopping.aborted) : termination;
   return new WorkerError({ step, ...said }, { cause: error });
 }

@@ -7,7 +7,7 @@ const usual: AfterStepInputs = {
   accumulates: false,
   gradientAccumulationSteps: 1,
   checkpointEverySteps: 10,
-  isMeasuringDue: false,
+  isValidationStep: false,
   stopAfter: undefined,
 };
 const none = { isStopped: false, isMeasured: false, isSaved: false, isDrained: false };
@@ -19,7 +19,7 @@ describe('after a step', () => {
 
   it('all sums are taken in before the state is saved or measured, and at the end', () => {
     assert.deepEqual(afterStep({ ...usual, step: 10 }), { ...none, isSaved: true, isDrained: true });
-    assert.deepEqual(afterStep({ ...usual, isMeasuringDue: true }), { ...none, isMeasured: true, isDrained: true });
+    assert.deepEqual(afterStep({ ...usual, isValidationStep: true }), { ...none, isMeasured: true, isDrained: true });
     assert.deepEqual(afterStep({ ...usual, step: 100 }), { ...none, isDrained: true });
   });
 
@@ -30,9 +30,9 @@ describe('after a step', () => {
     assert.equal(afterStep({ ...accumulating, step: 16 }).isSaved, false);
   });
 
-  it('the training stops where it was asked to, and earlier if held-out samples would have to be measured', () => {
+  it('the training stops where it was asked to, and earlier if validation samples would have to be measured', () => {
     assert.equal(afterStep({ ...usual, stopAfter: 8 }).isStopped, false);
     assert.equal(afterStep({ ...usual, step: 8, stopAfter: 8 }).isStopped, true);
-    assert.equal(afterStep({ ...usual, isMeasuringDue: true, stopAfter: 50 }).isStopped, true);
+    assert.equal(afterStep({ ...usual, isValidationStep: true, stopAfter: 50 }).isStopped, true);
   });
 });

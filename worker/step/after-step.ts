@@ -6,8 +6,8 @@ export interface AfterStepInputs {
   accumulates: boolean;
   gradientAccumulationSteps: number;
   checkpointEverySteps: number;
-  /** Held-out samples are to be measured after this step. */
-  isMeasuringDue: boolean;
+  /** Validation samples are to be measured after this step. */
+  isValidationStep: boolean;
   /** Somebody has asked to stop after that step. */
   stopAfter: number | undefined;
 }
@@ -29,10 +29,10 @@ export function afterStep(inputs: AfterStepInputs): AfterStep {
     accumulates,
     gradientAccumulationSteps,
     checkpointEverySteps,
-    isMeasuringDue,
+    isValidationStep,
     stopAfter = Infinity,
   } = inputs;
-  const isMeasured = !accumulates && isMeasuringDue;
+  const isMeasured = !accumulates && isValidationStep;
   // If the group stops, other ranks may take no part in a measurement any more. The resumed training measures instead.
   const isStopped = !accumulates && step < steps && (step >= stopAfter || (isMeasured && stopAfter < Infinity));
   // A state has no accumulated gradients, so it is saved after the next update.

@@ -1,12 +1,12 @@
 import { nodeBytes, planConstraint, type Training } from '../compile/build.ts';
-import type { Stream } from '../memory/event.ts';
+import type { Schedule } from '../memory/event.ts';
 import type { StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
 import { openLedger, type Weights } from './weights.ts';
 
 /** Applies the constraints of layers to their weights. Each constraint is a small graph with a plan of its own. */
 export class Constraints {
-  readonly #steps = new Map<number, { stream: Stream; on: StepContext }>();
+  readonly #steps = new Map<number, { stream: Schedule; on: StepContext }>();
 
   /** `on` is what the training's own steps work on. */
   constructor({ graph, request }: Training, weights: Weights, on: Omit<StepContext, 'constrain'>) {

@@ -1,6 +1,6 @@
 import { setImmediate as turn } from 'node:timers/promises';
 import { nodeBytes, type Training } from '../compile/build.ts';
-import { type PlannedMeasuring, planMeasuring } from '../compile/plan-measuring.ts';
+import { type EvaluationPlan, planEvaluation } from '../compile/plan-evaluation.ts';
 import { wantedBy } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
 import type { Measure } from '../membership/generated/control.ts';
@@ -10,10 +10,10 @@ import type { StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
 import { openLedger, type Weights } from './weights.ts';
 
-export interface MeasurerOptions {
+export interface EvaluatorOptions {
   training: Training;
   /** The plan for batches of the training's size. */
-  measuring: PlannedMeasuring;
+  measuring: EvaluationPlan;
   weights: Weights;
   /** What the training's own steps work on. */
   on: StepContext;
@@ -23,29 +23,29 @@ export interface MeasurerOptions {
   warn: (message: string) => void;
 }
 
-/** After this time a warning says that held-out samples still come. */
+/** After this time a warning says that validation samples still come. */
 const longMs = 60_000;
 
-/** A pass over this rank's part of the held-out samples. */
+/** A pass over this rank's part of the validation samples. */
 interface Pass {
-  pieces: AsyncIterator<PreparedBatch, unknown>;
+  chunks: AsyncIterator<PreparedBatch, unknown>;
   next: IteratorResult<PreparedBatch, unknown>;
 }
 
-/** Measures how good the model is for held-out samples, as often as it is asked to. */
-export class Measurer {
-  readonly #options: MeasurerOptions;
+/** Measures how good the model is for validation samples, as often as it is asked to. */
+export class Evaluator {
+  readonly #options: EvaluatorOptions;
   /** By samples of a batch. */
-  readonly #planned: Map<number, PlannedMeasuring>;
+  readonly #planned: Map<number, EvaluationPlan>;
   /** A pass whose first samples have been read. */
   #begun: Pass | undefined;
 
-  constructor(options: MeasurerOptions) {
+  constructor(options: EvaluatorOptions) {
     this.#options = options;
     this.#planned = new Map([[options.training.request.batchSize, options.measuring]]);
   }
 
-  /** Reads the first held-out samples, so that an error in them is thrown before the training. */
+  /** Reads the first validation samples, so that an error in them is thrown before the training. */
   async begin(): Promise<void> {
     this.#begun = await this.#read();
     if (this.#options.on.rank > 0 || this.#begun.next.done !== true) return;
@@ -66,7 +66,7 @@ export class Measurer {
     let count = 0;
     let isLong = false;
     try {
-      for (let { next } = pass; next.done !== true; next = await pass.pieces.next()) {
+      for (let { next } = pass; next.done !== true; next = await pass.chunks.next()) {
         const { samples, feeds } = next.value;
         if (opened?.samples !== samples) {
           opened?.close();
@@ -80,7 +80,7 @@ export class Measurer {
         if (!isLong && clock() - startedMs > longMs) {
           isLong = true;
           warn(
-            `${count} held-out samples were measured in ${longMs / 1000} s, and more follow; validation.data must end`,
+            `${count} validation samples were measured in ${longMs / 1000} s, and more follow; validation.data must end`,
           );
         }
         await turn(); // lets a request to stop come in
@@ -88,24 +88,29 @@ export class Measurer {
       }
     } finally {
       opened?.close();
-      await pass.pieces.return?.();
+      await pass.chunks.return?.();
     }
     return isStopped() ? undefined : [...totals.values()];
   }
 
   async close(): Promise<void> {
-    await this.#begun?.pieces.return?.();
+    await this.#begun?.chunks.return?.();
   }
 
   async #read(): Promise<Pass> {
     const { training, measuring, on, worldSize } = this.#options;
     const { seed, batchSize } = training.request;
-    const pieces = training.data.heldOut(wantedBy(measuring.graph), { rank: on.rank, worldSize, batchSize, seed });
-    return { pieces, next: await pieces.next() };
+    const chunks = training.data.validationData(wantedBy(measuring.graph), {
+      rank: on.rank,
+      worldSize,
+      batchSize,
+      seed,
+    });
+    return { chunks, next: await chunks.next() };
   }
 
   /** The graph uses the weights of the training, also those that are not trained. */
-  #open(samples: number, planned: PlannedMeasuring): Opened {
+  #open(samples: number, planned: EvaluationPlan): Opened {
     const { graph, shared } = planned;
     const { on, weights } = this.#options;
     const { engine } = on;
@@ -116,7 +121,7 @@ export class Measurer {
     return { samples, planned, on: { ...on, graph, ledger, reader: readNow(engine) }, close };
   }
 
-  async #plannedFor(samples: number): Promise<PlannedMeasuring> {
+  async #plannedFor(samples: number): Promise<EvaluationPlan> {
     const known = this.#planned.get(samples);
     if (known !== undefined) return known;
     const { training } = this.#options;
@@ -124,7 +129,7 @@ export class Measurer {
     const { engine } = request;
     const batch = data.example?.isElement === true ? {} : { samples: request.batchSize };
     const example = data.example && { ...data.example, ...batch, isElement: true };
-    const planned = await planMeasuring(
+    const planned = await planEvaluation(
       { ...request, batchSize: samples, example },
       training,
       (graph) => nodeBytes(engine, graph),
@@ -138,7 +143,7 @@ export class Measurer {
 
 interface Opened {
   samples: number;
-  planned: PlannedMeasuring;
+  planned: EvaluationPlan;
   on: StepContext;
   close: () => void;
 }
@@ -151,7 +156,7 @@ function addTo(totals: Map<string, Measure>, names: readonly string[], numbers: 
     const before = totals.get(name) ?? { sum: 0, count: 0 };
     const [sum, count] = numbers.subarray(2 * at) as unknown as [number, number];
     if (!Number.isFinite(sum))
-      throw new ProgramError('badBatch', `${name} on held-out samples is NaN or infinite; ${advice}`);
+      throw new ProgramError('badBatch', `${name} on validation samples is NaN or infinite; ${advice}`);
     totals.set(name, { name, sum: before.sum + sum, count: before.count + count });
   });
 }

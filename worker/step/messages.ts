@@ -5,7 +5,7 @@ import type { Measured } from '../membership/generated/control.ts';
 import type { Reuse } from '../memory/measured-reuse.ts';
 import type { RecordedStep } from '../timeline/recorded-step.ts';
 import type { Verdict } from '../validation/measure.ts';
-import type { Sums } from './sums.ts';
+import type { GradientReducer } from './gradient-reducer.ts';
 
 export interface StepDone {
   kind: 'step';
@@ -30,7 +30,7 @@ export interface StepDone {
 
 export interface RunRequest {
   training: Training;
-  sums: Sums;
+  sums: GradientReducer;
   state: TrainingState;
   rank: number;
   worldSize: number;
@@ -42,7 +42,7 @@ export interface RunRequest {
   /** The last step of a training that was asked to stop. */
   stopAfter: () => number | undefined;
   /**
-   * Sends this rank's measurement of held-out samples to the group. Resolves to what follows from the measurements of
+   * Sends this rank's measurement of validation samples to the group. Resolves to what follows from the measurements of
    * all ranks, or to undefined if the group stops first. Absent: nothing is measured.
    */
   judge?: (measured: Measured) => Promise<Verdict | undefined>;

@@ -9,7 +9,7 @@ export function readNow(engine: Engine): StepContext['reader'] {
 
 /** Steps whose numbers may be under way at the same time. */
 const stepsUnderWay = 2;
-const mostNumbers = 16;
+const maxNumbers = 16;
 
 /**
  * Reads single numbers, such as the loss, without waiting for the device. They are copied into memory that is used
@@ -17,7 +17,7 @@ const mostNumbers = 16;
  */
 export class StepReader {
   readonly #engine: Engine;
-  readonly #memory = new Float32Array(new SharedArrayBuffer(4 * mostNumbers * stepsUnderWay));
+  readonly #memory = new Float32Array(new SharedArrayBuffer(4 * maxNumbers * stepsUnderWay));
   #steps = 0;
 
   constructor(engine: Engine) {
@@ -27,9 +27,8 @@ export class StepReader {
 
   readonly read = (handle: Handle, which: number): Reading => {
     const numbers = elementsOf(handle.shape);
-    if (numbers !== 1 || handle.dtype !== 'float32' || which >= mostNumbers)
-      return readNow(this.#engine)(handle, which);
-    const at = (this.#steps % stepsUnderWay) * mostNumbers + which;
+    if (numbers !== 1 || handle.dtype !== 'float32' || which >= maxNumbers) return readNow(this.#engine)(handle, which);
+    const at = (this.#steps % stepsUnderWay) * maxNumbers + which;
     const data = this.#memory.subarray(at, at + 1);
     return { data, transfer: this.#engine.send(handle, data) };
   };

@@ -1,17 +1,17 @@
 import assert from 'node:assert/strict';
 import type { TrainingState } from '../checkpoint/state.ts';
-import type { Exchange } from '../communication/exchange.ts';
-import { ExchangeError } from '../communication/exchange-error.ts';
+import type { AllReduce } from '../communication/all-reduce.ts';
+import { AllReduceError } from '../communication/all-reduce-error.ts';
 import type { BucketSizes } from '../communication/schedule/buckets.ts';
 import { buildTraining } from '../compile/build.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
-import { EmulatedExchange } from '../engine/testing/emulated-exchange.ts';
+import { EmulatedAllReduce } from '../engine/testing/emulated-all-reduce.ts';
 import { failureOf } from '../errors/classify.ts';
 import mnist from '../program/builtin/mnist.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
 import type { FromCompute } from '../rank/compute/messages.ts';
-import { HostSums } from './host-sums.ts';
+import { HostReducer } from './host-reducer.ts';
 import { loopback } from './loopback.ts';
 import type { RunRequest } from './messages.ts';
 import { everything } from './testing/small-programs.ts';
@@ -56,10 +56,10 @@ describe('runTraining', () => {
 
   it('comes to the same bits with divided gradients, and on a GPU that adds them by itself, in exactly the bytes predicted', async () => {
     const whole = await trainAlone(await build(everything, 8));
-    const group = new EmulatedExchange(1);
+    const group = new EmulatedAllReduce(1);
     const sizes: (BucketSizes & { isOnGpu: boolean })[] = [
-      { isOnGpu: false, bucketBytes: 64, mostBytes: 64 },
-      { isOnGpu: true, bucketBytes: 64, mostBytes: 64 },
+      { isOnGpu: false, bucketBytes: 64, maxBytes: 64 },
+      { isOnGpu: true, bucketBytes: 64, maxBytes: 64 },
       { isOnGpu: true, bucketBytes: 4096 },
     ];
     const near = engine;
@@ -79,20 +79,20 @@ describe('runTraining', () => {
   });
 
   it('posts nothing that was read from a GPU after its exchange had failed: no step, and no snapshot', async () => {
-    const group = new EmulatedExchange(1);
+    const group = new EmulatedAllReduce(1);
     const near = group.attach(engine, 0);
     for (const goodChecks of [4, 5]) {
       let checks = 0;
       const check = () => {
         checks += 1;
-        if (checks > goodChecks) throw new ExchangeError('peerLost', 'rank 1 is gone');
+        if (checks > goodChecks) throw new AllReduceError('peerLost', 'rank 1 is gone');
       };
       engine = Object.assign(Object.create(near) as Engine, { exchange: { ...near.exchange, check } });
       const training = await build(everything, 8);
       group.buckets = training.buckets;
       const posted: FromCompute[] = [];
       const running = trainAlone(training, { post: (message) => void posted.push(message) });
-      await assert.rejects(running, { name: 'ExchangeError', code: 'peerLost' });
+      await assert.rejects(running, { name: 'AllReduceError', code: 'peerLost' });
       assert.deepEqual(
         posted.map((message) => (message.kind === 'step' ? message.step : message.kind)),
         [1, 2, 3, 4, 5].slice(0, goodChecks),
@@ -107,7 +107,7 @@ describe('runTraining', () => {
       [true, false],
       [true, true],
     ] as const) {
-      if (isOnGpu) engine = new EmulatedExchange(1).attach(engine, 0);
+      if (isOnGpu) engine = new EmulatedAllReduce(1).attach(engine, 0);
       const training = await build(everything, 8, { alone });
       assert.equal(training.buckets.length === 0, alone);
       const { finished } = await trainAlone(training);
@@ -119,19 +119,19 @@ describe('runTraining', () => {
   });
 
   it('names the variable of a part that is not finite', async () => {
-    const training = await build(everything, 8, { bucketSizes: { bucketBytes: 64, mostBytes: 64 } });
+    const training = await build(everything, 8, { bucketSizes: { bucketBytes: 64, maxBytes: 64 } });
     const exchange = loopback(training.buckets);
     const [bucket, part] = training.buckets
       .flatMap(({ id, parts }) => parts.map((each) => [id, each] as const))
       .findLast(([, { first }]) => first > 0)!;
-    const poisoned: Exchange = {
+    const poisoned: AllReduce = {
       ...exchange,
       submit: (id) => {
         exchange.submit(id);
         if (id === bucket) exchange.sum(id).fill(Number.NaN);
       },
     };
-    await assert.rejects(trainAlone(training, { sums: new HostSums(engine, poisoned) }), (error: unknown) => {
+    await assert.rejects(trainAlone(training, { sums: new HostReducer(engine, poisoned) }), (error: unknown) => {
       const { class: cause, step, message } = failureOf(error, 2);
       assert.ok(message.includes(training.graph.variables[part.variable]!.name), message);
       return cause === 'nonFinite' && step === 0;
@@ -197,7 +197,7 @@ describe('runTraining', () => {
 
   describe('without an exchange', () => {
     it('goes on from a snapshot, and from where it was stopped, to the bits of a run with one', async () => {
-      const withExchange = await trainAlone(await build(everything, 8));
+      const withAllReduce = await trainAlone(await build(everything, 8));
       const training = await build(everything, 8, { alone: true });
       const undisturbed = await trainAlone(training);
       const stopped = await trainAlone(training, { stopAfter: () => 7 });
@@ -209,8 +209,8 @@ describe('runTraining', () => {
       );
       for (const state of [...states, stopped.finished.state]) {
         const resumed = await trainAlone(training, { state });
-        assert.deepEqual(bits(resumed.finished.state), bits(withExchange.finished.state));
-        assert.deepEqual(resumed.measured, withExchange.measured);
+        assert.deepEqual(bits(resumed.finished.state), bits(withAllReduce.finished.state));
+        assert.deepEqual(resumed.measured, withAllReduce.measured);
       }
     });
 
@@ -240,11 +240,11 @@ describe('runTraining', () => {
   it('scales the sum by 1 / worldSize', async () => {
     const training = await build(everything, 8);
     const twice = loopback(training.buckets);
-    const doubled: Exchange = { ...twice, sum: (bucket) => twice.sum(bucket).map((value) => 2 * value) };
+    const doubled: AllReduce = { ...twice, sum: (bucket) => twice.sum(bucket).map((value) => 2 * value) };
     const weights = (result: TrainedAlone) => bits(result.finished.state);
     // In the first step rank 0 of 2 gets the same samples as a rank alone.
     assert.deepEqual(
-      weights(await trainAlone(training, { steps: 1, sums: new HostSums(engine, doubled), worldSize: 2 })),
+      weights(await trainAlone(training, { steps: 1, sums: new HostReducer(engine, doubled), worldSize: 2 })),
       weights(await trainAlone(training, { steps: 1 })),
     );
   });
@@ -291,7 +291,7 @@ describe('runTraining', () => {
       const training = await build(everything, 8);
       const exchange = loopback(training.buckets);
       let submitted = 0;
-      const poisoned: Exchange = {
+      const poisoned: AllReduce = {
         ...exchange,
         submit: (bucket) => {
           exchange.submit(bucket);
@@ -299,7 +299,7 @@ describe('runTraining', () => {
           if (submitted > training.buckets.length) exchange.sum(bucket).fill(Number.POSITIVE_INFINITY);
         },
       };
-      const failure = await failing({}, { sums: new HostSums(engine, poisoned) });
+      const failure = await failing({}, { sums: new HostReducer(engine, poisoned) });
       assert.deepEqual([failure.class, failure.step], ['nonFinite', 1]);
       assert.match(failure.message, /conv2d1\/kernel.* in step 2/);
     });
@@ -313,10 +313,10 @@ describe('runTraining', () => {
       );
     });
 
-    it('held-out classes that do not fit the predictions, where accuracy would be wrong', async () => {
+    it('validation classes that do not fit the predictions, where accuracy would be wrong', async () => {
       const failure = await failing({ validation: { data: () => [{ ...good(), y: new Int32Array(24) }] } });
       assert.equal(failure.class, 'program');
-      assert.match(failure.message, /held-out batch 1: y has 24 numbers where shape \[8\] needs 8/);
+      assert.match(failure.message, /validation batch 1: y has 24 numbers where shape \[8\] needs 8/);
     });
 
     it('data that ends', async () => {

@@ -5,7 +5,7 @@ import { openValidator } from './validator.ts';
 
 /**
  * The training loop. Runs from the step of `request.state` until the last step, a stop request or early stopping.
- * @throws NonFiniteError, ExchangeError, EngineError or DataError
+ * @throws NonFiniteError, AllReduceError, EngineError or DataError
  */
 export async function runTraining(request: RunRequest): Promise<Finished> {
   const trainer = new Trainer(request);

@@ -1,16 +1,16 @@
-import { ExchangeError } from '../communication/exchange-error.ts';
+import { AllReduceError } from '../communication/all-reduce-error.ts';
 import type { Training } from '../compile/build.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Reuse } from '../memory/measured-reuse.ts';
 import type { Deviations } from './deviations.ts';
+import type { GradientReducer } from './gradient-reducer.ts';
 import type { StepDone } from './messages.ts';
 import type { Reading, StepContext } from './step-context.ts';
-import type { Sums } from './sums.ts';
 import { trainStep } from './train-step.ts';
 import type { Weights } from './weights.ts';
 
 /** A step that the device may still compute. */
-export interface StepUnderway {
+export interface InFlightStep {
   /** Steps done with it. */
   step: number;
   startedMs: number;
@@ -22,7 +22,7 @@ export interface StepUnderway {
 
 export interface StepEndOptions {
   training: Training;
-  sums: Sums;
+  sums: GradientReducer;
   weights: Weights;
   on: StepContext;
   deviations: Deviations;
@@ -48,10 +48,10 @@ export class StepEnd {
 
   /**
    * @param pending the step, counted from 1, whose sums have not updated the weights yet
-   * @throws NonFiniteError or ExchangeError
+   * @throws NonFiniteError or AllReduceError
    */
   end(
-    { step, startedMs, dataSeconds, exposedSeconds, loss: reading, reuse }: StepUnderway,
+    { step, startedMs, dataSeconds, exposedSeconds, loss: reading, reuse }: InFlightStep,
     pending: number | undefined,
   ): void {
     const { training, sums, weights, deviations, clock, post } = this.#options;
@@ -94,7 +94,7 @@ export class StepEnd {
     try {
       trainStep(training.plan.drain, on, [], step);
     } catch (error) {
-      if (error instanceof ExchangeError) throw error;
+      if (error instanceof AllReduceError) throw error;
     }
   }
 }

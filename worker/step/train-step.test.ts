@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
-import { planDeviceExchange } from '../communication/device/plan.ts';
+import { planDeviceAllReduce } from '../communication/device/plan.ts';
 import { buildTraining, type Training } from '../compile/build.ts';
 import { feedsOf, wantedBy } from '../data/batch.ts';
 import { type Engine, EngineError } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
-import { EmulatedExchange } from '../engine/testing/emulated-exchange.ts';
+import { EmulatedAllReduce } from '../engine/testing/emulated-all-reduce.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
 import { withTf } from '../program/with-tf.ts';
-import { DeviceSums } from './device-sums.ts';
-import { HostSums } from './host-sums.ts';
+import { DeviceReducer } from './device-reducer.ts';
+import { HostReducer } from './host-reducer.ts';
 import { readNow } from './readers.ts';
 import type { StepContext } from './step-context.ts';
 import { everything, plain, rectified } from './testing/small-programs.ts';
@@ -43,7 +43,7 @@ async function openGroup(
   { adding, program = plain, bucketBytes = 4096 }: Options = {},
 ): Promise<Rank[]> {
   const batchSize = globalBatch / worldSize;
-  const group = new EmulatedExchange(worldSize);
+  const group = new EmulatedAllReduce(worldSize);
   const ranks: Rank[] = [];
   for (let rank = 0; rank < worldSize; rank++) {
     const own = await openEngine('wasm');
@@ -58,14 +58,14 @@ async function openGroup(
       recycling: true,
       engine,
       ranks: { worldSize, order },
-      bucketSizes: { bucketBytes, mostBytes: bucketBytes },
+      bucketSizes: { bucketBytes, maxBytes: bucketBytes },
     });
     const { graph, buckets, optimizer, initial } = training;
     group.buckets = buckets;
-    const scheduled = buckets.map((bucket) => ({ ...bucket, collective: 'split-sum' as const, reason: '' }));
+    const scheduled = buckets.map((bucket) => ({ ...bucket, collective: 'two-shot' as const, reason: '' }));
     const plan = { worldSize, ranksPerHost: 1, order, chunkBytes: 0, buckets: scheduled } as const;
-    device?.exchange.prepare(planDeviceExchange(plan, rank));
-    const sums = device ? new DeviceSums(engine, device.exchange) : new HostSums(engine, group.onHost(rank));
+    device?.exchange.prepare(planDeviceAllReduce(plan, rank));
+    const sums = device ? new DeviceReducer(engine, device.exchange) : new HostReducer(engine, group.onHost(rank));
     const weights = new Weights(engine, graph.variables, optimizer, worldSize, initial, 1);
     const ledger = openLedger(engine, graph, weights);
     const made = program.data(

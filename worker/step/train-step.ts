@@ -1,7 +1,7 @@
 import { elementsOf, type HostData } from '../engine/tensor.ts';
 import { drawInto, uniformOf } from '../graph/draw.ts';
 import type { Draw, Node, Value } from '../graph/graph.ts';
-import type { Event, Stream } from '../memory/event.ts';
+import type { Event, Schedule } from '../memory/event.ts';
 import { withEvent } from '../memory/explain.ts';
 import type { StepRecorder } from '../timeline/recorder.ts';
 import type { Reading, StepContext } from './step-context.ts';
@@ -19,7 +19,7 @@ export interface StepResult {
  * event happens.
  */
 export function trainStep(
-  { events, liveBytes }: Stream,
+  { events, liveBytes }: Schedule,
   on: StepContext,
   batch: readonly HostData[],
   step: number,
@@ -62,7 +62,7 @@ const perform: { [K in Event['kind']]: (event: Extract<Event, { kind: K }>, on: 
   },
 
   // A gradient leaves in a bucket, which is exchanged while this thread goes on.
-  handOver: (event, { sums, ledger }) => sums.handOver(event, ledger.handleOf(event.value)),
+  markReady: (event, { sums, ledger }) => sums.markReady(event, ledger.handleOf(event.value)),
   pack: ({ bucket, elements }, { sums }) => sums.pack(bucket, elements),
   submit: ({ bucket }, { sums }, { isTimed }) => sums.submit(bucket, isTimed),
 

@@ -11,7 +11,7 @@ import { LateData } from './late-data.ts';
 import type { Finished, RunRequest } from './messages.ts';
 import { StepReader } from './readers.ts';
 import type { StepContext } from './step-context.ts';
-import { StepEnd, type StepUnderway } from './step-end.ts';
+import { type InFlightStep, StepEnd } from './step-end.ts';
 import { trainStep } from './train-step.ts';
 import { watchedStep, watchReuse } from './watch-reuse.ts';
 import { openLedger, Weights } from './weights.ts';
@@ -35,7 +35,7 @@ export class Trainer {
   /** The gradients of the last step have not been applied yet. */
   #hasPendingUpdate = false;
   /** The step whose loss has not been read from the device yet. */
-  #inFlight: StepUnderway | undefined;
+  #inFlight: InFlightStep | undefined;
   #stop: Pick<Finished, 'stopped' | 'stoppedEarly'> | undefined;
 
   constructor(request: RunRequest) {
@@ -86,8 +86,8 @@ export class Trainer {
     this.#reportInFlight();
     this.#inFlight = current;
 
-    const isMeasuringDue = isValidationDue?.(step) === true;
-    const position = { step, steps, accumulates, gradientAccumulationSteps, checkpointEverySteps, isMeasuringDue };
+    const isValidationStep = isValidationDue?.(step) === true;
+    const position = { step, steps, accumulates, gradientAccumulationSteps, checkpointEverySteps, isValidationStep };
     const { isStopped, isMeasured, isSaved, isDrained } = afterStep({ ...position, stopAfter: stopAfter() });
     if (isStopped) this.stop();
     this.#recordings?.ended(step, isDrained || accumulates);

@@ -6,7 +6,7 @@ import { defineTraining, type TrainingProgram } from '../program/define.ts';
 import { everything } from './testing/small-programs.ts';
 import { bits, postedOf, type TrainedAlone, trainAlone } from './testing/train-alone.ts';
 
-describe('a training with held-out samples', () => {
+describe('a training with validation samples', () => {
   let engine: Engine;
   beforeEach(async () => {
     engine = await openEngine('wasm');
@@ -17,7 +17,7 @@ describe('a training with held-out samples', () => {
 
   const everyFour = { ...everything, validation: { ...everything.validation!, everySteps: 4 } };
 
-  it('measures held-out samples on the way without a trace in the weights', async () => {
+  it('measures validation samples on the way without a trace in the weights', async () => {
     const { validation: _, ...unmeasured } = everything;
     const undisturbed = await trainAlone(await build(unmeasured, 8));
     const found: unknown[] = [];
@@ -72,7 +72,7 @@ describe('a training with held-out samples', () => {
   });
 
   it('ends where the ranks agree on that, and posts the best model before', async () => {
-    const verdicts = [{ isBest: true }, { isBest: false, ending: 'enough' }];
+    const verdicts = [{ isBest: true }, { isBest: false, stopReason: 'enough' }];
     const result = await trainAlone(await build(everyFour, 8), { judge: async () => verdicts.shift() });
     const { state, stopped, stoppedEarly } = result.finished;
     assert.deepEqual([state.step, stopped, stoppedEarly], [8, false, 'enough']);
@@ -95,7 +95,7 @@ describe('a training with held-out samples', () => {
       example: data.example && { ...data.example, x: new Float32Array() },
       samples: data.samples,
       training: (...all) => data.training(...all),
-      heldOut: (...all) => data.heldOut(...all),
+      validationData: (...all) => data.validationData(...all),
     };
     const { measured } = await trainAlone({ ...training, data: source });
     assert.equal(measured.length, 1);
@@ -115,7 +115,7 @@ describe('a training with held-out samples', () => {
   it('is refused where they make a metric NaN', async () => {
     const broken = () => [{ x: new Float32Array(36).fill(Number.NaN), y: new Int32Array(1) }];
     const training = await build({ ...everything, validation: { data: broken, everySteps: 1 } }, 8);
-    await assert.rejects(trainAlone(training), /loss on held-out samples is NaN or infinite; check validation\.data/);
+    await assert.rejects(trainAlone(training), /loss on validation samples is NaN or infinite; check validation\.data/);
   });
 
   it('tells somebody that they do not end', async () => {
@@ -134,7 +134,7 @@ describe('a training with held-out samples', () => {
     });
     assert.match(
       warnings.join(),
-      /^\d+ held-out samples were measured in 60 s, and more follow; validation\.data must end$/,
+      /^\d+ validation samples were measured in 60 s, and more follow; validation\.data must end$/,
     );
   });
 });

@@ -1,5 +1,5 @@
-import { measuredAfter } from '../validation/due.ts';
-import { Measurer } from './evaluate.ts';
+import { validationSchedule } from '../validation/due.ts';
+import { Evaluator } from './evaluate.ts';
 import type { RunRequest } from './messages.ts';
 import type { Trainer } from './trainer.ts';
 
@@ -25,23 +25,28 @@ export function openValidator(
   const { gradientAccumulationSteps = 1 } = optimizer;
   const globalBatchSize = request.batchSize * worldSize;
   const { weights, context: on } = trainer;
-  const measurer = new Measurer({ training, measuring: validation.measuring, weights, on, worldSize, clock, warn });
-  const isDue = measuredAfter(options, { steps, globalBatchSize, samples: data.samples, gradientAccumulationSteps });
+  const evaluator = new Evaluator({ training, measuring: validation.measuring, weights, on, worldSize, clock, warn });
+  const isDue = validationSchedule(options, {
+    steps,
+    globalBatchSize,
+    samples: data.samples,
+    gradientAccumulationSteps,
+  });
   // With a single validation, the final model is also the best one.
   const savesBest = rank === 0 && (options.everySteps !== undefined || options.everyEpochs !== undefined);
 
   const run = async () => {
     const step = trainer.completedSteps;
     // A stop request does not cancel the final validation.
-    const measures = await measurer.measure(() => step < steps && stopAfter() !== undefined);
+    const measures = await evaluator.measure(() => step < steps && stopAfter() !== undefined);
     const verdict = measures && (await judge({ step, measures }));
     if (verdict === undefined) return trainer.stop();
     if (verdict.isBest && savesBest) post({ kind: 'best', state: trainer.snapshot() });
-    if (step < steps && verdict.ending !== undefined) trainer.stop(verdict.ending);
+    if (step < steps && verdict.stopReason !== undefined) trainer.stop(verdict.stopReason);
   };
   const begin = async () => {
-    await measurer.begin();
+    await evaluator.begin();
     if (trainer.completedSteps > 0 && isDue(trainer.completedSteps)) await run();
   };
-  return { begin, isDue, run, close: () => measurer.close() };
+  return { begin, isDue, run, close: () => evaluator.close() };
 }

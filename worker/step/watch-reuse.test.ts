@@ -3,14 +3,14 @@ import { env } from 'node:process';
 import { buildTraining } from '../compile/build.ts';
 import type { Place } from '../engine/diagnostics.ts';
 import type { Engine, EngineName } from '../engine/engine.ts';
-import { stagingProblem } from '../engine/install/staged.ts';
+import { installProblem } from '../engine/install/installed.ts';
 import { openEngine } from '../engine/open.ts';
 import type { Handle } from '../engine/tensor.ts';
 import { tested } from '../engine/testing/tested.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
 import mnist from '../program/builtin/mnist.ts';
 import type { TrainingProgram } from '../program/define.ts';
-import { sumsOfOne } from './loopback.ts';
+import { singleRankReducer } from './loopback.ts';
 import type { StepDone } from './messages.ts';
 import { runTraining } from './run.ts';
 
@@ -34,7 +34,7 @@ async function train(engine: Engine, placeOf: Engine['placeOf'] = (handle) => en
   const steps: StepDone[] = [];
   await runTraining({
     training,
-    sums: sumsOfOne(training),
+    sums: singleRankReducer(training),
     state: training.initial,
     rank: 1,
     worldSize: 1,
@@ -50,7 +50,7 @@ async function train(engine: Engine, placeOf: Engine['placeOf'] = (handle) => en
 describe('a watched step', () => {
   for (const name of ['wasm', 'native'] as const satisfies readonly EngineName[]) {
     it(`of mnist on the ${name} engine reuses memory as planned, and no two live buffers overlap${name === 'native' ? ' @native' : ''}`, async function () {
-      const problem = name === 'native' ? stagingProblem(env, tested.device) : undefined;
+      const problem = name === 'native' ? installProblem(env, tested.device) : undefined;
       if (problem !== undefined) {
         console.log(`      left out: ${problem}`);
         this.skip();

@@ -1,6 +1,6 @@
 import type { Engine } from '../engine/engine.ts';
 import type { Graph } from '../graph/graph.ts';
-import type { Stream } from '../memory/event.ts';
+import type { Schedule } from '../memory/event.ts';
 import type { Ledger } from '../memory/ledger.ts';
 import { measureReuse, type Observation, type Reuse } from '../memory/measured-reuse.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
@@ -19,7 +19,7 @@ interface Watched {
  * of the planned reuse there was, or undefined if the engine has no addresses. One step is enough, since each buffer
  * costs a call.
  */
-export function watchReuse({ graph, engine, ledger }: Watched, { events }: Stream): () => Reuse | undefined {
+export function watchReuse({ graph, engine, ledger }: Watched, { events }: Schedule): () => Reuse | undefined {
   const observed: Observation[] = [];
   let isPlaced = true;
   let hasBegun = false;

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
-import type { Exchange } from '../communication/exchange.ts';
+import type { AllReduce } from '../communication/all-reduce.ts';
 import { buildTraining } from '../compile/build.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Variable } from '../graph/graph.ts';
 import type { FromCompute } from '../rank/compute/messages.ts';
-import { HostSums } from './host-sums.ts';
+import { HostReducer } from './host-reducer.ts';
 import { loopback } from './loopback.ts';
 import { runTraining } from './run.ts';
 import { plain } from './testing/small-programs.ts';
@@ -39,7 +39,7 @@ describe('Weights', () => {
   it('lie on the engine as their variables are stored, slots and sums alike, and are logical in a state', async () => {
     const engine = await openEngine('wasm');
     const shape = [1, 2, 1, 3]; // height, width, in, out
-    const variable: Variable = { index: 0, name: 'w', value: 0, shape, layer: 1, kind: 'trained', contribution: 1 };
+    const variable: Variable = { index: 0, name: 'w', value: 0, shape, layer: 1, kind: 'trained', localGradient: 1 };
     const state = {
       step: 0,
       tensors: [
@@ -88,7 +88,7 @@ describe('Weights on an engine that tells late of an update that was not finite'
     const training = await build();
     const exchange = loopback(training.buckets);
     let submitted = 0;
-    const poisoned: Exchange = {
+    const poisoned: AllReduce = {
       ...exchange,
       submit: (bucket) => {
         exchange.submit(bucket);
@@ -99,7 +99,7 @@ describe('Weights on an engine that tells late of an update that was not finite'
     const posted: FromCompute[] = [];
     const running = runTraining({
       training,
-      sums: new HostSums(training.request.engine, poisoned),
+      sums: new HostReducer(training.request.engine, poisoned),
       state: training.initial,
       rank: 0,
       worldSize: 1,

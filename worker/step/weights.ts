@@ -99,10 +99,10 @@ export class Weights {
     this.assign(variable, sum, 1 / this.#worldSize, step, first);
   }
 
-  /** Takes in this rank's own contribution, where no other rank has one. Throws {@link NonFiniteError}. */
-  apply(variable: number, contribution: Handle, step: number, pass: Pass = 'update'): void {
-    if (this.#variables[variable]?.kind === 'trained') this.update(variable, contribution, step, 0, pass);
-    else this.assign(variable, contribution, 1, step);
+  /** Takes in this rank's own local gradient, where no other rank has one. Throws {@link NonFiniteError}. */
+  apply(variable: number, localGradient: Handle, step: number, pass: Pass = 'update'): void {
+    if (this.#variables[variable]?.kind === 'trained') this.update(variable, localGradient, step, 0, pass);
+    else this.assign(variable, localGradient, 1, step);
   }
 
   /** `value` × `factor` becomes the variable's, from its element `first` on. Throws {@link NonFiniteError}. */

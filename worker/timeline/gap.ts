@@ -1,5 +1,5 @@
 import { type Cause, expectedCauses } from '../communication/schedule/causes.ts';
-import { exchangeSeconds } from '../communication/schedule/cost.ts';
+import { allReduceSeconds } from '../communication/schedule/cost.ts';
 import { planRoutes } from '../communication/schedule/routes.ts';
 import type { RecordedStep, Timeline } from './recorded-step.ts';
 import { betweenSeconds, layersOf, planOf, recordedSeconds, secondsIn } from './replay.ts';
@@ -7,11 +7,11 @@ import { betweenSeconds, layersOf, planOf, recordedSeconds, secondsIn } from './
 /**
  * Why a step took longer than the shortest possible one. Besides the causes that a prediction has, these are:
  * - `copies`: the compute thread copied or sent gradients
- * - `latePeer`: another rank was late
+ * - `straggler`: another rank was late
  * - `slowLink`: the link was slower than at the start
  * - `held`: something else held this rank up, such as other programs
  */
-export type MeasuredCause = Cause | 'copies' | 'latePeer' | 'slowLink' | 'held';
+export type MeasuredCause = Cause | 'copies' | 'straggler' | 'slowLink' | 'held';
 
 export interface Gap {
   seconds: number;
@@ -27,10 +27,10 @@ export function gapOf(timeline: Timeline, step: RecordedStep): Gap {
   const seconds = recordedSeconds(step);
   // Sending wakes other ranks, which may take this rank's core. So copying and sending count with their best time, and
   // the rest counts as `held`.
-  const handOver = timeline.layers.map((_, at) =>
-    Math.min(...[step, ...timeline.steps].map((one) => secondsIn(one, at + 1, ['handOver']))),
+  const markReady = timeline.layers.map((_, at) =>
+    Math.min(...[step, ...timeline.steps].map((one) => secondsIn(one, at + 1, ['markReady']))),
   );
-  const asMeasured = expectedCauses(layersOf(timeline, step, handOver), plan, constants, between);
+  const asMeasured = expectedCauses(layersOf(timeline, step, markReady), plan, constants, between);
   const withoutCopies = expectedCauses(layersOf(timeline, step, []), plan, constants, between);
   const { shortestSeconds } = withoutCopies;
   const copies = asMeasured.shortestSeconds - shortestSeconds;
@@ -43,23 +43,23 @@ export function gapOf(timeline: Timeline, step: RecordedStep): Gap {
       Object.entries(expected).map(([cause, cost]) => [cause, cost * part]),
     ) as typeof expected;
     const held = seconds - shortestSeconds - total(Object.values(causes));
-    return { seconds, shortestSeconds, causes: { ...causes, latePeer: 0, slowLink: 0, held } };
+    return { seconds, shortestSeconds, causes: { ...causes, straggler: 0, slowLink: 0, held } };
   }
   const unexpected = seconds - predicted;
   const routes = planRoutes(plan, 1);
   const waits = step.buckets.map(({ waitedMs, latest, busyMs }, id) => {
     const { collective, elements } = plan.buckets[id]!;
-    const formula = exchangeSeconds(collective, 4 * elements, plan, constants);
+    const formula = allReduceSeconds(collective, 4 * elements, plan, constants);
     // A small bucket takes hardly any time on the link. So whoever waits for one waits for a rank.
     if (routes[id]?.by === 'computeThread') return { late: Math.max(0, waitedMs / 1000 - formula), slow: 0 };
     const late = Math.min(waitedMs / 1000, Math.max(0, (latest?.waitedMs ?? 0) / 1000 - formula));
     const slow = Math.min(waitedMs / 1000 - late, Math.max(0, busyMs / 1000 - late - formula));
     return { late, slow };
   });
-  const latePeer = Math.min(unexpected, total(waits.map(({ late }) => late)));
-  const slowLink = Math.min(unexpected - latePeer, total(waits.map(({ slow }) => slow)));
-  const held = unexpected - latePeer - slowLink;
-  return { seconds, shortestSeconds, causes: { ...expected, latePeer, slowLink, held } };
+  const straggler = Math.min(unexpected, total(waits.map(({ late }) => late)));
+  const slowLink = Math.min(unexpected - straggler, total(waits.map(({ slow }) => slow)));
+  const held = unexpected - straggler - slowLink;
+  return { seconds, shortestSeconds, causes: { ...expected, straggler, slowLink, held } };
 }
 
 function total(values: readonly number[]): number {

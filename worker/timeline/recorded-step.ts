@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { collectives, type ExchangePlan, type LinkConstants } from '../communication/types.ts';
+import { type AllReducePlan, collectives, type LinkConstants } from '../communication/types.ts';
 
 /** Milliseconds since the recorded backward pass began. */
 const ms = z.number();
@@ -8,7 +8,7 @@ const ms = z.number();
  * What a rank's compute thread does: passes of layers, updates by sums, handing gradients over, waiting for a sum, and
  * everything between two steps.
  */
-const activity = z.enum(['forward', 'backward', 'update', 'handOver', 'wait', 'between']);
+const activity = z.enum(['forward', 'backward', 'update', 'markReady', 'wait', 'between']);
 export type Activity = z.output<typeof activity>;
 
 const stretch = z.object({
@@ -20,7 +20,7 @@ const stretch = z.object({
 });
 export type Stretch = z.output<typeof stretch>;
 
-const exchangedBucket = z.object({
+const reducedBucket = z.object({
   /** When the last of its gradients was ready. */
   readyMs: ms,
   startMs: ms,
@@ -33,7 +33,7 @@ const exchangedBucket = z.object({
   /** The rank for which this one waited longest during the exchange. */
   latest: z.object({ rank: z.int().min(0), waitedMs: z.number() }).optional(),
 });
-export type ExchangedBucket = z.output<typeof exchangedBucket>;
+export type ReducedBucket = z.output<typeof reducedBucket>;
 
 /** One step of a rank: its backward pass, and the next forward pass, which needs the sums of its gradients. */
 export const recordedStep = z.object({
@@ -41,7 +41,7 @@ export const recordedStep = z.object({
   step: z.int().min(1),
   stretches: z.array(stretch),
   /** In the order of the plan's buckets. */
-  buckets: z.array(exchangedBucket),
+  buckets: z.array(reducedBucket),
 });
 export type RecordedStep = z.output<typeof recordedStep>;
 
@@ -50,7 +50,7 @@ export const timeline = z.object({
   rank: z.int().min(0),
   worldSize: z.int().min(2),
   ranksPerHost: z.int().min(1),
-  order: z.enum(['Priority', 'Fifo']) satisfies z.ZodType<ExchangePlan['order']>,
+  order: z.enum(['Priority', 'FIFO']) satisfies z.ZodType<AllReducePlan['order']>,
   chunkBytes: z.number(),
   /** As measured at the start. */
   constants: z.object({

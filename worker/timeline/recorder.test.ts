@@ -64,9 +64,9 @@ describe('recorded steps', () => {
       stretches.map(({ does, layer, endMs, startMs }) => [does, layer, endMs - startMs]),
       [
         ['backward', 2, 1],
-        ['handOver', 2, 1],
+        ['markReady', 2, 1],
         ['backward', 1, 1],
-        ['handOver', 1, 1],
+        ['markReady', 1, 1],
         ['between', 0, 1],
         ['wait', 1, 1],
         ['update', 1, 1],

@@ -1,7 +1,7 @@
 import type { Transfer } from '../communication/transfer-times.ts';
 import type { Graph } from '../graph/graph.ts';
 import type { Event } from '../memory/event.ts';
-import type { Activity, ExchangedBucket, RecordedStep } from './recorded-step.ts';
+import type { Activity, RecordedStep, ReducedBucket } from './recorded-step.ts';
 
 /** The training that is recorded. */
 export interface RecordedTraining {
@@ -91,7 +91,7 @@ export class StepRecorder {
       stretches: this.#begun.slice(first, next).map(({ does, layer }, at) => {
         return { does, layer, startMs: times[at]!, endMs: times[at + 1]! };
       }),
-      buckets: awaited.map(({ ready, needed, over, transfer }): ExchangedBucket => {
+      buckets: awaited.map(({ ready, needed, over, transfer }): ReducedBucket => {
         const [startMs, endMs, neededMs] = [transfer.started, transfer.ended, needed].map(msOf) as [
           number,
           number,
@@ -130,10 +130,10 @@ export class StepRecorder {
       case 'average':
       case 'constrain':
         return { does: 'update', layer: this.#options.graph.variables[event.variable]!.layer };
-      case 'handOver':
+      case 'markReady':
       case 'pack':
       case 'submit':
-        return { does: 'handOver', layer: this.#options.bucketLayers[event.bucket]! };
+        return { does: 'markReady', layer: this.#options.bucketLayers[event.bucket]! };
       case 'feed':
       case 'draw':
       case 'accumulate':

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { exchangeSeconds } from '../communication/schedule/cost.ts';
-import { planExchange } from '../communication/schedule/plan.ts';
+import { allReduceSeconds } from '../communication/schedule/cost.ts';
+import { planAllReduce } from '../communication/schedule/plan.ts';
 import { type Layer, predictStep } from '../communication/schedule/predict-step.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { gapOf } from './gap.ts';
@@ -26,7 +26,7 @@ const layer = fc.record({
 /** What a rank would record if its steps went exactly as predicted; each layer has a bucket. */
 function recordingOf(layers: readonly (Layer & { elements: number })[], betweenSeconds: number) {
   const buckets = layers.map(({ elements }, at) => {
-    return { layer: at + 1, elements, collective: 'split-sum' as const, reason: '' };
+    return { layer: at + 1, elements, collective: 'two-shot' as const, reason: '' };
   });
   const named = layers.map(({ elements }, at) => ({ name: `dense${at + 1}`, gradientBytes: 4 * elements }));
   const timeline: Timeline = {
@@ -41,12 +41,12 @@ function recordingOf(layers: readonly (Layer & { elements: number })[], betweenS
     steps: [],
   };
   const bucketsOfPlan = buckets.map((bucket, id) => ({ ...bucket, id, parts: [] }));
-  const plan = planExchange({
+  const plan = planAllReduce({
     buckets: bucketsOfPlan,
     worldSize: 4,
     constants,
     order: 'Priority',
-    algorithm: 'SplitSum',
+    algorithm: 'TwoShot',
   });
   const predicted = predictStep(layers, plan, constants, 'scheduled', { betweenSeconds });
   const stretches: Stretch[] = [];
@@ -66,7 +66,7 @@ function recordingOf(layers: readonly (Layer & { elements: number })[], betweenS
       readyMs: 1000 * sent.readySeconds,
       startMs: 1000 * sent.startSeconds,
       endMs: 1000 * sent.endSeconds,
-      busyMs: 1000 * exchangeSeconds('split-sum', 4 * buckets[at]!.elements, plan, constants),
+      busyMs: 1000 * allReduceSeconds('two-shot', 4 * buckets[at]!.elements, plan, constants),
       neededMs,
       waitedMs: 1000 * sent.waitedSeconds,
     };
@@ -136,7 +136,7 @@ describe('a recorded step', () => {
     bucket.endMs += lateMs;
     bucket.latest = { rank: 3, waitedMs: bucket.busyMs };
     const { causes } = gapOf(timeline, step);
-    assert.ok(Math.abs(causes.latePeer - lateMs / 1000) < 0.002, `${causes.latePeer}`);
+    assert.ok(Math.abs(causes.straggler - lateMs / 1000) < 0.002, `${causes.straggler}`);
     isNear(causes.held, 0);
   });
 
@@ -148,7 +148,7 @@ describe('a recorded step', () => {
     const sentIn = (ms: number): RecordedStep => {
       const [backward, ...next] = step.stretches as [Stretch, ...Stretch[]];
       const later = next.map((one) => ({ ...one, startMs: one.startMs + ms, endMs: one.endMs + ms }));
-      const sending: Stretch = { does: 'handOver', layer: 1, startMs: backward.endMs, endMs: backward.endMs + ms };
+      const sending: Stretch = { does: 'markReady', layer: 1, startMs: backward.endMs, endMs: backward.endMs + ms };
       return { ...step, stretches: [backward, sending, ...later] };
     };
     const { causes } = gapOf({ ...timeline, steps: [sentIn(1)] }, sentIn(6));
@@ -159,14 +159,14 @@ describe('a recorded step', () => {
   it('blames nothing but late ranks for small buckets, which the link carries in no time', () => {
     const layer = { forwardSeconds: 0.01, backwardSeconds: 0.02, gradientBytes: 4000, elements: 1000 };
     const { timeline, step } = recordingOf([layer], 0);
-    timeline.buckets[0]!.collective = 'gather-sum';
+    timeline.buckets[0]!.collective = 'one-shot';
     const [wait, forward] = step.stretches.slice(-2) as [Stretch, Stretch];
     wait.endMs += 5;
     forward.startMs += 5;
     forward.endMs += 5;
     Object.assign(step.buckets[0]!, { waitedMs: step.buckets[0]!.waitedMs + 5, busyMs: 30 });
     const { causes } = gapOf(timeline, step);
-    assert.ok(Math.abs(causes.latePeer - 0.005) < 0.001, `${causes.latePeer}`);
+    assert.ok(Math.abs(causes.straggler - 0.005) < 0.001, `${causes.straggler}`);
     assert.equal(causes.slowLink, 0);
   });
 });

@@ -1,5 +1,5 @@
 import { policyOf } from '../communication/schedule/causes.ts';
-import { exchangeSeconds } from '../communication/schedule/cost.ts';
+import { allReduceSeconds } from '../communication/schedule/cost.ts';
 import {
   type Layer,
   type Policy,
@@ -8,7 +8,7 @@ import {
   type StepOptions,
 } from '../communication/schedule/predict-step.ts';
 import { planRoutes, unitBytesOver } from '../communication/schedule/routes.ts';
-import type { ExchangePlan, LinkConstants, ScheduledBucket } from '../communication/types.ts';
+import type { AllReducePlan, LinkConstants, ScheduledBucket } from '../communication/types.ts';
 import type { Activity, RecordedStep, Timeline } from './recorded-step.ts';
 
 /** Changes to a recorded step. */
@@ -19,17 +19,17 @@ export interface Changes {
 
 /**
  * Time that the rank has computed in each layer, with copying its gradients and taking in its sums.
- * @param handOverSeconds time of copying and sending gradients, from layer 1 on; layers that are left out take none
+ * @param markReadySeconds time of copying and sending gradients, from layer 1 on; layers that are left out take none
  */
 export function layersOf(
   { layers }: Pick<Timeline, 'layers'>,
   step: RecordedStep,
-  handOverSeconds: readonly number[] = layers.map((_, at) => secondsIn(step, at + 1, ['handOver'])),
+  markReadySeconds: readonly number[] = layers.map((_, at) => secondsIn(step, at + 1, ['markReady'])),
 ): Layer[] {
   return layers.map(({ gradientBytes }, at) => ({
     gradientBytes,
     forwardSeconds: secondsIn(step, at + 1, ['forward', 'update']),
-    backwardSeconds: secondsIn(step, at + 1, ['backward']) + (handOverSeconds[at] ?? 0),
+    backwardSeconds: secondsIn(step, at + 1, ['backward']) + (markReadySeconds[at] ?? 0),
   }));
 }
 
@@ -55,7 +55,7 @@ export function recordedSeconds({ stretches }: RecordedStep): number {
 export function planOf(
   { worldSize, ranksPerHost, order, chunkBytes, buckets, constants }: Timeline,
   link = constants,
-): ExchangePlan {
+): AllReducePlan {
   const numbered = buckets.map((bucket, id) => ({ ...bucket, id, parts: [] }));
   return { worldSize, ranksPerHost, order, chunkBytes, unitBytes: unitBytesOver(link), buckets: numbered };
 }
@@ -74,13 +74,13 @@ export function replay(timeline: Timeline, step: RecordedStep, changes: Changes 
 }
 
 /** How long the link was busy with each bucket. */
-function measuredSeconds({ constants }: Timeline, plan: ExchangePlan, { buckets }: RecordedStep) {
+function measuredSeconds({ constants }: Timeline, plan: AllReducePlan, { buckets }: RecordedStep) {
   const routes = planRoutes(plan, 1);
   return ({ id, collective, elements }: ScheduledBucket): number => {
     const { readyMs, endMs, busyMs, neededMs, waitedMs } = buckets[id]!;
-    if (routes[id]?.by === 'lanes') return busyMs / 1000;
+    if (routes[id]?.by === 'channels') return busyMs / 1000;
     // The compute thread looks for small buckets only when it needs them. If it had to wait, others had sent theirs late.
-    const formula = exchangeSeconds(collective, 4 * elements, plan, constants);
+    const formula = allReduceSeconds(collective, 4 * elements, plan, constants);
     if (waitedMs / 1000 <= formula) return formula;
     const sentMs = Math.max(readyMs, ...buckets.map((other) => (other.endMs <= neededMs ? other.endMs : 0)));
     return (endMs - sentMs) / 1000;

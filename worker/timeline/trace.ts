@@ -6,7 +6,7 @@ export const activities: Readonly<Record<Activity, string>> = {
   forward: 'forward',
   backward: 'backward',
   update: 'update',
-  handOver: 'hand over gradients',
+  markReady: 'hand over gradients',
   wait: 'wait for the sum',
   between: 'between two steps',
 };

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
-import { checkEpochs, measuredAfter } from './due.ts';
+import { checkEpochs, validationSchedule } from './due.ts';
 
 const schedule = { steps: 20, globalBatchSize: 8, samples: undefined, gradientAccumulationSteps: 1 };
-const stepsOf = (...asked: Parameters<typeof measuredAfter>) =>
-  Array.from({ length: 20 }, (_, at) => at + 1).filter(measuredAfter(...asked));
+const stepsOf = (...asked: Parameters<typeof validationSchedule>) =>
+  Array.from({ length: 20 }, (_, at) => at + 1).filter(validationSchedule(...asked));
 
-describe('measuredAfter', () => {
+describe('validationSchedule', () => {
   it('is the last step, and every so many', () => {
     assert.deepEqual(stepsOf({}, schedule), [20]);
     assert.deepEqual(stepsOf({ everySteps: 7 }, schedule), [7, 14, 20]);
@@ -18,7 +18,7 @@ describe('measuredAfter', () => {
   });
 
   it('waits for the update where gradients of several steps are added up', () => {
-    const isDue = measuredAfter({ everySteps: 5 }, { ...schedule, gradientAccumulationSteps: 4 });
+    const isDue = validationSchedule({ everySteps: 5 }, { ...schedule, gradientAccumulationSteps: 4 });
     assert.deepEqual([4, 8, 12, 16, 20].filter(isDue), [8, 12, 16, 20]);
   });
 

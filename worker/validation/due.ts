@@ -22,8 +22,8 @@ export function checkEpochs(
   throw new ProgramError('notAProgram', `${why}; return { numSamples, x, y } from data, or give everySteps instead`);
 }
 
-/** Returns whether held-out samples are measured after a step: after the last one, and as `everySteps` or `everyEpochs` says. */
-export function measuredAfter(
+/** Returns whether validation samples are measured after a step: after the last one, and as `everySteps` or `everyEpochs` says. */
+export function validationSchedule(
   { everySteps, everyEpochs }: Pick<ValidationOptions, 'everySteps' | 'everyEpochs'>,
   { steps, globalBatchSize, samples, gradientAccumulationSteps }: Schedule,
 ): (step: number) => boolean {

@@ -1,4 +1,4 @@
-import type { Judged } from '../membership/generated/control.ts';
+import type { ValidationDecision } from '../membership/generated/control.ts';
 
 /** What all ranks do after a measurement. */
-export type Verdict = Pick<Judged, 'isBest' | 'ending'>;
+export type Verdict = Pick<ValidationDecision, 'isBest' | 'stopReason'>;

@@ -2,7 +2,7 @@
 #
 # A pod asks for as many GPUs as it has processes, so each pod gets a whole machine. To try the manifest on one machine with
 # 2 GPUs, set replicas to 1 and processesPerWorker to 2. To try it without a GPU, also set resourceName to '' and precision
-# to Float32, and use smaller pictures:
+# to Float32, and use smaller images:
 #   parameters: { imageSize: 32, classes: 10 }
 apiVersion: hayate.dev/v1alpha1
 kind: TrainingJob

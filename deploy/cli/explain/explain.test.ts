@@ -22,8 +22,8 @@ const timeline: Timeline = {
     { name: 'dense1', gradientBytes: 4e6 },
   ],
   buckets: [
-    { layer: 1, elements: 1e6, collective: 'split-sum', reason: 'it is large' },
-    { layer: 2, elements: 1e6, collective: 'split-sum', reason: 'it is large' },
+    { layer: 1, elements: 1e6, collective: 'two-shot', reason: 'it is large' },
+    { layer: 2, elements: 1e6, collective: 'two-shot', reason: 'it is large' },
   ],
   steps: [
     {
@@ -97,7 +97,7 @@ describe('hayate explain and replay', () => {
     const text = written.join('');
     assert.match(text, /gradients of conv2d1, 3\.81 MiB/);
     assert.match(text, /sent +4\.00 ms later, behind bucket 1\n/);
-    assert.match(text, /split-sum: it is large/);
+    assert.match(text, /two-shot: it is large/);
     assert.match(text, /rank 3, for whose part this rank waited 22\.0 ms/);
     assert.match(text, /the forward pass waited for 30\.0 ms/);
   });

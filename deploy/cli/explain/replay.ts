@@ -21,7 +21,7 @@ export async function replayStep(options: CommandOf<'replay'>, terminal: Termina
 
 const orders: readonly (readonly [keyof StepReplay['changed'], string])[] = [
   ['scheduled', 'what the next forward pass needs first (Priority)'],
-  ['fifo', 'what is ready first (Fifo)'],
+  ['fifo', 'what is ready first (FIFO)'],
   ['serial', 'everything between the backward and the next forward pass'],
 ];
 

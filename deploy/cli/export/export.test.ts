@@ -63,8 +63,8 @@ describe('checkpoints that are exported', () => {
     const state = { step: 7, tensors: [{ name: 'dense1/bias', shape: [2], data }] };
     const weights = [{ name: 'dense1/bias', layersName: 'dense_Dense1/bias' }];
     const { tensors } = await digestState(state);
-    const pieces = encodeCheckpoint('uid-a', state, tensors, { model: { topology: {}, weights } });
-    writeFileSync(put('.hayate/volume/checkpoints/uid-a/1/step-7.safetensors'), Buffer.concat(pieces));
+    const chunks = encodeCheckpoint('uid-a', state, tensors, { model: { topology: {}, weights } });
+    writeFileSync(put('.hayate/volume/checkpoints/uid-a/1/step-7.safetensors'), Buffer.concat(chunks));
     mkdirSync(join(root, '.hayate/work/default'), { recursive: true });
     symlinkSync('../.uid/uid-a', join(root, '.hayate/work/default/vgg'));
     const written: string[] = [];

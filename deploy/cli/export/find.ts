@@ -5,7 +5,7 @@ import { stepOf } from '@hayate/worker/inspect/model.ts';
 
 import { CommandProblem } from '../problem.ts';
 
-/** Of a step, the one that did best on held-out samples, or the newest. */
+/** Of a step, the one that did best on validation samples, or the newest. */
 export type WantedCheckpoint = number | 'best' | undefined;
 
 /** A checkpoint, and the job's name for people. */

@@ -53,8 +53,8 @@ describe('predictionLines', () => {
     const given = text({ ...onGpu, workspaceBytes: 256 * mib });
     assert.match(given, /356 MiB predicted at the peak of a worker, 256 MiB of it the largest workspace/);
     assert.doesNotMatch(given, /layout of convolutions/);
-    const chosen = text({ ...onGpu, choices: ['pictures lie in NHWC'] });
-    assert.match(chosen, /computes.*\n +· pictures lie in NHWC\n/);
+    const chosen = text({ ...onGpu, choices: ['images lie in NHWC'] });
+    assert.match(chosen, /computes.*\n +· images lie in NHWC\n/);
     assert.doesNotMatch(chosen, /layout of convolutions/);
     assert.match(text({ ...onGpu, engine: undefined }), /counted from shapes alone, without the engine/);
   });

@@ -25,7 +25,7 @@ function scaling(worlds: number[], more: Partial<Scaling> = {}): Scaling {
     buckets,
     constants,
     order: 'Priority',
-    algorithm: 'SplitSum',
+    algorithm: 'TwoShot',
     computeThreadBytes: 0,
   } as const;
   return {
@@ -53,7 +53,7 @@ describe('scalingLines', () => {
 
   it('say for one number of workers what is exchanged when, and why so', () => {
     const text = scalingLines(scaling([2]), 32, 'worker').join('\n');
-    assert.match(text, /layer 2 +8\.00 MiB +250 ms +250 ms to 1\.38 s +\d+ ms +split-sum: communication\.algorithm/);
+    assert.match(text, /layer 2 +8\.00 MiB +250 ms +250 ms to 1\.38 s +\d+ ms +two-shot: communication\.algorithm/);
     assert.match(text, /A step would take .* in which they are ready,\n.*exchanged between the backward/);
   });
 

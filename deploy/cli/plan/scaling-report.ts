@@ -38,7 +38,7 @@ export function scalingLines(scaling: Scaling, batchSize: number, one: 'worker' 
     ]),
     '',
     '  Over this link no step can be shorter than the shortest possible, whatever is exchanged first.',
-    ...(only === undefined || only.worldSize === 1 || others.length > 0 ? [] : ['', ...exchangeLines(scaling, only)]),
+    ...(only === undefined || only.worldSize === 1 || others.length > 0 ? [] : ['', ...allReduceLines(scaling, only)]),
   ];
 }
 
@@ -51,7 +51,7 @@ function samplesPerSecond(scaling: Scaling, { worldSize, seconds }: PredictedWor
 }
 
 /** When each bucket is exchanged, and how. */
-function exchangeLines({ layerOf }: Scaling, world: PredictedWorld): string[] {
+function allReduceLines({ layerOf }: Scaling, world: PredictedWorld): string[] {
   const { buckets, fifoSeconds, serialSeconds } = world;
   return [
     '  What is exchanged in a step, in this order; times count from the beginning of the backward pass:',

@@ -64,7 +64,7 @@ function accuracyOf({ validation }: FinalReport): number | undefined {
 
 function headline({ state, seconds }: JobResult, first: FinalReport): string {
   const accuracy = accuracyOf(first);
-  const right = accuracy === undefined ? '' : `: ${formatPercent(accuracy)} accuracy on held-out data`;
+  const right = accuracy === undefined ? '' : `: ${formatPercent(accuracy)} accuracy on validation data`;
   return `${state.name} finished in ${formatSeconds(seconds)}${right}`;
 }
 
@@ -76,12 +76,12 @@ function trainingText(state: JobState, first: FinalReport): string {
 }
 
 /** Below this share of the time nobody needs to know. */
-const leastDataShare = 0.1;
+const minDataShare = 0.1;
 
 /** Of the rank that waits longest for the program's data: the others then wait for its gradients. */
 function dataRows(ranks: readonly FinalReport[]): string[] {
   const waits = ranks.flatMap(({ rank, trained: { steps, seconds, dataSeconds } }) =>
-    dataSeconds > leastDataShare * seconds ? [{ rank, mean: dataSeconds / steps, share: dataSeconds / seconds }] : [],
+    dataSeconds > minDataShare * seconds ? [{ rank, mean: dataSeconds / steps, share: dataSeconds / seconds }] : [],
   );
   const [most] = waits.toSorted((a, b) => b.mean - a.mean);
   if (most === undefined) return [];

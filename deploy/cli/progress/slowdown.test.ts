@@ -19,7 +19,7 @@ describe('slowdownOf', () => {
   });
 
   it('names the largest cause where steps were recorded', () => {
-    const recorded = slowdownOf(ranksOf({ copies: 0.001, latePeer: 0.018, adding: 0.001 }, 0.1));
+    const recorded = slowdownOf(ranksOf({ copies: 0.001, straggler: 0.018, adding: 0.001 }, 0.1));
     const others = slowdownOf(ranksOf(undefined, 0.1));
     assert.ok(recorded && others);
     assert.equal(

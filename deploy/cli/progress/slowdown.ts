@@ -8,12 +8,12 @@ export interface Slowdown {
 }
 
 /** The first steps take longer; of fewer than these a mean says nothing. */
-const fewestSteps = 20;
+const minSteps = 20;
 
 /** For the rank that computes longest, since no step can be shorter. Undefined if that is not known, or after a few steps. */
 export function slowdownOf(ranks: readonly Pick<FinalReport, 'trained' | 'communication'>[]): Slowdown | undefined {
   const known = ranks.flatMap(({ trained, communication: { limits } }) =>
-    trained.steps < fewestSteps || limits === undefined ? [] : { ...limits, seconds: trained.seconds / trained.steps },
+    trained.steps < minSteps || limits === undefined ? [] : { ...limits, seconds: trained.seconds / trained.steps },
   );
   const [slowest] = known.toSorted((a, b) => b.shortestStepSeconds - a.shortestStepSeconds);
   if (slowest === undefined || known.length < ranks.length) return undefined;

@@ -208,10 +208,10 @@ const rank = (number: number, more: Partial<FinalReport> = {}): FinalReport => (
   seconds: 40,
   trained: { steps: 400, seconds: 40, dataSeconds: 0 },
   communication: {
-    bytesByCollective: { 'gather-sum': 37_958_451, 'split-sum': 0 },
-    bucketsByCollective: { 'gather-sum': 2, 'split-sum': 0 },
+    bytesByCollective: { 'one-shot': 37_958_451, 'two-shot': 0 },
+    bucketsByCollective: { 'one-shot': 2, 'two-shot': 0 },
     exposedSeconds: 4 + number,
-    reasons: ['bucket 0: gather-sum, since it is small'],
+    reasons: ['bucket 0: one-shot, since it is small'],
   },
   memory: { predictedPeakBytes: 6_962_544, measuredPeakBytes: 6_962_544, stockPeakBytes: 18_664_652 },
   ...more,
@@ -228,12 +228,12 @@ const result = (more: Partial<JobResult> = {}): JobResult => ({
 describe('reportLines', () => {
   it('tells accuracy, weights, what was sent how, waiting, memory and restarts', () => {
     assert.deepEqual(reportLines(result()), [
-      'mnist finished in 44.3 s: 97.9 % accuracy on held-out data',
+      'mnist finished in 44.3 s: 97.9 % accuracy on validation data',
       '',
       '  training    400 steps of 256 samples, 100 ms a step, last loss 0.0719 (engine wasm)',
       '  validation  loss 0.0812, accuracy 97.9 %',
       '  weights     13703473a104a46f, identical on all 4 ranks',
-      '  sent        gather-sum 36.2 MiB in 2 buckets (rank 0)',
+      '  sent        one-shot 36.2 MiB in 2 buckets (rank 0)',
       '  waiting     17.5 ms a step for gradients of others (17.5 % of the time), slowest rank',
       '  memory      6.64 MiB at the peak, exactly as planned',
       '              stock TensorFlow.js would need 17.8 MiB: 62.7 % saved',
@@ -276,13 +276,13 @@ describe('reportLines', () => {
 
   it('says which step was the best, and why a training has stopped early', () => {
     const best = { step: 300, metrics: { loss: 0.0712, accuracy: 0.9791 } };
-    const stoppedEarly = 'no lower loss on held-out data since step 300';
+    const stoppedEarly = 'no lower loss on validation data since step 300';
     const state = { ...succeeded, totalSteps: 1000 };
     const told = reportLines(result({ state, ranks: [rank(0, { best, stoppedEarly })] }));
     assert.deepEqual(told.slice(3, 6), [
       '  validation  loss 0.0812, accuracy 97.9 %',
       '              best after step 300: loss 0.0712, accuracy 97.9 %',
-      '  stopped     early, after 400 of 1000 steps: no lower loss on held-out data since step 300',
+      '  stopped     early, after 400 of 1000 steps: no lower loss on validation data since step 300',
     ]);
   });
 
@@ -350,10 +350,10 @@ describe('finishedEvent', () => {
       ranks: [0, 1, 2, 3].map((r) => ({ rank: r, weightsDigest: '13703473a104a46fcdbfc0dc' })),
       communication: {
         slowdown: null,
-        bytesByCollective: { 'gather-sum': 37_958_451, 'split-sum': 0 },
-        bucketsByCollective: { 'gather-sum': 2, 'split-sum': 0 },
+        bytesByCollective: { 'one-shot': 37_958_451, 'two-shot': 0 },
+        bucketsByCollective: { 'one-shot': 2, 'two-shot': 0 },
         exposedSeconds: 7,
-        reasons: ['bucket 0: gather-sum, since it is small'],
+        reasons: ['bucket 0: one-shot, since it is small'],
       },
       memory: {
         predictedPeakBytes: 6_962_544,

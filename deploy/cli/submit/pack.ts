@@ -24,7 +24,7 @@ export type Packing =
   | { ok: false; problems: string[] };
 
 /** Largest total size of a ConfigMap's values, bytes. */
-const mostBytes = 2 ** 20;
+const maxBytes = 2 ** 20;
 
 /** Packs a program's files, the module first, into a ConfigMap's data; or returns every reason why that is impossible. */
 export function pack([entry, ...others]: readonly [OwnFile, ...OwnFile[]]): Packing {
@@ -36,7 +36,7 @@ export function pack([entry, ...others]: readonly [OwnFile, ...OwnFile[]]): Pack
   const packages = [...new Set(files.flatMap((file) => file.packages))].sort();
   if (packages.length > 0) return { ok: false, packages };
   const bytes = files.reduce((sum, { text }) => sum + text.length, 0);
-  if (bytes > mostBytes) return { ok: false, problems: [sizeProblem(files, bytes, shown)] };
+  if (bytes > maxBytes) return { ok: false, problems: [sizeProblem(files, bytes, shown)] };
   const keys = keysOf(files.map(({ file }) => shown(file)).sort());
   const texts = new Map(files.map(({ file, text }) => [shown(file), text.toString('utf8')]));
   const isFlat = [...keys].every(([name, key]) => name === key);

@@ -11,7 +11,7 @@ import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 
 /** The worker's container where the template names none. */
-const usualContainer = 'worker';
+const defaultContainer = 'worker';
 /** A worker logs its report last, but its libraries may still log a few lines after it. */
 const linesWithReport = 20;
 const maxConcurrentRequests = 16;
@@ -84,7 +84,7 @@ const podOf = ({ metadata, status }: TrainingJob, worker: number) =>
 
 /** The last lines of a worker's log; none if it cannot be read. */
 export async function endOfPodLog(client: LogReader, job: TrainingJob, pod: string, lines: number): Promise<string[]> {
-  const container = job.spec.workers.template?.spec?.containers?.[0]?.name ?? usualContainer;
+  const container = job.spec.workers.template?.spec?.containers?.[0]?.name ?? defaultContainer;
   const text = await client.podLog(job.metadata.namespace, pod, container, lines).catch(() => '');
   return text.split('\n').filter((line) => line !== '');
 }

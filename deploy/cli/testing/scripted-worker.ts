@@ -33,8 +33,8 @@ const timer = setInterval(() => {
     validation: { step, metrics: { loss: 0.3, accuracy: 0.98 } },
     weightsDigest: 'd1', engine: 'scripted', device: 'cpu', precision: 'float32', seconds: step * 0.02,
     trained: { steps: step, seconds: step * 0.02, dataSeconds: 0 },
-    communication: { bytesByCollective: { 'gather-sum': 2048 }, bucketsByCollective: { 'gather-sum': 2 },
-      exposedSeconds: 0.01, reasons: ['two small tensors: gather-sum'] },
+    communication: { bytesByCollective: { 'one-shot': 2048 }, bucketsByCollective: { 'one-shot': 2 },
+      exposedSeconds: 0.01, reasons: ['two small tensors: one-shot'] },
     memory: { predictedPeakBytes: 1024, measuredPeakBytes: 1024, stockPeakBytes: 4096 } }));
   process.exit(0);
 }, 20);

@@ -23,11 +23,11 @@ export interface LogOptions {
 
 /** Whoever runs the pods and keeps their logs. */
 export interface LogSource {
-  /** The log in pieces; the reader gets the message of an error. */
-  open(pod: { namespace: string; name: string; uid: string }, options: LogOptions): LogPieces | Promise<LogPieces>;
+  /** The log in chunks; the reader gets the message of an error. */
+  open(pod: { namespace: string; name: string; uid: string }, options: LogOptions): LogChunks | Promise<LogChunks>;
 }
 
-export type LogPieces = AsyncIterable<string | Uint8Array>;
+export type LogChunks = AsyncIterable<string | Uint8Array>;
 
 /** Options of a log request; the container is chosen, and refused with 400 if there is no log of it. */
 export function logOptions(pod: KubeObject, query: URLSearchParams, now: Date, signal: AbortSignal): LogOptions {
@@ -104,7 +104,7 @@ function statusOf(pod: KubeObject, container: string): JsonObject | undefined {
 }
 
 /** Opens the log. Throws 400 with the message of the source if that refuses, and 503 if no kubelet runs. */
-export async function openLog(source: LogSource | undefined, pod: KubeObject, options: LogOptions): Promise<LogPieces> {
+export async function openLog(source: LogSource | undefined, pod: KubeObject, options: LogOptions): Promise<LogChunks> {
   if (source === undefined) {
     throw new StatusError(503, 'ServiceUnavailable', 'no kubelet runs beside this API server, so there are no logs');
   }
@@ -118,10 +118,10 @@ export async function openLog(source: LogSource | undefined, pod: KubeObject, op
 }
 
 /** The log as bytes, at most `limitBytes` of it. */
-export async function* logBytes(log: LogPieces, { limitBytes = Infinity }: LogOptions): AsyncGenerator<Uint8Array> {
+export async function* logBytes(log: LogChunks, { limitBytes = Infinity }: LogOptions): AsyncGenerator<Uint8Array> {
   let left = limitBytes;
-  for await (const piece of log) {
-    const bytes = Buffer.from(piece);
+  for await (const chunk of log) {
+    const bytes = Buffer.from(chunk);
     yield bytes.subarray(0, left);
     left -= bytes.length;
     if (left <= 0) return;

@@ -91,7 +91,7 @@ function lives(pid: number): boolean {
   }
 }
 
-describe('startKubelet', () => {
+describe('startKubelet @integration', () => {
   let root: string;
   let api: MemoryPods;
   let host: PodHost;

@@ -51,7 +51,7 @@ interface PodRecord {
   dirty: boolean;
 }
 
-const longestTimerMs = 2 ** 31 - 1;
+const maxTimerMs = 2 ** 31 - 1;
 /** A refused or failed API call is tried again after this time. */
 const retryMs = 1000;
 
@@ -168,7 +168,7 @@ class PodRunner {
   }
 
   #wake(record: PodRecord, inMs: number): void {
-    record.timer = setTimeout(() => this.#poke(record), Math.min(inMs, longestTimerMs));
+    record.timer = setTimeout(() => this.#poke(record), Math.min(inMs, maxTimerMs));
   }
 
   async #execute(record: PodRecord, action: Action, gpus: readonly string[]): Promise<void> {

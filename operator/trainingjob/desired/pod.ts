@@ -14,7 +14,7 @@ import { withoutMount, withProgram } from './program-volume.ts';
 import { queueGroupOf } from './queue-group.ts';
 
 /** Name of the worker's container where the template gives none. */
-export const usualWorkerName = 'worker';
+export const defaultWorkerName = 'worker';
 
 /** Pod names carry the attempt, so that creating one twice is harmless and two attempts never share a name. */
 export function podName(job: Pick<Job, 'name'>, index: number, attempt: number): string {
@@ -78,7 +78,7 @@ function workerContainer(job: Job, config: string, workerImage: string, template
   const limits = { ...(resourceName === '' ? {} : gpus), ...template.resources?.limits };
   return {
     ...template,
-    name: template.name ?? usualWorkerName,
+    name: template.name ?? defaultWorkerName,
     image: template.image ?? workerImage,
     env: [...(template.env ?? []), { name: configVariable, value: config }],
     ports: [...kept, ...ports],

@@ -36,6 +36,6 @@ export function cleanUp(observed: Observed, job: Job): Plan {
 function isUnfinished(pod: Pod, nowMs: number): boolean {
   if (pod.status?.phase === 'Succeeded' || pod.status?.phase === 'Failed') return false;
   const state = workerState(pod, nowMs);
-  const hasExited = state.kind === 'succeeded' || (state.kind === 'failed' && state.ending.exitCode !== undefined);
+  const hasExited = state.kind === 'succeeded' || (state.kind === 'failed' && state.termination.exitCode !== undefined);
   return !hasExited || pod.spec.containers.length > 1;
 }

@@ -3,7 +3,7 @@ import { claimProblem } from '../desired/checkpoint-volume.ts';
 import type { Job } from '../desired/labels.ts';
 import { podName } from '../desired/pod.ts';
 import type { Observed } from '../observe.ts';
-import { type Ending, indexOf, type WorkerState, workerState } from '../restart.ts';
+import { indexOf, type Termination, type WorkerState, workerState } from '../restart.ts';
 import type { Member } from '../startup.ts';
 import { isMember } from '../status/status.ts';
 
@@ -15,7 +15,7 @@ export interface Group {
   /** All pods have existed at the same time, so that each one missing now is a worker lost. */
   wasComplete: boolean;
   /** Of the workers that failed or were lost, in no particular order. */
-  endings: readonly Ending[];
+  terminations: readonly Termination[];
 }
 
 export function groupOf(observed: Observed, job: Job): Group {
@@ -31,11 +31,11 @@ export function groupOf(observed: Observed, job: Job): Group {
   const mayHaveFinished = members.every(({ state }) => state.kind === 'succeeded');
   const lost = wasComplete
     ? missing.map((index) =>
-        endingOfLost(podName(job, index, attempt), index * processesPerWorker, mayHaveFinished, nowMs),
+        terminationOfLost(podName(job, index, attempt), index * processesPerWorker, mayHaveFinished, nowMs),
       )
     : [];
-  const failed = members.flatMap(({ state }) => (state.kind === 'failed' ? [state.ending] : []));
-  return { members, missing, wasComplete, endings: [...failed, ...lost] };
+  const failed = members.flatMap(({ state }) => (state.kind === 'failed' ? [state.termination] : []));
+  return { members, missing, wasComplete, terminations: [...failed, ...lost] };
 }
 
 function withClaimProblem(state: WorkerState, pod: Pod, { otherPods }: Observed): WorkerState {
@@ -47,11 +47,11 @@ function withClaimProblem(state: WorkerState, pod: Pod, { otherPods }: Observed)
  * How a worker ended whose pod is gone before the operator saw its exit code. `mayHaveFinished`: all other workers have
  * succeeded, and since workers finish together, this one probably did too.
  */
-function endingOfLost(pod: string, rank: number, mayHaveFinished: boolean, timeMs: number): Ending {
+function terminationOfLost(pod: string, rank: number, mayHaveFinished: boolean, timeMs: number): Termination {
   if (!mayHaveFinished) {
     return { class: 'podDeleted', rank, pod, reason: 'PodDeleted', message: 'the pod is gone', timeMs };
   }
   const message =
     'the pod was removed before its exit code was read; if the training had finished, the next attempt finds its result';
-  return { class: 'endUnseen', rank, pod, reason: 'EndUnseen', message, timeMs };
+  return { class: 'exitCodeUnknown', rank, pod, reason: 'ExitCodeUnknown', message, timeMs };
 }

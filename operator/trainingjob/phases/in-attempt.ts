@@ -23,13 +23,13 @@ export function attend(observed: Observed, job: Job, settings: PlanSettings): Pl
   const size = job.spec.workers.replicas;
   if (status.workers !== undefined && status.workers.desired !== size) return regroup(observed, job);
 
-  const { members, missing, wasComplete, endings } = groupOf(observed, job);
+  const { members, missing, wasComplete, terminations } = groupOf(observed, job);
   const delaysMs: number[] = [];
-  const [ending, ...more] = endings;
-  if (ending !== undefined) {
+  const [termination, ...more] = terminations;
+  if (termination !== undefined) {
     const others = members.filter(({ state: { kind } }) => kind === 'running' || kind === 'waiting').length;
-    const first = firstCause([ending, ...more], others, observed.timeLeft('first cause', causeGraceMs));
-    if (first.kind === 'known') return endAttempt(observed, job, first.ending);
+    const first = firstCause([termination, ...more], others, observed.timeLeft('first cause', causeGraceMs));
+    if (first.kind === 'known') return endAttempt(observed, job, first.termination);
     delaysMs.push(first.delayMs);
   } else if (members.length === size && members.every(({ state }) => state.kind === 'succeeded')) {
     return succeed(observed, job);
@@ -38,7 +38,7 @@ export function attend(observed: Observed, job: Job, settings: PlanSettings): Pl
   const allReady = members.length === size && members.every(({ state }) => isUp(state));
   const isRunning = isTrue(status, 'Running') || allReady;
   const startup = isRunning ? undefined : judgeStartup(observed, job, members);
-  if (startup?.kind === 'late') return endAttempt(observed, job, startup.ending);
+  if (startup?.kind === 'late') return endAttempt(observed, job, startup.termination);
   if (startup?.kind === 'giveBack') return giveBack(observed, job, startup.message);
   if (startup?.kind === 'starting') delaysMs.push(startup.leftMs);
 
@@ -46,7 +46,7 @@ export function attend(observed: Observed, job: Job, settings: PlanSettings): Pl
   const removal = removePods(observed, job, stale);
   if (removal.requeueAfterMs !== undefined) delaysMs.push(removal.requeueAfterMs);
   // A worker that does not belong to this attempt must have ended before another one is made.
-  const mayCreate = stale.length === 0 && !wasComplete && endings.length === 0;
+  const mayCreate = stale.length === 0 && !wasComplete && terminations.length === 0;
   const create = mayCreate ? missing.map((index) => createPod(job, index, attempt, settings)) : [];
 
   const conditions = startup === undefined ? runningConditions(attempt) : [accepted, removal.overdue ?? startup.why];

@@ -3,16 +3,16 @@ import { accepted, normal, warning } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import type { Observed } from '../observe.ts';
-import { type Ending, judge } from '../restart.ts';
+import { judge, type Termination } from '../restart.ts';
 import { nextTryMs } from '../startup.ts';
 import { completeStatus, countWorkers } from './status.ts';
 
 /** Ends an attempt in which a worker failed: the job fails, or the whole group restarts after a backoff. */
-export function endAttempt(observed: Observed, job: Job, ending: Ending): Plan {
+export function endAttempt(observed: Observed, job: Job, termination: Termination): Plan {
   const { status, nowMs } = observed;
   const attempt = status.attempt ?? 0;
   const { counted, uncounted = 0 } = { counted: 0, ...status.restarts };
-  const verdict = judge(ending, attempt, status.failures ?? [], counted, job.spec.failurePolicy);
+  const verdict = judge(termination, attempt, status.failures ?? [], counted, job.spec.failurePolicy);
   const { reason, failures } = verdict;
   const base = { ...status, failures, workers: countWorkers(observed, job) };
   const message = `attempt ${attempt}: ${verdict.message}`;

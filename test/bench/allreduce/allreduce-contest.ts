@@ -50,7 +50,7 @@ export async function contest(settings: Settings): Promise<void> {
   if (json) {
     const document: BenchDocument<Result> = {
       bench: 'allreduce-contest',
-      settings: { world, lanes: settings.lanes, rounds, loads },
+      settings: { world, channels: settings.channels, rounds, loads },
       machine,
       repeats,
       results,
@@ -67,8 +67,8 @@ export async function contest(settings: Settings): Promise<void> {
 }
 
 async function ours(settings: Settings, transport: Settings['transports'][number]): Promise<Contender> {
-  const { world, lanes, repeats } = settings;
-  const ranks = await startRanks({ world, lanes, transport });
+  const { world, channels, repeats } = settings;
+  const ranks = await startRanks({ world, channels, transport });
   const constants = await calibrate(ranks, 'cpu');
   await warmUp(ranks, settings, constants);
   const time = async (size: number) => {

@@ -1,14 +1,14 @@
 /** One rank of an exchange between GPUs in a process of its own. */
 import { createHash } from 'node:crypto';
-import { planDeviceExchange } from '../../../worker/communication/device/plan.ts';
-import type { ExchangePlan } from '../../../worker/communication/types.ts';
+import { planDeviceAllReduce } from '../../../worker/communication/device/plan.ts';
+import type { AllReducePlan } from '../../../worker/communication/types.ts';
 import { calibrateDevices } from '../../../worker/engine/calibrate-devices.ts';
-import type { DeviceExchange } from '../../../worker/engine/device-exchange.ts';
+import type { DeviceAllReduce } from '../../../worker/engine/device-all-reduce.ts';
 import type { Engine } from '../../../worker/engine/engine.ts';
 import { openNativeEngine } from '../../../worker/engine/native/open.ts';
 import { runRank } from '../rank-main.ts';
 import type { FromRank } from '../rank-messages.ts';
-import { contribute } from './contribution.ts';
+import { contribute } from './local-gradient.ts';
 
 let engine: Engine | undefined;
 
@@ -18,10 +18,10 @@ await runRank(async (order, _, { rank, worldSize }) => {
   if (exchange === undefined) throw new Error('this GPU exchanges nothing by itself');
   switch (order.kind) {
     case 'invite':
-      return { kind: 'invited', invitation: exchange.invite() };
+      return { kind: 'invited', uniqueId: exchange.invite() };
     case 'connect-gpus': {
       const watch = { cancelled: new Int32Array(new SharedArrayBuffer(4)), timeoutMs: order.timeoutMs };
-      exchange.connect(order.invitation, { rank, worldSize }, watch);
+      exchange.connect(order.uniqueId, { rank, worldSize }, watch);
       return { kind: 'constants', constants: calibrateDevices(engine, exchange, { rank, worldSize }) };
     }
     case 'time':
@@ -36,8 +36,8 @@ await runRank(async (order, _, { rank, worldSize }) => {
 });
 
 /** Bucket 0 is a barrier. The others take turns, and are timed by the GPU's clock. */
-function time(engine: Engine, exchange: DeviceExchange, plan: ExchangePlan, repeats: number, rank: number): FromRank {
-  exchange.prepare(planDeviceExchange(plan, rank));
+function time(engine: Engine, exchange: DeviceAllReduce, plan: AllReducePlan, repeats: number, rank: number): FromRank {
+  exchange.prepare(planDeviceAllReduce(plan, rank));
   const tensors = plan.buckets.map(({ elements }) => {
     const numbers = new Float32Array(elements);
     contribute(numbers, rank, 0, 1);

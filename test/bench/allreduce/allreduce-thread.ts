@@ -1,20 +1,20 @@
 /** A compute thread that exchanges gradients and computes none. */
 import { createHash } from 'node:crypto';
 import { parentPort } from 'node:worker_threads';
-import type { Exchange, SharedExchange } from '../../../worker/communication/exchange.ts';
-import { openExchange } from '../../../worker/communication/open.ts';
-import type { ExchangePlan } from '../../../worker/communication/types.ts';
+import type { AllReduce, SharedAllReduce } from '../../../worker/communication/all-reduce.ts';
+import { openAllReduce } from '../../../worker/communication/open.ts';
+import type { AllReducePlan } from '../../../worker/communication/types.ts';
 import type { FromRank, RankOrder } from '../rank-messages.ts';
-import { contribute } from './contribution.ts';
+import { contribute } from './local-gradient.ts';
 
 export interface ToThread {
   order: Extract<RankOrder, { kind: 'steps' | 'time' }>;
-  shared: SharedExchange;
+  shared: SharedAllReduce;
 }
 
 parentPort!.on('message', ({ order, shared }: ToThread) => {
   try {
-    const exchange = openExchange(shared);
+    const exchange = openAllReduce(shared);
     const { rank, plan } = shared;
     parentPort!.postMessage(
       order.kind === 'steps' ? steps(exchange, plan, order.steps, rank) : time(exchange, plan, order.repeats, rank),
@@ -26,10 +26,10 @@ parentPort!.on('message', ({ order, shared }: ToThread) => {
 });
 
 /**
- * Exchanges as a training does: reads the sums from the lowest bucket on, then submits contributions from the highest
+ * Exchanges as a training does: reads the sums from the lowest bucket on, then submits local gradients from the highest
  * on, without a barrier between steps.
  */
-function steps(exchange: Exchange, plan: ExchangePlan, count: number, rank: number): FromRank {
+function steps(exchange: AllReduce, plan: AllReducePlan, count: number, rank: number): FromRank {
   const digest = createHash('sha256');
   for (let step = 0; step <= count; step++) {
     for (const { id } of plan.buckets) {
@@ -47,11 +47,11 @@ function steps(exchange: Exchange, plan: ExchangePlan, count: number, rank: numb
 }
 
 /** Exchanges that do not count, until V8 has compiled the code: many small ones, or a few large ones. */
-const mostWarmUps = 30;
+const maxWarmUps = 30;
 const warmUpBytes = 16 << 20;
 
 /** Bucket 0 is a barrier. The others take turns, so that other programs disturb all of them alike. */
-function time(exchange: Exchange, { buckets }: ExchangePlan, repeats: number, rank: number): FromRank {
+function time(exchange: AllReduce, { buckets }: AllReducePlan, repeats: number, rank: number): FromRank {
   const sum = (bucket: number) => {
     exchange.submit(bucket);
     exchange.await(bucket);
@@ -61,9 +61,9 @@ function time(exchange: Exchange, { buckets }: ExchangePlan, repeats: number, ra
     contribute(exchange.outgoing(id), rank, 0, 1);
     sum(id);
     const digest = createHash('sha256').update(exchange.sum(id)).digest('hex');
-    // From now on each sum is the next contribution. Zeros stay zeros.
+    // From now on each sum is the next local gradient. Zeros stay zeros.
     exchange.outgoing(id).fill(0);
-    const warmUps = Math.min(mostWarmUps, Math.ceil(warmUpBytes / (1 + 4 * elements)));
+    const warmUps = Math.min(maxWarmUps, Math.ceil(warmUpBytes / (1 + 4 * elements)));
     for (let i = 0; i < warmUps; i++) sum(id);
     return { id, digest, seconds: [] as number[], cpuSeconds: 0 };
   });

@@ -7,12 +7,12 @@ import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { transport } from '@hayate/crds/communication.ts';
 import { mergeConstants } from '../../../worker/communication/calibrate.ts';
-import { usualLanes } from '../../../worker/communication/lanes.ts';
+import { defaultChannels } from '../../../worker/communication/channels.ts';
 import { candidates } from '../../../worker/communication/schedule/choose.ts';
-import { exchangeSeconds } from '../../../worker/communication/schedule/cost.ts';
-import { planExchange, sizes } from '../../../worker/communication/schedule/plan.ts';
+import { allReduceSeconds } from '../../../worker/communication/schedule/cost.ts';
+import { planAllReduce, sizes } from '../../../worker/communication/schedule/plan.ts';
 import type { TransportSetting } from '../../../worker/communication/transport/choose.ts';
-import type { Collective, ExchangePlan, LinkConstants, ScheduledBucket } from '../../../worker/communication/types.ts';
+import type { AllReducePlan, Collective, LinkConstants, ScheduledBucket } from '../../../worker/communication/types.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import { type BenchDocument, median } from '../document.ts';
 import { deviceOption, engineOptions } from '../engine-options.ts';
@@ -31,7 +31,7 @@ export interface Settings {
   world: number;
   bytes: number[];
   repeats: number;
-  lanes: number;
+  channels: number;
   transports: readonly TransportSetting[];
   /** A Python with PyTorch. */
   gloo: string | undefined;
@@ -43,7 +43,7 @@ interface Result {
   world: number;
   bytes: number;
   transport: Lowercase<TransportSetting> | 'nccl';
-  lanes: number;
+  channels: number;
   collective: Collective;
   /** Whether this is what `communication.algorithm: Auto` takes. */
   isChosen: boolean;
@@ -66,13 +66,13 @@ export async function run(argv: string[]): Promise<void> {
 }
 
 async function measureAll(settings: Settings, env: NodeJS.ProcessEnv): Promise<void> {
-  const { device, world, lanes } = settings;
+  const { device, world, channels } = settings;
   const script =
     device === 'gpu'
       ? new URL('./allreduce-gpu-rank.ts', import.meta.url)
       : new URL('./allreduce-rank.ts', import.meta.url);
   const envOf = (rank: number) => rankEnvironment(settings, rank, env, availableParallelism());
-  const ranks = await startRanks({ world, lanes, script, envOf, transport: settings.transports[0] });
+  const ranks = await startRanks({ world, channels, script, envOf, transport: settings.transports[0] });
   try {
     const constants = await calibrate(ranks, device);
     await warmUp(ranks, settings, constants);
@@ -86,14 +86,14 @@ async function measureAll(settings: Settings, env: NodeJS.ProcessEnv): Promise<v
 }
 
 export async function calibrate(ranks: readonly RankProcess[], device: Settings['device']): Promise<LinkConstants> {
-  const order = device === 'gpu' ? await invitationOf(ranks[0]!) : ({ kind: 'calibrate' } as const);
+  const order = device === 'gpu' ? await uniqueIdOf(ranks[0]!) : ({ kind: 'calibrate' } as const);
   const measured = await Promise.all(ranks.map((rank) => rank.ask(order, 'constants')));
   return mergeConstants(measured.map((answer) => answer.constants));
 }
 
-async function invitationOf(rank0: RankProcess): Promise<ToRank> {
-  const { invitation } = await rank0.ask({ kind: 'invite' }, 'invited');
-  return { kind: 'connect-gpus', invitation, timeoutMs: 30_000 };
+async function uniqueIdOf(rank0: RankProcess): Promise<ToRank> {
+  const { uniqueId } = await rank0.ask({ kind: 'invite' }, 'invited');
+  return { kind: 'connect-gpus', uniqueId, timeoutMs: 30_000 };
 }
 
 function parse(argv: string[]): Settings {
@@ -105,7 +105,7 @@ function parse(argv: string[]): Settings {
       'world-size': { type: 'string', default: '4' },
       bytes: { type: 'string', default: '4096,65536,1048576,16777216' },
       repeats: { type: 'string', default: '10' },
-      lanes: { type: 'string', default: String(usualLanes(availableParallelism())) },
+      channels: { type: 'string', default: String(defaultChannels(availableParallelism())) },
       transport: { type: 'string', default: 'auto' },
       gloo: { type: 'string' },
       rounds: { type: 'string', default: '3' },
@@ -125,7 +125,7 @@ function parse(argv: string[]): Settings {
     world: whole('world-size', values['world-size'], 1, 64),
     bytes: values.bytes.split(',').map((text) => whole('bytes', text, 4, 256 << 20)),
     repeats: whole('repeats', values.repeats, 1, 10_000),
-    lanes: whole('lanes', values.lanes, 1, 4),
+    channels: whole('channels', values.channels, 1, 4),
     transports: values.transport.split(',').flatMap((name) => {
       const known = transport.unwrap().options.find((option) => option.toLowerCase() === name);
       if (known === undefined) problems.push(`--transport ${name}: auto, tcp or grpc is needed`);
@@ -150,7 +150,7 @@ export function planOf(
   bytes: number,
   constants: LinkConstants,
   wanted?: readonly Collective[],
-): ExchangePlan {
+): AllReducePlan {
   const inputs = {
     worldSize: settings.world,
     constants,
@@ -159,10 +159,10 @@ export function planOf(
     ...sizes[settings.device],
   } as const;
   const bucketOf = (elements: number) => ({ id: 0, layer: 0, elements, parts: [] });
-  const plan = planExchange({ ...inputs, buckets: [bucketOf(16), bucketOf(bytes / 4)] });
+  const plan = planAllReduce({ ...inputs, buckets: [bucketOf(16), bucketOf(bytes / 4)] });
   const [barrier, timed] = plan.buckets as [ScheduledBucket, ScheduledBucket];
   const buckets = [
-    { ...barrier, collective: 'gather-sum' as const },
+    { ...barrier, collective: 'one-shot' as const },
     ...(wanted ?? [timed.collective]).map((collective) => ({ ...timed, collective })),
   ];
   return { ...plan, buckets: buckets.map((bucket, id) => ({ ...bucket, id, layer: id })) };
@@ -185,7 +185,7 @@ async function measure(
   constants: LinkConstants,
   bytes: number,
 ): Promise<Result[]> {
-  const { device, world, lanes, repeats, transports } = settings;
+  const { device, world, channels, repeats, transports } = settings;
   const sum = createHash('sha256')
     .update(referenceSum(world, 0, 1, bytes / 4))
     .digest('hex');
@@ -204,10 +204,10 @@ async function measure(
       world,
       bytes,
       transport: device === 'gpu' ? 'nccl' : (transports[0]!.toLowerCase() as Lowercase<TransportSetting>),
-      lanes,
+      channels,
       collective,
       isChosen: collective === chosen,
-      predictedSeconds: exchangeSeconds(collective, bytes, plan, constants),
+      predictedSeconds: allReduceSeconds(collective, bytes, plan, constants),
       seconds,
       busBytesPerSecond: (2 * (world - 1) * bytes) / world / seconds,
       cpuSecondsPerGigabyte: cpuSeconds / ((repeats * bytes) / 1e9),
@@ -233,7 +233,7 @@ async function print(
     return;
   }
   const on = settings.device === 'gpu' ? (machine.gpu ?? 'a GPU') : `${machine.cores} cores of ${machine.cpu}`;
-  console.log(`${settings.world} ranks, ${settings.lanes} lane(s) each, on ${on}`);
+  console.log(`${settings.world} ranks, ${settings.channels} channel(s) each, on ${on}`);
   console.log(`medians of ${settings.repeats}, slowest rank; * is what Auto takes\n`);
   const row = (...cells: string[]) =>
     console.log(cells.map((cell, i) => (i === 1 ? cell.padEnd(20) : cell.padStart(12))).join('  '));

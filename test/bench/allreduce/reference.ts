@@ -1,8 +1,8 @@
 import { type SumTree, sumTree } from '../../../worker/communication/schedule/tree.ts';
-import { contribute } from './contribution.ts';
+import { contribute } from './local-gradient.ts';
 
 /**
- * The sum that all ranks must get, bit for bit: contributions added in the order of schedule/tree.ts, and rounded to
+ * The sum that all ranks must get, bit for bit: local gradients added in the order of schedule/tree.ts, and rounded to
  * float32 after each addition.
  */
 export function referenceSum(worldSize: number, step: number, bucket: number, elements: number): Float32Array {
@@ -14,7 +14,7 @@ export function referenceSum(worldSize: number, step: number, bucket: number, el
   return treeSum(parts);
 }
 
-/** Adds the contributions of all ranks in the order of schedule/tree.ts. */
+/** Adds the local gradients of all ranks in the order of schedule/tree.ts. */
 export function treeSum(parts: readonly Float32Array[]): Float32Array {
   const evaluate = (tree: SumTree): Float32Array => {
     if (typeof tree === 'number') return parts[tree]!;

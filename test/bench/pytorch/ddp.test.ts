@@ -18,7 +18,7 @@ for name in ["distributed", "nn", "nn.parallel"]:
     sys.modules["torch." + name] = eval("torch." + name)
 `;
 
-describe('pytorch/ddp.py', () => {
+describe('pytorch/ddp.py @e2e', () => {
   let folder: string;
   before(() => {
     folder = mkdtempSync(path.join(tmpdir(), 'hayate-torch-'));

@@ -1,6 +1,6 @@
 """The built-in programs alexnet, vgg16 and resnet50 (worker/program/builtin) as PyTorch modules: same layers, sizes and counts.
 
-TensorFlow's 'same' padding of a strided window is larger behind the picture than before it, which PyTorch's windows
+TensorFlow's 'same' padding of a strided window is larger behind the image than before it, which PyTorch's windows
 cannot express. `exact` pads in front of them, and then computes the same function. Without it, windows are padded
 alike on both sides, to the same output size, as PyTorch users write it; that saves PyTorch the padding's time and
 memory, and is what step times are compared with.

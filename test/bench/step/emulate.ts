@@ -1,7 +1,7 @@
 /** A compute thread that does not compute, but waits as long as the passes of each layer take. */
 import { parentPort } from 'node:worker_threads';
-import type { Exchange, SharedExchange } from '../../../worker/communication/exchange.ts';
-import { openExchange } from '../../../worker/communication/open.ts';
+import type { AllReduce, SharedAllReduce } from '../../../worker/communication/all-reduce.ts';
+import { openAllReduce } from '../../../worker/communication/open.ts';
 import { monotonicMs } from '../../../worker/communication/transfer-times.ts';
 import type { ScheduledBucket } from '../../../worker/communication/types.ts';
 import type { FromRank } from '../rank-messages.ts';
@@ -15,12 +15,12 @@ export interface EmulatedStep extends Pick<Policy, 'leaves' | 'awaits'> {
 export interface ToThread {
   step: EmulatedStep;
   steps: number;
-  shared: SharedExchange;
+  shared: SharedAllReduce;
 }
 
 parentPort?.on('message', ({ step, steps, shared }: ToThread) => {
   try {
-    const exchange = openExchange(shared);
+    const exchange = openAllReduce(shared);
     const { buckets, worldSize } = shared.plan;
     for (const { id } of buckets) exchange.outgoing(id).fill(shared.rank + 1);
     for (const { id } of buckets) exchange.submit(id);
@@ -28,7 +28,7 @@ parentPort?.on('message', ({ step, steps, shared }: ToThread) => {
     for (const { id } of buckets) {
       exchange.await(id);
       if (exchange.sum(id).some((value) => value !== sum)) throw new Error('the exchange gave wrong sums');
-      // From now on each sum is the next contribution. Zeros stay zeros.
+      // From now on each sum is the next local gradient. Zeros stay zeros.
       exchange.outgoing(id).fill(0);
     }
     const device = new Device();
@@ -47,7 +47,7 @@ parentPort?.on('message', ({ step, steps, shared }: ToThread) => {
 function emulate(
   { layers, leaves, awaits }: EmulatedStep,
   buckets: readonly ScheduledBucket[],
-  exchange: Exchange,
+  exchange: AllReduce,
   device: Device,
 ): void {
   const ofLayer = (index: number) => buckets.filter(({ layer }) => layer === index + 1);

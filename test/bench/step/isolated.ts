@@ -8,11 +8,11 @@ import { profiles } from './profiles.ts';
 process.once('disconnect', () => process.exit());
 
 const settings = JSON.parse(process.argv[2]!) as Settings;
-const { world, lanes, megabits } = settings;
+const { world, channels, megabits } = settings;
 const shape = { bitsPerSecond: 1e6 * megabits };
 const ranks = await startRanks({
   world,
-  lanes,
+  channels,
   timeoutMs: 120_000,
   script: new URL('./rank.ts', import.meta.url),
   places: buildNetwork(world, shape),

@@ -17,7 +17,7 @@ export interface Settings {
   policies: PolicyName[];
   steps: number;
   scale: number;
-  lanes: number;
+  channels: number;
   /** Speed of a rank's link in each direction, in Mbit/s. */
   megabits: number;
   json: boolean;
@@ -42,7 +42,7 @@ export function parse(argv: string[]): Settings {
       policy: { type: 'string', default: policyNames.join(',') },
       steps: { type: 'string', default: '10' },
       scale: { type: 'string', default: '0.125' },
-      lanes: { type: 'string', default: '1' },
+      channels: { type: 'string', default: '1' },
       megabits: { type: 'string', default: '400' },
       json: { type: 'boolean', default: false },
     },
@@ -67,7 +67,7 @@ export function parse(argv: string[]): Settings {
     }),
     steps: number('steps', values.steps, 1, 1000),
     scale: number('scale', values.scale, 0.001, 1, false),
-    lanes: number('lanes', values.lanes, 1, 4),
+    channels: number('channels', values.channels, 1, 4),
     megabits: number('megabits', values.megabits, 10, 100_000),
     json: values.json,
   };
@@ -94,7 +94,7 @@ function print({ json, ...settings }: Settings, { results, ...measured }: Measur
     `${profile}, ${Number((100 * scale).toPrecision(3))} % of its bytes; ${world} ranks on ${machine.cores} cores of ${machine.cpu}`,
   );
   console.log(
-    `links of ${megabits} Mbit/s (measured at the start: ${(1e-6 / constants.betaSecondsPerByte).toFixed(0)} MB/s); gather-sum of everything takes ${(1000 * serialSeconds).toFixed(0)} ms`,
+    `links of ${megabits} Mbit/s (measured at the start: ${(1e-6 / constants.betaSecondsPerByte).toFixed(0)} MB/s); one-shot of everything takes ${(1000 * serialSeconds).toFixed(0)} ms`,
   );
   console.log(`medians of ${steps} steps, slowest rank; D: by the shortest possible step\n`);
   const row = (...cells: string[]) =>

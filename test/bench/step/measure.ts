@@ -11,7 +11,7 @@ export interface StepsAsked {
   layers: readonly ProfiledLayer[];
   /** Factor for the number of elements of each variable. */
   scale: number;
-  /** Each is the time of a gather-sum of everything, divided by the time of computing. */
+  /** Each is the time of a one-shot of everything, divided by the time of computing. */
   ratios: readonly number[];
   policies: readonly PolicyName[];
   steps: number;
@@ -32,12 +32,12 @@ export interface MeasuredPolicy {
 
 export interface MeasuredSteps {
   constants: LinkConstants;
-  /** Time of a gather-sum of everything, without computing. */
+  /** Time of a one-shot of everything, without computing. */
   serialSeconds: number;
   results: readonly MeasuredPolicy[];
 }
 
-/** Steps that do not count, until lanes and sockets are warm. */
+/** Steps that do not count, until channels and sockets are warm. */
 const warmupSteps = 3;
 
 /** Emulates trainings on `ranks`, one after another. */

@@ -37,8 +37,8 @@ describe('a policy', () => {
 
   it('gathers everything in the serial way, and large buckets are split in all others', () => {
     const largest = (name: PolicyName) => plan(name).buckets.toSorted((a, b) => b.elements - a.elements)[0]!.collective;
-    assert.ok(plan('serial').buckets.every(({ collective }) => collective === 'gather-sum'));
-    for (const name of policyNames.slice(1)) assert.equal(largest(name), 'split-sum');
+    assert.ok(plan('serial').buckets.every(({ collective }) => collective === 'one-shot'));
+    for (const name of policyNames.slice(1)) assert.equal(largest(name), 'two-shot');
   });
 
   it("fills DDP's buckets from the last variable on: one that reaches 1 MiB, then those that reach 25 MiB", () => {

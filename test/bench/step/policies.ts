@@ -1,7 +1,7 @@
 import { planBuckets, type TrainedVariable } from '../../../worker/communication/schedule/buckets.ts';
 import type { AlgorithmSetting } from '../../../worker/communication/schedule/choose.ts';
-import { planExchange, sizes } from '../../../worker/communication/schedule/plan.ts';
-import type { Bucket, ExchangePlan, LinkConstants } from '../../../worker/communication/types.ts';
+import { planAllReduce, sizes } from '../../../worker/communication/schedule/plan.ts';
+import type { AllReducePlan, Bucket, LinkConstants } from '../../../worker/communication/types.ts';
 
 /** Ways to share gradients in a step, from the simplest to that of Hayate. */
 export const policyNames = ['serial', 'serial-auto', 'ddp', 'fifo', 'scheduled'] as const;
@@ -12,7 +12,7 @@ export interface Policy {
   description: string;
   buckets: 'ours' | 'ddp';
   algorithm: AlgorithmSetting;
-  order: ExchangePlan['order'];
+  order: AllReducePlan['order'];
   /** Whether each bucket leaves when it is complete, or all leave after the backward pass. */
   leaves: 'when ready' | 'after backward';
   /** Whether each layer of the next forward pass waits for its own sum, or the pass begins when all sums are there. */
@@ -21,10 +21,10 @@ export interface Policy {
 
 export const policies: Readonly<Record<PolicyName, Policy>> = {
   serial: {
-    description: 'gather-sum of everything between the backward pass and the next forward pass',
+    description: 'one-shot of everything between the backward pass and the next forward pass',
     buckets: 'ours',
-    algorithm: 'GatherSum',
-    order: 'Fifo',
+    algorithm: 'OneShot',
+    order: 'FIFO',
     leaves: 'after backward',
     awaits: 'all',
   },
@@ -32,15 +32,15 @@ export const policies: Readonly<Record<PolicyName, Policy>> = {
     description: 'the same, but each bucket by the collective that suits its size',
     buckets: 'ours',
     algorithm: 'Auto',
-    order: 'Fifo',
+    order: 'FIFO',
     leaves: 'after backward',
     awaits: 'all',
   },
   ddp: {
-    description: 'as PyTorch DDP: split-sum of buckets of 1 and 25 MiB during the backward pass, all awaited after it',
+    description: 'as PyTorch DDP: two-shot of buckets of 1 and 25 MiB during the backward pass, all awaited after it',
     buckets: 'ddp',
-    algorithm: 'SplitSum',
-    order: 'Fifo',
+    algorithm: 'TwoShot',
+    order: 'FIFO',
     leaves: 'when ready',
     awaits: 'all',
   },
@@ -48,7 +48,7 @@ export const policies: Readonly<Record<PolicyName, Policy>> = {
     description: 'in the order in which gradients are ready; each layer of the next forward pass waits for its own',
     buckets: 'ours',
     algorithm: 'Auto',
-    order: 'Fifo',
+    order: 'FIFO',
     leaves: 'when ready',
     awaits: 'each',
   },
@@ -70,8 +70,8 @@ export function planPolicy(
   { buckets, algorithm, order }: Policy,
   variables: readonly TrainedVariable[],
   { worldSize, constants, scale }: { worldSize: number; constants: LinkConstants; scale: number },
-): ExchangePlan {
-  return planExchange({
+): AllReducePlan {
+  return planAllReduce({
     buckets: buckets === 'ddp' ? ddpBuckets(variables, scale) : planBuckets(variables),
     worldSize,
     constants,

@@ -8,10 +8,10 @@ import type { ToThread } from './emulate.ts';
 const thread = new Worker(new URL('./emulate.ts', import.meta.url));
 process.once('disconnect', () => void thread.terminate());
 
-await runRank(async (order, lanes) => {
+await runRank(async (order, channels) => {
   if (order.kind !== 'emulate') throw new Error(`a rank of an emulated training does not ${order.kind}`);
   const { step, steps } = order;
-  thread.postMessage({ step, steps, shared: await lanes.open(order.plan) } satisfies ToThread);
+  thread.postMessage({ step, steps, shared: await channels.open(order.plan) } satisfies ToThread);
   const [answer] = (await once(thread, 'message')) as [FromRank];
   return answer;
 });

@@ -10,7 +10,7 @@ import { profiles } from './profiles.ts';
 
 const bench = (...options: string[]) => ['test/bench/main.ts', 'step', ...options];
 
-describe('the benchmark of a training step', function () {
+describe('the benchmark of a training step @e2e', function () {
   this.timeout(300_000);
 
   it('names everything that is wrong with its arguments', () => {
@@ -23,7 +23,7 @@ describe('the benchmark of a training step', function () {
     afterEach(() => Promise.all(ranks.map((rank) => rank.end())));
 
     it('emulates steps that are as long as their passes at least, and sums all gradients', async () => {
-      ranks = await startRanks({ world: 3, lanes: 1, script: new URL('./rank.ts', import.meta.url) });
+      ranks = await startRanks({ world: 3, channels: 1, script: new URL('./rank.ts', import.meta.url) });
       const layers = profiles['resnet50']!();
       const asked = { layers, scale: 0.01, ratios: [1], policies: policyNames, steps: 2 };
       const { results } = await measureSteps(ranks, asked);

@@ -1,14 +1,14 @@
 import type { Training } from '../../../worker/compile/build.ts';
 import type { DeviceMemory } from '../../../worker/engine/diagnostics.ts';
 import type { Reuse } from '../../../worker/memory/measured-reuse.ts';
-import { sumsOfOne } from '../../../worker/step/loopback.ts';
+import { singleRankReducer } from '../../../worker/step/loopback.ts';
 import { runTraining } from '../../../worker/step/run.ts';
 
 /**
  * Steps that do not count. In the first one, and in the first that updates weights, engines choose algorithms and
  * compile.
  */
-const usualWarmUpSteps = 2;
+const defaultWarmUpSteps = 2;
 
 /** Observes further steps, after those that count. */
 interface Observer {
@@ -24,7 +24,7 @@ interface Observer {
 export async function trainAlone(
   training: Training,
   steps: number,
-  warmupSteps: number = usualWarmUpSteps,
+  warmupSteps: number = defaultWarmUpSteps,
   observer?: Observer,
 ) {
   const counted = warmupSteps + steps;
@@ -39,7 +39,7 @@ export async function trainAlone(
   let exact = true;
   const { measuredPeakBytes } = await runTraining({
     training,
-    sums: sumsOfOne(training),
+    sums: singleRankReducer(training),
     state: training.initial,
     rank: 0,
     worldSize: 1,

@@ -5,7 +5,7 @@ import { stockPeakBytes } from '../../../worker/graph/stock/stock.ts';
 import type { Reuse } from '../../../worker/memory/measured-reuse.ts';
 import { median } from '../document.ts';
 import { openAsked } from '../engine-options.ts';
-import { mostWasmBytes, type trainingOf } from '../models.ts';
+import { maxWasmBytes, type trainingOf } from '../models.ts';
 import { type Profile, Profiler } from '../profile.ts';
 import { runStockNode } from '../stock-node-run.ts';
 import { runStock } from '../stock-run.ts';
@@ -125,10 +125,10 @@ async function stockNode(asked: Asked): Promise<Measured> {
 }
 
 function refuseTooLarge(bytes: number): void {
-  if (bytes <= mostWasmBytes) return;
+  if (bytes <= maxWasmBytes) return;
   const gib = (size: number) => (size / 2 ** 30).toFixed(1);
   throw new RangeError(
-    `a step would hold ${gib(bytes)} GiB, and the wasm engine has room for ${gib(mostWasmBytes)}; give a smaller --batch or --image-size`,
+    `a step would hold ${gib(bytes)} GiB, and the wasm engine has room for ${gib(maxWasmBytes)}; give a smaller --batch or --image-size`,
   );
 }
 

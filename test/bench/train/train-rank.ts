@@ -1,6 +1,6 @@
-/** One rank of a training, in a process of its own. It has a worker's lanes and compute thread, but joins no group. */
+/** One rank of a training, in a process of its own. It has a worker's channels and compute thread, but joins no group. */
 import { digestState } from '../../../worker/checkpoint/digest.ts';
-import type { Lanes } from '../../../worker/communication/lanes.ts';
+import type { Channels } from '../../../worker/communication/channels.ts';
 import type { Built } from '../../../worker/compile/summary.ts';
 import { ComputeLink } from '../../../worker/rank/compute-link.ts';
 import { FirstFailure } from '../../../worker/rank/first-failure.ts';
@@ -18,14 +18,14 @@ let built: Built | undefined;
 // Not before all ranks have finished: when a GPU leaves, the exchange ends for the others.
 process.once('disconnect', () => void compute?.close());
 
-await runRank(async (order, lanes) => {
+await runRank(async (order, channels) => {
   switch (order.kind) {
     case 'build':
       return failure.or(build(order));
     case 'connect-gpus':
       return failure.or(connectGpus(order));
     case 'train':
-      return failure.or(train(order, lanes));
+      return failure.or(train(order, channels));
     case 'steps':
     case 'emulate':
     case 'time':
@@ -51,21 +51,21 @@ async function build({ config, engine, settings, isBatchResident }: Order<'build
   built = await compute.build(config, engine, settings);
   const { buckets, planHash, predictedPeakBytes, choices, device } = built;
   const planned = { planHash, predictedPeakBytes, choices };
-  return { kind: 'built', buckets, planned, invitation: device?.invitation };
+  return { kind: 'built', buckets, planned, uniqueId: device?.uniqueId };
 }
 
-async function connectGpus({ invitation, timeoutMs }: Order<'connect-gpus'>): Promise<FromRank> {
+async function connectGpus({ uniqueId, timeoutMs }: Order<'connect-gpus'>): Promise<FromRank> {
   if (compute === undefined) throw new Error('GPUs are connected after build');
-  const { constants, planned } = await compute.connect(invitation, timeoutMs);
+  const { constants, planned } = await compute.connect(uniqueId, timeoutMs);
   return { kind: 'constants', constants, planned };
 }
 
-async function train({ plan }: Order<'train'>, lanes: Lanes): Promise<FromRank> {
+async function train({ plan }: Order<'train'>, channels: Channels): Promise<FromRank> {
   if (compute === undefined || built === undefined) throw new Error('train comes after build');
-  lanes.onFailure(failure.fail);
+  channels.onFailure(failure.fail);
   const { state, loss, measuredPeakBytes } = await compute.train(
     built.initial,
-    built.device === undefined ? { kind: 'host', shared: await lanes.open(plan) } : { kind: 'device', plan },
+    built.device === undefined ? { kind: 'host', shared: await channels.open(plan) } : { kind: 'device', plan },
   );
   const result: TrainedRank = {
     seconds: done.map(({ step }) => step.seconds),

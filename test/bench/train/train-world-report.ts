@@ -16,14 +16,14 @@ type Summary = ReturnType<typeof summaryOfWorld> & { alone: ReturnType<typeof co
 export async function runWorld(
   model: Model,
   asked: Asked,
-  { world, lanes, isGpuShared, json }: { world: number; lanes: number; isGpuShared: boolean; json: boolean },
+  { world, channels, isGpuShared, json }: { world: number; channels: number; isGpuShared: boolean; json: boolean },
 ): Promise<void> {
   const { engine } = asked;
   if (engine === 'stock' || engine === 'stock-node') {
     throw new RangeError(`--engine ${engine} has no exchange between ranks; leave --world-size out`);
   }
   if (asked.isProfiling) throw new RangeError('--profile looks at one process; leave --world-size out');
-  const request: WorldAsked = { ...asked, engine, source: sourceOf(model), world, lanes, isGpuShared };
+  const request: WorldAsked = { ...asked, engine, source: sourceOf(model), world, channels, isGpuShared };
   const summary = await (isGpuShared
     ? onSharedGpu(world, process.env, (env) => measure(request, env))
     : measure(request, process.env));
@@ -43,9 +43,9 @@ async function measure(asked: WorldAsked, env: NodeJS.ProcessEnv): Promise<Summa
 }
 
 async function documentOf({ name: model }: Model, asked: WorldAsked, summary: Summary): Promise<BenchDocument<object>> {
-  const { batchSize: batch, world, lanes, engine, device, precision, isBatchResident: residentBatch } = asked;
+  const { batchSize: batch, world, channels, engine, device, precision, isBatchResident: residentBatch } = asked;
   const { isGpuShared: sharedGpu, parameters, seed, warmupSteps, steps } = asked;
-  const settings = { model, batch, world, sharedGpu, lanes, engine, device, precision, residentBatch };
+  const settings = { model, batch, world, sharedGpu, channels, engine, device, precision, residentBatch };
   return {
     bench: 'train-world',
     settings: { ...settings, parameters, seed, warmupSteps },
@@ -56,16 +56,16 @@ async function documentOf({ name: model }: Model, asked: WorldAsked, summary: Su
 }
 
 function printSummary({ name }: Model, asked: WorldAsked, summary: Summary): void {
-  const { batchSize, world, lanes, engine, device, precision, steps } = asked;
+  const { batchSize, world, channels, engine, device, precision, steps } = asked;
   const mib = (bytes: number | null) => (bytes === null ? 'not' : `${(bytes / 2 ** 20).toFixed(1)} MiB`);
   const ms = (seconds: number) => `${(1000 * seconds).toPrecision(4)} ms`;
   const { alone } = summary;
   console.log(`
-${name}, batch ${batchSize} a rank, ${world} ranks with ${lanes} lane(s) each, engine ${engine} on the ${device} in ${precision}, median of ${steps} steps, slowest rank
+${name}, batch ${batchSize} a rank, ${world} ranks with ${channels} channel(s) each, engine ${engine} on the ${device} in ${precision}, median of ${steps} steps, slowest rank
   step     ${ms(summary.stepSeconds)}, of which ${ms(summary.exposedCommunicationSeconds)} waiting for sums; ${ms(summary.windowSeconds)} a step over all
   samples  ${summary.samplesPerSecond.toPrecision(4)} a second
   alone    ${ms(alone.stepSeconds)} a step of ${alone.processes} process(es) without exchange: ${alone.stepRatio.toFixed(3)} times the step, ${alone.speedRatio.toFixed(3)} times the samples
-  sums     ${(summary.exchangedBytes / 2 ** 20).toFixed(2)} MiB a step
+  sums     ${(summary.allReducedBytes / 2 ** 20).toFixed(2)} MiB a step
   memory   ${mib(summary.predictedPeakBytes)} predicted, ${mib(summary.measuredPeakBytes)} measured`);
   for (const { rank, stepSeconds, exposedSeconds, allocatorPeakBytes, weightsDigest } of summary.ranks) {
     const times = `${ms(stepSeconds)}, ${ms(exposedSeconds)} waiting`;

@@ -29,7 +29,7 @@ export function summaryOfWorld(
     windowSeconds: Math.max(...ranks.map(windowOf)),
     samplesPerSecond: (world * batchSize) / stepSeconds,
     exposedCommunicationSeconds: Math.max(...details.map((rank) => rank.exposedSeconds)),
-    exchangedBytes: 4 * plan.buckets.reduce((sum, { elements }) => sum + elements, 0),
+    allReducedBytes: 4 * plan.buckets.reduce((sum, { elements }) => sum + elements, 0),
     predictedPeakBytes,
     measuredPeakBytes: Math.max(...ranks.map((rank) => rank.measuredPeakBytes)),
     /** Whether all ranks ended with the same weights, bit for bit. */

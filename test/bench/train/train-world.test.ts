@@ -22,13 +22,13 @@ async function bench(...args: string[]): Promise<Result> {
   return results[0] as Result;
 }
 
-describe('bench train --world-size', function () {
+describe('bench train --world-size @e2e', function () {
   this.timeout(120_000);
 
   it('trains ranks as processes of their own, to the very weights of a group of workers', async () => {
     const result = await bench('--world-size', '2', '--batch', '16', '--warm-up', '2', '--steps', '3');
     assert.deepEqual([result.world, result.identical, result.ranks.length], [2, true, 2]);
-    assert.ok(result.stepSeconds > 0 && result.windowSeconds > 0 && result.exchangedBytes > 0);
+    assert.ok(result.stepSeconds > 0 && result.windowSeconds > 0 && result.allReducedBytes > 0);
     assert.equal(result.samplesPerSecond, 32 / result.stepSeconds);
     assert.equal(result.measuredPeakBytes, result.predictedPeakBytes);
     const { processes, stepSeconds, stepRatio, speedRatio } = result.alone;

@@ -4,8 +4,8 @@
 import { availableParallelism } from 'node:os';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { mergeConstants } from '../../../worker/communication/calibrate.ts';
-import { planExchange, sizes } from '../../../worker/communication/schedule/plan.ts';
-import type { ExchangePlan } from '../../../worker/communication/types.ts';
+import { planAllReduce, sizes } from '../../../worker/communication/schedule/plan.ts';
+import type { AllReducePlan } from '../../../worker/communication/types.ts';
 import type { Planned } from '../../../worker/compile/summary.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import type { ProgramSource } from '../../../worker/program/load.ts';
@@ -20,7 +20,7 @@ export interface WorldAsked extends EngineSettings {
   batchSize: number;
   seed: number;
   world: number;
-  lanes: number;
+  channels: number;
   engine: 'wasm' | 'native';
   steps: number;
   warmupSteps: number;
@@ -31,7 +31,7 @@ export interface WorldAsked extends EngineSettings {
 
 export interface WorldMeasured {
   predictedPeakBytes: number;
-  plan: ExchangePlan;
+  plan: AllReducePlan;
   ranks: readonly TrainedRank[];
 }
 
@@ -68,7 +68,13 @@ async function trainGroups(
       const before = groups.flatMap(({ ranks }) => ranks).length;
       const envOf = (rank: number) =>
         rankEnvironment({ ...asked, world: processes }, before + rank, env, availableParallelism());
-      const ranks = await startRanks({ world, lanes: asked.lanes, timeoutMs: 1000 * timeoutSeconds, script, envOf });
+      const ranks = await startRanks({
+        world,
+        channels: asked.channels,
+        timeoutMs: 1000 * timeoutSeconds,
+        script,
+        envOf,
+      });
       groups.push({ ranks, asked: { ...asked, world } });
     }
     const built = await Promise.all(groups.map((group) => build(group.ranks, group.asked)));
@@ -93,11 +99,11 @@ async function build(ranks: readonly RankProcess[], asked: WorldAsked): Promise<
       rank.ask({ kind: 'build', config: configOf(asked, r), engine, settings, isBatchResident }, 'built'),
     ),
   );
-  const { buckets, invitation } = built[0]!;
+  const { buckets, uniqueId } = built[0]!;
   const connect: ToRank =
-    invitation === undefined
+    uniqueId === undefined
       ? { kind: 'calibrate' }
-      : { kind: 'connect-gpus', invitation, timeoutMs: 1000 * timeoutSeconds };
+      : { kind: 'connect-gpus', uniqueId, timeoutMs: 1000 * timeoutSeconds };
   const connected = await Promise.all(ranks.map((rank) => rank.ask(connect, 'constants')));
   const [first, ...others] = built.map((each, rank) => connected[rank]?.planned ?? each.planned) as [
     Planned,
@@ -109,7 +115,7 @@ async function build(ranks: readonly RankProcess[], asked: WorldAsked): Promise<
   const constants = mergeConstants(connected.map((answer) => answer.constants));
   const { order, algorithm } = communication;
   const ranksPerHost = device === 'gpu' ? worldSize : 1;
-  const plan = planExchange({ buckets, worldSize, ranksPerHost, constants, order, algorithm, ...sizes[device] });
+  const plan = planAllReduce({ buckets, worldSize, ranksPerHost, constants, order, algorithm, ...sizes[device] });
   return { plan, predictedPeakBytes: first.predictedPeakBytes };
 }
 

@@ -24,7 +24,7 @@ const refused = (args: string[], sentence: RegExp) =>
     return code === 2;
   });
 
-describe('bench train', () => {
+describe('bench train @e2e', () => {
   for (const engine of ['wasm', 'stock']) {
     it(`times steps of a small ResNet-50 on ${engine}, which hold what was predicted`, async () => {
       const { bench: name, repeats, results } = await bench('train', ...small, '--steps', '3', '--engine', engine);
@@ -103,7 +103,7 @@ describe('bench train', () => {
   });
 });
 
-describe('bench memory --plan-only', () => {
+describe('bench memory --plan-only @e2e', () => {
   it('plans a step and runs nothing', async () => {
     const { results } = await bench('memory', '--model', 'alexnet', '--width', '0.125', '--plan-only');
     const [result] = results as [Row];

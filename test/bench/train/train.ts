@@ -4,7 +4,7 @@
  */
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
-import { usualLanes } from '../../../worker/communication/lanes.ts';
+import { defaultChannels } from '../../../worker/communication/channels.ts';
 import { reuseSentence } from '../../../worker/memory/measured-reuse.ts';
 import { type BenchDocument, wholeNumber } from '../document.ts';
 import { engineOptions, engineSettings } from '../engine-options.ts';
@@ -19,7 +19,7 @@ const engines: readonly EngineChoice[] = ['wasm', 'native', 'stock', 'stock-node
 interface Result extends ReturnType<typeof summaryOf> {
   model: string;
   batch: number;
-  /** Height and width of pictures; null if the model has one size only. */
+  /** Height and width of images; null if the model has one size only. */
   imageSize: number | null;
   world: number;
   engine: EngineChoice;
@@ -45,7 +45,7 @@ export async function run(argv: string[]): Promise<void> {
       profile: { type: 'boolean', default: false },
       'world-size': { type: 'string', default: '1' },
       'share-gpu': { type: 'boolean', default: false },
-      lanes: { type: 'string' },
+      channels: { type: 'string' },
       json: { type: 'boolean', default: false },
     },
   });
@@ -68,23 +68,23 @@ export async function run(argv: string[]): Promise<void> {
       `--engine ${engine} is TensorFlow.js's own step, kernels of which nobody marks; leave --profile out`,
     );
   }
-  const usualWarmUp = engine === 'stock' ? '1' : settings.device === 'gpu' ? '10' : '2';
+  const defaultWarmUp = engine === 'stock' ? '1' : settings.device === 'gpu' ? '10' : '2';
   const asked: Asked = {
     ...(await trainingOf(model, values)),
     ...settings,
     engine,
     steps: wholeNumber('steps', values.steps, 1, 100_000),
-    warmupSteps: wholeNumber('warm-up', values['warm-up'] ?? usualWarmUp, 1, 1000),
+    warmupSteps: wholeNumber('warm-up', values['warm-up'] ?? defaultWarmUp, 1, 1000),
     isBatchResident: values['resident-batch'],
     isProfiling: values.profile,
   };
   const world = wholeNumber('world-size', values['world-size'], 1, 64);
-  const lanes = wholeNumber('lanes', values.lanes ?? String(usualLanes(availableParallelism())), 1, 16);
+  const channels = wholeNumber('channels', values.channels ?? String(defaultChannels(availableParallelism())), 1, 16);
   const isGpuShared = values['share-gpu'];
   if (isGpuShared && (world === 1 || settings.device === 'cpu')) {
     throw new RangeError('--share-gpu is for several ranks on one GPU; add --device gpu --world-size 2');
   }
-  if (world > 1) return runWorld(model, asked, { world, lanes, isGpuShared, json: values.json });
+  if (world > 1) return runWorld(model, asked, { world, channels, isGpuShared, json: values.json });
   const measured = await measure(asked);
   const result: Result = {
     model: model.name,

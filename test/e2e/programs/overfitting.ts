@@ -6,13 +6,13 @@ let passes = 0;
 
 const x = Float32Array.from({ length: 24 }, (_, at) => at / 24);
 
-/** A program for tests that learns y = x, while y = −x for held-out samples: each step makes their loss greater. */
+/** A program for tests that learns y = x, while y = −x for validation samples: each step makes their loss greater. */
 export default defineTraining({
   parameters: z.object({
     /** Waits so long before each batch. */
     batchMs: z.number().default(0),
-    /** Waits so long for the held-out samples, after it has read them once. */
-    heldOutMs: z.number().default(0),
+    /** Waits so long for the validation samples, after it has read them once. */
+    validationDataMs: z.number().default(0),
   }),
   model: (tf) =>
     tf.sequential({
@@ -27,11 +27,11 @@ export default defineTraining({
     }
   },
   validation: {
-    async *data({ parameters: { heldOutMs } }): AsyncGenerator<Batch> {
+    async *data({ parameters: { validationDataMs } }): AsyncGenerator<Batch> {
       passes += 1;
       if (passes > 1) {
-        console.log('held-out samples are read again');
-        await sleep(heldOutMs);
+        console.log('validation samples are read again');
+        await sleep(validationDataMs);
       }
       for (const first of [0, 10]) {
         const some = x.slice(first, first + 14);

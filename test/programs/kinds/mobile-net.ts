@@ -1,5 +1,5 @@
 import { defineTraining } from 'hayate';
-import { below, picture, samples } from '../samples.ts';
+import { below, image, samples } from '../samples.ts';
 
 /** Inverted residuals of depthwise convolutions, as MobileNet v2 has them; a learning rate that falls, and gradients that are cut. */
 export default defineTraining({
@@ -34,6 +34,6 @@ export default defineTraining({
   data: (context) =>
     samples(context, (random) => {
       const label = below(random, 10);
-      return { x: picture(random, label, 300), y: label };
+      return { x: image(random, label, 300), y: label };
     }),
 });

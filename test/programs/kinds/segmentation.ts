@@ -16,12 +16,12 @@ export default defineTraining({
       const larger = tf.layers.conv2dTranspose({ filters, kernelSize: 2, strides: 2, padding: 'same' }).apply(x);
       return block(tf.layers.concatenate().apply([larger as Value, skipped]) as Value, filters);
     };
-    const picture = tf.input({ shape: [side, side, 1] });
-    const fine = block(picture, 4);
+    const image = tf.input({ shape: [side, side, 1] });
+    const fine = block(image, 4);
     const coarse = block(half(fine), 8);
     const up = twice(twice(block(half(coarse), 16), coarse, 8), fine, 4);
     const mask = tf.layers.conv2d({ filters: 1, kernelSize: 1 }).apply(up) as Value;
-    return tf.model({ inputs: picture, outputs: mask });
+    return tf.model({ inputs: image, outputs: mask });
   },
   loss: (tf, mask: Tensor, scores: Tensor) => {
     const found = tf.sigmoid(scores);

@@ -1,5 +1,5 @@
 import { defineTraining, type Tensor } from 'hayate';
-import { below, picture, samples } from '../samples.ts';
+import { below, image, samples } from '../samples.ts';
 
 const pixels = 64;
 
@@ -33,7 +33,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'adam', learningRate: 0.02, clip: { globalNorm: 0.1 }, gradientAccumulationSteps: 2 }),
   data: (context) =>
     samples(context, (random) => {
-      const x = picture(random, below(random, 5), pixels);
+      const x = image(random, below(random, 5), pixels);
       return { x, y: x };
     }),
 });

@@ -22,7 +22,7 @@ const added = (tree: SumTree, terms: readonly Term[]): string =>
 
 /** A rank that runs its program on terms instead of numbers. */
 class Rank {
-  /** This rank's contribution, which the sums replace. */
+  /** This rank's local gradient, which the sums replace. */
   readonly numbers: Term[];
   readonly #steps: readonly Step[];
   readonly #rank: number;
@@ -87,7 +87,7 @@ class Rank {
 const shapes = fc
   .record({
     elements: fc.oneof(fc.integer({ min: 1, max: 40 }), fc.integer({ min: 1, max: 2000 })),
-    pieceElements: fc.integer({ min: 1, max: 20 }).map((n) => 16 * n),
+    chunkElements: fc.integer({ min: 1, max: 20 }).map((n) => 16 * n),
     hosts: fc.integer({ min: 1, max: 6 }),
     ranksPerHost: fc.integer({ min: 1, max: 4 }),
   })
@@ -97,7 +97,7 @@ for (const collective of collectives) {
   const possible = shapes.filter(({ worldSize }) => candidates(worldSize).includes(collective));
 
   describe(`${collective}: collective contract`, () => {
-    it('gives every rank every sum in the order of the tree, whoever is late, where three pieces find room between two ranks', () => {
+    it('gives every rank every sum in the order of the tree, whoever is late, where three chunks find room between two ranks', () => {
       fc.assert(
         fc.property(possible, fc.infiniteStream(fc.nat()), (shape, order) => {
           const { worldSize, elements } = shape;
@@ -116,12 +116,12 @@ for (const collective of collectives) {
       );
     });
 
-    it('sends messages of at most a piece, each on 64 bytes', () => {
+    it('sends messages of at most a chunk, each on 64 bytes', () => {
       fc.assert(
         fc.property(possible, (shape) => {
           for (const step of programOf(collective, { ...shape, rank: shape.worldSize - 1 })) {
             if (step.kind === 'flush') continue;
-            assert.ok(step.offset % 16 === 0 && step.length > 0 && step.length <= shape.pieceElements);
+            assert.ok(step.offset % 16 === 0 && step.length > 0 && step.length <= shape.chunkElements);
           }
         }),
       );
@@ -129,9 +129,9 @@ for (const collective of collectives) {
   });
 }
 
-describe('split-sum between hosts', () => {
+describe('two-shot between hosts', () => {
   const sentToOthers = (ranksPerHost: number) =>
-    programOf('split-sum', { elements: 6400, pieceElements: 160, worldSize: 8, rank: 0, ranksPerHost })
+    programOf('two-shot', { elements: 6400, chunkElements: 160, worldSize: 8, rank: 0, ranksPerHost })
       .flatMap((step) => (step.kind === 'send' ? step.to.filter((to) => to >= 4).map(() => step.length) : []))
       .reduce((sum, length) => sum + length, 0);
 

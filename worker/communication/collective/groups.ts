@@ -1,8 +1,8 @@
 import type { Ranks } from '../types.ts';
 
 /**
- * Ranks that add up their contributions, in ascending order. If a collective has several groups, the sum of one is the
- * contribution to the next.
+ * Ranks that add up their local gradients, in ascending order. If a collective has several groups, the sum of one is the
+ * local gradient to the next.
  */
 export type Group = readonly number[];
 
@@ -11,7 +11,7 @@ export function allRanks(worldSize: number): Group {
 }
 
 /**
- * The groups of a split-sum that runs within each host first: the ranks of this rank's host, then those with the same
+ * The groups of a two-shot that runs within each host first: the ranks of this rank's host, then those with the same
  * number on every host. Ranks are numbered host by host.
  *
  * This keeps the order of schedule/tree.ts only if a host has a power of two of ranks. Otherwise, and if there is one

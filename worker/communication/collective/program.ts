@@ -1,8 +1,8 @@
 import type { Collective } from '../types.ts';
-import * as gatherSum from './gather-sum.ts';
+import * as oneShot from './one-shot.ts';
 import * as recursiveDoubling from './recursive-doubling.ts';
-import * as splitSum from './split-sum.ts';
 import type { Shape, Step } from './step.ts';
+import * as twoShot from './two-shot.ts';
 
 /**
  * The steps of one rank in a collective. A rank receives messages from another in the order in which they were sent, so
@@ -14,7 +14,7 @@ export function programOf(collective: Collective, shape: Shape): readonly Step[]
 }
 
 const programs: Readonly<Record<Collective, (shape: Shape) => Step[]>> = {
-  'gather-sum': gatherSum.program,
+  'one-shot': oneShot.program,
   'recursive-doubling': recursiveDoubling.program,
-  'split-sum': splitSum.program,
+  'two-shot': twoShot.program,
 };

@@ -3,19 +3,20 @@
  * adds the two, so the sums cover twice as many ranks as before.
  *
  * With P ranks and n bytes, a rank sends, receives and adds n·log₂P bytes, in log₂P rounds. From P = 4 on, these are
- * fewer messages and fewer bytes than {@link file://./gather-sum.ts gather-sum} needs. The order of schedule/tree.ts is
+ * fewer messages and fewer bytes than {@link file://./one-shot.ts one-shot} needs. The order of schedule/tree.ts is
  * kept only if P is a power of two.
  *
  * Source: Thakur, Rabenseifner, Gropp, "Optimization of Collective Communication Operations in MPICH", IJHPCA 19(1),
  * 2005.
  */
-import { gathered } from './gather-sum.ts';
+
+import { chunks } from './chunks.ts';
 import { pairs } from './groups.ts';
-import { pieces } from './pieces.ts';
+import { gathered } from './one-shot.ts';
 import type { Shape, Step } from './step.ts';
 
-export function program({ elements, pieceElements, worldSize, rank }: Shape): Step[] {
-  return pieces(0, elements, pieceElements).flatMap((piece) =>
-    pairs(rank, worldSize).flatMap((pair) => gathered(piece, pair, rank)),
+export function program({ elements, chunkElements, worldSize, rank }: Shape): Step[] {
+  return chunks(0, elements, chunkElements).flatMap((chunk) =>
+    pairs(rank, worldSize).flatMap((pair) => gathered(chunk, pair, rank)),
   );
 }

@@ -1,24 +1,24 @@
 import assert from 'node:assert/strict';
 import { planBuckets } from '../schedule/buckets.ts';
-import type { ExchangePlan } from '../types.ts';
-import { planDeviceExchange, receiveBuffers } from './plan.ts';
+import type { AllReducePlan } from '../types.ts';
+import { planDeviceAllReduce, receiveBuffers } from './plan.ts';
 
 const variables = [100, 200, 1_000, 50_000, 300_000].map((elements, index) => ({ index, layer: index, elements }));
 const buckets = planBuckets(variables, { bucketBytes: 64 << 10 });
 
-function planOf(worldSize: number, order: ExchangePlan['order'] = 'Priority'): ExchangePlan {
-  const scheduled = buckets.map((bucket) => ({ ...bucket, collective: 'split-sum' as const, reason: '' }));
+function planOf(worldSize: number, order: AllReducePlan['order'] = 'Priority'): AllReducePlan {
+  const scheduled = buckets.map((bucket) => ({ ...bucket, collective: 'two-shot' as const, reason: '' }));
   return { worldSize, ranksPerHost: worldSize, order, chunkBytes: 0, buckets: scheduled };
 }
 
 describe('the exchange between devices', () => {
   it('sends the first layers beside the bulk, and everything in one order where the job asks for that', () => {
-    const streams = (order: ExchangePlan['order']) =>
-      new Set(planDeviceExchange(planOf(4, order), 0).buckets.map(({ stream }) => stream));
-    const { buckets: planned } = planDeviceExchange(planOf(4), 0);
+    const streams = (order: AllReducePlan['order']) =>
+      new Set(planDeviceAllReduce(planOf(4, order), 0).buckets.map(({ stream }) => stream));
+    const { buckets: planned } = planDeviceAllReduce(planOf(4), 0);
     assert.equal(planned[0]?.stream, 'urgent');
     assert.equal(planned.at(-1)?.stream, 'bulk');
-    assert.deepEqual(streams('Fifo'), new Set(['bulk']));
+    assert.deepEqual(streams('FIFO'), new Set(['bulk']));
   });
 
   it('needs receive buffers of the size of a bucket, however many ranks there are', () => {

@@ -3,7 +3,7 @@ import { planBuckets } from '../schedule/buckets.ts';
 import { sentBytes } from './sent-bytes.ts';
 
 describe('sentBytes', () => {
-  it('is what the formulas say: a gather-sum sends all to everybody, a split-sum each part twice', () => {
+  it('is what the formulas say: a one-shot sends all to everybody, a two-shot each part twice', () => {
     const variables = [64, 6400].map((elements, index) => ({ index, layer: index, elements }));
     const [small, large] = planBuckets(variables, { bucketBytes: 1 });
     assert.ok(small !== undefined && large !== undefined);
@@ -13,11 +13,11 @@ describe('sentBytes', () => {
       order: 'Priority' as const,
       chunkBytes: 0,
       buckets: [
-        { ...small, collective: 'gather-sum' as const, reason: '' },
-        { ...large, collective: 'split-sum' as const, reason: '' },
+        { ...small, collective: 'one-shot' as const, reason: '' },
+        { ...large, collective: 'two-shot' as const, reason: '' },
       ],
     };
-    const bytes = { 'recursive-doubling': 0, 'gather-sum': 4 * 3 * 64, 'split-sum': (4 * 2 * 6400 * 3) / 4 };
+    const bytes = { 'recursive-doubling': 0, 'one-shot': 4 * 3 * 64, 'two-shot': (4 * 2 * 6400 * 3) / 4 };
     assert.deepEqual(sentBytes(plan, 0, 1), bytes);
   });
 });

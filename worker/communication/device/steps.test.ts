@@ -5,8 +5,8 @@ import { candidates } from '../schedule/choose.ts';
 import { type DeviceShape, type DeviceStep, deviceSteps } from './steps.ts';
 
 /** Runs the steps of all ranks on the host. Messages between two ranks arrive in the order in which they were sent. */
-function run(shapeOf: (rank: number) => DeviceShape, contributions: readonly Float32Array[]): Float32Array[] {
-  const buckets = contributions.map((contribution) => contribution.slice());
+function run(shapeOf: (rank: number) => DeviceShape, localGradients: readonly Float32Array[]): Float32Array[] {
+  const buckets = localGradients.map((localGradient) => localGradient.slice());
   const received = buckets.map((_, rank) => new Float32Array(shapeOf(rank).receiveElements));
   const underway = buckets.map(() => buckets.map((): Float32Array[] => []));
   const queue = (from: number, to: number) => underway[from]?.[to] as Float32Array[];
@@ -69,11 +69,11 @@ describe('steps of a device', () => {
         const collective = possible[choice % possible.length]!;
         const receiveElements = 16 * worldSize * rounds;
         const shapeOf = (rank: number) => ({ collective, elements, receiveElements, rank, worldSize, ranksPerHost });
-        const contributions = Array.from({ length: worldSize }, (_, rank) =>
+        const localGradients = Array.from({ length: worldSize }, (_, rank) =>
           Float32Array.from({ length: elements }, (_, at) => Math.sin(seed + 7919 * rank + at) * 10 ** (at % 7)),
         );
-        const expected = treeSum(contributions);
-        for (const bucket of run(shapeOf, contributions)) assert.deepEqual(bucket, expected);
+        const expected = treeSum(localGradients);
+        for (const bucket of run(shapeOf, localGradients)) assert.deepEqual(bucket, expected);
       }),
       { numRuns: 300 },
     );
@@ -82,7 +82,7 @@ describe('steps of a device', () => {
   it('send between hosts only a part of what they would without adding within hosts first', () => {
     const sentBetweenHosts = (ranksPerHost: number) => {
       const shape = {
-        collective: 'split-sum',
+        collective: 'two-shot',
         elements: 6400,
         receiveElements: 6400,
         worldSize: 8,
@@ -98,7 +98,7 @@ describe('steps of a device', () => {
   });
 
   it('need a receive buffer of 16 elements for each rank', () => {
-    const shape = { collective: 'split-sum', elements: 1, rank: 0, worldSize: 4, ranksPerHost: 1 } as const;
+    const shape = { collective: 'two-shot', elements: 1, rank: 0, worldSize: 4, ranksPerHost: 1 } as const;
     assert.throws(
       () => deviceSteps({ ...shape, receiveElements: 63 }),
       /63 elements are no receive buffer for 4 ranks/,

@@ -1,4 +1,4 @@
-import { pieces } from '../collective/pieces.ts';
+import { chunks } from '../collective/chunks.ts';
 import { programOf } from '../collective/program.ts';
 import type { Step } from '../collective/step.ts';
 import type { Collective, Ranks } from '../types.ts';
@@ -18,8 +18,8 @@ export type DeviceStep =
   /** Sends and receives messages at the same time, as one group of NCCL. */
   | { kind: 'transfer'; messages: readonly Message[] }
   /**
-   * Adds the contributions of several ranks to `length` elements of the bucket, in the order of schedule/tree.ts. This
-   * rank's contribution is in the bucket, and the sum replaces it. Those of the `others` are in the receive buffer, in
+   * Adds the local gradients of several ranks to `length` elements of the bucket, in the order of schedule/tree.ts. This
+   * rank's local gradient is in the bucket, and the sum replaces it. Those of the `others` are in the receive buffer, in
    * the order of their ranks and `stride` elements apart. `before` of them belong to ranks before this one.
    */
   | { kind: 'add'; offset: number; length: number; others: number; before: number; stride: number };
@@ -43,25 +43,25 @@ const alignment = 16;
 export function deviceSteps(shape: DeviceShape): DeviceStep[] {
   const { collective, elements, rank, worldSize } = shape;
   if (worldSize === 1) return [];
-  return pieces(0, elements, roundElements(shape)).flatMap(({ offset, length }) =>
-    withTransfers(programOf(collective, { ...shape, elements: length, pieceElements: length }), offset, rank),
+  return chunks(0, elements, roundElements(shape)).flatMap(({ offset, length }) =>
+    withTransfers(programOf(collective, { ...shape, elements: length, chunkElements: length }), offset, rank),
   );
 }
 
 /**
- * Elements that are exchanged in one round. In a gather-sum the receive buffer holds the contributions of all other
- * ranks at once, otherwise only as much as one contribution.
+ * Elements that are exchanged in one round. In a one-shot the receive buffer holds the local gradients of all other
+ * ranks at once, otherwise only as much as one local gradient.
  */
 function roundElements({ collective, receiveElements, worldSize }: DeviceShape): number {
-  const contributions = collective === 'gather-sum' ? worldSize - 1 : 1;
-  const unit = contributions === 1 ? alignment * worldSize : alignment;
-  const most = Math.floor(receiveElements / contributions / unit) * unit;
+  const localGradients = collective === 'one-shot' ? worldSize - 1 : 1;
+  const unit = localGradients === 1 ? alignment * worldSize : alignment;
+  const most = Math.floor(receiveElements / localGradients / unit) * unit;
   if (most > 0) return most;
   throw new RangeError(`${receiveElements} elements are no receive buffer for ${worldSize} ranks`);
 }
 
 /**
- * Turns a program into steps. Sends and the receives after them become one transfer, unless one carries contributions
+ * Turns a program into steps. Sends and the receives after them become one transfer, unless one carries local gradients
  * and the other sums: between these, something has to be added.
  */
 function withTransfers(program: readonly Step[], first: number, rank: number): DeviceStep[] {

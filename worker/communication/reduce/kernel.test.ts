@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { contribute } from '../../../test/bench/allreduce/contribution.ts';
+import { contribute } from '../../../test/bench/allreduce/local-gradient.ts';
 import { treeSum } from '../../../test/bench/allreduce/reference.ts';
 import { createKernel, scratchBytes, sharedMemory } from './kernel.ts';
 

@@ -1,7 +1,7 @@
 import { treeSumWasm } from './generated/tree-sum.ts';
 
 /**
- * Adds contributions in the order of schedule/tree.ts. Addresses are in bytes, and `bytes` is a multiple of 4. The
+ * Adds local gradients in the order of schedule/tree.ts. Addresses are in bytes, and `bytes` is a multiple of 4. The
  * destination may be one of the sources. Returns false if a sum is NaN or infinite. Then that block of 8 KiB, and all
  * after it, are left as they were.
  */

@@ -8,7 +8,7 @@ const variables: fc.Arbitrary<TrainedVariable[]> = fc
 const sizes = fc.integer({ min: 64, max: 16_384 });
 const limits = fc.record({
   bucketBytes: sizes,
-  mostBytes: fc.integer({ min: 1, max: 256 }).map((lines) => 64 * lines),
+  maxBytes: fc.integer({ min: 1, max: 256 }).map((lines) => 64 * lines),
 });
 
 describe('planBuckets', () => {
@@ -51,10 +51,10 @@ describe('planBuckets', () => {
     fc.assert(
       fc.property(variables, limits, (list, options) => {
         const buckets = planBuckets(list, options);
-        for (const { elements } of buckets) assert.ok(4 * elements <= options.mostBytes);
+        for (const { elements } of buckets) assert.ok(4 * elements <= options.maxBytes);
         for (const { index, elements, layer } of list) {
           const own = buckets.filter(({ parts }) => parts.some(({ variable }) => variable === index));
-          assert.equal(own.length, Math.ceil((4 * elements) / options.mostBytes));
+          assert.equal(own.length, Math.ceil((4 * elements) / options.maxBytes));
           for (const [at, bucket] of own.entries()) {
             assert.equal(bucket.id, own[0]!.id + at);
             if (own.length > 1) assert.deepEqual([bucket.parts.length, bucket.layer], [1, layer]);

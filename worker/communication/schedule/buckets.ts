@@ -23,50 +23,50 @@ const firstBytes = 256 << 10;
  * Larger gradients are divided into parts of this size, so that the sum of the first part returns before the last part
  * has left.
  */
-const usualMostBytes = 32 << 20;
+const defaultMaxBytes = 32 << 20;
 
 export interface BucketSizes {
   bucketBytes: number;
   /** No bucket is larger than this; a multiple of 64. */
-  mostBytes?: number;
+  maxBytes?: number;
 }
 
 /**
  * An eighth of all gradients, from 4 KiB to 4 MiB. With larger buckets, the first would leave late in the backward
  * pass, and the last, which nothing hides, would take longer. With smaller ones, there would be more messages.
  */
-function usualBucketBytes(variables: readonly TrainedVariable[]): number {
+function defaultBucketBytes(variables: readonly TrainedVariable[]): number {
   const total = variables.reduce((sum, { elements }) => sum + 4 * elements, 0);
   return Math.min(4 << 20, Math.max(4 << 10, Math.ceil(total / 8 / 64) * 64));
 }
 
 /** A variable, or a part of one. */
-interface Piece extends TrainedVariable {
+interface Chunk extends TrainedVariable {
   first: number;
 }
 
 /**
  * Divides gradients into buckets. Gradients of neighbouring layers share a bucket of at most `bucketBytes`. The first
  * buckets are smaller: each may hold twice as much as the one before. A gradient that alone reaches the limit has a
- * bucket of its own, and one above `mostBytes` has several. Buckets are ordered by layer and numbered in this order.
+ * bucket of its own, and one above `maxBytes` has several. Buckets are ordered by layer and numbered in this order.
  */
 export function planBuckets(
   variables: readonly TrainedVariable[],
-  { bucketBytes, mostBytes = usualMostBytes }: BucketSizes = { bucketBytes: usualBucketBytes(variables) },
+  { bucketBytes, maxBytes = defaultMaxBytes }: BucketSizes = { bucketBytes: defaultBucketBytes(variables) },
 ): Bucket[] {
-  const largest = Math.min(bucketBytes, mostBytes) / 4;
+  const largest = Math.min(bucketBytes, maxBytes) / 4;
   let limit = Math.min(largest, firstBytes / 4);
   const grow = () => {
     limit = Math.min(2 * limit, largest);
   };
-  const groups: Piece[][] = [];
-  let open: Piece[] | undefined;
+  const groups: Chunk[][] = [];
+  let open: Chunk[] | undefined;
   let filled = 0;
   let openLimit = limit;
   for (const variable of variables.toSorted((a, b) => a.layer - b.layer || a.index - b.index)) {
     const size = aligned(variable.elements);
     if (variable.elements >= limit) {
-      for (const piece of piecesOf(variable, mostBytes / 4)) groups.push([piece]);
+      for (const chunk of chunksOf(variable, maxBytes / 4)) groups.push([chunk]);
       grow();
     } else if (open === undefined || filled + size > openLimit) {
       if (open !== undefined) grow();
@@ -85,14 +85,14 @@ export function planBuckets(
     .map(({ layer, group }, id) => ({ id, layer, ...pack(group) }));
 }
 
-function piecesOf(variable: TrainedVariable, mostElements: number): Piece[] {
-  return Array.from({ length: Math.max(1, Math.ceil(variable.elements / mostElements)) }, (_, part) => {
-    const first = part * mostElements;
-    return { ...variable, first, elements: Math.min(mostElements, variable.elements - first) };
+function chunksOf(variable: TrainedVariable, maxElements: number): Chunk[] {
+  return Array.from({ length: Math.max(1, Math.ceil(variable.elements / maxElements)) }, (_, part) => {
+    const first = part * maxElements;
+    return { ...variable, first, elements: Math.min(maxElements, variable.elements - first) };
   });
 }
 
-function pack(group: readonly Piece[]): { elements: number; parts: BucketPart[] } {
+function pack(group: readonly Chunk[]): { elements: number; parts: BucketPart[] } {
   const parts: BucketPart[] = [];
   let end = 0;
   for (const { index, first, elements } of group) {

@@ -1,9 +1,9 @@
-import type { ExchangePlan, LinkConstants } from '../types.ts';
+import type { AllReducePlan, LinkConstants } from '../types.ts';
 import { type Layer, type Policy, predictStep, shortestOver } from './predict-step.ts';
 
 /**
  * Why a step takes longer than the shortest possible one: latency and handling of messages; adding; the order of the
- * exchange; gather-sum and recursive doubling, which send more bytes than split-sum; and buckets, since they leave only
+ * exchange; one-shot and recursive doubling, which send more bytes than two-shot; and buckets, since they leave only
  * with the last of their gradients.
  */
 export type Cause = 'messages' | 'adding' | 'order' | 'gathering' | 'buckets';
@@ -18,14 +18,14 @@ export interface ExpectedCauses {
 /** Removes one cause after another from the predicted step, until only the shortest possible step is left. */
 export function expectedCauses(
   layers: readonly Layer[],
-  plan: ExchangePlan,
+  plan: AllReducePlan,
   constants: LinkConstants,
   betweenSeconds = 0,
 ): ExpectedCauses {
   const policy = policyOf(plan);
   const noMessages = { ...constants, alphaSeconds: 0, overheadSeconds: 0 };
   const bytesAlone = { ...noMessages, gammaSecondsPerByte: 0 };
-  const split = { ...plan, buckets: plan.buckets.map((bucket) => ({ ...bucket, collective: 'split-sum' as const })) };
+  const split = { ...plan, buckets: plan.buckets.map((bucket) => ({ ...bucket, collective: 'two-shot' as const })) };
   const options = { betweenSeconds };
   const predicted = predictStep(layers, plan, constants, policy, options).seconds;
   const withoutMessages = predictStep(layers, plan, noMessages, policy, options).seconds;
@@ -45,6 +45,6 @@ export function expectedCauses(
   };
 }
 
-export function policyOf({ order }: Pick<ExchangePlan, 'order'>): Policy {
+export function policyOf({ order }: Pick<AllReducePlan, 'order'>): Policy {
   return order === 'Priority' ? 'scheduled' : 'fifo';
 }

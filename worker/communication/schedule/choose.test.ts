@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import type { LinkConstants } from '../types.ts';
 import { candidates, choose } from './choose.ts';
-import { exchangeSeconds } from './cost.ts';
+import { allReduceSeconds } from './cost.ts';
 
 const seconds = (max: number) => fc.double({ min: 1e-9, max, noNaN: true });
 const constants: fc.Arbitrary<LinkConstants> = fc.record({
@@ -22,8 +22,8 @@ describe('choose', () => {
     fc.assert(
       fc.property(constants, worlds, fc.integer({ min: 4, max: 1 << 30 }), (c, ranks, bytes) => {
         const { collective } = choose(bytes, ranks, c, 'Auto');
-        const least = Math.min(...candidates(ranks.worldSize).map((one) => exchangeSeconds(one, bytes, ranks, c)));
-        assert.equal(exchangeSeconds(collective, bytes, ranks, c), least);
+        const least = Math.min(...candidates(ranks.worldSize).map((one) => allReduceSeconds(one, bytes, ranks, c)));
+        assert.equal(allReduceSeconds(collective, bytes, ranks, c), least);
       }),
     );
   });
@@ -34,7 +34,7 @@ describe('choose', () => {
       choose(bytes, { worldSize, ranksPerHost: 1 }, c, 'Auto').collective;
     assert.deepEqual(
       [taken(256 << 10, 2), taken(16 << 20, 2), taken(1024, 4), taken(1 << 20, 4), taken(1024, 64)],
-      ['gather-sum', 'split-sum', 'gather-sum', 'split-sum', 'recursive-doubling'],
+      ['one-shot', 'two-shot', 'one-shot', 'two-shot', 'recursive-doubling'],
     );
   });
 
@@ -45,19 +45,19 @@ describe('choose', () => {
 
   it('does what the setting says, and says so', () => {
     const c = { alphaSeconds: 1, betaSecondsPerByte: 1, gammaSecondsPerByte: 1, overheadSeconds: 1 };
-    assert.deepEqual(choose(4, four, c, 'SplitSum'), {
-      collective: 'split-sum',
-      reason: 'communication.algorithm is SplitSum',
+    assert.deepEqual(choose(4, four, c, 'TwoShot'), {
+      collective: 'two-shot',
+      reason: 'communication.algorithm is TwoShot',
     });
-    assert.equal(choose(1 << 30, four, c, 'GatherSum').collective, 'gather-sum');
+    assert.equal(choose(1 << 30, four, c, 'OneShot').collective, 'one-shot');
     assert.equal(choose(4096, { worldSize: 1, ranksPerHost: 1 }, c, 'Auto').reason, 'one rank has nothing to exchange');
   });
 
   it('says what the alternatives would take', () => {
     const c = { alphaSeconds: 1e-4, betaSecondsPerByte: 1e-9, gammaSecondsPerByte: 0, overheadSeconds: 1e-5 };
     assert.deepEqual(choose(4096, four, c, 'Auto'), {
-      collective: 'gather-sum',
-      reason: '4.00 KiB over 4 ranks: takes 172 µs; would take 248 µs by recursive-doubling, 326 µs by split-sum',
+      collective: 'one-shot',
+      reason: '4.00 KiB over 4 ranks: takes 172 µs; would take 248 µs by recursive-doubling, 326 µs by two-shot',
     });
   });
 });

@@ -1,10 +1,10 @@
 import { formatBytes, formatSeconds } from '../../format.ts';
 import { isPowerOfTwo } from '../collective/groups.ts';
 import { type Collective, collectives, type LinkConstants, type RanksAndChunks } from '../types.ts';
-import { exchangeSeconds } from './cost.ts';
+import { allReduceSeconds } from './cost.ts';
 
 /** `communication.algorithm` of a TrainingJob. */
-export type AlgorithmSetting = 'Auto' | 'GatherSum' | 'SplitSum';
+export type AlgorithmSetting = 'Auto' | 'OneShot' | 'TwoShot';
 
 export interface Choice {
   collective: Collective;
@@ -21,9 +21,9 @@ export function choose(
 ): Choice {
   if (algorithm !== 'Auto')
     return { collective: settings[algorithm], reason: `communication.algorithm is ${algorithm}` };
-  if (ranks.worldSize === 1) return { collective: 'gather-sum', reason: 'one rank has nothing to exchange' };
+  if (ranks.worldSize === 1) return { collective: 'one-shot', reason: 'one rank has nothing to exchange' };
   const [best, ...others] = candidates(ranks.worldSize)
-    .map((collective) => ({ collective, seconds: exchangeSeconds(collective, bytes, ranks, constants) }))
+    .map((collective) => ({ collective, seconds: allReduceSeconds(collective, bytes, ranks, constants) }))
     .toSorted((a, b) => a.seconds - b.seconds);
   const { collective, seconds } = best!;
   const alternatives = others.map((other) => `${formatSeconds(other.seconds)} by ${other.collective}`).join(', ');
@@ -31,11 +31,11 @@ export function choose(
   return { collective, reason: `${what}: takes ${formatSeconds(seconds)}; would take ${alternatives}` };
 }
 
-const settings = { GatherSum: 'gather-sum', SplitSum: 'split-sum' } as const;
+const settings = { OneShot: 'one-shot', TwoShot: 'two-shot' } as const;
 
 /**
- * The collectives that add in the order of tree.ts, gather-sum first. With two ranks, recursive doubling is the same as
- * gather-sum and left out.
+ * The collectives that add in the order of tree.ts, one-shot first. With two ranks, recursive doubling is the same as
+ * one-shot and left out.
  */
 export function candidates(worldSize: number): readonly Collective[] {
   return collectives.filter((one) => one !== 'recursive-doubling' || (worldSize > 2 && isPowerOfTwo(worldSize)));

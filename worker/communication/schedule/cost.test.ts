@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { runInNewContext } from 'node:vm';
 import * as fc from 'fast-check';
 import { type Collective, collectives } from '../types.ts';
-import { exchangeSeconds, leastSeconds } from './cost.ts';
+import { allReduceSeconds, minSeconds } from './cost.ts';
 
 const guide = readFileSync(new URL('../../../docs/algorithms.md', import.meta.url), 'utf8');
 
@@ -34,7 +34,7 @@ function assertNear(actual: readonly number[], wanted: readonly number[]): void 
     assert.ok(Math.abs(value - wanted[i]!) <= 1e-12 * value, `${actual.join()}; ${wanted.join()}`);
 }
 
-describe('exchangeSeconds', () => {
+describe('allReduceSeconds', () => {
   for (const collective of collectives) {
     it(`is what docs/algorithms.md says of ${collective}`, () => {
       for (const [P, n] of [
@@ -43,7 +43,7 @@ describe('exchangeSeconds', () => {
         [1024, 5_000_000],
       ] as const) {
         const secondsWith = (α: number, o: number, β: number, γ: number) =>
-          exchangeSeconds(
+          allReduceSeconds(
             collective,
             n,
             { worldSize: P, ranksPerHost: 1 },
@@ -69,8 +69,8 @@ describe('exchangeSeconds', () => {
       ] as const) {
         const ranks = { worldSize: P, ranksPerHost: g };
         const seconds = [
-          exchangeSeconds(collective, n, ranks, { ...nothing, betaSecondsPerByte: 1, localBetaSecondsPerByte: 0 }),
-          exchangeSeconds(collective, n, ranks, { ...nothing, localBetaSecondsPerByte: 1 }),
+          allReduceSeconds(collective, n, ranks, { ...nothing, betaSecondsPerByte: 1, localBetaSecondsPerByte: 0 }),
+          allReduceSeconds(collective, n, ranks, { ...nothing, localBetaSecondsPerByte: 1 }),
         ];
         const names = { P, g, n, h: Math.log2(P / g), l: Math.log2(g) };
         const formulas = documented(collective, '| where _g_ ranks share a host');
@@ -83,15 +83,15 @@ describe('exchangeSeconds', () => {
   }
 });
 
-describe('exchangeSeconds of a split-sum within and between hosts', () => {
+describe('allReduceSeconds of a two-shot within and between hosts', () => {
   it('has four rounds, in which a rank exchanges messages with its host and one rank of each other', () => {
     const ranks = { worldSize: 32, ranksPerHost: 4 };
-    assert.equal(exchangeSeconds('split-sum', 0, ranks, { ...nothing, alphaSeconds: 1 }), 4);
-    assert.equal(exchangeSeconds('split-sum', 0, ranks, { ...nothing, overheadSeconds: 1 }), 4 * (3 + 7));
+    assert.equal(allReduceSeconds('two-shot', 0, ranks, { ...nothing, alphaSeconds: 1 }), 4);
+    assert.equal(allReduceSeconds('two-shot', 0, ranks, { ...nothing, overheadSeconds: 1 }), 4 * (3 + 7));
   });
 });
 
-describe('leastSeconds', () => {
+describe('minSeconds', () => {
   it('is never more than any collective takes', () => {
     const shapes = fc.record({ hosts: fc.integer({ min: 1, max: 64 }), ranksPerHost: fc.integer({ min: 1, max: 8 }) });
     const rate = fc.double({ min: 1e-12, max: 1, noNaN: true });
@@ -100,8 +100,8 @@ describe('leastSeconds', () => {
         const ranks = { worldSize: hosts * ranksPerHost, ranksPerHost };
         const constants = { ...nothing, betaSecondsPerByte, localBetaSecondsPerByte };
         for (const collective of collectives) {
-          const seconds = exchangeSeconds(collective, 1000, ranks, constants);
-          assert.ok(leastSeconds(1000, ranks, constants) <= seconds * (1 + 1e-9), collective);
+          const seconds = allReduceSeconds(collective, 1000, ranks, constants);
+          assert.ok(minSeconds(1000, ranks, constants) <= seconds * (1 + 1e-9), collective);
         }
       }),
     );

@@ -7,7 +7,7 @@ import type { Collective, LinkConstants, Ranks, RanksAndChunks } from '../types.
  * They follow Thakur, Rabenseifner, Gropp, "Optimization of Collective Communication Operations in MPICH", IJHPCA
  * 19(1), 2005, with the overhead o of each message from LogGP (Alexandrov et al., SPAA 1995).
  */
-export function exchangeSeconds(
+export function allReduceSeconds(
   collective: Collective,
   bytes: number,
   ranks: RanksAndChunks,
@@ -22,7 +22,7 @@ export function exchangeSeconds(
   /** Seconds to send a byte to every other rank. */
   const toAll = (worldSize - local) * beta + (local - 1) * localBeta;
   switch (collective) {
-    case 'gather-sum':
+    case 'one-shot':
       return alpha + 2 * peers * o + bytes * (toAll + peers * gamma);
     case 'recursive-doubling': {
       const [rounds, localRounds] = [Math.log2(worldSize), Math.log2(local)];
@@ -31,7 +31,7 @@ export function exchangeSeconds(
       const chunks = Math.max(1, Math.ceil(bytes / (ranks.chunkBytes ?? Infinity)));
       return chunks * rounds * (alpha + 2 * o) + bytes * (sending + rounds * gamma);
     }
-    case 'split-sum': {
+    case 'two-shot': {
       const adding = (peers / worldSize) * gamma;
       if (!hasHostGroups(ranks)) return 2 * alpha + 4 * peers * o + bytes * ((2 / worldSize) * toAll + adding);
       const hosts = worldSize / local;
@@ -45,7 +45,7 @@ export function exchangeSeconds(
  * The fewest seconds for which any collective keeps the links busy. If ranks share hosts, the link between hosts
  * decides.
  */
-export function leastSeconds(bytes: number, { worldSize, ranksPerHost }: Ranks, constants: LinkConstants): number {
+export function minSeconds(bytes: number, { worldSize, ranksPerHost }: Ranks, constants: LinkConstants): number {
   const { betaSecondsPerByte, localBetaSecondsPerByte = betaSecondsPerByte } = constants;
   const hosts = worldSize / ranksPerHost;
   return hosts > 1

@@ -32,10 +32,10 @@ describe('shortestStep', () => {
       [0.55, 0.6, 4097],
     ] as const;
     const computing = layers.reduce((sum, [forward, backward]) => sum + forward + backward, 0);
-    const shortest = (exchangeShare: number) =>
+    const shortest = (allReduceShare: number) =>
       shortestStep(
         layers.map(([forwardSeconds, backwardSeconds, parameters]) => {
-          return { forwardSeconds, backwardSeconds, linkSeconds: (exchangeShare * computing * parameters) / 61100.84 };
+          return { forwardSeconds, backwardSeconds, linkSeconds: (allReduceShare * computing * parameters) / 61100.84 };
         }),
       ) / computing;
     assert.deepEqual(
@@ -72,7 +72,7 @@ function bestOfAll(layers: readonly LayerTimes[]): number {
       best = Math.min(best, end);
       return;
     }
-    // Nothing becomes ready after backward, so that standing still only costs time.
+    // Nothing becomes ready after backward, so that early-stopping state still only costs time.
     if (now < backward) carry(now + 1, left, doneAt);
     for (const [i, seconds] of left.entries()) {
       if (seconds === 0 || now < (readyAt[i] as number)) continue;

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { planBuckets } from './buckets.ts';
-import { exchangeSeconds } from './cost.ts';
-import { planExchange } from './plan.ts';
+import { allReduceSeconds } from './cost.ts';
+import { planAllReduce } from './plan.ts';
 import { type Layer, predictStep, shortestOver } from './predict-step.ts';
 import { predictWorld } from './predict-world.ts';
 
@@ -35,7 +35,7 @@ describe('predictStep', () => {
     const policies = fc.constantFrom('scheduled', 'fifo', 'serial');
     fc.assert(
       fc.property(layersOf, fc.integer({ min: 2, max: 1024 }), policies, (layers, worldSize, policy) => {
-        const plan = planExchange({ ...trainingOf(layers), worldSize });
+        const plan = planAllReduce({ ...trainingOf(layers), worldSize });
         const step = predictStep(layers, plan, constants, policy);
         assert.ok(step.seconds >= shortestOver(layers, plan, constants) * (1 - 1e-9));
       }),
@@ -45,10 +45,10 @@ describe('predictStep', () => {
   it('takes as long as computing and exchanging together where neither goes on during the other', () => {
     fc.assert(
       fc.property(layersOf, fc.integer({ min: 2, max: 1024 }), (layers, worldSize) => {
-        const plan = planExchange({ ...trainingOf(layers), worldSize });
+        const plan = planAllReduce({ ...trainingOf(layers), worldSize });
         const computing = layers.reduce((sum, layer) => sum + layer.forwardSeconds + layer.backwardSeconds, 0);
         const exchanging = plan.buckets.reduce(
-          (sum, { collective, elements }) => sum + exchangeSeconds(collective, 4 * elements, plan, constants),
+          (sum, { collective, elements }) => sum + allReduceSeconds(collective, 4 * elements, plan, constants),
           0,
         );
         const step = predictStep(layers, plan, constants, 'serial');
@@ -64,7 +64,7 @@ describe('predictStep', () => {
       { forwardSeconds: 5, backwardSeconds: 2, gradientBytes: mib },
       { forwardSeconds: 1, backwardSeconds: 1, gradientBytes: 8 * mib },
     ];
-    const plan = planExchange({ ...trainingOf(layers), worldSize: 2 });
+    const plan = planAllReduce({ ...trainingOf(layers), worldSize: 2 });
     const slow = { ...wire, betaSecondsPerByte: 1 / mib };
     // Units of 4 MiB cannot be interrupted: the first layer's begin at 5 s, when the first of two has left.
     const scheduled = predictStep(layers, plan, slow, 'scheduled');
@@ -99,12 +99,12 @@ describe('predictWorld', () => {
     assert.equal(predictWorld(trainingOf(layers), 1024).cause, 'messages');
     const adding = { ...trainingOf(layers), constants: { ...constants, gammaSecondsPerByte: 1e-6 } };
     assert.equal(predictWorld(adding, 2).cause, 'adding');
-    const gathering = { ...trainingOf(layers), algorithm: 'GatherSum', constants: wire } as const;
+    const gathering = { ...trainingOf(layers), algorithm: 'OneShot', constants: wire } as const;
     assert.equal(predictWorld(gathering, 1024).cause, 'gathering');
     const large = [
       { forwardSeconds: 0.1, backwardSeconds: 0.01, gradientBytes: mib },
       { forwardSeconds: 0.01, backwardSeconds: 0.01, gradientBytes: 100 * mib },
     ];
-    assert.equal(predictWorld({ ...trainingOf(large), order: 'Fifo' }, 8).cause, 'order');
+    assert.equal(predictWorld({ ...trainingOf(large), order: 'FIFO' }, 8).cause, 'order');
   });
 });

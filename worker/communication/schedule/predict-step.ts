@@ -1,5 +1,5 @@
-import type { ExchangePlan, LinkConstants, Ranks, ScheduledBucket } from '../types.ts';
-import { exchangeSeconds, leastSeconds } from './cost.ts';
+import type { AllReducePlan, LinkConstants, Ranks, ScheduledBucket } from '../types.ts';
+import { allReduceSeconds, minSeconds } from './cost.ts';
 import { type LayerTimes, shortestStep } from './limit.ts';
 import { planRoutes } from './routes.ts';
 
@@ -48,15 +48,15 @@ export interface StepOptions {
  */
 export function predictStep(
   layers: readonly Layer[],
-  plan: ExchangePlan,
+  plan: AllReducePlan,
   constants: LinkConstants,
   policy: Policy,
   { betweenSeconds = 0, secondsOf }: StepOptions = {},
 ): PredictedStep {
   const backwardSeconds = layers.reduce((sum, layer) => sum + layer.backwardSeconds, 0);
   const byFormula = ({ collective, elements }: ScheduledBucket) =>
-    exchangeSeconds(collective, 4 * elements, plan, constants);
-  const buckets = exchangeAll(layers, plan, secondsOf ?? byFormula, policy);
+    allReduceSeconds(collective, 4 * elements, plan, constants);
+  const buckets = allReduceAll(layers, plan, secondsOf ?? byFormula, policy);
   const lastSeconds = Math.max(0, ...buckets.map(({ endSeconds }) => endSeconds));
   let now = backwardSeconds + betweenSeconds;
   for (const [at, { forwardSeconds }] of layers.entries()) {
@@ -76,9 +76,9 @@ export function predictStep(
  * Puts one bucket after another on the link. Between two units of a bucket (routes.ts), a more urgent one may come
  * first.
  */
-function exchangeAll(
+function allReduceAll(
   layers: readonly Layer[],
-  plan: ExchangePlan,
+  plan: AllReducePlan,
   secondsOf: (bucket: ScheduledBucket) => number,
   policy: Policy,
 ): PredictedBucket[] {
@@ -87,7 +87,7 @@ function exchangeAll(
     layers.slice(layer - 1).reduce((sum, { backwardSeconds }) => sum + backwardSeconds, 0);
   let waiting = plan.buckets.map((bucket) => {
     const route = routes[bucket.id];
-    const units = route?.by === 'lanes' ? route.units.length : 1;
+    const units = route?.by === 'channels' ? route.units.length : 1;
     const seconds = secondsOf(bucket);
     const readySeconds = readyAt(policy === 'serial' ? 1 : bucket.layer);
     return { bucket, readySeconds, unitsLeft: units, unitSeconds: seconds / units, startSeconds: Infinity };
@@ -131,7 +131,7 @@ export function shortestOver(
 ): number {
   return shortestStep(
     layers.map(({ gradientBytes, ...times }): LayerTimes => {
-      return { ...times, linkSeconds: leastSeconds(gradientBytes, ranks, constants) };
+      return { ...times, linkSeconds: minSeconds(gradientBytes, ranks, constants) };
     }),
     betweenSeconds,
   );

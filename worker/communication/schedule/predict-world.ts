@@ -1,7 +1,7 @@
-import type { Bucket, ExchangePlan, LinkConstants } from '../types.ts';
+import type { AllReducePlan, Bucket, LinkConstants } from '../types.ts';
 import { type Cause, expectedCauses, policyOf } from './causes.ts';
 import type { AlgorithmSetting } from './choose.ts';
-import { planExchange } from './plan.ts';
+import { planAllReduce } from './plan.ts';
 import { type Layer, type Policy, type PredictedStep, predictStep } from './predict-step.ts';
 
 /** A training whose steps are predicted for any number of ranks. */
@@ -9,11 +9,11 @@ export interface Predictable {
   layers: readonly Layer[];
   buckets: readonly Bucket[];
   constants: LinkConstants;
-  /** See {@link planExchange}. */
+  /** See {@link planAllReduce}. */
   ranksPerHost?: number;
-  order: ExchangePlan['order'];
+  order: AllReducePlan['order'];
   algorithm: AlgorithmSetting;
-  /** See {@link planExchange}. */
+  /** See {@link planAllReduce}. */
   computeThreadBytes?: number;
   chunkBytes?: number;
 }
@@ -33,7 +33,7 @@ export interface PredictedWorld extends PredictedStep {
 /** Predicts the steps of a training with `worldSize` ranks. */
 export function predictWorld(training: Predictable, worldSize: number): PredictedWorld {
   const { layers, constants } = training;
-  const plan = planExchange({ ...training, worldSize });
+  const plan = planAllReduce({ ...training, worldSize });
   const step = predictStep(layers, plan, constants, policyOf(plan));
   const { shortestSeconds, causes } = expectedCauses(layers, plan, constants);
   const [largest] = (Object.entries(causes) as [Cause, number][]).toSorted(([, a], [, b]) => b - a);

@@ -1,5 +1,5 @@
 /**
- * The order in which contributions are added: ((0+1)+(2+3))+((4+5)+(6+7)). It is the same for all collectives and
+ * The order in which local gradients are added: ((0+1)+(2+3))+((4+5)+(6+7)). It is the same for all collectives and
  * bucket sizes, whatever arrives first. If the number of ranks is no power of two, the left half has the largest power
  * of two below it.
  *

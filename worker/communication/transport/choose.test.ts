@@ -12,6 +12,6 @@ describe('chooseTransport on macOS', () => {
   });
 
   it('rejects TCP and names the setting', async () => {
-    await assert.rejects(chooseTransport('Tcp', onMacOs), /set communication\.transport to Auto/);
+    await assert.rejects(chooseTransport('TCP', onMacOs), /set communication\.transport to Auto/);
   });
 });

@@ -1,11 +1,11 @@
-import { ExchangeError } from '../exchange-error.ts';
+import { AllReduceError } from '../all-reduce-error.ts';
 import { canBlock } from './blocking-socket.ts';
 import type { Connector } from './connector.ts';
 import { GrpcConnector } from './grpc.ts';
 import { TcpConnector } from './tcp.ts';
 
 /** `communication.transport` of a TrainingJob. */
-export type TransportSetting = 'Auto' | 'Tcp' | 'Grpc';
+export type TransportSetting = 'Auto' | 'TCP' | 'GRPC';
 
 /** What carries gradients between processes. */
 export interface Transport {
@@ -20,14 +20,14 @@ export interface Transport {
  * that is impossible.
  */
 export async function chooseTransport(setting: TransportSetting, isBlocking = canBlock): Promise<Transport> {
-  if (setting === 'Grpc')
-    return { name: 'grpc', reason: 'communication.transport is Grpc', connector: new GrpcConnector() };
+  if (setting === 'GRPC')
+    return { name: 'grpc', reason: 'communication.transport is GRPC', connector: new GrpcConnector() };
   if (await isBlocking()) {
-    const reason = setting === 'Tcp' ? 'communication.transport is Tcp' : 'the fastest way between CPUs';
+    const reason = setting === 'TCP' ? 'communication.transport is TCP' : 'the fastest way between CPUs';
     return { name: 'tcp', reason, connector: new TcpConnector() };
   }
   const why = `sockets of Node ${process.version} on ${process.platform} cannot be read by threads`;
-  if (setting === 'Tcp')
-    throw new ExchangeError('transportMissing', `${why}; set communication.transport to Auto or Grpc`);
+  if (setting === 'TCP')
+    throw new AllReduceError('transportMissing', `${why}; set communication.transport to Auto or GRPC`);
   return { name: 'grpc', reason: why, connector: new GrpcConnector() };
 }

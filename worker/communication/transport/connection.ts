@@ -21,7 +21,7 @@ export function cutConnection(connection: Connection): void {
 }
 
 /**
- * Whether the connection buffers three messages of a lane before the other end reads. A socket within a machine buffers
+ * Whether the connection buffers three messages of a channel before the other end reads. A socket within a machine buffers
  * megabytes, one between two machines perhaps only 100 KiB.
  */
 export function isLarge(connection: Connection): boolean {

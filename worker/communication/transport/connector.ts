@@ -15,6 +15,6 @@ export interface Connector {
   /** Connects to another rank. Rejects if nobody answers. Nothing is read from the stream before the caller reads. */
   dial(address: Address): Promise<Duplex>;
   /** Takes a stream away from the event loop, and gives it to threads. */
-  handOver(stream: Duplex): Connection;
+  markReady(stream: Duplex): Connection;
   close(): void;
 }

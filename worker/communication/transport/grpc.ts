@@ -70,7 +70,7 @@ export class GrpcConnector implements Connector {
     return client.makeBidiStreamRequest(path, identity, identity, new Metadata()) as unknown as Duplex;
   }
 
-  handOver(stream: Duplex): Connection {
+  markReady(stream: Duplex): Connection {
     return { kind: 'rings', ...pump(stream) };
   }
 

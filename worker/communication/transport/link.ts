@@ -1,6 +1,6 @@
 import type { Duplex } from 'node:stream';
 import { z } from 'zod';
-import { type ExchangeErrorCode, exchangeClasses } from '../exchange-error.ts';
+import { type AllReduceErrorCode, allReduceClasses } from '../all-reduce-error.ts';
 import { Broken } from './stream.ts';
 
 /** Messages between two ranks, besides gradients. */
@@ -17,7 +17,7 @@ const messageSchema = z.discriminatedUnion('kind', [
   /** The exchange of the sender has failed. */
   z.object({
     kind: z.literal('failed'),
-    code: z.enum(Object.keys(exchangeClasses) as ExchangeErrorCode[]),
+    code: z.enum(Object.keys(allReduceClasses) as AllReduceErrorCode[]),
     message: z.string(),
     blamedRank: z.int().optional(),
   }),
@@ -25,8 +25,8 @@ const messageSchema = z.discriminatedUnion('kind', [
 export type LinkMessage = z.infer<typeof messageSchema>;
 
 /** No rank sends more than this before the other end reads it. */
-const mostBytes = 16_384;
-const mostMessages = 8;
+const maxBytes = 16_384;
+const maxMessages = 8;
 
 /** A connection that carries lines of JSON. If it ends, that is noticed at once. */
 export class Link {
@@ -67,7 +67,7 @@ export class Link {
     const lines = `${this.#text}${text}`.split('\n');
     this.#text = lines.pop()!;
     const messages = lines.map(parse);
-    const isTooMuch = this.#text.length > mostBytes || this.#messages.length + messages.length > mostMessages;
+    const isTooMuch = this.#text.length > maxBytes || this.#messages.length + messages.length > maxMessages;
     if (isTooMuch || messages.includes(undefined)) {
       this.#over('it sent something that cannot be understood');
       this.#stream.destroy();

@@ -1,7 +1,7 @@
 import { lookup } from 'node:dns/promises';
 import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { ExchangeError } from '../exchange-error.ts';
+import { AllReduceError } from '../all-reduce-error.ts';
 import { unreachable } from '../failures.ts';
 import { type Connection, cutConnection } from './connection.ts';
 import type { Address, Connector } from './connector.ts';
@@ -49,7 +49,7 @@ export class Mesh {
   #isClosed = false;
 
   /**
-   * Starts to listen, so that others can dial before {@link connect} is called. Rejects with ExchangeError `portInUse`.
+   * Starts to listen, so that others can dial before {@link connect} is called. Rejects with AllReduceError `portInUse`.
    */
   static async listen(connector: Connector, options: MeshOptions): Promise<Mesh> {
     const mesh = new Mesh(connector, options);
@@ -61,7 +61,7 @@ export class Mesh {
       const { message } = cause as Error;
       const why = message.includes('EADDRINUSE') ? 'another program uses it' : message;
       const sentence = `cannot listen on ${host}:${port} for gradient exchange: ${why}; end that program or choose another communication.port`;
-      throw new ExchangeError('portInUse', sentence, { cause });
+      throw new AllReduceError('portInUse', sentence, { cause });
     }
   }
 
@@ -77,7 +77,7 @@ export class Mesh {
 
   /**
    * Connects to every other rank by a link and `channels` connections. After `timeoutMs` it rejects with an
-   * ExchangeError that names the missing ranks.
+   * AllReduceError that names the missing ranks.
    */
   async connect(addresses: readonly Address[], channels: number, timeoutMs: number): Promise<void> {
     const { rank } = this.#options;
@@ -139,7 +139,7 @@ export class Mesh {
       const reason = this.#refusal(hello);
       if (hello.channel > 0) {
         if (reason !== undefined) return void stream.destroy();
-        peer.connections[hello.channel] = this.#connector.handOver(stream);
+        peer.connections[hello.channel] = this.#connector.markReady(stream);
         return this.#welcome(hello.rank);
       }
       const link = new Link(stream);
@@ -186,7 +186,7 @@ export class Mesh {
     const answer = await link.next();
     if (answer.kind !== 'accepted') return answer.kind === 'refused' ? answer.reason : 'it gave no answer';
     for (let channel = 1; channel <= this.#channels!; channel++) {
-      peer.connections[channel] = this.#connector.handOver(await this.#reach(address, channel));
+      peer.connections[channel] = this.#connector.markReady(await this.#reach(address, channel));
     }
     await link.next();
     peer.link = link;

@@ -2,7 +2,7 @@ import type { Duplex } from 'node:stream';
 import { Ring } from './ring.ts';
 import type { Stream } from './stream.ts';
 
-/** Room for three messages of a lane. */
+/** Room for three messages of a channel. */
 const capacityBytes = 2 << 20;
 /** Most bytes that the event loop gets at once. */
 const chunkBytes = 64 << 10;

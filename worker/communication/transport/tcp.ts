@@ -34,7 +34,7 @@ export class TcpConnector implements Connector {
     return socket;
   }
 
-  handOver(stream: Duplex): Connection {
+  markReady(stream: Duplex): Connection {
     const socket = stream as Socket;
     this.#sockets.push(socket);
     const { remoteAddress = '', localAddress } = socket;

@@ -7,7 +7,7 @@ describe('optimizerCosts', () => {
   const costsOf = async (settings: Partial<OptimizerOptions>, alone: boolean) => {
     const optimizer = () => ({ kind: 'sgd', learningRate: 0.1, ...settings }) as OptimizerOptions;
     const program = { ...mnist, optimizer } as TrainingProgram;
-    const bucketSizes = { bucketBytes: 4096, mostBytes: 8192 };
+    const bucketSizes = { bucketBytes: 4096, maxBytes: 8192 };
     const request = { program, parameters: { learningRate: 0.1 }, batchSize: 4, seed: 1, recycling: true, alone };
     return (await planTraining({ ...request, bucketSizes }, outputBytes, false)).optimizerCosts;
   };

@@ -5,7 +5,7 @@ import type { OptimizerOptions } from '../../program/define.ts';
 import { ProgramError } from '../../program/program-error.ts';
 
 /** The epsilon of TensorFlow.js's optimizers. */
-const usualEpsilon = 1e-7;
+const defaultEpsilon = 1e-7;
 
 /** The passes over a gradient that the optimizer needs. */
 export function passesOf({ kind, clip }: Pick<OptimizerOptions, 'kind' | 'clip'>): Passes {
@@ -41,11 +41,11 @@ function formula(settings: OptimizerOptions, learningRate: number, step: number)
     case 'momentum':
       return { kind: 'momentum', learningRate, momentum: settings.momentum, nesterov: settings.nesterov ?? false };
     case 'rmsprop': {
-      const { kind, decay = 0.9, momentum = 0, centered = false, epsilon = usualEpsilon } = settings;
+      const { kind, decay = 0.9, momentum = 0, centered = false, epsilon = defaultEpsilon } = settings;
       return { kind, learningRate, decay, momentum, centered, epsilon };
     }
     case 'adagrad':
-      return { kind: 'adagrad', learningRate, epsilon: usualEpsilon };
+      return { kind: 'adagrad', learningRate, epsilon: defaultEpsilon };
     case 'adam':
     case 'adamw':
     case 'lamb': {
@@ -55,7 +55,7 @@ function formula(settings: OptimizerOptions, learningRate: number, step: number)
   }
 }
 
-const epsilons = { adam: usualEpsilon, adamw: 1e-8, lamb: 1e-6 } as const;
+const epsilons = { adam: defaultEpsilon, adamw: 1e-8, lamb: 1e-6 } as const;
 
 function clipping({ clip }: OptimizerOptions): { clipValue?: number; clipNorm?: number } {
   if (clip === undefined) return {};

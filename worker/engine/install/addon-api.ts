@@ -74,38 +74,38 @@ export interface Addon {
   memory(context: Context, reset: boolean): [number, number, number, number, number];
   trim(context: Context): void;
   /** Names of the GPU and of NCCL. The exchange is only for GPUs. For errors of NCCL the code is ABORTED. */
-  exchangeNames(context: Context): [device: string, library: string];
+  allReduceNames(context: Context): [device: string, library: string];
   /** Writes 256 bytes. Needs no GPU. */
-  exchangeInvite(into: Uint8Array): void;
+  allReduceUniqueId(into: Uint8Array): void;
   /** Blocks until all ranks have connected. Another thread reads `cancelled` until the exchange is closed. */
-  exchangeConnect(
+  allReduceConnect(
     context: Context,
-    invitation: Uint8Array,
+    uniqueId: Uint8Array,
     rank: number,
     worldSize: number,
     cancelled: Int32Array,
     timeoutMs: number,
   ): void;
-  /** For `plan` see gpu/exchange-numbers.ts. `urgent` and `bulk` are receive buffers, which must live until the next plan. */
-  exchangePrepare(context: Context, plan: Float64Array, urgent: TensorId, bulk: TensorId, opensWindows: boolean): void;
+  /** For `plan` see gpu/all-reduce-numbers.ts. `urgent` and `bulk` are receive buffers, which must live until the next plan. */
+  allReducePrepare(context: Context, plan: Float64Array, urgent: TensorId, bulk: TensorId, opensWindows: boolean): void;
   /** `parts` has for each part: the tensor, its first element, the first element in `into`, and the number of elements. */
-  exchangePack(context: Context, parts: Float64Array, into: TensorId): void;
+  allReducePack(context: Context, parts: Float64Array, into: TensorId): void;
   /** Returns two marks if `isTimed`: when the exchange of the bucket began, and when it ended. */
-  exchangeStart(
+  allReduceStart(
     context: Context,
     bucket: number,
     tensor: TensorId,
     first: number,
     isTimed: boolean,
   ): readonly number[] | undefined;
-  exchangeJoin(context: Context, bucket: number): void;
+  allReduceJoin(context: Context, bucket: number): void;
   /** Milliseconds that the GPU has waited for other ranks since this was last asked. */
-  exchangeWaited(context: Context): number;
+  allReduceWaited(context: Context): number;
   /** Throws with the code ABORTED, CANCELLED or DEADLINE_EXCEEDED if the exchange has failed. */
-  exchangeCheck(context: Context): void;
+  allReduceCheck(context: Context): void;
   /** Whether ranks of one host add gradients in each other's memory by now. */
-  exchangeHasWindows(context: Context): boolean;
-  exchangeClose(context: Context): void;
+  allReduceHasWindows(context: Context): boolean;
+  allReduceClose(context: Context): void;
   /** See `Diagnostics.mark`. */
   mark(context: Context): number;
   between(context: Context, from: number, to: number): number;
@@ -141,7 +141,7 @@ export interface Addon {
    * {@link convolutionCosts}, or -1 for the fastest. 0 if it is left to TensorFlow.
    */
   convolve(context: Context, convolution: number, a: TensorId, b: TensorId, algorithm: number): TensorId;
-  /** On a CPU, for small filters and pictures: a convolution with its bias and ReLU. For `window` and `size` see {@link maxPool}. */
+  /** On a CPU, for small filters and images: a convolution with its bias and ReLU. For `window` and `size` see {@link maxPool}. */
   smallConvolution(
     context: Context,
     x: TensorId,

@@ -1,9 +1,9 @@
 import { spawn } from 'node:child_process';
-import { StagingError } from './staging-error.ts';
+import { InstallError } from './install-error.ts';
 
 /**
  * Runs a program and waits for its end. `env` is added to the environment of this process. If the program fails, throws {@link
- * StagingError} with the last lines that it has printed.
+ * InstallError} with the last lines that it has printed.
  */
 export function runCommand(
   command: string,
@@ -19,12 +19,12 @@ export function runCommand(
     child.stdout.on('data', keep);
     child.stderr.on('data', keep);
     child.once('error', (cause) =>
-      reject(new StagingError([`${command} cannot be started: ${cause.message}.`], { cause })),
+      reject(new InstallError([`${command} cannot be started: ${cause.message}.`], { cause })),
     );
     child.once('close', (code, signal) => {
       if (code === 0) resolve();
       else
-        reject(new StagingError([`${command} ended with ${signal ?? code}:\n${printed.trim()}`], { retryable: true }));
+        reject(new InstallError([`${command} ended with ${signal ?? code}:\n${printed.trim()}`], { retryable: true }));
     });
   });
 }

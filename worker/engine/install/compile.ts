@@ -6,11 +6,11 @@ import { runCommand } from './command.ts';
 import type { Release } from './release.ts';
 
 /**
- * Compiles another variant of the addon into `caches`, against the library of `staged`. Processes whose XDG_CACHE_HOME is `caches` use
+ * Compiles another variant of the addon into `caches`, against the library of `installed`. Processes whose XDG_CACHE_HOME is `caches` use
  * it.
  */
 export async function compileElsewhere(
-  staged: CachePaths,
+  installed: CachePaths,
   release: Release,
   nodeHeaders: string,
   caches: string,
@@ -18,7 +18,7 @@ export async function compileElsewhere(
 ): Promise<void> {
   const paths = cachePaths({ XDG_CACHE_HOME: caches }, release);
   await mkdir(paths.root, { recursive: true });
-  await symlink(staged.library, paths.library);
+  await symlink(installed.library, paths.library);
   await compileAddon(paths, nodeHeaders, variant);
 }
 

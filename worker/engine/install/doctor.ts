@@ -4,10 +4,10 @@ import { type CachePaths, cachePaths } from './cache.ts';
 import { ncclSentence } from './cuda/nccl.ts';
 import { gpuVerdict, neededCuda, visibleGpus } from './cuda/verdict.ts';
 import type { Machine } from './hardware.ts';
+import { needsOf } from './install.ts';
 import { inspectMachine, missingFor } from './machine.ts';
 import type { Probe } from './probe.ts';
 import { cpuRelease, gpuRelease, type Release } from './release.ts';
-import { needsOf } from './stage.ts';
 
 /** Prints what is installed of the native engine, and what is missing to install it. Returns whether an engine can be used. */
 export async function doctor(

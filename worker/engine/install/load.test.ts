@@ -5,9 +5,9 @@ import path from 'node:path';
 import { env } from 'node:process';
 import { cachePaths } from './cache.ts';
 import { runCommand } from './command.ts';
+import { installProblem } from './installed.ts';
 import { loadAddon } from './load.ts';
 import { cpuRelease } from './release.ts';
-import { stagingProblem } from './staged.ts';
 
 /** An addon for a version of Node that no longer exists. */
 const ofAnotherAbi = `
@@ -65,7 +65,7 @@ describe('loading the addon @native', () => {
   });
 
   it('refuses a library of another version, and says which one is there', function () {
-    const problem = stagingProblem(env);
+    const problem = installProblem(env);
     if (problem !== undefined) {
       console.log(`      left out: ${problem}`);
       this.skip();

@@ -1,10 +1,10 @@
 import { gpuVerdict } from './cuda/verdict.ts';
 import { doctor } from './doctor.ts';
+import { stage } from './install.ts';
+import { InstallError } from './install-error.ts';
 import { inspectMachine } from './machine.ts';
 import { probeApart } from './probe.ts';
 import { cpuRelease, gpuRelease } from './release.ts';
-import { stage } from './stage.ts';
-import { StagingError } from './staging-error.ts';
 
 /** `cpu` and `gpu` install the native engine for that device. `doctor` reports what is installed. */
 export type Preparation = 'cpu' | 'gpu' | 'doctor';
@@ -33,7 +33,7 @@ export async function prepareEngine(
     for (const problem of problems) say(`on this machine no GPU is used: ${problem}`);
     return 0;
   } catch (error) {
-    if (!(error instanceof StagingError)) throw error;
+    if (!(error instanceof InstallError)) throw error;
     for (const problem of error.problems) complain(problem);
     return 1;
   }

@@ -5,11 +5,11 @@ import path from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import type { CachePaths } from './cache.ts';
 import { runCommand } from './command.ts';
+import { InstallError } from './install-error.ts';
 import type { Release, Wheel } from './release.ts';
-import { StagingError } from './staging-error.ts';
 
 /** Downloads TensorFlow, checks its digest, and unpacks what the engine needs. The folder appears only if everything has succeeded. */
-export async function stageLibrary(release: Release, paths: CachePaths, say: (line: string) => void): Promise<void> {
+export async function installLibrary(release: Release, paths: CachePaths, say: (line: string) => void): Promise<void> {
   const wheel = await fetchWheel(release, paths.download, say);
   say(`unpacking into ${paths.library}`);
   const partial = `${paths.library}.partial`;
@@ -21,7 +21,7 @@ export async function stageLibrary(release: Release, paths: CachePaths, say: (li
 
 /**
  * Downloads a wheel into `folder`, which is for this wheel alone, and checks its digest. A complete file that an interrupted run has left
- * is used. Returns the path. Throws {@link StagingError} if pip fails or brings another file.
+ * is used. Returns the path. Throws {@link InstallError} if pip fails or brings another file.
  */
 export async function fetchWheel(wheel: Wheel, folder: string, say: (line: string) => void): Promise<string> {
   return (await verifiedWheel(wheel, folder)) ?? (await download(wheel, folder, say));
@@ -71,12 +71,12 @@ async function download(wheel: Wheel, folder: string, say: (line: string) => voi
     await rmdir(folder).catch(() => {}); // only if it is empty
   }
   const [file] = (await readdir(folder).catch(() => [])).filter((entry) => entry.endsWith('.whl'));
-  if (file === undefined) throw new StagingError([`pip has fetched no wheel of ${name} ${version}; try again.`]);
+  if (file === undefined) throw new InstallError([`pip has fetched no wheel of ${name} ${version}; try again.`]);
   const fetched = path.join(folder, file);
   const found = await sha256(fetched);
   if (found === wheel.sha256) return fetched;
   await rm(fetched);
-  throw new StagingError([
+  throw new InstallError([
     `${file} has the digest sha256:${found} where sha256:${wheel.sha256} is expected; it was removed. Check the package index that pip uses.`,
   ]);
 }
@@ -91,7 +91,7 @@ async function runPython(
     await runCommand('python3', args, env);
   } catch (cause) {
     const reason = (cause as Error).message.trim().split('\n').at(-1) ?? '';
-    throw new StagingError([`${sentence(reason)}.`], { retryable: true, cause });
+    throw new InstallError([`${sentence(reason)}.`], { retryable: true, cause });
   }
 }
 

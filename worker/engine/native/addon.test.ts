@@ -3,7 +3,7 @@ import { Worker } from 'node:worker_threads';
 import * as fc from 'fast-check';
 import { type Addon, type Context, isAddonError } from '../install/addon-api.ts';
 import type { Handle } from '../tensor.ts';
-import { stagedAddon } from '../testing/tested.ts';
+import { installedAddon } from '../testing/tested.ts';
 import { sessionConfig } from './session-config.ts';
 import { UpdateRequest } from './update-request.ts';
 
@@ -14,7 +14,7 @@ describe('addon of the native engine @native', () => {
   let context: Context;
 
   before(function () {
-    addon = stagedAddon(this);
+    addon = installedAddon(this);
   });
   beforeEach(() => {
     context = addon.createContext(sessionConfig({ opThreads: 1 }), '/device:CPU:0', 1);

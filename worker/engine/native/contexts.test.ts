@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import { Worker } from 'node:worker_threads';
-import { stagingProblem } from '../install/staged.ts';
+import { installProblem } from '../install/installed.ts';
 
 const module = (file: string) => JSON.stringify(new URL(file, import.meta.url).href);
 
@@ -10,7 +10,7 @@ const training = `
   import { createHash } from 'node:crypto';
   import { parentPort, workerData } from 'node:worker_threads';
   import { buildTraining } from ${module('../../compile/build.ts')};
-  import { sumsOfOne } from ${module('../../step/loopback.ts')};
+  import { singleRankReducer } from ${module('../../step/loopback.ts')};
   import { runTraining } from ${module('../../step/run.ts')};
   import { loadBuiltin } from ${module('../../program/load.ts')};
   import { parseParameters } from ${module('../../program/parameters.ts')};
@@ -24,7 +24,7 @@ const training = `
   const digest = createHash('sha256');
   const { state } = await runTraining({
     training,
-    sums: sumsOfOne(training),
+    sums: singleRankReducer(training),
     state: training.initial,
     rank: 0,
     worldSize: 1,
@@ -52,7 +52,7 @@ function train(seed: number, threads: number): Promise<string> {
 describe('two contexts of the native engine in one process @native', () => {
   for (const threads of [1, 2]) {
     it(`train at once to the bits of a training alone, each on ${threads} thread(s)`, async function () {
-      const problem = stagingProblem(env, 'cpu');
+      const problem = installProblem(env, 'cpu');
       if (problem !== undefined) {
         console.log(`      left out: ${problem}`);
         this.skip();

@@ -18,18 +18,18 @@ type Shape = readonly number[];
 
 export const isChannelsFirst = (attrs: KernelAttrs): boolean => attrs['dataFormat'] === 'NCHW';
 
-/** Format of the pictures that a kernel gets and returns. */
-export const pictureFormat = (attrs: KernelAttrs): Format => (isChannelsFirst(attrs) ? 'NCHW' : 'plain');
+/** Format of the images that a kernel gets and returns. */
+export const imageFormat = (attrs: KernelAttrs): Format => (isChannelsFirst(attrs) ? 'NCHW' : 'plain');
 
 /** Format of the filter that a kernel gets or returns. Plain is TensorFlow's, HWIO. */
 export const filterFormat = (attrs: KernelAttrs): Format => (attrs['filterFormat'] as Format | undefined) ?? 'plain';
 
-/** Format in which cuDNN wants the filter for the pictures of a kernel. */
+/** Format in which cuDNN wants the filter for the images of a kernel. */
 export const cudnnFilterFormat = (attrs: KernelAttrs): Format =>
   filterFormats[isChannelsFirst(attrs) ? 'NCHW' : 'NHWC'];
 
-/** [n, h, w, c] of pictures, from their shape in memory. */
-export const pictureShape = (stored: Shape, attrs: KernelAttrs): number[] => logicalShape(stored, pictureFormat(attrs));
+/** [n, h, w, c] of images, from their shape in memory. */
+export const imageShape = (stored: Shape, attrs: KernelAttrs): number[] => logicalShape(stored, imageFormat(attrs));
 
 /** [h, w, in, out] of a filter, from its shape in memory. */
 export const filterShape = (stored: Shape, attrs: KernelAttrs): number[] => logicalShape(stored, filterFormat(attrs));
@@ -67,7 +67,7 @@ export function numbersOfNode(
 ): number[] | undefined {
   const product = productOf[kernel];
   if (product === undefined) return undefined;
-  const image = product === 'inputGradient' ? (attrs['inputShape'] as Shape) : pictureShape(shapeOf('x'), attrs);
+  const image = product === 'inputGradient' ? (attrs['inputShape'] as Shape) : imageShape(shapeOf('x'), attrs);
   const filter = product === 'filterGradient' ? (attrs['filterShape'] as Shape) : filterShape(shapeOf('filter'), attrs);
   return convolutionNumbers(product, image, filter, attrs);
 }

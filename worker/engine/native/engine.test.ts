@@ -6,7 +6,7 @@ import mnist from '../../program/builtin/mnist.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { withTf } from '../../program/with-tf.ts';
 import { everything, rectified } from '../../step/testing/small-programs.ts';
-import { stagingProblem } from '../install/staged.ts';
+import { installProblem } from '../install/installed.ts';
 import { openEngine } from '../open.ts';
 import { generator } from '../random.ts';
 import type { HostData } from '../tensor.ts';
@@ -45,7 +45,7 @@ const optimizers: Readonly<Record<string, readonly OptimizerStep[]>> = {
 
 describe(`native engine on the ${tested.device} @native`, () => {
   before(function () {
-    const problem = stagingProblem(env, tested.device);
+    const problem = installProblem(env, tested.device);
     if (problem === undefined) return;
     console.log(`      left out: ${problem}`);
     this.skip();
@@ -112,7 +112,7 @@ describe(`native engine on the ${tested.device} @native`, () => {
         ),
       );
       assert.ok(Math.abs(mine!.loss! - theirs!.loss!) <= tolerance * Math.abs(theirs!.loss!));
-      const off = mine!.contributions.map((values, at) => distance(values, theirs!.contributions[at]!));
+      const off = mine!.localGradients.map((values, at) => distance(values, theirs!.localGradients[at]!));
       assert.ok(Math.max(...off) <= tolerance, `gradients are off by ${Math.max(...off)}`);
     });
   }

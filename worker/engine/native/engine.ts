@@ -1,5 +1,5 @@
 import type { ConvolutionChoices } from '../convolutions.ts';
-import type { DeviceExchange } from '../device-exchange.ts';
+import type { DeviceAllReduce } from '../device-all-reduce.ts';
 import type { DeviceMemory, Place } from '../diagnostics.ts';
 import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
 import type { ImageFormat } from '../formats.ts';
@@ -12,8 +12,8 @@ import type { Transfer, Transfers } from '../transfers.ts';
 import { fillUniform, type Uniform } from '../uniform.ts';
 import type { OptimizerStep, Sum } from '../updates.ts';
 import { attempt } from './errors.ts';
+import { NcclAllReduce } from './gpu/all-reduce.ts';
 import { GpuConvolutions } from './gpu/convolutions.ts';
-import { NcclExchange } from './gpu/exchange.ts';
 import { GpuTransfers } from './gpu/transfers.ts';
 import type { Kernel, KernelInputs } from './kernel.ts';
 import { kernels } from './kernels/table.ts';
@@ -28,7 +28,7 @@ export class NativeEngine implements Engine {
   readonly name = 'native';
   readonly transfers: Transfers | undefined;
   readonly convolutions: ConvolutionChoices | undefined;
-  readonly exchange: DeviceExchange | undefined;
+  readonly exchange: DeviceAllReduce | undefined;
   private readonly addon: Addon;
   private readonly context: Context;
   private readonly forwarding: ReadonlySet<string>;
@@ -58,7 +58,7 @@ export class NativeEngine implements Engine {
     if (device === 'cpu') return;
     this.transfers = new GpuTransfers(addon, context);
     this.convolutions = new GpuConvolutions(addon, context, this.ops, imageFormats);
-    this.exchange = new NcclExchange(addon, context, this.ops);
+    this.exchange = new NcclAllReduce(addon, context, this.ops);
   }
 
   upload(data: HostData, shape: readonly number[], dtype: DType): Handle {

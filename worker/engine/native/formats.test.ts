@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import type { Engine } from '../engine.ts';
-import { stagingProblem } from '../install/staged.ts';
+import { installProblem } from '../install/installed.ts';
 import type { KernelCall } from '../kernel-call.ts';
 import { openEngine } from '../open.ts';
 import { generator } from '../random.ts';
 import { elementsOf } from '../tensor.ts';
 import { tested } from '../testing/tested.ts';
 
-/** How to transpose pictures from NHWC and filters from HWIO. */
+/** How to transpose images from NHWC and filters from HWIO. */
 const axesOf = { NHWC: [0, 1, 2, 3], NCHW: [0, 3, 1, 2], HWIO: [0, 1, 2, 3], OHWI: [3, 0, 1, 2], OIHW: [3, 2, 0, 1] };
 type Order = keyof typeof axesOf;
 
@@ -31,14 +31,14 @@ const windows = [
   { what: '3 × 3, dilated', size: 13, filter: 3, strides: 1, pad: 'same', dilations: 2 },
 ] as const;
 
-describe(`formats of pictures and filters on a GPU @gpu`, () => {
+describe(`formats of images and filters on a GPU @gpu`, () => {
   let gpu: Engine;
   let wasm: Engine;
   const random = generator(11);
   let worst = 0;
 
   before(async function () {
-    const problem = tested.device === 'cpu' ? 'HAYATE_TEST_DEVICE is not gpu' : stagingProblem(env, tested.device);
+    const problem = tested.device === 'cpu' ? 'HAYATE_TEST_DEVICE is not gpu' : installProblem(env, tested.device);
     if (problem !== undefined) {
       console.log(`      left out: ${problem}`);
       this.skip();
@@ -61,7 +61,7 @@ describe(`formats of pictures and filters on a GPU @gpu`, () => {
     worst = Math.max(worst, off);
     assert.ok(off <= 1e-5, `off by ${off}`);
   };
-  /** Compares a kernel on the wasm engine with the GPU, where pictures and filters have another order. */
+  /** Compares a kernel on the wasm engine with the GPU, where images and filters have another order. */
   const compare = (
     kernel: string,
     inputs: Readonly<Record<string, Operand & { order?: Order }>>,
@@ -120,7 +120,7 @@ describe(`formats of pictures and filters on a GPU @gpu`, () => {
     }
   }
 
-  it('sum a bias gradient over pictures with their channels first', () => {
+  it('sum a bias gradient over images with their channels first', () => {
     for (const shape of [
       [3, 13, 13, 7],
       [3, 12, 14, 7],

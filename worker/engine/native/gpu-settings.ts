@@ -31,7 +31,7 @@ type Env = Readonly<Record<string, string | undefined>>;
  * - HAYATE_GPU_MEMORY_LIMIT_MIB
  * - HAYATE_GPU_ALLOCATOR: own, driver or pool
  * - HAYATE_GPU_DETERMINISTIC: 0 or 1
- * - HAYATE_GPU_LAYOUT: NHWC or NCHW for pictures in that order, even if the other is faster; plain for graphs as they were captured
+ * - HAYATE_GPU_LAYOUT: NHWC or NCHW for images in that order, even if the other is faster; plain for graphs as they were captured
  *
  * Throws EngineError `engineMissing` that names all wrong values.
  */

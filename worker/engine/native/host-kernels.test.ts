@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import { type Addon, type Context, isAddonError, type TensorId } from '../install/addon-api.ts';
 import { generator } from '../random.ts';
 import { elementsOf } from '../tensor.ts';
-import { stagedAddon } from '../testing/tested.ts';
+import { installedAddon } from '../testing/tested.ts';
 import { sessionConfig } from './session-config.ts';
 
 type Call = (addon: Addon, context: Context, tensors: readonly TensorId[]) => TensorId;
@@ -49,7 +49,7 @@ const subjects: readonly Subject[] = [
   },
 ];
 
-/** How many pixels of the picture the first window has. */
+/** How many pixels of the image the first window has. */
 function onesMet(size: readonly number[], filter: readonly number[], margin: readonly number[]): number {
   const [down, right] = [0, 1].map((axis) => Math.max(0, Math.min(size[axis]!, filter[axis]! - margin[axis]!)));
   return down! * right!;
@@ -59,7 +59,7 @@ describe('kernels of our own on the host @native', () => {
   let addon: Addon;
 
   before(function () {
-    addon = stagedAddon(this);
+    addon = installedAddon(this);
   });
 
   function inContext<T>(threads: number, body: (context: Context) => T): T {
@@ -113,7 +113,7 @@ describe('kernels of our own on the host @native', () => {
     }
   });
 
-  it('convolve pictures that fit the window, and refuse those that do not', () => {
+  it('convolve images that fit the window, and refuse those that do not', () => {
     const side = fc.integer({ min: 1, max: 6 });
     const call = fc.record({
       batch: fc.integer({ min: 1, max: 3 }),

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import type { Engine } from '../engine.ts';
-import { stagingProblem } from '../install/staged.ts';
+import { installProblem } from '../install/installed.ts';
 import type { KernelCall } from '../kernel-call.ts';
 import { openEngine } from '../open.ts';
 import { generator } from '../random.ts';
@@ -20,7 +20,7 @@ describe(`kernels of the native engine on the ${tested.device} @native`, () => {
   let worst = { kernel: '', off: 0 };
 
   before(async function () {
-    const problem = stagingProblem(env, tested.device);
+    const problem = installProblem(env, tested.device);
     if (problem !== undefined) {
       console.log(`      left out: ${problem}`);
       this.skip();

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { type Addon, type Context } from '../install/addon-api.ts';
 import type { KernelCall } from '../kernel-call.ts';
-import { stagedAddon } from '../testing/tested.ts';
+import { installedAddon } from '../testing/tested.ts';
 import { bool, flatten, typeNumber } from './attributes.ts';
 import { NativeEngine } from './engine.ts';
 import { elementwiseOps, type OwnOp, trustedOps } from './own-ops.ts';
@@ -14,7 +14,7 @@ describe('trustedOps @native', () => {
   let context: Context;
 
   before(function () {
-    addon = stagedAddon(this);
+    addon = installedAddon(this);
     context = addon.createContext(sessionConfig({ opThreads: 1 }), '/device:CPU:0', 1);
   });
 

@@ -8,9 +8,9 @@ import { buildTraining } from '../../compile/build.ts';
 import { loadBuiltin } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
 import type { FromCompute } from '../../rank/compute/messages.ts';
-import { sumsOfOne } from '../../step/loopback.ts';
+import { singleRankReducer } from '../../step/loopback.ts';
 import { runTraining } from '../../step/run.ts';
-import { stagingProblem } from '../install/staged.ts';
+import { installProblem } from '../install/installed.ts';
 import { openEngine } from '../open.ts';
 import { tested } from '../testing/tested.ts';
 
@@ -33,7 +33,7 @@ async function train(from?: TrainingState) {
   const snapshots: TrainingState[] = [];
   const { state } = await runTraining({
     training,
-    sums: sumsOfOne(training),
+    sums: singleRankReducer(training),
     state: from ?? training.initial,
     rank: 0,
     worldSize: 1,
@@ -60,7 +60,7 @@ async function restored(state: TrainingState): Promise<TrainingState> {
 describe(`a training on the ${tested.device} that is restarted from its checkpoint @native`, () => {
   it('ends with the weights of one that ran through, to the bit, whichever algorithms are faster then', async function () {
     this.timeout(120_000);
-    const problem = stagingProblem(env, tested.device);
+    const problem = installProblem(env, tested.device);
     if (problem !== undefined) {
       console.log(`      left out: ${problem}`);
       this.skip();

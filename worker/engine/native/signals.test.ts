@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { env, execPath } from 'node:process';
 import { promisify } from 'node:util';
-import { stagingProblem } from '../install/staged.ts';
+import { installProblem } from '../install/installed.ts';
 
 /** Computes the same matrix product many times, and prints the number of different results. */
 const products = `
@@ -26,7 +26,7 @@ const products = `
 
 describe('native engine under a profiler @native', () => {
   it('computes the same, whatever signals come in', async function () {
-    const problem = stagingProblem(env, 'cpu');
+    const problem = installProblem(env, 'cpu');
     if (problem !== undefined) {
       console.log(`      left out: ${problem}`);
       this.skip();

@@ -127,16 +127,16 @@ const fewChannels: KernelCase[] = [
   }) as [number, number];
   const y = [x[0]!, height, width, filter[3]!];
   const what = `of ${x.join(' × ')} with ${filter.join(' × ')}, strides ${strides}, ${pad}`;
-  const [pictures, weights, dy] = [x, filter, y].map((shape) => t(...shape)) as [Operand, Operand, Operand];
+  const [images, weights, dy] = [x, filter, y].map((shape) => t(...shape)) as [Operand, Operand, Operand];
   return [
-    { kernel: 'Conv2D', what, inputs: { x: pictures, filter: weights }, attrs },
+    { kernel: 'Conv2D', what, inputs: { x: images, filter: weights }, attrs },
     ...['relu', 'linear', 'elu'].map((activation) => ({
       kernel: 'FusedConv2D',
       what: `${what}, ${activation}`,
-      inputs: { x: pictures, filter: weights, bias: t(filter[3]!) },
+      inputs: { x: images, filter: weights, bias: t(filter[3]!) },
       attrs: { ...attrs, activation },
     })),
-    { kernel: 'Conv2DBackpropFilter', what, inputs: { x: pictures, dy }, attrs: { ...attrs, filterShape: filter } },
+    { kernel: 'Conv2DBackpropFilter', what, inputs: { x: images, dy }, attrs: { ...attrs, filterShape: filter } },
     { kernel: 'Conv2DBackpropInput', what, inputs: { dy, filter: weights }, attrs: { ...attrs, inputShape: x } },
   ];
 });

@@ -6,8 +6,8 @@ import {
   convolutionOutput,
   type Format,
   filterFormats,
+  imageFormats,
   permutation,
-  pictureFormats,
 } from '../formats.ts';
 import type { KernelCall } from '../kernel-call.ts';
 import type { Handle } from '../tensor.ts';
@@ -77,12 +77,12 @@ function formatsOf(node: KernelCall): Formats | undefined {
   const { kernel, attrs } = node;
   const images = attrs['dataFormat'] as ImageFormat | undefined;
   if (images === undefined) return undefined;
-  const picture = pictureFormats[images];
-  if (kernel.startsWith('MaxPool')) return { input: () => picture, output: picture };
+  const image = imageFormats[images];
+  if (kernel.startsWith('MaxPool')) return { input: () => image, output: image };
   const filter = attrs['filterFormat'] as Format | undefined;
   if (filter === undefined) return undefined;
   if (filter !== filterFormats[images]) throw new TypeError(`${kernel} wants filters in ${filter} beside ${images}`);
-  const formats = { picture, filter, plain: 'plain' } as const;
+  const formats = { image, filter, plain: 'plain' } as const;
   return { input: (name) => formats[convolutionInput(name)], output: formats[convolutionOutput(node)] };
 }
 

@@ -1,9 +1,9 @@
 import { env } from 'node:process';
 import type { EngineSettings } from '../engine.ts';
 import type { Addon } from '../install/addon-api.ts';
+import { installProblem } from '../install/installed.ts';
 import { loadAddon } from '../install/load.ts';
 import { cpuRelease } from '../install/release.ts';
-import { stagingProblem } from '../install/staged.ts';
 
 /** Where tests of the native engine compute: on the GPU if HAYATE_TEST_DEVICE is gpu, otherwise on the CPU. */
 export const tested: EngineSettings = {
@@ -12,8 +12,8 @@ export const tested: EngineSettings = {
 };
 
 /** The addon for CPUs. If it is not installed, the suite is skipped and says so. */
-export function stagedAddon(suite: Mocha.Context): Addon {
-  const problem = stagingProblem(env, 'cpu');
+export function installedAddon(suite: Mocha.Context): Addon {
+  const problem = installProblem(env, 'cpu');
   if (problem !== undefined) {
     console.log(`      left out: ${problem}`);
     suite.skip();

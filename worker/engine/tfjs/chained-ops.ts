@@ -1,5 +1,5 @@
 import * as core from '@tensorflow/tfjs-core';
-import { mendedOps } from './mended-ops.ts';
+import { patchedOps } from './patched-ops.ts';
 
 /** Ops that tensors have as methods of the same name: `x.abs()` is `tf.abs(x)`. */
 const plain = `
@@ -43,7 +43,7 @@ const special: Readonly<Record<string, (self: T, ...args: never[]) => unknown>> 
 /** Adds the ops to tensors as methods, as in `x.relu()`. The build of TensorFlow.js's core for Node has none, and tf.layers calls them. */
 export function chainOps(): void {
   const prototype = core.Tensor.prototype as unknown as Record<string, Op>;
-  const ops = { ...core, ...mendedOps } as unknown as Record<string, Op | undefined>;
+  const ops = { ...core, ...patchedOps } as unknown as Record<string, Op | undefined>;
   for (const name of plain.trim().split(/\s+/)) {
     const op = ops[name];
     if (op === undefined || name in prototype) continue;

@@ -4,7 +4,7 @@ import { openEngine } from '../../engine/open.ts';
 import { generator } from '../../engine/random.ts';
 import { type Tensor, type Tf, tf } from '../../engine/tf.ts';
 import type { TrainingProgram } from '../../program/define.ts';
-import { captureMeasuring, captureTraining } from '../capture.ts';
+import { captureEvaluation, captureTraining } from '../capture.ts';
 import type { Graph } from '../graph.ts';
 import { runGraph } from '../run-graph.ts';
 
@@ -102,7 +102,7 @@ describe('batch normalisation in training', () => {
   it('is one kernel forward and one backward', async () => {
     const { graph } = await captureTraining(request(normalized));
     assert.deepEqual(kernels(graph), ['BatchNormTraining', 'BatchNormTrainingGrad']);
-    const measuring = await captureMeasuring({ ...request(normalized), variables: graph.variables });
+    const measuring = await captureEvaluation({ ...request(normalized), variables: graph.variables });
     const made = measuring.graph.nodes.map(({ kernel }) => kernel);
     assert.deepEqual(
       made.filter((kernel) => kernel.includes('BatchNorm')),
@@ -123,10 +123,10 @@ describe('batch normalisation in training', () => {
     const feeds = feedsOf(graph, 9);
     const { loss: stockLoss, tensors } = await stockStep(start, feeds);
     for (const name of ['wasm', 'cpu'] as const) {
-      const { loss, contributions } = runGraph(await openEngine(name), graph, { variables, feeds });
+      const { loss, localGradients } = runGraph(await openEngine(name), graph, { variables, feeds });
       near([loss!], [stockLoss], 1e-5, `${name}: loss`);
       for (const variable of graph.variables) {
-        near(contributions[variable.index]!, tensors[tail(variable.name)]!, 2e-5, `${name}: ${variable.name}`);
+        near(localGradients[variable.index]!, tensors[tail(variable.name)]!, 2e-5, `${name}: ${variable.name}`);
       }
     }
   });
@@ -169,10 +169,10 @@ describe('batch normalisation in training', () => {
       const { graph, initial } = await captureTraining(request(subject));
       const feeds = feedsOf(graph, 3);
       const lossAt = (variables: Float32Array[]) => runGraph(engine, graph, { variables, feeds }).loss!;
-      const { contributions } = runGraph(engine, graph, { variables: initial, feeds });
+      const { localGradients } = runGraph(engine, graph, { variables: initial, feeds });
       for (const { index, name, kind } of graph.variables) {
         if (kind === 'averaged') continue;
-        const gradient = contributions[index] as Float32Array;
+        const gradient = localGradients[index] as Float32Array;
         const squared = gradient.reduce((sum, g) => sum + g * g, 0);
         if (name.endsWith('bias')) {
           assert.ok(squared < 1e-8, 'a constant before the normalisation changes nothing');

@@ -1,7 +1,7 @@
 import { tf } from '../../engine/tf.ts';
 import { type LeanRule, type RuleContext, run, unbroadcast } from './rule.ts';
 
-type Picture = [number, number, number, number];
+type Image = [number, number, number, number];
 
 /** Gradients of a convolution. `name` is the name of its kernel. */
 const ruleOf =
@@ -24,7 +24,7 @@ const ruleOf =
 
 /**
  * Gradients of a convolution with dilations, for which TensorFlow.js has none. With a dilation of 2, the pixels in even places form a
- * picture of their own, and so do those in odd places. On these pictures the convolution is an ordinary one, and so are its gradients.
+ * image of their own, and so do those in odd places. On these images the convolution is an ordinary one, and so are its gradients.
  */
 function dilatedProducts(name: string, { dy, input, inputShape, attrs }: RuleContext) {
   const { sizes, pads, rest } = thinning(name, inputShape('x'), inputShape('filter'), attrs);
@@ -32,7 +32,7 @@ function dilatedProducts(name: string, { dy, input, inputShape, attrs }: RuleCon
   const window = { strides: 1, pad: 'valid', dataFormat: 'NHWC', dilations: 1 };
   return {
     x: () => {
-      const [n, height, width, channels] = inputShape('x') as Picture;
+      const [n, height, width, channels] = inputShape('x') as Image;
       const [high, wide] = sizes as [number, number];
       const [padded, beside] = [height, width].map(
         (size, axis) => size + (pads[axis]?.[0] ?? 0) + (pads[axis]?.[1] ?? 0),
@@ -48,12 +48,12 @@ function dilatedProducts(name: string, { dy, input, inputShape, attrs }: RuleCon
   };
 }
 
-/** Sizes for the division into such pictures. `pads` are added to x, and `rest` to the result, so that the dilation divides each side. */
+/** Sizes for the division into such images. `pads` are added to x, and `rest` to the result, so that the dilation divides each side. */
 function thinning(name: string, x: number[], filter: number[], attrs: RuleContext['attrs']) {
   const { strides, pad, dimRoundingMode, dilations } = attrs as Readonly<
     Record<'strides' | 'pad' | 'dimRoundingMode' | 'dilations', never>
   >;
-  const shapes = [x as Picture, filter as Picture] as const;
+  const shapes = [x as Image, filter as Image] as const;
   const isDepthwise = name !== 'Conv2D';
   const window = tf.backend_util.computeConv2DInfo(...shapes, strides, dilations, pad, dimRoundingMode, isDepthwise);
   const { top, bottom, left, right } = window.padInfo;

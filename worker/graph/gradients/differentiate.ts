@@ -39,19 +39,19 @@ export function differentiate(
   const isFloat = (id: ValueId) => recording.values[id]?.dtype === 'float32';
   const needed = reach(steps, new Set(wanted), isFloat);
   const fromBatch = reach(steps, batchValues(recording), () => true);
-  const contributions = new Map<ValueId, Tensor[]>([[loss, [tf.scalar(1)]]]);
+  const localGradients = new Map<ValueId, Tensor[]>([[loss, [tf.scalar(1)]]]);
 
   const total = (id: ValueId): Tensor | undefined => {
-    const parts = contributions.get(id);
+    const parts = localGradients.get(id);
     if (parts === undefined) return undefined;
     const sum = parts.length > 1 ? tf.addN(parts) : (parts[0] as Tensor);
-    contributions.set(id, [sum]);
+    localGradients.set(id, [sum]);
     return sum;
   };
 
   for (const step of steps.toReversed()) {
     const sought = step.inputs.filter(([, id]) => needed.has(id));
-    if (sought.length === 0 || !step.outputs.some((id) => needed.has(id) && contributions.has(id))) continue;
+    if (sought.length === 0 || !step.outputs.some((id) => needed.has(id) && localGradients.has(id))) continue;
     recording.backwardLayer = Math.max(1, ...step.outputs.map((id) => recording.layerOf(id)));
     recording.role = 'inputGradient';
     const first = recording.nodes.length;
@@ -62,7 +62,7 @@ export function differentiate(
       const thunk = thunks[name];
       if (thunk === undefined) throw noGradient(recording, step, `for its input ${name}`);
       const gradient = checked(recording, step, id, computed(recording, step, id, thunk));
-      contributions.set(id, [...(contributions.get(id) ?? []), gradient]);
+      localGradients.set(id, [...(localGradients.get(id) ?? []), gradient]);
       if (fromBatch.has(id)) batchGradients.push(recording.valueOf(gradient));
     }
     assignRoles(recording.nodes, first, batchGradients);

@@ -139,7 +139,7 @@ const cases: Record<string, TrainingProgram> = {
     const larger = t.layers.upSampling2d({ size: [1, 1] }).apply(both);
     return t.model({ inputs: input, outputs: t.layers.reshape({ targetShape: [8, 3] }).apply(larger) as never });
   }, 'softmaxCrossEntropy'),
-  'a picture of sigmoids, flattened': program(
+  'an image of sigmoids, flattened': program(
     (t) =>
       t.sequential({
         layers: [
@@ -312,7 +312,7 @@ describe('gradients of captured programs', () => {
         );
         for (const { name: variable, index, kind } of graph.variables) {
           if (kind !== 'trained') continue;
-          const off = distance(run.contributions[index]!, stock.gradients.get(variable)!);
+          const off = distance(run.localGradients[index]!, stock.gradients.get(variable)!);
           assert.ok(off < 1e-4, `${engineName}: gradient of ${variable} is off by ${off}`);
         }
         assert.equal(engine.liveBytes(), 0, `${engineName} holds buffers after the step`);

@@ -50,7 +50,7 @@ const scatterNd: OwnKernel = ({ indices, updates }, attrs) => {
   return tf.reshape(tf.unsortedSegmentSum(rows, places as never, elementsOf(shape.slice(0, depth))), shape);
 };
 
-/** Makes larger pictures of fewer channels. */
+/** Makes larger images of fewer channels. */
 const depthToSpace: OwnKernel = ({ x }, { blockSize, dataFormat }) => {
   const size = blockSize as number;
   const isFirst = dataFormat === 'NCHW';

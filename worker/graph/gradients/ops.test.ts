@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import type { Tensor4D } from '@tensorflow/tfjs-core';
 import { shapeBackends } from '../../engine/capture/capture-backend.ts';
-import { stagingProblem } from '../../engine/install/staged.ts';
+import { installProblem } from '../../engine/install/installed.ts';
 import { openEngine } from '../../engine/open.ts';
 import { tested } from '../../engine/testing/tested.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
@@ -229,10 +229,10 @@ const cases: Readonly<Record<string, Case>> = {
       tf.depthwiseConv2d(tf.mul<Tensor4D>(batch, weight), part(weight, 2, 3, 2, 1) as never, 1, 1, 'NHWC', 2),
     plain: (weight, batch) => {
       // The taps of a filter with a dilation of 2, one by one.
-      const [picture, filter] = [padded(tf.mul(batch, weight)) as Tensor, part(weight, 2, 3, 2)];
+      const [image, filter] = [padded(tf.mul(batch, weight)) as Tensor, part(weight, 2, 3, 2)];
       const taps = [0, 1].flatMap((y) =>
         [0, 1, 2].map((x) => {
-          const moved = tf.slice(picture, [0, 2 * y, 2 * x, 0], [2, 5, 4, 2]);
+          const moved = tf.slice(image, [0, 2 * y, 2 * x, 0], [2, 5, 4, 2]);
           return tf.mul(moved, tf.reshape(tf.slice(filter, [y, x, 0], [1, 1, 2]), [2]));
         }),
       );
@@ -252,7 +252,7 @@ const cases: Readonly<Record<string, Case>> = {
       return tf.div(sums(weight), sums(tf.onesLike(weight)));
     },
   },
-  'a picture that is enlarged as in PyTorch': {
+  'an image that is enlarged as in PyTorch': {
     shape: [1, 2, 1],
     op: (weight) => tf.image.resizeBilinear(weight as never, [1, 4], false, true),
     plain: (weight) => {
@@ -293,7 +293,7 @@ function programOf({ shape, op }: Case): TrainingProgram {
 
 describe('ops of TensorFlow.js in a program', () => {
   const engines =
-    stagingProblem(env, tested.device) === undefined ? (['wasm', 'native'] as const) : (['wasm'] as const);
+    installProblem(env, tested.device) === undefined ? (['wasm', 'native'] as const) : (['wasm'] as const);
 
   for (const [what, subject] of Object.entries(cases)) {
     it(`give the numbers and gradients of plain TensorFlow.js for ${what}`, async () => {
@@ -311,13 +311,13 @@ describe('ops of TensorFlow.js in a program', () => {
       for (const name of engines) {
         const engine = await openEngine(name, tested);
         const feeds = { x: batch, y: new Float32Array(1) };
-        const { loss, contributions } = runGraph(engine, graph, { variables: [weight], feeds });
+        const { loss, localGradients } = runGraph(engine, graph, { variables: [weight], feeds });
         assert.ok(
           Math.abs((loss as number) - plain.loss) < 1e-4 * Math.max(1, Math.abs(plain.loss)),
           `${name}: ${loss} for ${plain.loss}`,
         );
         const off = Math.max(
-          ...plain.gradient.map((value, at) => Math.abs(value - (contributions[0]?.[at] as number))),
+          ...plain.gradient.map((value, at) => Math.abs(value - (localGradients[0]?.[at] as number))),
         );
         assert.ok(off < 1e-4 * Math.max(1, ...plain.gradient.map(Math.abs)), `${name}: the gradient is off by ${off}`);
       }

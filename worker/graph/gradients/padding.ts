@@ -15,7 +15,7 @@ function sidesOf({ pad, dataFormat }: Attrs): Sides | undefined {
   return dataFormat === 'NCHW' ? [[0, 0], [0, 0], ...both] : [[0, 0], ...both, [0, 0]];
 }
 
-/** Calls the kernel on a picture that has the padding already. */
+/** Calls the kernel on an image that has the padding already. */
 const onPadded =
   (name: string, value = 0): OwnKernel =>
   (inputs, attrs) => {
@@ -29,7 +29,7 @@ const onPadded =
 const mean: OwnKernel = ({ x }, attrs) => {
   const sides = sidesOf(attrs);
   if (sides === undefined) return undefined;
-  const pooled = (picture: Tensor) => run('AvgPool', { x: tf.pad(picture, sides) }, { ...attrs, pad: 'valid' });
+  const pooled = (image: Tensor) => run('AvgPool', { x: tf.pad(image, sides) }, { ...attrs, pad: 'valid' });
   return tf.div(pooled(x as Tensor), pooled(tf.onesLike(x as Tensor)));
 };
 

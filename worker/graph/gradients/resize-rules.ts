@@ -42,7 +42,7 @@ const resize =
     },
   });
 
-/** Gradients of resized pictures. */
+/** Gradients of resized images. */
 export const resizeRules: ReadonlyMap<string, LeanRule> = new Map([
   ['ResizeBilinear', resize('ResizeBilinearGrad', linear)],
   ['ResizeNearestNeighbor', resize('ResizeNearestNeighborGrad', nearest)],

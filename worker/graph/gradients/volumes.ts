@@ -6,12 +6,12 @@ type Size = [number, number, number];
 type Volume = [number, number, number, number, number];
 type Window = ReturnType<typeof tf.backend_util.computeConv3DInfo>;
 
-/** The planes of x that an output depends on are put side by side, as channels of one picture. */
+/** The planes of x that an output depends on are put side by side, as channels of one image. */
 const convolution: OwnKernel = ({ x, filter }, attrs) => {
   const window = windowOf(x as Tensor, filter as Tensor, attrs);
   const { batchSize, outDepth, inHeight, inWidth, inChannels, filterDepth, strideHeight, strideWidth } = window;
   const planes = planesOf(x as Tensor, window);
-  const pictures = tf.reshape(planes.length === 1 ? (planes[0] as Tensor) : tf.concat(planes, -1), [
+  const images = tf.reshape(planes.length === 1 ? (planes[0] as Tensor) : tf.concat(planes, -1), [
     batchSize * outDepth,
     inHeight,
     inWidth,
@@ -19,7 +19,7 @@ const convolution: OwnKernel = ({ x, filter }, attrs) => {
   ]);
   const dilations: [number, number] = [window.dilationHeight, window.dilationWidth];
   const strides: [number, number] = [strideHeight, strideWidth];
-  const y = tf.conv2d(pictures as never, flat(filter as Tensor) as never, strides, padOf(attrs), 'NHWC', dilations);
+  const y = tf.conv2d(images as never, flat(filter as Tensor) as never, strides, padOf(attrs), 'NHWC', dilations);
   return tf.reshape(y, window.outShape);
 };
 
@@ -51,10 +51,10 @@ const transposedConvolution: OwnKernel = ({ dy, filter }, attrs) => {
   const window = windowOf({ shape: attrs['inputShape'] as number[] }, filter as Tensor, attrs);
   const { batchSize, inDepth, inHeight, inWidth, inChannels, outDepth, outHeight, outWidth, outChannels } = window;
   const { filterDepth, strideDepth: stride, strideHeight, strideWidth, padInfo } = window;
-  const pictures = tf.reshape(dy as Tensor, [batchSize * outDepth, outHeight, outWidth, outChannels]);
+  const images = tf.reshape(dy as Tensor, [batchSize * outDepth, outHeight, outWidth, outChannels]);
   const shape: [number, number, number, number] = [batchSize * outDepth, inHeight, inWidth, filterDepth * inChannels];
   const strides: [number, number] = [strideHeight, strideWidth];
-  const all = tf.conv2dTranspose(pictures as never, flat(filter as Tensor) as never, shape, strides, padOf(attrs));
+  const all = tf.conv2dTranspose(images as never, flat(filter as Tensor) as never, shape, strides, padOf(attrs));
   const size = inHeight * inWidth * inChannels;
   const parts = tf.split(all as Tensor, filterDepth, -1).map((part, plane) => {
     const spread = tf.pad(tf.reshape(part, [batchSize, outDepth, 1, size]), [
@@ -83,14 +83,14 @@ const pooling =
     const window = tf.backend_util.computePool3DInfo((x as Tensor).shape as Volume, filterSize, strides, 1, pad);
     const { batchSize, inDepth, inHeight, inWidth, inChannels, outHeight, outWidth } = window;
     const { filterDepth, filterHeight, filterWidth, strideDepth, strideHeight, strideWidth } = window;
-    const pictures = tf.reshape(x as Tensor, [batchSize * inDepth, inHeight, inWidth, inChannels]);
-    const planes = pool(pictures as never, [filterHeight, filterWidth], [strideHeight, strideWidth], pad);
+    const images = tf.reshape(x as Tensor, [batchSize * inDepth, inHeight, inWidth, inChannels]);
+    const planes = pool(images as never, [filterHeight, filterWidth], [strideHeight, strideWidth], pad);
     const columns = tf.reshape(planes, [batchSize, inDepth, outHeight * outWidth, inChannels]);
     return tf.reshape(pool(columns as never, [filterDepth, 1], [strideDepth, 1], pad), window.outShape);
   };
 
 /**
- * Kernels for volumes, [n, depth, height, width, channels]. They compute convolutions and poolings by the ops for pictures, which all engines
+ * Kernels for volumes, [n, depth, height, width, channels]. They compute convolutions and poolings by the ops for images, which all engines
  * have.
  */
 export const volumes: Readonly<Record<string, OwnKernel>> = {
@@ -100,7 +100,7 @@ export const volumes: Readonly<Record<string, OwnKernel>> = {
   MaxPool3D: pooling(tf.maxPool),
 };
 
-/** Puts the planes of a filter for volumes side by side, as channels of a filter for pictures. */
+/** Puts the planes of a filter for volumes side by side, as channels of a filter for images. */
 function flat(filter: Tensor): Tensor {
   const [depth, height, width, from, to] = filter.shape as Volume;
   return tf.reshape(tf.transpose(filter, [1, 2, 0, 3, 4]), [height, width, depth * from, to]);

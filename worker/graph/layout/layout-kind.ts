@@ -5,9 +5,9 @@ import { type Graph, inputsOf, type Node, type Value, type ValueId } from '../gr
 
 /** In which formats (orders of axes in memory) a node accepts tensors with four axes. */
 export type LayoutKind =
-  /** Pictures and filters in the formats that the engine's convolutions want. */
+  /** Images and filters in the formats that the engine's convolutions want. */
   | 'convolution'
-  /** Pictures in any format, if all have the same. The result has it too. */
+  /** Images in any format, if all have the same. The result has it too. */
   | 'pooling'
   /** Any format, if all tensors have the same. The result has it too. */
   | 'elementwise'

@@ -10,7 +10,7 @@ import type { Tf } from '../../engine/tf.ts';
 import type { LossFunction, LossName, TrainingProgram } from '../../program/define.ts';
 import { type BuiltinName, loadBuiltin } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
-import { captureMeasuring, captureTraining } from '../capture.ts';
+import { captureEvaluation, captureTraining } from '../capture.ts';
 import { type Graph, inputsOf, rootOf, type ValueId } from '../graph.ts';
 import { runGraph } from '../run-graph.ts';
 import { layOut } from './layout.ts';
@@ -24,7 +24,7 @@ const program = (
 ): TrainingProgram => ({ model, loss, optimizer: () => ({ kind: 'sgd', learningRate: 0.1 }), data: () => [] });
 
 /** A model of one input [8, 9, 3]; what `body` returns is flattened and classified. */
-const pictures = (body: (tf: Tf, x: Node) => Node, loss?: LossName) =>
+const imageModel = (body: (tf: Tf, x: Node) => Node, loss?: LossName) =>
   program((tf) => {
     const input = tf.input({ shape: [8, 9, 3] });
     const flat = tf.layers.flatten().apply(body(tf, input));
@@ -37,7 +37,7 @@ const through = (layers: readonly { apply(x: Node): unknown }[], x: Node) =>
   layers.reduce((y, layer) => layer.apply(y) as Node, x);
 
 const small: Record<string, TrainingProgram> = {
-  'ReLU, overlapping pooling, strides and paddings': pictures((tf, x) =>
+  'ReLU, overlapping pooling, strides and paddings': imageModel((tf, x) =>
     through(
       [
         conv(tf, 4, { activation: 'relu' }),
@@ -48,13 +48,13 @@ const small: Record<string, TrainingProgram> = {
       x,
     ),
   ),
-  'other activations, a dropout and a residual sum': pictures((tf, x) => {
+  'other activations, a dropout and a residual sum': imageModel((tf, x) => {
     const first = through([conv(tf, 4), tf.layers.leakyReLU(), tf.layers.dropout({ rate: 0.3 })], x);
     const second = through([conv(tf, 4, { activation: 'tanh' }), conv(tf, 4, { activation: 'elu' })], first);
     const sum = tf.layers.add().apply([first, second]) as Node;
     return through([tf.layers.reLU(), conv(tf, 2, { activation: 'sigmoid' })], sum);
   }),
-  'batch normalisation and average pooling': pictures((tf, x) =>
+  'batch normalisation and average pooling': imageModel((tf, x) =>
     through(
       [
         conv(tf, 4, { useBias: false }),
@@ -68,11 +68,11 @@ const small: Record<string, TrainingProgram> = {
       x,
     ),
   ),
-  'a filter that is used twice': pictures((tf, x) => {
+  'a filter that is used twice': imageModel((tf, x) => {
     const shared = conv(tf, 3, { activation: 'relu' });
     return through([shared, shared], x);
   }),
-  'filters that are regularised': pictures((tf, x) =>
+  'filters that are regularised': imageModel((tf, x) =>
     through(
       [
         conv(tf, 4, { kernelRegularizer: tf.regularizers.l2({ l2: 0.1 }) }),
@@ -81,16 +81,16 @@ const small: Record<string, TrainingProgram> = {
       x,
     ),
   ),
-  'a concatenation and a depthwise convolution': pictures((tf, x) => {
+  'a concatenation and a depthwise convolution': imageModel((tf, x) => {
     const [left, right] = [conv(tf, 2).apply(x), conv(tf, 3, { activation: 'relu' }).apply(x)] as [Node, Node];
     const both = tf.layers.concatenate().apply([left, right]) as Node;
     return through([tf.layers.depthwiseConv2d({ kernelSize: 3 }), conv(tf, 2)], both);
   }),
-  'a frozen filter': pictures((tf, x) => through([conv(tf, 3, { trainable: false }), conv(tf, 2)], x)),
-  'a frozen batch normalisation': pictures((tf, x) =>
+  'a frozen filter': imageModel((tf, x) => through([conv(tf, 3, { trainable: false }), conv(tf, 2)], x)),
+  'a frozen batch normalisation': imageModel((tf, x) =>
     through([conv(tf, 3), tf.layers.batchNormalization({ trainable: false }), tf.layers.reLU(), conv(tf, 2)], x),
   ),
-  'a picture as its prediction': program((tf) => {
+  'an image as its prediction': program((tf) => {
     const input = tf.input({ shape: [8, 9, 3] });
     const made = through([conv(tf, 4, { activation: 'relu' }), conv(tf, 3)], input);
     return tf.model({ inputs: input, outputs: made });
@@ -164,16 +164,16 @@ function batchFor(graph: Graph): Record<string, Float32Array | Int32Array> {
   );
 }
 
-/** Runs a laid-out graph; weights in and contributions out are logical. */
+/** Runs a laid-out graph; weights in and local gradients out are logical. */
 function runStored(engine: Engine, graph: Graph, initial: readonly Float32Array[]) {
   const variables = graph.variables.map(({ index, shape, stored = 'plain' }) =>
     toStored(initial[index]!, shape, stored),
   );
   const run = runGraph(engine, graph, { variables, feeds: batchFor(graph), seed: 3 });
-  const contributions = graph.variables.map(({ index, shape, stored = 'plain' }) => {
-    return fromStored(run.contributions[index]!, shape, stored);
+  const localGradients = graph.variables.map(({ index, shape, stored = 'plain' }) => {
+    return fromStored(run.localGradients[index]!, shape, stored);
   });
-  return { ...run, contributions };
+  return { ...run, localGradients };
 }
 
 function near(found: ArrayLike<number>, expected: ArrayLike<number>, what: string): void {
@@ -186,12 +186,12 @@ function near(found: ArrayLike<number>, expected: ArrayLike<number>, what: strin
   assert.ok(worst <= 1e-4 * scale, `${what} is off by ${worst} of ${scale}`);
 }
 
-/** Loss and contributions of a laid-out graph are those of the plain one, and nothing stays on the engine. */
+/** Loss and local gradients of a laid-out graph are those of the plain one, and nothing stays on the engine. */
 function sameNumbers(engine: Engine, graph: Graph, laid: Graph, initial: readonly Float32Array[]): void {
   const [expected, found] = [graph, laid].map((each) => runStored(engine, each, initial)) as [Run, Run];
   near([found.loss!], [expected.loss!], 'the loss');
   for (const { index, name } of graph.variables) {
-    near(found.contributions[index]!, expected.contributions[index]!, `the contribution of ${name}`);
+    near(found.localGradients[index]!, expected.localGradients[index]!, `the localGradient of ${name}`);
   }
   assert.equal(engine.liveBytes(), 0);
 }
@@ -216,8 +216,8 @@ function isSound(graph: Graph): void {
     const elements = value.shape.reduce((a, b) => a * b, value.dtype === 'bool' ? 1 : 4);
     assert.equal(value.bytes, value.aliasOf === undefined ? elements : 0);
   });
-  for (const { value, shape, stored = 'plain', contribution } of graph.variables) {
-    for (const id of [value, contribution]) assert.deepEqual(graph.values[id]!.shape, storedShape(shape, stored));
+  for (const { value, shape, stored = 'plain', localGradient } of graph.variables) {
+    for (const id of [value, localGradient]) assert.deepEqual(graph.values[id]!.shape, storedShape(shape, stored));
   }
 }
 
@@ -231,7 +231,7 @@ describe('layOut', () => {
 
   for (const images of formats) {
     for (const [name, subject] of all) {
-      it(`computes in ${images} the same loss and contributions for ${name}`, async () => {
+      it(`computes in ${images} the same loss and localGradients for ${name}`, async () => {
         const { graph, initial } = await capture(subject);
         const laid = layOut(graph, images);
         isSound(laid);
@@ -242,7 +242,7 @@ describe('layOut', () => {
         const { graph, initial } = await capture(subject);
         const laid = layOut(graph, images);
         const variables = laid.variables;
-        const { graph: forward } = await captureMeasuring({ ...subject, batchSize: 3, seed: 7, variables });
+        const { graph: forward } = await captureEvaluation({ ...subject, batchSize: 3, seed: 7, variables });
         const laidForward = layOut(forward, images, ({ stored }) => stored ?? 'plain');
         isSound(laidForward);
         const logical = {
@@ -264,7 +264,7 @@ describe('layOut', () => {
         fc.array(step, { minLength: 1, maxLength: 6 }),
         fc.constantFrom(...formats),
         async (steps, images) => {
-          const chain = pictures((tf, x) => steps.reduce((y, apply) => apply(tf, y), x));
+          const chain = imageModel((tf, x) => steps.reduce((y, apply) => apply(tf, y), x));
           const { graph, initial } = await capture({ program: chain, parameters: {} });
           const laid = layOut(graph, images);
           isSound(laid);

@@ -5,7 +5,7 @@ import { layoutKindOf } from './layout-kind.ts';
 import { Sheet } from './sheet.ts';
 
 /**
- * Rewrites `graph` for an engine whose convolutions want pictures in the format `images`, and filters in a format of their own.
+ * Rewrites `graph` for an engine whose convolutions want images in the format `images`, and filters in a format of their own.
  *
  * Convolutions get the attributes `dataFormat` and `filterFormat`, poolings `dataFormat` if it is NCHW. Shapes in attributes stay logical,
  * but those of values are as stored. Elementwise ops and some others accept these formats. For all other nodes, a Transpose brings the

@@ -4,8 +4,8 @@ import {
   convolutionOutput,
   type Format,
   filterFormats,
+  imageFormats,
   permutation,
-  pictureFormats,
   storedShape,
   toStored,
 } from '../../engine/formats.ts';
@@ -82,11 +82,11 @@ export class Sheet {
   }
 
   variable(variable: Variable): Variable {
-    const { value, contribution, layer, kind } = variable;
+    const { value, localGradient, layer, kind } = variable;
     const stored = this.#formatOf(value);
     const role = kind === 'trained' ? 'weightGradient' : 'forward';
-    const taken = this.take(contribution, stored, { layer, role });
-    return { ...variable, contribution: taken, ...(stored !== 'plain' && { stored }) };
+    const taken = this.take(localGradient, stored, { layer, role });
+    return { ...variable, localGradient: taken, ...(stored !== 'plain' && { stored }) };
   }
 
   constant(constant: Constant): Constant {
@@ -101,7 +101,7 @@ export class Sheet {
 
   #convolution(node: Node): void {
     const formats = {
-      picture: pictureFormats[this.#images],
+      image: imageFormats[this.#images],
       filter: filterFormats[this.#images],
       plain: 'plain',
     } as const;

@@ -4,7 +4,7 @@ import { tf } from '../../engine/tf.ts';
 import { metricsOf } from '../../membership/aggregate.ts';
 import type { Measure } from '../../membership/generated/control.ts';
 import type { Batch, LossName, TrainingProgram, ValidationOptions } from '../../program/define.ts';
-import { captureMeasuring } from '../capture.ts';
+import { captureEvaluation } from '../capture.ts';
 import { runGraph } from '../run-graph.ts';
 import { dataOf } from './objective.ts';
 
@@ -31,7 +31,7 @@ async function measured(subject: TrainingProgram, batches: readonly (readonly [s
   const parts: Measure[][] = [];
   for (const [batchSize, example] of batches) {
     const request = { program: subject, parameters: {}, batchSize, seed: 1, example, variables: [] };
-    const { graph, names } = await captureMeasuring(request);
+    const { graph, names } = await captureEvaluation(request);
     const feeds = Object.fromEntries(graph.feeds.map((feed) => [feed.name, dataOf(example, feed) as Float32Array]));
     const [numbers = []] = runGraph(engine, graph, { variables: [], feeds }).outputs;
     parts.push(names.map((name, at) => ({ name, sum: numbers[2 * at] ?? 0, count: numbers[2 * at + 1] ?? 0 })));

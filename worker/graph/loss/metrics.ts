@@ -12,7 +12,7 @@ export interface Measure {
   count: Tensor;
 }
 
-/** The predictions for a batch of held-out samples, and the right answers. */
+/** The predictions for a batch of validation samples, and the right answers. */
 export interface Answers {
   /** `y` is undefined if batches have none for the output. */
   outputs: readonly (Omit<Answer, 'y'> & { name: string; y: Tensor | undefined })[];

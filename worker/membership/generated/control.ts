@@ -50,7 +50,7 @@ export interface CoordinatorMessage {
     | { readonly $case: "abort"; readonly value: Abort }
     | { readonly $case: "stop"; readonly value: Stop }
     | { readonly $case: "dismissed"; readonly value: Dismissed }
-    | { readonly $case: "judged"; readonly value: Judged }
+    | { readonly $case: "judged"; readonly value: ValidationDecision }
     | undefined;
 }
 
@@ -83,11 +83,11 @@ export interface Introduction {
   readonly device: string;
   /** The library by which GPUs exchange gradients, as "NCCL 2.32.3". Empty if threads of the host exchange them. */
   readonly library: string;
-  /** With rank 0's invitation all GPUs find each other. Other ranks have none. */
-  readonly invitation: Uint8Array;
-  /** Port for the gradient exchange between CPUs, and the number of lanes that the rank offers. Both are 0 on a GPU. */
+  /** With rank 0's NCCL unique id all GPUs find each other. Other ranks have none. */
+  readonly uniqueId: Uint8Array;
+  /** Port for the gradient exchange between CPUs, and the number of channels that the rank offers. Both are 0 on a GPU. */
   readonly port: number;
-  readonly lanes: number;
+  readonly channels: number;
 }
 
 /** The introductions of all members, by rank. They fit each other. */
@@ -163,7 +163,7 @@ export interface Stop {
   readonly requestedBy: number;
 }
 
-/** What a member has measured on its part of the held-out samples. */
+/** What a member has measured on its part of the validation samples. */
 export interface Measured {
   /** Steps done. */
   readonly step: number;
@@ -178,16 +178,16 @@ export interface Measure {
 }
 
 /** How good the model is, by the measurements of all members. */
-export interface Judged {
+export interface ValidationDecision {
   readonly step: number;
   readonly metrics: { [key: string]: number };
   /** The model is the best so far. */
   readonly isBest: boolean;
   /** Why the training ends now, for people. Absent if it goes on. */
-  readonly ending?: string | undefined;
+  readonly stopReason?: string | undefined;
 }
 
-export interface Judged_MetricsEntry {
+export interface ValidationDecision_MetricsEntry {
   readonly key: string;
   readonly value: number;
 }
@@ -377,7 +377,7 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
         Dismissed.encode(message.body.value, writer.uint32(74).fork()).join();
         break;
       case "judged":
-        Judged.encode(message.body.value, writer.uint32(82).fork()).join();
+        ValidationDecision.encode(message.body.value, writer.uint32(82).fork()).join();
         break;
     }
     return writer;
@@ -473,7 +473,7 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
               break;
             }
 
-            message.body = { $case: "judged", value: Judged.decode(reader, reader.uint32()) };
+            message.body = { $case: "judged", value: ValidationDecision.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -683,7 +683,7 @@ export const Refusal: MessageFns<Refusal> = {
 };
 
 function createBaseIntroduction(): Introduction {
-  return { device: "", library: "", invitation: new Uint8Array(0), port: 0, lanes: 0 };
+  return { device: "", library: "", uniqueId: new Uint8Array(0), port: 0, channels: 0 };
 }
 
 export const Introduction: MessageFns<Introduction> = {
@@ -694,14 +694,14 @@ export const Introduction: MessageFns<Introduction> = {
     if (message.library !== "") {
       writer.uint32(18).string(message.library);
     }
-    if (message.invitation.length !== 0) {
-      writer.uint32(26).bytes(message.invitation);
+    if (message.uniqueId.length !== 0) {
+      writer.uint32(26).bytes(message.uniqueId);
     }
     if (message.port !== 0) {
       writer.uint32(32).uint32(message.port);
     }
-    if (message.lanes !== 0) {
-      writer.uint32(40).uint32(message.lanes);
+    if (message.channels !== 0) {
+      writer.uint32(40).uint32(message.channels);
     }
     return writer;
   },
@@ -740,7 +740,7 @@ export const Introduction: MessageFns<Introduction> = {
               break;
             }
 
-            message.invitation = reader.bytes();
+            message.uniqueId = reader.bytes();
             continue;
           }
           case 4: {
@@ -756,7 +756,7 @@ export const Introduction: MessageFns<Introduction> = {
               break;
             }
 
-            message.lanes = reader.uint32();
+            message.channels = reader.uint32();
             continue;
           }
         }
@@ -1545,28 +1545,28 @@ export const Measure: MessageFns<Measure> = {
   },
 };
 
-function createBaseJudged(): Judged {
-  return { step: 0, metrics: {}, isBest: false, ending: undefined };
+function createBaseValidationDecision(): ValidationDecision {
+  return { step: 0, metrics: {}, isBest: false, stopReason: undefined };
 }
 
-export const Judged: MessageFns<Judged> = {
-  encode(message: Judged, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+export const ValidationDecision: MessageFns<ValidationDecision> = {
+  encode(message: ValidationDecision, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.step !== 0) {
       writer.uint32(8).uint32(message.step);
     }
     globalThis.Object.entries(message.metrics).forEach(([key, value]: [string, number]) => {
-      Judged_MetricsEntry.encode({ key: key as any, value }, writer.uint32(18).fork()).join();
+      ValidationDecision_MetricsEntry.encode({ key: key as any, value }, writer.uint32(18).fork()).join();
     });
     if (message.isBest !== false) {
       writer.uint32(24).bool(message.isBest);
     }
-    if (message.ending !== undefined) {
-      writer.uint32(34).string(message.ending);
+    if (message.stopReason !== undefined) {
+      writer.uint32(34).string(message.stopReason);
     }
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): Judged {
+  decode(input: BinaryReader | Uint8Array, length?: number): ValidationDecision {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -1575,7 +1575,7 @@ export const Judged: MessageFns<Judged> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseJudged() as any;
+      const message = createBaseValidationDecision() as any;
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
@@ -1592,7 +1592,7 @@ export const Judged: MessageFns<Judged> = {
               break;
             }
 
-            const entry2 = Judged_MetricsEntry.decode(reader, reader.uint32());
+            const entry2 = ValidationDecision_MetricsEntry.decode(reader, reader.uint32());
             if (entry2.value !== undefined) {
               message.metrics[entry2.key] = entry2.value;
             }
@@ -1611,7 +1611,7 @@ export const Judged: MessageFns<Judged> = {
               break;
             }
 
-            message.ending = reader.string();
+            message.stopReason = reader.string();
             continue;
           }
         }
@@ -1627,12 +1627,12 @@ export const Judged: MessageFns<Judged> = {
   },
 };
 
-function createBaseJudged_MetricsEntry(): Judged_MetricsEntry {
+function createBaseValidationDecision_MetricsEntry(): ValidationDecision_MetricsEntry {
   return { key: "", value: 0 };
 }
 
-export const Judged_MetricsEntry: MessageFns<Judged_MetricsEntry> = {
-  encode(message: Judged_MetricsEntry, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+export const ValidationDecision_MetricsEntry: MessageFns<ValidationDecision_MetricsEntry> = {
+  encode(message: ValidationDecision_MetricsEntry, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.key !== "") {
       writer.uint32(10).string(message.key);
     }
@@ -1642,7 +1642,7 @@ export const Judged_MetricsEntry: MessageFns<Judged_MetricsEntry> = {
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): Judged_MetricsEntry {
+  decode(input: BinaryReader | Uint8Array, length?: number): ValidationDecision_MetricsEntry {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -1651,7 +1651,7 @@ export const Judged_MetricsEntry: MessageFns<Judged_MetricsEntry> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseJudged_MetricsEntry() as any;
+      const message = createBaseValidationDecision_MetricsEntry() as any;
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {

@@ -38,7 +38,7 @@ export const arbitraryStep: fc.Arbitrary<ArbitraryStep> = fc
     forward: fc.array(nodeShape, { minLength: 1, maxLength: 10 }),
     backward: fc.array(nodeShape, { minLength: 1, maxLength: 14 }),
     bucketBytes: fc.constantFrom(64, 256, 4096),
-    mostBytes: fc.constantFrom(64, 128, 4096),
+    maxBytes: fc.constantFrom(64, 128, 4096),
     optimizerSlots: fc.integer({ min: 0, max: 2 }),
   })
   .map((shape) => {
@@ -81,7 +81,7 @@ export const arbitraryStep: fc.Arbitrary<ArbitraryStep> = fc
       temporaries.push(node.alias ? 0 : node.temporaries);
     }
     const variables = shape.variables.map(({ elements, layer, averaged, at }, index): Variable => {
-      const contribution = made[Math.floor(at * made.length)] as ValueId;
+      const localGradient = made[Math.floor(at * made.length)] as ValueId;
       const kind = averaged ? 'averaged' : 'trained';
       return {
         index,
@@ -90,7 +90,7 @@ export const arbitraryStep: fc.Arbitrary<ArbitraryStep> = fc
         shape: [elements],
         layer,
         kind,
-        contribution,
+        localGradient,
       };
     });
     const graph: Graph = {

@@ -43,7 +43,7 @@ describe('the page of a training', () => {
     assert.deepEqual(titles(runPage(model, { ...history, spans: [] })), [memory]);
     const validations = [1, 2].map((step) => ({ step, metrics: { loss: 1, accuracy: step / 2 }, isBest: true }));
     const tested = runPage(model, { ...history, validations });
-    assert.deepEqual(titles(tested), [loss, 'Accuracy on held-out data', speed, waiting, memory]);
+    assert.deepEqual(titles(tested), [loss, 'Accuracy on validation data', speed, waiting, memory]);
     assert.match(tested, /<b>training<\/b><b class="second">validation<\/b>/);
     assert.match(tested, /<h1>100\.0 % right on data it was not trained on/);
   });
@@ -59,7 +59,7 @@ describe('the page of a training', () => {
       html,
       /<p>The training stopped early: it learnt nothing more\. The best model was that after step 1: loss 1, /,
     );
-    assert.ok(titles(html).includes('Size mean error on held-out data'));
+    assert.ok(titles(html).includes('Size mean error on validation data'));
     const [only] = validations;
     assert.doesNotMatch(runPage(modelOf(dense()), { ...history, validations: [only as never] }), /The best model/);
   });

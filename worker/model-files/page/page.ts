@@ -6,7 +6,7 @@ import type { TrainedModel } from '../layers-format.ts';
 import { chartHtml, dataScript, escaped } from './chart.ts';
 import { type DigitLayer, digitNetwork } from './digit-network.ts';
 import { chartsOf, sumOver, whole } from './run-charts.ts';
-import { stepPicture } from './step-picture.ts';
+import { stepFigure } from './step-figure.ts';
 
 /** A browser opens a folder's index. */
 export const pageName = 'index.html';
@@ -41,7 +41,7 @@ ${network === undefined ? '' : recognizer(network)}
 <section class="charts">
 ${chartsOf(history).map(chartHtml).join('\n')}
 </section>
-${pictured(history)}
+${drawn(history)}
 <footer>
 <p>The trained model is in the same folder as this page: <code>model.json</code> for <code>tf.loadLayersModel</code>, and <code>model.safetensors</code>.</p>
 ${history.workers === 1 ? '' : '<p>Loss and waiting are those of rank 0, which wrote this page.</p>\n'}<p>Hayate, <time datetime="${escaped(history.time)}">${escaped(dateText(history.time))}</time></p>
@@ -85,12 +85,12 @@ function validated({ validations, stoppedEarly }: History): string {
 }
 
 /** The newest recorded step. */
-function pictured({ timeline }: History): string {
+function drawn({ timeline }: History): string {
   const step = timeline?.steps.at(-1);
   if (timeline === undefined || step === undefined) return '';
   return `<figure class="timeline">
 <figcaption><h2>Step ${whole(step.step)}</h2><output>${formatSeconds(recordedSeconds(step))}, from the backward pass to the end of the next forward pass</output></figcaption>
-${stepPicture(timeline, step)}
+${stepFigure(timeline, step)}
 </figure>
 `;
 }

@@ -50,22 +50,22 @@ function stepsOf({ step, steps }: Span): string {
 function lossChart(spans: readonly Span[], validations: readonly ValidationResult[], steps: Scale): Chart {
   const values = spans.map(({ loss }) => loss);
   const [first, last] = [spans[0], calmed(spans).at(-1)].map((span) => threeDigits(span?.loss ?? 0));
-  const heldOut = validations.map(({ metrics }) => metrics['loss'] ?? 0);
-  const validation = heldOut.length === 0 ? '' : `; validation ${threeDigits(heldOut.at(-1) ?? 0)}`;
+  const validationData = validations.map(({ metrics }) => metrics['loss'] ?? 0);
+  const validation = validationData.length === 0 ? '' : `; validation ${threeDigits(validationData.at(-1) ?? 0)}`;
   return {
     title: 'Loss',
     summary: `${spans.length === 1 ? last : `from ${first} to ${last}`}${validation}`,
     ...overSteps(spans, steps),
     values,
     look: 'line',
-    ...(heldOut.length > 0 && {
+    ...(validationData.length > 0 && {
       second: {
         names: ['training', 'validation'],
         across: validations.map(({ step }) => steps.place(step)),
-        values: heldOut,
+        values: validationData,
       },
     }),
-    up: linearOrLogarithmic([...values, ...heldOut]),
+    up: linearOrLogarithmic([...values, ...validationData]),
     text: threeDigits,
     readings: spans.map((span) => {
       const known = validations.findLast(({ step }) => step <= span.step);
@@ -81,7 +81,7 @@ function inWords(name: string): string {
   return words.charAt(0).toUpperCase() + words.slice(1);
 }
 
-/** What was measured on held-out samples, by the name of the metric. */
+/** What was measured on validation samples, by the name of the metric. */
 function metricChart(name: string, validations: readonly ValidationResult[], steps: Scale): Chart {
   const found = validations.flatMap(({ step, metrics }) => {
     const value = metrics[name];
@@ -90,7 +90,7 @@ function metricChart(name: string, validations: readonly ValidationResult[], ste
   const values = found.map(({ value }) => value);
   const isShare = isAccuracy(name);
   return {
-    title: `${inWords(name)} on held-out data`,
+    title: `${inWords(name)} on validation data`,
     summary: `${formatMetric(name, values.at(-1) ?? 0)} at the end`,
     across: found.map(({ step }) => steps.place(step)),
     labels: stepLabels(steps),

@@ -1,9 +1,9 @@
 import { defineTraining } from '../define.ts';
-import { pictureParameters, syntheticPictures, widened } from './synthetic.ts';
+import { imageParameters, syntheticImages, widened } from './synthetic.ts';
 
-/** AlexNet as one tower (Krizhevsky, 2014): 61,100,840 parameters for pictures of 224 × 224 in 1000 classes. */
+/** AlexNet as one tower (Krizhevsky, 2014): 61,100,840 parameters for images of 224 × 224 in 1000 classes. */
 export default defineTraining({
-  parameters: pictureParameters({ smallest: 57, learningRate: 0.001 }),
+  parameters: imageParameters({ smallest: 57, learningRate: 0.001 }),
   model: (tf, { imageSize, classes, width }) => {
     const convolution = (channels: number, kernelSize: number, first?: { strides: number; inputShape: number[] }) =>
       tf.layers.conv2d({
@@ -38,5 +38,5 @@ export default defineTraining({
   },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: ({ learningRate }) => ({ kind: 'momentum', learningRate, momentum: 0.9 }),
-  data: syntheticPictures,
+  data: syntheticImages,
 });

@@ -45,7 +45,7 @@ describe('the mnist program', () => {
     assert.notDeepEqual(all[0]?.y, all[4]?.y);
   });
 
-  it('never trains on a held-out digit, however it is moved', () => {
+  it('never trains on a validation digit, however it is moved', () => {
     const keys = ({ x, y }: Batch) =>
       Array.from(y as Int32Array, (label, i) => `${label} ${inkOf(x as Float32Array, i)}`);
     const evaluation = [...((mnist.validation?.data(context) ?? []) as Iterable<Batch>)];

@@ -5,7 +5,7 @@ import { permutation } from '../permutation.ts';
 import { type Digits, pixelsPerDigit, readDigits } from './digits.ts';
 
 const side = 28;
-const heldOut = 1500;
+const validationData = 1500;
 /** Digits to train on are moved by up to so many pixels, differently each time. */
 const maxShift = 2;
 
@@ -28,7 +28,7 @@ export default defineTraining({
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: ({ learningRate }) => ({ kind: 'adam', learningRate }),
   data(context) {
-    const size = allDigits().count - heldOut;
+    const size = allDigits().count - validationData;
     // Each epoch drops its last, incomplete batch.
     return Object.assign(trainingBatches(context), {
       numSamples: size - (size % (context.batchSize * context.worldSize)),
@@ -37,8 +37,8 @@ export default defineTraining({
   validation: {
     *data() {
       const digits = allDigits();
-      const test = permutation(digits.count, 0).subarray(0, heldOut);
-      for (let first = 0; first < heldOut; first += 250) yield pick(digits, test.subarray(first, first + 250));
+      const test = permutation(digits.count, 0).subarray(0, validationData);
+      for (let first = 0; first < validationData; first += 250) yield pick(digits, test.subarray(first, first + 250));
     },
     metrics: ['accuracy'],
     everySteps: 50,
@@ -47,7 +47,7 @@ export default defineTraining({
 
 function* trainingBatches({ rank, worldSize, batchSize, seed, startStep }: DataContext<unknown>): Generator<Batch> {
   const digits = allDigits();
-  const training = permutation(digits.count, 0).subarray(heldOut);
+  const training = permutation(digits.count, 0).subarray(validationData);
   const globalBatch = batchSize * worldSize;
   const perPass = Math.floor(training.length / globalBatch);
   if (perPass === 0) throw new Error(`globalBatchSize is above the ${training.length} digits to train on`);

@@ -1,6 +1,6 @@
 import type { Tf } from '../../engine/tf.ts';
 import { defineTraining } from '../define.ts';
-import { pictureParameters, syntheticPictures, widened } from './synthetic.ts';
+import { imageParameters, syntheticImages, widened } from './synthetic.ts';
 
 type Node = ReturnType<Tf['input']>;
 
@@ -14,10 +14,10 @@ const stages = [
 
 /**
  * ResNet-50 (He et al., 2015), a stage's stride in its first 3 × 3 convolution (version 1.5): 25,557,032 trainable
- * parameters for pictures of 224 × 224 in 1000 classes.
+ * parameters for images of 224 × 224 in 1000 classes.
  */
 export default defineTraining({
-  parameters: pictureParameters({ smallest: 32, learningRate: 0.01 }),
+  parameters: imageParameters({ smallest: 32, learningRate: 0.01 }),
   model: (tf, { imageSize, classes, width }) => {
     const { convolution, relu, bottleneck } = parts(tf);
     const input = tf.input({ shape: [imageSize, imageSize, 3] });
@@ -37,7 +37,7 @@ export default defineTraining({
   },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: ({ learningRate }) => ({ kind: 'momentum', learningRate, momentum: 0.9 }),
-  data: syntheticPictures,
+  data: syntheticImages,
 });
 
 function parts(tf: Tf) {

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { generator } from '../../engine/random.ts';
 import type { Batch, DataContext } from '../define.ts';
 
-export interface PictureParameters {
+export interface ImageParameters {
   /** Height and width in pixels; three channels. */
   imageSize: number;
   classes: number;
@@ -11,8 +11,8 @@ export interface PictureParameters {
   learningRate: number;
 }
 
-/** Parameters of the programs that train on made-up pictures. `smallest` is the least size that the network accepts. */
-export function pictureParameters({ smallest, learningRate }: { smallest: number; learningRate: number }) {
+/** Parameters of the programs that train on made-up images. `smallest` is the least size that the network accepts. */
+export function imageParameters({ smallest, learningRate }: { smallest: number; learningRate: number }) {
   return z.object({
     imageSize: z.int().min(smallest).max(1024).default(224),
     classes: z.int().min(2).max(100_000).default(1000),
@@ -30,15 +30,15 @@ export function widened(channels: number, width: number): number {
   return Math.max(1, Math.round(channels * width));
 }
 
-/** Number of different pictures. It is a prime, so that batches of any size begin at each picture in turn. */
+/** Number of different images. It is a prime, so that batches of any size begin at each image in turn. */
 const distinct = 61;
 
 /**
- * Made-up pictures [imageSize, imageSize, 3]: waves that depend on the class, with noise. Seed and step decide which
- * pictures are in the global batch. Batches are views of one array, so that making them takes no time and a benchmark
+ * Made-up images [imageSize, imageSize, 3]: waves that depend on the class, with noise. Seed and step decide which
+ * images are in the global batch. Batches are views of one array, so that making them takes no time and a benchmark
  * measures only the training.
  */
-export function* syntheticPictures(context: DataContext<PictureParameters>): Generator<Batch> {
+export function* syntheticImages(context: DataContext<ImageParameters>): Generator<Batch> {
   const { rank, worldSize, batchSize, seed, startStep } = context;
   const { x, y, pixels } = ring(context);
   for (let step = startStep; ; step++) {
@@ -47,27 +47,27 @@ export function* syntheticPictures(context: DataContext<PictureParameters>): Gen
   }
 }
 
-/** All pictures, followed by the first ones again, so that a batch can begin at any of them. */
-function ring({ parameters: { imageSize, classes }, batchSize, seed }: DataContext<PictureParameters>) {
+/** All images, followed by the first ones again, so that a batch can begin at any of them. */
+function ring({ parameters: { imageSize, classes }, batchSize, seed }: DataContext<ImageParameters>) {
   const pixels = imageSize * imageSize * 3;
   const count = distinct + batchSize - 1;
   const x = new Float32Array(count * pixels);
   const y = new Int32Array(count);
-  for (let picture = 0; picture < count; picture++) {
-    const original = picture % distinct;
-    if (picture === original) {
-      y[picture] = paint(x.subarray(picture * pixels, (picture + 1) * pixels), imageSize, classes, seed, picture);
+  for (let image = 0; image < count; image++) {
+    const original = image % distinct;
+    if (image === original) {
+      y[image] = paint(x.subarray(image * pixels, (image + 1) * pixels), imageSize, classes, seed, image);
     } else {
-      x.copyWithin(picture * pixels, original * pixels, (original + 1) * pixels);
-      y[picture] = y[original] as number;
+      x.copyWithin(image * pixels, original * pixels, (original + 1) * pixels);
+      y[image] = y[original] as number;
     }
   }
   return { x, y, pixels };
 }
 
-/** Paints one picture and returns its class. */
-function paint(target: Float32Array, imageSize: number, classes: number, seed: number, picture: number): number {
-  const random = generator(seed, picture);
+/** Paints one image and returns its class. */
+function paint(target: Float32Array, imageSize: number, classes: number, seed: number, image: number): number {
+  const random = generator(seed, image);
   const label = Math.floor(random() * classes);
   const style = generator(label);
   const [across, down, shift] = [1 + 7 * style(), 1 + 7 * style(), 2 * Math.PI * style()];

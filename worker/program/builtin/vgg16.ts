@@ -1,5 +1,5 @@
 import { defineTraining } from '../define.ts';
-import { pictureParameters, syntheticPictures, widened } from './synthetic.ts';
+import { imageParameters, syntheticImages, widened } from './synthetic.ts';
 
 /** Channels of the convolutions of each block; a pooling closes it. */
 const blocks = [
@@ -11,11 +11,11 @@ const blocks = [
 ];
 
 /**
- * VGG-16 (Simonyan and Zisserman, 2014), configuration D: 138,357,544 parameters for pictures of 224 × 224 in 1000
+ * VGG-16 (Simonyan and Zisserman, 2014), configuration D: 138,357,544 parameters for images of 224 × 224 in 1000
  * classes. Without dropout: a step's numbers follow from weights and batch alone.
  */
 export default defineTraining({
-  parameters: pictureParameters({ smallest: 32, learningRate: 0.001 }),
+  parameters: imageParameters({ smallest: 32, learningRate: 0.001 }),
   model: (tf, { imageSize, classes, width }) => {
     const dense = () =>
       tf.layers.dense({ units: widened(4096, width), activation: 'relu', kernelInitializer: 'heUniform' });
@@ -43,5 +43,5 @@ export default defineTraining({
   },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: ({ learningRate }) => ({ kind: 'momentum', learningRate, momentum: 0.9 }),
-  data: syntheticPictures,
+  data: syntheticImages,
 });

@@ -1,17 +1,17 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { Convolutions } from '../../checkpoint/convolutions.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
-import type { SharedExchange } from '../../communication/exchange.ts';
-import type { ExchangePlan, LinkConstants } from '../../communication/types.ts';
+import type { SharedAllReduce } from '../../communication/all-reduce.ts';
+import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import type { Built, Planned } from '../../compile/summary.ts';
-import type { ExchangeWatch } from '../../engine/device-exchange.ts';
+import type { AllReduceWatch } from '../../engine/device-all-reduce.ts';
 import type { EngineName, EngineSettings } from '../../engine/engine.ts';
-import type { ComputeFailure } from '../../errors/ending.ts';
+import type { ComputeFailure } from '../../errors/termination.ts';
 import type { Finished, TrainingEvent } from '../../step/messages.ts';
 import type { Verdict } from '../../validation/measure.ts';
 
 /** The ranks' gradients are added by threads of the host, or by the GPUs among themselves. */
-export type GradientExchange = { kind: 'host'; shared: SharedExchange } | { kind: 'device'; plan: ExchangePlan };
+export type GradientAllReduce = { kind: 'host'; shared: SharedAllReduce } | { kind: 'device'; plan: AllReducePlan };
 
 /** Main thread → compute thread. Order: build, connect where GPUs exchange gradients, start, then nothing or stop. */
 export type ToCompute =
@@ -24,9 +24,9 @@ export type ToCompute =
       convolutions?: Convolutions | undefined;
     }
   /** Connect this rank's GPU to the others. All ranks do so at the same time. The answer is `connected`. */
-  | { kind: 'connect'; invitation: Uint8Array; watch: ExchangeWatch }
+  | { kind: 'connect'; uniqueId: Uint8Array; watch: AllReduceWatch }
   /** Train from `state` (its step is the first to run). All ranks start from the same bytes. */
-  | { kind: 'start'; state: TrainingState; exchange: GradientExchange }
+  | { kind: 'start'; state: TrainingState; exchange: GradientAllReduce }
   /**
    * End when `afterStep` steps are done. The answer is `finished`, with the state. All ranks get the same step, so
    * that none waits for gradients of a rank that has left.

@@ -4,12 +4,12 @@ import type { TrainingState } from '../../checkpoint/state.ts';
 import type { BucketSizes } from '../../communication/schedule/buckets.ts';
 import { buildTraining, type Training } from '../../compile/build.ts';
 import type { Engine } from '../../engine/engine.ts';
-import { stagingProblem } from '../../engine/install/staged.ts';
+import { installProblem } from '../../engine/install/installed.ts';
 import { openEngine } from '../../engine/open.ts';
-import { EmulatedExchange } from '../../engine/testing/emulated-exchange.ts';
+import { EmulatedAllReduce } from '../../engine/testing/emulated-all-reduce.ts';
 import { tested } from '../../engine/testing/tested.ts';
 import type { OptimizerOptions, TrainingProgram } from '../../program/define.ts';
-import { sumsOfOne } from '../../step/loopback.ts';
+import { singleRankReducer } from '../../step/loopback.ts';
 import { runTraining } from '../../step/run.ts';
 import { everything } from '../../step/testing/small-programs.ts';
 import type { FromCompute } from './messages.ts';
@@ -75,7 +75,7 @@ async function run(training: Training, state = training.initial): Promise<Run> {
   const warnings: string[] = [];
   const finished = await runTraining({
     training,
-    sums: sumsOfOne(training),
+    sums: singleRankReducer(training),
     state,
     rank: 0,
     worldSize: 1,
@@ -102,7 +102,7 @@ for (const name of ['wasm', 'native'] as const) {
   describe(`trainings on the engine ${name}${name === 'native' ? ' @native' : ''}`, () => {
     let engine: Engine;
     before(async function () {
-      const problem = name === 'native' ? stagingProblem(env, tested.device) : undefined;
+      const problem = name === 'native' ? installProblem(env, tested.device) : undefined;
       if (problem !== undefined) {
         console.log(`      left out: ${problem}`);
         this.skip();
@@ -139,7 +139,7 @@ for (const name of ['wasm', 'native'] as const) {
         const expected = bits((await run(await build(settings))).state);
         assert.deepEqual(bits((await run(await build(settings, { alone: true }))).state), expected);
         if (near.exchange !== undefined) return; // a GPU's own sums were the first
-        const group = new EmulatedExchange(1);
+        const group = new EmulatedAllReduce(1);
         engine = group.attach(near, 0);
         const training = await build(settings);
         group.buckets = training.buckets;

@@ -1,14 +1,14 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { MessagePort } from 'node:worker_threads';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import { planDeviceExchange } from '../../communication/device/plan.ts';
-import { openExchange } from '../../communication/open.ts';
+import { planDeviceAllReduce } from '../../communication/device/plan.ts';
+import { openAllReduce } from '../../communication/open.ts';
 import { buildTraining, describePlan, describeTraining, type Training } from '../../compile/build.ts';
 import type { Built, DeviceIntroduction } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
 import { totalSteps } from '../../data/epochs.ts';
 import { calibrateDevices } from '../../engine/calibrate-devices.ts';
-import type { DeviceExchange } from '../../engine/device-exchange.ts';
+import type { DeviceAllReduce } from '../../engine/device-all-reduce.ts';
 import type { Engine, EngineName, EngineSettings } from '../../engine/engine.ts';
 import { openEngine } from '../../engine/open.ts';
 import { failureOf, withDoctor } from '../../errors/classify.ts';
@@ -19,13 +19,13 @@ import type { TrainingProgram } from '../../program/define.ts';
 import { programDirectory } from '../../program/directory.ts';
 import { loadProgram, moduleFile } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
-import { DeviceSums } from '../../step/device-sums.ts';
-import { HostSums } from '../../step/host-sums.ts';
+import { DeviceReducer } from '../../step/device-reducer.ts';
+import type { GradientReducer } from '../../step/gradient-reducer.ts';
+import { HostReducer } from '../../step/host-reducer.ts';
 import { runTraining } from '../../step/run.ts';
-import type { Sums } from '../../step/sums.ts';
 import type { Verdict } from '../../validation/measure.ts';
-import { readInvitation, writeInvitation } from './invitation.ts';
-import type { FromCompute, GradientExchange, ToCompute } from './messages.ts';
+import { decodeBootstrap, encodeBootstrap } from './bootstrap.ts';
+import type { FromCompute, GradientAllReduce, ToCompute } from './messages.ts';
 
 /** What is trained, and on what. */
 export interface Opened {
@@ -119,14 +119,14 @@ class Compute {
     });
   }
 
-  async #connect({ invitation, watch }: Connect): Promise<void> {
+  async #connect({ uniqueId, watch }: Connect): Promise<void> {
     const { training: built, config, steps } = this.#known();
     const { engine } = built.request;
-    const { exchange: ids, convolutions } = readInvitation(invitation);
+    const { exchange: ids, convolutions } = decodeBootstrap(uniqueId);
     const isSame = isDeepStrictEqual(convolutions, built.layout?.convolutions);
     const training = isSame ? built : await buildTraining({ ...built.request, data: built.data, convolutions });
     this.#built = { training, config, steps };
-    const exchange = deviceExchange(engine);
+    const exchange = deviceAllReduce(engine);
     exchange.connect(ids, config, watch);
     const constants = calibrateDevices(engine, exchange, config);
     this.#post({ kind: 'connected', constants, planned: describePlan(training) });
@@ -137,7 +137,7 @@ class Compute {
     this.#stepsDone = state.step;
     const finished = await runTraining({
       training,
-      sums: openSums(training.request.engine, exchange, state.step, config),
+      sums: openReducer(training.request.engine, exchange, state.step, config),
       state,
       rank: config.rank,
       worldSize: config.worldSize,
@@ -208,20 +208,25 @@ function ofRank0({ model, plan, graph, request, validation }: Training, { stockP
   };
 }
 
-function introduce({ layout }: Training, exchange: DeviceExchange, rank: number): DeviceIntroduction {
+function introduce({ layout }: Training, exchange: DeviceAllReduce, rank: number): DeviceIntroduction {
   const { device, library } = exchange;
-  const invite = () => writeInvitation({ exchange: exchange.invite(), convolutions: layout?.convolutions });
-  return { device, library, invitation: rank === 0 ? invite() : new Uint8Array() };
+  const invite = () => encodeBootstrap({ exchange: exchange.invite(), convolutions: layout?.convolutions });
+  return { device, library, uniqueId: rank === 0 ? invite() : new Uint8Array() };
 }
 
-function openSums(engine: Engine, exchange: GradientExchange, firstStep: number, { rank }: WorkerConfig): Sums {
-  if (exchange.kind === 'host') return new HostSums(engine, openExchange(exchange.shared, firstStep));
-  const device = deviceExchange(engine);
-  device.prepare(planDeviceExchange(exchange.plan, rank));
-  return new DeviceSums(engine, device);
+function openReducer(
+  engine: Engine,
+  exchange: GradientAllReduce,
+  firstStep: number,
+  { rank }: WorkerConfig,
+): GradientReducer {
+  if (exchange.kind === 'host') return new HostReducer(engine, openAllReduce(exchange.shared, firstStep));
+  const device = deviceAllReduce(engine);
+  device.prepare(planDeviceAllReduce(exchange.plan, rank));
+  return new DeviceReducer(engine, device);
 }
 
-function deviceExchange({ name, exchange }: Engine): DeviceExchange {
+function deviceAllReduce({ name, exchange }: Engine): DeviceAllReduce {
   if (exchange === undefined) throw new Error(`engine ${name} exchanges no gradients by itself`);
   return exchange;
 }

@@ -1,7 +1,7 @@
 import { constants } from 'node:os';
 import { causeDistances, failureClass } from '@hayate/crds/exit-codes.ts';
 import type { TerminationMessage } from '@hayate/crds/worker-config.ts';
-import { terminationText } from '../ending.ts';
+import { terminationText } from '../termination.ts';
 
 /** How a process of a worker ended. */
 export interface ProcessEnd {
@@ -35,8 +35,8 @@ export function workerEnd(ends: readonly [ProcessEnd, ...ProcessEnd[]]): WorkerE
   );
   const exitCode = exitCodeOf(cause);
   const report = ends.find(({ said }) => said?.report !== undefined)?.said?.report;
-  const ending = { ...(cause.said ?? unsaid(cause)), class: failureClass(exitCode) };
-  return { exitCode, message: terminationText(ending, cause.rank, report) };
+  const termination = { ...(cause.said ?? unsaid(cause)), class: failureClass(exitCode) };
+  return { exitCode, message: terminationText(termination, cause.rank, report) };
 }
 
 function distance(end: ProcessEnd): number {

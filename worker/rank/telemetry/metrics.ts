@@ -57,7 +57,7 @@ export function createMetrics(source: MetricsSource): Metrics {
   const learningRate = gauge('hayate_learning_rate', 'Learning rate of the last step.');
   const validation = gauge(
     'hayate_validation',
-    'What held-out samples said of the model last, by metric: loss, accuracy from 0 to 1, and others.',
+    'What validation samples said of the model last, by metric: loss, accuracy from 0 to 1, and others.',
     'metric',
   );
   const shortest = gauge(

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { planBuckets } from '../../communication/schedule/buckets.ts';
-import { planExchange } from '../../communication/schedule/plan.ts';
+import { planAllReduce } from '../../communication/schedule/plan.ts';
 import { limitsOf } from './report.ts';
 
 const mib = 2 ** 20;
@@ -10,7 +10,7 @@ const constants = { alphaSeconds: 0.05, overheadSeconds: 0, betaSecondsPerByte: 
 const trained = { steps: 10, seconds: 35 };
 
 function limits(worldSize: number, work = [{ forwardSeconds: 0.25, backwardSeconds: 0.75, gradientBytes: mib }]) {
-  const plan = planExchange({ buckets, worldSize, constants, order: 'Priority', algorithm: 'GatherSum' });
+  const plan = planAllReduce({ buckets, worldSize, constants, order: 'Priority', algorithm: 'OneShot' });
   return limitsOf({ built: { work }, agreed: { plan, constants }, trained, exposedSeconds: 15 });
 }
 

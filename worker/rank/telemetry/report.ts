@@ -3,7 +3,7 @@ import { type History, type Span, type ValidationResult, withStep as withPoint }
 import type { Outcome } from '../../checkpoint/outcome.ts';
 import { policyOf } from '../../communication/schedule/causes.ts';
 import { predictStep, shortestOver } from '../../communication/schedule/predict-step.ts';
-import type { ExchangePlan, LinkConstants } from '../../communication/types.ts';
+import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import type { Built } from '../../compile/summary.ts';
 import type { DeviceMemory } from '../../engine/diagnostics.ts';
 import type { EngineName, EngineSettings } from '../../engine/engine.ts';
@@ -27,7 +27,7 @@ export interface Run {
   settings: EngineSettings;
   built?: Built;
   /** What all ranks have agreed on. */
-  agreed?: { plan: ExchangePlan; constants: LinkConstants };
+  agreed?: { plan: AllReducePlan; constants: LinkConstants };
   /** Mean over all ranks. */
   loss?: number;
   /** Times of the last steps. `exposedSeconds` is the part in which the compute thread waited for sums. */
@@ -100,7 +100,7 @@ export function withStep(run: Run, done: StepDone): Run {
 }
 
 /** Number of recorded steps that are kept. */
-const mostRecorded = 6;
+const maxRecorded = 6;
 
 export function withRecorded(run: Run, step: RecordedStep): Run {
   const { agreed, built, rank, worldSize } = run;
@@ -117,7 +117,7 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
     constants,
     layers: built.work.map(({ gradientBytes }, at) => ({ name: built.layerNames?.[at] ?? '', gradientBytes })),
     buckets: plan.buckets.map(({ layer, elements, collective, reason }) => ({ layer, elements, collective, reason })),
-    steps: [...before, step].slice(-mostRecorded),
+    steps: [...before, step].slice(-maxRecorded),
   };
   return { ...run, timeline };
 }

@@ -83,7 +83,7 @@ describe('reports', () => {
     assert.equal(report.loss, undefined);
   });
 
-  it('says what held-out samples said last, and of the best model', () => {
+  it('says what validation samples said last, and of the best model', () => {
     const validations = [1, 2, 3].map((at) => ({
       step: at,
       metrics: { loss: at === 2 ? 0.5 : 0.75, other: Number.NaN },
@@ -121,7 +121,7 @@ describe('reports', () => {
     try {
       const report = finalReport(withStep(beginRun(config(), 'wasm', hostFloat32), step(10, 1)), {
         seconds: 3,
-        bytesByCollective: { 'gather-sum': 12 },
+        bytesByCollective: { 'one-shot': 12 },
       });
       const file = await writeReport(directory, report);
       assert.deepEqual(finalReportSchema.parse(JSON.parse(readFileSync(file, 'utf8'))), report);
@@ -151,7 +151,7 @@ describe('telemetry server', () => {
   const metrics = createMetrics({
     config: config(),
     engine: { engine: 'native', device: 'gpu', precision: 'tf32' },
-    bytesByCollective: () => Promise.resolve({ 'gather-sum': 5, 'split-sum': 7 }),
+    bytesByCollective: () => Promise.resolve({ 'one-shot': 5, 'two-shot': 7 }),
     memory: () => ({ predictedBytes: 10, measuredBytes: 11, device, reuse }),
   });
   /** Labels that every metric of this worker carries. */
@@ -216,7 +216,7 @@ describe('telemetry server', () => {
     const once = await lines();
     const text = await lines();
     const has = (line: string) => assert.ok(text.split('\n').includes(line), `${line} not in\n${text}`);
-    has('hayate_communication_bytes_total{collective="split-sum"} 7');
+    has('hayate_communication_bytes_total{collective="two-shot"} 7');
     has('hayate_memory_peak_bytes{kind="predicted"} 10');
     has('hayate_memory_peak_bytes{kind="measured"} 11');
     has('hayate_engine_info{engine="native",device="gpu",precision="tf32"} 1');

@@ -167,7 +167,7 @@ export class Telemetry {
     this.#run = { ...this.#run, checkpoint: { step, time: this.#context.now().toISOString() } };
   }
 
-  /** What held-out samples say of the model; the same on all ranks. */
+  /** What validation samples say of the model; the same on all ranks. */
   validated(result: ValidationResult): void {
     this.#run = { ...this.#run, validations: withValidation(this.#run.validations, result) };
     this.#metrics.validated(result);

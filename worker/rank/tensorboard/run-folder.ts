@@ -5,7 +5,7 @@ import { namesIn, type Storage } from '../../checkpoint/directory.ts';
 /*
  * Where TensorBoard finds a job, by its namespace and name:
  *   <checkpoint.directory>/<namespace>/<job>/events.out.tfevents.<n>.<uid of the job>   the n-th start of the training
- *                                           /validation/events.out.tfevents.…           held-out samples
+ *                                           /validation/events.out.tfevents.…           validation samples
  *                                     /<job>.2/…                                        a later job of the same name
  */
 

@@ -23,7 +23,7 @@ export interface TensorBoardOptions {
 }
 
 /** TensorBoard shows a thousand points of a curve; more than this would only make it slow. */
-const mostPoints = 10_000;
+const maxPoints = 10_000;
 
 /**
  * Writes the curves of a training for TensorBoard. As in Keras, validation is a run of its own below the job's:
@@ -42,7 +42,7 @@ export class TensorBoardRun {
   stepped({ step, loss, learningRate, seconds, exposedSeconds }: StepDone): void {
     const { steps, config } = this.#options;
     const { globalBatchSize } = config.training;
-    if (step % Math.ceil(steps / mostPoints) !== 0 && step !== steps) return;
+    if (step % Math.ceil(steps / maxPoints) !== 0 && step !== steps) return;
     const values = {
       ...(loss !== undefined && { loss }),
       'training/learning_rate': learningRate,

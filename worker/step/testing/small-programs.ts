@@ -55,7 +55,7 @@ export const rectified = defineTraining({
     }),
 });
 
-/** Pictures with one bright third; the class says which. */
+/** Images with one bright third; the class says which. */
 function* spots(seed: number, startStep: number, first: number, count: number, global: number): Generator<Batch> {
   for (let step = startStep; ; step++) {
     const x = new Float32Array(count * 36);

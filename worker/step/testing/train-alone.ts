@@ -2,7 +2,7 @@ import type { TrainingState } from '../../checkpoint/state.ts';
 import type { Training } from '../../compile/build.ts';
 import { metricsOf } from '../../membership/aggregate.ts';
 import type { FromCompute } from '../../rank/compute/messages.ts';
-import { sumsOfOne } from '../loopback.ts';
+import { singleRankReducer } from '../loopback.ts';
 import type { RunRequest } from '../messages.ts';
 import { runTraining } from '../run.ts';
 
@@ -11,7 +11,7 @@ type Posted<K extends FromCompute['kind']> = Extract<FromCompute, { kind: K }>;
 export interface TrainedAlone {
   finished: Posted<'finished'>;
   posted: FromCompute[];
-  /** Of held-out samples. */
+  /** Of validation samples. */
   measured: { step: number; metrics: Readonly<Record<string, number>> }[];
 }
 
@@ -21,7 +21,7 @@ export async function trainAlone(training: Training, changes: Partial<RunRequest
   const measured: TrainedAlone['measured'] = [];
   const finished = await runTraining({
     training,
-    sums: sumsOfOne(training),
+    sums: singleRankReducer(training),
     state: training.initial,
     rank: 0,
     worldSize: 1,

@@ -8,9 +8,9 @@ import { decodeProtobuf } from '../kinds/protobuf.ts';
 const maxBodyBytes = 3 * 1024 * 1024;
 /** A client whose body is longer than this is disconnected without an answer; up to this size it gets a 413. */
 const maxIgnoredBytes = 64 * 1024 * 1024;
-/** Limit for the bodies of all current requests together, counting {@link bytesBesidePiece} for each chunk. */
+/** Limit for the bodies of all current requests together, counting {@link bytesBesideChunk} for each chunk. */
 const maxBytesUnderWay = 64 * 1024 * 1024;
-const bytesBesidePiece = 256;
+const bytesBesideChunk = 256;
 
 /** Media types of objects. */
 export const objectTypes: readonly string[] = [
@@ -44,13 +44,13 @@ export function bodyReader(): BodyReader {
       // Read a refused body to its end without keeping it: only then can the client receive the error on the same connection.
       for await (const chunk of request as AsyncIterable<Buffer>) {
         length += chunk.length;
-        full ||= underWay + chunk.length + bytesBesidePiece > maxBytesUnderWay;
+        full ||= underWay + chunk.length + bytesBesideChunk > maxBytesUnderWay;
         if (length > maxIgnoredBytes) request.destroy();
         if (full || length > maxBodyBytes) forget();
         else {
           chunks.push(chunk);
-          kept += chunk.length + bytesBesidePiece;
-          underWay += chunk.length + bytesBesidePiece;
+          kept += chunk.length + bytesBesideChunk;
+          underWay += chunk.length + bytesBesideChunk;
         }
       }
       if (length > maxBodyBytes) throw tooLarge(`Request entity too large: limit is ${maxBodyBytes}`);

@@ -54,12 +54,12 @@ function closeFirst(sockets: Set<Socket>, most: number): void {
   first.destroy();
 }
 
-function closeUnread(sockets: Set<Socket>, mostBytes: number): void {
+function closeUnread(sockets: Set<Socket>, maxBytes: number): void {
   let unread = 0;
   for (const socket of sockets) unread += socket.writableLength;
-  if (unread <= mostBytes) return;
+  if (unread <= maxBytes) return;
   for (const socket of [...sockets].sort((a, b) => b.writableLength - a.writableLength)) {
-    if (unread <= mostBytes) return;
+    if (unread <= maxBytes) return;
     unread -= socket.writableLength;
     sockets.delete(socket);
     socket.destroy();

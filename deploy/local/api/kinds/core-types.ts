@@ -73,19 +73,19 @@ function fieldProblem(name: string, value: Json, field: string, kind: string): s
     return `parsing time ${JSON.stringify(value)} as "2006-01-02T15:04:05.000000Z07:00": exactly six digits must follow the seconds`;
   }
   const wanted = Object.hasOwn(wantedTypes, name) ? wantedTypes[name] : undefined;
-  const wrong = wanted === undefined ? undefined : misfit(value, wanted);
+  const wrong = wanted === undefined ? undefined : mismatch(value, wanted);
   if (wrong === undefined) return undefined;
   const type = wanted === 'integer' ? 'int32' : wanted === 'strings' ? 'string' : wanted;
   return `json: cannot unmarshal ${wrong} into Go struct field ${kind}.${field} of type ${type}`;
 }
 
 /** The type of a value as Go's JSON decoder calls it, if it is not the wanted one. */
-function misfit(value: Json, wanted: Wanted): string | undefined {
+function mismatch(value: Json, wanted: Wanted): string | undefined {
   const actual = nameOf(value);
   switch (wanted) {
     case 'strings':
       if (!isObject(value)) return actual;
-      return first(Object.values(value), (text) => (text === null ? undefined : misfit(text, 'string')));
+      return first(Object.values(value), (text) => (text === null ? undefined : mismatch(text, 'string')));
     case 'integer':
       return Number.isInteger(value) ? undefined : actual;
     case 'boolean':

@@ -14,12 +14,12 @@ export interface MediaType {
 export function mediaTypes(header: string): MediaType[] {
   return header
     .split(',')
-    .map((part) => part.split(';').map((piece) => piece.trim()))
+    .map((part) => part.split(';').map((chunk) => chunk.trim()))
     .filter(([name]) => name !== undefined && name !== '')
-    .map(([name = '', ...pieces]) => ({
+    .map(([name = '', ...chunks]) => ({
       name: name.toLowerCase(),
       parameters: Object.fromEntries(
-        pieces.map((piece) => piece.split('=', 2)).map(([key = '', value = '']) => [key, value]),
+        chunks.map((chunk) => chunk.split('=', 2)).map(([key = '', value = '']) => [key, value]),
       ),
     }));
 }

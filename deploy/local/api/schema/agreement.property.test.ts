@@ -40,7 +40,7 @@ const oddValue = fc.oneof(
     'x',
     '4',
     'mnist',
-    'Fifo',
+    'FIFO',
     'All',
     'HAYATE_A',
     '2026-01-31T12:00:00Z',

@@ -70,7 +70,7 @@ describe('the definition of TrainingJob on the embedded server', () => {
       (j) => (j.spec.communication.port = 2000),
       ['spec.communication.port'],
     ],
-    ['takes another order while it runs', () => {}, (j) => (j.spec.communication.order = 'Fifo'), []],
+    ['takes another order while it runs', () => {}, (j) => (j.spec.communication.order = 'FIFO'), []],
     ['takes suspension while it runs', () => {}, (j) => (j.spec.suspend = true), []],
     [
       'takes other workers while it is suspended',

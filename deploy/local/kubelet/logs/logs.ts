@@ -17,7 +17,7 @@ export function logFiles(path: string, files = defaultLimits.files): string[] {
   return Array.from({ length: files }, (_, age) => (age === 0 ? path : `${path}.${age}`));
 }
 
-const longestLine = 65_536;
+const maxLineLength = 65_536;
 /** With more characters than this waiting to be written, the process's output is paused. */
 const maxWaiting = 65_536;
 
@@ -72,11 +72,11 @@ export class LogWriter {
     this.#file = undefined;
   }
 
-  /** Writes a line that is too long in pieces of the greatest length. @returns the rest of it */
+  /** Writes a line that is too long in chunks of the greatest length. @returns the rest of it */
   #cut(stream: Stream, line: string): string {
     let from = 0;
-    for (; line.length - from > longestLine; from += longestLine) {
-      this.#line(stream, 'P', line.slice(from, from + longestLine));
+    for (; line.length - from > maxLineLength; from += maxLineLength) {
+      this.#line(stream, 'P', line.slice(from, from + maxLineLength));
     }
     return line.slice(from);
   }

@@ -1,6 +1,6 @@
 import { readdirSync } from 'node:fs';
 import path from 'node:path';
-import { cudaLibraryFolder } from './stage.ts';
+import { cudaLibraryFolder } from './install.ts';
 
 const cudaFile = /^lib(cudart|cublas|cublasLt|cudnn|cufft|cusolver|cusparse|nvJitLink|nvrtc|nccl)\.so\.\d+$/;
 
@@ -10,7 +10,7 @@ const cudaFile = /^lib(cudart|cublas|cublasLt|cudnn|cufft|cusolver|cusparse|nvJi
  */
 export function findCudaFiles(root: string, libraryPath: string | undefined, linker: string): string[] {
   const folders = (libraryPath ?? '').split(':').filter((folder) => folder !== '');
-  const staged = [...folders, cudaLibraryFolder(root)].flatMap((folder) => {
+  const installed = [...folders, cudaLibraryFolder(root)].flatMap((folder) => {
     try {
       return readdirSync(folder).map((name) => path.join(folder, name));
     } catch {
@@ -18,5 +18,5 @@ export function findCudaFiles(root: string, libraryPath: string | undefined, lin
     }
   });
   const system = [...linker.matchAll(/=> (\S+)$/gm)].map(([, file]) => file as string);
-  return [...staged, ...system].filter((file) => cudaFile.test(path.basename(file)));
+  return [...installed, ...system].filter((file) => cudaFile.test(path.basename(file)));
 }

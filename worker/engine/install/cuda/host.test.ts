@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readlinkSync, realpathSync, rmSync, symlinkSync
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { linkHostCuda } from './host.ts';
-import { cudaLibraryFolder } from './stage.ts';
+import { cudaLibraryFolder } from './install.ts';
 
 describe('linkHostCuda', () => {
   let root: string;

@@ -1,7 +1,7 @@
 import { existsSync, lstatSync, mkdirSync, readdirSync, realpathSync, rmSync, statSync, symlinkSync } from 'node:fs';
 import path from 'node:path';
-import { StagingError } from '../staging-error.ts';
-import { cudaLibraryFolder } from './stage.ts';
+import { InstallError } from '../install-error.ts';
+import { cudaLibraryFolder } from './install.ts';
 import { neededCuda } from './verdict.ts';
 
 /**
@@ -13,7 +13,7 @@ import { neededCuda } from './verdict.ts';
  */
 export function linkHostCuda(folders: readonly string[], root: string) {
   if (lstatSync(path.join(root, 'nvidia'), { throwIfNoEntry: false })?.isSymbolicLink() === true) {
-    throw new StagingError([
+    throw new InstallError([
       `CUDA's libraries are installed in ${root} already; remove ${root}/nvidia to use the host's.`,
     ]);
   }

@@ -45,7 +45,7 @@ struct MatrixProduct {
 // Elementwise ops, numbered as in gpu/kernels/elementwise.cu.
 enum class Elementwise { kAdd = 0, kMultiply = 1, kDivide = 2, kFloor = 3, kRelu = 4 };
 
-class GpuExchange;
+class GpuAllReduce;
 
 class Device {
  public:
@@ -83,7 +83,7 @@ class Device {
   // Waits until everything is done.
   virtual void Finish() {}
   // Adds gradients over the GPUs of all ranks.
-  virtual GpuExchange& Exchange() { RefuseHere(); }
+  virtual GpuAllReduce& AllReduce() { RefuseHere(); }
   // Ends the exchange. Afterwards the GPU waits for no other rank, so that Finish returns.
   virtual void Abandon() {}
 

@@ -12,7 +12,7 @@ import { parseParameters } from '../../../program/parameters.ts';
 import { compileProgram, type Program } from '../../testing/emulated-gpu/program.ts';
 
 /**
- * The state after a command. `calls` counts calls of the driver, `handles` and `pieces` what it has given and not got back. The other fields are
+ * The state after a command. `calls` counts calls of the driver, `handles` and `chunks` what it has given and not got back. The other fields are
  * bytes.
  */
 interface After {
@@ -21,14 +21,14 @@ interface After {
   taken: number;
   usable: number;
   handles: number;
-  pieces: number;
+  chunks: number;
   addresses: number;
   inUse: number;
   peak: number;
   reserved: number;
 }
 
-const fields = 'answer calls taken usable handles pieces addresses inUse peak reserved'.split(' ');
+const fields = 'answer calls taken usable handles chunks addresses inUse peak reserved'.split(' ');
 const gib = 2 ** 30;
 const rounded = (bytes: number) => Math.ceil(bytes / 512) * 512;
 
@@ -116,7 +116,7 @@ describe('memory of our own on a GPU @native', () => {
           assert.deepEqual([usable, reserved, handles], [taken, taken, 0]);
         });
         const [trimmed, ended] = rows.slice(-2) as [After, After];
-        assert.deepEqual([trimmed.taken, trimmed.pieces, trimmed.inUse], [0, 0, 0]);
+        assert.deepEqual([trimmed.taken, trimmed.chunks, trimmed.inUse], [0, 0, 0]);
         assert.deepEqual([ended.answer, ended.addresses], [1, 0]);
       }),
       { numRuns: 60 },
@@ -136,7 +136,7 @@ describe('memory of our own on a GPU @native', () => {
       rows.slice(1, 4).map(({ answer }) => answer),
       [0, -1, 60 << 20],
     );
-    // The last piece is smaller than 8 MiB, which would not have fitted.
+    // The last chunk is smaller than 8 MiB, which would not have fitted.
     assert.equal(rows[3]?.taken, 100 << 20);
     assert.equal(rows[4]?.inUse, 39 << 20);
   });
@@ -163,7 +163,7 @@ describe('memory of our own on a GPU @native', () => {
   it('keeps nothing that it could not make usable', () => {
     const rows = follow([`gpu ${gib}`, 'unreachable 1', 'take 100', 'unreachable 0', 'take 100', 'end']);
     const [refused, taken] = [rows[2], rows[4]] as [After, After];
-    assert.deepEqual([refused.answer, refused.taken, refused.handles, refused.pieces, refused.inUse], [-1, 0, 0, 0, 0]);
+    assert.deepEqual([refused.answer, refused.taken, refused.handles, refused.chunks, refused.inUse], [-1, 0, 0, 0, 0]);
     assert.deepEqual([taken.answer, taken.inUse], [0, 512]);
   });
 
@@ -172,7 +172,7 @@ describe('memory of our own on a GPU @native', () => {
     const rows = follow([`gpu ${gib}`, ...takes, 'give 1', 'trim', 'give 2', 'trim', 'take 100', 'end']);
     const [first, second, again] = [rows[5], rows[7], rows[8]] as [After, After, After];
     assert.equal(first.taken, rows[3]?.taken);
-    assert.equal(second.taken, 8 << 20); // pieces are released as a whole
+    assert.equal(second.taken, 8 << 20); // chunks are released as a whole
     assert.equal(again.answer, 512);
   });
 

@@ -3,7 +3,7 @@ import { failureOf } from '../../../errors/classify.ts';
 import { ncclProblem } from './nccl-problems.ts';
 
 /** How a worker ends after these messages of NCCL. */
-const ending = (...words: string[]) => {
+const termination = (...words: string[]) => {
   const { class: cause, message, blamedRank } = failureOf(ncclProblem(words.join('\n'), 3), undefined);
   return { cause, message, blamedRank };
 };
@@ -44,7 +44,7 @@ describe('ncclProblem', () => {
       ],
     ];
     for (const [words, cause, setting] of expected) {
-      const found = ending(...words);
+      const found = termination(...words);
       assert.equal(found.cause, cause);
       assert.match(found.message, /^rank 3 (has|shares|may not)/);
       assert.match(found.message.replace(words.join('; '), ''), setting);
@@ -60,14 +60,14 @@ describe('ncclProblem', () => {
       'internal error - please report this issue to the NCCL developers\nSocket recv failed while polling for opId=0x7f',
     ];
     for (const word of words) {
-      const { cause, blamedRank, message } = ending(word);
+      const { cause, blamedRank, message } = termination(word);
       assert.deepEqual([cause, blamedRank], ['peerLost', undefined]);
       assert.ok(message.includes(word.replace('\n', '; ')));
     }
   });
 
   it('takes what it does not know of CUDA for a failed device, which another try may help', () => {
-    const { cause, message } = ending('unhandled cuda error', "Cuda failure 700 'an illegal memory access'");
+    const { cause, message } = termination('unhandled cuda error', "Cuda failure 700 'an illegal memory access'");
     assert.equal(cause, 'deviceFailed');
     assert.match(message, /NCCL failed on rank 3: .*illegal memory access.*NCCL_DEBUG=INFO/);
   });

@@ -1,4 +1,4 @@
-import { ExchangeError } from '../../../communication/exchange-error.ts';
+import { AllReduceError } from '../../../communication/all-reduce-error.ts';
 import { EngineError, type EngineErrorCode } from '../../engine.ts';
 
 interface Problem {
@@ -65,9 +65,9 @@ const own = /unhandled cuda error|invalid (?:argument|usage)/;
  * Why a call to NCCL failed, and what to do about it.
  * @param words everything that NCCL said: the text of the result code, the last error, and warnings
  * @param rank who called
- * @returns EngineError if this rank is at fault, else ExchangeError `peerLost` without a blamed rank: NCCL does not say which one is lost
+ * @returns EngineError if this rank is at fault, else AllReduceError `peerLost` without a blamed rank: NCCL does not say which one is lost
  */
-export function ncclProblem(words: string, rank: number): EngineError | ExchangeError {
+export function ncclProblem(words: string, rank: number): EngineError | AllReduceError {
   const said = words.trim().replaceAll(/\s*\n\s*/g, '; ');
   const known = problems.find((problem) => problem.words.test(words));
   if (known !== undefined) return new EngineError(known.code, `rank ${rank} ${known.what}; ${known.advice} (${said})`);
@@ -76,5 +76,5 @@ export function ncclProblem(words: string, rank: number): EngineError | Exchange
     return new EngineError('kernelFailed', message, { retryable: true });
   }
   const advice = `if no rank has failed, ${reachAdvice}`;
-  return new ExchangeError('peerLost', `rank ${rank} can no longer exchange gradients: ${said}; ${advice}`);
+  return new AllReduceError('peerLost', `rank ${rank} can no longer exchange gradients: ${said}; ${advice}`);
 }

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { env, execPath } from 'node:process';
 import { promisify } from 'node:util';
 import { runCommand } from '../../install/command.ts';
-import { stagingProblem } from '../../install/staged.ts';
+import { installProblem } from '../../install/installed.ts';
 
 const native = path.resolve(import.meta.dirname, '..');
 
@@ -14,10 +14,10 @@ const native = path.resolve(import.meta.dirname, '..');
 const invite = `
 import { loadAddon } from '${native}/../install/load.ts';
 import { gpuRelease } from '${native}/../install/release.ts';
-import { NcclExchange } from '${native}/gpu/exchange.ts';
+import { NcclAllReduce } from '${native}/gpu/all-reduce.ts';
 const said = { code: 'invited', message: '' };
 try {
-  new NcclExchange(loadAddon(gpuRelease, process.env)).invite();
+  new NcclAllReduce(loadAddon(gpuRelease, process.env)).invite();
 } catch ({ code, message }) {
   Object.assign(said, { code, message });
 }
@@ -34,7 +34,7 @@ async function invited(more: Record<string, string>) {
 describe('the installed NCCL @gpu', function () {
   this.timeout(60_000);
   before(function () {
-    const problem = stagingProblem(env, 'gpu');
+    const problem = installProblem(env, 'gpu');
     if (problem === undefined) return;
     console.log(`      left out: ${problem}`);
     this.skip();

@@ -17,23 +17,23 @@ const card = (uuid: string, name: string, memoryMiB: number): Gpu => ({
 });
 
 /** How a worker ends if the addon refuses to open its engine with this message. */
-const ending = (message: string) => {
+const termination = (message: string) => {
   const failure = failureOf(withDoctor(unusableGpu(addonError(message)), 'gpu'), undefined);
   return { code: exitCodes[failure.class], message: failure.message };
 };
 
 describe('unusableGpu', () => {
   it('says of several visible GPUs what the doctor says, and exits 15', () => {
-    const { code, message } = ending('2 GPUs are visible where there must be one');
+    const { code, message } = termination('2 GPUs are visible where there must be one');
     assert.equal(code, 15);
     assert.ok(message.startsWith(`the GPU cannot be used: ${severalVisible(2)}; npx hayate native doctor`), message);
     assert.match(message, /CUDA_VISIBLE_DEVICES=0/);
-    assert.match(ending('12 GPUs are visible where there must be one').message, /CUDA_VISIBLE_DEVICES=0/);
+    assert.match(termination('12 GPUs are visible where there must be one').message, /CUDA_VISIBLE_DEVICES=0/);
   });
 
   it('sends to the doctor for all else: a driver that is too old, missing libraries, no GPU', () => {
     for (const said of ['TensorFlow cannot use the GPU', '0 GPUs are visible where there must be one']) {
-      const { code, message } = ending(said);
+      const { code, message } = termination(said);
       assert.equal(code, 15);
       assert.equal(message, `the GPU cannot be used: ${said}; npx hayate native doctor says what is missing`);
     }

@@ -7,9 +7,9 @@ import {
   cudnnFilterFormat,
   filterFormat,
   filterShape,
+  imageFormat,
+  imageShape,
   type Product,
-  pictureFormat,
-  pictureShape,
 } from '../convolution.ts';
 import { input, type Kernel } from '../kernel.ts';
 import type { Ops, Spec, Tensor } from '../ops.ts';
@@ -17,8 +17,8 @@ import { finishFused } from './activation.ts';
 import { smallOr } from './small-convolution.ts';
 
 /** Strides, padding and dilations as attributes of TensorFlow's ops. */
-export function windowAttributes(window: Window, pictures: Format): Attributes {
-  const channelsFirst = pictures === 'NCHW';
+export function windowAttributes(window: Window, images: Format): Attributes {
+  const channelsFirst = images === 'NCHW';
   const { padInfo, strideHeight, strideWidth, dilationHeight, dilationWidth } = window;
   const explicit = padInfo.type === 'NUMBER' || padInfo.type === 'EXPLICIT';
   const { top, bottom, left, right } = padInfo;
@@ -78,15 +78,15 @@ const forward =
   (kernel: string): Kernel =>
   (ops, inputs, attrs) => {
     const [x, filter] = [input(inputs, 'x'), input(inputs, 'filter')];
-    const shapes = [pictureShape(x.shape, attrs), filterShape(filter.shape, attrs)] as const;
+    const shapes = [imageShape(x.shape, attrs), filterShape(filter.shape, attrs)] as const;
     const window = convWindow(...shapes, attrs, isDepthwise(kernel));
-    const out = { shape: storedShape(window.outShape, pictureFormat(attrs)), dtype: x.dtype };
+    const out = { shape: storedShape(window.outShape, imageFormat(attrs)), dtype: x.dtype };
     const own = isOurs(ops, kernel)
       ? withFilter(ops, filter, attrs, cudnnFilterFormat(attrs), (f) =>
           byDevice(ops, 'forward', shapes, attrs, [x, f], out),
         )
       : undefined;
-    const attributes = () => windowAttributes(window, pictureFormat(attrs));
+    const attributes = () => windowAttributes(window, imageFormat(attrs));
     const made =
       own ?? withFilter(ops, filter, attrs, 'plain', (f) => ops.one(opFor(kernel), [x, f], out, attributes()));
     return finishFused(ops, made, inputs, attrs);
@@ -97,7 +97,7 @@ const filterGradient =
   (ops, inputs, attrs) => {
     const [x, dy] = [input(inputs, 'x'), input(inputs, 'dy')];
     const shape = attrs['filterShape'] as number[];
-    const shapes = [pictureShape(x.shape, attrs), shape] as const;
+    const shapes = [imageShape(x.shape, attrs), shape] as const;
     const specOf = (format: Format) => ({ shape: storedShape(shape, format), dtype: x.dtype });
     const finished = (made: Tensor, format: Format) => {
       const wanted = filterFormat(attrs);
@@ -108,7 +108,7 @@ const filterGradient =
       ? byDevice(ops, 'filterGradient', shapes, attrs, [x, dy], specOf(format))
       : undefined;
     if (own !== undefined) return finished(own, format);
-    const attributes = windowAttributes(convWindow(...shapes, attrs, isDepthwise(kernel)), pictureFormat(attrs));
+    const attributes = windowAttributes(convWindow(...shapes, attrs, isDepthwise(kernel)), imageFormat(attrs));
     const sizes = ops.constant(shape, 'int32');
     return finished(ops.one(`${opFor(kernel)}BackpropFilter`, [x, sizes, dy], specOf('plain'), attributes), 'plain');
   };
@@ -119,14 +119,14 @@ const inputGradient =
     const [dy, filter] = [input(inputs, 'dy'), input(inputs, 'filter')];
     const shape = attrs['inputShape'] as number[];
     const shapes = [shape, filterShape(filter.shape, attrs)] as const;
-    const out = { shape: storedShape(shape, pictureFormat(attrs)), dtype: dy.dtype };
+    const out = { shape: storedShape(shape, imageFormat(attrs)), dtype: dy.dtype };
     const own = isOurs(ops, kernel)
       ? withFilter(ops, filter, attrs, cudnnFilterFormat(attrs), (f) =>
           byDevice(ops, 'inputGradient', shapes, attrs, [dy, f], out),
         )
       : undefined;
     if (own !== undefined) return own;
-    const attributes = windowAttributes(convWindow(...shapes, attrs, isDepthwise(kernel)), pictureFormat(attrs));
+    const attributes = windowAttributes(convWindow(...shapes, attrs, isDepthwise(kernel)), imageFormat(attrs));
     const sizes = ops.constant(out.shape, 'int32');
     return withFilter(ops, filter, attrs, 'plain', (f) =>
       ops.one(`${opFor(kernel)}BackpropInput`, [sizes, f, dy], out, attributes),

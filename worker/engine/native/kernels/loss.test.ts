@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
+import { installProblem } from '../../install/installed.ts';
 import { loadAddon } from '../../install/load.ts';
 import { cpuRelease } from '../../install/release.ts';
-import { stagingProblem } from '../../install/staged.ts';
 import type { KernelCall } from '../../kernel-call.ts';
 import { NativeEngine } from '../engine.ts';
 import { opsInPlace } from '../in-place.ts';
@@ -16,7 +16,7 @@ const labelsOf = {
 
 describe('cross entropy where every run must give the same bits @native', () => {
   before(function () {
-    const problem = stagingProblem(env);
+    const problem = installProblem(env);
     if (problem === undefined) return;
     console.log(`      left out: ${problem}`);
     this.skip();

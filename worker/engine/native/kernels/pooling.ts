@@ -3,7 +3,7 @@ import type { KernelAttrs } from '../../kernel-call.ts';
 import { elementsOf } from '../../tensor.ts';
 import { poolWindow } from '../../window.ts';
 import { type Attributes, ints } from '../attributes.ts';
-import { isChannelsFirst, pictureFormat, pictureShape } from '../convolution.ts';
+import { imageFormat, imageShape, isChannelsFirst } from '../convolution.ts';
 import { input, type Kernel } from '../kernel.ts';
 import type { Ops, Tensor } from '../ops.ts';
 import { windowAttributes } from './convolution.ts';
@@ -15,15 +15,15 @@ function geometry(shape: readonly number[], attrs: KernelAttrs): { outShape: num
   const first = isChannelsFirst(attrs);
   const { filterHeight, filterWidth } = window;
   const ksize = ints(first ? [1, 1, filterHeight, filterWidth] : [1, filterHeight, filterWidth, 1]);
-  const outShape = storedShape(window.outShape, pictureFormat(attrs));
-  return { outShape, attributes: { ...windowAttributes(window, pictureFormat(attrs)), ksize } };
+  const outShape = storedShape(window.outShape, imageFormat(attrs));
+  return { outShape, attributes: { ...windowAttributes(window, imageFormat(attrs)), ksize } };
 }
 
 const pool =
   (op: string): Kernel =>
   (ops, inputs, attrs) => {
     const x = input(inputs, 'x');
-    const { outShape, attributes } = geometry(pictureShape(x.shape, attrs), attrs);
+    const { outShape, attributes } = geometry(imageShape(x.shape, attrs), attrs);
     return ops.one(op, [x], { shape: outShape, dtype: x.dtype }, attributes);
   };
 
@@ -31,7 +31,7 @@ const maxPool: Kernel = (ops, inputs, attrs) => {
   const x = input(inputs, 'x');
   const isOwn = ops.device === 'cpu' || (ops.ownOps.has('maxPool') && elementsOf(x.shape) < 2 ** 31);
   if (!isOwn || x.dtype !== 'float32') return pool('MaxPool')(ops, inputs, attrs);
-  const window = poolWindow(pictureShape(x.shape, attrs), attrs);
+  const window = poolWindow(imageShape(x.shape, attrs), attrs);
   const size = [window.outHeight, window.outWidth];
   const pooled = (image: Tensor, outShape: readonly number[]) =>
     ops.own('MaxPool', { shape: outShape, dtype: image.dtype }, (addon, context) =>
@@ -40,7 +40,7 @@ const maxPool: Kernel = (ops, inputs, attrs) => {
   if (!isChannelsFirst(attrs)) return pooled(x, window.outShape);
   const planes = asPlanes(ops, x);
   const made = pooled(planes, [planes.shape[0] as number, ...size, 1]);
-  const result = ops.alias(made, storedShape(window.outShape, pictureFormat(attrs)));
+  const result = ops.alias(made, storedShape(window.outShape, imageFormat(attrs)));
   for (const tensor of [planes, made]) ops.release(tensor);
   return result;
 };
@@ -50,7 +50,7 @@ const maxGradient =
   (floor: number): Kernel =>
   (ops, inputs, attrs) => {
     const [image, dy] = [input(inputs, 'input'), input(inputs, 'dy')];
-    const shape = pictureShape(image.shape, attrs);
+    const shape = imageShape(image.shape, attrs);
     const window = windowNumbers(poolWindow(shape, attrs));
     if (!isChannelsFirst(attrs)) return ops.maxPoolGrad(image, dy, window, floor);
     const planes = [image, dy].map((tensor) => asPlanes(ops, tensor)) as [Tensor, Tensor];
@@ -60,7 +60,7 @@ const maxGradient =
     return gradient;
   };
 
-/** Pictures in NCHW, each channel as a picture of its own: [n · c, h, w, 1]. */
+/** Images in NCHW, each channel as an image of its own: [n · c, h, w, 1]. */
 function asPlanes(ops: Ops, tensor: Tensor): Tensor {
   const [n, c, h, w] = tensor.shape as [number, number, number, number];
   return ops.alias(tensor, [n * c, h, w, 1]);

@@ -35,7 +35,7 @@ const converting =
   };
 
 /**
- * On a GPU, sums over all axes but one, as gradients of biases are, have a kernel of our own. TensorFlow would transpose pictures in NCHW
+ * On a GPU, sums over all axes but one, as gradients of biases are, have a kernel of our own. TensorFlow would transpose images in NCHW
  * first.
  */
 const sum: Kernel = (ops, inputs, attrs) => {

@@ -12,14 +12,14 @@ export function windowNumbers(window: Window): number[] {
 }
 
 /** Filters with at most so many elements fit into the first-level cache. With larger ones TensorFlow is at least as fast. */
-const mostWeights = 4096;
-const mostPixels = 128 * 128;
+const maxWeights = 4096;
+const maxPixels = 128 * 128;
 
 function isSmall(window: Window): boolean {
   const { inShape, outShape, inChannels, outChannels, filterHeight, filterWidth, padInfo } = window;
   return (
-    filterHeight * filterWidth * inChannels * outChannels <= mostWeights &&
-    window.inHeight * window.inWidth <= mostPixels &&
+    filterHeight * filterWidth * inChannels * outChannels <= maxWeights &&
+    window.inHeight * window.inWidth <= maxPixels &&
     elementsOf(inShape) > 0 &&
     elementsOf(outShape) > 0 &&
     window.dilationHeight === 1 &&
@@ -73,7 +73,7 @@ const ways: Readonly<Record<string, Way>> = {
   Conv2DBackpropFilter: filterGradient,
 };
 
-/** The kernel `name`: our own for small filters and pictures on a CPU, otherwise `other`. */
+/** The kernel `name`: our own for small filters and images on a CPU, otherwise `other`. */
 export function smallOr(name: string, other: Kernel): Kernel {
   const way = ways[name];
   if (way === undefined) return other;

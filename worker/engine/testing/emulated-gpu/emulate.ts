@@ -13,7 +13,7 @@ import { writeKernels } from './kernel-sources.ts';
 const checkout = path.resolve(import.meta.dirname, '../../../..');
 const mocha = path.join(checkout, 'node_modules', 'mocha', 'bin', 'mocha.js');
 const tests = [
-  ...['engine', 'kernels', 'formats', 'hand-over', 'restart'].map((name) => `worker/engine/native/${name}.test.ts`),
+  ...['engine', 'kernels', 'formats', 'loopback', 'restart'].map((name) => `worker/engine/native/${name}.test.ts`),
   'worker/compile/choose-layout.test.ts',
   'worker/rank/compute/optimizers.test.ts',
   'worker/step/watch-reuse.test.ts',
@@ -34,7 +34,7 @@ const runs: readonly (readonly string[])[] = [
     '600000',
     '--grep',
     'by 2 ranks|by 4 ranks, 2|end|refused',
-    'worker/engine/native/gpu/exchange.test.ts',
+    'worker/engine/native/gpu/all-reduce.test.ts',
   ],
   byTwo('alexnet', 67),
   byTwo('vgg16', 32),
@@ -43,14 +43,14 @@ const runs: readonly (readonly string[])[] = [
 
 const flags = [...compilerFlags.filter((flag) => flag !== '-O3' && flag !== '-Wall'), '-O1', '-g', '-w'];
 /** Files of the addon that need a real GPU. */
-const real = ['gpu/cuda_driver.cc', 'gpu/open.cc', 'gpu/exchange/nccl.cc'];
+const real = ['gpu/cuda_driver.cc', 'gpu/open.cc', 'gpu/all_reduce/nccl.cc'];
 
-async function build(staged: CachePaths, nodeHeaders: string, caches: string): Promise<void> {
+async function build(installed: CachePaths, nodeHeaders: string, caches: string): Promise<void> {
   await writeKernels(caches);
   const engine = addonSources('gpu').engine.filter((file) => !real.includes(path.relative(sourceFolder, file)));
   const device = path.join(import.meta.dirname, 'emulated-device.cc');
   const variant = { flags: [...flags, '-I', caches], engine: [...engine, device] };
-  await compileElsewhere(staged, gpuRelease, nodeHeaders, caches, variant);
+  await compileElsewhere(installed, gpuRelease, nodeHeaders, caches, variant);
 }
 
 /** Runs one of {@link runs}. Returns whether it has passed. */

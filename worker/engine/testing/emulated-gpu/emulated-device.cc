@@ -1,5 +1,5 @@
 // The device of an addon for GPUs on a machine without one, for emulate.ts. Takes the place of gpu/cuda_driver.cc, gpu/open.cc and
-// gpu/exchange/nccl.cc. Memory of the emulated GPU is that of the host, and convolutions are computed by their definition. Ops of
+// gpu/all_reduce/nccl.cc. Memory of the emulated GPU is that of the host, and convolutions are computed by their definition. Ops of
 // TensorFlow run on the CPU, at once, after everything that was enqueued before.
 #include <cstdlib>
 #include <string>
@@ -24,7 +24,7 @@ Driver Emulated() {
 
 namespace {
 
-// Algorithm 1 goes through the pictures in reverse order, so the gradients of filters have other bits.
+// Algorithm 1 goes through the images in reverse order, so the gradients of filters have other bits.
 void ConvolveByDefinition(const Convolution& c, const ConvolutionTensors& t, int64_t algorithm) {
   const auto image = [&](int64_t n, int64_t y, int64_t x, int64_t k) -> float& {
     return t.image[c.channels_first ? ((n * c.in_channels + k) * c.in_height + y) * c.in_width + x
@@ -54,8 +54,8 @@ void ConvolveByDefinition(const Convolution& c, const ConvolutionTensors& t, int
       }
     }
   };
-  for (int64_t picture = 0; picture < c.batch; picture++) {
-    const int64_t n = algorithm == 1 ? c.batch - 1 - picture : picture;
+  for (int64_t sample = 0; sample < c.batch; sample++) {
+    const int64_t n = algorithm == 1 ? c.batch - 1 - sample : sample;
     for (int64_t oy = 0; oy < c.out_height; oy++) {
       for (int64_t ox = 0; ox < c.out_width; ox++) {
         for (int64_t at = 0; at < c.filter_height * c.filter_width; at++) {

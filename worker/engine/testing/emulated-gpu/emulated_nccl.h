@@ -12,7 +12,7 @@
 #include <limits>
 #include <string>
 
-#include "gpu/exchange/nccl.h"
+#include "gpu/all_reduce/nccl.h"
 #include "emulated_memory.h"
 
 namespace emulated {

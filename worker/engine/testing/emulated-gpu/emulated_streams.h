@@ -46,7 +46,7 @@ inline bool MayRun(const Stream* stream) {
   return !stream->ops.empty() && (!stream->ops.front().may || stream->ops.front().may());
 }
 
-// Does one piece of work that may be done now. False if there is none.
+// Does one chunk of work that may be done now. False if there is none.
 inline bool Advance() {
   const Turn alone(turn);
   std::vector<Stream*> ready;
@@ -99,9 +99,9 @@ inline void Add(hayate::cuda::Stream stream, std::function<void()> run, std::fun
 
 // Enqueues a copy that takes some time.
 inline void AddCopy(hayate::cuda::Stream stream, void* to, const void* from, size_t bytes) {
-  constexpr size_t kPieces = 3;
-  for (size_t piece = 0; piece < kPieces; piece++) {
-    const size_t first = bytes * piece / kPieces, last = bytes * (piece + 1) / kPieces;
+  constexpr size_t kChunks = 3;
+  for (size_t chunk = 0; chunk < kChunks; chunk++) {
+    const size_t first = bytes * chunk / kChunks, last = bytes * (chunk + 1) / kChunks;
     Add(stream, [=] { std::memcpy(static_cast<char*>(to) + first, static_cast<const char*>(from) + first, last - first); });
   }
 }

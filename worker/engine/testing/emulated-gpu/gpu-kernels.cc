@@ -293,7 +293,7 @@ float TreeSum(const std::vector<Floats>& parts, size_t first, size_t count, int6
   return TreeSum(parts, first, left, at) + TreeSum(parts, first + left, count - left, at);
 }
 
-void Contributions(GpuKernels& gpu) {
+void LocalGradients(GpuKernels& gpu) {
   for (const int ranks : {2, 3, 7, 8, 13, 100}) {
     for (const int64_t length : {1, 5, 64, 4099}) {
       for (const int64_t first : {0, 1}) {  // with and without alignment
@@ -385,7 +385,7 @@ void Copies(GpuKernels& gpu) {
 
 int main() {
   GpuKernels gpu(0, nullptr);
-  const auto checks = {Pooling, Losses, Elements, Sums, Normalisations, Updates, Contributions, AdditionsInPlace, Copies};
+  const auto checks = {Pooling, Losses, Elements, Sums, Normalisations, Updates, LocalGradients, AdditionsInPlace, Copies};
   for (const auto check : checks) check(gpu);
   for (const auto& [name, difference] : worst) std::cout << name << ' ' << difference << '\n';
   std::cout << "started:\n";

@@ -57,7 +57,7 @@ hayate::cuda::Driver Accounts() {
   };
   d.memory_access = [](cuda::Pointer at, size_t bytes, const cuda::Access* access, size_t count) {
     if (!is_reachable) return 1;
-    if (mapped.at(at) != bytes || access->rights != 3 || count != 1) return 1;
+    if (mapped.at(at) != bytes || access->permissions != 3 || count != 1) return 1;
     usable += bytes;
     return 0;
   };

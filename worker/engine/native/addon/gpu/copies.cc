@@ -10,7 +10,7 @@ using cuda::Check;
 
 constexpr size_t kStageBytes = 8 << 20;
 // Enough for the batch of a step, so that the host need not wait for the GPU.
-constexpr size_t kMostStages = 16;
+constexpr size_t kMaxStages = 16;
 
 cuda::Pointer Of(const void* memory) { return reinterpret_cast<cuda::Pointer>(memory); }
 
@@ -41,7 +41,7 @@ void GpuTransfers::Fill(const Region& to, const void* from) {
 
 const GpuTransfers::Stage& GpuTransfers::FreeStage() {
   const bool is_next_free = !stages_.empty() && driver_.event_query(stages_[next_stage_ % stages_.size()].copied) == 0;
-  if (!is_next_free && stages_.size() < kMostStages) {
+  if (!is_next_free && stages_.size() < kMaxStages) {
     void* memory = nullptr;
     Check(driver_.host_allocate(&memory, kStageBytes, cuda::kHostPortable), "allocating page-locked memory");
     cuda::Event copied = nullptr;

@@ -43,7 +43,7 @@ static_assert(sizeof(MemoryKind) == 32);
 // CUmemAccessDesc
 struct Access {
   Place place;
-  int rights;
+  int permissions;
 };
 
 struct Driver {

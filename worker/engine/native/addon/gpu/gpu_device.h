@@ -13,7 +13,7 @@
 #include "gpu/memory/allocator.h"
 #include "gpu/clock.h"
 #include "gpu/compute.h"
-#include "gpu/exchange/exchange.h"
+#include "gpu/all_reduce/all_reduce.h"
 #include "gpu/copies.h"
 #include "gpu/kernels/update_batches.h"
 #include "tensorflow/c/eager/tfe_context_internal.h"
@@ -127,12 +127,12 @@ class GpuDevice : public GpuCompute {
     Finish();
     transfers_.Unpin(memory);
   }
-  GpuExchange& Exchange() override {
+  GpuAllReduce& AllReduce() override {
     Enter();
-    if (exchange_ == nullptr) exchange_ = std::make_unique<GpuExchange>(cuda_context_, stream_, kernels_, clock_, own_ ? &own_->memory() : nullptr);
-    return *exchange_;
+    if (all_reduce_ == nullptr) all_reduce_ = std::make_unique<GpuAllReduce>(cuda_context_, stream_, kernels_, clock_, own_ ? &own_->memory() : nullptr);
+    return *all_reduce_;
   }
-  void Abandon() override { exchange_.reset(); }
+  void Abandon() override { all_reduce_.reset(); }
   void Finish() override {
     Enter();
     cuda::Check(driver_.stream_synchronize(stream_), "waiting for the GPU");
@@ -184,7 +184,7 @@ class GpuDevice : public GpuCompute {
     own_->memory().Forget();
   }
   void Trim() override {
-    if (own_ == nullptr || (exchange_ != nullptr && exchange_->HasWindows())) return;
+    if (own_ == nullptr || (all_reduce_ != nullptr && all_reduce_->HasWindows())) return;
     Finish();
     own_->memory().Trim();
   }
@@ -244,7 +244,7 @@ class GpuDevice : public GpuCompute {
   std::unique_ptr<GpuUpdates> updates_;
   std::vector<tensorflow::Tensor> held_;
   GpuClock clock_;
-  std::unique_ptr<GpuExchange> exchange_;
+  std::unique_ptr<GpuAllReduce> all_reduce_;
   int* bad_ = nullptr;
 };
 

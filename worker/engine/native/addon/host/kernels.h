@@ -12,19 +12,19 @@ struct Window {
 };
 
 // The largest element of every window. NaN if a window has a NaN, which TensorFlow's own kernel drops; −∞ if the window is outside of the
-// picture. Like all kernels here it uses up to `threads` threads, and its result does not depend on their number.
+// image. Like all kernels here it uses up to `threads` threads, and its result does not depend on their number.
 void MaxPool(const Window& window, const float* image, float* target, int threads);
 
 // Gradient of max pooling: adds each element of dy to the first largest element of its window. If that is not above `floor`, it
 // is dropped.
 void MaxPoolGrad(const Window& window, const float* image, const float* dy, float* target, float floor, int threads);
 
-// Convolution of NHWC pictures with a filter [height, width, channels, out_channels], then the bias (unless nullptr),
+// Convolution of NHWC images with a filter [height, width, channels, out_channels], then the bias (unless nullptr),
 // then, with `relu`, negative sums become 0.
 void Convolve(const Window& window, int64_t out_channels, const float* x, const float* filter, const float* bias,
               bool relu, float* y, int threads);
 
-// Gradient of Convolve for the pictures. Only for strides of 1 and padding smaller than the filter.
+// Gradient of Convolve for the images. Only for strides of 1 and padding smaller than the filter.
 void ConvolveInputGrad(const Window& window, int64_t out_channels, const float* dy, const float* filter, float* dx,
                        int threads);
 

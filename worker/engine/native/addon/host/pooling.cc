@@ -92,7 +92,7 @@ HAYATE_WIDE void KeepLarger(const float* values, float* largest, int64_t channel
   for (int64_t c = 0; c < channels; c++) largest[c] = LargerOf(values[c], largest[c]);
 }
 
-// One row of the result. `image` is the whole picture.
+// One row of the result. `image` is the whole image.
 void LargestInRow(const Window& w, const float* image, float* target, int64_t oh) {
   const int64_t first_row = std::max<int64_t>(oh * w.stride_height - w.top, 0);
   const int64_t last_row = std::min(oh * w.stride_height - w.top + w.filter_height, w.in_height);
@@ -120,8 +120,8 @@ void MaxPool(const Window& w, const float* image, float* target, int threads) {
         const float* const upper = image + 2 * row * row_in;
         LargestOfQuarters(upper, upper + row_in, target + row * row_out, w.out_width, w.channels);
       } else {
-        const float* const picture = image + row / w.out_height * w.in_height * row_in;
-        LargestInRow(w, picture, target + row * row_out, row % w.out_height);
+        const float* const sample = image + row / w.out_height * w.in_height * row_in;
+        LargestInRow(w, sample, target + row * row_out, row % w.out_height);
       }
     }
   });

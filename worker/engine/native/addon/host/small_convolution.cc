@@ -1,4 +1,4 @@
-// Convolutions of small pictures with few channels, one picture at a time. A picture is copied into a buffer with zeros around
+// Convolutions of small images with few channels, one image at a time. An image is copied into a buffer with zeros around
 // it, which fits into the first-level cache. The sums of several neighbouring pixels are in registers, with a channel of the
 // result in each lane.
 #include <cmath>
@@ -22,7 +22,7 @@ constexpr int kTapsTogether = 9;
 // So many numbers leave room for others in the first-level cache.
 constexpr int64_t kNearNumbers = 1 << 12;
 
-// Windows over a picture with zeros around it. Distances are in elements.
+// Windows over an image with zeros around it. Distances are in elements.
 struct Margined {
   int64_t out_height, out_width, out_channels;
   // Rows of a window, and elements of a row.
@@ -71,7 +71,7 @@ const ConvolutionSums& Sums() {
 
 int64_t RoundedUp(int64_t number, int64_t multiple) { return (number + multiple - 1) / multiple * multiple; }
 
-// A buffer for a picture with zeros around it. It has room for all windows, including those beyond the last pixel that the last
+// A buffer for an image with zeros around it. It has room for all windows, including those beyond the last pixel that the last
 // group computes in vain.
 class Margin {
  public:
@@ -90,11 +90,11 @@ class Margin {
   // One element more, which the last pair reads.
   std::vector<float> Room() const { return std::vector<float>(rows_ * windows_.row_step + 1); }
 
-  void Place(const float* picture, std::vector<float>* room) const {
+  void Place(const float* image, std::vector<float>* room) const {
     const int64_t length = copied_columns_ * w_.channels;
     for (int64_t row = 0; row < copied_rows_; row++) {
       float* const target = room->data() + (row + w_.top) * windows_.row_step + w_.left * w_.channels;
-      std::copy_n(picture + row * w_.in_width * w_.channels, length, target);
+      std::copy_n(image + row * w_.in_width * w_.channels, length, target);
     }
   }
 
@@ -123,7 +123,7 @@ std::vector<float> Packed(const Margined& m, const float* filter, int64_t channe
   return packed;
 }
 
-// Gradients of one picture with zeros added, so that the channels of a pixel fill whole registers. With `pairs`, those of two
+// Gradients of one image with zeros added, so that the channels of a pixel fill whole registers. With `pairs`, those of two
 // pixels alternate.
 void Widen(const Margined& m, const float* dy, int64_t channels, bool pairs, std::vector<float>* wide) {
   const int64_t width = pairs ? (m.out_width + 1) / 2 : m.out_width;
@@ -136,7 +136,7 @@ void Widen(const Margined& m, const float* dy, int64_t channels, bool pairs, std
   }
 }
 
-// Work for a picture, as a number of elements for InParallel.
+// Work for an image, as a number of elements for InParallel.
 int64_t SizeOf(const Margined& m) {
   return m.out_height * m.out_width * std::max<int64_t>(1, m.rows * m.taps * m.out_channels / 32);
 }
@@ -194,29 +194,29 @@ void ConvolveFilterGrad(const Window& w, int64_t out_channels, const float* x, c
   const bool pairs = out_channels <= sums.lanes / 2 && m.step == 1;
   const int64_t channels = pairs ? sums.lanes : RoundedUp(out_channels, sums.lanes);
   const int64_t taps = m.rows * m.taps;
-  // The pieces are the same for any number of threads, so the sum has the same bits.
-  const int64_t pictures = (w.batch + 15) / 16;
-  const int64_t pieces = (w.batch + pictures - 1) / pictures;
-  std::vector<float> gathered(pieces * taps * channels);
-  Parallel(threads, pieces, pictures * SizeOf(m), [&](int64_t first, int64_t last) {
+  // The chunks are the same for any number of threads, so the sum has the same bits.
+  const int64_t images = (w.batch + 15) / 16;
+  const int64_t chunks = (w.batch + images - 1) / images;
+  std::vector<float> gathered(chunks * taps * channels);
+  Parallel(threads, chunks, images * SizeOf(m), [&](int64_t first, int64_t last) {
     std::vector<float> room = margin.Room();
     std::vector<float> wide(m.out_height * (m.out_width + 1) * channels);
-    for (int64_t n = first * pictures; n < std::min(last * pictures, w.batch); n++) {
+    for (int64_t n = first * images; n < std::min(last * images, w.batch); n++) {
       margin.Place(x + n * w.in_height * w.in_width * w.channels, &room);
       const float* gradients = dy + n * w.out_height * w.out_width * out_channels;
       if (channels != out_channels) {
         Widen(m, gradients, channels, pairs, &wide);
         gradients = wide.data();
       }
-      float* const piece = gathered.data() + n / pictures * taps * channels;
-      (pairs ? sums.gather_pairs : sums.gather)(m, room.data(), gradients, channels, piece);
+      float* const chunk = gathered.data() + n / images * taps * channels;
+      (pairs ? sums.gather_pairs : sums.gather)(m, room.data(), gradients, channels, chunk);
     }
   });
   for (int64_t tap = 0; tap < taps; tap++) {
     for (int64_t c = 0; c < out_channels; c++) {
       double sum = 0;
-      for (int64_t piece = 0; piece < pieces; piece++) {
-        const float* const part = gathered.data() + (piece * taps + tap) * channels;
+      for (int64_t chunk = 0; chunk < chunks; chunk++) {
+        const float* const part = gathered.data() + (chunk * taps + tap) * channels;
         sum += pairs ? part[2 * c] + part[2 * c + 1] : part[c];
       }
       target[tap * out_channels + c] = static_cast<float>(sum);

@@ -35,9 +35,9 @@ HAYATE_TARGET inline __attribute__((always_inline)) Lanes JoinPairs(Lanes a, Lan
   return __builtin_shuffle(a, b, even) + __builtin_shuffle(a, b, even + 1);
 }
 
-// The results for one picture: the sums plus `bias`, and at least `lowest`.
+// The results for one image: the sums plus `bias`, and at least `lowest`.
 template <bool kPairs>
-HAYATE_TARGET void ForwardPicture(const Margined& m, const float* picture, const float* weights, const float* bias,
+HAYATE_TARGET void ForwardImage(const Margined& m, const float* image, const float* weights, const float* bias,
                                   float lowest, float* y) {
   constexpr int kPixels = kPairs ? 2 : 1;
   constexpr int64_t kChannels = kLanes / kPixels;
@@ -51,7 +51,7 @@ HAYATE_TARGET void ForwardPicture(const Margined& m, const float* picture, const
     for (int64_t oh = 0; oh < m.out_height; oh++) {
       for (int64_t ow = 0; ow < m.out_width; ow += kTogether) {
         Lanes sums[kTogether];
-        Correlate<kPairs>(m, picture + oh * m.down_step + ow * m.step, weights, sums);
+        Correlate<kPairs>(m, image + oh * m.down_step + ow * m.step, weights, sums);
         // A register has the results of one pixel, with pairs those of two.
         for (int p = 0; p < kTogether / kPixels; p++) {
           const Lanes sum = (kPairs ? JoinPairs(sums[2 * p], sums[2 * p + 1]) : sums[p]) + added;
@@ -75,9 +75,9 @@ HAYATE_TARGET void ForwardPicture(const Margined& m, const float* picture, const
   }
 }
 
-// GatherPicture for rows [row, end) and the channels from `first` on that fill a register.
+// GatherImage for rows [row, end) and the channels from `first` on that fill a register.
 template <bool kPairs>
-HAYATE_TARGET inline void GatherBand(const Margined& m, const float* picture, const float* dy, int64_t channels,
+HAYATE_TARGET inline void GatherBand(const Margined& m, const float* image, const float* dy, int64_t channels,
                                      int64_t row, int64_t end, int64_t first, float* sums) {
   const int64_t taps = m.rows * m.taps;
   const int64_t width = kPairs ? (m.out_width + 1) / 2 : m.out_width;
@@ -86,7 +86,7 @@ HAYATE_TARGET inline void GatherBand(const Margined& m, const float* picture, co
     const float* places[kTapsTogether];
     for (int t = 0; t < kTapsTogether; t++) {
       const int64_t place = std::min(tap + t, taps - 1);
-      places[t] = picture + place / m.taps * m.row_step + place % m.taps;
+      places[t] = image + place / m.taps * m.row_step + place % m.taps;
     }
     Lanes acc[kTapsTogether] = {};
     for (int64_t oh = row; oh < end; oh++) {
@@ -103,11 +103,11 @@ HAYATE_TARGET inline void GatherBand(const Margined& m, const float* picture, co
   }
 }
 
-// The gradient of the filter for one picture: sums[tap][c] += the element at that tap of every window × the gradient c of its
+// The gradient of the filter for one image: sums[tap][c] += the element at that tap of every window × the gradient c of its
 // pixel. `channels` is filled up to whole registers. With pairs, the gradients of two pixels alternate, and `channels` counts
 // both.
 template <bool kPairs>
-HAYATE_TARGET void GatherPicture(const Margined& m, const float* picture, const float* dy, int64_t channels,
+HAYATE_TARGET void GatherImage(const Margined& m, const float* image, const float* dy, int64_t channels,
                                  float* sums) {
   const int64_t width = kPairs ? (m.out_width + 1) / 2 : m.out_width;
   // So many rows of gradients stay in the first-level cache until all taps are done.
@@ -115,10 +115,10 @@ HAYATE_TARGET void GatherPicture(const Margined& m, const float* picture, const 
   for (int64_t row = 0; row < m.out_height; row += band) {
     const int64_t end = std::min(row + band, m.out_height);
     for (int64_t first = 0; first < channels; first += kLanes) {
-      GatherBand<kPairs>(m, picture, dy, channels, row, end, first, sums);
+      GatherBand<kPairs>(m, image, dy, channels, row, end, first, sums);
     }
   }
 }
 
-const ConvolutionSums kSums = {kLanes, ForwardPicture<false>, ForwardPicture<true>, GatherPicture<false>,
-                               GatherPicture<true>};
+const ConvolutionSums kSums = {kLanes, ForwardImage<false>, ForwardImage<true>, GatherImage<false>,
+                               GatherImage<true>};

@@ -11,6 +11,6 @@ std::unique_ptr<Device> OpenGpu(TFE_Context*, std::string*, Precision, size_t) {
   return nullptr;
 }
 
-Functions ExchangeFunctions() { return {}; }
+Functions AllReduceFunctions() { return {}; }
 
 }  // namespace hayate

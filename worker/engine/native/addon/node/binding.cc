@@ -137,7 +137,7 @@ Functions ContextFunctions() {
 
 extern "C" __attribute__((visibility("default"))) napi_value HayateEngine(napi_env env, napi_value exports) {
   using hayate::Functions;
-  for (const Functions& part : {hayate::ContextFunctions(), hayate::DeviceFunctions(), hayate::ExchangeFunctions(),
+  for (const Functions& part : {hayate::ContextFunctions(), hayate::DeviceFunctions(), hayate::AllReduceFunctions(),
                                 hayate::KernelFunctions(),
                                 hayate::ConvolutionFunctions(), hayate::SmallConvolutionFunctions()}) {
     for (const auto& [name, make] : part) Napi::Object(env, exports).Set(name, make(env, name));

@@ -93,7 +93,7 @@ Functions::value_type Function(const char* name) {
 
 // The functions of each file.
 Functions DeviceFunctions();
-Functions ExchangeFunctions();
+Functions AllReduceFunctions();
 Functions KernelFunctions();
 Functions ConvolutionFunctions();
 Functions SmallConvolutionFunctions();

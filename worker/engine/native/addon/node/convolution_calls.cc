@@ -57,15 +57,15 @@ std::vector<double> Costs(const Call& call) {
 
 std::vector<int64_t> ResultShape(const Convolution& c) {
   const bool first = c.channels_first != 0;
-  const auto picture = [&](int64_t height, int64_t width, int64_t channels) -> std::vector<int64_t> {
+  const auto image = [&](int64_t height, int64_t width, int64_t channels) -> std::vector<int64_t> {
     if (first) return {c.batch, channels, height, width};
     return {c.batch, height, width, channels};
   };
   switch (c.product) {
     case Product::kForward:
-      return picture(c.out_height, c.out_width, c.out_channels);
+      return image(c.out_height, c.out_width, c.out_channels);
     case Product::kInputGradient:
-      return picture(c.in_height, c.in_width, c.in_channels);
+      return image(c.in_height, c.in_width, c.in_channels);
     case Product::kFilterGradient:
       if (first) return {c.out_channels, c.in_channels, c.filter_height, c.filter_width};
       return {c.out_channels, c.filter_height, c.filter_width, c.in_channels};

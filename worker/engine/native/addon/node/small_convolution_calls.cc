@@ -7,10 +7,10 @@ namespace {
 
 using Shape = std::vector<int64_t>;
 
-// Most elements of a picture with the zeros around it.
-constexpr double kMostInMargin = 1 << 24;
+// Most elements of an image with the zeros around it.
+constexpr double kMaxInMargin = 1 << 24;
 
-// Argument `at`, the window of a convolution of pictures `in` with `filter` to `out`.
+// Argument `at`, the window of a convolution of images `in` with `filter` to `out`.
 Window Checked(const Call& call, size_t at, const Shape& in, const Shape& filter, const Shape& out) {
   const Window w = WindowOf(call, at, in, out);
   if (filter.size() != 4 || filter[0] != w.filter_height || filter[1] != w.filter_width) {
@@ -21,7 +21,7 @@ Window Checked(const Call& call, size_t at, const Shape& in, const Shape& filter
   if (w.top >= w.filter_height || w.left >= w.filter_width) Refuse("the margin is wider than the filter");
   const double rows = static_cast<double>(w.out_height) * w.stride_height + w.filter_height;
   const double columns = (w.out_width + 8.0) * w.stride_width + w.filter_width;
-  if (rows * columns * w.channels > kMostInMargin) Refuse("the pictures are too large for this kernel");
+  if (rows * columns * w.channels > kMaxInMargin) Refuse("the images are too large for this kernel");
   return w;
 }
 
@@ -29,7 +29,7 @@ Window Checked(const Call& call, size_t at, const Shape& in, const Shape& filter
 TensorId Forward(const Call& call) {
   Context& context = call.context();
   const Shape in = context.Shape(call.tensor(1)), filter = context.Shape(call.tensor(2)), size = SizeOf(call, 4);
-  if (in.size() != 4 || filter.size() != 4) Refuse("pictures and filter have four axes");
+  if (in.size() != 4 || filter.size() != 4) Refuse("images and filter have four axes");
   const Shape out = {in[0], size[0], size[1], filter[3]};
   const Window window = Checked(call, 3, in, filter, out);
   const float* const x = Floats(context, call.tensor(1), ElementsOf(in));
@@ -42,7 +42,7 @@ TensorId Forward(const Call& call) {
   return result.Kept();
 }
 
-// smallConvolutionInputGrad(context, dy, filter, window, size of the pictures) → tensor
+// smallConvolutionInputGrad(context, dy, filter, window, size of the images) → tensor
 TensorId InputGradient(const Call& call) {
   Context& context = call.context();
   const Shape out = context.Shape(call.tensor(1)), filter = context.Shape(call.tensor(2)), size = SizeOf(call, 4);
@@ -51,7 +51,7 @@ TensorId InputGradient(const Call& call) {
   const Window window = Checked(call, 3, in, filter, out);
   if (window.stride_height != 1 || window.stride_width != 1) Refuse("this gradient is for strides of 1");
   const double back = (in[1] + filter[0]) * (in[2] + 8.0 + filter[1]) * out[3];
-  if (back > kMostInMargin) Refuse("the pictures are too large for this kernel");
+  if (back > kMaxInMargin) Refuse("the images are too large for this kernel");
   const float* const dy = Floats(context, call.tensor(1), ElementsOf(out));
   const float* const weights = Floats(context, call.tensor(2), ElementsOf(filter));
   Result result(context, in);
@@ -64,7 +64,7 @@ TensorId FilterGradient(const Call& call) {
   Context& context = call.context();
   const Shape in = context.Shape(call.tensor(1)), out = context.Shape(call.tensor(2));
   const Shape sides = Integers(call[3]);
-  if (in.size() != 4 || out.size() != 4 || sides.size() != 6) Refuse("pictures and gradients have four axes");
+  if (in.size() != 4 || out.size() != 4 || sides.size() != 6) Refuse("images and gradients have four axes");
   const Shape filter = {sides[0], sides[1], in[3], out[3]};
   const Window window = Checked(call, 3, in, filter, out);
   const float* const x = Floats(context, call.tensor(1), ElementsOf(in));

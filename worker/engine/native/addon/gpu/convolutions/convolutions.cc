@@ -13,8 +13,8 @@ using cudnn::Descriptor;
 
 constexpr int64_t kImage = 1, kFilter = 2, kUpstream = 3;
 // cuDNN proposes its best algorithms first. Many cannot be used, for example because they do not keep to float32.
-constexpr int64_t kMostProposals = 100;
-constexpr size_t kMostAlgorithms = 12;
+constexpr int64_t kMaxProposals = 100;
+constexpr size_t kMaxAlgorithms = 12;
 // The number of cuBLAS. The algorithms of cuDNN follow in the order in which it proposes them.
 constexpr int64_t kByMatrixProduct = 0;
 // cuDNN's fallback for everything, which is 5 to 1000 times slower than the others.
@@ -89,16 +89,16 @@ std::vector<Descriptor> Configurations(const Descriptor& graph, int mode) {
   if (!heuristics.TryFinalize()) return {};
   std::vector<Descriptor> configurations;
   std::vector<cudnn::Raw> raws;
-  for (int64_t at = 0; at < kMostProposals; at++) {
+  for (int64_t at = 0; at < kMaxProposals; at++) {
     configurations.emplace_back(cudnn::kEngineConfigDescriptor);
     raws.push_back(configurations.back().raw());
   }
   int64_t count = 0;
-  if (cudnn::Load().get(heuristics.raw(), cudnn::kHeuristicsResults, cudnn::kDescriptorValue, kMostProposals, &count,
+  if (cudnn::Load().get(heuristics.raw(), cudnn::kHeuristicsResults, cudnn::kDescriptorValue, kMaxProposals, &count,
                         raws.data()) != cudnn::kSuccess) {
     count = 0;
   }
-  configurations.erase(configurations.begin() + std::min(count, kMostProposals), configurations.end());
+  configurations.erase(configurations.begin() + std::min(count, kMaxProposals), configurations.end());
   return configurations;
 }
 
@@ -151,7 +151,7 @@ std::vector<GpuConvolutions::Algorithm> GpuConvolutions::Propose(const Convoluti
   for (const int mode : {cudnn::kHeuristicsA, cudnn::kHeuristicsFallback}) {
     for (const Descriptor& configuration : Configurations(graph, mode)) {
       number += 1;
-      if (found.size() == kMostAlgorithms) break;
+      if (found.size() == kMaxAlgorithms) break;
       if (!is_wanted(number) || !IsAllowed(configuration, precision_)) continue;
       Descriptor plan(cudnn::kPlanDescriptor);
       plan.Set(cudnn::kPlanHandle, cudnn::kHandleValue, 1, &handle_);

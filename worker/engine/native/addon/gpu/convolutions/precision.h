@@ -10,7 +10,7 @@
 
 namespace hayate {
 
-// The notes of an algorithm cannot be relied on. cuDNN 9.28 has one for gradients of filters, for pictures with one channel, that
+// The notes of an algorithm cannot be relied on. cuDNN 9.28 has one for gradients of filters, for images with one channel, that
 // uses tensor cores without a note. In the first layer of mnist its results were off by 5e-4 of the largest one.
 class GpuPrecision {
  public:

@@ -29,7 +29,7 @@ std::optional<PrecisionProbe> ProbeOf(const Convolution& c) {
   const auto rows = Meet(c.out_height, c.filter_height, c.in_height, c.stride_height, c.dilation_height, c.top);
   const auto columns = Meet(c.out_width, c.filter_width, c.in_width, c.stride_width, c.dilation_width, c.left);
   if (!rows || !columns || c.batch == 0 || c.in_channels == 0 || c.out_channels == 0) return std::nullopt;
-  // An element of the first channel of the first picture or filter.
+  // An element of the first channel of the first image or filter.
   const auto place = [&](int64_t row, int64_t column, int64_t width, int64_t channels) {
     return (row * width + column) * (c.channels_first != 0 ? 1 : channels);
   };

@@ -101,7 +101,7 @@ struct RankMemories {
   float* starts[FEW];
 };
 
-// See gpu/exchange/windows.h.
+// See gpu/all_reduce/windows.h.
 #define PLACE_BITS 38
 
 // What a thread loads from one rank at once.

@@ -129,16 +129,16 @@ void GpuKernels::AddContributions(float* own, const float* received, int64_t len
                                   cuda::Stream stream) const {
   const Grid grid = Linear(Ceil(length, 4));
   void* arguments[] = {A(own), A(received), A(length), A(stride), A(others), A(before)};
-  const cuda::Function kernel = others < RankMemories::kMost ? add_few_ranks_ : add_ranks_;
+  const cuda::Function kernel = others < RankMemories::kMax ? add_few_ranks_ : add_ranks_;
   cuda::Check(driver_.launch(kernel, grid.x, 1, 1, grid.threads_x, 1, 1, 0, stream, arguments, nullptr), "adding gradients");
 }
 
 void GpuKernels::AddInPlace(const RankMemories& memories, const uint64_t* places, uint64_t turn, int ranks, int64_t first,
                             int64_t length, cuda::Stream stream) const {
   // Few blocks, so that the kernels that compute keep most of the GPU.
-  constexpr int64_t kMostBlocks = 32;
+  constexpr int64_t kMaxBlocks = 32;
   constexpr unsigned kWide = 512;
-  const auto blocks = static_cast<unsigned>(std::clamp<int64_t>(Ceil(length, 8 * kWide), 1, kMostBlocks));
+  const auto blocks = static_cast<unsigned>(std::clamp<int64_t>(Ceil(length, 8 * kWide), 1, kMaxBlocks));
   void* arguments[] = {A(memories), A(places), A(turn), A(ranks), A(first), A(length)};
   cuda::Check(driver_.launch(add_in_place_, blocks, 1, 1, kWide, 1, 1, 0, stream, arguments, nullptr), "adding gradients");
 }
@@ -162,13 +162,13 @@ void GpuKernels::Apply(Elementwise op, const float* a, const float* b, bool is_s
 
 // Each thread sums a column of some rows. The sums are rows again, and this is repeated until few are left.
 void GpuKernels::ColumnSums(const float* values, float* sums, int64_t rows, int64_t channels) {
-  constexpr int64_t kFewRows = 128, kLeastChunk = 64;
+  constexpr int64_t kFewRows = 128, kMinChunk = 64;
   const int64_t threads = int64_t{2048} * processors_;
   const int width = static_cast<int>(channels);
   std::vector<int64_t> chunks;
   int64_t floats = 0;
   for (int64_t left = rows; left > kFewRows; left = (left + chunks.back() - 1) / chunks.back()) {
-    chunks.push_back(std::max(kLeastChunk, left / std::max<int64_t>(1, threads / channels)));
+    chunks.push_back(std::max(kMinChunk, left / std::max<int64_t>(1, threads / channels)));
     floats += (left + chunks.back() - 1) / chunks.back() * channels;
   }
   float* target = chunks.empty() ? nullptr : Partial(static_cast<size_t>(floats));

@@ -55,12 +55,12 @@ struct CopiedPart {
 
 // Where each rank's memory lies for this GPU, as an argument of a kernel. A host seldom has more GPUs.
 struct RankMemories {
-  static constexpr int kMost = 8;
-  float* starts[kMost];
+  static constexpr int kMax = 8;
+  float* starts[kMax];
 };
 
 // 2^TREE_LEVELS − 1, see gpu/kernels/add_ranks.cu.
-inline constexpr int kMostRanks = 4095;
+inline constexpr int kMaxRanks = 4095;
 
 class GpuKernels {
  public:

@@ -8,8 +8,8 @@ namespace hayate {
 namespace {
 
 // An update with more elements is started alone, since the launch takes little of its time.
-constexpr size_t kMostElements = 1 << 20;
-constexpr size_t kMostElementsOfEntry = size_t{1} << 30;
+constexpr size_t kMaxElements = 1 << 20;
+constexpr size_t kMaxElementsOfEntry = size_t{1} << 30;
 
 // Memory that an update reads or writes. Null for slots that it does not have.
 std::array<const float*, 5> MemoryOf(const Updated& m) { return {m.variable, m.first, m.second, m.third, m.sum}; }
@@ -34,7 +34,7 @@ bool GpuUpdates::Fits(const Request& r) const {
   }
   const UpdateBatch& batch = waiting_[r.kind].batch;
   if (batch.count == 0) return true;
-  const size_t entries = (r.length + kMostElementsOfEntry - 1) / kMostElementsOfEntry;
+  const size_t entries = (r.length + kMaxElementsOfEntry - 1) / kMaxElementsOfEntry;
   const bool starts = (r.kind == kGradientNorm || r.kind == kLambNorms) && r.rule.option != 0;
   return !starts && batch.count + entries <= UpdateBatch::kEntries &&
          std::memcmp(&batch.rule, &r.rule, sizeof r.rule) == 0;
@@ -45,8 +45,8 @@ void GpuUpdates::Add(const Request& r) {
   auto& [batch, blocks] = waiting_[r.kind];
   batch.rule = r.rule;
   batch.bad = bad_;
-  for (size_t first = 0; first < r.length; first += kMostElementsOfEntry) {
-    const size_t length = std::min(kMostElementsOfEntry, r.length - first);
+  for (size_t first = 0; first < r.length; first += kMaxElementsOfEntry) {
+    const size_t length = std::min(kMaxElementsOfEntry, r.length - first);
     batch.entries[batch.count++] = {From(r.memory, first), static_cast<unsigned>(length), blocks, r.tag};
     blocks += BlocksFor(length);
   }
@@ -55,7 +55,7 @@ void GpuUpdates::Add(const Request& r) {
   }
   if (NeedsNorms(r)) measuring_ = r.kind;
   elements_ += r.length;
-  if (elements_ >= kMostElements) Start();
+  if (elements_ >= kMaxElements) Start();
 }
 
 void GpuUpdates::Start() {

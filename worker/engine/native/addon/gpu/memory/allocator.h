@@ -20,9 +20,9 @@ inline MemoryStatistics StatisticsOf(tensorflow::Allocator* allocator, bool forg
 
 class GpuAllocator : public tensorflow::Allocator {
  public:
-  // Takes up to `most_bytes`. `theirs` is TensorFlow's allocator, which its ops use. Throws Failure if the driver cannot map memory.
-  GpuAllocator(tensorflow::Allocator* theirs, const cuda::Driver& driver, cuda::Device gpu, size_t most_bytes)
-      : memory_([theirs] { return StatisticsOf(theirs, true); }, driver, gpu, most_bytes) {}
+  // Takes up to `max_bytes`. `theirs` is TensorFlow's allocator, which its ops use. Throws Failure if the driver cannot map memory.
+  GpuAllocator(tensorflow::Allocator* theirs, const cuda::Driver& driver, cuda::Device gpu, size_t max_bytes)
+      : memory_([theirs] { return StatisticsOf(theirs, true); }, driver, gpu, max_bytes) {}
 
   GpuMemory& memory() { return memory_; }
   std::string Name() override { return "hayate"; }

@@ -19,9 +19,9 @@ class GpuMemory {
   // Returns the statistics of TensorFlow's allocator, and resets its peak.
   using Theirs = std::function<MemoryStatistics()>;
 
-  // Takes up to `most_bytes`. Throws Failure if the driver cannot map memory. The context of the GPU must be current, also for
+  // Takes up to `max_bytes`. Throws Failure if the driver cannot map memory. The context of the GPU must be current, also for
   // Take and Trim.
-  GpuMemory(Theirs theirs, const cuda::Driver& driver, cuda::Device gpu, size_t most_bytes);
+  GpuMemory(Theirs theirs, const cuda::Driver& driver, cuda::Device gpu, size_t max_bytes);
 
   // Null if there is not enough memory.
   void* Take(size_t bytes);

@@ -12,7 +12,7 @@ constexpr size_t kStep = 8 << 20;
 
 size_t RoundedUp(size_t bytes, size_t to) { return (bytes + to - 1) / to * to; }
 
-// If the driver permits it, other processes can map the memory too. Ranks of one host do, see gpu/exchange/windows.h.
+// If the driver permits it, other processes can map the memory too. Ranks of one host do, see gpu/all_reduce/windows.h.
 cuda::MemoryKind Of(const cuda::Driver& driver, cuda::Device gpu) {
   int is_shareable = 0;
   driver.device_attribute(&is_shareable, cuda::kSharesMemory, gpu);
@@ -25,7 +25,7 @@ cuda::MemoryKind Of(const cuda::Driver& driver, cuda::Device gpu) {
 
 }  // namespace
 
-GpuRange::GpuRange(const cuda::Driver& driver, cuda::Device gpu, size_t most_bytes) : driver_(driver), gpu_(gpu) {
+GpuRange::GpuRange(const cuda::Driver& driver, cuda::Device gpu, size_t max_bytes) : driver_(driver), gpu_(gpu) {
   int can = 0;
   driver_.device_attribute(&can, cuda::kMapsMemory, gpu);
   if (can == 0) throw Failure(TF_UNIMPLEMENTED, "this GPU's driver cannot map memory");
@@ -33,7 +33,7 @@ GpuRange::GpuRange(const cuda::Driver& driver, cuda::Device gpu, size_t most_byt
   size_t total = 0;
   cuda::Check(driver_.device_memory(&total, gpu), "asking for the GPU's memory");
   cuda::Check(driver_.granularity(&granularity_, &kind, 0), "asking for the GPU's memory");
-  reserved_ = std::max(granularity_, std::min(total, most_bytes) / granularity_ * granularity_);
+  reserved_ = std::max(granularity_, std::min(total, max_bytes) / granularity_ * granularity_);
   cuda::Check(driver_.addresses_reserve(&start_, reserved_, 0, 0, 0), "reserving addresses of the GPU");
 }
 
@@ -65,16 +65,16 @@ bool GpuRange::Add(size_t bytes) {
   }
   driver_.memory_release(memory);  // it is kept as long as it is mapped
   if (!is_there) return false;
-  pieces_.push_back(bytes);
+  chunks_.push_back(bytes);
   bytes_ += bytes;
   return true;
 }
 
 void GpuRange::Trim(size_t bytes) {
-  while (!pieces_.empty() && bytes_ - pieces_.back() >= bytes) {
-    bytes_ -= pieces_.back();
-    driver_.memory_unmap(start_ + bytes_, pieces_.back());
-    pieces_.pop_back();
+  while (!chunks_.empty() && bytes_ - chunks_.back() >= bytes) {
+    bytes_ -= chunks_.back();
+    driver_.memory_unmap(start_ + bytes_, chunks_.back());
+    chunks_.pop_back();
   }
 }
 

@@ -11,9 +11,9 @@ namespace hayate {
 // The context of the GPU must be current for all calls.
 class GpuRange {
  public:
-  // Reserves addresses for `most_bytes`, or for all memory of the GPU if that is less. Allocates no memory yet. Throws Failure
+  // Reserves addresses for `max_bytes`, or for all memory of the GPU if that is less. Allocates no memory yet. Throws Failure
   // UNIMPLEMENTED if the driver cannot do that.
-  GpuRange(const cuda::Driver& driver, cuda::Device gpu, size_t most_bytes);
+  GpuRange(const cuda::Driver& driver, cuda::Device gpu, size_t max_bytes);
   // Nothing may use the memory any more.
   ~GpuRange();
   GpuRange(const GpuRange&) = delete;
@@ -24,7 +24,7 @@ class GpuRange {
   size_t bytes() const { return bytes_; }
   // Allocates memory until there are `bytes`. Returns false, and allocates nothing, if the GPU does not have so much.
   bool Reach(size_t bytes);
-  // Releases the pieces that begin after `bytes`. Nothing may use them any more.
+  // Releases the chunks that begin after `bytes`. Nothing may use them any more.
   void Trim(size_t bytes);
 
  private:
@@ -37,7 +37,7 @@ class GpuRange {
   size_t granularity_ = 0;
   size_t bytes_ = 0;
   // Sizes of the allocations, in the order of their addresses.
-  std::vector<size_t> pieces_;
+  std::vector<size_t> chunks_;
 };
 
 }  // namespace hayate

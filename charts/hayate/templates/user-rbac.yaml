@@ -1,0 +1,42 @@
+{{- /* Kubernetes adds these rules to its own roles view, edit and admin. */}}
+{{- if ne .Values.scope "namespace" }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: hayate-view
+  labels:
+    {{- include "hayate.labels" . | nindent 4 }}
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+rules:
+  - apiGroups: [hayate.dev]
+    resources: [trainingjobs, trainingjobs/status, trainingjobs/scale]
+    verbs: [get, list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: hayate-edit
+  labels:
+    {{- include "hayate.labels" . | nindent 4 }}
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+rules:
+  - apiGroups: [hayate.dev]
+    resources: [trainingjobs, trainingjobs/scale]
+    verbs: [create, update, patch, delete, deletecollection]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: hayate-admin
+  labels:
+    {{- include "hayate.labels" . | nindent 4 }}
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+  # Kubernetes lets users grant only permissions that they have themselves, and an operator in their namespace needs these.
+  - apiGroups: [hayate.dev]
+    resources: [trainingjobs/status]
+    verbs: [patch]
+  - apiGroups: [hayate.dev]
+    resources: [trainingjobs/finalizers]
+    verbs: [update]
+{{- end }}

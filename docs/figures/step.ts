@@ -1,0 +1,13 @@
+/** node docs/figures/step.ts RUN > docs/figures/step.svg: draws the newest recorded step of a run. */
+import { findCheckpoints } from '@hayate/cli/export/find.ts';
+import { disk } from '@hayate/worker/checkpoint/directory.ts';
+import { readModel } from '@hayate/worker/model-files/read-model.ts';
+import { stepFigure } from '@hayate/worker/model-files/page/step-figure.ts';
+
+const [checkpoint] = findCheckpoints(process.argv[2] ?? '.hayate', undefined);
+if (checkpoint === undefined) throw new Error('no checkpoint is there');
+const { model } = await readModel(checkpoint.file, disk);
+const timeline = model.history?.timeline;
+const step = timeline?.steps.at(-1);
+if (timeline === undefined || step === undefined) throw new Error(`${checkpoint.file} has no recorded step`);
+process.stdout.write(`${stepFigure(timeline, step)}\n`);

@@ -1,0 +1,43 @@
+import { defineTraining, type Tensor } from 'hayate';
+import { below, noise, samples } from '../samples.ts';
+
+const topics = 10;
+
+/** Which text belongs to which image of the batch? Two encoders and a temperature that is learned, as in CLIP; there are no labels. */
+export default defineTraining({
+  model: (tf) => {
+    class Similarity extends tf.layers.Layer {
+      static className = 'Similarity';
+      #scale: { read(): Tensor } | undefined;
+      override build() {
+        this.#scale = this.addWeight('scale', [], 'float32', tf.initializers.constant({ value: 2 }));
+        this.built = true;
+      }
+      override call(inputs: unknown) {
+        const [image, text] = (inputs as Tensor[]).map((each) => tf.div(each, tf.norm(each, 2, 1, true)));
+        return tf.mul(tf.matMul(image as Tensor, text as Tensor, false, true), tf.exp(this.#scale?.read() as Tensor));
+      }
+      override computeOutputShape() {
+        return [null, null];
+      }
+    }
+    const image = tf.input({ shape: [12], name: 'image' });
+    const text = tf.input({ shape: [5], name: 'text' });
+    const words = tf.layers.embedding({ inputDim: topics, outputDim: 6 }).apply(text);
+    const dense = (x: unknown) => tf.layers.dense({ units: 8 }).apply(x as typeof text);
+    const both = [dense(image), dense(tf.layers.lstm({ units: 8 }).apply(words))];
+    return tf.model({ inputs: [image, text], outputs: new Similarity({}).apply(both as never) as typeof text });
+  },
+  loss: (tf, _none: undefined, scores: Tensor) => {
+    const own = tf.eye(scores.shape[0]);
+    const [texts, images] = [scores, tf.transpose(scores)].map((each) => tf.losses.softmaxCrossEntropy(own, each));
+    return tf.div(tf.add(texts as Tensor, images as Tensor), 2);
+  },
+  optimizer: () => ({ kind: 'adamw', learningRate: 0.01, weightDecay: 0.1 }),
+  data: (context) =>
+    samples(context, (random) => {
+      const topic = below(random, topics);
+      const text = Array.from({ length: 5 }, () => (random() < 0.7 ? topic : below(random, topics)));
+      return { x: { image: noise(random, 12).map((value, at) => 0.3 * value + Number(at === topic)), text } };
+    }),
+});

@@ -1,0 +1,43 @@
+import { defineTraining, type Tensor } from 'hayate';
+import { below, image, samples } from '../samples.ts';
+
+const [pixels, latent] = [64, 2];
+
+/** A variational autoencoder: random numbers in the model, three outputs, and one loss of them all, as fashion-mnist-vae. */
+export default defineTraining({
+  model: (tf) => {
+    class Sampled extends tf.layers.Layer {
+      static className = 'Sampled';
+      override computeOutputShape(shapes: unknown) {
+        return (shapes as number[][])[0] ?? [];
+      }
+      override call(inputs: unknown) {
+        const [mean, logVariance] = inputs as [Tensor, Tensor];
+        return tf.add(mean, tf.mul(tf.exp(tf.mul(logVariance, 0.5)), tf.randomNormal(mean.shape)));
+      }
+    }
+    const original = tf.input({ shape: [pixels] });
+    const hidden = tf.layers.dense({ units: 32, activation: 'relu' }).apply(original);
+    const mean = tf.layers.dense({ units: latent }).apply(hidden);
+    const logVariance = tf.layers.dense({ units: latent }).apply(hidden);
+    const decoder = tf.sequential({
+      layers: [
+        tf.layers.dense({ inputShape: [latent], units: 32, activation: 'relu' }),
+        tf.layers.dense({ units: pixels, activation: 'sigmoid' }),
+      ],
+    });
+    const decoded = decoder.apply(new Sampled().apply([mean, logVariance] as never));
+    return tf.model({ inputs: original, outputs: [decoded, mean, logVariance] as (typeof original)[] });
+  },
+  loss: (tf, original: Tensor, [decoded, mean, logVariance]: [Tensor, Tensor, Tensor]) => {
+    const difference = tf.mul(tf.losses.meanSquaredError(original, decoded), pixels);
+    const divergence = tf.sub(tf.sub(tf.add(logVariance, 1), tf.square(mean)), tf.exp(logVariance));
+    return tf.add(difference, tf.mul(tf.mean(tf.sum(divergence, -1)), -0.5));
+  },
+  optimizer: () => ({ kind: 'adam', learningRate: 0.01 }),
+  data: (context) =>
+    samples(context, (random) => {
+      const x = image(random, below(random, 3), pixels);
+      return { x, y: x };
+    }),
+});

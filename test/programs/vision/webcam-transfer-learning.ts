@@ -1,0 +1,21 @@
+import { defineTraining } from 'hayate';
+import { below, image, oneHot, samples } from '../samples.ts';
+
+/** A small head for what a trained network makes of images, as webcam-transfer-learning. */
+export default defineTraining({
+  model: (tf) =>
+    tf.sequential({
+      layers: [
+        tf.layers.flatten({ inputShape: [7, 7, 16] }),
+        tf.layers.dense({ units: 100, activation: 'relu', kernelInitializer: 'varianceScaling', useBias: true }),
+        tf.layers.dense({ units: 4, kernelInitializer: 'varianceScaling', useBias: false, activation: 'softmax' }),
+      ],
+    }),
+  loss: 'softmaxCrossEntropy',
+  optimizer: () => ({ kind: 'adam', learningRate: 0.0005 }),
+  data: (context) =>
+    samples(context, (random) => {
+      const label = below(random, 4);
+      return { x: image(random, label, 784), y: oneHot([label], 4) };
+    }),
+});

@@ -1,0 +1,101 @@
+import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
+import { once } from 'node:events';
+import { referenceSum } from '../../test/bench/allreduce/reference.ts';
+import { type RankProcess, startRanks } from '../../test/bench/ranks.ts';
+import { mergeConstants } from './calibrate.ts';
+import { planBuckets } from './schedule/buckets.ts';
+import type { AlgorithmSetting } from './schedule/choose.ts';
+import { planAllReduce } from './schedule/plan.ts';
+import type { AllReducePlan } from './types.ts';
+
+const steps = 6;
+const sizes = [7, 150, 6, 3001, 40_003, 1, 512];
+const constants = { alphaSeconds: 1e-4, betaSecondsPerByte: 4e-9, gammaSecondsPerByte: 1e-10, overheadSeconds: 2e-5 };
+
+function planOf(
+  worldSize: number,
+  settings: { order: AllReducePlan['order']; algorithm: AlgorithmSetting; chunkBytes: number },
+): AllReducePlan {
+  const variables = sizes.map((elements, index) => ({ index, layer: index >> 1, elements }));
+  return planAllReduce({ buckets: planBuckets(variables, { bucketBytes: 4096 }), worldSize, constants, ...settings });
+}
+
+/** sha256 of the right sums of all steps, in the order in which ranks read them. */
+function referenceDigest(plan: AllReducePlan, ofSteps = steps): string {
+  const digest = createHash('sha256');
+  for (let step = 0; step < ofSteps; step++)
+    for (const { id, elements } of plan.buckets) digest.update(referenceSum(plan.worldSize, step, id, elements));
+  return digest.digest('hex');
+}
+
+describe('exchange between processes', () => {
+  let ranks: RankProcess[] = [];
+  afterEach(async () => {
+    await Promise.all(ranks.splice(0).map((rank) => rank.end()));
+  });
+
+  for (const { world, channels } of [
+    { world: 2, channels: 1 },
+    { world: 4, channels: 2 },
+  ])
+    it(`gives all of ${world} ranks the right bits in every order, over ${channels} channel(s), and lets them end`, async () => {
+      ranks = await startRanks({ world, channels });
+      for (const setting of [
+        { order: 'Priority', algorithm: 'Auto', chunkBytes: 4096 },
+        { order: 'FIFO', algorithm: 'TwoShot', chunkBytes: 65_536 },
+      ] as const) {
+        const plan = planOf(world, setting);
+        const summed = await Promise.all(ranks.map((rank) => rank.ask({ kind: 'steps', plan, steps }, 'summed')));
+        for (const { digest } of summed) assert.equal(digest, referenceDigest(plan), JSON.stringify(setting));
+      }
+      const exits = ranks.map(({ child }) => once(child, 'exit'));
+      await Promise.all(ranks.map((rank) => rank.ask({ kind: 'close' }, 'closed')));
+      assert.deepEqual(
+        await Promise.all(exits),
+        ranks.map(() => [0, null]),
+      );
+    });
+
+  it('gives the right bits of a bucket that travels in several parts, while a more urgent one comes and after it', async () => {
+    ranks = await startRanks({ world: 3, channels: 1 });
+    const buckets = [60_000, 2_200_000].map((elements, id) => ({ id, layer: id, elements, parts: [] }));
+    const plan = planAllReduce({ buckets, worldSize: 3, constants, order: 'Priority', algorithm: 'TwoShot' });
+    const summed = await Promise.all(ranks.map((rank) => rank.ask({ kind: 'steps', plan, steps: 2 }, 'summed')));
+    for (const { digest } of summed) assert.equal(digest, referenceDigest(plan, 2));
+  });
+
+  it('measures constants on every rank', async () => {
+    ranks = await startRanks({ world: 3, channels: 1 });
+    const answers = await Promise.all(ranks.map((rank) => rank.ask({ kind: 'calibrate' }, 'constants')));
+    for (const { constants: c } of answers) {
+      assert.ok(c.alphaSeconds > 0 && c.alphaSeconds < 1 && c.overheadSeconds > 0 && c.overheadSeconds < 0.1);
+      assert.ok(c.betaSecondsPerByte > 1e-12 && c.betaSecondsPerByte < 1e-5);
+    }
+    assert.ok(mergeConstants(answers.map((a) => a.constants)).gammaSecondsPerByte > 0);
+  });
+
+  it('tells the survivors within 2 s whom they lost, also while they wait for a sum', async () => {
+    ranks = await startRanks({ world: 4, channels: 1 });
+    const plan = planOf(4, { order: 'Priority', algorithm: 'Auto', chunkBytes: 4096 });
+    const waiting = [0, 1].map((rank) => ranks[rank]!);
+    for (const rank of waiting) rank.tell({ kind: 'steps', plan, steps });
+    const killed = performance.now();
+    ranks[3]!.child.kill('SIGKILL');
+    const failures = await Promise.all([0, 1, 2].map((rank) => ranks[rank]!.hear('failed')));
+    assert.ok(performance.now() - killed < 2000);
+    for (const { code, blamedRank, message } of failures) {
+      assert.deepEqual([code, blamedRank], ['peerLost', 3]);
+      assert.match(message, /^rank 3 is gone: /);
+    }
+  });
+
+  it('names the rank that takes no part once the time is up', async () => {
+    // Longer than a rank may take to start its threads on a busy machine, or that rank would be the late one.
+    ranks = await startRanks({ world: 4, channels: 1, timeoutMs: 2000 });
+    const plan = planOf(4, { order: 'Priority', algorithm: 'TwoShot', chunkBytes: 4096 });
+    for (const rank of [0, 1, 3]) ranks[rank]!.tell({ kind: 'steps', plan, steps });
+    const failures = await Promise.all([0, 1, 3].map((rank) => ranks[rank]!.hear('failed')));
+    for (const { code, blamedRank } of failures) assert.deepEqual([code, blamedRank], ['allReduceTimeout', 2]);
+  });
+});

@@ -1,0 +1,48 @@
+#include "gpu/all_reduce/nccl.h"
+
+#include <cstdlib>
+
+#include "gpu/dynamic_library.h"
+#include "failure.h"
+
+namespace hayate::nccl {
+namespace {
+
+constexpr int kOldest = 21700;
+
+Library FindAll() {
+  // NCCL would follow this variable rather than Config. A call that blocks could not be ended when a rank is lost.
+  setenv("NCCL_COMM_BLOCKING", "0", 1);
+  const DynamicLibrary library({"libnccl.so.2"}, "NCCL");
+  Library l{};
+  library.Find("ncclGetVersion", &l.version);
+  if (const int found = VersionOf(l); found < kOldest) {
+    Dl_info file{};
+    dladdr(reinterpret_cast<void*>(l.version), &file);
+    throw Failure(TF_FAILED_PRECONDITION, "NCCL " + VersionText(found) + " is too old, " + VersionText(kOldest) +
+                                              " or newer is needed: " + file.dli_fname);
+  }
+  library.Find("ncclGetErrorString", &l.error_text);
+  library.Find("ncclGetLastError", &l.last_error);
+  library.Find("ncclGetUniqueId", &l.unique_id);
+  library.Find("ncclCommInitRankConfig", &l.connect);
+  library.Find("ncclCommGetAsyncError", &l.state);
+  library.Find("ncclCommAbort", &l.abort);
+  library.FindIfThere("ncclCommWindowRegister", &l.register_window);
+  library.FindIfThere("ncclCommWindowDeregister", &l.remove_window);
+  library.FindIfThere("ncclGetPeerDevicePointer", &l.peer_pointer);
+  library.Find("ncclGroupStart", &l.group_start);
+  library.Find("ncclGroupEnd", &l.group_end);
+  library.Find("ncclSend", &l.send);
+  library.Find("ncclRecv", &l.receive);
+  return l;
+}
+
+}  // namespace
+
+const Library& Load() {
+  static const Library library = FindAll();
+  return library;
+}
+
+}  // namespace hayate::nccl

@@ -1,0 +1,119 @@
+import assert from 'node:assert/strict';
+import type { AllReduce } from '../../communication/all-reduce.ts';
+import { type SumTree, sumTree } from '../../communication/schedule/tree.ts';
+import type { Bucket } from '../../communication/types.ts';
+import type { DeviceAllReduce } from '../device-all-reduce.ts';
+import type { Engine } from '../engine.ts';
+import type { Handle } from '../tensor.ts';
+
+/** Is written over a gradient while it is summed, so that tests notice if somebody uses it. */
+const undefinedNumber = -123.25;
+
+/** A bucket that a rank has started and not joined yet. */
+interface Started {
+  tensor: Handle;
+  first: number;
+  round: number;
+}
+
+/**
+ * Exchanges gradients between ranks that all run in this thread, either as the host does it ({@link onHost}) or as GPUs do ({@link
+ * attach}). Both add in the same order. All ranks must have submitted a bucket before one of them waits for its sum.
+ */
+export class EmulatedAllReduce {
+  /** Must be set before the first step. */
+  buckets: readonly Bucket[] = [];
+  readonly #worldSize: number;
+  /** The key is bucket and round, the index is the rank. */
+  readonly #gradients = new Map<string, Float32Array[]>();
+
+  constructor(worldSize: number) {
+    this.#worldSize = worldSize;
+  }
+
+  /** The exchange of a rank, by the host. */
+  onHost(rank: number): AllReduce {
+    const outgoing = this.buckets.map(({ elements }) => new Float32Array(elements));
+    const rounds = this.buckets.map(() => 0);
+    return {
+      outgoing: (bucket) => outgoing[bucket] as Float32Array,
+      submit: (bucket) => {
+        const round = (rounds[bucket] ?? 0) + 1;
+        rounds[bucket] = round;
+        this.#submit({ bucket, round, rank }, (outgoing[bucket] as Float32Array).slice());
+      },
+      await: () => 0,
+      sum: (bucket) => this.#sumOf(bucket, rounds[bucket] ?? 0),
+      transfer: () => undefined,
+    };
+  }
+
+  /**
+   * `engine` with an exchange as GPUs have it. Between `start` and `join` the contents of a gradient are undefined, and tests fail if
+   * somebody reads, writes or frees it.
+   */
+  attach(engine: Engine, rank: number): Engine & { exchange: DeviceAllReduce } {
+    const started = new Map<number, Started>();
+    let receiveBuffers: Handle[] = [];
+    const write = (numbers: Float32Array, { tensor, first }: Started) => engine.average(tensor, numbers, 1, 1, first);
+    const exchange: DeviceAllReduce = {
+      device: 'emulated',
+      library: 'none',
+      invite: () => new Uint8Array(),
+      connect: () => {},
+      prepare: ({ receiveElements: { urgent, bulk } }) => {
+        for (const buffer of receiveBuffers) engine.free(buffer);
+        receiveBuffers = [urgent, bulk].filter((elements) => elements > 0).map((elements) => engine.empty(elements));
+      },
+      pack: (parts, buffer) => {
+        for (const { handle, first, offset, length } of parts) {
+          engine.average(buffer, { handle, offset: first, length }, 1, 1, offset);
+        }
+      },
+      start: (bucket, tensor, first) => {
+        const now = { tensor, first, round: (started.get(bucket)?.round ?? 0) + 1 };
+        const gradient = this.#read(engine, bucket, now);
+        this.#submit({ bucket, round: now.round, rank }, gradient);
+        started.set(bucket, now);
+        write(new Float32Array(gradient.length).fill(undefinedNumber), now);
+      },
+      join: (bucket) => {
+        const now = started.get(bucket) as Started;
+        const isUntouched = this.#read(engine, bucket, now).every((number) => number === undefinedNumber);
+        assert.ok(isUntouched, `something was written to bucket ${bucket} while it was summed`);
+        write(this.#sumOf(bucket, now.round), now);
+      },
+      waitedSeconds: () => 0,
+      check: () => {},
+      close: () => exchange.prepare({ receiveElements: { urgent: 0, bulk: 0 }, isOneHost: false, buckets: [] }),
+    };
+    return Object.assign(Object.create(engine) as Engine, { exchange });
+  }
+
+  #submit({ bucket, round, rank }: { bucket: number; round: number; rank: number }, gradient: Float32Array): void {
+    const others = this.#gradients.get(`${bucket} ${round}`) ?? [];
+    others[rank] = gradient;
+    this.#gradients.set(`${bucket} ${round}`, others);
+  }
+
+  #read(engine: Engine, bucket: number, { tensor, first }: Started): Float32Array {
+    const numbers = new Float32Array(this.buckets[bucket]?.elements ?? 0);
+    const transfer = engine.send(tensor, numbers, first);
+    engine.transfers?.wait(transfer);
+    return numbers;
+  }
+
+  #sumOf(bucket: number, round: number): Float32Array {
+    const gradients = this.#gradients.get(`${bucket} ${round}`) ?? [];
+    const added = (tree: SumTree): Float32Array => {
+      if (typeof tree === 'number') {
+        const gradient = gradients[tree];
+        assert.ok(gradient, `rank ${tree} has not started bucket ${bucket}`);
+        return gradient;
+      }
+      const [left, right] = [added(tree[0]), added(tree[1])];
+      return left.map((number, at) => number + (right[at] as number));
+    };
+    return added(sumTree(this.#worldSize));
+  }
+}

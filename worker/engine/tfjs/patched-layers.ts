@@ -1,0 +1,71 @@
+import * as core from '@tensorflow/tfjs-core';
+import { layers } from '@tensorflow/tfjs-layers';
+
+type Shape = (number | null)[];
+type Shaped = { computeOutputShape: (input: Shape) => Shape };
+
+interface Reshape extends Shaped {
+  targetShape: Shape;
+  fixUnknownDimension: (sizes: Shape, target: Shape) => Shape;
+}
+
+interface Conv1D extends Shaped {
+  padding: string;
+  kernelSize: number[];
+  strides: number[];
+  dilationRate: number[];
+  call: (inputs: core.Tensor | core.Tensor[], options: object) => core.Tensor;
+}
+
+interface Merge {
+  computeMask: (inputs: unknown, masks: core.Tensor | null | (core.Tensor | null)[]) => core.Tensor | null;
+}
+
+/**
+ * Corrects layers that do not do what their documentation says: reshape with a size of -1, conv1d with causal padding, dropout with a seed, and
+ * add, multiply and others that merge masked values.
+ */
+export function patchLayers(): void {
+  // With a seed dropout would leave out the same elements in every step, and never train them. The seed of the training decides instead.
+  const dropout = Object.getPrototypeOf(layers.dropout({ rate: 0 })) as object;
+  Object.defineProperty(dropout, 'seed', { get: () => undefined, set: () => {} });
+
+  const merge = Object.getPrototypeOf(Object.getPrototypeOf(layers.add())) as Merge;
+  // Their own masks have an axis too many, and do not take all inputs into account.
+  merge.computeMask = (_inputs, masks) => {
+    const given = [masks].flat().filter((mask) => mask !== null && mask !== undefined);
+    return given.length === 0 ? null : given.reduce((all, mask) => core.logicalAnd(all, mask));
+  };
+
+  const reshape = Object.getPrototypeOf(layers.reshape({ targetShape: [1] })) as Reshape;
+  const reshaped = reshape.computeOutputShape;
+  reshape.computeOutputShape = function patched(this: Reshape, input) {
+    const [batch, ...sizes] = input as [number | null, ...Shape];
+    if (sizes.includes(null)) return reshaped.call(this, input);
+    return [batch, ...this.fixUnknownDimension(sizes, this.targetShape)];
+  };
+
+  const conv1d = Object.getPrototypeOf(layers.conv1d({ filters: 1, kernelSize: 1 })) as Conv1D;
+  const { call, computeOutputShape } = conv1d;
+  conv1d.computeOutputShape = function patched(this: Conv1D, input) {
+    if (this.padding !== 'causal') return computeOutputShape.call(this, input);
+    const [batch = null, steps = null] = input;
+    const channels = computeOutputShape.call(this, input).at(-1) as number;
+    return [batch, steps === null ? null : Math.ceil(steps / (this.strides[0] as number)), channels];
+  };
+  conv1d.call = function patched(this: Conv1D, inputs, options) {
+    if (this.padding !== 'causal') return call.call(this, inputs, options);
+    const before = ((this.kernelSize[0] as number) - 1) * (this.dilationRate[0] as number);
+    const padded = core.pad([inputs].flat()[0] as core.Tensor, [
+      [0, 0],
+      [before, 0],
+      [0, 0],
+    ]);
+    this.padding = 'valid';
+    try {
+      return call.call(this, padded, options);
+    } finally {
+      this.padding = 'causal';
+    }
+  };
+}
