@@ -1,7 +1,10 @@
-/** Writes the definition of TrainingJob, and what the chart and docs/security.md have from TypeScript (`--check`: compares them with the committed files). */
+/**
+ * Generates the TrainingJob CRD and the derived parts of the chart and docs/security.md. With `--check`, only compares
+ * them with the committed files.
+ */
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { trainingJobDefinition } from '@hayate/crds/schema/crd.ts';
+import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { permissions } from '@hayate/operator/permissions.ts';
 import { stringify } from 'yaml';
 import { fleet } from '../deploy/dashboards/fleet.ts';
@@ -18,18 +21,18 @@ const dashboards = Object.entries({ fleet, job, operator }).map(([name, dashboar
   `charts/hayate/dashboards/${name}.json`,
   `${JSON.stringify(dashboard().build(), null, 2)}\n`,
 ]);
-const wanted: Record<string, string> = {
+const generated: Record<string, string> = {
   ...Object.fromEntries(dashboards),
-  'crds/trainingjob.yaml': yaml('crds/trainingjob.ts', trainingJobDefinition()),
+  'crds/trainingjob.yaml': yaml('crds/trainingjob.ts', trainingJobCrd()),
   'charts/hayate/values.yaml': valuesYaml(),
   'charts/hayate/values.schema.json': `${JSON.stringify(valuesSchema(), null, 2)}\n`,
-  'charts/hayate/generated/crd.yaml': yaml('crds/trainingjob.ts', trainingJobDefinition().spec),
+  'charts/hayate/generated/crd.yaml': yaml('crds/trainingjob.ts', trainingJobCrd().spec),
   'charts/hayate/generated/rules-jobs.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'jobs')),
   'charts/hayate/generated/rules-lease.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'lease')),
   'charts/hayate/generated/rules-cluster.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'cluster')),
   'docs/security.md': withSection(readFileSync(path.join(root, 'docs/security.md'), 'utf8'), rbacTable(permissions)),
 };
-const stale = Object.entries(wanted).filter(([file, text]) => current(file) !== text);
+const stale = Object.entries(generated).filter(([file, text]) => current(file) !== text);
 
 if (!process.argv.includes('--check')) {
   for (const [file, text] of stale) writeFileSync(path.join(root, file), text);
@@ -47,9 +50,9 @@ function current(file: string): string | undefined {
   }
 }
 
-/** Replaces the text between the two marks in a document. */
+/** Replaces the text between the two markers in a document. */
 function withSection(document: string, section: string): string {
   const marks = /(<!-- generated from operator\/permissions\.ts -->\n)[^]*?(<!-- end -->)/;
-  if (!marks.test(document)) throw new Error('docs/security.md has lost the marks of its generated table');
+  if (!marks.test(document)) throw new Error('docs/security.md is missing the markers around its generated table');
   return document.replace(marks, (_, begin: string, end: string) => `${begin}\n${section}\n${end}`);
 }

@@ -8,10 +8,10 @@ interface PolicyRule {
   verbs: string[];
 }
 
-/** The rules for the permissions that the operator needs in one kind of place. */
-export function policyRules(permissions: readonly Permission[], where: Permission['where']): PolicyRule[] {
+/** Returns the RBAC rules that the operator needs in one scope. */
+export function policyRules(permissions: readonly Permission[], scope: Permission['scope']): PolicyRule[] {
   return permissions
-    .filter((permission) => permission.where === where)
+    .filter((permission) => permission.scope === scope)
     .map(({ group, resource, names, verbs }) => ({
       apiGroups: [group],
       resources: [resource],
@@ -20,21 +20,21 @@ export function policyRules(permissions: readonly Permission[], where: Permissio
     }));
 }
 
-const places = {
-  jobs: 'namespaces whose jobs it runs',
+const scopes = {
+  jobs: 'watched namespaces',
   lease: 'its own namespace',
   cluster: 'the cluster',
-} satisfies Record<Permission['where'], string>;
+} satisfies Record<Permission['scope'], string>;
 
 /** The operator's permissions, with reasons, as a Markdown table. */
 export function rbacTable(permissions: readonly Permission[]): string {
-  const rows = permissions.map(({ resource, names, verbs, where, why }) => [
+  const rows = permissions.map(({ resource, names, verbs, scope, purpose }) => [
     names === undefined ? resource : `${resource} (only ${names.join(', ')})`,
     verbs.join(', '),
-    places[where],
-    why,
+    scopes[scope],
+    purpose,
   ]);
-  const header = ['resource', 'verbs', 'where', 'why'];
+  const header = ['resource', 'verbs', 'scope', 'purpose'];
   const widths = header.map((title, column) => Math.max(title.length, ...rows.map((row) => row[column]!.length)));
   const line = (cells: string[]) => `| ${cells.map((cell, column) => cell.padEnd(widths[column]!)).join(' | ')} |`;
   return [line(header), line(widths.map((width) => '-'.repeat(width))), ...rows.map(line), ''].join('\n');

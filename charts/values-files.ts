@@ -7,17 +7,17 @@ interface Schema {
   description?: string;
 }
 
-/** The schema with which Helm checks the values of an install or upgrade. */
+/** JSON schema that Helm uses to validate values on install and upgrade. */
 export function valuesSchema(): object {
   return z.toJSONSchema(values, { target: 'draft-7', io: 'input' });
 }
 
-/** All values with their defaults, each under its description. */
+/** Renders values.yaml: every value with its default and its description. */
 export function valuesYaml(): string {
   const { global: _, ...defaults } = values.parse({});
   const document = new Document(defaults, { aliasDuplicateObjects: false });
   document.commentBefore =
-    ' Generated from charts/values.ts by `npm run generate`. Do not edit: give your own values with --set or --values.';
+    ' Generated from charts/values.ts by `npm run generate`. Do not edit: override values with --set or --values.';
   describe(document.contents, valuesSchema(), true);
   return document.toString({ lineWidth: 0 });
 }
@@ -33,7 +33,7 @@ function describe(node: unknown, schema: Schema, isRoot: boolean): void {
   }
 }
 
-/** One sentence a line. */
+/** Formats a description with one sentence per line. */
 function comment(description: string): string {
   return description
     .split(/(?<=\.) /)

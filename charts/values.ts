@@ -3,8 +3,8 @@ import { z } from 'zod';
 const name = z.string().max(253);
 const labels = z.record(z.string(), z.string().max(63));
 
-/** Passed on as they are; Kubernetes checks them. */
-const passedOn = z.looseObject({});
+/** Passed through unchanged; Kubernetes validates it. */
+const passthrough = z.looseObject({});
 
 const images = z
   .strictObject({
@@ -15,11 +15,11 @@ const images = z
       .describe(
         'Required. Registry that you have pushed hayate-operator, hayate-worker and hayate-worker-gpu to, for example registry.example.com/ml.',
       ),
-    tag: z.string().max(128).default('').describe("Tag of the three images. Empty = the chart's appVersion."),
+    tag: z.string().max(128).default('').describe("Tag of the three images. Defaults to the chart's appVersion."),
     pullPolicy: z
       .enum(['Always', 'IfNotPresent', 'Never'])
       .default('IfNotPresent')
-      .describe("When nodes pull the operator's image."),
+      .describe('Pull policy of the operator image.'),
     pullSecrets: z
       .array(name)
       .default([])
@@ -31,24 +31,27 @@ const images = z
 
 const crds = z
   .strictObject({
-    enabled: z.boolean().default(true).describe('Install the definition of TrainingJob, and update it on upgrades.'),
+    enabled: z.boolean().default(true).describe('Install the TrainingJob CRD and update it on upgrades.'),
     keep: z
       .boolean()
       .default(true)
-      .describe(
-        'Keep the definition when the release is uninstalled. If false, uninstalling also deletes all TrainingJobs.',
-      ),
+      .describe('Keep the CRD when the release is uninstalled. If false, uninstalling also deletes all TrainingJobs.'),
   })
   .prefault({});
 
 const operator = z
   .strictObject({
-    replicas: z.int().min(0).max(10).default(2).describe('Number of replicas. One runs the jobs, the others stand by.'),
+    replicas: z
+      .int()
+      .min(0)
+      .max(10)
+      .default(2)
+      .describe('Number of operator replicas. The leader reconciles jobs; the others are on standby.'),
     logLevel: z.enum(['trace', 'debug', 'info', 'warn', 'error']).default('info'),
-    resources: passedOn.default({ requests: { cpu: '100m', memory: '128Mi' }, limits: { memory: '512Mi' } }),
+    resources: passthrough.default({ requests: { cpu: '100m', memory: '128Mi' }, limits: { memory: '512Mi' } }),
     nodeSelector: labels.default({}),
-    tolerations: z.array(passedOn).default([]),
-    affinity: passedOn.default({}),
+    tolerations: z.array(passthrough).default([]),
+    affinity: passthrough.default({}),
     priorityClassName: name.default(''),
     podLabels: labels.default({}),
     podAnnotations: z.record(z.string(), z.string()).default({}),
@@ -61,7 +64,7 @@ const monitoring = z
       .enum(['auto', 'always', 'never'])
       .default('auto')
       .describe(
-        'Whether to create a ServiceMonitor, a PodMonitor and a PrometheusRule. auto: only if the cluster has the Prometheus Operator, which defines these kinds.',
+        'Whether to create a ServiceMonitor, a PodMonitor and a PrometheusRule. auto: only if the Prometheus Operator CRDs are installed.',
       ),
     labels: labels
       .default({})
@@ -71,7 +74,7 @@ const monitoring = z
     namespace: name
       .min(1)
       .default('monitoring')
-      .describe('Namespace where Prometheus runs. Network policies let it read metrics.'),
+      .describe('Namespace in which Prometheus runs. The network policies allow it to scrape metrics.'),
   })
   .prefault({});
 
@@ -80,8 +83,8 @@ const dashboards = z
     enabled: z
       .boolean()
       .default(true)
-      .describe("Create a ConfigMap for each dashboard, for the sidecar of Grafana's chart."),
-    namespace: name.default('').describe("Namespace for the ConfigMaps. Empty = the release's namespace."),
+      .describe('Create a ConfigMap for each dashboard, to be loaded by the Grafana sidecar.'),
+    namespace: name.default('').describe('Namespace for the ConfigMaps. Defaults to the release namespace.'),
     labels: labels.default({ grafana_dashboard: '1' }).describe('Labels by which the sidecar finds the ConfigMaps.'),
     annotations: z.record(z.string(), z.string()).default({ grafana_folder: 'Hayate' }),
   })
@@ -92,11 +95,13 @@ const networkPolicies = z
     enabled: z
       .boolean()
       .default(false)
-      .describe('Restrict who can connect to the operator and the workers, and what the operator can connect to.'),
+      .describe(
+        'Create NetworkPolicies that restrict ingress to the operator and the workers, and egress from the operator.',
+      ),
     jobNamespaces: z
       .array(name)
       .default([])
-      .describe("Existing namespaces whose workers are protected, besides the release's own."),
+      .describe('Existing namespaces that get the worker NetworkPolicy, in addition to the release namespace.'),
     apiServerPorts: z
       .array(z.int().min(1).max(65_535))
       .min(1)
@@ -109,15 +114,15 @@ const networkPolicies = z
 export const values = z.strictObject({
   images,
   scope: z
-    .enum(['cluster', 'namespace', 'definition'])
+    .enum(['cluster', 'namespace', 'crd'])
     .default('cluster')
     .describe(
-      "What to install. cluster: everything, with an operator for all namespaces; needs a cluster administrator. namespace: only an operator for the release's own namespace; needs no permissions outside it, but the definition must be installed. definition: only the definition of TrainingJob and the permissions to it; needs a cluster administrator.",
+      'What to install. cluster: the CRD and an operator that watches all namespaces; requires a cluster administrator. namespace: only an operator for the release namespace; requires no permissions outside it, but the CRD must already be installed. crd: only the TrainingJob CRD and its RBAC roles; requires a cluster administrator.',
     ),
   crds,
   operator,
   monitoring,
   dashboards,
   networkPolicies,
-  global: passedOn.default({}).describe('Helm sets this when the chart is a dependency of another. Not used.'),
+  global: passthrough.default({}).describe('Helm sets this when the chart is a dependency of another. Not used.'),
 });

@@ -1,9 +1,9 @@
 import { z } from 'zod';
 
-/** The resource by which pods ask for GPUs, as NVIDIA's device plugin names it. */
+/** Extended resource name of the NVIDIA device plugin. */
 export const gpuResource = 'nvidia.com/gpu';
 
-/** The fields that decide on which device a job's workers compute. */
+/** The fields of spec.workers that select the device. */
 interface Workers {
   resourceName: string;
   template: { spec?: { containers?: Container[] | undefined } | undefined };
@@ -13,16 +13,16 @@ interface Container {
   resources?: { limits?: Record<string, unknown> | undefined } | undefined;
 }
 
-/** Names of resources that are GPUs, or parts of one: `amd.com/gpu`, `gpu.intel.com/i915`, `nvidia.com/mig-1g.10gb`. */
+/** Matches GPU and MIG resource names: `amd.com/gpu`, `gpu.intel.com/i915`, `nvidia.com/mig-1g.10gb`. */
 const gpuName = /gpu|\/mig-/;
 
-/** Limits of the worker's container as text: a quantity may be written as a number. */
+/** Resource limits of the worker container, normalized to strings (a quantity may be written as a number). */
 function limitsOf({ template }: Workers): Map<string, string> {
   const limits = Object.entries(template.spec?.containers?.[0]?.resources?.limits ?? {});
   return new Map(limits.map(([name, count]) => [name, String(count)]));
 }
 
-/** Limits of the worker's container that ask for GPUs. */
+/** Nonzero GPU limits of the worker container. */
 function gpuLimits(workers: Workers): [string, string][] {
   return [...limitsOf(workers)].filter(isGpu);
 }
@@ -32,20 +32,20 @@ function isGpu([name, count]: [string, string]): boolean {
 }
 
 /**
- * Extended resource of which each process of a worker needs one: `resourceName`, or `nvidia.com/gpu` if the limits of
- * the worker's container ask for it. Empty = workers compute on the CPU.
+ * Returns the extended resource allocated to each worker process: `resourceName`, or `nvidia.com/gpu` if the worker
+ * container's limits request it. An empty string means CPU.
  */
 export function acceleratorOf(workers: Workers): string {
   if (workers.resourceName !== '') return workers.resourceName;
   return gpuLimits(workers).some(([name]) => name === gpuResource) ? gpuResource : '';
 }
 
-/** True if the limits of the worker's container ask for GPUs that the worker would not use, since `resourceName` is empty. */
+/** True if the worker container requests GPUs that would stay idle because `resourceName` is empty. */
 export function hasIdleGpus(workers: Workers): boolean {
   return workers.resourceName === '' && gpuLimits(workers).some(([name]) => name !== gpuResource);
 }
 
-/** False if the limits of the worker's container ask for more or fewer GPUs than the worker has processes. */
+/** False if the worker container's GPU limit differs from its number of processes. */
 export function hasGpuForEachProcess(workers: Workers & { processesPerWorker: number }): boolean {
   const count = limitsOf(workers).get(acceleratorOf(workers));
   return count === undefined || count === String(workers.processesPerWorker);
@@ -57,13 +57,13 @@ const count = z
   .meta({ 'x-kubernetes-int-or-string': true });
 const otherGpus = ['amd.com/gpu', 'gpu.intel.com/i915', 'gpu.intel.com/xe'] as const;
 
-/** Limits of a container. CEL rules can only read limits that are named here; all others are accepted too. */
+/** Container resource limits. Any resource is accepted, but CEL rules can read only those listed here. */
 export const limits = z.looseObject({
   [gpuResource]: count,
   ...(Object.fromEntries(otherGpus.map((name) => [name, count])) as Record<(typeof otherGpus)[number], typeof count>),
 });
 
-/** Parts of CEL rules about the limits of the worker's container; `workers` is the path to spec.workers. */
+/** CEL fragments for the worker container's limits. `workers` is the path to spec.workers. */
 function limitsIn(workers: string) {
   const spec = `${workers}.template.spec`;
   const first = `${spec}.containers[0]`;
@@ -74,19 +74,19 @@ function limitsIn(workers: string) {
     `has(${first}.resources)`,
     `has(${first}.resources.limits)`,
   ].join(' && ');
-  // CEL escapes characters that a field name cannot have.
+  // CEL escapes characters that are invalid in identifiers.
   const path = (name: string) =>
     `${first}.resources.limits.${name.replaceAll('.', '__dot__').replaceAll('/', '__slash__')}`;
   return { exist, has: (name: string) => `has(${path(name)})`, text: (name: string) => `string(${path(name)})` };
 }
 
-/** CEL: the limits of the worker's container ask for NVIDIA GPUs. */
-export function asksForGpu(workers: string): string {
+/** CEL expression: the worker container requests NVIDIA GPUs. */
+export function requestsGpu(workers: string): string {
   const { exist, has, text } = limitsIn(workers);
   return `(${exist} && ${has(gpuResource)} && ${text(gpuResource)} != '0')`;
 }
 
-/** {@link hasIdleGpus} as a CEL rule of spec.workers, for the GPU resources that are named in {@link limits}. */
+/** CEL equivalent of {@link hasIdleGpus}, for the GPU resources listed in {@link limits}. */
 export const noIdleGpus = {
   rule: idleGpusRule(),
   message:
@@ -100,11 +100,11 @@ function idleGpusRule(): string {
   return `self.resourceName != '' || !(${exist}) || !(${idle.join(' || ')})`;
 }
 
-/** {@link hasGpuForEachProcess} as a CEL rule of spec.workers, for the GPU resources that are named in {@link limits}. */
+/** CEL equivalent of {@link hasGpuForEachProcess}, for the GPU resources listed in {@link limits}. */
 export const gpuForEachProcess = {
   rule: gpuForEachProcessRule(),
   message:
-    "each process of a worker computes on one GPU: set workers.processesPerWorker to the number of GPUs in resources.limits of the worker's container",
+    "each worker process uses one GPU: set workers.processesPerWorker to the number of GPUs in resources.limits of the worker's container",
   fieldPath: '.processesPerWorker',
 };
 
@@ -112,9 +112,9 @@ function gpuForEachProcessRule(): string {
   const { exist, has, text } = limitsIn('self');
   const differs = [gpuResource, ...otherGpus].map((name) => {
     const isNamed = `self.resourceName == '${name}'`;
-    const isMeant =
+    const isSelected =
       name === gpuResource ? `(${isNamed} || (self.resourceName == '' && ${text(name)} != '0'))` : isNamed;
-    return `(${has(name)} && ${isMeant} && ${text(name)} != string(self.processesPerWorker))`;
+    return `(${has(name)} && ${isSelected} && ${text(name)} != string(self.processesPerWorker))`;
   });
   return `!(${exist}) || !(${differs.join(' || ')})`;
 }

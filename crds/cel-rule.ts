@@ -1,7 +1,10 @@
-/** A CEL rule of the custom resource definition; `message` is what a person reads when it does not hold. */
+/** A CEL validation rule of the CRD. `message` is shown to the user if the rule fails. */
 export interface CelRule {
   rule: string;
   message: string;
   fieldPath?: string;
   reason?: 'FieldValueInvalid' | 'FieldValueRequired' | 'FieldValueForbidden' | 'FieldValueDuplicate';
 }
+
+/** Schema metadata that attaches CEL rules to a field. */
+export const cel = (...rules: CelRule[]) => ({ 'x-kubernetes-validations': rules });

@@ -1,10 +1,10 @@
 import { z } from 'zod';
 import type { CelRule } from './cel-rule.ts';
 
-/** Where the volume for checkpoints is mounted in a worker's container. */
+/** Mount path of the checkpoint volume in the worker container. */
 export const volumePath = '/volume';
 
-const onTheClaim = {
+const directoryOnClaim = {
   rule: `!has(self.volumeClaimName) || !self.directory.startsWith('/') || (self.directory + '/').startsWith('${volumePath}/')`,
   message: `with volumeClaimName, directory must be relative or begin with ${volumePath}/, where the claim is mounted`,
   fieldPath: '.directory',
@@ -25,7 +25,7 @@ export const checkpoint = z
       .max(4096)
       .default('checkpoints')
       .describe(
-        `Directory for checkpoints and trained weights. Jobs may share a directory, since each has a folder of its own in it. A relative path counts from ${volumePath} in the container of rank 0; on one machine, from a directory that all jobs share.`,
+        `Directory for checkpoints and the trained model. Jobs can share it, because each job writes to its own subdirectory. A relative path is resolved against ${volumePath} in the container of rank 0, or, on a local cluster, against a directory shared by all jobs.`,
       ),
     volumeClaimName: z
       .string()
@@ -33,14 +33,14 @@ export const checkpoint = z
       .regex(/^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$/)
       .optional()
       .describe(
-        `PersistentVolumeClaim in the job's namespace that keeps checkpoints and trained weights when the pods are gone. Only the pod of rank 0 mounts it, at ${volumePath}. Omitted = they are lost with that pod, unless workers.template mounts a volume for directory. Has no effect on one machine, where they are always kept.`,
+        `Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it, at ${volumePath}. If unset, checkpoints are lost with that pod, unless workers.template mounts a volume for directory. Ignored on a local cluster, where checkpoints are always persistent.`,
       ),
     ttlSecondsAfterDeleted: z
       .int32()
       .min(0)
       .optional()
       .describe(
-        'Delete the checkpoints this long after the job was deleted. Other jobs of the same namespace and directory do this when they start: the time begins when the first of them notices that the job is gone, and the next one to start after the time is over deletes the checkpoints. Omitted = checkpoints stay.',
+        'Time to keep checkpoints after the job is deleted. Other jobs with the same namespace and directory do the cleanup when they start: the TTL begins when one of them notices the deletion, and the first job to start after it expires deletes the checkpoints. If unset, checkpoints are kept indefinitely.',
       ),
     resumeFrom: z
       .string()
@@ -48,19 +48,19 @@ export const checkpoint = z
       .max(253)
       .optional()
       .describe(
-        'Name of an earlier TrainingJob whose newest checkpoint this job starts from, until it has checkpoints of its own. The earlier job must have the same namespace and directory, and may have been deleted. This job fails if no checkpoint fits.',
+        'Name of an earlier TrainingJob to resume from. Its latest checkpoint is used until this job has saved one. The earlier job must have the same namespace and directory, and may have been deleted. This job fails if there is no compatible checkpoint.',
       ),
     acceptChangedProgram: z
       .boolean()
       .optional()
       .describe(
-        'Resume from a checkpoint even if training.program.module, or a file that it imports, has changed since. Otherwise the job fails and names the changed files.',
+        'Resume from a checkpoint even if training.program.module or one of its imports has changed since it was saved. Otherwise the job fails and lists the changed files.',
       ),
   })
   .refine(
     ({ volumeClaimName, directory }) =>
       volumeClaimName === undefined || !directory.startsWith('/') || `${directory}/`.startsWith(`${volumePath}/`),
-    { message: onTheClaim.message, path: ['directory'] },
+    { message: directoryOnClaim.message, path: ['directory'] },
   )
-  .meta({ 'x-kubernetes-validations': [onTheClaim] })
-  .describe('Checkpoints: weights, optimizer state, step and data position.');
+  .meta({ 'x-kubernetes-validations': [directoryOnClaim] })
+  .describe('Checkpoint settings. A checkpoint holds the weights, optimizer state, step and data position.');

@@ -4,23 +4,23 @@ export const transport = z
   .enum(['Auto', 'TCP', 'GRPC'])
   .default('Auto')
   .describe(
-    'What carries gradients between workers on CPUs. TCP is several times as fast as GRPC, which is for networks that allow nothing else. Auto: TCP if the worker can use it. GPUs exchange gradients by NCCL, and accept only Auto.',
+    'Transport for the all-reduce between CPU workers. TCP is several times faster than GRPC, which is intended for networks that allow nothing else. Auto uses TCP if the worker supports it. GPU workers use NCCL and accept only Auto.',
   );
 
-/** `communication` of a TrainingJob. */
+/** `spec.communication` of a TrainingJob. */
 export const communication = z
   .object({
     order: z
       .enum(['Priority', 'FIFO'])
       .default('Priority')
       .describe(
-        'Priority: the gradients that the next forward pass needs first are sent first. FIFO: gradients are sent in the order in which they are ready.',
+        'Order in which gradients are all-reduced. Priority: in the order that the next forward pass needs them. FIFO: in the order that they become ready.',
       ),
     algorithm: z
       .enum(['Auto', 'OneShot', 'TwoShot'])
       .default('Auto')
       .describe(
-        'How gradients are summed. OneShot: each worker receives all gradients and adds them (all-gather). TwoShot: each worker adds one part, then all exchange the sums (reduce-scatter and all-gather). Auto: the faster way for each size.',
+        'All-reduce algorithm. OneShot: every rank gathers all gradients and reduces them locally. TwoShot: reduce-scatter followed by all-gather. Auto: selects the faster algorithm for each bucket size.',
       ),
     transport,
     port: z
@@ -29,7 +29,7 @@ export const communication = z
       .max(65_000)
       .default(29_600)
       .describe(
-        'Port for control messages (gRPC). Workers on CPUs exchange gradients on the ports after it, one for each process of a worker. GPUs exchange gradients by NCCL, on ports that it chooses.',
+        'Port for control messages (gRPC). CPU workers use the following ports for the all-reduce, one per process. GPU workers use NCCL, which chooses its own ports.',
       ),
     timeoutSeconds: z
       .int32()
@@ -37,8 +37,8 @@ export const communication = z
       .max(86_400)
       .default(120)
       .describe(
-        'If a worker waits this long for gradients of another, the attempt ends, and the missing rank is named.',
+        'All-reduce timeout. If a rank waits this long for a peer, the attempt fails and the missing rank is reported.',
       ),
   })
-  .describe('How workers exchange gradients.')
+  .describe('Settings for the gradient all-reduce.')
   .default({ order: 'Priority', algorithm: 'Auto', transport: 'Auto', port: 29_600, timeoutSeconds: 120 });

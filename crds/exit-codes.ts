@@ -1,4 +1,4 @@
-/** Exit codes by which a worker process tells the operator why it ended. The restart policy depends on them. */
+/** Exit codes that tell the operator why a worker terminated. The restart policy depends on them. */
 export const exitCodes = {
   done: 0,
   configuration: 2,
@@ -12,21 +12,21 @@ export const exitCodes = {
   fenced: 16,
   storage: 17,
   deviceFailed: 18,
-  noRoom: 19,
+  noSpace: 19,
   terminated: 143,
 } as const;
 
-/** Class of an ended worker: a key of {@link exitCodes}, `killed` for a signal, `unknown` for any other code. */
+/** Why a worker terminated: a key of {@link exitCodes}, `killed` for a signal, or `unknown` for any other exit code. */
 export type FailureClass = keyof typeof exitCodes | 'killed' | 'unknown';
 
-/** Whether `word`, which may come from anywhere, is the class of a failure. `done` is not. */
+/** Whether the untrusted string `word` is a failure class other than `done`. */
 export function isFailure(word: string): word is Exclude<FailureClass, 'done'> {
-  return word !== 'done' && Object.hasOwn(classSentences, word);
+  return word !== 'done' && Object.hasOwn(failureMessages, word);
 }
 
 /**
- * Classifies a container's exit code. 128 + n is death by signal n, as a container runtime reports it;
- * 143 (SIGTERM) is a requested end.
+ * Classifies a container exit code. Container runtimes report signal n as 128 + n; 143 (SIGTERM) is a requested
+ * termination.
  */
 export function failureClass(exitCode: number): FailureClass {
   for (const [name, code] of Object.entries(exitCodes)) {
@@ -35,7 +35,7 @@ export function failureClass(exitCode: number): FailureClass {
   return exitCode > 128 ? 'killed' : 'unknown';
 }
 
-/** Classes for which a restart cannot help: the same input would fail the same way. */
+/** Non-retryable classes: the same input would fail again. */
 export const permanentClasses: ReadonlySet<FailureClass> = new Set<FailureClass>([
   'configuration',
   'program',
@@ -45,8 +45,8 @@ export const permanentClasses: ReadonlySet<FailureClass> = new Set<FailureClass>
 ]);
 
 /**
- * Ranks the classes by how likely they are only a consequence when a group fails; 0 = may be the cause itself. For example,
- * a program that threw explains why another rank lost a peer, never the other way round.
+ * Orders the classes for root-cause analysis: 0 can be the root cause, and higher values are more likely a consequence.
+ * For example, a program error explains why another rank lost a peer, but not vice versa.
  */
 export const causeDistances: Readonly<Record<FailureClass, number>> = {
   peerLost: 3,
@@ -62,27 +62,27 @@ export const causeDistances: Readonly<Record<FailureClass, number>> = {
   engineMissing: 0,
   storage: 0,
   deviceFailed: 0,
-  noRoom: 0,
+  noSpace: 0,
   killed: 0,
   unknown: 0,
 };
 
-/** One sentence a class, for conditions and events. */
-export const classSentences: Readonly<Record<FailureClass, string>> = {
+/** User-facing message per class, for conditions and events. */
+export const failureMessages: Readonly<Record<FailureClass, string>> = {
   done: 'finished',
-  configuration: 'the configuration is wrong; correct the manifest and apply it again',
+  configuration: 'the configuration is invalid; correct the manifest and apply it again',
   program: 'the training program failed, and would fail again; correct it',
   peerLost: 'lost a peer; another rank failed first',
-  allReduceTimeout: 'a gradient exchange did not finish in communication.timeoutSeconds',
+  allReduceTimeout: 'an all-reduce did not finish within communication.timeoutSeconds',
   outOfMemory: 'ran out of device memory; lower globalBatchSize or use more workers',
   memoryPlanInfeasible: 'the memory plan does not fit its budget',
   nonFinite: 'the loss or a gradient became NaN or infinite; lower the learning rate or check the data',
-  engineMissing: 'the compute engine, or the GPU that the job asks for, cannot be used on this worker',
-  fenced: 'belongs to an attempt that is over',
-  deviceFailed: 'failed in its engine in the middle of a step, as when a GPU is lost',
+  engineMissing: 'the compute engine or the requested GPU is unavailable on this worker',
+  fenced: 'belongs to a stale attempt',
+  deviceFailed: 'hit an engine error during a step, such as a lost GPU',
   storage: 'could not write to its directory; free disk space or change checkpoint.directory',
-  noRoom: 'waits for space for its checkpoints; free space on their volume or enlarge it',
+  noSpace: 'has no space for its checkpoints; free space on their volume or enlarge it',
   terminated: 'was terminated on request',
   killed: 'was killed by a signal',
-  unknown: 'ended with an unknown exit code',
+  unknown: 'exited with an unknown exit code',
 };

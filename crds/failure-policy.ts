@@ -2,19 +2,19 @@ import { z } from 'zod';
 
 const backoff = z
   .object({
-    initialSeconds: z.number().min(0).max(86_400).default(5).describe('Wait before the first restart.'),
-    factor: z.number().min(1).max(10).default(2).describe('Each further wait is this many times as long.'),
-    maxSeconds: z.number().min(0).max(86_400).default(300).describe('Longest wait.'),
+    initialSeconds: z.number().min(0).max(86_400).default(5).describe('Delay before the first restart.'),
+    factor: z.number().min(1).max(10).default(2).describe('Multiplier applied to the delay after each restart.'),
+    maxSeconds: z.number().min(0).max(86_400).default(300).describe('Maximum delay.'),
     resetAfterSeconds: z
       .number()
       .min(1)
       .max(604_800)
       .default(1800)
-      .describe('After an attempt that ran this long, the backoff begins with initialSeconds again.'),
+      .describe('The delay resets to initialSeconds after an attempt has run this long.'),
   })
-  .describe('How long the group waits before it starts again.');
+  .describe('Exponential backoff between restarts.');
 
-/** `spec.failurePolicy`: when and how often the group starts again. */
+/** `spec.failurePolicy` of a TrainingJob. */
 export const failurePolicy = z
   .object({
     maxRestarts: z
@@ -23,7 +23,7 @@ export const failurePolicy = z
       .max(1000)
       .default(10)
       .describe(
-        'Most restarts of the whole group after failures, over the life of the job. After one more failure the job is Failed.',
+        'Maximum number of restarts after failures over the lifetime of the job. The next failure marks the job as Failed.',
       ),
     backoff: backoff.default({ initialSeconds: 5, factor: 2, maxSeconds: 300, resetAfterSeconds: 1800 }),
     forceDeleteAfterSeconds: z
@@ -32,10 +32,10 @@ export const failurePolicy = z
       .max(86_400)
       .default(120)
       .describe(
-        'A pod that is still Terminating this long after its grace period, as on a lost node, is deleted by force, so that the group can start again.',
+        'A pod that is still Terminating this long after its grace period, for example on a lost node, is force-deleted so that the job can restart.',
       ),
   })
-  .describe('What happens when a worker fails.')
+  .describe('How worker failures are handled. All workers are restarted together.')
   .default({
     maxRestarts: 10,
     backoff: { initialSeconds: 5, factor: 2, maxSeconds: 300, resetAfterSeconds: 1800 },

@@ -8,7 +8,7 @@ export interface OwnerReference {
   blockOwnerDeletion?: boolean;
 }
 
-/** Object metadata as far as Hayate reads it. */
+/** The subset of meta/v1 ObjectMeta that Hayate reads. */
 export interface ObjectMeta {
   name: string;
   namespace?: string;
@@ -24,7 +24,7 @@ export interface ObjectMeta {
   ownerReferences?: OwnerReference[];
 }
 
-/** RFC 3339 in whole seconds, as Kubernetes writes times. Numbers are milliseconds since 1970. */
+/** Formats a time as RFC 3339 with second precision, like Kubernetes. A number is in Unix milliseconds. */
 export function timestamp(time: Date | number): string {
   return `${new Date(time).toISOString().slice(0, 19)}Z`;
 }

@@ -19,11 +19,11 @@ describe('parseQuantity', () => {
     [0.5, 0.5],
     ['0', 0],
   ] as const) {
-    it(`reads ${text}`, () => assert.equal(parseQuantity(text), amount));
+    it(`parses ${text}`, () => assert.equal(parseQuantity(text), amount));
   }
 
   for (const text of ['2GB', '', 'Gi', '1 Gi', '1KiB', '1K', '1g', '1.2.3', '1,5', 'toString', null, true, {}]) {
-    it(`refuses ${JSON.stringify(text)}`, () => assert.equal(parseQuantity(text), undefined));
+    it(`rejects ${JSON.stringify(text)}`, () => assert.equal(parseQuantity(text), undefined));
   }
 });
 
@@ -45,7 +45,7 @@ describe('podSpecProblems', () => {
     assert.deepEqual(podSpecProblems(undefined), []);
   });
 
-  it('names each quantity that is none, and each request above its limit', () => {
+  it('reports invalid quantities and requests above their limit', () => {
     const resources = { requests: { cpu: 4, memory: '2GB' }, limits: { cpu: '2', memory: '1Gi' } };
     const found = problems({ resources });
     assert.equal(found.length, 2);
@@ -63,58 +63,58 @@ describe('podSpecProblems', () => {
     ['a resource that does not exist', { resources: { limits: { gpu: 1 } } }, 'resources.limits.gpu'],
     ['half a GPU', { resources: { limits: { 'nvidia.com/gpu': 0.5 } } }, 'resources.limits.nvidia.com/gpu'],
     [
-      'fewer GPUs asked for than allowed',
+      'a GPU request below its limit',
       { resources: { limits: { 'nvidia.com/gpu': 2 }, requests: { 'nvidia.com/gpu': 1 } } },
       'resources.requests.nvidia.com/gpu',
     ],
     ['a negative amount', { resources: { limits: { cpu: -1 } } }, 'resources.limits.cpu'],
-    ['a volume that is not there', { volumeMounts: [{ name: 'data', mountPath: '/data' }] }, 'volumeMounts[0].name'],
+    ['an undefined volume', { volumeMounts: [{ name: 'data', mountPath: '/data' }] }, 'volumeMounts[0].name'],
     [
       'a variable with two sources',
       { env: [{ name: 'A', value: 'x', valueFrom: { fieldRef: {} } }] },
       'env[0].valueFrom',
     ],
-    ['a variable from nowhere', { env: [{ name: 'A', valueFrom: {} }] }, 'env[0].valueFrom'],
+    ['a variable without a source', { env: [{ name: 'A', valueFrom: {} }] }, 'env[0].valueFrom'],
     [
-      'a field that no variable can have',
+      'an unsupported fieldRef',
       { env: [{ name: 'A', valueFrom: { fieldRef: { fieldPath: 'spec.x' } } }] },
       'env[0].valueFrom.fieldRef.fieldPath',
     ],
     [
-      'a resource that no variable can have',
+      'an unsupported resourceFieldRef',
       { env: [{ name: 'A', valueFrom: { resourceFieldRef: { resource: 'cpu' } } }] },
       'env[0].valueFrom.resourceFieldRef.resource',
     ],
-    ['a name that is no DNS label', { name: 'My_Worker' }, 'name'],
+    ['a name that is not a DNS label', { name: 'My_Worker' }, 'name'],
   ] as const) {
-    it(`refuses ${what}`, () => {
+    it(`rejects ${what}`, () => {
       const found = problems(container);
       assert.equal(found.length, 1, found.join('\n'));
       assert.ok(found[0]?.startsWith(`spec.containers[0].${field}: `), found[0]);
     });
   }
 
-  it('refuses two containers of one name, an init container among them', () => {
+  it('rejects duplicate container names, including init containers', () => {
     const [found] = podSpecProblems({ initContainers: [{ name: 'a' }], containers: [{ name: 'a' }] });
     assert.deepEqual(found, { field: 'spec.containers[0].name', message: 'Duplicate value: "a"' });
   });
 });
 
-describe('a request for GPUs', () => {
+describe('a GPU request', () => {
   const requests = { 'nvidia.com/gpu': 1 };
 
-  it('needs the same limit, as on a cluster', () => {
+  it('requires an equal limit, as on Kubernetes', () => {
     assert.match(problems({ resources: { requests } })[0] ?? '', /requests\.nvidia\.com\/gpu: Required value/);
     assert.deepEqual(problems({ resources: { requests, limits: requests } }), []);
   });
 
-  it('has it where the operator adds the limit', () => {
+  it('is valid if the operator adds the limit', () => {
     assert.deepEqual(podSpecProblems({ containers: [{ name: 'a', resources: { requests } }] }, 'nvidia.com/gpu'), []);
   });
 });
 
 describe('unknownFields', () => {
-  it('names containers outside of the spec, and misspelt fields of the pod and its containers', () => {
+  it('reports containers outside spec, and misspelled pod and container fields', () => {
     const containers = [{ name: 'a' }, { name: 'b', resource: {}, volumeMount: [], someNewFeature: 1 }];
     const spec = { nodeselector: {}, containers, initContainers: [{ name: 'c', commands: [] }], anotherNewFeature: 1 };
     const found = unknownFields({ metadata: {}, spec, containers });
@@ -131,20 +131,20 @@ describe('unknownFields', () => {
     assert.deepEqual(unknownFields(undefined), []);
   });
 
-  it('says where a field belongs that is indented too far, or too little', () => {
+  it('says where a wrongly indented field belongs', () => {
     const found = unknownFields({ spec: { env: [], containers: [{ name: 'a', tolerations: [] }] } });
     assert.deepEqual(found, [
-      { field: 'spec.env', message: 'is not a field that exists; it belongs to a container' },
+      { field: 'spec.env', message: 'is not a known field; it belongs to a container' },
       {
         field: 'spec.containers[0].tolerations',
-        message: 'is not a field that exists; it belongs to the spec of the pod',
+        message: 'is not a known field; it belongs to the spec of the pod',
       },
     ]);
   });
 });
 
 describe('labelProblems', () => {
-  it('names the label whose value or name is illegal', () => {
+  it('reports labels with an invalid key or value', () => {
     const labels = { run: 'exp/1 b', fine: '', 'a.b/c': 'x_y.z', 'no space': 'a', long: 'x'.repeat(64) };
     assert.deepEqual(
       labelProblems({ labels, annotations: { 'a b': 'anything goes' } }, 'metadata').map((p) => p.field),

@@ -1,7 +1,7 @@
 import { nearest } from './nearest.ts';
 import { parseQuantity } from './quantity.ts';
 
-/** One thing in a pod that an API server refuses, in its words; `field` is a path such as `spec.containers[0].name`. */
+/** A pod validation error, worded like the API server's. `field` is a path such as `spec.containers[0].name`. */
 export interface PodProblem {
   field: string;
   message: string;
@@ -15,8 +15,9 @@ const fieldsOf = (value: unknown): Fields => (isFields(value) ? value : {});
 const listOf = (value: unknown): Fields[] => (Array.isArray(value) ? value.map(fieldsOf) : []);
 
 /**
- * Finds problems in the spec of a pod that the schema of a TrainingJob cannot express: an API server would accept the job, but refuse its
- * pods. `granted` is a resource that the operator adds to the limits of the first container. Source: kubernetes/pkg/apis/core/validation.
+ * Finds pod spec errors that the TrainingJob schema cannot express: the API server would accept the job but reject its
+ * pods. `granted` is a resource that the operator adds to the first container's limits.
+ * Source: kubernetes/pkg/apis/core/validation.
  */
 export function podSpecProblems(spec: unknown, granted = ''): PodProblem[] {
   const pod = fieldsOf(spec);
@@ -67,24 +68,24 @@ function resourceProblems(resources: Fields, field: string, granted: string): Po
   const problems: PodProblem[] = [];
   for (const kind of ['limits', 'requests'] as const) {
     for (const [name, value] of Object.entries(fieldsOf(resources[kind]))) {
-      const place = `${field}.${kind}.${name}`;
+      const path = `${field}.${kind}.${name}`;
       const amount = parseQuantity(value);
       const limit = kind === 'requests' ? parseQuantity(limits[name]) : undefined;
       const isExtended = name.includes('/') && !/(^|\.)kubernetes\.io\//.test(name);
       if (!name.includes('/') && !/^(cpu|memory|ephemeral-storage|hugepages-.+)$/.test(name)) {
         problems.push(
-          invalid(place, name, 'must be a standard resource for containers, or fully qualified such as nvidia.com/gpu'),
+          invalid(path, name, 'must be a standard resource for containers, or fully qualified such as nvidia.com/gpu'),
         );
-      } else if (amount === undefined) problems.push(invalid(place, value, quantityRule));
-      else if (amount < 0) problems.push(invalid(place, value, 'must be greater than or equal to 0'));
-      else if (isExtended && !Number.isInteger(amount)) problems.push(invalid(place, value, 'must be an integer'));
+      } else if (amount === undefined) problems.push(invalid(path, value, quantityRule));
+      else if (amount < 0) problems.push(invalid(path, value, 'must be greater than or equal to 0'));
+      else if (isExtended && !Number.isInteger(amount)) problems.push(invalid(path, value, 'must be an integer'));
       else if (kind === 'requests' && isExtended && limits[name] === undefined && name !== granted) {
         const message = `Required value: a request for ${name} needs the same amount in resources.limits`;
-        problems.push({ field: place, message });
+        problems.push({ field: path, message });
       } else if (limit !== undefined && isExtended && amount !== limit) {
-        problems.push(invalid(place, value, `must be equal to ${name} limit of ${String(limits[name])}`));
+        problems.push(invalid(path, value, `must be equal to ${name} limit of ${String(limits[name])}`));
       } else if (limit !== undefined && amount > limit) {
-        problems.push(invalid(place, value, `must be less than or equal to ${name} limit of ${String(limits[name])}`));
+        problems.push(invalid(path, value, `must be less than or equal to ${name} limit of ${String(limits[name])}`));
       }
     }
   }
@@ -97,31 +98,31 @@ function variableProblems(env: unknown, field: string): PodProblem[] {
       return [invalid(`${field}[${index}].name`, name, "must consist of printable ASCII characters other than '='")];
     }
     if (!isFields(valueFrom)) return [];
-    const place = `${field}[${index}].valueFrom`;
-    if ((value ?? '') !== '') return [invalid(place, '', 'may not be specified when `value` is not empty')];
+    const path = `${field}[${index}].valueFrom`;
+    if ((value ?? '') !== '') return [invalid(path, '', 'may not be specified when `value` is not empty')];
     const sources = Object.entries(valueFrom).filter(([, source]) => (source ?? undefined) !== undefined);
     const [[kind, source] = ['', undefined]] = sources;
-    if (sources.length > 1) return [invalid(place, '', 'may not have more than one field specified at a time')];
+    if (sources.length > 1) return [invalid(path, '', 'may not have more than one field specified at a time')];
     if (kind === 'configMapKeyRef' || kind === 'secretKeyRef') return [];
     const { fieldPath, resource } = fieldsOf(source);
     if (kind === 'fieldRef') {
       return podField.test(String(fieldPath))
         ? []
-        : [invalid(`${place}.fieldRef.fieldPath`, fieldPath, 'field label not supported')];
+        : [invalid(`${path}.fieldRef.fieldPath`, fieldPath, 'field label not supported')];
     }
     if (kind === 'resourceFieldRef') {
       return containerResource.test(String(resource))
         ? []
         : [
             invalid(
-              `${place}.resourceFieldRef.resource`,
+              `${path}.resourceFieldRef.resource`,
               resource,
               'must be limits or requests of cpu, memory, ephemeral-storage or hugepages, such as limits.cpu',
             ),
           ];
     }
     return [
-      invalid(place, '', 'must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`'),
+      invalid(path, '', 'must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`'),
     ];
   });
 }
@@ -136,40 +137,50 @@ const containerFields =
   );
 
 /**
- * Finds fields of a pod template that do not exist: `containers` outside of `spec`, and misspelt or misplaced fields of the pod and its
- * containers. Other unknown fields are left to the API server, since they may be newer than the lists.
+ * Finds unknown fields in a pod template: `containers` outside `spec`, and misspelled or misplaced pod and container
+ * fields. Other unknown fields are left to the API server, because they may be newer than the lists above.
  */
 export function unknownFields(template: unknown): PodProblem[] {
   const { metadata: _, spec, ...others } = fieldsOf(template);
   const outside = Object.keys(others).map((field) => ({
     field,
-    message: 'is not a field that exists; a pod template has metadata and spec, and containers stand in its spec',
+    message: 'is not a known field; a pod template has metadata and spec, and containers belong in spec',
   }));
   return [...outside, ...unknownPodFields(spec)];
 }
 
-/** The same for the spec of a pod. */
+/** Like {@link unknownFields}, for a pod spec. */
 export function unknownPodFields(spec: unknown): PodProblem[] {
   const pod = fieldsOf(spec);
-  const ofContainers = (['initContainers', 'containers'] as const).flatMap((list) =>
+  const containerProblems = (['initContainers', 'containers'] as const).flatMap((list) =>
     listOf(pod[list]).flatMap((container, index) =>
-      misspelt(container, `spec.${list}[${index}]`, containerFields, [podFields, 'it belongs to the spec of the pod']),
+      misspelledFields(container, `spec.${list}[${index}]`, containerFields, [
+        podFields,
+        'it belongs to the spec of the pod',
+      ]),
     ),
   );
-  return [...misspelt(pod, 'spec', podFields, [containerFields, 'it belongs to a container']), ...ofContainers];
+  return [
+    ...misspelledFields(pod, 'spec', podFields, [containerFields, 'it belongs to a container']),
+    ...containerProblems,
+  ];
 }
 
-function misspelt(
+function misspelledFields(
   object: Fields,
-  place: string,
+  path: string,
   known: readonly string[],
-  [others, belongs]: readonly [readonly string[], string],
+  [others, misplacedHint]: readonly [readonly string[], string],
 ): PodProblem[] {
   return Object.keys(object).flatMap((name) => {
     if (known.includes(name)) return [];
-    const meant = nearest(name, known);
-    const hint = others.includes(name) ? belongs : meant === undefined ? undefined : `did you mean ${meant}?`;
-    return hint === undefined ? [] : [{ field: `${place}.${name}`, message: `is not a field that exists; ${hint}` }];
+    const suggestion = nearest(name, known);
+    const hint = others.includes(name)
+      ? misplacedHint
+      : suggestion === undefined
+        ? undefined
+        : `did you mean ${suggestion}?`;
+    return hint === undefined ? [] : [{ field: `${path}.${name}`, message: `is not a known field; ${hint}` }];
   });
 }
 
@@ -181,7 +192,7 @@ const qualifiedName = /^(?:[a-z0-9](?:[-a-z0-9.]{0,251}[a-z0-9])?\/)?[A-Za-z0-9]
 const namePart =
   "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
 
-/** Finds invalid labels and names of annotations; `field` is the path of the object's metadata. */
+/** Finds invalid labels and annotation keys. `field` is the path of the object's metadata. */
 export function labelProblems(metadata: unknown, field: string): PodProblem[] {
   const labels = Object.entries(fieldsOf(fieldsOf(metadata)['labels']));
   const annotations = Object.keys(fieldsOf(fieldsOf(metadata)['annotations']));

@@ -1,45 +1,39 @@
 import { z } from 'zod';
-import type { CelRule } from './cel-rule.ts';
+import { type CelRule, cel } from './cel-rule.ts';
 
 /**
- * How a program in a ConfigMap reaches its workers: the ConfigMap is mounted at `path`, and `variable` holds that path.
- * On one machine the kubelet writes the files elsewhere and sets `variable` accordingly.
+ * The program's ConfigMap is mounted at `path`, which is passed to workers in the environment variable `variable`. The
+ * local kubelet writes the files elsewhere and sets the variable accordingly.
  */
 export const programMount = { volume: 'hayate-program', path: '/app/program', variable: 'HAYATE_PROGRAM' } as const;
 
-const cel = (...rules: CelRule[]) => ({ 'x-kubernetes-validations': rules });
-
 const oneProgram: CelRule = {
   rule: 'has(self.builtin) != has(self.module)',
-  message: 'give exactly one of builtin and module',
+  message: 'set exactly one of builtin and module',
 };
 
 const moduleInside: CelRule = {
   rule: "!has(self.configMap) || !has(self.module) || !self.module.startsWith('/')",
-  message: 'with configMap, module is a path in the ConfigMap, such as train.ts, and does not start with a slash',
+  message: 'with configMap, module must be a relative path in the ConfigMap, such as train.ts',
   fieldPath: '.module',
 };
 
 const moduleOfConfigMap: CelRule = {
   rule: '!has(self.configMap) || !has(self.builtin)',
-  message: 'a built-in program needs no ConfigMap; leave out configMap, or give module instead of builtin',
+  message: 'a built-in program needs no ConfigMap; omit configMap, or set module instead of builtin',
   fieldPath: '.configMap',
 };
 
 const pathInside: CelRule = {
   rule: "!self.path.startsWith('/') && !self.path.startsWith('..') && !self.path.contains('/../') && !self.path.endsWith('/..')",
-  message: 'must be relative and stay inside the volume: no slash at the start and no ..',
+  message: "must be a relative path and must not contain '..'",
   fieldPath: '.path',
 };
 
 const item = z
   .object({
     key: z.string().min(1).max(253).describe('Key of the ConfigMap.'),
-    path: z
-      .string()
-      .min(1)
-      .max(1024)
-      .describe('Path of the file, relative to the mounted ConfigMap; it may contain folders.'),
+    path: z.string().min(1).max(1024).describe('File path relative to the mount point. May contain directories.'),
   })
   .refine(({ path }) => !path.startsWith('/') && !path.startsWith('..') && !`${path}/`.includes('/../'), {
     message: pathInside.message,
@@ -54,16 +48,16 @@ const configMap = z
       .array(item)
       .max(1024)
       .optional()
-      .describe('Keys to mount, each with a path. Omitted = all keys; each becomes a file with the name of its key.'),
+      .describe('Keys to mount, with their paths. If unset, every key is mounted as a file of the same name.'),
   })
   .describe(
-    'ConfigMap that contains the program; module is then a path in it. The workers wait until it exists. Each restart reads the ConfigMap again, so give a changed program a ConfigMap with a new name.',
+    'ConfigMap that contains the program. If set, module is a path within it. Workers wait until the ConfigMap exists and read it again on every restart, so use a new ConfigMap name when the program changes.',
   );
 
 /** `spec.training.program` of a TrainingJob. */
 export const program = z
   .object({
-    builtin: z.enum(['mnist', 'alexnet', 'vgg16', 'resnet50']).optional().describe('A program that comes with Hayate.'),
+    builtin: z.enum(['mnist', 'alexnet', 'vgg16', 'resnet50']).optional().describe('Name of a built-in program.'),
     module: z
       .string()
       .min(1)

@@ -18,8 +18,8 @@ const powers: Readonly<Record<string, number>> = {
 };
 
 /**
- * An amount of a resource as a number: `500m` → 0.5, `2Gi` → 2147483648, `1e3` → 1000. Undefined for what an API
- * server refuses, such as `2GB`. Source: apimachinery's resource.ParseQuantity.
+ * Parses a resource quantity: `500m` → 0.5, `2Gi` → 2147483648, `1e3` → 1000. Returns undefined if it is invalid, such
+ * as `2GB`. Source: apimachinery's resource.ParseQuantity.
  */
 export function parseQuantity(value: unknown): number | undefined {
   if (typeof value !== 'string' && typeof value !== 'number') return undefined;

@@ -1,20 +1,13 @@
 import { z } from 'zod';
-import {
-  acceleratorOf,
-  asksForGpu,
-  gpuForEachProcess,
-  hasGpuForEachProcess,
-  hasIdleGpus,
-  limits,
-  noIdleGpus,
-} from './accelerator.ts';
-import type { CelRule } from './cel-rule.ts';
+import { acceleratorOf, requestsGpu } from './accelerator.ts';
+import { type CelRule, cel } from './cel-rule.ts';
 import { checkpoint } from './checkpoint.ts';
 import { communication, transport } from './communication.ts';
 import { failurePolicy } from './failure-policy.ts';
 import type { ObjectMeta } from './object-meta.ts';
 import { program } from './program.ts';
-import { divisible, ranksOf } from './ranks.ts';
+import { workers } from './workers.ts';
+import { batchSizeDivisible, worldSizeOf } from './world-size.ts';
 
 /** API group, version and names of the custom resource. */
 export const resource = {
@@ -30,90 +23,9 @@ export const resource = {
 
 export const apiVersion = `${resource.group}/${resource.version}`;
 
-const cel = (...rules: CelRule[]) => ({ 'x-kubernetes-validations': rules });
-
-const environmentVariable = z.looseObject({
-  name: z.string().min(1).max(256).describe('Name of the variable; names starting with HAYATE_ are reserved.'),
-  value: z.string().max(32_768).optional(),
-});
-
-const container = z.looseObject({
-  name: z.string().min(1).max(63),
-  image: z.string().max(512).optional().describe("Image of the worker; omitted = the operator's default worker image."),
-  command: z.array(z.string().max(4096)).max(64).optional(),
-  args: z.array(z.string().max(4096)).max(256).optional(),
-  workingDir: z.string().max(4096).optional(),
-  env: z.array(environmentVariable).max(256).optional(),
-  resources: z.looseObject({ limits: limits.optional() }).optional(),
-});
-
-const podTemplate = z.looseObject({
-  metadata: z
-    .object({
-      labels: z.record(z.string(), z.string().max(63)).optional(),
-      annotations: z.record(z.string(), z.string().max(65_536)).optional(),
-    })
-    .optional(),
-  spec: z
-    .looseObject({
-      containers: z.array(container).min(1).max(16).optional().describe('The first container is the worker.'),
-      restartPolicy: z
-        .enum(['Never'])
-        .optional()
-        .describe('Only Never: the operator restarts the whole group, never one pod.'),
-    })
-    .optional(),
-});
-
-const reservedEnvironment = {
-  rule: "!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('HAYATE_')))",
-  message: 'environment variables that start with HAYATE_ are reserved for the operator',
-} satisfies CelRule;
-
-const extendedResource = {
-  rule: "self.resourceName == '' || self.resourceName.contains('/')",
-  message: "give the resource its full name, with its maker's domain, such as nvidia.com/gpu",
-  fieldPath: '.resourceName',
-} satisfies CelRule;
-
-const workers = z
-  .object({
-    replicas: z.int32().min(1).max(1024).describe('Number of workers: one pod each.'),
-    processesPerWorker: z
-      .int32()
-      .min(1)
-      .max(64)
-      .default(1)
-      .describe(
-        'Number of processes in each worker. Each process is one rank and uses one GPU. To use whole GPU machines, set this to the number of GPUs in a machine. Processes of one worker also exchange gradients faster than those of several.',
-      ),
-    resourceName: z
-      .string()
-      .max(253)
-      .default('')
-      .describe(
-        'Extended resource of which each process gets one, for example nvidia.com/gpu. Workers then compute on GPUs, or fail if there is none. Empty = nvidia.com/gpu if the limits of the first container ask for it; otherwise workers compute on the CPU.',
-      ),
-    template: podTemplate
-      .refine((t) => !t.spec?.containers?.some((c) => c.env?.some((e) => e.name.startsWith('HAYATE_'))), {
-        message: reservedEnvironment.message,
-      })
-      .default({})
-      .meta(cel(reservedEnvironment))
-      .describe('PodTemplateSpec of a worker; the first container is the worker.'),
-  })
-  .refine((w) => !hasIdleGpus(w), { message: noIdleGpus.message, path: ['resourceName'] })
-  .refine((w) => hasGpuForEachProcess(w), { message: gpuForEachProcess.message, path: ['processesPerWorker'] })
-  .refine((w) => w.resourceName === '' || w.resourceName.includes('/'), {
-    message: extendedResource.message,
-    path: ['resourceName'],
-  })
-  .meta(cel(noIdleGpus, gpuForEachProcess, extendedResource))
-  .describe('The group of worker pods.');
-
 const stepsOrEpochs: CelRule = {
   rule: 'has(self.steps) != has(self.epochs)',
-  message: 'give exactly one of steps and epochs',
+  message: 'set exactly one of steps and epochs',
   fieldPath: '.steps',
 };
 
@@ -123,15 +35,19 @@ const training = z
     parameters: z
       .looseObject({})
       .default({})
-      .describe('Parameters of the program, whose own schema checks them when a worker starts.'),
+      .describe("Program parameters. The program's schema validates them when a worker starts."),
     globalBatchSize: z
       .int32()
       .min(1)
       .max(1_048_576)
       .describe(
-        'Samples in one step, over all workers. Must be a multiple of workers.replicas × workers.processesPerWorker.',
+        'Samples per step across all ranks. Must be a multiple of workers.replicas × workers.processesPerWorker.',
       ),
-    steps: z.int32().min(1).optional().describe('Number of training steps. Give exactly one of steps and epochs.'),
+    steps: z
+      .int32()
+      .min(1)
+      .optional()
+      .describe('Number of training steps. Exactly one of steps and epochs must be set.'),
     epochs: z
       .int32()
       .min(1)
@@ -139,12 +55,12 @@ const training = z
       .describe(
         'Number of passes over the training data, whose size the program must declare. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.',
       ),
-    seed: z.int32().min(0).default(42).describe('Decides the initial weights, the order of the data and dropout.'),
+    seed: z.int32().min(0).default(42).describe('Random seed for weight initialization, data shuffling and dropout.'),
     precision: z
       .enum(['Float32', 'TF32'])
       .default('Float32')
       .describe(
-        'Float32 computes in float32 throughout. TF32 rounds the factors of matrix products and convolutions to 10 bits of mantissa instead of 23 and sums the products in float32, for speed; everything else, weights and gradients too, stays float32. TF32 needs workers.resourceName and a GPU of the Ampere generation or newer.',
+        'Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires workers.resourceName and an Ampere or newer GPU.',
       ),
   })
   .refine((t) => (t.steps === undefined) !== (t.epochs === undefined), {
@@ -153,7 +69,7 @@ const training = z
     when: ({ value }) => z.looseObject({}).safeParse(value).success,
   })
   .meta(cel(stepsOrEpochs))
-  .describe('What is trained.');
+  .describe('The training program and its hyperparameters.');
 
 const memory = z
   .object({
@@ -161,10 +77,10 @@ const memory = z
       .boolean()
       .default(true)
       .describe(
-        'Frees each buffer after its last use, so that the same step can use its memory again. False keeps all buffers until the end of the step, for comparison.',
+        'Free each buffer after its last use so that its memory is reused within the step. If false, all buffers stay live until the end of the step, which is useful as a baseline.',
       ),
   })
-  .describe('How device memory is planned.');
+  .describe('Device memory planning.');
 
 const cleanup = z
   .object({
@@ -172,9 +88,9 @@ const cleanup = z
       .enum(['None', 'Running', 'All'])
       .default('Running')
       .describe('Which pods are deleted when the job has finished.'),
-    ttlSecondsAfterFinished: z.int32().min(0).optional().describe('Delete the job itself this long after its end.'),
+    ttlSecondsAfterFinished: z.int32().min(0).optional().describe('Time after which a finished job is deleted.'),
   })
-  .describe('What is removed at the end.');
+  .describe('Cleanup policy for finished jobs.');
 
 const divisibleParts = z.looseObject({
   workers: z.looseObject({ replicas: workers.shape.replicas, processesPerWorker: workers.shape.processesPerWorker }),
@@ -182,15 +98,15 @@ const divisibleParts = z.looseObject({
 });
 
 const tf32NeedsGpu: CelRule = {
-  rule: `self.training.precision != 'TF32' || self.workers.resourceName != '' || ${asksForGpu('self.workers')}`,
+  rule: `self.training.precision != 'TF32' || self.workers.resourceName != '' || ${requestsGpu('self.workers')}`,
   message:
-    'TF32 is computed by GPUs only; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32',
+    'TF32 requires a GPU; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32',
   fieldPath: '.training.precision',
 };
 
 const transportOfGpus: CelRule = {
-  rule: `self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !${asksForGpu('self.workers')})`,
-  message: 'GPUs exchange gradients by NCCL; leave communication.transport out, or set it to Auto',
+  rule: `self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !${requestsGpu('self.workers')})`,
+  message: 'GPU workers use NCCL; omit communication.transport or set it to Auto',
   fieldPath: '.communication.transport',
 };
 
@@ -218,7 +134,9 @@ export const trainingJobSpec = z
     suspend: z
       .boolean()
       .default(false)
-      .describe('While true, the job has no pods. When it is false again, the job goes on from its last checkpoint.'),
+      .describe(
+        "If true, the job's pods are deleted. When set back to false, the job resumes from its latest checkpoint.",
+      ),
     workers,
     training,
     communication,
@@ -233,17 +151,17 @@ export const trainingJobSpec = z
           .max(86_400)
           .default(900)
           .describe(
-            'A group that is not training this long after its last worker was given a node counts as failed. A group that has only a part of its nodes after this time gives them back and tries again later.',
+            'Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled. If only some workers are scheduled after this time, the job releases their nodes and retries later.',
           ),
       })
       .default({ startupSeconds: 900 })
-      .describe('Time limits.'),
+      .describe('Timeouts.'),
     cleanup: cleanup.default({ pods: 'Running' }),
   })
-  .refine((s) => s.training.globalBatchSize % ranksOf(s.workers) === 0, {
-    message: divisible.message,
+  .refine((s) => s.training.globalBatchSize % worldSizeOf(s.workers) === 0, {
+    message: batchSizeDivisible.message,
     path: ['training', 'globalBatchSize'],
-    // Also when another field is wrong: all problems of a manifest are named at once.
+    // Run even if another field is invalid, so that all problems are reported at once.
     when: ({ value }) => divisibleParts.safeParse(value).success,
   })
   .refine((s) => s.training.precision !== 'TF32' || acceleratorOf(s.workers) !== '', {
@@ -256,16 +174,16 @@ export const trainingJobSpec = z
     path: ['communication', 'transport'],
     when: ({ value }) => transportParts.safeParse(value).success,
   })
-  .meta(cel(divisible, tf32NeedsGpu, transportOfGpus, ...suspendedOnly.map(whileSuspended)));
+  .meta(cel(batchSizeDivisible, tf32NeedsGpu, transportOfGpus, ...suspendedOnly.map(whileSuspended)));
 
 const time = z.iso.datetime();
-const decimal = z.string().max(32).describe('A decimal number, as text.');
+const decimal = z.string().max(32).describe('A decimal number encoded as a string.');
 
 /** The conditions that this release sets. */
 export type ConditionType =
   | 'Accepted'
-  | 'CheckpointsKept'
-  | 'InitialWeightsFit'
+  | 'CheckpointsPersistent'
+  | 'InitialWeightsMatched'
   | 'Running'
   | 'Restarting'
   | 'Suspended'
@@ -273,7 +191,7 @@ export type ConditionType =
   | 'Failed';
 
 const condition = z.object({
-  // Not an enum: after a rollback, an operator reads the conditions of a newer one.
+  // Not an enum: after a rollback, the operator must read conditions written by a newer version.
   type: z.string().min(1).max(316),
   status: z.enum(['True', 'False', 'Unknown']),
   observedGeneration: z.int().optional(),
@@ -299,20 +217,20 @@ export type Phase = (typeof phases)[number];
 
 const validation = z.object({ step: z.int(), metrics: z.record(z.string(), decimal) });
 
-/** Written by telemetry only, from rank 0's /status; see worker/rank/telemetry and operator/trainingjob/status/progress.ts. */
+/** Copied from rank 0's /status. See worker/rank/telemetry and operator/trainingjob/status/progress.ts. */
 export const progress = z.object({
   step: z.int(),
   totalSteps: z.int(),
   loss: decimal.optional(),
-  validation: validation.optional().describe('The last metrics of the model on validation samples.'),
-  best: validation.optional().describe('The metrics of the best model so far.'),
-  stoppedEarly: z.string().max(1024).optional().describe('Why the training ended before its last step.'),
+  validation: validation.optional().describe('Latest validation metrics.'),
+  best: validation.optional().describe('Validation metrics of the best model so far.'),
+  stoppedEarly: z.string().max(1024).optional().describe('Reason for early stopping.'),
   samplesPerSecond: decimal.optional(),
   stepSeconds: decimal.optional(),
   exposedCommunicationSeconds: decimal.optional(),
-  shortestStepSeconds: decimal
+  stepLowerBoundSeconds: decimal
     .optional()
-    .describe('What a step would take if gradients were exchanged in the best possible way.'),
+    .describe('Lower bound on the step time, assuming an optimal all-reduce schedule.'),
   memory: z.object({ predicted: decimal, measured: decimal, device: decimal.optional() }).optional(),
   engine: z.string().max(64).optional(),
   weightsDigest: z.string().max(128).optional(),
@@ -325,12 +243,14 @@ export const trainingJobStatus = z.object({
   attempt: z
     .int32()
     .optional()
-    .describe('Number of the newest start of the whole group. Pods and messages of earlier starts are ignored.'),
+    .describe(
+      'Current attempt number, incremented each time the workers are started. Pods and messages from earlier attempts are ignored.',
+    ),
   restarts: z
     .object({ counted: z.int32(), uncounted: z.int32().optional(), nextTime: time.optional() })
     .optional()
     .describe(
-      'counted: restarts after failures, at most failurePolicy.maxRestarts. uncounted: restarts without a failure, as after an eviction. nextTime: the group starts again then.',
+      'counted: restarts after failures, limited by failurePolicy.maxRestarts. uncounted: other restarts, for example after an eviction. nextTime: time of the next restart.',
     ),
   workers: z
     .object({
@@ -353,14 +273,14 @@ export const trainingJobStatus = z.object({
     .optional()
     .meta({ 'x-kubernetes-list-type': 'map', 'x-kubernetes-list-map-keys': ['type'] }),
   startTime: time.optional(),
-  attemptStartTime: time.optional().describe('When the newest start of the whole group began.'),
+  attemptStartTime: time.optional().describe('Start time of the current attempt.'),
   completionTime: time.optional(),
 });
 
-/** Longest job name: pod names `<job>-w<index>-a<attempt>` must stay DNS labels. */
+/** Maximum job name length: pod names `<job>-w<index>-a<attempt>` must be valid DNS labels. */
 export const maxNameLength = 45;
 
-/** Services and pod names are made of the job's name; a Service's must start with a letter (RFC 1035). */
+/** The job's Service has the same name, and Service names must start with a letter (RFC 1035). */
 const namePattern = /^[a-z]([-a-z0-9]*[a-z0-9])?$/;
 
 export const trainingJob = z.object({
@@ -375,7 +295,7 @@ export const trainingJob = z.object({
 export const rootRules: readonly CelRule[] = [
   {
     rule: `size(self.metadata.name) <= ${maxNameLength}`,
-    message: `metadata.name must be no longer than ${maxNameLength} characters, since pod names are made of it`,
+    message: `metadata.name must be no longer than ${maxNameLength} characters, since pod names are derived from it`,
   },
   {
     rule: `self.metadata.name.matches('${namePattern.source}')`,
@@ -390,7 +310,7 @@ export type Condition = z.output<typeof condition>;
 export type Failure = z.output<typeof failure>;
 export type Progress = z.output<typeof progress>;
 
-/** A TrainingJob as the API server returns it, defaults filled in. */
+/** A TrainingJob as returned by the API server, with defaults applied. */
 export interface TrainingJob {
   apiVersion: typeof apiVersion;
   kind: typeof resource.kind;

@@ -22,13 +22,13 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: Training of one neural network by a group of workers.
+          description: TrainingJob runs data-parallel training of a neural network on a group of workers.
           required:
             - spec
           properties:
             apiVersion:
               type: string
-              description: Version of the schema of this object.
+              description: Schema version of this object.
             kind:
               type: string
               description: Kind of this object.
@@ -44,10 +44,10 @@ spec:
                   message: training.globalBatchSize must be a multiple of workers.replicas × workers.processesPerWorker
                   fieldPath: .training.globalBatchSize
                 - rule: self.training.precision != 'TF32' || self.workers.resourceName != '' || (has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.limits) && has(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) && string(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) != '0')
-                  message: TF32 is computed by GPUs only; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32
+                  message: TF32 requires a GPU; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32
                   fieldPath: .training.precision
                 - rule: self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !(has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.limits) && has(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) && string(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) != '0'))
-                  message: GPUs exchange gradients by NCCL; leave communication.transport out, or set it to Auto
+                  message: GPU workers use NCCL; omit communication.transport or set it to Auto
                   fieldPath: .communication.transport
                 - rule: self.suspend || oldSelf.suspend || self.workers == oldSelf.workers
                   message: workers can change only while suspend is true
@@ -61,7 +61,7 @@ spec:
               properties:
                 suspend:
                   type: boolean
-                  description: While true, the job has no pods. When it is false again, the job goes on from its last checkpoint.
+                  description: If true, the job's pods are deleted. When set back to false, the job resumes from its latest checkpoint.
                   default: false
                 workers:
                   type: object
@@ -73,28 +73,28 @@ spec:
                       message: "the worker would not use its GPUs: set workers.resourceName to the GPU resource in resources.limits of the worker's container"
                       fieldPath: .resourceName
                     - rule: "!(has(self.template.spec) && has(self.template.spec.containers) && size(self.template.spec.containers) > 0 && has(self.template.spec.containers[0].resources) && has(self.template.spec.containers[0].resources.limits)) || !((has(self.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) && (self.resourceName == 'nvidia.com/gpu' || (self.resourceName == '' && string(self.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) != '0')) && string(self.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) != string(self.processesPerWorker)) || (has(self.template.spec.containers[0].resources.limits.amd__dot__com__slash__gpu) && self.resourceName == 'amd.com/gpu' && string(self.template.spec.containers[0].resources.limits.amd__dot__com__slash__gpu) != string(self.processesPerWorker)) || (has(self.template.spec.containers[0].resources.limits.gpu__dot__intel__dot__com__slash__i915) && self.resourceName == 'gpu.intel.com/i915' && string(self.template.spec.containers[0].resources.limits.gpu__dot__intel__dot__com__slash__i915) != string(self.processesPerWorker)) || (has(self.template.spec.containers[0].resources.limits.gpu__dot__intel__dot__com__slash__xe) && self.resourceName == 'gpu.intel.com/xe' && string(self.template.spec.containers[0].resources.limits.gpu__dot__intel__dot__com__slash__xe) != string(self.processesPerWorker)))"
-                      message: "each process of a worker computes on one GPU: set workers.processesPerWorker to the number of GPUs in resources.limits of the worker's container"
+                      message: "each worker process uses one GPU: set workers.processesPerWorker to the number of GPUs in resources.limits of the worker's container"
                       fieldPath: .processesPerWorker
                     - rule: self.resourceName == '' || self.resourceName.contains('/')
-                      message: give the resource its full name, with its maker's domain, such as nvidia.com/gpu
+                      message: must be a fully qualified resource name, such as nvidia.com/gpu
                       fieldPath: .resourceName
                   properties:
                     replicas:
                       type: integer
-                      description: "Number of workers: one pod each."
+                      description: Number of worker pods.
                       minimum: 1
                       maximum: 1024
                       format: int32
                     processesPerWorker:
                       type: integer
-                      description: Number of processes in each worker. Each process is one rank and uses one GPU. To use whole GPU machines, set this to the number of GPUs in a machine. Processes of one worker also exchange gradients faster than those of several.
+                      description: Number of processes per worker pod, like --nproc-per-node of torchrun. Each process is one rank and uses one GPU. Set it to the number of GPUs per node to use entire nodes. The all-reduce is faster within a pod than across pods.
                       default: 1
                       minimum: 1
                       maximum: 64
                       format: int32
                     resourceName:
                       type: string
-                      description: Extended resource of which each process gets one, for example nvidia.com/gpu. Workers then compute on GPUs, or fail if there is none. Empty = nvidia.com/gpu if the limits of the first container ask for it; otherwise workers compute on the CPU.
+                      description: Extended resource to allocate once per process, for example nvidia.com/gpu. If set, workers run on GPUs and fail if none is available. If empty, nvidia.com/gpu is used if the limits of the first container request it; otherwise workers run on the CPU.
                       default: ""
                       maxLength: 253
                     template:
@@ -137,7 +137,7 @@ spec:
                                     maxLength: 63
                                   image:
                                     type: string
-                                    description: Image of the worker; omitted = the operator's default worker image.
+                                    description: Container image. Defaults to the operator's worker image.
                                     maxLength: 512
                                   command:
                                     type: array
@@ -202,20 +202,20 @@ spec:
                                 x-kubernetes-preserve-unknown-fields: true
                             restartPolicy:
                               type: string
-                              description: "Only Never: the operator restarts the whole group, never one pod."
+                              description: "Must be Never: the operator restarts all workers together."
                               enum:
                                 - Never
                           x-kubernetes-preserve-unknown-fields: true
                       x-kubernetes-preserve-unknown-fields: true
                 training:
                   type: object
-                  description: What is trained.
+                  description: The training program and its hyperparameters.
                   required:
                     - program
                     - globalBatchSize
                   x-kubernetes-validations:
                     - rule: has(self.steps) != has(self.epochs)
-                      message: give exactly one of steps and epochs
+                      message: set exactly one of steps and epochs
                       fieldPath: .steps
                   properties:
                     program:
@@ -223,17 +223,17 @@ spec:
                       description: "The training program: either builtin or module."
                       x-kubernetes-validations:
                         - rule: has(self.builtin) != has(self.module)
-                          message: give exactly one of builtin and module
+                          message: set exactly one of builtin and module
                         - rule: "!has(self.configMap) || !has(self.module) || !self.module.startsWith('/')"
-                          message: with configMap, module is a path in the ConfigMap, such as train.ts, and does not start with a slash
+                          message: with configMap, module must be a relative path in the ConfigMap, such as train.ts
                           fieldPath: .module
                         - rule: "!has(self.configMap) || !has(self.builtin)"
-                          message: a built-in program needs no ConfigMap; leave out configMap, or give module instead of builtin
+                          message: a built-in program needs no ConfigMap; omit configMap, or set module instead of builtin
                           fieldPath: .configMap
                       properties:
                         builtin:
                           type: string
-                          description: A program that comes with Hayate.
+                          description: Name of a built-in program.
                           enum:
                             - mnist
                             - alexnet
@@ -246,7 +246,7 @@ spec:
                           maxLength: 4096
                         configMap:
                           type: object
-                          description: ConfigMap that contains the program; module is then a path in it. The workers wait until it exists. Each restart reads the ConfigMap again, so give a changed program a ConfigMap with a new name.
+                          description: ConfigMap that contains the program. If set, module is a path within it. Workers wait until the ConfigMap exists and read it again on every restart, so use a new ConfigMap name when the program changes.
                           required:
                             - name
                           properties:
@@ -257,7 +257,7 @@ spec:
                               maxLength: 253
                             items:
                               type: array
-                              description: Keys to mount, each with a path. Omitted = all keys; each becomes a file with the name of its key.
+                              description: Keys to mount, with their paths. If unset, every key is mounted as a file of the same name.
                               maxItems: 1024
                               items:
                                 type: object
@@ -266,7 +266,7 @@ spec:
                                   - path
                                 x-kubernetes-validations:
                                   - rule: "!self.path.startsWith('/') && !self.path.startsWith('..') && !self.path.contains('/../') && !self.path.endsWith('/..')"
-                                    message: "must be relative and stay inside the volume: no slash at the start and no .."
+                                    message: must be a relative path and must not contain '..'
                                     fieldPath: .path
                                 properties:
                                   key:
@@ -276,23 +276,23 @@ spec:
                                     maxLength: 253
                                   path:
                                     type: string
-                                    description: Path of the file, relative to the mounted ConfigMap; it may contain folders.
+                                    description: File path relative to the mount point. May contain directories.
                                     minLength: 1
                                     maxLength: 1024
                     parameters:
                       type: object
-                      description: Parameters of the program, whose own schema checks them when a worker starts.
+                      description: Program parameters. The program's schema validates them when a worker starts.
                       default: {}
                       x-kubernetes-preserve-unknown-fields: true
                     globalBatchSize:
                       type: integer
-                      description: Samples in one step, over all workers. Must be a multiple of workers.replicas × workers.processesPerWorker.
+                      description: Samples per step across all ranks. Must be a multiple of workers.replicas × workers.processesPerWorker.
                       minimum: 1
                       maximum: 1048576
                       format: int32
                     steps:
                       type: integer
-                      description: Number of training steps. Give exactly one of steps and epochs.
+                      description: Number of training steps. Exactly one of steps and epochs must be set.
                       minimum: 1
                       maximum: 2147483647
                       format: int32
@@ -304,21 +304,21 @@ spec:
                       format: int32
                     seed:
                       type: integer
-                      description: Decides the initial weights, the order of the data and dropout.
+                      description: Random seed for weight initialization, data shuffling and dropout.
                       default: 42
                       minimum: 0
                       maximum: 2147483647
                       format: int32
                     precision:
                       type: string
-                      description: Float32 computes in float32 throughout. TF32 rounds the factors of matrix products and convolutions to 10 bits of mantissa instead of 23 and sums the products in float32, for speed; everything else, weights and gradients too, stays float32. TF32 needs workers.resourceName and a GPU of the Ampere generation or newer.
+                      description: "Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires workers.resourceName and an Ampere or newer GPU."
                       default: Float32
                       enum:
                         - Float32
                         - TF32
                 communication:
                   type: object
-                  description: How workers exchange gradients.
+                  description: Settings for the gradient all-reduce.
                   default:
                     order: Priority
                     algorithm: Auto
@@ -328,14 +328,14 @@ spec:
                   properties:
                     order:
                       type: string
-                      description: "Priority: the gradients that the next forward pass needs first are sent first. FIFO: gradients are sent in the order in which they are ready."
+                      description: "Order in which gradients are all-reduced. Priority: in the order that the next forward pass needs them. FIFO: in the order that they become ready."
                       default: Priority
                       enum:
                         - Priority
                         - FIFO
                     algorithm:
                       type: string
-                      description: "How gradients are summed. OneShot: each worker receives all gradients and adds them (all-gather). TwoShot: each worker adds one part, then all exchange the sums (reduce-scatter and all-gather). Auto: the faster way for each size."
+                      description: "All-reduce algorithm. OneShot: every rank gathers all gradients and reduces them locally. TwoShot: reduce-scatter followed by all-gather. Auto: selects the faster algorithm for each bucket size."
                       default: Auto
                       enum:
                         - Auto
@@ -343,7 +343,7 @@ spec:
                         - TwoShot
                     transport:
                       type: string
-                      description: "What carries gradients between workers on CPUs. TCP is several times as fast as GRPC, which is for networks that allow nothing else. Auto: TCP if the worker can use it. GPUs exchange gradients by NCCL, and accept only Auto."
+                      description: Transport for the all-reduce between CPU workers. TCP is several times faster than GRPC, which is intended for networks that allow nothing else. Auto uses TCP if the worker supports it. GPU workers use NCCL and accept only Auto.
                       default: Auto
                       enum:
                         - Auto
@@ -351,31 +351,31 @@ spec:
                         - GRPC
                     port:
                       type: integer
-                      description: Port for control messages (gRPC). Workers on CPUs exchange gradients on the ports after it, one for each process of a worker. GPUs exchange gradients by NCCL, on ports that it chooses.
+                      description: Port for control messages (gRPC). CPU workers use the following ports for the all-reduce, one per process. GPU workers use NCCL, which chooses its own ports.
                       default: 29600
                       minimum: 1024
                       maximum: 65000
                       format: int32
                     timeoutSeconds:
                       type: integer
-                      description: If a worker waits this long for gradients of another, the attempt ends, and the missing rank is named.
+                      description: All-reduce timeout. If a rank waits this long for a peer, the attempt fails and the missing rank is reported.
                       default: 120
                       minimum: 1
                       maximum: 86400
                       format: int32
                 memory:
                   type: object
-                  description: How device memory is planned.
+                  description: Device memory planning.
                   default:
                     recycling: true
                   properties:
                     recycling:
                       type: boolean
-                      description: Frees each buffer after its last use, so that the same step can use its memory again. False keeps all buffers until the end of the step, for comparison.
+                      description: Free each buffer after its last use so that its memory is reused within the step. If false, all buffers stay live until the end of the step, which is useful as a baseline.
                       default: true
                 checkpoint:
                   type: object
-                  description: "Checkpoints: weights, optimizer state, step and data position."
+                  description: Checkpoint settings. A checkpoint holds the weights, optimizer state, step and data position.
                   default:
                     everySteps: 100
                     keep: 2
@@ -401,32 +401,32 @@ spec:
                       format: int32
                     directory:
                       type: string
-                      description: Directory for checkpoints and trained weights. Jobs may share a directory, since each has a folder of its own in it. A relative path counts from /volume in the container of rank 0; on one machine, from a directory that all jobs share.
+                      description: Directory for checkpoints and the trained model. Jobs can share it, because each job writes to its own subdirectory. A relative path is resolved against /volume in the container of rank 0, or, on a local cluster, against a directory shared by all jobs.
                       default: checkpoints
                       minLength: 1
                       maxLength: 4096
                     volumeClaimName:
                       type: string
-                      description: PersistentVolumeClaim in the job's namespace that keeps checkpoints and trained weights when the pods are gone. Only the pod of rank 0 mounts it, at /volume. Omitted = they are lost with that pod, unless workers.template mounts a volume for directory. Has no effect on one machine, where they are always kept.
+                      description: Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it, at /volume. If unset, checkpoints are lost with that pod, unless workers.template mounts a volume for directory. Ignored on a local cluster, where checkpoints are always persistent.
                       maxLength: 253
                       pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     ttlSecondsAfterDeleted:
                       type: integer
-                      description: "Delete the checkpoints this long after the job was deleted. Other jobs of the same namespace and directory do this when they start: the time begins when the first of them notices that the job is gone, and the next one to start after the time is over deletes the checkpoints. Omitted = checkpoints stay."
+                      description: "Time to keep checkpoints after the job is deleted. Other jobs with the same namespace and directory do the cleanup when they start: the TTL begins when one of them notices the deletion, and the first job to start after it expires deletes the checkpoints. If unset, checkpoints are kept indefinitely."
                       minimum: 0
                       maximum: 2147483647
                       format: int32
                     resumeFrom:
                       type: string
-                      description: Name of an earlier TrainingJob whose newest checkpoint this job starts from, until it has checkpoints of its own. The earlier job must have the same namespace and directory, and may have been deleted. This job fails if no checkpoint fits.
+                      description: Name of an earlier TrainingJob to resume from. Its latest checkpoint is used until this job has saved one. The earlier job must have the same namespace and directory, and may have been deleted. This job fails if there is no compatible checkpoint.
                       minLength: 1
                       maxLength: 253
                     acceptChangedProgram:
                       type: boolean
-                      description: Resume from a checkpoint even if training.program.module, or a file that it imports, has changed since. Otherwise the job fails and names the changed files.
+                      description: Resume from a checkpoint even if training.program.module or one of its imports has changed since it was saved. Otherwise the job fails and lists the changed files.
                 failurePolicy:
                   type: object
-                  description: What happens when a worker fails.
+                  description: How worker failures are handled. All workers are restarted together.
                   default:
                     maxRestarts: 10
                     backoff:
@@ -438,14 +438,14 @@ spec:
                   properties:
                     maxRestarts:
                       type: integer
-                      description: Most restarts of the whole group after failures, over the life of the job. After one more failure the job is Failed.
+                      description: Maximum number of restarts after failures over the lifetime of the job. The next failure marks the job as Failed.
                       default: 10
                       minimum: 0
                       maximum: 1000
                       format: int32
                     backoff:
                       type: object
-                      description: How long the group waits before it starts again.
+                      description: Exponential backoff between restarts.
                       default:
                         initialSeconds: 5
                         factor: 2
@@ -454,51 +454,51 @@ spec:
                       properties:
                         initialSeconds:
                           type: number
-                          description: Wait before the first restart.
+                          description: Delay before the first restart.
                           default: 5
                           minimum: 0
                           maximum: 86400
                         factor:
                           type: number
-                          description: Each further wait is this many times as long.
+                          description: Multiplier applied to the delay after each restart.
                           default: 2
                           minimum: 1
                           maximum: 10
                         maxSeconds:
                           type: number
-                          description: Longest wait.
+                          description: Maximum delay.
                           default: 300
                           minimum: 0
                           maximum: 86400
                         resetAfterSeconds:
                           type: number
-                          description: After an attempt that ran this long, the backoff begins with initialSeconds again.
+                          description: The delay resets to initialSeconds after an attempt has run this long.
                           default: 1800
                           minimum: 1
                           maximum: 604800
                     forceDeleteAfterSeconds:
                       type: integer
-                      description: A pod that is still Terminating this long after its grace period, as on a lost node, is deleted by force, so that the group can start again.
+                      description: A pod that is still Terminating this long after its grace period, for example on a lost node, is force-deleted so that the job can restart.
                       default: 120
                       minimum: 0
                       maximum: 86400
                       format: int32
                 limits:
                   type: object
-                  description: Time limits.
+                  description: Timeouts.
                   default:
                     startupSeconds: 900
                   properties:
                     startupSeconds:
                       type: integer
-                      description: A group that is not training this long after its last worker was given a node counts as failed. A group that has only a part of its nodes after this time gives them back and tries again later.
+                      description: Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled. If only some workers are scheduled after this time, the job releases their nodes and retries later.
                       default: 900
                       minimum: 1
                       maximum: 86400
                       format: int32
                 cleanup:
                   type: object
-                  description: What is removed at the end.
+                  description: Cleanup policy for finished jobs.
                   default:
                     pods: Running
                   properties:
@@ -512,11 +512,11 @@ spec:
                         - All
                     ttlSecondsAfterFinished:
                       type: integer
-                      description: Delete the job itself this long after its end.
+                      description: Time after which a finished job is deleted.
                       minimum: 0
                       maximum: 2147483647
                       format: int32
-              description: What to train, and how.
+              description: Desired state of the job.
             status:
               type: object
               properties:
@@ -535,13 +535,13 @@ spec:
                     - Failed
                 attempt:
                   type: integer
-                  description: Number of the newest start of the whole group. Pods and messages of earlier starts are ignored.
+                  description: Current attempt number, incremented each time the workers are started. Pods and messages from earlier attempts are ignored.
                   minimum: -2147483648
                   maximum: 2147483647
                   format: int32
                 restarts:
                   type: object
-                  description: "counted: restarts after failures, at most failurePolicy.maxRestarts. uncounted: restarts without a failure, as after an eviction. nextTime: the group starts again then."
+                  description: "counted: restarts after failures, limited by failurePolicy.maxRestarts. uncounted: other restarts, for example after an eviction. nextTime: time of the next restart."
                   required:
                     - counted
                   properties:
@@ -619,11 +619,11 @@ spec:
                       format: int64
                     loss:
                       type: string
-                      description: A decimal number, as text.
+                      description: A decimal number encoded as a string.
                       maxLength: 32
                     validation:
                       type: object
-                      description: The last metrics of the model on validation samples.
+                      description: Latest validation metrics.
                       required:
                         - step
                         - metrics
@@ -635,11 +635,11 @@ spec:
                           type: object
                           additionalProperties:
                             type: string
-                            description: A decimal number, as text.
+                            description: A decimal number encoded as a string.
                             maxLength: 32
                     best:
                       type: object
-                      description: The metrics of the best model so far.
+                      description: Validation metrics of the best model so far.
                       required:
                         - step
                         - metrics
@@ -651,27 +651,27 @@ spec:
                           type: object
                           additionalProperties:
                             type: string
-                            description: A decimal number, as text.
+                            description: A decimal number encoded as a string.
                             maxLength: 32
                     stoppedEarly:
                       type: string
-                      description: Why the training ended before its last step.
+                      description: Reason for early stopping.
                       maxLength: 1024
                     samplesPerSecond:
                       type: string
-                      description: A decimal number, as text.
+                      description: A decimal number encoded as a string.
                       maxLength: 32
                     stepSeconds:
                       type: string
-                      description: A decimal number, as text.
+                      description: A decimal number encoded as a string.
                       maxLength: 32
                     exposedCommunicationSeconds:
                       type: string
-                      description: A decimal number, as text.
+                      description: A decimal number encoded as a string.
                       maxLength: 32
-                    shortestStepSeconds:
+                    stepLowerBoundSeconds:
                       type: string
-                      description: What a step would take if gradients were exchanged in the best possible way.
+                      description: Lower bound on the step time, assuming an optimal all-reduce schedule.
                       maxLength: 32
                     memory:
                       type: object
@@ -681,15 +681,15 @@ spec:
                       properties:
                         predicted:
                           type: string
-                          description: A decimal number, as text.
+                          description: A decimal number encoded as a string.
                           maxLength: 32
                         measured:
                           type: string
-                          description: A decimal number, as text.
+                          description: A decimal number encoded as a string.
                           maxLength: 32
                         device:
                           type: string
-                          description: A decimal number, as text.
+                          description: A decimal number encoded as a string.
                           maxLength: 32
                     engine:
                       type: string
@@ -800,15 +800,15 @@ spec:
                   format: date-time
                 attemptStartTime:
                   type: string
-                  description: When the newest start of the whole group began.
+                  description: Start time of the current attempt.
                   format: date-time
                 completionTime:
                   type: string
                   format: date-time
-              description: How the job is doing; written by the operator.
+              description: Observed state of the job. Written by the operator.
           x-kubernetes-validations:
             - rule: size(self.metadata.name) <= 45
-              message: metadata.name must be no longer than 45 characters, since pod names are made of it
+              message: metadata.name must be no longer than 45 characters, since pod names are derived from it
             - rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
               message: metadata.name must be lower case letters, digits and dashes, starting with a letter, since a Service gets the same name
       subresources:
@@ -824,44 +824,44 @@ spec:
         - name: Ready
           type: string
           jsonPath: .status.workers.summary
-          description: Workers that are ready, of those wanted.
+          description: Ready workers out of desired workers.
         - name: Step
           type: integer
           jsonPath: .status.progress.step
-          description: Training steps done.
+          description: Completed training steps.
         - name: Steps
           type: integer
           jsonPath: .status.progress.totalSteps
-          description: Training steps in all.
+          description: Total training steps.
         - name: Restarts
           type: integer
           jsonPath: .status.restarts.counted
-          description: Restarts of the whole group.
+          description: Number of restarts after failures.
         - name: Age
           type: date
           jsonPath: .metadata.creationTimestamp
         - name: Attempt
           type: integer
           jsonPath: .status.attempt
-          description: Starts of the whole group.
+          description: Current attempt number.
           priority: 1
         - name: Loss
           type: string
           jsonPath: .status.progress.loss
-          description: Loss of the newest reported step.
+          description: Training loss of the latest reported step.
           priority: 1
         - name: Validation-Loss
           type: string
           jsonPath: .status.progress.validation.metrics.loss
-          description: Loss on validation samples.
+          description: Latest validation loss.
           priority: 1
         - name: Accuracy
           type: string
           jsonPath: .status.progress.validation.metrics.accuracy
-          description: Share of the validation samples that the model gets right, from 0 to 1.
+          description: Latest validation accuracy, from 0 to 1.
           priority: 1
         - name: Message
           type: string
           jsonPath: .status.conditions[?(@.type=="Running")].message
-          description: What the job does, what it waits for, or why it has ended.
+          description: Human-readable state of the job.
           priority: 1

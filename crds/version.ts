@@ -1,10 +1,10 @@
 import type { z } from 'zod';
 import description from './package.json' with { type: 'json' };
 
-/** Version of Hayate that is running. */
+/** The running Hayate version. */
 export const version: string = description.version;
 
-/** Whether this version can read what `other` has written: versions may be one minor version apart. */
+/** Whether this version can read data written by version `other`. The supported skew is one minor version. */
 export function compatibilityWith(other: string): 'same' | 'compatible' | 'incompatible' {
   if (other === version) return 'same';
   const [mine, theirs] = [version, other].map((text) => /^(\d+)\.(\d+)\./.exec(text));
@@ -12,13 +12,13 @@ export function compatibilityWith(other: string): 'same' | 'compatible' | 'incom
   return mine?.[1] === theirs?.[1] && distance <= 1 ? 'compatible' : 'incompatible';
 }
 
-/** What to do if operator and worker are too far apart to work together. */
+/** Error message for an unsupported version skew between operator and worker. */
 export function versionAdvice(operator: string): string {
-  return `the operator is Hayate ${operator} and this worker's image ${version}: run the worker from an image of version ${operator}, or bring the operator to ${version} with helm upgrade`;
+  return `the operator is Hayate ${operator} and this worker's image ${version}: run the worker from an image of version ${operator}, or update the operator to ${version} with helm upgrade`;
 }
 
 /** Copies `document` without the fields that are unknown to the strict objects of `schema`. */
-export function withoutRefused(schema: z.ZodType, document: unknown): unknown {
+export function withoutUnknownFields(schema: z.ZodType, document: unknown): unknown {
   const copy = structuredClone(document);
   for (const issue of schema.safeParse(document).error?.issues ?? []) {
     if (issue.code !== 'unrecognized_keys') continue;
@@ -28,11 +28,11 @@ export function withoutRefused(schema: z.ZodType, document: unknown): unknown {
   return copy;
 }
 
-/** Paths of the fields that are in `document` but not in `read`, the result of parsing it. */
-export function fieldsLost(document: unknown, read: unknown, path = ''): string[] {
+/** Paths of the fields that parsing dropped: present in `document` but not in the result `read`. */
+export function droppedFields(document: unknown, read: unknown, path = ''): string[] {
   if (!isRecord(document) || !isRecord(read)) return [];
   return Object.entries(document).flatMap(([name, value]) =>
-    Object.hasOwn(read, name) ? fieldsLost(value, read[name], `${path}${name}.`) : [`${path}${name}`],
+    Object.hasOwn(read, name) ? droppedFields(value, read[name], `${path}${name}.`) : [`${path}${name}`],
   );
 }
 

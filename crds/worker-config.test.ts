@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { encodeWorkerConfig, parseWorkerConfig, rankIn, type WorkerConfig } from './worker-config.ts';
+import { encodeWorkerConfig, parseRank, parseWorkerConfig, type WorkerConfig } from './worker-config.ts';
 
 const document = {
   job: { uid: 'u', namespace: 'n', name: 'j', attempt: 1 },
@@ -27,25 +27,25 @@ const peersOf = (change: Partial<WorkerConfig> | { peers: string }): string[] =>
   return parsed.ok ? parsed.config.peers : parsed.problems;
 };
 
-describe('peers of a worker', () => {
-  it('are one line for all ranks, or a list', () => {
+describe('worker peers', () => {
+  it('are an address pattern or a list', () => {
     assert.deepEqual(peersOf({ worldSize: 2 }), ['j-w0.j.n.svc:29600', 'j-w1.j.n.svc:29600']);
     assert.deepEqual(peersOf({ worldSize: 2, peers: ['a:1', 'b:2'] }), ['a:1', 'b:2']);
   });
 
-  it('take no more room for a thousand ranks than for one', () => {
+  it('keep the config size independent of the world size', () => {
     const bytes = (worldSize: number) => encodeWorkerConfig({ ...document, worldSize }).length;
     assert.equal(bytes(1024) - bytes(1), 3);
     assert.equal(peersOf({ worldSize: 1024 }).at(-1), 'j-w1023.j.n.svc:29600');
   });
 
-  it('have an address for every worker, and each its own', () => {
+  it('need one unique address per worker', () => {
     assert.deepEqual(peersOf({ worldSize: 4, peers: ['a:1', 'b:2'] }), ['peers: 2 addresses for 4 workers']);
     const [problem] = peersOf({ worldSize: 2, peers: 'a:1' });
     assert.match(problem ?? '', /^peers: a:1 is the address of several workers; .*\{worker\}/);
   });
 
-  it('are as many as there are workers, however many processes each has', () => {
+  it('have one entry per worker, regardless of processesPerWorker', () => {
     const peers = 'j-w{worker}.j.n.svc:29600';
     const nodes = { worldSize: 16, processesPerWorker: 8, peers };
     assert.deepEqual(peersOf(nodes), ['j-w0.j.n.svc:29600', 'j-w1.j.n.svc:29600']);
@@ -56,7 +56,7 @@ describe('peers of a worker', () => {
 });
 
 describe('the rank of a process', () => {
-  it('follows that of the first process of its worker', () => {
+  it("is its worker's first rank plus the local rank", () => {
     const nodes = { ...document, worldSize: 16, processesPerWorker: 8, rank: 8, peers: 'w{worker}:1' };
     const text = encodeWorkerConfig({ ...nodes, training: { ...document.training } });
     const rankOf = (process?: number) => {
@@ -66,7 +66,7 @@ describe('the rank of a process', () => {
     assert.deepEqual([rankOf(), rankOf(0), rankOf(7)], [8, 8, 15]);
   });
 
-  it('is that of its worker in a document that knows of no more than one process', () => {
+  it("is its worker's rank if processesPerWorker is omitted", () => {
     const { processesPerWorker: _, ...older } = document;
     const parsed = parseWorkerConfig(
       JSON.stringify({ ...older, rank: 2, training: { ...document.training, globalBatchSize: 9 } }),
@@ -76,9 +76,9 @@ describe('the rank of a process', () => {
   });
 });
 
-describe('rankIn', () => {
-  it('tells the rank of a document of any version, and nothing where there is none', () => {
-    assert.equal(rankIn('{"version":"9.9.9","rank":7,"new":1}'), 7);
-    for (const text of ['', 'null', '{', '{"rank":"7"}', '{"rank":-1}']) assert.equal(rankIn(text), undefined, text);
+describe('parseRank', () => {
+  it('returns the rank from a config of any version, or undefined if it has none', () => {
+    assert.equal(parseRank('{"version":"9.9.9","rank":7,"new":1}'), 7);
+    for (const text of ['', 'null', '{', '{"rank":"7"}', '{"rank":-1}']) assert.equal(parseRank(text), undefined, text);
   });
 });

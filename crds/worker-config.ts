@@ -1,77 +1,77 @@
 import { z } from 'zod';
 import { trainingJobSpec } from './trainingjob.ts';
-import { compatibilityWith, fieldsLost, version, versionAdvice, withoutRefused } from './version.ts';
+import { compatibilityWith, droppedFields, version, versionAdvice, withoutUnknownFields } from './version.ts';
 
-/** Name of the environment variable that carries the document. */
+/** Environment variable that holds the worker config. */
 export const configVariable = 'HAYATE_CONFIG';
 
 /** Port of /metrics, /status, /healthz and /readyz on every worker. */
 export const telemetryPort = 9464;
 
-/** Labels that the operator puts on everything it makes. */
+/** Labels that the operator sets on the objects that it creates. */
 export const labels = {
   job: 'hayate.dev/job',
   attempt: 'hayate.dev/attempt',
   workerIndex: 'hayate.dev/worker-index',
 } as const;
 
-/** More jobs than that in a namespace are too many for a pod's environment. */
-export const maxNeighbours = 500;
+/** Limits the job list so that it fits in a pod's environment. */
+export const maxNamespaceJobs = 500;
 
-/** The TrainingJobs of a namespace when a pod was made; tells rank 0 whose checkpoints belong to a job that is deleted. */
-const neighbours = z.strictObject({
-  /** Uid of the cluster's namespace kube-system: clusters may share a volume. */
+/** The TrainingJobs in the namespace at pod creation. Rank 0 uses the list to find checkpoints of deleted jobs. */
+const namespaceJobs = z.strictObject({
+  /** UID of the kube-system namespace. It identifies the cluster, since clusters may share a volume. */
   clusterUid: z.string().min(1),
-  /** When the worker's own job was created. A younger job that is not listed may have come later than the list. */
+  /** Creation time of this worker's job. A newer job may be unlisted because it was created after the list. */
   createdTime: z.iso.datetime(),
-  jobUids: z.array(z.string()).max(maxNeighbours),
+  jobUids: z.array(z.string()).max(maxNamespaceJobs),
 });
-export type Neighbours = z.output<typeof neighbours>;
+export type NamespaceJobs = z.output<typeof namespaceJobs>;
 
 /**
- * Configuration that the operator gives a worker, as JSON in the environment variable {@link configVariable}. `peers` has the
- * `host:port` of every worker's control service: either a list, or one pattern with `{worker}` in place of the number. The pattern
- * keeps the document short for any number of workers, since Linux starts no process with a variable above 128 KiB.
+ * Configuration that the operator passes to a worker, as JSON in {@link configVariable}. `peers` holds the `host:port`
+ * of every worker's control service: either a list, or a pattern with `{worker}` as the index placeholder. The pattern
+ * keeps the config small for any number of workers; Linux limits an environment variable to 128 KiB.
  */
 export const workerConfig = z.strictObject({
-  /** Version of the operator that wrote the document; {@link encodeWorkerConfig} adds it. */
+  /** Operator version, added by {@link encodeWorkerConfig}. */
   version: z.string().optional(),
   job: z.strictObject({
-    /** Names the folder of the job's checkpoints. */
+    /** Used in the name of the job's checkpoint directory. */
     uid: z.string().regex(/^\w[\w.-]{0,252}$/),
     namespace: z.string().min(1),
     name: z.string().min(1),
     attempt: z.int().min(1),
   }),
-  /** Rank of the worker's first process; its other processes have the ranks after it. */
+  /** Rank of the worker's first process. Its other processes have consecutive ranks. */
   rank: z.int().min(0),
-  /** Number of ranks: the processes of all workers. */
+  /** Total number of processes across all workers. */
   worldSize: z.int().min(1),
   processesPerWorker: z.int().min(1).default(1),
   peers: z.union([z.string().min(3), z.array(z.string().min(3)).min(1)]),
-  /** `gpu`: the pod has asked for one, and nothing else may compute. */
+  /** With `gpu`, the worker must not fall back to the CPU. */
   device: z.enum(['cpu', 'gpu']),
   training: trainingJobSpec.shape.training,
   communication: trainingJobSpec.shape.communication,
   memory: trainingJobSpec.shape.memory,
   checkpoint: trainingJobSpec.shape.checkpoint,
   startupSeconds: z.int().min(1),
-  neighbours: neighbours.optional(),
+  namespaceJobs: namespaceJobs.optional(),
 });
 
-/** A document as it is written. */
+/** The config as written by the operator. */
 type WorkerDocument = z.output<typeof workerConfig>;
 
 /** The configuration as one process sees it: `rank` is its own rank, `peers[w]` the address of worker w. */
 export type WorkerConfig = WorkerDocument & { peers: string[] };
 
-/** Text of a document; the inverse of {@link parseWorkerConfig}. */
+/** Serializes a config. Inverse of {@link parseWorkerConfig}. */
 export function encodeWorkerConfig(config: WorkerDocument): string {
   return JSON.stringify({ version, ...config });
 }
 
-/** Reads only the rank of a document, which is fast: the operator does this for every pod at every reconcile. */
-export function rankIn(text: string): number | undefined {
+/** Extracts the rank without validating the rest: the operator does this for every pod on every reconcile. */
+export function parseRank(text: string): number | undefined {
   try {
     return workerConfig.shape.rank.safeParse((JSON.parse(text) as { rank?: unknown } | null)?.rank).data;
   } catch {
@@ -79,12 +79,12 @@ export function rankIn(text: string): number | undefined {
   }
 }
 
-/** `ignored`: fields of another version that this worker does not know. */
+/** `ignored` lists unknown fields written by another version. */
 export type ParsedConfig = { ok: true; config: WorkerConfig; ignored: string[] } | { ok: false; problems: string[] };
 
 /**
- * Reads a document and names every problem at once, each with its field.
- * @param process number of the reading process among those of its worker
+ * Parses a worker config and reports all problems at once, each with its field path.
+ * @param process local rank of the calling process
  */
 export function parseWorkerConfig(text: string | undefined, process = 0): ParsedConfig {
   if (text === undefined || text === '') return { ok: false, problems: [`${configVariable} is not set`] };
@@ -97,14 +97,14 @@ export function parseWorkerConfig(text: string | undefined, process = 0): Parsed
   const writer = z.object({ version: z.string() }).safeParse(raw).data?.version ?? version;
   const compatibility = compatibilityWith(writer);
   if (compatibility === 'incompatible') return { ok: false, problems: [versionAdvice(writer)] };
-  const parsed = workerConfig.safeParse(compatibility === 'same' ? raw : withoutRefused(workerConfig, raw));
+  const parsed = workerConfig.safeParse(compatibility === 'same' ? raw : withoutUnknownFields(workerConfig, raw));
   if (!parsed.success) {
     const problems = parsed.error.issues.map((issue) => `${issue.path.join('.') || 'document'}: ${issue.message}`);
     return { ok: false, problems: compatibility === 'same' ? problems : [...problems, versionAdvice(writer)] };
   }
   const config = { ...parsed.data, rank: parsed.data.rank + process, peers: addresses(parsed.data) };
   const problems = crossFieldProblems(config);
-  return problems.length === 0 ? { ok: true, config, ignored: fieldsLost(raw, config) } : { ok: false, problems };
+  return problems.length === 0 ? { ok: true, config, ignored: droppedFields(raw, config) } : { ok: false, problems };
 }
 
 function addresses({ peers, worldSize, processesPerWorker }: WorkerDocument): string[] {
@@ -124,9 +124,9 @@ function crossFieldProblems(config: WorkerConfig): string[] {
     problems.push(`peers: ${config.peers.length} addresses for ${workers} workers`);
   }
   const seen = new Set<string>();
-  const twice = config.peers.find((address) => seen.size === seen.add(address).size);
-  if (twice !== undefined) {
-    problems.push(`peers: ${twice} is the address of several workers; a line for all of them has {worker} in it`);
+  const duplicate = config.peers.find((address) => seen.size === seen.add(address).size);
+  if (duplicate !== undefined) {
+    problems.push(`peers: ${duplicate} is the address of several workers; an address pattern must contain {worker}`);
   }
   if (config.training.globalBatchSize % config.worldSize !== 0) {
     problems.push(
@@ -134,35 +134,35 @@ function crossFieldProblems(config: WorkerConfig): string[] {
     );
   }
   if (config.training.precision === 'TF32' && config.device !== 'gpu') {
-    problems.push(`training.precision: TF32 is computed by GPUs only, and device is ${config.device}`);
+    problems.push(`training.precision: TF32 requires a GPU, but device is ${config.device}`);
   }
   return problems;
 }
 
-/** Metrics of the model on validation samples after a step. */
+/** Validation metrics at a step. */
 const validation = z.object({
   step: z.int(),
-  /** By the name of the metric; `loss` is always there. */
+  /** Keyed by metric name. Always includes `loss`. */
   metrics: z.record(z.string(), z.number()),
 });
 export type ReportedValidation = z.output<typeof validation>;
 
 const validations = {
-  /** The last measurement. */
+  /** The latest validation. */
   validation: validation.optional(),
-  /** The measurement of the best model so far. The program's `monitor` says which metric decides. */
+  /** The best validation so far, according to the program's `monitor` metric. */
   best: validation.optional(),
-  /** Why the training ended before its last step, if it did so by itself. */
+  /** Reason for early stopping, if any. */
   stoppedEarly: z.string().optional(),
 };
 
-/** Begins the first sentence of `initialWeights` where these are probably not the weights that the user meant. */
-export const poorFit = 'WARNING: ';
+/** Prefix of the first `initialWeights` message if the loaded weights match the model poorly. */
+export const weightMismatchPrefix = 'WARNING: ';
 
-/** How the weights of a file that the program starts with fit the model, in sentences. Rank 0 knows, if this attempt read the file. */
+/** Messages on how well the initial weights match the model. Set by rank 0 if this attempt loaded them. */
 const initialWeights = z.array(z.string()).optional();
 
-/** `GET /status` of rank 0, which the operator copies into the job's status after checking the fence (uid, attempt). */
+/** Response of rank 0 to `GET /status`. The operator copies it into the job status if uid and attempt match. */
 export const workerReport = z.object({
   job: z.object({ uid: z.string(), attempt: z.int() }),
   step: z.int(),
@@ -174,8 +174,8 @@ export const workerReport = z.object({
   stepSeconds: z.number().optional(),
   exposedCommunicationSeconds: z.number().optional(),
   /** See `limits` in {@link finalReport}. */
-  shortestStepSeconds: z.number().optional(),
-  /** Peaks in bytes. `deviceBytes` is that of a GPU's own allocator. */
+  stepLowerBoundSeconds: z.number().optional(),
+  /** Peak memory. `deviceBytes` is reported by the GPU allocator. */
   memory: z
     .object({ predictedBytes: z.number(), measuredBytes: z.number(), deviceBytes: z.number().optional() })
     .optional(),
@@ -186,8 +186,8 @@ export const workerReport = z.object({
 export type WorkerReport = z.output<typeof workerReport>;
 
 /**
- * What a worker leaves in its termination log whenever it ends by itself; at most 4 KiB of JSON. Rank 0 adds its last report,
- * so that the job's status can say how far the training came after the worker has stopped answering.
+ * JSON (at most 4 KiB) that a worker writes to its termination log before it exits. Rank 0 adds its last report, so
+ * that the job status shows the final progress once /status is unreachable.
  */
 export const terminationMessage = z.object({
   class: z.string(),
@@ -201,8 +201,8 @@ export const terminationMessage = z.object({
 export type TerminationMessage = z.output<typeof terminationMessage>;
 
 /**
- * `report.json` that every rank writes into its working directory (`reports/<rank>.json`) when it has finished:
- * what `npm start` prints at the end.
+ * Report that each rank writes to `reports/<rank>.json` in its working directory when it finishes. The CLI prints its
+ * final summary from these.
  */
 export const finalReport = z.object({
   rank: z.int(),
@@ -212,31 +212,28 @@ export const finalReport = z.object({
   loss: z.number().optional(),
   ...validations,
   weightsDigest: z.string(),
-  /** Folder with the trained model, on rank 0's volume. */
+  /** Directory of the trained model on rank 0's volume. */
   model: z.string().optional(),
   engine: z.string(),
   device: z.enum(['cpu', 'gpu']),
   precision: z.enum(['float32', 'tf32']),
-  /** From the start of the process to its end. */
+  /** Wall time of the process. */
   seconds: z.number(),
-  /**
-   * The steps that this process did itself, and how long they took. `dataSeconds` is the part of this time that was spent waiting for
-   * the program's data.
-   */
+  /** Steps run by this process and their total duration. `dataSeconds` is the part spent waiting for data. */
   trained: z.object({ steps: z.int(), seconds: z.number(), dataSeconds: z.number() }),
   communication: z.object({
     bytesByCollective: z.record(z.string(), z.number()),
     bucketsByCollective: z.record(z.string(), z.number()),
     exposedSeconds: z.number(),
     /**
-     * Shortest possible and predicted time of a mean step, from measured times of computing and of the link; see
+     * Lower bound and prediction of the mean step time, from measured compute and link times. See
      * worker/rank/telemetry/limits.ts.
      */
     limits: z
       .object({
-        shortestStepSeconds: z.number(),
+        stepLowerBoundSeconds: z.number(),
         predictedStepSeconds: z.number(),
-        /** Seconds by which each cause (worker/timeline/gap.ts) made steps longer, as a mean over the recorded ones. */
+        /** Mean delay per recorded step in seconds, by cause (see worker/timeline/delay-breakdown.ts). */
         causes: z.record(z.string(), z.number()).optional(),
       })
       .optional(),
@@ -246,11 +243,11 @@ export const finalReport = z.object({
     predictedPeakBytes: z.number(),
     measuredPeakBytes: z.number(),
     stockPeakBytes: z.number(),
-    /** Peak of the GPU's own allocator, with workspaces of libraries; absent on the CPU. */
+    /** Peak of the GPU allocator, including library workspaces. Unset on the CPU. */
     devicePeakBytes: z.number().optional(),
     /**
-     * Bytes that a step allocates in memory that it has freed: as planned, and as measured by addresses. Absent if no
-     * step was watched.
+     * Bytes per step allocated in memory freed earlier in that step: planned, and measured from buffer addresses. Unset
+     * if no step was profiled.
      */
     plannedReuseBytes: z.number().optional(),
     measuredReuseBytes: z.number().optional(),

@@ -8,7 +8,7 @@ describe('readFlags', () => {
     return flags === 'help' ? undefined : flags.lease;
   };
 
-  it('names everything that is wrong at once', () => {
+  it('reports all invalid flags at once', () => {
     assert.throws(
       () => readFlags(['--leader-election', '--metrics-port', '1e9', '--log-level', 'loud'], {}),
       ({ message }: Error) =>
@@ -18,14 +18,14 @@ describe('readFlags', () => {
     );
   });
 
-  it('finds the place of the lease: the namespace whose jobs are run, or else that of the pod', () => {
+  it("defaults the lease namespace to the watched namespace, then to the pod's", () => {
     const env = { POD_NAMESPACE: 'system', POD_NAME: 'operator-x' };
     assert.equal(leaseOf([], env)?.namespace, 'system');
     assert.equal(leaseOf(['--namespace', 'team'], env)?.namespace, 'team');
     assert.equal(leaseOf(['--namespace', 'team', '--lease-namespace', 'other'], env)?.namespace, 'other');
   });
 
-  it('gives every process an identity of its own, also in the same pod', () => {
+  it('gives each process a unique identity, even within one pod', () => {
     const [first, second] = [1, 2].map(() => leaseOf([], { POD_NAMESPACE: 'n', POD_NAME: 'operator-x' })?.identity);
     assert.match(first ?? '', /^operator-x_/);
     assert.notEqual(first, second);

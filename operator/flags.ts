@@ -4,17 +4,17 @@ import { parseArgs } from 'node:util';
 import { pino } from 'pino';
 
 export const usage = `hayate-operator: runs TrainingJobs.
-  --worker-image IMAGE       image for workers whose job names none (or HAYATE_WORKER_IMAGE)
-  --gpu-worker-image IMAGE   the same for workers that compute on a GPU (or HAYATE_GPU_WORKER_IMAGE); default: the worker image
+  --worker-image IMAGE       default worker image (or HAYATE_WORKER_IMAGE)
+  --gpu-worker-image IMAGE   default image for GPU workers (or HAYATE_GPU_WORKER_IMAGE); default: the worker image
   --kubeconfig FILE          default: KUBECONFIG, else the pod's service account
-  --namespace NAME           run only the jobs of this namespace; default: all
-  --leader-election          for several replicas: one runs the jobs, the others stand by; checks the cluster first
+  --namespace NAME           watch only this namespace; default: all
+  --leader-election          enable leader election and preflight checks; required for several replicas
     --lease-name NAME        default hayate-operator
     --lease-namespace NAME   default: --namespace, else POD_NAMESPACE
   --metrics-port PORT        default 8080; --metrics-host HOST, default 0.0.0.0
   --log-level LEVEL          default info`;
 
-/** The lease that the replicas of one release share, and the identity of this replica in it. */
+/** The Lease shared by the replicas of a release, and this replica's holder identity. */
 export interface LeaseFlags {
   namespace: string;
   name: string;
@@ -32,7 +32,7 @@ export interface Flags {
   logLevel: string;
 }
 
-/** Reads the command line; returns `help` for --help. Throws an error that names everything that is wrong. */
+/** Parses the command line. Returns `help` for --help. @throws an error that lists all invalid flags */
 export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help' {
   const { values } = parseArgs({
     args: argv,
@@ -75,7 +75,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
   ];
   const problems = rules.flatMap(([holds, problem]) => (holds ? [] : problem));
   if (problems.length > 0) throw new Error(problems.join('\n'));
-  // A restarted container has the same pod name, but must not be taken for the process before it.
+  // A restarted container keeps its pod name but must not be mistaken for its predecessor.
   const identity = `${env['POD_NAME'] ?? hostname()}_${randomBytes(4).toString('hex')}`;
   return {
     kubeconfigFile: kubeconfigFile || undefined,

@@ -6,14 +6,14 @@ import { OperatorMetrics } from './metrics.ts';
 
 describe('serveHealth', () => {
   let server: Server;
-  let why = ['the caches are not filled yet'];
+  let why = ['the caches have not synced yet'];
   const metrics = new OperatorMetrics();
 
   before(async () => {
     server = await serveHealth({
       host: '127.0.0.1',
       port: 0,
-      whyNotReady: () => why,
+      readinessProblems: () => why,
       metrics: async () => ({ contentType: metrics.registry.contentType, text: await metrics.registry.metrics() }),
     });
   });
@@ -24,19 +24,19 @@ describe('serveHealth', () => {
   });
 
   const get = async (path: string) => {
-    const answer = await fetch(`http://127.0.0.1:${(server.address() as AddressInfo).port}${path}`);
-    return { code: answer.status, text: await answer.text() };
+    const response = await fetch(`http://127.0.0.1:${(server.address() as AddressInfo).port}${path}`);
+    return { code: response.status, text: await response.text() };
   };
 
-  it('is healthy at once, and ready when nothing speaks against it', async () => {
+  it('is live immediately, and ready once there are no problems', async () => {
     assert.equal((await get('/healthz')).code, 200);
-    assert.deepEqual(await get('/readyz'), { code: 503, text: 'the caches are not filled yet\n' });
+    assert.deepEqual(await get('/readyz'), { code: 503, text: 'the caches have not synced yet\n' });
     why = [];
     assert.equal((await get('/readyz?verbose')).code, 200);
     assert.equal((await get('/other')).code, 404);
   });
 
-  it('counts passes, queue and requests', async () => {
+  it('exports reconcile, queue and request metrics', async () => {
     const observer = metrics.observer('trainingjob', () => {});
     observer.added();
     observer.reconciled('success', 0.02);

@@ -3,17 +3,17 @@ import { createServer, type Server } from 'node:http';
 
 export interface HealthOptions {
   host: string;
-  /** 0 = any free port. */
+  /** 0 selects a free port. */
   port: number;
-  /** Problems that keep this replica from leading or standing by, with what to do; empty = it is ready. */
-  whyNotReady: () => string[];
+  /** Messages on why this replica can neither lead nor stand by. Empty if it is ready. */
+  readinessProblems: () => string[];
   metrics: () => Promise<{ contentType: string; text: string }>;
 }
 
-/** Serves /metrics, /healthz and /readyz; nothing here changes anything. */
+/** Serves the read-only endpoints /metrics, /healthz and /readyz. */
 export async function serveHealth(options: HealthOptions): Promise<Server> {
   const server = createServer((request, response) => {
-    void answer(request.url ?? '', options).then(({ code, contentType, text }) => {
+    void respond(request.url ?? '', options).then(({ code, contentType, text }) => {
       response.writeHead(code, { 'content-type': contentType, 'content-length': Buffer.byteLength(text) });
       response.end(request.method === 'HEAD' ? undefined : text);
     });
@@ -23,17 +23,17 @@ export async function serveHealth(options: HealthOptions): Promise<Server> {
   return server;
 }
 
-async function answer(url: string, options: HealthOptions) {
-  const text = (code: number, words: string) => ({
+async function respond(url: string, options: HealthOptions) {
+  const text = (code: number, body: string) => ({
     code,
     contentType: 'text/plain; charset=utf-8',
-    text: `${words}\n`,
+    text: `${body}\n`,
   });
   switch (url.replace(/\?.*$/, '')) {
     case '/healthz':
       return text(200, 'ok');
     case '/readyz': {
-      const why = options.whyNotReady();
+      const why = options.readinessProblems();
       return why.length === 0 ? text(200, 'ok') : text(503, why.join('\n'));
     }
     case '/metrics':

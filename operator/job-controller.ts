@@ -8,18 +8,18 @@ import { controllerOf, type KubeObject, keyOf, type Resource } from './kube/obje
 import { Reflector } from './kube/reflector.ts';
 import { type Reconcile, Runner } from './kube/runner.ts';
 import type { OperatorMetrics } from './metrics.ts';
-import { explain } from './preflight.ts';
+import { describeApiError } from './preflight.ts';
 import type { Log, Problems } from './problems.ts';
 import { type ControllerParts, trainingJobController } from './trainingjob/controller.ts';
 import { managedBy } from './trainingjob/desired/labels.ts';
 import { jobResource } from './trainingjob/execute.ts';
-import { neighboursOf } from './trainingjob/neighbours.ts';
+import { namespaceJobsOf } from './trainingjob/namespace-jobs.ts';
 import type { StoredJob } from './trainingjob/observe.ts';
 import { ReportReader } from './trainingjob/status/progress.ts';
 
 export interface ControllerOptions {
   client: KubeClient;
-  /** Undefined = all namespaces. */
+  /** Namespace to watch. Undefined means all namespaces. */
   namespace: string | undefined;
   workerImage: string;
   gpuWorkerImage: string | undefined;
@@ -29,14 +29,14 @@ export interface ControllerOptions {
   log: Log;
   metrics: OperatorMetrics;
   problems: Problems;
-  /** True for a namespace whose jobs are left to another operator. */
+  /** True for a namespace that another operator manages. */
   isForeign: (namespace: string) => boolean;
 }
 
-/** The controller of TrainingJobs with its caches. */
+/** The TrainingJob controller and its caches. */
 export interface Controller {
   isReady(): boolean;
-  /** Resolves when the caches are filled and jobs are reconciled. */
+  /** Resolves once the caches have synced and reconciliation has started. */
   start(): Promise<void>;
   close(): Promise<void>;
 }
@@ -44,26 +44,26 @@ export interface Controller {
 const concurrency = 8;
 /** Every job is reconciled again after this time, in case an event was missed. */
 const resyncMs = 10 * 60_000;
-/** A job that another operator runs is looked at again after this time: that operator may be gone by then. */
-const foreignAgainMs = 15_000;
+/** Requeue delay for jobs managed by another operator, which may be uninstalled later. */
+const foreignRequeueMs = 15_000;
 
-/** Watches TrainingJobs, and the pods and services that belong to them, and reconciles a job at every change. */
+/** Watches TrainingJobs and their pods and services, and reconciles a job on every change. */
 export function jobController(options: ControllerOptions): Controller {
   const { client, clock, random, log, metrics, workerImage, gpuWorkerImage, hasSharedVolume } = options;
   const name = 'trainingjob';
-  const jobs = new Reflector<StoredJob>(watching(options, jobResource));
-  const ours = { labelSelector: `${managedBy.label}=${managedBy.value}`, indexOf: jobKeyOf };
-  const pods = new Reflector<Pod>({ ...watching(options, podResource), ...ours });
-  const services = new Reflector<Service>({ ...watching(options, serviceResource), ...ours });
+  const jobs = new Reflector<StoredJob>(reflectorOptions(options, jobResource));
+  const owned = { labelSelector: `${managedBy.label}=${managedBy.value}`, indexOf: jobKeyOf };
+  const pods = new Reflector<Pod>({ ...reflectorOptions(options, podResource), ...owned });
+  const services = new Reflector<Service>({ ...reflectorOptions(options, serviceResource), ...owned });
   const reflectors = [jobs, pods, services];
   let clusterUid: string | undefined;
   const reports = new ReportReader({ clock, onReport: (key) => runner.queue.add(key) });
   const warned = new Map<string, string>();
-  /** A job that waits for something is retried again and again, but the reason is logged once. */
+  /** A blocked job is retried repeatedly, but the reason is logged only once. */
   const warnOnce = (key: string, reason: string, message: string) => {
-    const isNews = !(warned.get(key) ?? '').startsWith(message);
-    if (isNews) warned.set(key, message);
-    log[isNews ? 'warn' : 'debug']({ job: key, reason }, message);
+    const isNew = !(warned.get(key) ?? '').startsWith(message);
+    if (isNew) warned.set(key, message);
+    log[isNew ? 'warn' : 'debug']({ job: key, reason }, message);
   };
   const failed = (key: string, error: unknown) => {
     // Another client changed the object first. The next reconcile reads the new version.
@@ -90,7 +90,7 @@ export function jobController(options: ControllerOptions): Controller {
         workerImage,
         gpuWorkerImage,
         hasSharedVolume,
-        neighbours: (job) => neighboursOf(job, jobs.store, clusterUid),
+        namespaceJobs: (job) => namespaceJobsOf(job, jobs.store, clusterUid),
       },
       onTransition: (key, { type, reason, message }) =>
         type === 'Warning' ? warnOnce(key, reason, message) : log.info({ job: key, reason }, message),
@@ -109,7 +109,8 @@ export function jobController(options: ControllerOptions): Controller {
   pods.onChange(({ object }) => {
     const key = jobKeyOf(object);
     // Ignore pods of a deleted job with the same name.
-    if (key !== undefined && controllerOf(object)?.uid === jobs.store.get(key)?.metadata.uid) reports.hear(key, object);
+    if (key !== undefined && controllerOf(object)?.uid === jobs.store.get(key)?.metadata.uid)
+      reports.observePod(key, object);
   });
   pods.onChange(addOwner);
   services.onChange(addOwner);
@@ -144,10 +145,10 @@ export function jobController(options: ControllerOptions): Controller {
 function unlessForeign({ isForeign }: ControllerOptions, parts: ControllerParts): Reconcile {
   const reconcile = trainingJobController(parts);
   return async (key, signal) =>
-    isForeign(key.split('/')[0] ?? '') ? { requeueAfterMs: foreignAgainMs } : reconcile(key, signal);
+    isForeign(key.split('/')[0] ?? '') ? { requeueAfterMs: foreignRequeueMs } : reconcile(key, signal);
 }
 
-/** Uid of the namespace kube-system, which stands for the cluster's. Undefined if the operator may not read it. */
+/** UID of the kube-system namespace, used as the cluster ID. Undefined if RBAC does not allow reading it. */
 async function uidOfCluster(client: KubeClient): Promise<string | undefined> {
   const namespaces = { group: '', version: 'v1', plural: 'namespaces' };
   const first = await client.get(namespaces, undefined, 'kube-system').catch(() => undefined);
@@ -159,9 +160,9 @@ function jobKeyOf(object: KubeObject): string | undefined {
   return owner?.kind === 'TrainingJob' ? `${object.metadata.namespace ?? ''}/${owner.name}` : undefined;
 }
 
-function watching(options: ControllerOptions, resource: Resource) {
+function reflectorOptions(options: ControllerOptions, resource: Resource) {
   const { client, namespace, clock, random, log, metrics, problems } = options;
-  const place = `watching ${resource.plural}`;
+  const source = `watching ${resource.plural}`;
   let failures = 0;
   return {
     client,
@@ -172,13 +173,14 @@ function watching(options: ControllerOptions, resource: Resource) {
     onRound: (kind: 'list' | 'watch' | 'gone') => metrics.round(resource.plural, kind),
     onAnswer: () => {
       failures = 0;
-      problems.set(place, undefined);
+      problems.set(source, undefined);
     },
     onError: (error: unknown) => {
       failures += 1;
-      log.debug({ err: error }, 'a watch ended with an error; the next one continues from there');
-      // A lost connection is normal now and then. It is a problem only if the next attempt fails too.
-      if (failures > 1 || !(error instanceof ApiError && error.retryable)) problems.set(place, explain(error));
+      log.debug({ err: error }, 'watch failed; resuming from the last resource version');
+      // Occasional connection losses are normal. Report one only if the retry fails too.
+      if (failures > 1 || !(error instanceof ApiError && error.retryable))
+        problems.set(source, describeApiError(error));
     },
   };
 }

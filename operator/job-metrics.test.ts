@@ -1,19 +1,19 @@
 import assert from 'node:assert/strict';
 import { Registry } from 'prom-client';
 import { watchJobs } from './job-metrics.ts';
-import { SimulatedWorld, specOf } from './trainingjob/testing/simulated-world.ts';
+import { SimulatedCluster, specOf } from './trainingjob/testing/simulated-cluster.ts';
 
 const onGpus = specOf({ workers: { replicas: 2, resourceName: 'nvidia.com/gpu' } });
 
-describe('metrics of jobs', () => {
-  let world: SimulatedWorld;
+describe('job metrics', () => {
+  let world: SimulatedCluster;
   let registry: Registry;
   let foreign: string[];
 
   const begin = (spec = specOf()) => {
-    world = new SimulatedWorld(spec);
+    world = new SimulatedCluster(spec);
     registry = new Registry();
-    const clock = { nowMs: () => world.nowMs, steadyMs: () => world.nowMs, after: () => () => undefined };
+    const clock = { nowMs: () => world.nowMs, monotonicMs: () => world.nowMs, after: () => () => undefined };
     foreign = [];
     watchJobs(registry, world, clock, (namespace) => foreign.includes(namespace));
     world.reconcile();
@@ -21,7 +21,7 @@ describe('metrics of jobs', () => {
   beforeEach(() => begin());
 
   const scrape = async () => (await registry.metrics()).split('\n').filter((line) => !line.startsWith('#'));
-  /** Values of a metric by the labels that it has besides the job's. */
+  /** Values of a metric, keyed by its labels other than namespace and job_name. */
   const values = async (name: string) =>
     Object.fromEntries(
       (await scrape())
@@ -38,7 +38,7 @@ describe('metrics of jobs', () => {
     world.reconcile();
   };
 
-  it('name the phase of a job, and how long it has been waiting', async () => {
+  it('report the phase and the waiting time', async () => {
     world.nowMs += 7000;
     assert.deepEqual(await phase(), ['phase="Starting"']);
     assert.deepEqual(await values('waiting_seconds'), { '': 7 });
@@ -48,13 +48,13 @@ describe('metrics of jobs', () => {
     assert.deepEqual(await values('workers_ready'), { '': 2 });
   });
 
-  it('leave out jobs that another operator runs, which has metrics of its own', async () => {
+  it('omit jobs that another operator manages', async () => {
     assert.notDeepEqual(await values('phase'), {});
     foreign.push('n');
     assert.deepEqual(await values('phase'), {});
   });
 
-  it('do not count the time of a suspended job as waiting', async () => {
+  it('do not count suspended time as waiting', async () => {
     world.edit({ suspend: true });
     world.reconcile();
     world.nowMs += 100_000;
@@ -66,10 +66,10 @@ describe('metrics of jobs', () => {
     assert.deepEqual(await values('waiting_seconds'), { '': 3 });
   });
 
-  it('count restarts, and say when, at which rank and why each attempt failed', async () => {
+  it('count restarts and report the time, rank and cause of each failure', async () => {
     startAll();
     assert.deepEqual(await values('restarts_total'), { '': 0 });
-    world.end('vgg-w1-a1', 137);
+    world.terminate('vgg-w1-a1', 137);
     world.reconcile();
     assert.deepEqual(await values('restarts_total'), { '': 1 });
     const labels = 'attempt="1",cause="killed",rank="1"';
@@ -77,7 +77,7 @@ describe('metrics of jobs', () => {
     assert.deepEqual(await phase(), ['phase="Restarting"']);
   });
 
-  it('tell how far rank 0 has come, as it reported last', async () => {
+  it('report the latest progress of rank 0', async () => {
     startAll();
     assert.deepEqual(await values('step'), {});
     const job = { uid: 'job-1', attempt: 1 };
@@ -94,7 +94,7 @@ describe('metrics of jobs', () => {
     assert.deepEqual(await values('progress_timestamp_seconds'), { '': world.nowMs / 1000 });
   });
 
-  it('sum the time for which pods held GPUs', async () => {
+  it('accumulate GPU seconds', async () => {
     begin(onGpus);
     assert.deepEqual(await values('gpus'), { '': 0 });
     world.schedule('vgg-w0-a1');
@@ -105,13 +105,13 @@ describe('metrics of jobs', () => {
     world.nowMs += 10_000;
     assert.deepEqual(await values('gpu_seconds_total'), { '': 30 });
     startAll();
-    for (const name of world.podNames) world.end(name, 0);
+    for (const name of world.podNames) world.terminate(name, 0);
     world.nowMs += 10_000;
     assert.deepEqual(await values('gpus'), { '': 0 });
     assert.deepEqual(await values('gpu_seconds_total'), { '': 30 });
   });
 
-  it('go when the job goes', async () => {
+  it('disappear when the job is deleted', async () => {
     assert.ok((await scrape()).some((line) => line.includes('job_name="vgg"')));
     world.jobs.remove(world.job!);
     assert.deepEqual(

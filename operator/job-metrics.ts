@@ -4,13 +4,13 @@ import { Counter, Gauge, type Registry } from 'prom-client';
 import type { Clock } from './kube/clock.ts';
 import type { Pod } from './kube/core.ts';
 import { keyOf } from './kube/object.ts';
-import { jobMetrics, type SeenJob } from './trainingjob/metrics.ts';
+import { type JobSnapshot, jobMetrics } from './trainingjob/metrics.ts';
 import type { Caches, StoredJob } from './trainingjob/observe.ts';
 import { scheduledMs } from './trainingjob/startup.ts';
 
 /**
- * Registers the metrics of all jobs. They are computed from the caches at each scrape, so those of a deleted job disappear.
- * @param isForeign true for a namespace whose jobs another operator runs: its metrics have them, and sums would count them twice
+ * Registers the per-job metrics. They are computed from the caches on each scrape, so deleted jobs disappear.
+ * @param isForeign true for a namespace that another operator manages; its jobs are skipped to avoid double counting
  */
 export function watchJobs(
   registry: Registry,
@@ -18,11 +18,11 @@ export function watchJobs(
   clock: Clock,
   isForeign: (namespace: string) => boolean,
 ): void {
-  const see = observer(caches, clock, isForeign);
+  const snapshot = observer(caches, clock, isForeign);
   for (const { name, help, type, labels = [], read } of jobMetrics) {
     const configuration = { name, help, labelNames: ['namespace', 'job_name', ...labels], registers: [registry] };
     const samples = () =>
-      see().flatMap(({ metadata, ...job }) =>
+      snapshot().flatMap(({ metadata, ...job }) =>
         read(job).map(([value, more]) => ({
           labels: { namespace: metadata.namespace ?? '', job_name: metadata.name, ...more },
           value,
@@ -38,13 +38,13 @@ export function watchJobs(
   }
 }
 
-/** Returns a function that reads all jobs as they are now. */
+/** Returns a function that takes a snapshot of all jobs. */
 function observer(
   { jobs, pods }: Pick<Caches, 'jobs' | 'pods'>,
   clock: Clock,
   isForeign: (namespace: string) => boolean,
 ) {
-  /** Objects of a cache never change, so each is parsed once. */
+  /** Cached objects are immutable, so each is parsed once. */
   const parsed = new WeakMap<StoredJob, { status: TrainingJobStatus; resourceName: string }>();
   const parse = (job: StoredJob) => {
     const workers = trainingJobSpec.safeParse(job.spec).data?.workers;
@@ -54,17 +54,17 @@ function observer(
     };
   };
   let gpuSeconds = new Map<string, number>();
-  let lastMs = clock.steadyMs();
+  let lastMs = clock.monotonicMs();
 
-  return (): (SeenJob & Pick<StoredJob, 'metadata'>)[] => {
-    const nowMs = clock.steadyMs();
+  return (): (JobSnapshot & Pick<StoredJob, 'metadata'>)[] => {
+    const nowMs = clock.monotonicMs();
     const elapsedSeconds = (nowMs - lastMs) / 1000;
-    const ours = jobs.list().filter(({ metadata }) => !isForeign(metadata.namespace ?? ''));
-    const seen = ours.map((job) => {
+    const managed = jobs.list().filter(({ metadata }) => !isForeign(metadata.namespace ?? ''));
+    const seen = managed.map((job) => {
       const { metadata } = job;
       const { status, resourceName } = parsed.get(job) ?? parse(job);
       parsed.set(job, { status, resourceName });
-      const gpus = gpusHeld(pods.indexed(keyOf(job)), resourceName);
+      const gpus = allocatedGpus(pods.indexed(keyOf(job)), resourceName);
       const uid = metadata.uid ?? '';
       return {
         metadata,
@@ -81,10 +81,10 @@ function observer(
   };
 }
 
-/** GPUs of pods that have a node and have not ended. */
-function gpusHeld(pods: readonly Pod[], resourceName: string): number {
-  const hasEnded = ({ status }: Pod) => status?.phase === 'Succeeded' || status?.phase === 'Failed';
-  const holding = pods.filter((pod) => scheduledMs(pod) !== undefined && !hasEnded(pod));
+/** GPUs allocated to pods that are scheduled and have not terminated. */
+function allocatedGpus(pods: readonly Pod[], resourceName: string): number {
+  const isTerminated = ({ status }: Pod) => status?.phase === 'Succeeded' || status?.phase === 'Failed';
+  const holding = pods.filter((pod) => scheduledMs(pod) !== undefined && !isTerminated(pod));
   return holding
     .flatMap(({ spec }) => spec.containers)
     .reduce((sum, { resources }) => sum + Number(resources?.limits?.[resourceName] ?? 0), 0);

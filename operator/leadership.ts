@@ -2,16 +2,19 @@ import type { LeaseFlags } from './flags.ts';
 import type { KubeClient } from './kube/client.ts';
 import { type Clock, sleep } from './kube/clock.ts';
 import { LeaderElection } from './kube/leader/leader-election.ts';
-import { explain, missing } from './preflight.ts';
+import { leaseMetadata, OtherReleases } from './other-releases.ts';
+import { describeApiError, preflightProblems } from './preflight.ts';
 import type { Log, Problems } from './problems.ts';
-import { leaseMetadata, Rivals } from './rivals.ts';
 
 export interface LeadershipOptions {
-  /** A client that may write at any time. */
+  /** A client whose writes do not require leadership. */
   client: KubeClient;
-  /** Undefined = all namespaces. */
+  /** Namespace to watch. Undefined means all namespaces. */
   namespace: string | undefined;
-  /** Lease of this release. Undefined = no election and no checks: the operator starts at once, and must be the only one. */
+  /**
+   * This release's lease. If undefined, leader election and preflight checks are skipped, and this must be the only
+   * operator.
+   */
   lease: LeaseFlags | undefined;
   clock: Clock;
   random: () => number;
@@ -19,17 +22,19 @@ export interface LeadershipOptions {
   problems: Problems;
 }
 
-/** How often to check again while the cluster lacks something that the operator needs. */
-const askAgainMs = 3000;
-/** How often the leader looks for operators of single namespaces. */
-const rivalsEveryMs = 5000;
+/** Retry interval of failed preflight checks. */
+const preflightRetryMs = 3000;
+/** Interval at which the leader polls for namespaced operators. */
+const releasePollMs = 5000;
 
-/** Decides when this process may run jobs: when the cluster has all that the operator needs, and no other operator runs the same jobs. */
+/**
+ * Decides when this process may reconcile jobs: the preflight checks pass, and no other operator manages the same jobs.
+ */
 export class Leadership {
   readonly #options: LeadershipOptions;
   #election: LeaderElection | undefined;
-  readonly #rivals: Rivals | undefined;
-  #state: 'checks' | 'waits' | 'leads' = 'checks';
+  readonly #otherReleases: OtherReleases | undefined;
+  #state: 'preflight' | 'standby' | 'leader' = 'preflight';
   #knownLeader = '';
   #foreign = '';
   #cancel = () => {};
@@ -38,11 +43,11 @@ export class Leadership {
     this.#options = options;
     const { lease, namespace, client, clock } = options;
     if (lease === undefined) return;
-    this.#rivals = new Rivals({ client, clock, namespace, ownLease: `${lease.namespace}/${lease.name}` });
+    this.#otherReleases = new OtherReleases({ client, clock, namespace, ownLease: `${lease.namespace}/${lease.name}` });
   }
 
-  /** `checks`: the cluster lacks something, or has not been checked yet. `waits`: another replica leads, and this one can take over. */
-  get state(): 'checks' | 'waits' | 'leads' {
+  /** `preflight`: the checks are pending or failing. `standby`: ready to take over from the current leader. */
+  get state(): 'preflight' | 'standby' | 'leader' {
     return this.#state;
   }
 
@@ -51,46 +56,47 @@ export class Leadership {
     return this.#election?.leadsForMs() ?? Number.POSITIVE_INFINITY;
   }
 
-  /** True for a namespace that has an operator of its own. */
+  /** True for a namespace that another operator manages. */
   isForeign(namespace: string): boolean {
-    return this.#rivals?.runs(namespace) ?? false;
+    return this.#otherReleases?.manages(namespace) ?? false;
   }
 
-  /** Resolves with true when this process may run jobs, with false when `signal` is aborted before. */
-  async begin(signal: AbortSignal): Promise<boolean> {
+  /** Resolves with true once this process may reconcile jobs, or with false if `signal` aborts first. */
+  async acquire(signal: AbortSignal): Promise<boolean> {
     const { clock, random, lease, log } = this.#options;
     if (lease === undefined) {
-      this.#state = 'leads';
+      this.#state = 'leader';
       return true;
     }
     while (!signal.aborted) {
-      if (await this.#isHindered()) {
-        await sleep(clock, askAgainMs * (0.5 + random()), signal);
+      if (await this.#isBlocked()) {
+        await sleep(clock, preflightRetryMs * (0.5 + random()), signal);
         continue;
       }
-      this.#state = 'waits';
+      this.#state = 'standby';
       this.#election = this.#candidate(lease);
       if (!(await this.#election.acquire(signal))) break;
-      // Another release may have started at the same moment. Now that both have a lease, at least one of them sees the other's.
-      if (!(await this.#isHindered())) {
-        log.info({ lease }, 'this replica leads');
-        this.#watchRivals();
-        this.#state = 'leads';
+      // Another release may have started at the same moment. Now that both have a lease, at least one of them sees the
+      // other's.
+      if (!(await this.#isBlocked())) {
+        log.info({ lease }, 'acquired leadership');
+        this.#watchOtherReleases();
+        this.#state = 'leader';
         return true;
       }
-      this.#state = 'checks';
+      this.#state = 'preflight';
       await this.#election.release();
     }
     return false;
   }
 
-  /** Resolves when this process has lost the lease and should exit; without a lease, never. */
+  /** Resolves when this process has lost the lease and should exit. Never resolves without leader election. */
   async lost(): Promise<void> {
     await (this.#election?.lost ?? new Promise(() => {}));
   }
 
-  /** Gives the lease back, so that another replica can lead at once. Call it after the last write. */
-  async end(): Promise<void> {
+  /** Releases the lease so that another replica can take over immediately. Call it after the last write. */
+  async release(): Promise<void> {
     this.#cancel();
     await this.#election?.release();
   }
@@ -103,55 +109,59 @@ export class Leadership {
       clock,
       random,
       metadata: leaseMetadata(namespace),
-      onLook: () => this.#hear(),
-      onError: (error) => problems.set('lease', explain(error)),
+      onPoll: () => this.#onLeasePolled(),
+      onError: (error) => problems.set('lease', describeApiError(error)),
     });
   }
 
-  /** True if something keeps this process from running jobs; it is then among the {@link Problems}. */
-  async #isHindered(): Promise<boolean> {
-    const obstacles = await this.#obstacles();
-    this.#options.problems.set('cluster', obstacles.length === 0 ? undefined : obstacles.join('; '));
-    return obstacles.length > 0;
+  /** True if this process may not reconcile jobs. The reason is recorded in {@link Problems}. */
+  async #isBlocked(): Promise<boolean> {
+    const blockers = await this.#blockers();
+    this.#options.problems.set('cluster', blockers.length === 0 ? undefined : blockers.join('; '));
+    return blockers.length > 0;
   }
 
-  async #obstacles(): Promise<string[]> {
+  async #blockers(): Promise<string[]> {
     const { client, namespace, lease } = this.#options;
-    const lacks = await missing({ client, namespace, leaseNamespace: lease?.namespace });
-    if (lacks.length > 0 || this.#rivals === undefined) return lacks;
+    const problems = await preflightProblems({ client, namespace, leaseNamespace: lease?.namespace });
+    if (problems.length > 0 || this.#otherReleases === undefined) return problems;
     try {
-      await this.#rivals.look();
+      await this.#otherReleases.refresh();
     } catch (error) {
-      return [explain(error)];
+      return [describeApiError(error)];
     }
-    const { twin } = this.#rivals;
-    if (twin === undefined) return [];
+    const { conflictingLease } = this.#otherReleases;
+    if (conflictingLease === undefined) return [];
     const jobs = namespace === undefined ? 'the jobs of this cluster' : `the jobs of namespace ${namespace}`;
-    return [`another release already runs ${jobs} (lease ${twin}); this one waits until you uninstall one of the two`];
+    return [
+      `another release already runs ${jobs} (lease ${conflictingLease}); this one waits until you uninstall one of the two`,
+    ];
   }
 
-  #hear(): void {
+  #onLeasePolled(): void {
     const { log, problems, lease } = this.#options;
     problems.set('lease', undefined);
     const leader = this.#election?.leader ?? '';
     if (leader === this.#knownLeader) return;
     this.#knownLeader = leader;
-    if (leader !== lease?.identity) log.info({ leader }, 'another replica leads, and this one waits');
+    if (leader !== lease?.identity) log.info({ leader }, 'another replica is the leader; standing by');
   }
 
-  #watchRivals(): void {
+  #watchOtherReleases(): void {
     const { clock, log, namespace } = this.#options;
-    const rivals = this.#rivals;
-    if (rivals === undefined || namespace !== undefined) return;
-    const look = async () => {
-      await rivals.look().catch((error: unknown) => log.debug({ err: error }, 'the leases could not be read'));
-      const foreign = rivals.namespaces.sort().join(', ');
+    const otherReleases = this.#otherReleases;
+    if (otherReleases === undefined || namespace !== undefined) return;
+    const refresh = async () => {
+      await otherReleases
+        .refresh()
+        .catch((error: unknown) => log.debug({ err: error }, 'the leases could not be read'));
+      const foreign = otherReleases.namespaces.sort().join(', ');
       if (foreign !== this.#foreign) {
-        log.info({ namespaces: foreign }, 'jobs in these namespaces are left to the operators that run there');
+        log.info({ namespaces: foreign }, 'skipping namespaces managed by other operators');
       }
       this.#foreign = foreign;
-      this.#cancel = clock.after(rivalsEveryMs, () => void look());
+      this.#cancel = clock.after(releasePollMs, () => void refresh());
     };
-    void look();
+    void refresh();
   }
 }

@@ -10,36 +10,36 @@ import { OperatorMetrics } from './metrics.ts';
 import { type Log, Problems } from './problems.ts';
 
 export interface OperatorOptions {
-  /** Text of a kubeconfig; omitted = the service account of the pod this runs in. */
+  /** Kubeconfig contents. Defaults to the pod's service account. */
   kubeconfig?: string | undefined;
-  /** Image for workers whose template names none. */
+  /** Default worker image. */
   workerImage: string;
-  /** The same for workers that compute on a GPU; omitted = `workerImage`. */
+  /** Default image for GPU workers. Falls back to `workerImage`. */
   gpuWorkerImage?: string | undefined;
-  /** Only jobs of this namespace; omitted = all. */
+  /** Namespace to watch. Defaults to all namespaces. */
   namespace?: string | undefined;
-  /** True on one machine, where the kubelet gives all workers a directory that outlasts their pods. False in a real cluster. */
+  /** True on a local cluster, whose kubelet gives all workers a shared persistent directory. */
   hasSharedVolume?: boolean;
-  /** Lease by which replicas elect a leader; omitted = there is only this replica. */
+  /** Lease for leader election. Omit it only if there is a single replica. */
   lease?: LeaseFlags | undefined;
-  /** Called when the lease is lost, so that another replica may lead. The caller must end the process. */
+  /** Called when the lease is lost. The caller must exit, because another replica may take over. */
   onLost?: () => void;
-  /** Port of /metrics, /healthz and /readyz; omitted = not served. */
+  /** Port of /metrics, /healthz and /readyz. If omitted, they are not served. */
   metricsPort?: number | undefined;
-  /** Address that the port is opened on; omitted = loopback only. */
+  /** Bind address of that port. Defaults to loopback. */
   metricsHost?: string;
   clock?: Clock;
   log: Log;
-  /** Aborts the start, for example while another replica leads. `startOperator` then resolves, and the result can be closed. */
+  /** Aborts startup, for example on a standby replica. `startOperator` then resolves, and its result can be closed. */
   signal?: AbortSignal;
 }
 
-/** Timeout of a request about the lease. Two of them fit into the time in which a leader must renew it. */
+/** Timeout of lease requests. Two of them fit within the renew deadline. */
 const leaseTimeoutMs = 4000;
 
 /**
- * Starts the operator. Resolves when it leads, its caches are filled and it runs jobs. `close` waits for the reconciles in
- * progress. Pods go on without an operator, and the next one reads all it needs from the API server.
+ * Starts the operator and resolves once it is the leader and its caches have synced. `close` waits for running
+ * reconciles. Pods keep running without an operator, and the next one recovers all state from the API server.
  */
 export async function startOperator(options: OperatorOptions): Promise<{ close(): Promise<void> }> {
   const { kubeconfig, workerImage, gpuWorkerImage, namespace, hasSharedVolume, lease, metricsPort, log } = options;
@@ -56,14 +56,14 @@ export async function startOperator(options: OperatorOptions): Promise<{ close()
   const leaseClient = new KubeClient({ ...requests, requestTimeoutMs: leaseTimeoutMs });
   const leadership = new Leadership({ client: leaseClient, namespace, lease, clock, random, log, problems });
   const client = new KubeClient({ ...requests, mayWriteForMs: () => leadership.mayWriteForMs() });
-  const isForeign = (place: string) => leadership.isForeign(place);
+  const isForeign = (name: string) => leadership.isForeign(name);
   const images = { workerImage, gpuWorkerImage };
-  const where = { client, namespace, isForeign, hasSharedVolume };
-  const controller = jobController({ ...where, ...images, clock, random, log, metrics, problems });
-  metrics.watchLeadership(() => leadership.state === 'leads');
-  const whyNotReady = () => {
-    if (problems.sentences.length > 0 || leadership.state === 'waits') return problems.sentences;
-    return controller.isReady() ? [] : ['the caches are not filled yet'];
+  const scope = { client, namespace, isForeign, hasSharedVolume };
+  const controller = jobController({ ...scope, ...images, clock, random, log, metrics, problems });
+  metrics.watchLeadership(() => leadership.state === 'leader');
+  const readinessProblems = () => {
+    if (problems.messages.length > 0 || leadership.state === 'standby') return problems.messages;
+    return controller.isReady() ? [] : ['the caches have not synced yet'];
   };
   const health =
     metricsPort === undefined
@@ -71,11 +71,11 @@ export async function startOperator(options: OperatorOptions): Promise<{ close()
       : await serveHealth({
           host: metricsHost,
           port: metricsPort,
-          whyNotReady,
+          readinessProblems,
           metrics: async () => ({ contentType: metrics.registry.contentType, text: await metrics.registry.metrics() }),
         });
   if (health !== undefined) metrics.watchProcess();
-  if (await leadership.begin(signal)) {
+  if (await leadership.acquire(signal)) {
     void leadership.lost().then(() => options.onLost?.());
     signal.addEventListener('abort', () => void controller.close(), { once: true });
     await controller.start();
@@ -84,7 +84,7 @@ export async function startOperator(options: OperatorOptions): Promise<{ close()
   return {
     async close() {
       await controller.close();
-      await leadership.end();
+      await leadership.release();
       health?.close();
       health?.closeAllConnections();
       await Promise.all([client.close(), leaseClient.close()]);
@@ -114,7 +114,7 @@ async function main(argv: string[], env: NodeJS.ProcessEnv): Promise<void> {
     log,
     signal: stopping.signal,
     onLost: () => {
-      log.warn('the lease was not renewed in time, so another replica may lead; this process exits, to be restarted');
+      log.warn('lost leadership: the lease was not renewed in time; exiting');
       process.exit(1);
     },
   });

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { OperatorMetrics } from './metrics.ts';
 
 describe('the operator’s metrics', () => {
-  it('have every counter of a controller from the start, so that its first failure is seen to happen', async () => {
+  it('start every counter at 0, so that its first increase is visible', async () => {
     const metrics = new OperatorMetrics();
     metrics.observer('trainingjob', () => {});
     const text = await metrics.registry.metrics();

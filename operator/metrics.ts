@@ -3,7 +3,7 @@ import { type RunnerObserver, reconcileResults } from './kube/runner.ts';
 
 const buckets = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60];
 
-/** The operator's metrics; names have the shape of controller-runtime's, so that dashboards carry over. */
+/** Operator metrics. The names follow controller-runtime, so existing dashboards are easy to adapt. */
 export class OperatorMetrics {
   readonly registry = new Registry();
   readonly #reconciles = this.#counter(
@@ -14,12 +14,12 @@ export class OperatorMetrics {
   );
   readonly #errors = this.#counter(
     'hayate_controller_reconcile_errors_total',
-    'Reconciles that failed and will be tried again.',
+    'Reconciles that failed and will be retried.',
     'controller',
   );
   readonly #seconds = new Histogram({
     name: 'hayate_controller_reconcile_time_seconds',
-    help: 'Time of a reconcile.',
+    help: 'Duration of a reconcile.',
     labelNames: ['controller'],
     buckets,
     registers: [this.registry],
@@ -31,16 +31,16 @@ export class OperatorMetrics {
     registers: [this.registry],
   });
   readonly #adds = this.#counter('hayate_workqueue_adds_total', 'Keys added to the queue.', 'name');
-  readonly #retries = this.#counter('hayate_workqueue_retries_total', 'Keys added again after a failure.', 'name');
+  readonly #retries = this.#counter('hayate_workqueue_retries_total', 'Keys requeued after a failure.', 'name');
   readonly #requests = this.#counter(
     'hayate_rest_client_requests_total',
-    'Requests to the API server; code 0 = no answer.',
+    'Requests to the API server. Code 0 means no response.',
     'method',
     'code',
   );
   readonly #rounds = this.#counter(
     'hayate_reflector_rounds_total',
-    'Lists, watches and expired versions (gone) of the caches.',
+    'Lists, watches and expired resource versions (gone) per cached resource.',
     'resource',
     'kind',
   );
@@ -49,7 +49,7 @@ export class OperatorMetrics {
     return new Counter({ name, help, labelNames, registers: [this.registry] });
   }
 
-  /** Adds the process's own figures (memory, CPU, event loop); once a process. */
+  /** Registers process metrics (memory, CPU, event loop). Call once per process. */
   watchProcess(): void {
     collectDefaultMetrics({ register: this.registry });
     // Gauges whose names end in _total, which Prometheus reserves for counters.
@@ -66,21 +66,21 @@ export class OperatorMetrics {
     this.#rounds.inc({ resource, kind });
   }
 
-  /** Whether this replica leads; read when scraped. */
+  /** Registers the leader gauge, which is evaluated on each scrape. */
   watchLeadership(leads: () => boolean): void {
     const gauge: Gauge = new Gauge({
       name: 'hayate_leader',
-      help: '1 on the replica that runs the jobs, 0 on those that wait.',
+      help: '1 on the leader, 0 on standby replicas.',
       registers: [this.registry],
       collect: () => gauge.set(leads() ? 1 : 0),
     });
   }
 
-  /** Depth is read when scraped. */
+  /** Registers the queue depth gauge, which is evaluated on each scrape. */
   watchQueue(name: string, depth: () => number): void {
     const gauge: Gauge<'name'> = new Gauge({
       name: 'hayate_workqueue_depth',
-      help: 'Keys that wait.',
+      help: 'Keys waiting in the work queue.',
       labelNames: ['name'],
       registers: [this.registry],
       collect: () => gauge.set({ name }, depth()),
@@ -88,7 +88,7 @@ export class OperatorMetrics {
   }
 
   observer(controller: string, onFailure: (key: string, error: unknown) => void): RunnerObserver {
-    // Prometheus sees a counter rise only if it has seen it before: each is there from the start, at 0.
+    // Initialize counters to 0. Otherwise Prometheus would miss their first increase.
     for (const result of reconcileResults) this.#reconciles.inc({ controller, result }, 0);
     this.#errors.inc({ controller }, 0);
     this.#adds.inc({ name: controller }, 0);

@@ -26,7 +26,7 @@ describe('startOperator', () => {
   const until = async (what: string, holds: () => boolean) => {
     const deadline = performance.now() + 5000;
     while (!holds()) {
-      if (performance.now() > deadline) assert.fail(`never came: ${what}; ${JSON.stringify(status())}`);
+      if (performance.now() > deadline) assert.fail(`timed out waiting for ${what}; ${JSON.stringify(status())}`);
       await new Promise((resolve) => setTimeout(resolve, 5));
     }
   };
@@ -54,7 +54,7 @@ describe('startOperator', () => {
     await until('two pods', () => pods().length === 2);
   };
 
-  it('brings a job from nothing to Running and Succeeded', async () => {
+  it('takes a new job through Running to Succeeded', async () => {
     await start();
     assert.deepEqual(pods(), ['vgg-w0-a1', 'vgg-w1-a1']);
     assert.equal(api.find('/services/').length, 1);
@@ -69,7 +69,7 @@ describe('startOperator', () => {
     assert.deepEqual(events(), ['Started', 'Running', 'Succeeded']);
   });
 
-  it('knows how far a job came whose pods ended and were gone at once', async () => {
+  it('records the final progress of a pod that is deleted right after it exits', async () => {
     await start();
     for (const name of pods()) mark(name, { ready: true, state: { running: {} } });
     await until('the running phase', () => status()?.phase === 'Running');
@@ -84,7 +84,7 @@ describe('startOperator', () => {
 });
 
 describe('node operator/main.ts', () => {
-  it('names everything that is wrong with its arguments at once and exits 2', () => {
+  it('reports all invalid flags at once and exits with status 2', () => {
     const main = path.join(import.meta.dirname, 'main.ts');
     const run = spawnSync(process.execPath, [main, '--metrics-port', '1e9', '--log-level', 'loud'], {
       encoding: 'utf8',

@@ -1,78 +1,77 @@
-/** Verbs that the operator needs for one resource. The chart's roles are made from these. */
+/** RBAC verbs that the operator needs on one resource. The chart's roles are generated from these. */
 export interface Permission {
-  /** API group; '' = core. */
+  /** API group. The core group is ''. */
   group: string;
-  /** Plural, with the subresource if it is one: `trainingjobs/status`. */
+  /** Plural resource name, optionally with a subresource: `trainingjobs/status`. */
   resource: string;
   verbs: readonly string[];
-  /** Only the objects of these names (resourceNames of a role); omitted = all. */
+  /** The rule's resourceNames. If omitted, it applies to all objects. */
   names?: readonly string[];
   /**
-   * `jobs`: in every namespace whose jobs the operator runs. `lease`: in the namespace of its lease. `cluster`: in the whole
-   * cluster; the operator also works without these.
+   * `jobs`: in every watched namespace. `lease`: in the namespace of the lease. `cluster`: cluster-scoped and optional.
    */
-  where: 'jobs' | 'lease' | 'cluster';
-  why: string;
+  scope: 'jobs' | 'lease' | 'cluster';
+  purpose: string;
 }
 
-/** All permissions that the operator needs, and no others: a test compares them with its requests. */
+/** The operator's least-privilege permissions. A test compares them with its actual requests. */
 export const permissions: readonly Permission[] = [
   {
     group: 'hayate.dev',
     resource: 'trainingjobs',
     verbs: ['list', 'watch', 'delete'],
-    where: 'jobs',
-    why: 'run jobs; delete them ttlSecondsAfterFinished after their end',
+    scope: 'jobs',
+    purpose: 'reconcile jobs; delete them after ttlSecondsAfterFinished',
   },
   {
     group: 'hayate.dev',
     resource: 'trainingjobs/status',
     verbs: ['patch'],
-    where: 'jobs',
-    why: 'say how a job is doing',
+    scope: 'jobs',
+    purpose: 'update job status',
   },
   {
     group: 'hayate.dev',
     resource: 'trainingjobs/finalizers',
     verbs: ['update'],
-    where: 'jobs',
-    why: 'be allowed to make pods and services part of their job; OpenShift checks this',
+    scope: 'jobs',
+    purpose: 'set blockOwnerDeletion on pods and services; OpenShift enforces this',
   },
   {
     group: '',
     resource: 'pods',
     verbs: ['get', 'list', 'watch', 'create', 'delete'],
-    where: 'jobs',
-    why: 'start and stop workers',
+    scope: 'jobs',
+    purpose: 'start and stop workers',
   },
   {
     group: '',
     resource: 'services',
     verbs: ['get', 'list', 'watch', 'create', 'patch'],
-    where: 'jobs',
-    why: 'give workers DNS names by which they find each other',
+    scope: 'jobs',
+    purpose: 'give workers DNS names for the rendezvous',
   },
-  { group: '', resource: 'events', verbs: ['create', 'patch'], where: 'jobs', why: 'explain in kubectl describe' },
+  { group: '', resource: 'events', verbs: ['create', 'patch'], scope: 'jobs', purpose: 'record events' },
   {
     group: 'coordination.k8s.io',
     resource: 'leases',
     verbs: ['list'],
-    where: 'jobs',
-    why: 'notice another release that runs the same jobs',
+    scope: 'jobs',
+    purpose: 'detect another release that manages the same jobs',
   },
   {
     group: 'coordination.k8s.io',
     resource: 'leases',
     verbs: ['get', 'create', 'patch'],
-    where: 'lease',
-    why: 'elect a leader among replicas',
+    scope: 'lease',
+    purpose: 'leader election',
   },
   {
     group: '',
     resource: 'namespaces',
     verbs: ['get'],
     names: ['kube-system'],
-    where: 'cluster',
-    why: 'read the uid of kube-system, by which checkpoints on a shared volume tell clusters apart',
+    scope: 'cluster',
+    purpose: 'use the UID of kube-system as the cluster ID for checkpoints on a shared volume',
   },
 ];

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
-import { trainingJobDefinition } from '@hayate/crds/schema/crd.ts';
-import type { StructuralSchema } from '@hayate/crds/schema/definition.ts';
+import type { StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
+import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { ApiError } from './kube/errors.ts';
 import type { KubeObject } from './kube/object.ts';
-import { missing } from './preflight.ts';
+import { preflightProblems } from './preflight.ts';
 
-const schema = trainingJobDefinition().spec.versions[0]!.schema.openAPIV3Schema;
+const schema = trainingJobCrd().spec.versions[0]!.schema.openAPIV3Schema;
 
-/** A cluster that serves `served` as the definition of TrainingJob and refuses the verbs in `refused`. */
-const clusterWith = (served: StructuralSchema | undefined, refused: string[] = []) => ({
+/** A fake cluster that serves `served` as the TrainingJob schema and denies the verbs in `denied`. */
+const clusterWith = (served: StructuralSchema | undefined, denied: string[] = []) => ({
   read: async () => {
     if (served === undefined) throw new ApiError(404, 'NotFound', 'GET /openapi/v3/…: not found');
     return { components: { schemas: { 'dev.hayate.v1alpha1.TrainingJob': served } } };
@@ -19,27 +19,30 @@ const clusterWith = (served: StructuralSchema | undefined, refused: string[] = [
   create: async <T extends KubeObject>(_: object, review: T) => {
     const { spec } = review as unknown as { spec: { resourceAttributes: { verb: string; resource: string } } };
     const { verb, resource } = spec.resourceAttributes;
-    return { ...review, status: { allowed: !refused.includes(`${verb} ${resource}`) } };
+    return { ...review, status: { allowed: !denied.includes(`${verb} ${resource}`) } };
   },
 });
-const place = { namespace: undefined, leaseNamespace: 'system' };
+const scope = { namespace: undefined, leaseNamespace: 'system' };
 
-describe('missing', () => {
-  it('finds nothing where the cluster has what this release needs', async () => {
-    assert.deepEqual(await missing({ client: clusterWith(schema), ...place }), []);
+describe('preflightProblems', () => {
+  it('finds nothing if the CRD and RBAC are up to date', async () => {
+    assert.deepEqual(await preflightProblems({ client: clusterWith(schema), ...scope }), []);
   });
 
-  it('says how to install the definition, and which fields an older one would lose', async () => {
-    const [absent] = await missing({ client: clusterWith(undefined), ...place });
-    assert.match(absent ?? '', /has no definition of TrainingJob; install .* kubectl apply --server-side/);
+  it('says how to install the CRD, and which fields an outdated one would drop', async () => {
+    const [absent] = await preflightProblems({ client: clusterWith(undefined), ...scope });
+    assert.match(absent ?? '', /has no TrainingJob CRD; install .* kubectl apply --server-side/);
     const { suspend: _, ...spec } = schema.properties!['spec']!.properties!;
     const older = { ...schema, properties: { ...schema.properties, spec: { type: 'object', properties: spec } } };
-    const [old] = await missing({ client: clusterWith(older as StructuralSchema), ...place });
-    assert.match(old ?? '', /older than this operator and would lose the fields spec\.suspend; install/);
+    const [old] = await preflightProblems({ client: clusterWith(older as StructuralSchema), ...scope });
+    assert.match(old ?? '', /older than this operator and would drop the fields spec\.suspend; install/);
   });
 
-  it('names all permissions that lack, before a job needs them', async () => {
-    const [sentence] = await missing({ client: clusterWith(schema, ['create pods', 'patch leases']), ...place });
-    assert.match(sentence ?? '', /may not create pods, patch leases in system; give .* the roles of the Helm chart/);
+  it('lists all missing permissions up front', async () => {
+    const [message] = await preflightProblems({
+      client: clusterWith(schema, ['create pods', 'patch leases']),
+      ...scope,
+    });
+    assert.match(message ?? '', /may not create pods, patch leases in system; give .* the roles of the Helm chart/);
   });
 });

@@ -1,35 +1,35 @@
 import type { Logger } from 'pino';
 
 /**
- * Problems that keep the operator from working, by the place where each was noticed. Each problem is logged once when it
- * appears and once when it is solved, however often the operator retries. /readyz lists the current ones.
+ * Problems that block the operator, keyed by source. Each is logged once when it appears and once when it is resolved,
+ * regardless of retries. /readyz lists the current ones.
  */
 export class Problems {
   readonly #log: Log;
-  readonly #sentences = new Map<string, string>();
+  readonly #messages = new Map<string, string>();
 
   constructor(log: Log) {
     this.#log = log;
   }
 
-  get sentences(): string[] {
-    return [...new Set(this.#sentences.values())];
+  get messages(): string[] {
+    return [...new Set(this.#messages.values())];
   }
 
-  /** `sentence` says what is wrong and what to do; undefined = nothing is wrong any more. */
-  set(place: string, sentence: string | undefined): void {
-    const before = this.#sentences.get(place);
-    if (sentence === before) return;
-    if (sentence === undefined) {
-      this.#sentences.delete(place);
-      if (!this.sentences.includes(before ?? '')) this.#log.info({ place }, `solved: ${before}`);
+  /** Sets the problem of a source, or clears it if `message` is undefined. */
+  set(source: string, message: string | undefined): void {
+    const before = this.#messages.get(source);
+    if (message === before) return;
+    if (message === undefined) {
+      this.#messages.delete(source);
+      if (!this.messages.includes(before ?? '')) this.#log.info({ source }, `resolved: ${before}`);
       return;
     }
-    const isKnown = this.sentences.includes(sentence);
-    this.#sentences.set(place, sentence);
-    if (!isKnown) this.#log.warn({ place }, sentence);
+    const isKnown = this.messages.includes(message);
+    this.#messages.set(source, message);
+    if (!isKnown) this.#log.warn({ source }, message);
   }
 }
 
-/** What the operator logs to: one line of JSON a transition. */
+/** The operator's logger. It writes one JSON line per state transition. */
 export type Log = Pick<Logger, 'debug' | 'info' | 'warn'>;

@@ -1,4 +1,4 @@
-/** Bytes for people: three digits, binary units. */
+/** Formats bytes with three significant digits and binary units. */
 export function formatBytes(bytes: number): string {
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
   let value = bytes;
@@ -10,7 +10,7 @@ export function formatBytes(bytes: number): string {
   return `${unit === 0 ? value : digits(value)} ${units[unit]}`;
 }
 
-/** A span of time for people: `340 µs`, `3.1 ms`, `12.4 s`, `3 min 20 s`, `2 h 5 min`. */
+/** Formats a duration: `340 µs`, `3.1 ms`, `12.4 s`, `3 min 20 s`, `2 h 5 min`. */
 export function formatSeconds(seconds: number): string {
   if (seconds === 0) return '0 s';
   if (seconds < 0.001) return `${Math.round(seconds * 1e6)} µs`;
@@ -20,7 +20,7 @@ export function formatSeconds(seconds: number): string {
   return `${Math.floor(seconds / 3600)} h ${Math.floor((seconds % 3600) / 60)} min`;
 }
 
-/** A number with about three digits, without a power of ten. */
+/** Formats a number with about three significant digits, without an exponent. */
 export function digits(value: number): string {
   const size = Math.abs(value);
   if (size >= 100) return value.toFixed(0);
@@ -28,34 +28,34 @@ export function digits(value: number): string {
   return value.toFixed(2);
 }
 
-/** What was measured on validation samples, for people: `loss 0.0712, accuracy 97.8 %`. */
+/** Formats validation metrics: `loss 0.0712, accuracy 97.8 %`. */
 export function formatMetrics(metrics: Readonly<Record<string, number>>): string {
   return Object.entries(metrics)
     .map(([name, value]) => `${name} ${formatMetric(name, value)}`)
     .join(', ');
 }
 
-/** Whether a metric, such as `accuracy` or `top5Accuracy`, is the share of right answers, from 0 to 1. */
+/** Whether a metric is an accuracy in [0, 1], such as `accuracy` or `top5Accuracy`. */
 export function isAccuracy(metric: string): boolean {
   return /accuracy$/i.test(metric);
 }
 
-/** A metric's value in three digits; accuracy as per cent. */
+/** Formats a metric with three significant digits, or an accuracy as a percentage. */
 export function formatMetric(name: string, value: number): string {
   return isAccuracy(name) ? formatPercent(value) : String(Number(value.toPrecision(3)));
 }
 
-/** A share as per cent with one decimal: 0.9787 → `97.9 %`. */
+/** Formats a fraction as a percentage: 0.9787 → `97.9 %`. */
 export function formatPercent(share: number): string {
   return `${(share * 100).toFixed(1)} %`;
 }
 
-const most = 8;
+const maxListedRanks = 8;
 
 /** 'rank 3', 'ranks 0, 2', or 'ranks 0, 1, 2, 3, 4, 5, 6, 7 and 120 more'. */
 export function rankNames(ranks: readonly number[]): string {
-  const rest = ranks.length > most ? ` and ${ranks.length - most} more` : '';
-  return `${ranks.length === 1 ? 'rank' : 'ranks'} ${ranks.slice(0, most).join(', ')}${rest}`;
+  const rest = ranks.length > maxListedRanks ? ` and ${ranks.length - maxListedRanks} more` : '';
+  return `${ranks.length === 1 ? 'rank' : 'ranks'} ${ranks.slice(0, maxListedRanks).join(', ')}${rest}`;
 }
 
 /** For example `validation after step 20: loss 0.312, accuracy 97.8 %, the best so far`. */

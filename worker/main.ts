@@ -9,17 +9,17 @@ import type { Termination } from './errors/termination.ts';
 import { programDirectory } from './program/directory.ts';
 import { sourceFiles } from './program/source-files.ts';
 import { readEnvironment } from './rank/environment.ts';
-import { leadRanks } from './rank/processes/lead.ts';
+import { launchRanks } from './rank/processes/launcher.ts';
 import { Telemetry } from './rank/telemetry/telemetry.ts';
 import { exitCode, finished, terminationOf, terminationText } from './rank/termination.ts';
 import { work } from './rank/work.ts';
 
-/** Used if the configuration cannot be read, so that problems of the environment are reported with it. */
-const nothingAsked = { device: 'cpu', training: { precision: 'Float32' } } as const;
+/** Fallback for an invalid configuration, so that environment errors can be reported at the same time. */
+const fallbackConfig = { device: 'cpu', training: { precision: 'Float32' } } as const;
 
 const environment = readEnvironment(process.env);
 const parsed = parseWorkerConfig(environment.config, environment.process);
-const { device, training } = parsed.ok ? parsed.config : nothingAsked;
+const { device, training } = parsed.ok ? parsed.config : fallbackConfig;
 const choice = chooseEngine(environment, { device, precision: training.precision }, (on) =>
   isInstalled(process.env, on),
 );
@@ -29,18 +29,18 @@ const log = pino(
   pino.destination({ fd: 1, sync: true }),
 );
 
-/** Closing usually takes well below a second. After this time the worker exits anyway. */
-const lastSecondsMs = 3000;
+/** Shutdown usually takes well under a second. The worker exits after this timeout regardless. */
+const shutdownTimeoutMs = 3000;
 const stopping = new AbortController();
 let telemetry: Telemetry | undefined;
 
-process.on('uncaughtException', (error) => end(terminationOf(error)));
+process.on('uncaughtException', (error) => terminate(terminationOf(error)));
 process.on('SIGTERM', () => {
-  if (!stopping.signal.aborted) log.info('was asked to end');
+  if (!stopping.signal.aborted) log.info('received SIGTERM');
   stopping.abort();
 });
 process.on('SIGINT', () => {
-  // Ctrl-C on a terminal reaches every process; under a kubelet the pod's end is the kubelet's to decide.
+  // Ctrl-C reaches the whole process group. Under a kubelet, only the kubelet may terminate the pod.
   if (!environment.parentOnStdin) stopping.abort();
 });
 if (environment.parentOnStdin) {
@@ -51,15 +51,15 @@ if (!parsed.ok || !choice.ok) {
   const problems = [...(parsed.ok ? [] : parsed.problems), ...(choice.ok ? [] : choice.problems)];
   const message = problems.join('; ');
   const isMissing = parsed.ok && !choice.ok && choice.class === 'engineMissing';
-  end(
+  terminate(
     isMissing
       ? { class: 'engineMissing', reason: 'EngineMissing', message }
       : { class: 'configuration', reason: 'BadConfiguration', message },
   );
 } else if (parsed.config.processesPerWorker > 1 && environment.process === undefined) {
-  const leading = { config: parsed.config, environment, env: process.env, log, stopping: stopping.signal };
-  const ended = await leadRanks(leading).catch((error) => end(terminationOf(error)));
-  leave(ended.message, ended.exitCode);
+  const launchOptions = { config: parsed.config, environment, env: process.env, log, stopping: stopping.signal };
+  const ended = await launchRanks(launchOptions).catch((error) => terminate(terminationOf(error)));
+  exit(ended.message, ended.exitCode);
 } else {
   const { engine, settings, why } = choice;
   const where = `${settings.device}, ${settings.precision}`;
@@ -84,20 +84,17 @@ if (!parsed.ok || !choice.ok) {
   };
   telemetry = new Telemetry(context);
   const termination = await work(context, telemetry, open).catch(terminationOf);
-  await Promise.race([open.disposeAsync().catch(() => {}), sleep(lastSecondsMs)]);
-  end(termination);
+  await Promise.race([open.disposeAsync().catch(() => {}), sleep(shutdownTimeoutMs)]);
+  terminate(termination);
 }
 
-/** Writes the termination message and exits. Without an argument the worker has succeeded. */
-function end(termination: Termination = finished): never {
+/** Writes the termination message and exits. Defaults to success. */
+function terminate(termination: Termination = finished): never {
   if (termination !== finished) log.error(termination.message);
-  leave(
-    terminationText(termination, rank, telemetry?.lastReport),
-    termination === finished ? 0 : exitCode(termination),
-  );
+  exit(terminationText(termination, rank, telemetry?.lastReport), termination === finished ? 0 : exitCode(termination));
 }
 
-function leave(message: string, code: number): never {
+function exit(message: string, code: number): never {
   if (environment.terminationLog !== undefined) {
     try {
       writeFileSync(environment.terminationLog, message);
@@ -108,7 +105,7 @@ function leave(message: string, code: number): never {
   process.exit(code);
 }
 
-/** The process that started this worker is gone, so nothing else would end it. */
+/** Exits when the parent process dies, since nothing else would terminate this worker. */
 function orphaned(): never {
   process.exit(1);
 }

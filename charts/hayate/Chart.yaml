@@ -1,6 +1,6 @@
 apiVersion: v2
 name: hayate
-description: Kubernetes operator that trains one neural network on many GPUs, from a program in TypeScript.
+description: Kubernetes operator for data-parallel training of neural networks written in TypeScript.
 type: application
 version: 0.1.0
 appVersion: 0.1.0

@@ -4,7 +4,7 @@ groups:
   - name: hayate
     rules:
       - alert: HayateJobFailed
-        # For an hour, since failed jobs are kept until somebody deletes them.
+        # Fires for one hour only, because failed jobs are kept until someone deletes them.
         expr: |
           max by (namespace, job_name) (hayate_job_phase{phase="Failed"}) == 1
             unless on (namespace, job_name) hayate_job_phase{phase="Failed"} offset 1h == 1
@@ -12,7 +12,7 @@ groups:
           severity: warning
         annotations:
           summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} has failed."
-          description: "It does not start again by itself."
+          description: "It will not be restarted automatically."
           runbook_url: docs/runbook.md#hayatejobfailed
 
       - alert: HayateJobStalled
@@ -25,20 +25,20 @@ groups:
           severity: warning
         annotations:
           summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} has stalled."
-          description: "All its workers run, but none has finished a step for {{ $value | humanizeDuration }}."
+          description: "All workers are running, but no step has completed for {{ $value | humanizeDuration }}."
           runbook_url: docs/runbook.md#hayatejobstalled
 
-      - alert: HayateJobRestartsAgainAndAgain
+      - alert: HayateJobRestartingFrequently
         # Prometheus extrapolates, so three restarts may be 2.99.
         expr: sum by (namespace, job_name) (increase(hayate_job_restarts_total[1h])) > 2.5
         labels:
           severity: warning
         annotations:
-          summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} restarts again and again."
-          description: 'All its workers started again {{ $value | printf "%.0f" }} times within an hour.'
-          runbook_url: docs/runbook.md#hayatejobrestartsagainandagain
+          summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} is restarting frequently."
+          description: 'It has restarted {{ $value | printf "%.0f" }} times in the last hour.'
+          runbook_url: docs/runbook.md#hayatejobrestartingfrequently
 
-      - alert: HayateJobWaitsForGradients
+      - alert: HayateJobCommunicationBound
         expr: |
           sum by (namespace, job_name) (rate(hayate_exposed_communication_seconds_sum[10m]))
             / sum by (namespace, job_name) (rate(hayate_step_seconds_sum[10m])) > 1 / 3
@@ -46,12 +46,12 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} waits too long for gradients."
-          description: "Its workers spend {{ $value | humanizePercentage }} of their time waiting for gradients from each other."
-          runbook_url: docs/runbook.md#hayatejobwaitsforgradients
+          summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} is communication-bound."
+          description: "Its workers spend {{ $value | humanizePercentage }} of their time waiting for the all-reduce."
+          runbook_url: docs/runbook.md#hayatejobcommunicationbound
 
       - alert: HayateMemoryAbovePlan
-        # A GPU's allocator also holds memory that libraries use themselves; up to a tenth more is normal.
+        # The GPU allocator also holds library workspaces, so up to 10% above the plan is normal.
         expr: |
           max by (namespace, job_name, rank) (hayate_memory_peak_bytes{kind="measured"})
             > max by (namespace, job_name, rank) (hayate_memory_peak_bytes{kind="predicted"})
@@ -62,7 +62,7 @@ groups:
           severity: warning
         annotations:
           summary: "Rank {{ $labels.rank }} of training job {{ $labels.namespace }}/{{ $labels.job_name }} uses more memory than planned."
-          description: "It has used up to {{ $value | humanize1024 }}B. That is more than planned, so the job may run out of memory."
+          description: "Its peak of {{ $value | humanize1024 }}B exceeds the memory plan, so the job may run out of memory."
           runbook_url: docs/runbook.md#hayatememoryaboveplan
 
       - alert: HayateNoLeader
@@ -71,6 +71,6 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No Hayate operator leads."
-          description: "Running training jobs go on, but none is started, restarted or cleaned up."
+          summary: "The Hayate operator has no leader."
+          description: "Running jobs continue, but no job is started, restarted or cleaned up."
           runbook_url: docs/runbook.md#hayatenoleader

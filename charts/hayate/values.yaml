@@ -1,34 +1,34 @@
-# Generated from charts/values.ts by `npm run generate`. Do not edit: give your own values with --set or --values.
+# Generated from charts/values.ts by `npm run generate`. Do not edit: override values with --set or --values.
 
 images:
   # Required.
   # Registry that you have pushed hayate-operator, hayate-worker and hayate-worker-gpu to, for example registry.example.com/ml.
   registry: ""
   # Tag of the three images.
-  # Empty = the chart's appVersion.
+  # Defaults to the chart's appVersion.
   tag: ""
-  # When nodes pull the operator's image.
+  # Pull policy of the operator image.
   pullPolicy: IfNotPresent
   # Names of Secrets in the release's namespace for pulling the operator's image.
   # For workers, set imagePullSecrets in the job's workers.template or in the service account of the job's namespace.
   pullSecrets: []
 
 # What to install.
-# cluster: everything, with an operator for all namespaces; needs a cluster administrator.
-# namespace: only an operator for the release's own namespace; needs no permissions outside it, but the definition must be installed.
-# definition: only the definition of TrainingJob and the permissions to it; needs a cluster administrator.
+# cluster: the CRD and an operator that watches all namespaces; requires a cluster administrator.
+# namespace: only an operator for the release namespace; requires no permissions outside it, but the CRD must already be installed.
+# crd: only the TrainingJob CRD and its RBAC roles; requires a cluster administrator.
 scope: cluster
 
 crds:
-  # Install the definition of TrainingJob, and update it on upgrades.
+  # Install the TrainingJob CRD and update it on upgrades.
   enabled: true
-  # Keep the definition when the release is uninstalled.
+  # Keep the CRD when the release is uninstalled.
   # If false, uninstalling also deletes all TrainingJobs.
   keep: true
 
 operator:
-  # Number of replicas.
-  # One runs the jobs, the others stand by.
+  # Number of operator replicas.
+  # The leader reconciles jobs; the others are on standby.
   replicas: 2
   logLevel: info
   resources:
@@ -46,20 +46,20 @@ operator:
 
 monitoring:
   # Whether to create a ServiceMonitor, a PodMonitor and a PrometheusRule.
-  # auto: only if the cluster has the Prometheus Operator, which defines these kinds.
+  # auto: only if the Prometheus Operator CRDs are installed.
   create: auto
   # Labels by which your Prometheus selects monitors and rules.
   # For kube-prometheus-stack this is usually release: NAME-OF-ITS-RELEASE.
   labels: {}
-  # Namespace where Prometheus runs.
-  # Network policies let it read metrics.
+  # Namespace in which Prometheus runs.
+  # The network policies allow it to scrape metrics.
   namespace: monitoring
 
 dashboards:
-  # Create a ConfigMap for each dashboard, for the sidecar of Grafana's chart.
+  # Create a ConfigMap for each dashboard, to be loaded by the Grafana sidecar.
   enabled: true
   # Namespace for the ConfigMaps.
-  # Empty = the release's namespace.
+  # Defaults to the release namespace.
   namespace: ""
   # Labels by which the sidecar finds the ConfigMaps.
   labels:
@@ -68,9 +68,9 @@ dashboards:
     grafana_folder: Hayate
 
 networkPolicies:
-  # Restrict who can connect to the operator and the workers, and what the operator can connect to.
+  # Create NetworkPolicies that restrict ingress to the operator and the workers, and egress from the operator.
   enabled: false
-  # Existing namespaces whose workers are protected, besides the release's own.
+  # Existing namespaces that get the worker NetworkPolicy, in addition to the release namespace.
   jobNamespaces: []
   # Ports on which the cluster's API server may listen.
   apiServerPorts:

@@ -1,2 +1,2 @@
 FROM registry.example.com/ml/hayate-worker:0.1.0
-COPY own-program.ts .
+COPY custom-program.ts .

@@ -1,4 +1,4 @@
-# Train this first, then digits-5-to-9.yaml, which starts from its convolutions.
+# Run this job first. digits-5-to-9.yaml then starts from its convolution weights.
 apiVersion: hayate.dev/v1alpha1
 kind: TrainingJob
 metadata:

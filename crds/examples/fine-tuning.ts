@@ -3,14 +3,14 @@ import { type Batch, defineTraining } from 'hayate';
 import { z } from 'zod';
 
 /**
- * Recognises five of the ten handwritten digits. A model that knows `from` 0 to 4 learns 5 to 9 from few examples: its convolutions stay as they are,
- * and only the last layer, which has another name, is new.
+ * Classifies five of the ten handwritten digits. A model pretrained on 0 to 4 (`from`) learns 5 to 9 from few examples:
+ * the convolutions are frozen, and only the last layer, which has a different name, is trained from scratch.
  */
 export default defineTraining({
   parameters: z.object({
     /** The first of the five digits. */
     first: z.int().min(0).max(5),
-    /** Where the convolutions come from: a model.json or safetensors file, or `job:NAME`. */
+    /** Source of the pretrained weights: a model.json or safetensors file, or `job:NAME`. */
     from: z.string().optional(),
   }),
   initialWeights: ({ from }) => from,
@@ -46,16 +46,16 @@ export default defineTraining({
   },
 });
 
-/** Functions that make batches of the digits `first` to `first` + 4; every tenth digit is held out. */
+/** Returns batch functions for the digits `first` to `first` + 4. Every tenth sample is used for validation. */
 function fiveDigits(first: number) {
   const { pixels, labels } = readDigits();
-  const wanted = Array.from(labels.keys()).filter((at) => labels[at]! >= first && labels[at]! < first + 5);
-  // The digits are sorted; a stride that has no factor in common with their number mixes them.
-  const mixed = wanted.map((_, at) => wanted[(at * 1009) % wanted.length] as number);
+  const selected = Array.from(labels.keys()).filter((at) => labels[at]! >= first && labels[at]! < first + 5);
+  // The samples are sorted by label. A stride that is coprime to their count shuffles them.
+  const shuffled = selected.map((_, at) => selected[(at * 1009) % selected.length] as number);
   const batchesOf =
-    (places: readonly number[]) =>
+    (indices: readonly number[]) =>
     (from: number, count: number): Batch => {
-      const chosen = Array.from({ length: count }, (_, i) => places[(from + i) % places.length] as number);
+      const chosen = Array.from({ length: count }, (_, i) => indices[(from + i) % indices.length] as number);
       return {
         x: Float32Array.from(
           chosen.flatMap((at) => [...pixels.subarray(at * 784, (at + 1) * 784)]),
@@ -65,7 +65,7 @@ function fiveDigits(first: number) {
       };
     };
   return {
-    training: batchesOf(mixed.filter((_, at) => at % 10 > 0)),
-    validationData: batchesOf(mixed.filter((_, at) => at % 10 === 0)),
+    training: batchesOf(shuffled.filter((_, at) => at % 10 > 0)),
+    validationData: batchesOf(shuffled.filter((_, at) => at % 10 === 0)),
   };
 }

@@ -2,16 +2,16 @@ import { type DataContext, defineTraining } from 'hayate';
 import { z } from 'zod';
 
 const species = ['setosa', 'versicolor', 'virginica'];
-/** The last rows of the file are held out. */
+/** The remaining rows are the validation set. */
 const trainedRows = 120;
 
 interface Row {
-  /** Lengths and widths, by the names of their columns. */
+  /** Sepal and petal measurements, by column name. */
   xs: Record<string, number>;
   ys: { species: string };
 }
 
-/** Which iris is it? Four measurements of a flower, from a CSV file with a row for each. */
+/** Classifies iris flowers from four measurements, read from a CSV file. */
 export default defineTraining({
   parameters: z.object({ file: z.string().default(new URL('iris.csv', import.meta.url).href) }),
   model: (tf) =>

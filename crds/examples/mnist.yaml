@@ -9,7 +9,7 @@ spec:
   training:
     program:
       builtin: mnist
-    globalBatchSize: 256 # 64 digits a worker and step
+    globalBatchSize: 256 # 64 per worker
     steps: 280
   checkpoint:
     everySteps: 50

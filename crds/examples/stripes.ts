@@ -3,7 +3,7 @@ import { z } from 'zod';
 
 const size = { height: 16, width: 16 };
 
-/** Which way do the stripes go? The images of each class are in a folder with its name. */
+/** Classifies images by stripe direction. The dataset has one directory per class. */
 export default defineTraining({
   parameters: z.object({ folder: z.string().default(`${import.meta.dirname}/stripes`) }),
   model: (tf) =>

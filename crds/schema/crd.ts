@@ -1,5 +1,5 @@
 import { resource, rootRules, trainingJobSpec, trainingJobStatus } from '../trainingjob.ts';
-import type { CustomResourceDefinition, PrinterColumn } from './definition.ts';
+import type { CustomResourceDefinition, PrinterColumn } from './apiextensions.ts';
 import { toStructural } from './structural.ts';
 
 const columns: PrinterColumn[] = [
@@ -8,56 +8,56 @@ const columns: PrinterColumn[] = [
     name: 'Ready',
     type: 'string',
     jsonPath: '.status.workers.summary',
-    description: 'Workers that are ready, of those wanted.',
+    description: 'Ready workers out of desired workers.',
   },
-  { name: 'Step', type: 'integer', jsonPath: '.status.progress.step', description: 'Training steps done.' },
-  { name: 'Steps', type: 'integer', jsonPath: '.status.progress.totalSteps', description: 'Training steps in all.' },
+  { name: 'Step', type: 'integer', jsonPath: '.status.progress.step', description: 'Completed training steps.' },
+  { name: 'Steps', type: 'integer', jsonPath: '.status.progress.totalSteps', description: 'Total training steps.' },
   {
     name: 'Restarts',
     type: 'integer',
     jsonPath: '.status.restarts.counted',
-    description: 'Restarts of the whole group.',
+    description: 'Number of restarts after failures.',
   },
   { name: 'Age', type: 'date', jsonPath: '.metadata.creationTimestamp' },
   {
     name: 'Attempt',
     type: 'integer',
     jsonPath: '.status.attempt',
-    description: 'Starts of the whole group.',
+    description: 'Current attempt number.',
     priority: 1,
   },
   {
     name: 'Loss',
     type: 'string',
     jsonPath: '.status.progress.loss',
-    description: 'Loss of the newest reported step.',
+    description: 'Training loss of the latest reported step.',
     priority: 1,
   },
   {
     name: 'Validation-Loss',
     type: 'string',
     jsonPath: '.status.progress.validation.metrics.loss',
-    description: 'Loss on validation samples.',
+    description: 'Latest validation loss.',
     priority: 1,
   },
   {
     name: 'Accuracy',
     type: 'string',
     jsonPath: '.status.progress.validation.metrics.accuracy',
-    description: 'Share of the validation samples that the model gets right, from 0 to 1.',
+    description: 'Latest validation accuracy, from 0 to 1.',
     priority: 1,
   },
   {
     name: 'Message',
     type: 'string',
     jsonPath: '.status.conditions[?(@.type=="Running")].message',
-    description: 'What the job does, what it waits for, or why it has ended.',
+    description: 'Human-readable state of the job.',
     priority: 1,
   },
 ];
 
-/** The custom resource definition of TrainingJob, made from its zod schema. */
-export function trainingJobDefinition(): CustomResourceDefinition {
+/** Builds the TrainingJob CRD from its zod schema. */
+export function trainingJobCrd(): CustomResourceDefinition {
   const { group, version, kind, listKind, plural, singular, shortNames, categories } = resource;
   return {
     apiVersion: 'apiextensions.k8s.io/v1',
@@ -75,16 +75,16 @@ export function trainingJobDefinition(): CustomResourceDefinition {
           schema: {
             openAPIV3Schema: {
               type: 'object',
-              description: 'Training of one neural network by a group of workers.',
+              description: 'TrainingJob runs data-parallel training of a neural network on a group of workers.',
               required: ['spec'],
               properties: {
-                apiVersion: { type: 'string', description: 'Version of the schema of this object.' },
+                apiVersion: { type: 'string', description: 'Schema version of this object.' },
                 kind: { type: 'string', description: 'Kind of this object.' },
                 metadata: { type: 'object' },
-                spec: { ...toStructural(trainingJobSpec), description: 'What to train, and how.' },
+                spec: { ...toStructural(trainingJobSpec), description: 'Desired state of the job.' },
                 status: {
                   ...toStructural(trainingJobStatus),
-                  description: 'How the job is doing; written by the operator.',
+                  description: 'Observed state of the job. Written by the operator.',
                 },
               },
               'x-kubernetes-validations': [...rootRules],

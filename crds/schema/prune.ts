@@ -1,12 +1,12 @@
-import type { StructuralSchema } from './definition.ts';
+import type { StructuralSchema } from './apiextensions.ts';
 
 const text: StructuralSchema = { type: 'string' };
 const optional: StructuralSchema = { type: 'string', nullable: true };
-const whole: StructuralSchema = { type: 'integer', nullable: true };
+const integer: StructuralSchema = { type: 'integer', nullable: true };
 const time: StructuralSchema = { type: 'string', format: 'date-time', nullable: true };
-const texts: StructuralSchema = { type: 'object', nullable: true, additionalProperties: optional };
+const stringMap: StructuralSchema = { type: 'object', nullable: true, additionalProperties: optional };
 
-/** Object metadata, which no custom resource definition describes; null counts as absent. Source: meta/v1 ObjectMeta. */
+/** Schema of object metadata, which CRDs do not describe. Null is treated as unset. Source: meta/v1 ObjectMeta. */
 export const objectMeta: StructuralSchema = {
   type: 'object',
   properties: {
@@ -16,12 +16,12 @@ export const objectMeta: StructuralSchema = {
     selfLink: optional,
     uid: optional,
     resourceVersion: optional,
-    generation: whole,
+    generation: integer,
     creationTimestamp: time,
     deletionTimestamp: time,
-    deletionGracePeriodSeconds: whole,
-    labels: texts,
-    annotations: texts,
+    deletionGracePeriodSeconds: integer,
+    labels: stringMap,
+    annotations: stringMap,
     finalizers: { type: 'array', nullable: true, items: text },
     ownerReferences: {
       type: 'array',
@@ -48,8 +48,8 @@ export const objectMeta: StructuralSchema = {
 };
 
 /**
- * A copy of `value` without the fields that `schema` does not know; their paths, such as `spec.a[0].b`, are appended
- * to `unknown`. Below an object that keeps unknown fields, the known ones are still looked into.
+ * Returns a copy of `value` without the fields unknown to `schema`, and appends their paths, such as `spec.a[0].b`, to
+ * `unknown`. Known children of an object that preserves unknown fields are still pruned.
  */
 export function pruneFields(schema: StructuralSchema, value: unknown, path: string, unknown: string[]): unknown {
   if (Array.isArray(value)) {
@@ -70,8 +70,8 @@ export function pruneFields(schema: StructuralSchema, value: unknown, path: stri
 
 /** Schema of a field; undefined if there is no such field. */
 export function fieldSchema(schema: StructuralSchema, name: string): StructuralSchema | 'anything' | undefined {
-  const own = Object.hasOwn(schema.properties ?? {}, name) ? schema.properties?.[name] : undefined;
-  if (own !== undefined) return own;
+  const declared = Object.hasOwn(schema.properties ?? {}, name) ? schema.properties?.[name] : undefined;
+  if (declared !== undefined) return declared;
   if (typeof schema.additionalProperties === 'object') return schema.additionalProperties;
   const anything = schema.additionalProperties === true || schema['x-kubernetes-preserve-unknown-fields'] === true;
   return anything ? 'anything' : undefined;

@@ -8,16 +8,16 @@ describe('toStructural', () => {
   const accepted: [string, z.ZodType, unknown][] = [
     ['an integer without bounds', z.int(), { type: 'integer', format: 'int64' }],
     [
-      'a 32-bit integer, whose format alone a server does not check',
+      'a 32-bit integer with bounds, since the API server ignores the format',
       z.int32(),
       { type: 'integer', format: 'int32', minimum: -2147483648, maximum: 2147483647 },
     ],
     [
-      'an exclusive bound as OpenAPI 3.0 writes it',
+      'an exclusive bound in OpenAPI 3.0 syntax',
       z.number().gt(0),
       { type: 'number', minimum: 0, exclusiveMinimum: true },
     ],
-    ['a time without its pattern', z.iso.datetime(), { type: 'string', format: 'date-time' }],
+    ['a date-time without its pattern', z.iso.datetime(), { type: 'string', format: 'date-time' }],
     [
       'a closed object without additionalProperties',
       z.strictObject({ a: z.string() }),
@@ -26,23 +26,23 @@ describe('toStructural', () => {
     ['an open object', z.looseObject({}), { type: 'object', 'x-kubernetes-preserve-unknown-fields': true }],
     ['a map', z.record(z.string(), z.string()), { type: 'object', additionalProperties: { type: 'string' } }],
     [
-      'an intersection of objects as one',
+      'an intersection to a single object',
       z.intersection(z.object({ a: z.string() }), z.object({ b: z.string() })),
       { type: 'object', required: ['a', 'b'], properties: { a: { type: 'string' }, b: { type: 'string' } } },
     ],
-    ['a literal as an enum of one', z.literal('a'), { type: 'string', enum: ['a'] }],
+    ['a literal to a single-value enum', z.literal('a'), { type: 'string', enum: ['a'] }],
     [
       'a default, which makes the field optional',
       z.object({ a: z.boolean().default(true) }),
       { type: 'object', properties: { a: { type: 'boolean', default: true } } },
     ],
     [
-      'an integer or text, when marked',
+      'an int-or-string union',
       z.union([z.int(), z.string()]).meta({ 'x-kubernetes-int-or-string': true }),
       { anyOf: [{ type: 'integer' }, { type: 'string' }], 'x-kubernetes-int-or-string': true },
     ],
     [
-      'a refinement with a CEL twin, also when the twin sits outside a default',
+      'a refinement with a CEL rule, even if the rule wraps a default',
       z.object({
         a: z
           .object({ b: z.int().optional() })
@@ -59,30 +59,30 @@ describe('toStructural', () => {
     ],
   ];
   for (const [what, schema, expected] of accepted) {
-    it(`takes ${what}`, () => assert.deepEqual(toStructural(schema), expected));
+    it(`converts ${what}`, () => assert.deepEqual(toStructural(schema), expected));
   }
 
-  const refused: [string, z.ZodType, RegExp][] = [
-    ['a union', z.object({ a: z.union([z.int(), z.string()]) }), /a uses anyOf, which a definition does not know/],
+  const rejected: [string, z.ZodType, RegExp][] = [
+    ['a union', z.object({ a: z.union([z.int(), z.string()]) }), /a uses anyOf, which CRDs do not support/],
     [
-      'a refinement without a CEL twin',
+      'a refinement without a matching CEL rule',
       z.object({ a: z.string().refine(() => true) }),
-      /a has a refinement without a CEL twin/,
+      /a has a refinement without a matching CEL rule/,
     ],
     ['a pattern with flags', z.object({ a: z.string().regex(/a/i) }), /a has a pattern with flags/],
     ['a pattern with lookaround', z.object({ a: z.string().regex(/^(?=a)b/) }), /a has a pattern with lookaround/],
     ['a tuple', z.object({ a: z.tuple([z.int(), z.string()]) }), /a\[\] uses anyOf/],
-    ['anything at all', z.object({ a: z.any() }), /a has no type/],
+    ['an untyped field', z.object({ a: z.any() }), /a has no type/],
     ['a date', z.object({ a: z.date() }), /Date cannot be represented/],
     ['a set', z.object({ a: z.set(z.string()) }), /Set cannot be represented/],
   ];
-  for (const [what, schema, problem] of refused) {
-    it(`refuses ${what} and says where`, () => {
+  for (const [what, schema, problem] of rejected) {
+    it(`rejects ${what} and reports its path`, () => {
       assert.throws(() => toStructural(schema), problem);
     });
   }
 
-  it('names every problem at once', () => {
+  it('reports all problems at once', () => {
     const schema = z.object({ a: z.tuple([z.int()]), b: z.string().regex(/x/i), c: z.any() });
     assert.throws(
       () => toStructural(schema),

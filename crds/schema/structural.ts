@@ -1,10 +1,10 @@
 import { z } from 'zod';
-import type { StructuralSchema } from './definition.ts';
+import type { StructuralSchema } from './apiextensions.ts';
 
-/** A JSON schema as zod writes it. */
+/** A JSON schema as emitted by zod. */
 type Raw = Readonly<Record<string, unknown>>;
 
-/** What a structural schema takes over from a JSON schema, beside the extensions of Kubernetes. */
+/** JSON schema keywords that are copied unchanged, in addition to the x-kubernetes-* extensions. */
 const copied =
   'type description format nullable default enum required minimum maximum exclusiveMinimum exclusiveMaximum multipleOf minLength maxLength pattern minItems maxItems minProperties maxProperties'.split(
     ' ',
@@ -12,12 +12,13 @@ const copied =
 const understood = new Set([...copied, 'properties', 'items', 'additionalProperties', 'propertyNames', '$schema']);
 
 /**
- * Turns a zod schema into a structural OpenAPI schema, as apiextensions.k8s.io/v1 demands it. What zod checks and the result would not
- * is refused, since the API server would then let bad objects in. Throws an error that names every such place.
+ * Converts a zod schema to a structural OpenAPI schema, as required by apiextensions.k8s.io/v1.
+ * @throws if the result cannot express a zod check, since the API server would then admit invalid objects. The error
+ *   lists every such path.
  */
 export function toStructural(schema: z.ZodType): StructuralSchema {
   const problems: string[] = [];
-  /** Places with a refinement for which no CEL rule has been seen yet. */
+  /** Paths of refinements that have no CEL rule so far. */
   const refined = new Set<string>();
   const raw = z.toJSONSchema(schema, {
     target: 'openapi-3.0',
@@ -38,7 +39,7 @@ export function toStructural(schema: z.ZodType): StructuralSchema {
     const out = withFormat(Object.fromEntries(kept.map((key) => [key, node[key]])));
     if (out['x-kubernetes-int-or-string'] === true) return { anyOf: [{ type: 'integer' }, { type: 'string' }], ...out };
     const unknown = Object.keys(node).filter((key) => !understood.has(key) && !extensions.includes(key));
-    problems.push(...unknown.map((key) => `${at(path)} uses ${key}, which a definition does not know`));
+    problems.push(...unknown.map((key) => `${at(path)} uses ${key}, which CRDs do not support`));
     const fields = Object.entries((node['properties'] ?? {}) as Record<string, Raw>);
     const others = node['additionalProperties'] as Raw | boolean | undefined;
     const isOpen = others === true || (typeof others === 'object' && Object.keys(others).length === 0);
@@ -55,16 +56,17 @@ export function toStructural(schema: z.ZodType): StructuralSchema {
   };
   const structural = convert(raw, '');
   problems.push(
-    ...[...refined].map((path) => `${at(path)} has a refinement without a CEL twin; add it with .meta(cel(…))`),
+    ...[...refined].map(
+      (path) => `${at(path)} has a refinement without a matching CEL rule; add it with .meta(cel(…))`,
+    ),
   );
-  if (problems.length > 0)
-    throw new Error(`the schema cannot become a custom resource definition: ${problems.join('; ')}`);
+  if (problems.length > 0) throw new Error(`the schema cannot be converted to a CRD: ${problems.join('; ')}`);
   return structural;
 }
 
 const at = (path: string): string => (path === '' ? 'the root' : path);
 
-/** `spec.containers[].name`, from the path inside a JSON schema. */
+/** Converts a JSON schema path to a field path such as `spec.containers[].name`. */
 function pathText(path: readonly (string | number)[]): string {
   let text = '';
   for (let i = 0; i < path.length; i++) {
@@ -75,14 +77,14 @@ function pathText(path: readonly (string | number)[]): string {
   return text;
 }
 
-/** Gives whole numbers the formats of Kubernetes, and takes away the bounds and patterns that zod adds to its own formats. */
+/** Sets Kubernetes' integer formats and removes the implicit bounds and patterns that zod adds. */
 function withFormat(schema: StructuralSchema): StructuralSchema {
   const out = { ...schema };
-  const most = Number.MAX_SAFE_INTEGER;
+  const max = Number.MAX_SAFE_INTEGER;
   if (schema.type === 'integer') {
-    out.format = Math.abs(schema.maximum ?? most) > 2 ** 31 - 1 ? 'int64' : 'int32';
-    if (schema.minimum === -most) delete out.minimum;
-    if (schema.maximum === most) delete out.maximum;
+    out.format = Math.abs(schema.maximum ?? max) > 2 ** 31 - 1 ? 'int64' : 'int32';
+    if (schema.minimum === -max) delete out.minimum;
+    if (schema.maximum === max) delete out.maximum;
   }
   if (schema.format === 'date-time') delete out.pattern;
   return out;

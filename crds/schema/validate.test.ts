@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { parse } from 'yaml';
-import { bad, good } from '../testing/corpus.ts';
+import { invalidSamples, validSamples } from '../testing/corpus.ts';
 import { validateTrainingJob } from './validate.ts';
 
 const problemsOf = (manifest: unknown): { field: string; message: string }[] => {
@@ -10,12 +10,12 @@ const problemsOf = (manifest: unknown): { field: string; message: string }[] => 
 };
 
 describe('validateTrainingJob', () => {
-  for (const { what, manifest } of good) {
+  for (const { what, manifest } of validSamples) {
     it(`accepts ${what}`, () => assert.deepEqual(problemsOf(manifest), []));
   }
 
-  for (const { what, manifest, field } of bad) {
-    it(`refuses ${what} and names ${field}`, () => {
+  for (const { what, manifest, field } of invalidSamples) {
+    it(`rejects ${what} and reports ${field}`, () => {
       const problems = problemsOf(manifest);
       assert.deepEqual(
         problems.map((problem) => problem.field),
@@ -26,8 +26,8 @@ describe('validateTrainingJob', () => {
     });
   }
 
-  it('fills in the defaults', () => {
-    const result = validateTrainingJob(good[0]?.manifest);
+  it('applies defaults', () => {
+    const result = validateTrainingJob(validSamples[0]?.manifest);
     assert.ok(result.ok);
     assert.equal(result.job.spec.communication.port, 29_600);
     assert.equal(result.job.spec.training.precision, 'Float32');
@@ -35,26 +35,26 @@ describe('validateTrainingJob', () => {
     assert.deepEqual(result.job.spec.workers.template, {});
   });
 
-  it('refuses a part of a GPU that no worker would know of', () => {
+  it('rejects a MIG resource that the worker would not use', () => {
     const limits = { 'nvidia.com/mig-1g.10gb': 1 };
     const template = { spec: { containers: [{ name: 'w', resources: { limits } }] } };
     const training = { program: { builtin: 'mnist' }, globalBatchSize: 2, steps: 1 };
     const spec = { workers: { replicas: 1, template }, training };
-    const [problem] = problemsOf({ ...(good[0]?.manifest as object), spec });
+    const [problem] = problemsOf({ ...(validSamples[0]?.manifest as object), spec });
     assert.match(problem?.message ?? '', /^spec\.workers\.resourceName: the worker would not use its GPUs: set/);
   });
 
-  it('says which pattern a text must match', () => {
+  it('reports the pattern that a string must match', () => {
     const spec = {
       workers: { replicas: 1 },
       training: { program: { builtin: 'mnist' }, globalBatchSize: 1, steps: 1 },
     };
     const named = { ...spec, checkpoint: { volumeClaimName: 'My claim' } };
-    const [problem] = problemsOf({ ...(good[0]?.manifest as object), spec: named });
-    assert.match(problem?.message ?? '', /is "My claim"; it must be text .* that matches \^\[a-z0-9\]/);
+    const [problem] = problemsOf({ ...(validSamples[0]?.manifest as object), spec: named });
+    assert.match(problem?.message ?? '', /is "My claim"; it must be a string .* that matches \^\[a-z0-9\]/);
   });
 
-  it('names all problems at once, those over several fields too', () => {
+  it('reports all problems at once, including cross-field ones', () => {
     const spec = {
       workers: { replicas: 3, replica: 4 },
       training: { program: {}, globalBatchSize: 256, steps: -1, precision: 'TF32' },
@@ -75,34 +75,31 @@ describe('validateTrainingJob', () => {
     ]);
   });
 
-  it('says what is allowed, in a sentence', () => {
+  it('describes the allowed values', () => {
     const message = (field: string): string | undefined =>
-      problemsOf(bad.find((b) => b.field === field)?.manifest)[0]?.message;
-    assert.equal(
-      message('spec.workers.replicas'),
-      'spec.workers.replicas is 0; it must be a whole number from 1 to 1024.',
-    );
+      problemsOf(invalidSamples.find((b) => b.field === field)?.manifest)[0]?.message;
+    assert.equal(message('spec.workers.replicas'), 'spec.workers.replicas is 0; it must be an integer from 1 to 1024.');
     assert.equal(
       message('spec.communication.order'),
       'spec.communication.order is "priority"; it must be one of "Priority", "FIFO".',
     );
     assert.equal(
-      problemsOf(bad.find(({ what }) => what === 'TF32 without a GPU')?.manifest)[0]?.message,
-      'spec.training.precision: TF32 is computed by GPUs only; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32.',
+      problemsOf(invalidSamples.find(({ what }) => what === 'TF32 without a GPU')?.manifest)[0]?.message,
+      'spec.training.precision: TF32 requires a GPU; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32.',
     );
-    assert.equal(message('metadata.label'), 'metadata.label is not a field that exists; did you mean labels?');
+    assert.equal(message('metadata.label'), 'metadata.label is not a known field; did you mean labels?');
     assert.equal(message('spec.workers'), 'spec.workers is missing; it must be an object with replicas.');
   });
 
   for (const raw of [null, 5, 'text', [], undefined]) {
-    it(`refuses ${JSON.stringify(raw)} instead of an object`, () => {
+    it(`rejects ${JSON.stringify(raw)} instead of an object`, () => {
       assert.match(problemsOf(raw)[0]?.message ?? '', /^The manifest is .*; it must be an object/);
     });
   }
 
-  it('is not fooled by a field called __proto__', () => {
+  it('reports __proto__ as an unknown field', () => {
     const manifest = JSON.parse(
-      JSON.stringify(good[0]?.manifest).replace('"spec":{', '"spec":{"__proto__":{"a":1},'),
+      JSON.stringify(validSamples[0]?.manifest).replace('"spec":{', '"spec":{"__proto__":{"a":1},'),
     ) as unknown;
     assert.deepEqual(
       problemsOf(manifest).map((p) => p.field),
@@ -112,20 +109,21 @@ describe('validateTrainingJob', () => {
 });
 
 describe('examples', () => {
-  const folder = new URL('../examples/', import.meta.url);
-  const files = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter((file) => file.endsWith('.yaml'));
+  const directory = new URL('../examples/', import.meta.url);
+  const files = readdirSync(directory, { recursive: true, encoding: 'utf8' }).filter((file) => file.endsWith('.yaml'));
 
   it('exist', () => assert.ok(files.length >= 2));
 
   for (const file of files) {
-    it(`${file} is valid`, () => assert.deepEqual(problemsOf(parse(readFileSync(new URL(file, folder), 'utf8'))), []));
+    it(`${file} is valid`, () =>
+      assert.deepEqual(problemsOf(parse(readFileSync(new URL(file, directory), 'utf8'))), []));
   }
 });
 
 describe('trainingjob.yaml', () => {
-  it('is what the schema says', async () => {
-    const { trainingJobDefinition } = await import('./crd.ts');
+  it('matches the schema', async () => {
+    const { trainingJobCrd } = await import('./crd.ts');
     const text = readFileSync(new URL('../trainingjob.yaml', import.meta.url), 'utf8');
-    assert.deepEqual(parse(text), trainingJobDefinition());
+    assert.deepEqual(parse(text), trainingJobCrd());
   });
 });

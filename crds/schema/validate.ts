@@ -1,11 +1,14 @@
 import { z } from 'zod';
 import { nearest } from '../nearest.ts';
 import { maxNameLength, rootRules, trainingJob } from '../trainingjob.ts';
-import type { StructuralSchema } from './definition.ts';
+import type { StructuralSchema } from './apiextensions.ts';
 import { fieldSchema, objectMeta, pruneFields } from './prune.ts';
 import { toStructural } from './structural.ts';
 
-/** One thing that is wrong with a manifest: `field` is a path such as `spec.workers.replicas`, `message` a sentence that names it and says what is allowed. */
+/**
+ * A validation error. `field` is a path such as `spec.workers.replicas`; `message` names the field and its allowed
+ * values.
+ */
 interface Problem {
   field: string;
   message: string;
@@ -23,8 +26,8 @@ function trainingJobSchema(): StructuralSchema {
 }
 
 /**
- * Checks a TrainingJob manifest and fills in its defaults, as an API server with our definition would. Names all
- * problems at once: unknown fields by their path, missing fields, wrong types, impossible values, rules over several fields.
+ * Validates a TrainingJob manifest and applies defaults, as the API server would. Reports all problems at once: unknown
+ * fields, missing fields, wrong types, invalid values and cross-field violations.
  */
 export function validateTrainingJob(raw: unknown): Validated {
   if (!isObject(raw)) {
@@ -53,7 +56,7 @@ export function validateTrainingJob(raw: unknown): Validated {
 
 const texts = z.record(z.string(), z.string().nullable()).nullish();
 
-/** Of the metadata what people write; the rest is the server's. */
+/** The metadata fields that users set. The API server owns the rest. */
 const metadataFields = z.object({
   metadata: z.object({
     namespace: z.string().nullish(),
@@ -89,23 +92,23 @@ function unknownProblem(field: string): Problem {
   const near = nearest(name, siblings);
   const where = parent === '' ? 'a TrainingJob' : parent;
   const hint = near === undefined ? `the fields of ${where} are ${siblings.join(', ')}` : `did you mean ${near}?`;
-  return { field, message: `${field} is not a field that exists; ${hint}${near === undefined ? '.' : ''}` };
+  return { field, message: `${field} is not a known field; ${hint}${near === undefined ? '.' : ''}` };
 }
 
-/** What a value of this schema may be, as the end of a sentence. */
+/** Describes the allowed values, to complete "it must be ...". */
 function allowed(node: StructuralSchema | undefined): string {
   if (node === undefined) return 'something else';
   if (node.enum !== undefined) return listed(node.enum.map((value) => JSON.stringify(value)));
   switch (node.type) {
     case 'integer':
-      return `a whole number${range(node.minimum, node.maximum)}`;
+      return `an integer${range(node.minimum, node.maximum)}`;
     case 'number':
       return `a number${range(node.minimum, node.maximum)}`;
     case 'boolean':
       return 'true or false';
     case 'string':
       if (node.format === 'date-time') return 'a time such as 2026-01-31T12:00:00Z';
-      return `text${(node.minLength ?? 0) > 0 ? ' that is not empty' : ''}${node.maxLength === undefined ? '' : ` of at most ${node.maxLength} characters`}${node.pattern === undefined ? '' : ` that matches ${node.pattern}`}`;
+      return `a ${(node.minLength ?? 0) > 0 ? 'non-empty ' : ''}string${node.maxLength === undefined ? '' : ` of at most ${node.maxLength} characters`}${node.pattern === undefined ? '' : ` that matches ${node.pattern}`}`;
     case 'array':
       return `a list${range(node.minItems, node.maxItems)}${node.minItems === undefined && node.maxItems === undefined ? '' : ' items'}`;
     case 'object': {
@@ -154,7 +157,7 @@ function show(value: unknown): string {
   return text.length > 60 ? `${text.slice(0, 57)}…"` : text;
 }
 
-/** Null means absent wherever the schema does not allow it, as on a server. */
+/** Drops null values of non-nullable fields, as the API server does. */
 function withoutNulls(node: StructuralSchema | undefined, value: unknown): unknown {
   if (Array.isArray(value)) return value.map((item) => withoutNulls(node?.items, item));
   if (!isObject(value)) return value;

@@ -1,4 +1,4 @@
-/** A manifest and what every validator must say of it. `field` is where a bad one is wrong. */
+/** A test case shared by all validators. `field` is the path of the error in an invalid manifest. */
 export type Sample = { what: string; manifest: unknown; field?: string };
 
 type Fields = Record<string, unknown>;
@@ -6,7 +6,7 @@ type Fields = Record<string, unknown>;
 const isFields = (value: unknown): value is Fields =>
   typeof value === 'object' && value !== null && !Array.isArray(value);
 
-/** `undefined` removes a field. */
+/** Deep merge, in which `undefined` removes a field. */
 function merged(base: Fields, change: Fields): Fields {
   const out = { ...base };
   for (const [name, value] of Object.entries(change)) {
@@ -17,7 +17,7 @@ function merged(base: Fields, change: Fields): Fields {
   return out;
 }
 
-const least: Fields = {
+const minimal: Fields = {
   apiVersion: 'hayate.dev/v1alpha1',
   kind: 'TrainingJob',
   metadata: { name: 'job' },
@@ -27,12 +27,12 @@ const least: Fields = {
   },
 };
 
-const manifest = (change: Fields): Fields => merged(least, change);
+const manifest = (change: Fields): Fields => merged(minimal, change);
 const spec = (change: Fields): Fields => manifest({ spec: change });
 const container = (change: Fields): Fields =>
   spec({ workers: { template: { spec: { containers: [{ name: 'worker', ...change }] } } } });
 
-const every = {
+const allFields = {
   suspend: true,
   workers: { replicas: 1024, processesPerWorker: 64, resourceName: 'nvidia.com/gpu' },
   training: {
@@ -56,10 +56,10 @@ const every = {
 const inConfigMap = (configMap: Fields, module = 'train.ts'): Fields =>
   spec({ training: { program: { builtin: undefined, module, configMap } } });
 
-/** Manifests that are right. */
-export const good: readonly Sample[] = [
-  { what: 'the least manifest', manifest: least },
-  { what: 'every field set', manifest: spec(every) },
+/** Valid manifests. */
+export const validSamples: readonly Sample[] = [
+  { what: 'a minimal manifest', manifest: minimal },
+  { what: 'every field set', manifest: spec(allFields) },
   { what: 'gRPC between CPUs', manifest: spec({ communication: { transport: 'GRPC' } }) },
   { what: 'Float32 without a GPU', manifest: spec({ training: { precision: 'Float32' } }) },
   {
@@ -72,43 +72,43 @@ export const good: readonly Sample[] = [
   },
   { what: 'a program in a ConfigMap', manifest: inConfigMap({ name: 'mine' }, './train.ts') },
   {
-    what: 'a program in a ConfigMap whose files lie in folders',
+    what: 'a program in a ConfigMap with subdirectories',
     manifest: inConfigMap(
       { name: 'mine', items: [{ key: 'lib_model.ts', path: 'lib/model..v2.ts' }] },
       'lib/model..v2.ts',
     ),
   },
   {
-    what: 'null for what has a default',
+    what: 'null for fields with a default',
     manifest: spec({ communication: null, memory: { recycling: null }, suspend: null }),
   },
   {
-    what: 'null for what may be absent',
+    what: 'null for optional fields',
     manifest: spec({ cleanup: { ttlSecondsAfterFinished: null }, workers: { template: { spec: null } } }),
   },
   { what: 'one worker', manifest: spec({ workers: { replicas: 1 }, training: { globalBatchSize: 1 } }) },
   {
-    what: 'fields of a pod that the schema does not name',
+    what: 'pod fields that are not in the schema',
     manifest: spec({ workers: { template: { spec: { nodeSelector: { a: 'b' }, tolerations: [{}] } } } }),
   },
   {
-    what: 'fields of a container that the schema does not name',
+    what: 'container fields that are not in the schema',
     manifest: container({ resources: { limits: { cpu: 2 } } }),
   },
   {
-    what: 'one GPU in the limits of the worker, and TF32 on it',
+    what: 'TF32 with a GPU limit',
     manifest: merged(container({ resources: { limits: { 'nvidia.com/gpu': 1 } } }), {
       spec: { training: { precision: 'TF32' } },
     }),
   },
   {
-    what: 'GPUs of any name when the resource is named',
+    what: 'any GPU resource if resourceName is set',
     manifest: merged(container({ resources: { limits: { 'amd.com/gpu': '1', cpu: 0.5 } } }), {
       spec: { workers: { resourceName: 'amd.com/gpu' } },
     }),
   },
   {
-    what: 'GPUs that no process uses when another resource is named',
+    what: 'unused GPUs if resourceName is another resource',
     manifest: merged(container({ resources: { limits: { 'nvidia.com/gpu': 3, 'amd.com/gpu': 3 } } }), {
       spec: { workers: { resourceName: 'example.com/gpu' } },
     }),
@@ -118,19 +118,19 @@ export const good: readonly Sample[] = [
     manifest: spec({ workers: { processesPerWorker: 4 } }),
   },
   {
-    what: 'a GPU for each process, in the limits of the worker',
+    what: 'one GPU per process, set by limits',
     manifest: merged(container({ resources: { limits: { 'nvidia.com/gpu': 8 } } }), {
       spec: { workers: { processesPerWorker: 8 }, training: { precision: 'TF32' } },
     }),
   },
   {
-    what: 'a GPU for each process, in the limits and by name',
+    what: 'one GPU per process, set by limits and resourceName',
     manifest: merged(container({ resources: { limits: { 'amd.com/gpu': '8' } } }), {
       spec: { workers: { processesPerWorker: 8, resourceName: 'amd.com/gpu' } },
     }),
   },
   { what: 'epochs instead of steps', manifest: spec({ training: { steps: undefined, epochs: 3 } }) },
-  { what: 'no GPU, said as a limit', manifest: container({ resources: { limits: { 'nvidia.com/gpu': 0 } } }) },
+  { what: 'a GPU limit of zero', manifest: container({ resources: { limits: { 'nvidia.com/gpu': 0 } } }) },
   {
     what: 'an environment variable',
     manifest: container({ env: [{ name: 'A', value: 'b' }, { name: 'NOT_HAYATE_' }] }),
@@ -151,31 +151,34 @@ export const good: readonly Sample[] = [
   },
   { what: 'checkpoints outside of the volume', manifest: spec({ checkpoint: { directory: '/var/tmp/x' } }) },
   {
-    what: 'checkpoints at the top of a claim',
+    what: 'checkpoints at the root of a PVC',
     manifest: spec({ checkpoint: { directory: '/volume', volumeClaimName: 'data' } }),
   },
-  { what: 'text whose length is in characters, not code units', manifest: spec({ checkpoint: { directory: '疾風' } }) },
+  {
+    what: 'a string whose length is in characters, not code units',
+    manifest: spec({ checkpoint: { directory: '疾風' } }),
+  },
 ];
 
-/** Manifests that are wrong, each in one place. */
-export const bad: readonly Sample[] = [
+/** Invalid manifests, each with exactly one error. */
+export const invalidSamples: readonly Sample[] = [
   { what: 'no worker', manifest: spec({ workers: { replicas: 0 } }), field: 'spec.workers.replicas' },
   {
     what: 'too many workers',
     manifest: spec({ workers: { replicas: 2048 }, training: { globalBatchSize: 2048 } }),
     field: 'spec.workers.replicas',
   },
-  { what: 'half a worker', manifest: spec({ workers: { replicas: 1.5 } }), field: 'spec.workers.replicas' },
-  { what: 'workers as text', manifest: spec({ workers: { replicas: '2' } }), field: 'spec.workers.replicas' },
+  { what: 'fractional replicas', manifest: spec({ workers: { replicas: 1.5 } }), field: 'spec.workers.replicas' },
+  { what: 'replicas as a string', manifest: spec({ workers: { replicas: '2' } }), field: 'spec.workers.replicas' },
   {
-    what: 'workers that are not said',
+    what: 'missing replicas',
     manifest: spec({ workers: { replicas: undefined } }),
     field: 'spec.workers.replicas',
   },
   { what: 'null workers', manifest: spec({ workers: { replicas: null } }), field: 'spec.workers.replicas' },
   { what: 'no workers section', manifest: spec({ workers: undefined }), field: 'spec.workers' },
   { what: 'no spec', manifest: manifest({ spec: undefined }), field: 'spec' },
-  { what: 'a spec of another type', manifest: manifest({ spec: 'x' }), field: 'spec' },
+  { what: 'a spec of the wrong type', manifest: manifest({ spec: 'x' }), field: 'spec' },
   { what: 'steps and epochs', manifest: spec({ training: { epochs: 2 } }), field: 'spec.training.steps' },
   {
     what: 'neither steps nor epochs',
@@ -190,12 +193,12 @@ export const bad: readonly Sample[] = [
     field: 'spec.training.steps',
   },
   {
-    what: 'a batch that does not divide',
+    what: 'a batch size not divisible by replicas',
     manifest: spec({ workers: { replicas: 3 } }),
     field: 'spec.training.globalBatchSize',
   },
   {
-    what: 'a batch that divides by workers, but not by their processes',
+    what: 'a batch size divisible by replicas but not by the world size',
     manifest: spec({ workers: { processesPerWorker: 3 } }),
     field: 'spec.training.globalBatchSize',
   },
@@ -210,7 +213,7 @@ export const bad: readonly Sample[] = [
     field: 'spec.workers.processesPerWorker',
   },
   {
-    what: 'a batch of nothing',
+    what: 'a batch size of zero',
     manifest: spec({ training: { globalBatchSize: 0 } }),
     field: 'spec.training.globalBatchSize',
   },
@@ -241,12 +244,12 @@ export const bad: readonly Sample[] = [
     field: 'spec.training.program.module',
   },
   {
-    what: 'a ConfigMap without its name',
+    what: 'a ConfigMap without a name',
     manifest: inConfigMap({}),
     field: 'spec.training.program.configMap.name',
   },
   ...['/train.ts', '../train.ts', 'lib/../../train.ts', 'lib/..'].map((path) => ({
-    what: `a file of a ConfigMap at ${path}`,
+    what: `a ConfigMap item at ${path}`,
     manifest: inConfigMap({ name: 'x', items: [{ key: 'train.ts', path }] }),
     field: 'spec.training.program.configMap.items[0].path',
   })),
@@ -267,7 +270,7 @@ export const bad: readonly Sample[] = [
   },
   { what: 'TF32 without a GPU', manifest: spec({ training: { precision: 'TF32' } }), field: 'spec.training.precision' },
   {
-    what: 'TF32 with a resource of no name',
+    what: 'TF32 with an empty resourceName',
     manifest: spec({ workers: { resourceName: '' }, training: { precision: 'TF32' } }),
     field: 'spec.training.precision',
   },
@@ -296,7 +299,7 @@ export const bad: readonly Sample[] = [
     field: 'spec.workers.processesPerWorker',
   },
   {
-    what: 'a GPU of another maker that the job does not name',
+    what: 'a non-NVIDIA GPU without resourceName',
     manifest: container({ resources: { limits: { 'amd.com/gpu': '1' } } }),
     field: 'spec.workers.resourceName',
   },
@@ -306,9 +309,9 @@ export const bad: readonly Sample[] = [
     field: 'spec.communication.order',
   },
   { what: 'a reserved port', manifest: spec({ communication: { port: 80 } }), field: 'spec.communication.port' },
-  { what: 'recycling as text', manifest: spec({ memory: { recycling: 'yes' } }), field: 'spec.memory.recycling' },
+  { what: 'recycling as a string', manifest: spec({ memory: { recycling: 'yes' } }), field: 'spec.memory.recycling' },
   {
-    what: 'a directory of no name',
+    what: 'an empty directory name',
     manifest: spec({ checkpoint: { directory: '' } }),
     field: 'spec.checkpoint.directory',
   },
@@ -318,22 +321,22 @@ export const bad: readonly Sample[] = [
     field: 'spec.checkpoint.directory',
   },
   {
-    what: 'a claim whose name is none',
+    what: 'an invalid PVC name',
     manifest: spec({ checkpoint: { volumeClaimName: 'My_Claim' } }),
     field: 'spec.checkpoint.volumeClaimName',
   },
   {
-    what: 'a claim of no name',
+    what: 'an empty PVC name',
     manifest: spec({ checkpoint: { volumeClaimName: '' } }),
     field: 'spec.checkpoint.volumeClaimName',
   },
   {
-    what: 'a claim, and checkpoints elsewhere',
+    what: 'a checkpoint directory outside the PVC',
     manifest: spec({ checkpoint: { volumeClaimName: 'data', directory: '/volumes/x' } }),
     field: 'spec.checkpoint.directory',
   },
   {
-    what: 'a backoff that shrinks',
+    what: 'a backoff factor below 1',
     manifest: spec({ failurePolicy: { backoff: { factor: 0.5 } } }),
     field: 'spec.failurePolicy.backoff.factor',
   },
@@ -351,7 +354,7 @@ export const bad: readonly Sample[] = [
     field: 'spec.workers.template.metadata.name',
   },
   {
-    what: 'labels that are no text',
+    what: 'non-string labels',
     manifest: manifest({ metadata: { labels: { a: 1 } } }),
     field: 'metadata.labels.a',
   },
@@ -378,7 +381,7 @@ export const bad: readonly Sample[] = [
     field: 'spec.workers.template.spec.containers',
   },
   {
-    what: 'pods that restart by themselves',
+    what: 'restartPolicy Always',
     manifest: spec({ workers: { template: { spec: { restartPolicy: 'Always' } } } }),
     field: 'spec.workers.template.spec.restartPolicy',
   },

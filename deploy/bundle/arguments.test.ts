@@ -4,7 +4,7 @@ import { parseRequest } from './arguments.ts';
 describe('parseRequest', () => {
   const parse = (line: string) => parseRequest(line.split(' '), '/here');
 
-  it('reads what is wanted', () => {
+  it('parses all options', () => {
     assert.deepEqual(parse('gpu --arch sm_90,sm_80 --cuda host --chunks 57MiB --out there'), {
       device: 'gpu',
       architectures: [90, 80],
@@ -14,12 +14,12 @@ describe('parseRequest', () => {
     });
   });
 
-  it('packs everything into one file where nothing is said', () => {
+  it('defaults to a single archive with everything', () => {
     const { architectures, cuda, chunkBytes, out } = parse('gpu');
     assert.deepEqual([architectures, cuda, chunkBytes, out], [[], 'include', undefined, '/here/.hayate/bundle-gpu']);
   });
 
-  it('refuses what makes no sense', () => {
+  it('rejects invalid arguments', () => {
     const wrong = [
       'tpu',
       'cpu gpu',

@@ -2,16 +2,15 @@ import path from 'node:path';
 import { parseArgs } from 'node:util';
 import type { Release } from '../../worker/engine/install/release.ts';
 
-/** What is to be packed. */
 export interface BundleRequest {
   device: Release['device'];
-  /** GPU architectures whose programs are kept, such as 90 for sm_90. None: all are kept. */
+  /** GPU architectures to keep device code for, such as 90 for sm_90. Empty keeps all. */
   architectures: readonly number[];
-  /** Whether CUDA's libraries are packed, or those of the host are used. */
+  /** Whether to bundle the CUDA libraries or use the host's. */
   cuda: 'include' | 'host';
-  /** Most bytes in one file; undefined: there is one file. */
+  /** Maximum size of an archive chunk. Undefined writes a single file. */
   chunkBytes: number | undefined;
-  /** Folder of the result. */
+  /** Output directory. */
   out: string;
 }
 
@@ -24,7 +23,7 @@ export const usage = `usage: npm run bundle -- cpu | gpu [options]
 const units: Readonly<Record<string, number>> = { '': 1, KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30 };
 const minChunkBytes = 2 ** 20;
 
-/** Reads the command line. Throws RangeError, or Node's ERR_PARSE_ARGS error, for wrong arguments. */
+/** @throws RangeError or Node's ERR_PARSE_ARGS error if the arguments are invalid */
 export function parseRequest(argv: readonly string[], workingDirectory: string): BundleRequest {
   const { values, positionals } = parseArgs({
     args: [...argv],

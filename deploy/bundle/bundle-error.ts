@@ -1,4 +1,4 @@
-/** A bundle cannot be made; every problem is one sentence that says what to do. */
+/** Bundling failed. Each problem is a user-facing message that includes the fix. */
 export class BundleError extends Error {
   override readonly name = 'BundleError';
   readonly code = 'bundleFailed';

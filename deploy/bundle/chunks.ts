@@ -2,7 +2,7 @@ import { createHash, type Hash } from 'node:crypto';
 import { type FileHandle, open } from 'node:fs/promises';
 import path from 'node:path';
 
-/** A file of the archive. */
+/** One file of a split archive. */
 export interface Chunk {
   name: string;
   bytes: number;
@@ -10,8 +10,7 @@ export interface Chunk {
 }
 
 /**
- * Writes everything that comes into files of at most `maxBytes`, NAME.00, NAME.01 and so on. Without a limit there is
- * one file NAME.
+ * Splits `source` into NAME.00, NAME.01, … of at most `maxBytes` each. Without a limit, writes the single file NAME.
  */
 export async function writeChunks(
   source: AsyncIterable<Buffer>,

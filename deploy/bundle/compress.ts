@@ -4,21 +4,18 @@ import path from 'node:path';
 import { sha256 } from '../../worker/engine/install/wheel.ts';
 import { runShell } from './shell.ts';
 
-/** Blocks are compressed and unpacked side by side; their size and the dictionary's fit one library of 200 MB. */
+/** xz processes blocks in parallel. Block and dictionary sizes are chosen for a 200 MB library. */
 const settings = {
   binary: '--block-size=224MiB --x86 --lzma2=preset=9e,dict=192MiB',
   files: '--block-size=224MiB --lzma2=preset=9e,dict=192MiB',
 } as const;
 
-/**
- * Compresses `file` with xz. The libraries take ten minutes, so results are kept in `cache` and used again for the same
- * bytes.
- */
+/** Compresses `file` with xz. Results are cached by content hash, because the libraries take ten minutes. */
 export async function compressed(
   file: string,
   kind: keyof typeof settings,
   cache: string,
-  say: (line: string) => void,
+  log: (line: string) => void,
 ): Promise<string> {
   const target = path.join(cache, `${await sha256(file)}.${kind}.xz`);
   if (existsSync(target)) {
@@ -26,7 +23,7 @@ export async function compressed(
     await utimes(target, now, now);
     return target;
   }
-  say(`compressing ${path.basename(file)}`);
+  log(`compressing ${path.basename(file)}`);
   await mkdir(cache, { recursive: true });
   const partial = `${target}.${process.pid}.partial`;
   try {

@@ -6,7 +6,7 @@ import { type FatEntry, thinFile, unneeded } from './fat-binary.ts';
 
 const entryHeaderBytes = 64;
 
-/** One entry with `bytes` of `fill` as its program. */
+/** Builds an entry whose code is `bytes` repetitions of `fill`. */
 function entry(kind: number, architecture: number, bytes: number, fill: number): Buffer {
   const header = Buffer.alloc(entryHeaderBytes);
   header.writeUInt16LE(kind, 0);
@@ -40,7 +40,7 @@ describe('thinFile', () => {
     return { result: thinFile(file, wanted), after: readFileSync(file) };
   };
 
-  it('blanks other machine code and superfluous PTX, and moves nothing', () => {
+  it('zeroes unneeded cubins and PTX without changing offsets', () => {
     const make = (other: number) =>
       Buffer.concat([
         Buffer.alloc(100, 7),
@@ -52,7 +52,7 @@ describe('thinFile', () => {
     assert.deepEqual(result, { fatBinaries: 1, blankedBytes: 90, keptBytes: 60 });
   });
 
-  it('finds every fat binary, also where two windows meet and in files of many windows', () => {
+  it('finds fat binaries across window boundaries', () => {
     const gap = Buffer.alloc((16 << 20) - 3, 9);
     const make = (other: number) =>
       Buffer.concat([gap, fatBinary(entry(code, 70, 8, other)), gap, gap, fatBinary(entry(code, 70, 8, other))]);
@@ -61,7 +61,7 @@ describe('thinFile', () => {
     assert.ok(after.equals(make(0)));
   });
 
-  it('leaves alone what only begins like a fat binary', () => {
+  it('ignores false matches of the magic number', () => {
     const magic = fatBinary(entry(code, 70, 8, 5));
     const broken = Buffer.from(magic);
     broken.writeUInt32LE(7, 16 + 4); // the entry's header cannot be that short
@@ -73,7 +73,7 @@ describe('thinFile', () => {
     }
   });
 
-  it('goes on behind what is broken', () => {
+  it('continues after a corrupt fat binary', () => {
     const broken = fatBinary(entry(code, 70, 8, 5));
     broken.writeUInt32LE(7, 16 + 4);
     const { result, after } = thinned(Buffer.concat([broken, fatBinary(entry(code, 70, 8, 5))]), [90]);
@@ -90,21 +90,21 @@ describe('unneeded', () => {
     return entries.filter((e) => !gone.has(e)).map(({ kind, architecture }) => `${kind} ${architecture}`);
   };
 
-  it('keeps PTX where there is no machine code for a wanted GPU', () => {
+  it('keeps PTX if there is no cubin for a target GPU', () => {
     assert.deepEqual(left([...of('ptx', 90), ...of('machineCode', 80, 89)], [90]), ['ptx 90']);
     assert.deepEqual(left([...of('ptx', 50, 80, 100), ...of('machineCode', 70)], [90]), ['ptx 80']);
   });
 
-  it('takes an older minor of the same major for machine code that runs', () => {
+  it('accepts a cubin of an older minor version', () => {
     assert.deepEqual(left([...of('ptx', 90), ...of('machineCode', 75, 80, 86)], [89]), ['machineCode 86']);
   });
 
-  it('serves every wanted GPU', () => {
+  it('keeps code for every target GPU', () => {
     const entries = [...of('ptx', 90), ...of('machineCode', 60, 80)];
     assert.deepEqual(left(entries, [80, 90]), ['ptx 90', 'machineCode 80']);
   });
 
-  it('keeps what it does not know', () => {
+  it('keeps entries of unknown kinds', () => {
     assert.deepEqual(left(of('other', 75), [90]), ['other 75']);
   });
 });

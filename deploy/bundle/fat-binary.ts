@@ -1,38 +1,34 @@
 import { closeSync, fstatSync, openSync, readSync, writeSync } from 'node:fs';
 
-/** One program in a fat binary: machine code for one GPU architecture, or PTX, which a driver compiles. */
+/** One entry of a CUDA fat binary: a cubin for one GPU architecture, or PTX for the driver to compile. */
 export interface FatEntry {
   kind: 'ptx' | 'machineCode' | 'other';
   /** 90 for sm_90 or compute_90. */
   architecture: number;
-  /** Offset of the program in the file. */
+  /** Byte offset of the entry's code in the file. */
   offset: number;
   bytes: number;
 }
 
-/** What {@link thinFile} has done to a file. */
 export interface Thinned {
   fatBinaries: number;
   blankedBytes: number;
   keptBytes: number;
 }
 
-/**
- * How a fat binary begins: magic number 0xBA55ED50, version 1, 16 bytes of header. Then comes the size of everything
- * that follows.
- */
+/** Fat binary header: magic number 0xBA55ED50, version 1, header size 16. The payload size follows. */
 const magic = Buffer.from([0x50, 0xed, 0x55, 0xba, 1, 0, 16, 0]);
 const headerBytes = 16;
-/** Kind, size of the entry's header, size of its program and architecture are in the first bytes of an entry. */
+/** The first bytes of an entry hold its kind, header size, code size and architecture. */
 const entryFieldBytes = 32;
-/** A fat binary's size leaves out the padding of its last program. */
+/** A fat binary's size excludes the padding of its last entry. */
 const paddingBytes = 64;
 const windowBytes = 16 << 20;
 const zeros = Buffer.alloc(1 << 20);
 
 /**
- * Overwrites with zeros the programs of a library's fat binaries that GPUs of the wanted architectures do not need.
- * Nothing moves, so nothing has to be linked again. Reads and writes in place, a window at a time.
+ * Zeroes, in place, the device code that the target architectures do not need. Offsets do not change, so the library
+ * needs no relinking.
  */
 export function thinFile(file: string, wanted: readonly number[]): Thinned {
   const descriptor = openSync(file, 'r+');
@@ -61,9 +57,8 @@ function thin(window: Window, wanted: readonly number[]): Thinned {
 }
 
 /**
- * The programs that no GPU of the wanted architectures runs. A GPU runs machine code for its own architecture. If there
- * is none, it runs that for the newest older architecture of the same major version, or else the newest PTX that is not
- * too new for it.
+ * Returns the entries that no target architecture uses. A GPU runs the newest compatible cubin of its major version,
+ * and falls back to the newest compatible PTX.
  */
 export function unneeded(entries: readonly FatEntry[], wanted: readonly number[]): FatEntry[] {
   const kept = new Set<FatEntry>(entries.filter(({ kind }) => kind === 'other'));
@@ -84,7 +79,7 @@ function neededBy(wanted: number, entries: readonly FatEntry[]): FatEntry[] {
   return chosen.filter(({ architecture }) => architecture === newest);
 }
 
-/** The entries of the fat binary at `at`; undefined where the bytes only look like one. */
+/** Parses the fat binary at offset `at`. Returns undefined if the magic number was a false match. */
 function entriesAt(window: Window, at: number): { entries: FatEntry[]; end: number } | undefined {
   const header = window.read(at, headerBytes);
   if (header === undefined) return undefined;
@@ -110,7 +105,7 @@ function entriesAt(window: Window, at: number): { entries: FatEntry[]; end: numb
   return { entries, end };
 }
 
-/** The part of a file that is in memory. */
+/** A sliding in-memory window over a file. */
 class Window {
   readonly size: number;
   readonly #descriptor: number;
@@ -124,7 +119,7 @@ class Window {
     this.#bytes = Buffer.alloc(Math.min(windowBytes, this.size));
   }
 
-  /** Position of the next magic number from `from` on. */
+  /** Returns the offset of the first magic number at or after `from`. */
   find(from: number): number | undefined {
     for (let at = from; at + magic.length <= this.size; at = this.#end - magic.length + 1) {
       if (at < this.#start || at + magic.length > this.#end) this.#load(at);
@@ -135,7 +130,7 @@ class Window {
     return undefined;
   }
 
-  /** A copy of `length` bytes; undefined where the file ends before. */
+  /** Returns a copy of `length` bytes, or undefined past the end of the file. */
   read(at: number, length: number): Buffer | undefined {
     if (at + length > this.size) return undefined;
     const bytes = Buffer.alloc(length);
@@ -143,7 +138,7 @@ class Window {
     return bytes;
   }
 
-  /** Writes zeros, to the file and to what is in memory of it. */
+  /** Zeroes a range in both the file and the window. */
   blank(offset: number, bytes: number): void {
     const end = Math.min(offset + bytes, this.size);
     for (let at = offset; at < end; at += zeros.length) {

@@ -5,7 +5,7 @@ import type { BundleRequest } from './arguments.ts';
 import type { BundlePlan } from './plan.ts';
 import { runShell } from './shell.ts';
 
-/** Programs that make a bundle, and the Debian packages that bring them. */
+/** Required tools and their Debian packages. */
 const tools: Readonly<Record<string, string>> = {
   tar: 'tar',
   xz: 'xz-utils',
@@ -13,7 +13,7 @@ const tools: Readonly<Record<string, string>> = {
   readelf: 'binutils',
 };
 
-/** One sentence for each thing that a bundle needs and this machine lacks. */
+/** Returns one message per missing prerequisite. */
 export async function missingForBundle(request: BundleRequest, paths: CachePaths): Promise<string[]> {
   const problems: string[] = [];
   if (process.platform !== 'linux' || process.arch !== 'x64') {
@@ -34,7 +34,7 @@ export async function missingForBundle(request: BundleRequest, paths: CachePaths
   return problems;
 }
 
-/** Sentences for sources that are not there, and for too little disk beside the result. */
+/** Returns messages about missing binaries or insufficient disk space. */
 export function missingForPlan({ binaries }: BundlePlan, request: BundleRequest): string[] {
   const missing = binaries.filter(({ source }) => !existsSync(source));
   if (missing.length > 0) {
@@ -52,7 +52,7 @@ export function missingForPlan({ binaries }: BundlePlan, request: BundleRequest)
   return [`The bundle needs ${need} GB of disk and ${have} GB are free; make room or give another --out.`];
 }
 
-/** The addon, and what benchmarks of this device compare with: files of the cache, relative to its root. */
+/** Lists the files of the addon and of the benchmark baselines, relative to the cache root. */
 export function cacheFilesOf({ root, addonFolder, device }: CachePaths): string[] {
   const compared = new RegExp(`^stock-tfjs-[\\d.]+-${device}$`);
   const folders = [path.basename(addonFolder), ...readdirSync(root).filter((name) => compared.test(name))];
@@ -63,13 +63,13 @@ export function cacheFilesOf({ root, addonFolder, device }: CachePaths): string[
   );
 }
 
-/** Names and folders of the checkout's workspace packages. */
+/** Returns `[name, directory]` for each npm workspace. */
 export function workspacePackages(root: string): [string, string][] {
   const read = (folder: string) => JSON.parse(readFileSync(path.join(root, folder, 'package.json'), 'utf8'));
   return (read('.').workspaces as string[]).map((folder) => [read(folder).name as string, folder]);
 }
 
-/** The newest glibc that one of the files asks for. */
+/** Returns the minimum glibc version that satisfies all files. */
 export async function neededGlibc(files: readonly string[]): Promise<string> {
   const printed = await runShell('readelf -W -V "$@" 2>/dev/null | grep -o "GLIBC_2[.0-9]*" | sort -u', files);
   const minors = [...printed.matchAll(/GLIBC_2\.(\d+)/g)].map(([, minor]) => Number(minor));

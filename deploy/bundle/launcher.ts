@@ -1,6 +1,6 @@
 import { appFolder, cudaFolder } from './plan.ts';
 
-/** Names of `./hayate`'s commands and the modules that they run. */
+/** Maps each `./hayate` subcommand to its entry module. */
 export const commands: Readonly<Record<string, string>> = {
   bench: 'test/bench/main.ts',
   compare: 'test/comparison/main.ts',
@@ -9,13 +9,10 @@ export const commands: Readonly<Record<string, string>> = {
   'link-cuda': 'worker/engine/install/main.ts link-cuda',
 };
 
-/**
- * The script at the top of the bundle. Everything that it starts finds its libraries in the bundle, wherever that is.
- */
+/** Returns the bundle's launcher. All paths are relative to the script, so the bundle is relocatable. */
 export function launcherScript(usesHostCuda: boolean): string {
   const cases = Object.entries(commands).map(([name, entry]) => `  ${name}) set -- "$app"/${entry} "$@" ;;`);
-  // Packed libraries find each other. In LD_LIBRARY_PATH they would also come before those of other programs that a
-  // benchmark starts.
+  // Bundled libraries need no LD_LIBRARY_PATH, which would also affect other programs that a benchmark starts.
   const hostCuda = usesHostCuda
     ? `export LD_LIBRARY_PATH="$here/${cudaFolder}\${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"\n`
     : '';

@@ -11,12 +11,12 @@ import { makeBundle } from './make-bundle.ts';
 import { loadedFiles } from './module-graph.ts';
 import { planBundle } from './plan.ts';
 
-/** Entry of `npm run bundle -- cpu|gpu`: one archive with all that a worker and the benchmarks need. */
-const say = (line: string): void => console.log(line);
+/** Entry point of `npm run bundle -- cpu|gpu`: a self-contained archive of the worker and the benchmarks. */
+const log = (line: string): void => console.log(line);
 const root = path.resolve(import.meta.dirname, '../..');
-/** The public program API is loaded by users' programs alone. */
-const programApi = 'worker/program/define.ts';
-/** The addon's folder in the cache is named for their digest. */
+/** A separate entry, because only user programs import it. */
+const programApi = 'worker/api.ts';
+/** Needed at run time: the addon's cache directory is named after a hash of its sources. */
 const sourcesOfAddon = filesOfAddon().map((name) => path.join(path.relative(root, sourceFolder), name));
 
 async function main(argv: readonly string[]): Promise<void> {
@@ -45,11 +45,11 @@ async function main(argv: readonly string[]): Promise<void> {
     });
   }
   try {
-    await makeBundle(plan, request, { glibc, cache }, say);
+    await makeBundle(plan, request, { glibc, cache }, log);
   } finally {
     rmSync(partial, { recursive: true, force: true });
   }
-  say(`in ${request.out}; carry all of it and run: sh unpack.sh FOLDER, then FOLDER/hayate`);
+  log(`in ${request.out}; carry all of it and run: sh unpack.sh FOLDER, then FOLDER/hayate`);
 }
 
 function refuse(problems: readonly string[]): void {

@@ -30,7 +30,7 @@ describe('a bundle @e2e', () => {
   beforeEach(() => {
     root = mkdtempSync(path.join(tmpdir(), 'hayate-bundle-'));
     lines.length = 0;
-    // Stands for Node: says what it was started with.
+    // A stand-in for Node that prints its environment and arguments.
     writeFileSync(at('node'), `#!/bin/sh\necho "$XDG_CACHE_HOME|\${LD_LIBRARY_PATH:-}|$*"\n`, { mode: 0o755 });
     writeFileSync(at('library.so'), library);
     writeFileSync(at('main.ts'), 'text');
@@ -79,7 +79,7 @@ describe('a bundle @e2e', () => {
     assert.ok(stdout.includes(`|${at('new', 'cache/hayate/native/nvidia/cuda_runtime/lib')}:/own|`), stdout);
   });
 
-  it('unpacks with python3 where there is no xz', async () => {
+  it('unpacks with python3 if xz is missing', async () => {
     await make();
     mkdirSync(at('bin'));
     const tools = ['tar', 'sha256sum', 'python3', 'getconf', 'sed', 'sort', 'head', 'rm', 'mkdir', 'df', 'awk', 'cat'];
@@ -92,7 +92,7 @@ describe('a bundle @e2e', () => {
     assert.match(unpack([at('other')], { PATH: at('bin') }).stderr, /^xz is missing, and python3 too/);
   });
 
-  it('names the chunk that is damaged and leaves nothing', async () => {
+  it('names a corrupt chunk and cleans up', async () => {
     const chunks = await make();
     const { name } = chunks[1] as { name: string };
     const bytes = readFileSync(at('out', name));
@@ -107,7 +107,7 @@ describe('a bundle @e2e', () => {
     );
   });
 
-  it('refuses a folder with something in it, and a C library that is too old', async () => {
+  it('rejects a non-empty target directory and an outdated glibc', async () => {
     await make('2.99');
     mkdirSync(at('new'));
     assert.match(unpack([at('new')]).stderr, /^The C library must be glibc 2\.99 or newer, here it is 2\.\d+;/);

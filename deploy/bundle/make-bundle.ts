@@ -14,22 +14,19 @@ import { packBinary } from './prepare.ts';
 import { runShell } from './shell.ts';
 import { filesMember, memberList, packedFolder, unpackScript } from './unpack-script.ts';
 
-export interface BundleFacts {
-  /** Oldest glibc that everything packed runs with. */
+export interface BundleOptions {
+  /** Minimum glibc version. */
   glibc: string;
-  /** Compressed files of earlier bundles. */
+  /** Directory that caches compressed files across bundles. */
   cache: string;
 }
 
-/**
- * Makes the bundle. The folder `request.out` appears only if everything has succeeded. Returns the files of the
- * archive.
- */
+/** Builds the bundle and returns its chunks. `request.out` is created only on success. */
 export async function makeBundle(
   plan: BundlePlan,
   request: BundleRequest,
-  facts: BundleFacts,
-  say: (line: string) => void,
+  facts: BundleOptions,
+  log: (line: string) => void,
 ): Promise<Chunk[]> {
   const partial = `${request.out}.partial`;
   const folders = { work: path.join(partial, 'work'), cache: facts.cache };
@@ -42,13 +39,13 @@ export async function makeBundle(
     request.device === 'gpu' && request.cuda === 'host',
     folders,
     path.join(packed, filesMember),
-    say,
+    log,
   );
   let bytes = fileBytes;
   const members: string[] = [];
   for (const [i, binary] of plan.binaries.entries()) {
     const member = `${i}.xz`;
-    bytes += await packBinary(binary, folders, path.join(packed, member), say);
+    bytes += await packBinary(binary, folders, path.join(packed, member), log);
     members.push(`${member} ${binary.target}\n`);
   }
   writeFileSync(path.join(packed, memberList), members.join(''));
@@ -59,7 +56,7 @@ export async function makeBundle(
   await rm(request.out, { recursive: true, force: true });
   await rename(result, request.out);
   await rm(partial, { recursive: true });
-  say(`${formatBytes(packedBytes)} in ${chunks.length} file(s), ${formatBytes(bytes)} unpacked, glibc ${facts.glibc}`);
+  log(`${formatBytes(packedBytes)} in ${chunks.length} file(s), ${formatBytes(bytes)} unpacked, glibc ${facts.glibc}`);
   return chunks;
 }
 
@@ -67,13 +64,13 @@ function archiveName({ device, architectures }: BundleRequest): string {
   return `hayate-${[device, ...architectures.map((number) => `sm_${number}`)].join('-')}.tar`;
 }
 
-/** Packs the many small files into one member of the archive. Returns their bytes. */
+/** Packs all small files into one archive member. Returns their uncompressed size in bytes. */
 async function packFiles(
   { files, links }: BundlePlan,
   usesHostCuda: boolean,
   folders: { work: string; cache: string },
   packed: string,
-  say: (line: string) => void,
+  log: (line: string) => void,
 ): Promise<number> {
   const tree = path.join(folders.work, 'tree');
   let bytes = 0;
@@ -92,9 +89,9 @@ async function packFiles(
   const whole = path.join(folders.work, 'files.tar');
   const normal = '--sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner';
   await runShell(`tar ${normal} -cf "$2" -C "$1" .`, [tree, whole]);
-  const file = await compressed(whole, 'files', folders.cache, say);
+  const file = await compressed(whole, 'files', folders.cache, log);
   await link(file, packed).catch(() => copyFileSync(file, packed));
-  say(`${files.length} files: ${formatBytes(bytes)}, ${formatBytes(statSync(packed).size)} compressed`);
+  log(`${files.length} files: ${formatBytes(bytes)}, ${formatBytes(statSync(packed).size)} compressed`);
   await rm(tree, { recursive: true });
   await rm(whole);
   return bytes;

@@ -6,7 +6,7 @@ import { type Resolve, resolveAsNode } from '../../worker/program/resolution.ts'
 import { BundleError } from './bundle-error.ts';
 import { loadedFiles } from './module-graph.ts';
 
-describe('what a bundle holds of this checkout', () => {
+describe('the bundled files of this repository', () => {
   it('includes every script that a benchmark or a worker starts as a thread or a process of its own', () => {
     const root = path.resolve(import.meta.dirname, '../..');
     const own: Resolve = (reference, specifier, from) =>
@@ -62,7 +62,7 @@ const script = 'script.py';`,
     assert.deepEqual(loaded(), expected);
   });
 
-  it('takes the file of a package that Node takes, and its package.json', () => {
+  it('resolves packages as Node does, and includes their package.json', () => {
     write({
       'main.ts': `import 'two';\nimport one from 'one';`,
       'node_modules/two/package.json':
@@ -87,7 +87,7 @@ const script = 'script.py';`,
     ]);
   });
 
-  it('names everything of ours that is missing, at once', () => {
+  it('reports all unresolved imports at once', () => {
     write({ 'main.ts': `import './gone.ts';\nimport 'not-installed';` });
     assert.throws(loaded, (error: unknown) => {
       assert.ok(error instanceof BundleError);

@@ -5,9 +5,9 @@ import type { Resolve } from '../../worker/program/resolution.ts';
 import { BundleError } from './bundle-error.ts';
 
 /**
- * Finds all files below `root` that the entries load or read, by their text, and the package.json files that say how
- * they are loaded. The paths are sorted and relative to `root`. If a package refers to a file that does not exist, it
- * chooses at run time. If one of our files does, that is an error.
+ * Statically finds every file that the entries import or read, and the package.json files that govern them. Returns
+ * sorted paths relative to `root`. An unresolved import is an error in our code, but is assumed optional in a
+ * dependency.
  */
 export function loadedFiles(root: string, entries: readonly string[], resolve: Resolve): string[] {
   const found = new Set<string>();

@@ -21,13 +21,13 @@ describe('planBundle', () => {
       .binaries.filter(({ target }) => path.dirname(target) === cudaFolder)
       .map(({ target }) => path.basename(target));
 
-  it("brings its own NCCL to a machine whose other CUDA libraries it uses, and no program for other GPUs' architectures", () => {
+  it('bundles NCCL even with the CUDA of the host, thinned to the target architectures', () => {
     assert.deepEqual(cudaOf('gpu --cuda host'), ['libcudart.so.12', 'libnccl.so.2']);
     const [nccl] = planOf('gpu --cuda host --arch sm_90').binaries.slice(-1);
     assert.deepEqual(nccl?.architectures, [90]);
   });
 
-  it('links what the engine itself looks for beside TensorFlow', () => {
+  it('links the libraries that the engine loads from the TensorFlow directory', () => {
     const beside = (text: string) => planOf(text).links.map(([link]) => path.basename(link));
     assert.deepEqual(beside('gpu --cuda host'), ['libnccl.so.2']);
     assert.deepEqual(beside('gpu'), ['libnvrtc.so.12', 'libnvrtc-builtins.so.12.9', 'libnccl.so.2']);

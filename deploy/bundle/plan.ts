@@ -5,51 +5,50 @@ import { ncclLibrary } from '../../worker/engine/install/cuda/nccl.ts';
 import { cudaWheels } from '../../worker/engine/install/cuda/wheels.ts';
 import type { BundleRequest } from './arguments.ts';
 
-/** A large file that is compressed by itself. */
+/** A large file that is compressed separately. */
 export interface Binary {
   source: string;
   /** Path in the bundle. */
   target: string;
-  /** Whether symbols for debuggers are removed. */
+  /** Whether to strip debug symbols. */
   isStripped: boolean;
-  /** Programs for other GPUs are overwritten with zeros; undefined: all are kept. */
+  /** Device code for other GPU architectures is zeroed. Undefined keeps all. */
   architectures: readonly number[] | undefined;
 }
 
-/** What the bundle contains. Targets are relative to its folder. */
+/** Target paths are relative to the bundle root. */
 export interface BundlePlan {
   binaries: readonly Binary[];
-  /** Each source with its target. */
+  /** `[source, target]` pairs. */
   files: readonly (readonly [string, string])[];
-  /** Each link with the path that it points to. */
+  /** `[symlink, destination]` pairs. */
   links: readonly (readonly [string, string])[];
 }
 
-/** Folders of the bundle. */
 export const appFolder = 'app';
 export const cacheFolder = path.join('cache', 'hayate', 'native');
 export const cudaFolder = cudaLibraryFolder(cacheFolder);
 
-/** Installed libraries for profilers and random numbers, which nothing here loads. */
-const leftOut = new Set(['libcupti.so.12', 'libcurand.so.10']);
+/** The engine never loads CUPTI or cuRAND. */
+const excluded = new Set(['libcupti.so.12', 'libcurand.so.10']);
 /**
- * Libraries that are always packed. Another major version of CUDA's runtime has other functions, and a host's NCCL may
- * be too old to let several ranks share a GPU.
+ * Bundled even with `--cuda host`: the CUDA runtime's ABI differs between major versions, and the host's NCCL may be
+ * too old for several ranks per GPU.
  */
 const alwaysIncluded = ['libcudart.so.12', ncclLibrary];
 
 export interface PlanInput {
   request: BundleRequest;
-  /** Folder of the checkout. */
+  /** Repository root. */
   root: string;
   /** Path of the Node binary. */
   node: string;
   paths: CachePaths;
-  /** Files of the checkout, relative to it. */
+  /** Relative to the repository root. */
   appFiles: readonly string[];
-  /** Workspace packages: name and folder relative to the checkout. */
+  /** `[name, directory]` for each npm workspace. */
   packages: readonly (readonly [string, string])[];
-  /** Small files of the cache, relative to it: the addon, and what benchmarks compare with. */
+  /** The addon and the benchmark baselines, relative to the cache root. */
   cacheFiles: readonly string[];
 }
 
@@ -89,7 +88,7 @@ export function planBundle({ request, root, node, paths, appFiles, packages, cac
 function cudaLibraries({ device, cuda }: BundleRequest): readonly string[] {
   if (device === 'cpu') return [];
   if (cuda === 'host') return alwaysIncluded;
-  return cudaWheels.flatMap(({ libraries }) => libraries).filter((name) => !leftOut.has(name));
+  return cudaWheels.flatMap(({ libraries }) => libraries).filter((name) => !excluded.has(name));
 }
 
 function linkOf(link: string, target: string): [string, string] {

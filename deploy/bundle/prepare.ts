@@ -7,12 +7,12 @@ import { thinFile } from './fat-binary.ts';
 import type { Binary } from './plan.ts';
 import { runShell } from './shell.ts';
 
-/** Strips, thins and compresses one binary; the xz file appears as `packed`. Returns the bytes that it unpacks to. */
+/** Strips, thins and compresses one binary into `packed`. Returns its uncompressed size in bytes. */
 export async function packBinary(
   { source, isStripped, architectures }: Binary,
   folders: { work: string; cache: string },
   packed: string,
-  say: (line: string) => void,
+  log: (line: string) => void,
 ): Promise<number> {
   const name = path.basename(source);
   await mkdir(folders.work, { recursive: true });
@@ -21,7 +21,7 @@ export async function packBinary(
   else copyFileSync(source, copy);
   chmodSync(copy, 0o755);
   const thinned = architectures === undefined ? undefined : thinFile(copy, architectures);
-  const file = await compressed(copy, 'binary', folders.cache, say);
+  const file = await compressed(copy, 'binary', folders.cache, log);
   await link(file, packed).catch(() => copyFileSync(file, packed));
   const sizes = [
     formatBytes(statSync(source).size),
@@ -29,7 +29,7 @@ export async function packBinary(
     ...(thinned === undefined ? [] : [`${formatBytes(thinned.blankedBytes)} of it blanked`]),
     `${formatBytes(statSync(packed).size)} compressed`,
   ];
-  say(`${name}: ${sizes.join(', ')}`);
+  log(`${name}: ${sizes.join(', ')}`);
   const { size } = statSync(copy);
   await rm(copy);
   return size;

@@ -1,23 +1,23 @@
 import type { Chunk } from './chunks.ts';
 
-export interface UnpackFacts {
+export interface UnpackOptions {
   chunks: readonly Chunk[];
-  /** Disk space for the archive and for what it unpacks to. */
+  /** Disk space for the archive plus its unpacked contents. */
   bytes: number;
-  /** Oldest glibc that everything in it runs with. */
+  /** Minimum glibc version. */
   glibc: string;
 }
 
-/** Names inside of the archive. */
+/** Paths inside the archive. */
 export const packedFolder = '.packed';
 export const memberList = 'members';
 export const filesMember = 'files.tar.xz';
 
 /**
- * The script beside the chunks of the archive. It joins them, checks their digests and unpacks them. The folder appears
- * only if everything has succeeded. Needs a POSIX shell, tar, sha256sum, and xz or python3.
+ * Returns unpack.sh, which verifies, joins and extracts the chunks. It creates the target directory only on success,
+ * and needs a POSIX shell, tar, sha256sum, and xz or python3.
  */
-export function unpackScript({ chunks, bytes, glibc }: UnpackFacts): string {
+export function unpackScript({ chunks, bytes, glibc }: UnpackOptions): string {
   return `#!/bin/sh
 # usage: sh unpack.sh TARGET [FOLDER...]   TARGET: a new folder; chunks are searched beside this script and in FOLDERs
 set -eu

@@ -47,7 +47,7 @@ describe('hayate @integration', () => {
 
   const run = (...args: string[]) => begin(args).ended;
 
-  /** An environment in which nvidia-smi lists so many GPUs. */
+  /** Returns an environment in which nvidia-smi lists `gpus` GPUs. */
   function machineWith(gpus: number): NodeJS.ProcessEnv {
     const bin = join(directory, 'bin');
     mkdirSync(bin);
@@ -89,7 +89,7 @@ describe('hayate @integration', () => {
     }
   }
 
-  it('answers an unknown command with a suggestion and status 2', async () => {
+  it('exits with status 2 and a suggestion for an unknown command', async () => {
     assert.deepEqual(await run('strat'), {
       status: 2,
       out: '',
@@ -97,9 +97,9 @@ describe('hayate @integration', () => {
     });
   });
 
-  it('validates without a cluster and names every problem of every file', async () => {
+  it('validates without a cluster and reports every problem in every file', async () => {
     const good = manifest('good', 'steps');
-    assert.deepEqual(await run('validate', good), { status: 0, out: `${good}: good is right\n`, err: '' });
+    assert.deepEqual(await run('validate', good), { status: 0, out: `${good}: good is valid\n`, err: '' });
     const bad = manifest('bad', 'steps', { wrokers: {}, training: { program: {}, globalBatchSize: 0, steps: 'many' } });
     const { status, err } = await run('validate', good, bad);
     assert.equal(status, 2);
@@ -114,12 +114,12 @@ describe('hayate @integration', () => {
     assert.deepEqual(readdirSync(directory).sort(), ['bad.yaml', 'good.yaml']);
   });
 
-  it('validates the program too where it is on this machine, with the variables of its pod', async () => {
+  it("validates a locally available program with its pod's environment variables", async () => {
     const batch = '{ x: new Float32Array(2 * n), y: new Float32Array(3 * n) }';
     const program = (name: string, model: string, data = `yield ${batch}`) => {
       const parts = `loss: 'meanSquaredError', optimizer: () => ({ kind: 'sgd', learningRate: 0.1 })`;
-      const whole = `{ model: (tf) => { ${model} }, ${parts}, *data({ batchSize: n }) { ${data} } }`;
-      writeFileSync(join(directory, `${name}.mjs`), `import fs from 'node:fs';\nexport default ${whole}`);
+      const source = `{ model: (tf) => { ${model} }, ${parts}, *data({ batchSize: n }) { ${data} } }`;
+      writeFileSync(join(directory, `${name}.mjs`), `import fs from 'node:fs';\nexport default ${source}`);
       const container = { name: 'worker', env: [{ name: 'UNITS', value: '3' }] };
       const workers = { replicas: 2, template: { spec: { containers: [container] } } };
       const training = { program: { module: `./${name}.mjs` }, globalBatchSize: 4, steps: 1 };
@@ -138,25 +138,25 @@ describe('hayate @integration', () => {
     const { status, out, err } = await run('validate', ...files);
     assert.equal(status, 2);
     assert.deepEqual(out.trim().split('\n'), [
-      `${files[0]}: good is right`,
-      `${files[5]}: elsewhere is right; its data was not checked: ENOENT: no such file or directory, open '/data/train.csv'`,
-      `${files[6]}: absent is right; its program was not checked: /app/train.ts is not on this machine`,
+      `${files[0]}: good is valid`,
+      `${files[5]}: elsewhere is valid; its data was not checked: ENOENT: no such file or directory, open '/data/train.csv'`,
+      `${files[6]}: absent is valid; its program was not checked: /app/train.ts is not on this machine`,
     ]);
     const [throws = '', leaves = '', waits, large = '', ...others] = err.trim().split('\n');
     assert.ok(throws.startsWith(`${files[1]}: `) && throws.includes('no such layer'), throws);
     assert.equal(
       leaves,
-      `${files[2]}: the program of leaves ends its process (exit code 0); it must not call process.exit`,
+      `${files[2]}: the program of leaves exited its process (exit code 0); it must not call process.exit`,
     );
     assert.equal(waits, `${files[3]}: the program of waits waits for a promise that never settles`);
     assert.match(
       large,
-      /^\S+: the batch of step 1: x has 10 numbers where shape \[2, 2\] needs 4 \(at \S+large\.mjs:2\)$/,
+      /^\S+: the batch of step 1: x has 10 values, but shape \[2, 2\] needs 4 \(at \S+large\.mjs:2\)$/,
     );
     assert.deepEqual(others, []);
   });
 
-  it('shows all that a program prints, and refuses a loss that takes no weights where batches have them', async () => {
+  it('shows all program output, and rejects a loss that ignores sample weights', async () => {
     const model = `(tf) => { for (const at of Array(300).keys()) console.log('line', at); return tf.sequential({ layers: [tf.layers.dense({ inputShape: [2], units: 1 })] }); }`;
     const data =
       '() => ({ numSamples: 2, x: new Float32Array(4), y: new Float32Array(2), sampleWeight: new Float32Array(2) })';
@@ -168,7 +168,7 @@ describe('hayate @integration', () => {
     assert.match(err, /give it a fourth parameter, weight/);
   });
 
-  it('validates the weights that a program starts with, and says which are not in the file', async () => {
+  it('validates initial weights and lists those missing from the file', async () => {
     const parts = `loss: 'meanSquaredError', optimizer: () => ({ kind: 'sgd', learningRate: 0.1 })`;
     const model = `(tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [2], units: 1, name: 'fc' })] })`;
     const data = '*data({ batchSize: n }) { yield { x: new Float32Array(2 * n), y: new Float32Array(n) }; }';
@@ -180,8 +180,8 @@ describe('hayate @integration', () => {
         join(directory, `${name}.safetensors`),
         Buffer.concat([length, Buffer.from(header), Buffer.alloc(4)]),
       );
-      const whole = `{ initialWeights: '${from}', model: ${model}, ${parts}, ${data} }`;
-      writeFileSync(join(directory, `${name}.mjs`), `export default ${whole}`);
+      const source = `{ initialWeights: '${from}', model: ${model}, ${parts}, ${data} }`;
+      writeFileSync(join(directory, `${name}.mjs`), `export default ${source}`);
       const training = { program: { module: `./${name}.mjs` }, globalBatchSize: 2, steps: 1 };
       return manifest(name, 'steps', { workers: { replicas: 1 }, training });
     };
@@ -194,10 +194,10 @@ describe('hayate @integration', () => {
     rmSync(join(directory, 'gone.safetensors'));
     const { status, out, err } = await run('validate', ...files);
     assert.deepEqual(out.trim().split('\n'), [
-      `${files[0]}: half is right`,
+      `${files[0]}: half is valid`,
       '  1 of the 2 weights of the model come from ./half.safetensors',
-      '  start anew: fc/kernel',
-      `${files[3]}: after is right; its weights were not checked: no job first was trained here`,
+      '  randomly initialized: fc/kernel',
+      `${files[3]}: after is valid; its weights were not checked: no job first was trained here`,
     ]);
     assert.match(
       err,
@@ -218,7 +218,7 @@ describe('hayate @integration', () => {
     assert.deepEqual(await ended, { status: 130, out: '', err });
   });
 
-  it('plans a job without training it: where, how precisely, and what a worker will hold', async () => {
+  it("plans a job's device, precision and memory without training", async () => {
     const { status, out, err } = await run('plan', manifest('small', 'steps'), '--json');
     assert.equal(status, 0, err);
     const planned = JSON.parse(out) as { memory: Record<string, number>; [name: string]: unknown };
@@ -231,7 +231,7 @@ describe('hayate @integration', () => {
     assert.deepEqual(readdirSync(directory), ['small.yaml']);
   });
 
-  it('predicts steps of other numbers of workers, without measuring where it is told how long one takes', async () => {
+  it('predicts scaling without benchmarking if --step-ms is given', async () => {
     const options = ['--world-size', '1,8', '--bandwidth', '1Gbit/s', '--step-ms', '20', '--json'];
     const { status, out, err } = await run('plan', manifest('small', 'steps'), ...options);
     assert.equal(status, 0, err);
@@ -240,12 +240,12 @@ describe('hayate @integration', () => {
       worlds.map(({ worldSize }) => worldSize),
       [1, 8],
     );
-    const [alone = {}, together = {}] = worlds;
-    assert.ok(Math.abs((alone['seconds'] ?? 0) - 0.02) < 1e-9, out);
-    assert.ok((together['seconds'] ?? 0) > 0.02 && (together['ratio'] ?? 0) >= 1, out);
+    const [single = {}, distributed = {}] = worlds;
+    assert.ok(Math.abs((single['seconds'] ?? 0) - 0.02) < 1e-9, out);
+    assert.ok((distributed['seconds'] ?? 0) > 0.02 && (distributed['ratio'] ?? 0) >= 1, out);
   });
 
-  it('says what is wrong with a program that cannot be planned, and with which file', async () => {
+  it('reports the error and the manifest if a program cannot be planned', async () => {
     const job = {
       training: { program: { builtin: 'mnist' }, parameters: { speed: 1 }, globalBatchSize: 64, steps: 10 },
     };
@@ -262,7 +262,7 @@ describe('hayate @integration', () => {
     assert.deepEqual(await run('run', 'none.yaml'), { status: 2, out: '', err: 'hayate: none.yaml does not exist\n' });
   });
 
-  it('runs a job through a restart to its end, one JSON object an event', async () => {
+  it('runs a job to completion through a restart, with one JSON object per event', async () => {
     const { status, out, err } = await run('run', manifest('shaky', 'fail-once'), '--json');
     assert.equal(status, 0, err);
     const events = out
@@ -284,7 +284,7 @@ describe('hayate @integration', () => {
     assert.deepEqual(leftovers(), []);
   });
 
-  it('fails with the reason and the end of the log of the worker that failed', async () => {
+  it('prints the reason and the log tail of the failed worker', async () => {
     const path = manifest('doomed', 'fail-once', { failurePolicy: { maxRestarts: 0 } });
     const { status, out } = await run('run', path);
     assert.equal(status, 1);
@@ -298,7 +298,7 @@ describe('hayate @integration', () => {
     );
   });
 
-  it('validates a program without the variables of the terminal, which workers do not have either', async () => {
+  it("hides the shell's environment variables from the program during validation", async () => {
     const model = "if (process.env.WEIGHTS) throw new Error('sees WEIGHTS'); throw new Error('sees nothing')";
     const parts = `loss: 'huber', optimizer: () => ({ kind: 'sgd', learningRate: 0.1 }), data: () => []`;
     writeFileSync(join(directory, 'curious.mjs'), `export default { model: () => { ${model} }, ${parts} }`);
@@ -308,19 +308,19 @@ describe('hayate @integration', () => {
     assert.match(err, /sees nothing/);
   });
 
-  it('gives each worker of a job that asks for GPUs one of its own', async () => {
+  it('assigns a separate GPU to each worker', async () => {
     const noting = "require('node:fs').appendFileSync('seen', process.env.CUDA_VISIBLE_DEVICES + '\\n');";
     const container = { name: 'worker', command: [process.execPath, '-e', noting + scriptedWorker] };
     const workers = { replicas: 2, resourceName: 'nvidia.com/gpu', template: { spec: { containers: [container] } } };
     const path = manifest('pair', 'steps', { workers });
     const { status, out, err } = await begin(['run', path, '--directory', 'kept'], machineWith(2)).ended;
     assert.equal(status, 0, out + err);
-    const [made = ''] = readdirSync(join(directory, 'kept', 'runs'));
-    const seen = readFileSync(join(directory, 'kept', 'runs', made, 'work', 'default', 'pair', 'seen'), 'utf8');
+    const [created = ''] = readdirSync(join(directory, 'kept', 'runs'));
+    const seen = readFileSync(join(directory, 'kept', 'runs', created, 'work', 'default', 'pair', 'seen'), 'utf8');
     assert.deepEqual(seen.trim().split('\n').sort(), ['GPU-0', 'GPU-1']);
   });
 
-  it('starts nothing where a job asks for more GPUs than there are, and says how many are missing', async () => {
+  it('starts nothing if a job requests too many GPUs, and reports the shortfall', async () => {
     const path = manifest('pair', 'steps', { workers: { replicas: 2, resourceName: 'nvidia.com/gpu' } });
     const { status, out, err } = await begin(['run', path], machineWith(1)).ended;
     assert.deepEqual([status, out], [1, '']);
@@ -328,7 +328,7 @@ describe('hayate @integration', () => {
     assert.deepEqual(readdirSync(directory).sort(), ['bin', 'pair.yaml']);
   });
 
-  it('gives up at once on a worker that cannot be started', async () => {
+  it('fails immediately if a worker cannot be started', async () => {
     const workers = { replicas: 1, template: { spec: { containers: [{ name: 'worker', command: ['/no/such'] }] } } };
     const { status, out } = await run('run', manifest('absent', 'steps', { workers }));
     assert.equal(status, 1);
@@ -336,11 +336,11 @@ describe('hayate @integration', () => {
     assert.doesNotMatch(out, /attempt 2/);
   });
 
-  it('ends everything at Ctrl-C, even workers that do not listen', async () => {
+  it('stops everything on Ctrl-C, including unresponsive workers', async () => {
     const { child, ended, out } = begin(['run', manifest('hang', 'hang')]);
     await outputHas(out, child, 'training on 2 workers');
     child.kill('SIGINT');
-    // The terminal, npm and the launcher may each pass the same key on.
+    // The terminal, npm and the launcher may each forward the same Ctrl-C.
     child.kill('SIGINT');
     const { status } = await ended;
     assert.equal(status, 130);
@@ -348,7 +348,7 @@ describe('hayate @integration', () => {
     assert.deepEqual(leftovers(), []);
   });
 
-  it('leaves no worker behind even when it is killed itself', async () => {
+  it('leaves no orphaned workers when it is killed', async () => {
     const { child, ended, out } = begin(['run', manifest('hang', 'hang')]);
     await outputHas(out, child, 'training on 2 workers');
     child.kill('SIGKILL');
@@ -358,7 +358,7 @@ describe('hayate @integration', () => {
     assert.deepEqual(leftovers(), []);
   });
 
-  it('lets up hold its directory and port and says who has them', async () => {
+  it('reports that the directory or port is in use by a running `up`', async () => {
     const { child, ended, out } = begin(['up', '--port', '17391']);
     await outputHas(out, child, 'Hayate is up');
     const [directoryTaken, portTaken] = await Promise.all([
@@ -373,16 +373,16 @@ describe('hayate @integration', () => {
     assert.equal((await ended).status, 130);
   });
 
-  it('says in one sentence that its directory cannot be made', async () => {
+  it('prints a one-line error if its directory cannot be created', async () => {
     mkdirSync(join(directory, 'x'));
     writeFileSync(join(directory, 'x', 'file'), '');
-    for (const [place, why] of [
+    for (const [path, why] of [
       ['x/file', 'could not be created: a part of this path is a file; choose another directory'],
       ...(process.platform === 'linux' ? [['/proc/x', 'could not be written: ENOENT.*'] as const] : []),
     ] as const) {
-      const { status, err } = await run('run', manifest('job', 'steps'), '--directory', place);
+      const { status, err } = await run('run', manifest('job', 'steps'), '--directory', path);
       assert.equal(status, 1);
-      assert.match(err, new RegExp(`^hayate: ${place}/runs ${why}\n$`));
+      assert.match(err, new RegExp(`^hayate: ${path}/runs ${why}\n$`));
     }
   });
 });

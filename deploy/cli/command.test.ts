@@ -21,7 +21,7 @@ function help(...args: string[]): string {
 }
 
 describe('parseCommand', () => {
-  it('reads every command with its options', () => {
+  it('parses every command with its options', () => {
     assert.deepEqual(command('start'), { kind: 'start', directory: '.hayate', json: false });
     assert.deepEqual(command('run', 'a.yaml', '--json', 'b.yaml', '--keep', '--directory=/x'), {
       kind: 'run',

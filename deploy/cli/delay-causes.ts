@@ -1,14 +1,14 @@
 import type { DelayCause } from '@hayate/worker/inspect/recording.ts';
 
-/** What makes steps longer than they could be, for people. */
-export const causes: Readonly<Record<DelayCause, string>> = {
-  straggler: 'another rank was late',
-  slowLink: 'the link was slower than at the start',
-  held: 'other programs, and whatever else held this rank up',
-  copies: 'copying gradients, and sending small ones',
-  messages: 'latency and handling of messages',
-  adding: 'adding gradients',
+/** Human-readable descriptions of the causes of step delays. */
+export const delayCauseLabels: Readonly<Record<DelayCause, string>> = {
+  straggler: 'straggler rank',
+  slowLink: 'link slower than at calibration',
+  other: 'other processes or unattributed delays on this rank',
+  copies: 'gradient copies and inline sends of small buckets',
+  latency: 'message latency and overhead',
+  reduction: 'gradient reduction',
   order: 'communication.order is FIFO',
-  gathering: 'small gradients that are sent whole, not in parts',
-  buckets: 'gradients travel in buckets, not one by one',
+  algorithm: 'extra traffic of the one-shot all-reduce',
+  bucketing: 'gradient bucketing',
 };

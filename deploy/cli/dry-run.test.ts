@@ -6,25 +6,25 @@ import { dryRunJob } from './dry-run.ts';
 import { type Manifest, readManifests } from './manifest.ts';
 import { predictionLines } from './plan/report.ts';
 
-describe('a program that is validated', () => {
-  it('finds nothing at a relative path, as in a worker, and says what to write', async () => {
-    const folder = mkdtempSync(join(tmpdir(), 'hayate-test-'));
-    // The tests run in a folder that has this file.
-    writeFileSync(join(folder, 'train.mjs'), `import fs from 'node:fs';\nfs.readFileSync('package.json');`);
+describe('dryRunJob @integration', () => {
+  it("does not resolve relative paths against the shell's directory, and suggests a fix", async () => {
+    const directory = mkdtempSync(join(tmpdir(), 'hayate-test-'));
+    // This file exists in the tests' working directory.
+    writeFileSync(join(directory, 'train.mjs'), `import fs from 'node:fs';\nfs.readFileSync('package.json');`);
     const training = { program: { module: './train.mjs' }, globalBatchSize: 2, steps: 1 };
     const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'reads' } };
     const text = JSON.stringify({ ...job, spec: { workers: { replicas: 1 }, training } });
-    const { jobs } = readManifests([{ path: join(folder, 'job.json'), text }], () => true);
+    const { jobs } = readManifests([{ path: join(directory, 'job.json'), text }], () => true);
     const before = process.cwd();
     const options = { workspaceBytes: 0, checksInputs: true };
-    const answer = await dryRunJob(jobs[0] as Manifest, [], options, new AbortController().signal);
-    assert.ok(!answer.ok);
-    assert.match(answer.problem, /ENOENT.*write new URL\('package\.json', import\.meta\.url\) \(at .*train\.mjs:2/);
+    const result = await dryRunJob(jobs[0] as Manifest, [], options, new AbortController().signal);
+    assert.ok(!result.ok);
+    assert.match(result.problem, /ENOENT.*write new URL\('package\.json', import\.meta\.url\) \(at .*train\.mjs:2/);
     assert.equal(process.cwd(), before);
-    rmSync(folder, { recursive: true });
+    rmSync(directory, { recursive: true });
   });
 
-  it('has its epochs converted to steps, if the size of its dataset is known', async () => {
+  it('converts epochs to steps if the dataset size is known', async () => {
     const tryEpochs = (builtin: string) => {
       const training = { program: { builtin }, globalBatchSize: 100, epochs: 2 };
       const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'epochs' } };

@@ -10,8 +10,8 @@ import type { Pod } from '@hayate/local/kubelet/pod.ts';
 import { dryRun } from '@hayate/worker/inspect/dry-run.ts';
 import type { DryRunOptions } from '@hayate/worker/inspect/prediction.ts';
 import { defaultDirectory } from './command.ts';
+import { CommandError } from './command-error.ts';
 import type { Configuration, Manifest } from './manifest.ts';
-import { CommandProblem } from './problem.ts';
 
 /** A program function that runs longer than this gets a warning. */
 const warnAfterMs = 4000;
@@ -41,8 +41,8 @@ export async function dryRunJob(
   let waiting: NodeJS.Timeout | undefined;
   const waitFor = (part: string | undefined) => {
     clearTimeout(waiting);
-    const sentence = `${job.file}: ${job.name}: ${part} of the program has not returned for ${warnAfterMs / 1000} s; Ctrl-C stops waiting\n`;
-    waiting = part === undefined ? undefined : setTimeout(() => process.stderr.write(sentence), warnAfterMs);
+    const warning = `${job.file}: ${job.name}: ${part} of the program has not returned for ${warnAfterMs / 1000} s; Ctrl-C stops waiting\n`;
+    waiting = part === undefined ? undefined : setTimeout(() => process.stderr.write(warning), warnAfterMs);
   };
   try {
     const result = await dryRun(request, env, waitFor, signal);
@@ -53,18 +53,18 @@ export async function dryRunJob(
   }
 }
 
-/** Writes a program that is in one of the manifests' ConfigMaps to a temporary folder, as a kubelet does for a pod. */
+/** Writes a program from one of the manifests' ConfigMaps to a temporary directory, like a kubelet. */
 function unpackProgram(job: Manifest, configuration: readonly Configuration[]) {
   const { configMap } = job.object.spec.training.program;
   const values = configMap && valuesOf(configuration).get(sourceKey({ kind: 'ConfigMap', name: configMap.name }));
   if (configMap === undefined || values === undefined) return { variables: {}, remove() {} };
   const found = filesOf(configMap, values);
-  if (!found.ok) throw new CommandProblem('BadInput', `${job.file}: ${job.name}: ${found.message}`);
-  const folder = mkdtempSync(join(tmpdir(), 'hayate-program-'));
-  writeProgram(folder, found.files);
+  if (!found.ok) throw new CommandError('BadInput', `${job.file}: ${job.name}: ${found.message}`);
+  const directory = mkdtempSync(join(tmpdir(), 'hayate-program-'));
+  writeProgram(directory, found.files);
   return {
-    variables: { [programMount.variable]: folder },
-    remove: () => rmSync(folder, { recursive: true, force: true }),
+    variables: { [programMount.variable]: directory },
+    remove: () => rmSync(directory, { recursive: true, force: true }),
   };
 }
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
-import { offerGpus, refuseMissingGpus } from './gpus.ts';
+import { CommandError } from './command-error.ts';
+import { offerGpus, requireGpus } from './gpus.ts';
 import { readManifests } from './manifest.ts';
-import { CommandProblem } from './problem.ts';
 
 const job = (name: string, replicas: number, resourceName: string) => `apiVersion: hayate.dev/v1alpha1
 kind: TrainingJob
@@ -11,59 +11,59 @@ spec:
   training: { program: { builtin: mnist }, globalBatchSize: 64, steps: 10 }
 `;
 
-/** The sentence with which jobs are refused on a machine with `gpus`; undefined where they are not. */
-function refusal(gpus: readonly string[], ...texts: string[]): string | undefined {
+/** The error message for these jobs on a machine with `gpus`, or undefined if they fit. */
+function errorFor(gpus: readonly string[], ...texts: string[]): string | undefined {
   const files = texts.map((text, i) => ({ path: `${i}.yaml`, text }));
   const { jobs, problems } = readManifests(files, () => true);
   assert.deepEqual(problems, []);
   try {
-    refuseMissingGpus(jobs, gpus);
+    requireGpus(jobs, gpus);
     return undefined;
   } catch (error) {
-    assert.ok(error instanceof CommandProblem);
+    assert.ok(error instanceof CommandError);
     assert.equal(error.exitCode, 1);
     return error.message;
   }
 }
 
-describe('refuseMissingGpus', () => {
-  it('lets jobs be that ask for no GPU, or for no more than there are', () => {
-    assert.equal(refusal([], job('a', 4, '')), undefined);
-    assert.equal(refusal(['x', 'y'], job('a', 2, 'nvidia.com/gpu'), job('b', 1, 'nvidia.com/gpu')), undefined);
+describe('requireGpus', () => {
+  it('accepts jobs that request at most the available GPUs', () => {
+    assert.equal(errorFor([], job('a', 4, '')), undefined);
+    assert.equal(errorFor(['x', 'y'], job('a', 2, 'nvidia.com/gpu'), job('b', 1, 'nvidia.com/gpu')), undefined);
   });
 
   it('says how many are missing, and what to do', () => {
     assert.equal(
-      refusal(['x'], job('a', 4, 'nvidia.com/gpu')),
-      "0.yaml: a needs 4 nvidia.com/gpu, one for each worker; this machine has 1: 3 missing; set workers.replicas to 1, or set workers.resourceName to '' to compute on the CPU, or try it out with HAYATE_SHARE_GPU=1: its ranks then share the GPUs, which is slow (npx hayate native doctor says what was found)",
+      errorFor(['x'], job('a', 4, 'nvidia.com/gpu')),
+      "0.yaml: a needs 4 nvidia.com/gpu, one for each worker; this machine has 1: 3 missing; set workers.replicas to 1, or set workers.resourceName to '' to train on the CPU, or set HAYATE_SHARE_GPU=1 to share GPUs between ranks, which is slow (npx hayate native doctor lists the detected GPUs)",
     );
   });
 
   it('counts a GPU for each process of a worker', () => {
     const text = job('a', 2, 'nvidia.com/gpu').replace('replicas: 2', 'replicas: 2, processesPerWorker: 4');
-    assert.equal(refusal(['0', '1', '2', '3', '4', '5', '6', '7'], text), undefined);
+    assert.equal(errorFor(['0', '1', '2', '3', '4', '5', '6', '7'], text), undefined);
     assert.match(
-      refusal(['x', 'y', 'z'], text) ?? '',
+      errorFor(['x', 'y', 'z'], text) ?? '',
       /a needs 8 nvidia\.com\/gpu, one for each process; this machine has 3: 5 missing; set workers\.replicas to 3 and workers\.processesPerWorker to 1, or/,
     );
   });
 
-  it('counts GPUs that only the limits of a container ask for', () => {
+  it('counts GPUs that are requested only in container limits', () => {
     const limits = job('a', 2, '').replace("''", "'', template: { spec: { containers: [CONTAINER] } }");
     const text = limits.replace('CONTAINER', "{ name: w, resources: { limits: { nvidia.com/gpu: '1' } } }");
     assert.match(
-      refusal([], text) ?? '',
+      errorFor([], text) ?? '',
       /a needs 2 nvidia\.com\/gpu.* remove nvidia\.com\/gpu from the container's limits/,
     );
   });
 
-  it('names every job for which there are not enough, and knows no other resource than NVIDIA GPUs', () => {
-    const told = refusal(['x'], job('a', 2, 'nvidia.com/gpu'), job('b', 1, 'amd.com/gpu'), job('c', 1, ''));
+  it('reports every job that does not fit, and supports only NVIDIA GPUs', () => {
+    const message = errorFor(['x'], job('a', 2, 'nvidia.com/gpu'), job('b', 1, 'amd.com/gpu'), job('c', 1, ''));
     assert.match(
-      told ?? '',
+      message ?? '',
       /^0\.yaml: a needs 2 .* 1 missing;.*\n1\.yaml: b needs 1 amd\.com\/gpu, for its worker; .*none: 1 missing; set workers\.resourceName/,
     );
-    assert.doesNotMatch(told ?? '', /: c needs/);
+    assert.doesNotMatch(message ?? '', /: c needs/);
   });
 });
 
@@ -77,11 +77,11 @@ describe('offerGpus', () => {
     return offerGpus(jobs, devices, env);
   };
 
-  it('offers every GPU once, whatever is asked for', () => {
+  it('offers each GPU once by default', () => {
     assert.deepEqual(offered('nvidia.com/gpu', 4, { A: 'b' }), { gpus: ['a', 'b'], environment: { A: 'b' } });
   });
 
-  it('offers them as often as ranks have to share them where that is wished, with a part of the memory for each', () => {
+  it('shares GPUs and splits their memory between ranks with HAYATE_SHARE_GPU', () => {
     const { gpus, environment } = offered('nvidia.com/gpu', 4, { HAYATE_SHARE_GPU: '1', NCCL_MAX_CTAS: '4' });
     assert.deepEqual(gpus, ['a', 'b', 'a', 'b']);
     assert.deepEqual(environment, {
@@ -92,7 +92,7 @@ describe('offerGpus', () => {
     });
   });
 
-  it('changes nothing where there are enough of them, or none is asked for', () => {
+  it('does not share GPUs if there are enough or none is requested', () => {
     const env = { HAYATE_SHARE_GPU: '1' };
     for (const plain of [offered('nvidia.com/gpu', 2, env), offered('', 8, env)]) {
       assert.deepEqual(plain, { gpus: ['a', 'b'], environment: env });

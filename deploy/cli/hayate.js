@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// Plain JavaScript for old runtimes: everything else needs Node 24, which npm installs beside us, so any Node can start it.
+// Plain JavaScript, so that any Node version can run it. The rest needs Node 24, which npm installs as a dependency.
 import { spawn } from 'node:child_process';
 import { readFileSync, readlinkSync } from 'node:fs';
 import { createRequire } from 'node:module';
@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url';
 
 const main = fileURLToPath(new URL('main.ts', import.meta.url));
 
-// Read by cli/launcher.ts: the command ends with whoever started it.
+// Read by launcher.ts: the command exits when its launcher does.
 const launchers = launchersOf(process.pid);
 
 if (Number(process.versions.node.split('.')[0]) >= 24) {
@@ -37,7 +37,7 @@ if (Number(process.versions.node.split('.')[0]) >= 24) {
   }
 }
 
-/** Path of the Node that came with npm ci, if it is there. */
+/** Path of the Node binary installed by npm, if any. */
 function installedNode() {
   try {
     const target = `${process.platform}-${process.arch}`;
@@ -49,9 +49,9 @@ function installedNode() {
 }
 
 /**
- * Ids of the npm (or yarn, pnpm) that waits for this process, and of the shells between them, nearest first. Empty if this process was
- * detached on purpose: setsid and interactive shells give it a process group of its own, and a script's `&` makes /dev/null its standard
- * input. Empty also without /proc.
+ * PIDs of the npm (or yarn, pnpm) ancestor and of the shells in between, nearest first. Empty without /proc, or if this
+ * process was detached on purpose: setsid and interactive shells create a new process group, and `&` in a script
+ * redirects stdin to /dev/null.
  */
 function launchersOf(pid) {
   const found = [];
@@ -65,7 +65,7 @@ function launchersOf(pid) {
       else if (!next.isShell) break;
     }
   } catch {
-    // The first process of a machine or container has no parent.
+    // PID 1 has no parent.
   }
   return found.slice(0, last);
 }
@@ -73,7 +73,7 @@ function launchersOf(pid) {
 function processOf(pid) {
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');
   const [, parent, group] = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-  // npm calls itself `npm exec hayate …`; others are `node /usr/bin/yarn …`.
+  // npm sets its process title to `npm exec hayate …`; others appear as `node /usr/bin/yarn …`.
   const words = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0').slice(0, 2);
   const isPackageManager = words.some((word) =>
     /^(npm|pnpm|yarn)( |$)|\/(npm|npx|pnpm|yarn)(-cli)?(\.c?js)?$/.test(word),

@@ -11,13 +11,13 @@ import { scriptedWorker } from './testing/scripted-worker.ts';
 
 const hayate = fileURLToPath(new URL('./hayate.js', import.meta.url));
 const checkout = fileURLToPath(new URL('../..', import.meta.url));
-/** Makes any Node look like one that cannot run TypeScript, so that hayate.js starts another. */
+/** Fakes an old Node version, so that hayate.js spawns another Node. */
 const oldNode = `data:text/javascript,Object.defineProperty(process,'versions',{value:{node:'20.19.0'}})`;
 
-/** What ends with its launcher looks for it twice a second. */
-const longerThanNoticingMs = 2000;
+/** The command polls for its launcher twice per second. */
+const detectionTimeoutMs = 2000;
 
-describe('a command whose launcher ends @e2e', () => {
+describe('a command whose launcher exits @e2e', () => {
   let directory: string;
   let job: string;
   let started: ChildProcess | undefined;
@@ -39,7 +39,7 @@ describe('a command whose launcher ends @e2e', () => {
     rmSync(directory, { recursive: true, force: true });
   });
 
-  /** Living processes that mention this test's directory: launchers, the command itself, workers, guards. */
+  /** Live processes that mention this test's directory: launchers, the command, workers and guards. */
   function left(): { pid: number; command: string }[] {
     return readdirSync('/proc')
       .filter((pid) => /^\d+$/.test(pid) && Number(pid) !== process.pid)
@@ -58,7 +58,7 @@ describe('a command whose launcher ends @e2e', () => {
   async function until(what: string, holds: () => boolean): Promise<void> {
     const deadline = Date.now() + 30_000;
     while (!holds()) {
-      assert.ok(Date.now() < deadline, `waited in vain for ${what}; there are ${JSON.stringify(left())}`);
+      assert.ok(Date.now() < deadline, `timed out waiting for ${what}; live processes: ${JSON.stringify(left())}`);
       await sleep(50);
     }
   }
@@ -80,7 +80,7 @@ describe('a command whose launcher ends @e2e', () => {
   }
 
   const run = ['run', '$JOB', '--directory', '$RUNS'].join(' ');
-  const isGone = () => until('the end of everything', () => left().length === 0);
+  const isGone = () => until('all processes to exit', () => left().length === 0);
   const pidOf = (pattern: RegExp) => {
     const found = left().find(({ command }) => pattern.test(command));
     assert.ok(found, `${pattern} in ${JSON.stringify(left())}`);
@@ -92,20 +92,20 @@ describe('a command whose launcher ends @e2e', () => {
     ['the shell of npx', /^sh -c (?!npx)/],
     ['hayate.js', /^\S*node .*hayate run/],
   ] as const) {
-    it(`ends with its cluster and workers after SIGKILL of ${who}`, async () => {
+    it(`exits with its cluster and workers after SIGKILL of ${who}`, async () => {
       await begin('sh', '-c', `exec npx hayate ${run}`);
       process.kill(pidOf(pattern), 'SIGKILL');
       await isGone();
     });
   }
 
-  it('ends after SIGTERM of npx', async () => {
+  it('exits after SIGTERM of npx', async () => {
     await begin('sh', '-c', `exec npx hayate ${run}`);
     process.kill(pidOf(/^npm exec/), 'SIGTERM');
     await isGone();
   });
 
-  it('ends after SIGKILL of a hayate.js that had to start another Node', async () => {
+  it('exits after SIGKILL of a hayate.js that spawned another Node', async () => {
     await begin('sh', '-c', `exec "${process.execPath}" --import "${oldNode}" "${hayate}" ${run}`);
     process.kill(pidOf(/hayate\.js run/), 'SIGKILL');
     await isGone();
@@ -115,21 +115,21 @@ describe('a command whose launcher ends @e2e', () => {
     ["a script's &", `exec npx -c '"${hayate}" ${run} > $LOG & sleep 2' < /dev/zero`],
     ['setsid', `exec npx -c 'setsid "${hayate}" ${run} > $LOG & sleep 2' < /dev/zero`],
   ] as const) {
-    it(`goes on when it was detached by ${how}`, async () => {
+    it(`keeps running if it was detached by ${how}`, async () => {
       await begin('sh', '-c', line);
       if (started?.exitCode === null) await once(started, 'exit');
-      await sleep(longerThanNoticingMs);
+      await sleep(detectionTimeoutMs);
       assert.doesNotMatch(textOf(join(directory, 'log')), /stopping/);
       process.kill(pidOf(/hayate\.js run/), 'SIGTERM');
       await isGone();
     });
   }
 
-  it('goes on under nohup when its terminal ends', async () => {
+  it('keeps running under nohup when its terminal closes', async () => {
     await begin('sh', '-c', `_=/usr/bin/nohup exec nohup npx hayate ${run}`);
     process.kill(-(started?.pid ?? 0), 'SIGHUP');
-    await until('the end of npx', () => !left().some(({ command }) => command.startsWith('npm exec')));
-    await sleep(longerThanNoticingMs);
+    await until('npx to exit', () => !left().some(({ command }) => command.startsWith('npm exec')));
+    await sleep(detectionTimeoutMs);
     process.kill(pidOf(/hayate run/), 'SIGTERM');
     await isGone();
   });

@@ -4,18 +4,18 @@ import { parentOf } from './run-directory.ts';
 const pollMs = 500;
 
 /**
- * Calls `onGone` once when a process that started this command has ended. Needed because a launcher such as npm that is
- * killed by SIGKILL passes no signal on.
- * @param launchers process ids that hayate.js found, nearest first
+ * Calls `onGone` once when a process that launched this command exits. A launcher such as npm cannot forward SIGKILL,
+ * so it must be polled.
+ * @param launchers PIDs found by hayate.js, nearest first
  * @returns a function that stops watching
  */
 export function watchLaunchers(launchers: readonly number[], onGone: () => void): () => void {
   let missed = 0;
   const timer = setInterval(() => {
-    // Compare parents, not only ids: an orphan gets another parent, and the id of an ended process may be used again.
-    const isWhole = launchers.every((pid, i) => (i === 0 ? process.ppid : parentOf(launchers[i - 1] ?? 0)) === pid);
-    // Wait for a second miss: the signal that ended the launcher may have been sent to this process too, and goes first.
-    missed = isWhole ? 0 : missed + 1;
+    // Check the parent chain, not just the PIDs: orphans are reparented, and PIDs can be reused.
+    const isIntact = launchers.every((pid, i) => (i === 0 ? process.ppid : parentOf(launchers[i - 1] ?? 0)) === pid);
+    // Wait for a second miss: this process may have received the same signal as the launcher, and handles that first.
+    missed = isIntact ? 0 : missed + 1;
     if (missed < 2) return;
     clearInterval(timer);
     onGone();
@@ -25,8 +25,8 @@ export function watchLaunchers(launchers: readonly number[], onGone: () => void)
 }
 
 /**
- * Whether `nohup` started this process. Node resets the ignored SIGHUP, but nohup leaves other traces: most shells put its
- * path into the variable `_`, and nohup replaces a terminal as standard input by a write-only /dev/null.
+ * Whether `nohup` started this process. Node resets the ignored SIGHUP, but nohup leaves other traces: most shells put
+ * its path into the variable `_`, and nohup replaces a terminal as standard input by a write-only /dev/null.
  */
 export function isUnderNohup(env: NodeJS.ProcessEnv): boolean {
   if (env['_']?.endsWith('/nohup') === true) return true;

@@ -2,6 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { diskProblem } from '@hayate/local/kubelet/logs/logs.ts';
 import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
 import { type ParsedCommand, parseCommand } from './command.ts';
+import { CommandError } from './command-error.ts';
 import { count } from './format.ts';
 import { abortOnInterrupt } from './interrupt.ts';
 import { isUnderNohup, watchLaunchers } from './launcher.ts';
@@ -14,15 +15,14 @@ import {
   readManifests,
 } from './manifest.ts';
 import type { Terminal } from './output.ts';
-import { CommandProblem } from './problem.ts';
 import type { TrainRequest } from './train.ts';
 
 const interruptedStatus = 130;
 /** How long a command may take to stop its processes after its launcher is gone. */
 const launcherGraceMs = 10_000;
 
-/** Loaded only when needed: the Kubernetes client and TensorFlow.js take a second to load, which `hayate help` can do without. */
-const slowCommands = {
+/** Loaded lazily: the Kubernetes client and TensorFlow.js take a second to load, and `hayate help` needs neither. */
+const lazyCommands = {
   train: async () => (await import('./train.ts')).train,
   submit: async () => (await import('./submit/submit.ts')).submit,
   up: async () => (await import('./up.ts')).up,
@@ -40,53 +40,53 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
   switch (command.kind) {
     case 'start': {
       const read = readJobs([exampleManifest], terminal);
-      return read === undefined ? 2 : trainHere({ ...command, ...read, keep: false }, terminal, signal);
+      return read === undefined ? 2 : trainLocally({ ...command, ...read, keep: false }, terminal, signal);
     }
     case 'run': {
       const read = readJobs(command.files, terminal);
-      return read === undefined ? 2 : trainHere({ ...command, ...read }, terminal, signal);
+      return read === undefined ? 2 : trainLocally({ ...command, ...read }, terminal, signal);
     }
     case 'submit': {
       // A program may exist only in the workers' image.
       const read = readJobs(command.files, terminal, () => true);
       return read === undefined
         ? 2
-        : (await slowCommands.submit())({ ...command, ...read }, terminal, signal, process.env);
+        : (await lazyCommands.submit())({ ...command, ...read }, terminal, signal, process.env);
     }
     case 'up':
-      return (await slowCommands.up())(command, terminal, signal, await gpusFor([]));
+      return (await lazyCommands.up())(command, terminal, signal, await gpusFor([]));
     case 'validate': {
-      // A program may exist only in the workers' image, so a missing module is no error of the manifest.
+      // A program may exist only in the worker image, so a missing module is not a manifest error.
       const read = readJobs(command.files, terminal, () => true);
-      return read === undefined ? 2 : (await slowCommands.validate())(read, terminal, signal);
+      return read === undefined ? 2 : (await lazyCommands.validate())(read, terminal, signal);
     }
     case 'plan': {
       const read = readJobs(command.files, terminal);
-      return read === undefined ? 2 : (await slowCommands.plan())({ ...command, ...read }, terminal, signal);
+      return read === undefined ? 2 : (await lazyCommands.plan())({ ...command, ...read }, terminal, signal);
     }
     case 'export':
-      return (await slowCommands.exportModels())(command, terminal, process.env);
+      return (await lazyCommands.exportModels())(command, terminal, process.env);
     case 'explain':
-      return (await slowCommands.explain())(command, terminal, process.env);
+      return (await lazyCommands.explain())(command, terminal, process.env);
     case 'replay':
-      return (await slowCommands.replayStep())(command, terminal, process.env);
+      return (await lazyCommands.replayStep())(command, terminal, process.env);
     case 'native': {
-      const say = (line: string) => terminal.write(`${line}\n`);
-      const complain = (line: string) => terminal.writeError(`${line}\n`);
-      return (await slowCommands.prepareEngine())(command.target, process.env, say, complain);
+      const log = (line: string) => terminal.write(`${line}\n`);
+      const logError = (line: string) => terminal.writeError(`${line}\n`);
+      return (await lazyCommands.prepareEngine())(command.target, process.env, log, logError);
     }
   }
 }
 
-async function trainHere(request: TrainRequest, terminal: Terminal, signal: AbortSignal): Promise<number> {
-  return (await slowCommands.train())(request, terminal, signal, await gpusFor(request.jobs));
+async function trainLocally(request: TrainRequest, terminal: Terminal, signal: AbortSignal): Promise<number> {
+  return (await lazyCommands.train())(request, terminal, signal, await gpusFor(request.jobs));
 }
 
 async function gpusFor(jobs: readonly Manifest[]): Promise<OfferedGpus> {
-  return (await slowCommands.gpus())(jobs, process.env);
+  return (await lazyCommands.gpus())(jobs, process.env);
 }
 
-/** Objects of all files, or undefined after every problem of every file has been printed. */
+/** Reads all manifests. If any is invalid, prints all problems and returns undefined. */
 function readJobs(paths: readonly string[], terminal: Terminal, exists = existsSync): Manifests | undefined {
   const { problems, ...read } = readManifests(paths.map(readFile), exists);
   if (problems.length === 0) return read;
@@ -100,17 +100,18 @@ function readFile(path: string): ManifestFile {
     return { path, text: readFileSync(path, 'utf8') };
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException;
-    const why = code === 'ENOENT' ? 'does not exist' : code === 'EISDIR' ? 'is a directory; name its files' : message;
-    throw new CommandProblem('BadInput', `${path} ${why}`, error);
+    const why =
+      code === 'ENOENT' ? 'does not exist' : code === 'EISDIR' ? 'is a directory; specify manifest files' : message;
+    throw new CommandError('BadInput', `${path} ${why}`, error);
   }
 }
 
-/** Errors with a code have a message for people. Any other error is a bug in Hayate, so its stack is printed. */
-function sentenceOf(error: unknown, command: ParsedCommand): string {
+/** Errors with a code have a user-facing message. Any other error is a bug in Hayate, so its stack is printed. */
+function messageOf(error: unknown, command: ParsedCommand): string {
   const { code, message, path, stack } = error as NodeJS.ErrnoException;
-  if (error instanceof CommandProblem || code === undefined)
+  if (error instanceof CommandError || code === undefined)
     return (code === undefined ? stack : message) ?? String(error);
-  // The error of a failed write names no path, but all our writes go into the run's directory.
+  // A failed write may have no path, but the CLI writes only to the run directory.
   if (code === 'ENOSPC' || code === 'EDQUOT') return diskProblem(path ?? directoryOf(command), error as Error);
   return message;
 }
@@ -120,16 +121,16 @@ function directoryOf(command: ParsedCommand): string {
 }
 
 /**
- * Returns a controller that aborts on a signal, or when the npx or hayate.js that started this command is gone. Under nohup
- * the command survives the end of its terminal: SIGHUP is ignored, and from then on launchers may go.
+ * Returns a controller that aborts on a signal or when the launcher (npx or hayate.js) exits. Under nohup, SIGHUP is
+ * ignored and stops the launcher watch, so the command outlives its terminal.
  */
-function endWithLauncher(endNow: () => void): AbortController {
+function abortOnSignalOrLauncherExit(forceExit: () => void): AbortController {
   const staysUp = isUnderNohup(process.env);
   const interrupt = abortOnInterrupt(
     process,
     ['SIGINT', 'SIGTERM', ...(staysUp ? [] : ['SIGHUP' as const])],
     () => performance.now(),
-    endNow,
+    forceExit,
   );
   const launchers = (process.env['HAYATE_LAUNCHERS'] ?? '')
     .split(' ')
@@ -137,7 +138,7 @@ function endWithLauncher(endNow: () => void): AbortController {
     .map(Number);
   const unwatch = watchLaunchers(launchers, () => {
     interrupt.abort();
-    setTimeout(endNow, launcherGraceMs).unref();
+    setTimeout(forceExit, launcherGraceMs).unref();
   });
   if (staysUp) process.on('SIGHUP', unwatch);
   return interrupt;
@@ -158,16 +159,16 @@ const command = parseCommand(process.argv.slice(2), terminal);
 if (typeof command === 'number') {
   process.exitCode = command;
 } else {
-  const interrupt = endWithLauncher(() => process.exit(interruptedStatus));
-  // Stop when nobody reads the output any more, as with `| head`.
+  const interrupt = abortOnSignalOrLauncherExit(() => process.exit(interruptedStatus));
+  // Stop on a broken pipe, as with `| head`.
   process.stdout.on('error', () => interrupt.abort());
   process.stderr.on('error', () => {});
   try {
     process.exitCode = await execute(command, terminal, interrupt.signal);
   } catch (error) {
-    process.exitCode = error instanceof CommandProblem ? error.exitCode : 1;
+    process.exitCode = error instanceof CommandError ? error.exitCode : 1;
     if (interrupt.signal.aborted) process.exitCode = interruptedStatus;
-    else terminal.writeError(`hayate: ${sentenceOf(error, command)}\n`);
+    else terminal.writeError(`hayate: ${messageOf(error, command)}\n`);
   }
   // Do not wait for timers or sockets that a library has left open.
   process.exit();

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { problemLine, readManifests, refuseMissingConfiguration } from './manifest.ts';
+import { problemLine, readManifests, requireConfiguration } from './manifest.ts';
 
 const good = (name: string, program = 'builtin: mnist') => `apiVersion: hayate.dev/v1alpha1
 kind: TrainingJob
@@ -19,7 +19,7 @@ const read = (text: string, exists = everythingExists) => readManifests([{ path:
 const lines = (text: string, exists = everythingExists) => read(text, exists).problems.map(problemLine);
 
 describe('readManifests', () => {
-  it('reads several jobs of one file', () => {
+  it('reads several jobs from one file', () => {
     const { jobs, problems } = read(`${good('a')}---\n${good('b')}`);
     assert.deepEqual(problems, []);
     assert.deepEqual(
@@ -28,32 +28,29 @@ describe('readManifests', () => {
     );
   });
 
-  it('makes the path of a module absolute from the manifest and says when it is not there', () => {
+  it('resolves a module against its manifest and reports if it is missing', () => {
     const text = good('a', 'module: ./train.ts');
-    const asked: string[] = [];
-    const module = read(text, (path) => asked.push(path) > 0).jobs[0]?.object.spec.training.program.module;
+    const checked: string[] = [];
+    const module = read(text, (path) => checked.push(path) > 0).jobs[0]?.object.spec.training.program.module;
     assert.equal(module, `${process.cwd()}/jobs/train.ts`);
-    assert.deepEqual(asked, [module]);
+    assert.deepEqual(checked, [module]);
     assert.deepEqual(
       lines(text, () => false),
       [
-        `jobs/job.yaml:10: spec.training.program.module: ${module} does not exist; a relative path counts from the manifest`,
+        `jobs/job.yaml:10: spec.training.program.module: ${module} does not exist; relative paths are resolved against the manifest`,
       ],
     );
-    assert.match(
-      lines(good('a', 'module: https://example.com/train.ts'))[0] ?? '',
-      /is an address; download the program/,
-    );
+    assert.match(lines(good('a', 'module: https://example.com/train.ts'))[0] ?? '', /is a URL; download the program/);
   });
 
-  it('names every problem of every document with its line and field', () => {
+  it('reports every problem of every document with its line and field', () => {
     const bad = good('a').replace('replicas: 4', 'replicas: 0').replace('steps: 10', 'steps: -1\n    stepz: 3');
     const found = lines(`${bad}---\n${good('b').replace('256', '255')}`);
     assert.equal(found.length, 4, found.join('\n'));
     for (const start of [
       'jobs/job.yaml:7: spec.workers.replicas is 0',
       'jobs/job.yaml:12: spec.training.steps is -1',
-      'jobs/job.yaml:13: spec.training.stepz is not a field',
+      'jobs/job.yaml:13: spec.training.stepz is not a known field',
       'jobs/job.yaml:25: spec.training.globalBatchSize: ',
     ]) {
       assert.ok(
@@ -63,23 +60,23 @@ describe('readManifests', () => {
     }
   });
 
-  it('names the line of a missing field by what should hold it', () => {
+  it('reports a missing field at the line of its parent', () => {
     assert.match(
       lines(good('a').replace('    replicas: 4\n', '    resourceName: x\n')).join('\n'),
       /:7: spec\.workers\.replicas is missing/,
     );
   });
 
-  it('gives line and column of whatever is wrong with the YAML, and never throws', () => {
+  it('reports YAML errors with line and column, and never throws', () => {
     const nested = 'bcdefghi'.split('').map((name, i) => `${name}: &${name} [${`*${'abcdefghi'[i]},`.repeat(9)}]\n`);
     for (const [text, expected] of [
       ['a: [1\nb: 2\n', /^jobs\/job\.yaml:2:1: Flow sequence /],
-      ['kind: A\nkind: B\n', /^jobs\/job\.yaml:2:1: the key kind has been given above/],
+      ['kind: A\nkind: B\n', /^jobs\/job\.yaml:2:1: the key kind is a duplicate/],
       [
         'kind: TrainingJob\nmetadata: {name: *who}\n',
         /^jobs\/job\.yaml:2:18: there is no anchor &who before the alias \*who/,
       ],
-      ['a: &a\n  b: *a\n', /^jobs\/job\.yaml:1: an alias stands inside its own anchor$/],
+      ['a: &a\n  b: *a\n', /^jobs\/job\.yaml:1: an alias refers to its own anchor$/],
       [`a: &a [x,x,x,x,x,x,x,x,x]\n${nested.join('')}`, /^jobs\/job\.yaml:1: Excessive alias count/],
       [`a: ${'['.repeat(5000)}`, /^jobs\/job\.yaml:\d+:\d+: is nested too deeply/],
     ] as const) {
@@ -92,7 +89,7 @@ describe('readManifests', () => {
     assert.equal(read(text).jobs[0]?.object.spec.workers.replicas, 4, lines(text).join('\n'));
   });
 
-  it('takes a job whose name the server makes up, as often as it is there', () => {
+  it('accepts several jobs with the same generateName', () => {
     const text = good('a').replace('name: a', 'generateName: exp-');
     const { jobs, problems } = read(`${text}---\n${text}`);
     assert.deepEqual(problems, []);
@@ -105,11 +102,11 @@ describe('readManifests', () => {
     );
     assert.match(
       lines(text.replace('exp-', 'x'.repeat(41)))[0] ?? '',
-      /:4: metadata\.generateName with the five letters that are added is .*; it must be text .* at most 45 characters/,
+      /:4: metadata\.generateName with its 5-character suffix is .*; it must be a non-empty string of at most 45 characters/,
     );
   });
 
-  it('refuses what a cluster would refuse in the pods of the job, with the line', () => {
+  it('rejects invalid pod templates and reports the line', () => {
     const resources = '{ limits: { memory: 2GB } }';
     const template = `replicas: 4\n    template:\n      metadata: { labels: { run: "exp/1 b" } }\n      spec:\n        containers:\n          - name: worker\n            resources: ${resources}`;
     const found = lines(good('a').replace('replicas: 4', template));
@@ -121,19 +118,19 @@ describe('readManifests', () => {
     assert.equal(found.length, 2);
   });
 
-  it('takes ConfigMaps and Secrets beside the jobs, and says which one a job lacks', () => {
+  it('accepts ConfigMaps and Secrets, and reports missing ones', () => {
     const map = 'apiVersion: v1\nkind: ConfigMap\nmetadata: { name: paths }\ndata: { DATA_DIR: /data }\n';
     const container = '{ name: worker, envFrom: [{ configMapRef: { name: paths } }] }';
     const job = good('a').replace('replicas: 4', `replicas: 4\n    template: { spec: { containers: [${container}] } }`);
     const { jobs, configuration, problems } = read(`${map}---\n${job}`);
     assert.deepEqual(problems, []);
-    refuseMissingConfiguration(jobs, configuration);
-    assert.throws(() => refuseMissingConfiguration(jobs, []), /job\.yaml: a needs ConfigMap paths; add it/);
-    assert.match(lines(map.replace('/data', '8080'))[0] ?? '', /:4: data\.DATA_DIR: is 8080; it must be text/);
-    assert.deepEqual(lines(map), ['jobs/job.yaml: holds no TrainingJob']);
+    requireConfiguration(jobs, configuration);
+    assert.throws(() => requireConfiguration(jobs, []), /job\.yaml: a needs ConfigMap paths; add it/);
+    assert.match(lines(map.replace('/data', '8080'))[0] ?? '', /:4: data\.DATA_DIR: is 8080; it must be a string/);
+    assert.deepEqual(lines(map), ['jobs/job.yaml: contains no TrainingJob']);
   });
 
-  it('refuses a namespace that no API server makes', () => {
+  it('rejects an invalid namespace name', () => {
     const text = good('a').replace('metadata:', 'metadata:\n  namespace: Prod');
     assert.match(
       lines(text).join('\n'),
@@ -141,17 +138,17 @@ describe('readManifests', () => {
     );
   });
 
-  it('asks for the manifest where it is given a program', () => {
+  it('asks for the manifest if it is given a program', () => {
     const { problems } = readManifests([{ path: 'train.ts', text: 'export default defineTraining({\n' }], () => true);
     assert.deepEqual(
       problems.map(({ message }) => message),
-      ['is a program; give the TrainingJob in YAML that names it in spec.training.program.module'],
+      ['is a program; pass the TrainingJob manifest that references it in spec.training.program.module'],
     );
   });
 
-  it('refuses other kinds, files without a job and two jobs of one name', () => {
+  it('rejects other kinds, files without a job and duplicate job names', () => {
     assert.match(lines('kind: Deployment\n')[0] ?? '', /^jobs\/job\.yaml:1: kind: is Deployment, but only TrainingJob/);
-    assert.deepEqual(lines('# nothing\n'), ['jobs/job.yaml: holds no TrainingJob']);
+    assert.deepEqual(lines('# nothing\n'), ['jobs/job.yaml: contains no TrainingJob']);
     assert.match(lines(`${good('a')}---\n${good('a')}`)[0] ?? '', /:17: metadata\.name: the name "a" is already used/);
   });
 });

@@ -6,10 +6,10 @@ import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { sourceKey, sourcesOf } from '@hayate/local/kubelet/inputs/configuration.ts';
 import type { Container } from '@hayate/operator/kube/core.ts';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
-import { CommandProblem } from './problem.ts';
+import { CommandError } from './command-error.ts';
 import { parseYaml } from './yaml.ts';
 
-/** One thing that is wrong with a file; `line` and `column` count from 1. */
+/** An error in a manifest file. `line` and `column` are 1-based. */
 export interface ManifestProblem {
   file: string;
   line?: number;
@@ -37,11 +37,11 @@ export interface ManifestFile {
 export interface Configuration extends KubeObject {
   kind: 'ConfigMap' | 'Secret';
   data?: Record<string, string>;
-  /** Plain text; only in a Secret, whose `data` is in base64. */
+  /** Plain-text values. Secrets only, since their `data` is base64-encoded. */
   stringData?: Record<string, string>;
 }
 
-/** Everything that the files hold: jobs, and the ConfigMaps and Secrets for them. */
+/** All objects in the manifest files. */
 export interface Manifests {
   jobs: Manifest[];
   configuration: Configuration[];
@@ -57,7 +57,7 @@ export function readManifests(
   const problems: ManifestProblem[] = [];
   for (const { path, text } of files) {
     if (/\.[cm]?[jt]s$/.test(path)) {
-      const message = `is a program; give the ${resource.kind} in YAML that names it in spec.training.program.module`;
+      const message = `is a program; pass the ${resource.kind} manifest that references it in spec.training.program.module`;
       problems.push({ file: path, message });
       continue;
     }
@@ -69,9 +69,9 @@ export function readManifests(
       }
       if (document.value === null) continue;
       const read = readObject(path, document.value, exists);
-      const wrong = 'problems' in read ? read.problems : twinProblems(read, jobs);
-      problems.push(...wrong.map((problem) => ({ file: path, ...problem, ...document.positionOf(problem.field) })));
-      if (wrong.length > 0 || 'problems' in read) continue;
+      const errors = 'problems' in read ? read.problems : duplicateProblems(read, jobs);
+      problems.push(...errors.map((problem) => ({ file: path, ...problem, ...document.positionOf(problem.field) })));
+      if (errors.length > 0 || 'problems' in read) continue;
       if ('file' in read) jobs.push(read);
       else configuration.push(read);
     }
@@ -84,14 +84,14 @@ export function readManifests(
 
 type FieldProblem = Pick<ManifestProblem, 'message'> & { field: string };
 
-const withoutJob = (file: string): ManifestProblem => ({ file, message: `holds no ${resource.kind}` });
+const withoutJob = (file: string): ManifestProblem => ({ file, message: `contains no ${resource.kind}` });
 
-/** A problem if two jobs of one namespace have the same name. */
-function twinProblems(read: Manifest | Configuration, jobs: readonly Manifest[]): FieldProblem[] {
+/** Reports a duplicate job name within a namespace. */
+function duplicateProblems(read: Manifest | Configuration, jobs: readonly Manifest[]): FieldProblem[] {
   if (!('file' in read) || read.name.endsWith(generated)) return [];
-  const twin = jobs.find((job) => job.name === read.name && job.namespace === read.namespace);
-  if (twin === undefined) return [];
-  const message = `the name "${read.name}" is already used in ${twin.file}; give one of the jobs another name`;
+  const duplicate = jobs.find((job) => job.name === read.name && job.namespace === read.namespace);
+  if (duplicate === undefined) return [];
+  const message = `the name "${read.name}" is already used in ${duplicate.file}; give one of the jobs another name`;
   return [{ field: 'metadata.name', message }];
 }
 
@@ -111,14 +111,14 @@ function readObject(
   const { object, name } = checked;
   const { program } = object.spec.training;
   if (/^\w+:\/\//.test(program.module ?? '')) {
-    const message = `${program.module} is an address; download the program and give the path of its file`;
+    const message = `${program.module} is a URL; download the program and give the path of its file`;
     return { problems: [{ field: 'spec.training.program.module', message }] };
   }
   const relative = program.configMap === undefined && !isAbsolute(program.module ?? '/') ? program.module : undefined;
   if (relative !== undefined) {
     program.module = resolve(dirname(file), relative);
     if (!exists(program.module)) {
-      const message = `${program.module} does not exist; a relative path counts from the manifest`;
+      const message = `${program.module} does not exist; relative paths are resolved against the manifest`;
       return { problems: [{ field: 'spec.training.program.module', message }] };
     }
   }
@@ -126,17 +126,19 @@ function readObject(
   return relative === undefined ? read : { ...read, relativeModule: relative };
 }
 
-/** Ends the shown name of a job with metadata.generateName, in place of the letters that the API server adds. */
+/** Displayed in place of the random suffix that the API server appends to metadata.generateName. */
 const generated = '…';
-/** As many letters as the API server adds, to check the length of the whole name. */
-const addedLetters = 'xxxxx';
+/** Same length as that suffix, to validate the length of the full name. */
+const suffixPlaceholder = 'xxxxx';
 
-/** Finds what an API server would refuse: in the job, and in the pods that the operator will create for it. */
+/** Finds errors that the API server would report for the job or for its future pods. */
 function checkJob(raw: unknown): { object: TrainingJob; name: string } | { problems: FieldProblem[] } {
   const object = structuredClone(raw) as TrainingJob & { metadata: { generateName?: string } };
   const { name, generateName } = object.metadata ?? {};
   const isGenerated = typeof generateName === 'string' && generateName !== '' && (name ?? '') === '';
-  const named = isGenerated ? { ...object, metadata: { ...object.metadata, name: generateName + addedLetters } } : raw;
+  const named = isGenerated
+    ? { ...object, metadata: { ...object.metadata, name: generateName + suffixPlaceholder } }
+    : raw;
   const checked = validateTrainingJob(named);
   const template = object.spec?.workers?.template;
   const problems = [
@@ -152,7 +154,7 @@ function checkJob(raw: unknown): { object: TrainingJob; name: string } | { probl
   return problems.length > 0 ? { problems } : { object, name: isGenerated ? generateName + generated : name };
 }
 
-/** `hayate run` creates the job's namespace, so its name must be one that an API server accepts. */
+/** `hayate run` creates the job's namespace, so the name must be valid. */
 function namespaceProblems(namespace: unknown): FieldProblem[] {
   if (typeof namespace !== 'string' || /^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/.test(namespace)) return [];
   const message = `is ${JSON.stringify(namespace)}; a namespace has at most 63 lower case letters, digits and dashes`;
@@ -161,8 +163,8 @@ function namespaceProblems(namespace: unknown): FieldProblem[] {
 
 function ofGeneratedName({ field, message }: FieldProblem): FieldProblem {
   if (field !== 'metadata.name') return { field, message };
-  const meant = 'metadata.generateName with the five letters that are added';
-  return { field: 'metadata.generateName', message: message.replace(field, meant) };
+  const description = 'metadata.generateName with its 5-character suffix';
+  return { field: 'metadata.generateName', message: message.replace(field, description) };
 }
 
 function readConfiguration(raw: Configuration): Configuration | { problems: FieldProblem[] } {
@@ -171,14 +173,19 @@ function readConfiguration(raw: Configuration): Configuration | { problems: Fiel
     Object.entries(values ?? {}).flatMap(([key, value]) =>
       typeof value === 'string'
         ? []
-        : [{ field: `${field}.${key}`, message: `is ${JSON.stringify(value)}; it must be text: put quotes around it` }],
+        : [
+            {
+              field: `${field}.${key}`,
+              message: `is ${JSON.stringify(value)}; it must be a string: put quotes around it`,
+            },
+          ],
     ),
   );
   if (typeof metadata?.name !== 'string') problems.push({ field: 'metadata.name', message: 'is missing' });
   return problems.length > 0 ? { problems } : raw;
 }
 
-/** Names the ConfigMaps and Secrets that a job needs and `configuration` lacks. */
+/** Lists the ConfigMaps and Secrets that a job requires but `configuration` does not contain. */
 export function missingConfiguration(job: Manifest, configuration: readonly Configuration[]): string[] {
   const known = new Set(
     configuration
@@ -195,21 +202,21 @@ export function missingConfiguration(job: Manifest, configuration: readonly Conf
   return [...new Set(missing.map(({ kind, name }) => `${kind} ${name}`))];
 }
 
-/** Throws a CommandProblem if a job needs a ConfigMap or Secret that is in none of the files: its workers would never start. */
-export function refuseMissingConfiguration(jobs: readonly Manifest[], configuration: readonly Configuration[]): void {
-  const advice = 'add it to this file or name its file too, since the cluster of a run is new';
+/** @throws CommandError if a required ConfigMap or Secret is in none of the files, since workers would never start */
+export function requireConfiguration(jobs: readonly Manifest[], configuration: readonly Configuration[]): void {
+  const advice = 'add it to this file or pass its file too, since each run starts with an empty cluster';
   const problems = jobs.flatMap((job) => {
     const missing = missingConfiguration(job, configuration).join(' and ');
     return missing === '' ? [] : [`${job.file}: ${job.name} needs ${missing}; ${advice}`];
   });
-  if (problems.length > 0) throw new CommandProblem('BadInput', problems.join('\n'));
+  if (problems.length > 0) throw new CommandError('BadInput', problems.join('\n'));
 }
 
-/** `job.yaml:12: spec.workers.replicas is 0; it must be …`: where, which field, what is wrong. */
+/** Formats a problem, for example `job.yaml:12: spec.workers.replicas is 0; it must be …`. */
 export function problemLine({ file, line, column, field = '', message }: ManifestProblem): string {
-  const place = [file, line, column].filter((part) => part !== undefined).join(':');
-  if (field === '' || message.startsWith(field)) return `${place}: ${message}`;
-  return `${place}: ${field}: ${message}`;
+  const location = [file, line, column].filter((part) => part !== undefined).join(':');
+  if (field === '' || message.startsWith(field)) return `${location}: ${message}`;
+  return `${location}: ${field}: ${message}`;
 }
 
 /** The manifest that `hayate start` trains. */

@@ -1,23 +1,23 @@
 import type { Cluster } from '@hayate/local/cluster.ts';
-import { shownPath } from './format.ts';
+import { displayPath } from './format.ts';
 import type { JobEvent, JobState } from './progress/job-state.ts';
 import { finishedEvent, type JobResult, reportLines } from './progress/report.ts';
 import { plainScreen, terminalScreen } from './progress/screen.ts';
 import { eventLines, plainProgress, progressLine } from './progress/view.ts';
 
-/** Reports the progress of a run, to people or to a program. */
+/** Reports the progress of a run as text or JSON. */
 export interface Output {
   cluster(cluster: Cluster): void;
   event(event: JobEvent, state: JobState): void;
   tick(states: readonly JobState[]): void;
-  /** A job has ended; `tail` is the end of the log of the worker that failed first. */
+  /** Called when a job finishes. `tail` is the log tail of the worker that failed first. */
   finished(result: JobResult, tail: readonly string[]): void;
   notice(line: string): void;
-  /** The last word: lines for people. */
+  /** Called last, with human-readable closing lines. */
   end(lines: readonly string[], interrupted: boolean): void;
 }
 
-/** The outside of a command: streams, clock, size of the terminal. */
+/** The IO of a command: streams, clock and terminal size. */
 export interface Terminal {
   write(text: string): void;
   writeError(text: string): void;
@@ -26,21 +26,20 @@ export interface Terminal {
   now(): number;
   random(): number;
   pid: number;
-  /** Where relative paths count from. */
   cwd: string;
 }
 
 const plainEveryMs = 2000;
 
-export function peopleOutput(terminal: Terminal): Output {
+export function textOutput(terminal: Terminal): Output {
   const write = (text: string) => terminal.write(text);
   const screen = terminal.isTerminal ? terminalScreen(write) : plainScreen(write, () => terminal.now(), plainEveryMs);
-  const shown = (path: string) => shownPath(path, terminal.cwd);
+  const shown = (path: string) => displayPath(path, terminal.cwd);
   return {
     cluster(cluster) {
       screen.print([
         `Hayate: a local cluster is up; its files are in ${shown(cluster.directory)}`,
-        `  look inside: KUBECONFIG=${shown(cluster.kubeconfigPath)} kubectl get trainingjobs,pods`,
+        `  inspect it: KUBECONFIG=${shown(cluster.kubeconfigPath)} kubectl get trainingjobs,pods`,
         '',
       ]);
     },
@@ -68,10 +67,10 @@ export function peopleOutput(terminal: Terminal): Output {
   };
 }
 
-/** Rank 0 may report steps before the job's phase is Running. Progress is shown only after the line that says so. */
+/** Rank 0 may report steps before the phase is Running. Progress must not precede the line that announces the phase. */
 const isProgressing = ({ phase, report }: JobState) => phase === 'Running' && (report?.step ?? 0) > 0;
 
-/** One JSON object an event; the last one of a job is `finished`. */
+/** Prints one JSON object per event. The last event of a job is `finished`. */
 export function jsonOutput(terminal: Terminal): Output {
   const emit = (event: object) => terminal.write(`${JSON.stringify(event)}\n`);
   const finished: JobResult[] = [];

@@ -12,10 +12,10 @@ import {
 import { dirname, join } from 'node:path';
 import { diskProblem } from '@hayate/local/kubelet/logs/logs.ts';
 import { destination, type Logger, pino } from 'pino';
-import { CommandProblem } from './problem.ts';
+import { CommandError } from './command-error.ts';
 
-/** A directory that one cluster has for itself until `release`. */
-export interface HeldDirectory {
+/** A directory that is locked for one cluster until `release`. */
+export interface LockedDirectory {
   path: string;
   release(): void;
 }
@@ -23,11 +23,10 @@ export interface HeldDirectory {
 const lockFile = 'pid';
 
 /**
- * Creates a directory if needed, and locks it with a file that names this process. The lock of a process that no longer
- * runs does not count.
- * @throws CommandProblem when a living process holds it or it cannot be written
+ * Creates a directory if needed and locks it with a PID file. Stale locks are ignored.
+ * @throws CommandError if a live process holds the lock or the directory is not writable
  */
-export function holdDirectory(path: string, pid: number): HeldDirectory {
+export function lockDirectory(path: string, pid: number): LockedDirectory {
   orUnwritable(path, () => createDirectory(path));
   const real = realpathSync(path);
   const lock = join(real, lockFile);
@@ -35,7 +34,7 @@ export function holdDirectory(path: string, pid: number): HeldDirectory {
   const holder = holderOf(real);
   if (holder !== undefined) {
     const what = `${real} is in use by process ${holder}`;
-    throw new CommandProblem('InUse', `${what}; end that one first, or choose another directory with --directory`);
+    throw new CommandError('InUse', `${what}; stop it first, or choose another directory with --directory`);
   }
   orUnwritable(lock, () => {
     rmSync(lock, { force: true });
@@ -44,7 +43,7 @@ export function holdDirectory(path: string, pid: number): HeldDirectory {
   return { path: real, release: () => rmSync(lock, { force: true }) };
 }
 
-/** Id of the running process that holds a directory; undefined if none does. */
+/** PID of the live process that holds the directory's lock, if any. */
 function holderOf(path: string): number | undefined {
   const [id, start = ''] = textOf(join(path, lockFile)).trim().split(' ');
   const pid = Number(id);
@@ -64,12 +63,12 @@ function startOf(pid: number): string {
   return statOf(pid)[19] ?? '';
 }
 
-/** Id of a process's current parent; 0 if the process does not run. */
+/** Parent PID, or 0 if the process is not running. */
 export function parentOf(pid: number): number {
   return Number(statOf(pid)[1] ?? 0);
 }
 
-/** Fields of /proc/PID/stat from the third on: the second is a name in parentheses that may hold anything. */
+/** Fields of /proc/PID/stat, starting with the third. The second is the process name, which may contain spaces. */
 function statOf(pid: number): string[] {
   const stat = textOf(`/proc/${pid}/stat`);
   return stat.slice(stat.lastIndexOf(')') + 2).split(' ');
@@ -83,11 +82,13 @@ function textOf(path: string): string {
   }
 }
 
-/** How many runs of `hayate start` are kept. Older ones are deleted, since the example can be trained again at any time. */
+/**
+ * How many runs of `hayate start` are kept. Older ones are deleted, since the example can be trained again at any time.
+ */
 const keptRuns = 5;
 
 /** Creates and locks `<root>/runs/<kind>-<time>`. For `hayate start`, also deletes its oldest runs. */
-export function freshRun(root: string, kind: 'start' | 'run', nowMs: number, pid: number): HeldDirectory {
+export function createRunDirectory(root: string, kind: 'start' | 'run', nowMs: number, pid: number): LockedDirectory {
   const runs = join(root, 'runs');
   const stamp = new Date(nowMs).toISOString().slice(0, 19).replace(/[-:]/g, '').replace('T', '-');
   orUnwritable(runs, () => createDirectory(runs));
@@ -99,14 +100,17 @@ export function freshRun(root: string, kind: 'start' | 'run', nowMs: number, pid
       mkdirSync(path);
       if (kind === 'run') shareVolume(root, path);
     });
-    return holdDirectory(path, pid);
+    return lockDirectory(path, pid);
   }
 }
 
-/** From a run of `hayate run` to the volume that it shares with all others. */
+/** Path of the shared volume, relative to a run directory of `hayate run`. */
 export const sharedVolume = '../../volume';
 
-/** Links the run's volume to one that all runs and `hayate up` share, so that later jobs can resume from its checkpoints. */
+/**
+ * Links the run's volume to one that all runs and `hayate up` share, so that later jobs can resume from its
+ * checkpoints.
+ */
 function shareVolume(root: string, run: string): void {
   mkdirSync(join(root, 'volume'), { recursive: true });
   symlinkSync(sharedVolume, join(run, 'volume'));
@@ -120,7 +124,9 @@ function removeOldRuns(runs: string): void {
   for (const name of old) rmSync(join(runs, name), { recursive: true, force: true });
 }
 
-/** Like mkdir -p. Node's own way never returns where a file system refuses new directories by ENOENT, as /proc does. */
+/**
+ * Like mkdir -p. Node's recursive mkdir hangs if the file system rejects new directories with ENOENT, as /proc does.
+ */
 function createDirectory(path: string): void {
   if (statSync(path, { throwIfNoEntry: false })?.isDirectory() === true) return;
   createDirectory(dirname(path));
@@ -136,7 +142,7 @@ function orUnwritable(path: string, write: () => void): void {
   try {
     write();
   } catch (error) {
-    throw new CommandProblem('Unwritable', diskProblem(path, error as NodeJS.ErrnoException), error);
+    throw new CommandError('Unwritable', diskProblem(path, error as NodeJS.ErrnoException), error);
   }
 }
 

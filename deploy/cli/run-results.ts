@@ -4,7 +4,7 @@ import { type FinalReport, finalReport } from '@hayate/crds/worker-config.ts';
 import { lastLines } from '@hayate/local/kubelet/logs/read-log.ts';
 import { runDirectory, workDirectory } from '@hayate/local/kubelet/pod-process.ts';
 
-/** Final reports that the ranks of a job wrote into its working directory, in order of rank. */
+/** Reads the final reports from a job's working directory, sorted by rank. */
 export function readReports(directory: string, jobUid: string): FinalReport[] {
   const path = join(workDirectory(runDirectory(directory), jobUid), 'reports');
   const reports: FinalReport[] = [];
@@ -15,11 +15,11 @@ export function readReports(directory: string, jobUid: string): FinalReport[] {
   return reports.sort((a, b) => a.rank - b.rank);
 }
 
-/** Longest chunk of a log's line that is printed; the file has it whole. */
+/** Longer log lines are truncated for display. */
 const shownCharacters = 400;
 
-/** The last lines of a pod's log and where the rest is. */
-export function endOfLog(
+/** Returns the last lines of a pod's log and the path of the log file. */
+export function readLogTail(
   directory: string,
   namespace: string,
   pod: string,

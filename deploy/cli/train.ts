@@ -4,41 +4,42 @@ import { join } from 'node:path';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { type Cluster, startCluster } from '@hayate/local/cluster.ts';
 import { configurationResource } from '@hayate/local/kubelet/inputs/configuration.ts';
-import { leftOutSentence } from '@hayate/local/kubelet/inputs/left-out.ts';
+import { ignoredFieldsWarning } from '@hayate/local/kubelet/inputs/ignored-fields.ts';
 import { isAlreadyExists } from '@hayate/operator/kube/errors.ts';
 import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
 import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
-import { logTail, shownPath } from './format.ts';
-import { refuseMissingGpus } from './gpus.ts';
-import { type Configuration, type Manifest, refuseMissingConfiguration } from './manifest.ts';
-import { jsonOutput, type Output, peopleOutput, type Terminal } from './output.ts';
+import { displayPath, logTail } from './format.ts';
+import { requireGpus } from './gpus.ts';
+import { type Configuration, type Manifest, requireConfiguration } from './manifest.ts';
+import { jsonOutput, type Output, type Terminal, textOutput } from './output.ts';
 import { directReports } from './progress/direct-reports.ts';
 import { type FollowedJob, followJobs } from './progress/follow.ts';
-import { hopelessFailure, lastCause } from './progress/job-state.ts';
+import { lastRootCause, unrecoverableFailure } from './progress/job-state.ts';
 import { exitStatus, type JobResult, nextSteps, resultOf } from './progress/report.ts';
-import { fileLog, freshRun } from './run-directory.ts';
-import { endOfLog, readReports } from './run-results.ts';
+import { createRunDirectory, fileLog } from './run-directory.ts';
+import { readLogTail, readReports } from './run-results.ts';
 
 export interface TrainRequest {
   kind: 'start' | 'run';
   jobs: readonly Manifest[];
-  /** Created before the jobs, which take their environment from it. */
+  /** ConfigMaps and Secrets, created before the jobs that reference them. */
   configuration: readonly Configuration[];
-  /** Runs are made in `<directory>/runs`. */
+  /** Runs are created in `<directory>/runs`. */
   directory: string;
   json: boolean;
-  /** Leave the cluster up after the end. */
+  /** Keep the cluster running after the jobs finish. */
   keep: boolean;
 }
 
-/** How long workers may take to end: at the end of a run, and after Ctrl-C, when a person waits. */
+/** Termination grace period of workers. It is shorter after Ctrl-C, because the user is waiting. */
 const graceMs = { finished: 3000, interrupted: 1500 };
 const tailLines = 12;
 
 /**
- * Starts a cluster, trains the jobs, prints a report and stops everything.
+ * Starts a local cluster, runs the jobs, prints a report and shuts down.
  * @param offered GPUs of this machine
- * @returns the exit status: 0 all succeeded, 1 not all, 130 interrupted. Throws CommandProblem if GPUs are missing
+ * @returns the exit status: 0 if all succeeded, 1 if any failed, 130 if interrupted
+ * @throws CommandError if there are not enough GPUs
  */
 export async function train(
   request: TrainRequest,
@@ -46,15 +47,15 @@ export async function train(
   signal: AbortSignal,
   offered: OfferedGpus,
 ): Promise<number> {
-  refuseMissingGpus(request.jobs, offered.gpus);
-  refuseMissingConfiguration(request.jobs, request.configuration);
-  const output = request.json ? jsonOutput(terminal) : peopleOutput(terminal);
-  const run = freshRun(request.directory, request.kind, terminal.now(), terminal.pid);
+  requireGpus(request.jobs, offered.gpus);
+  requireConfiguration(request.jobs, request.configuration);
+  const output = request.json ? jsonOutput(terminal) : textOutput(terminal);
+  const run = createRunDirectory(request.directory, request.kind, terminal.now(), terminal.pid);
   let cluster: Cluster | undefined;
   const results: JobResult[] = [];
   for (const { name, object } of request.jobs) {
-    for (const sentence of leftOutSentence(object.spec.workers.template, existsSync))
-      output.notice(`${name}: ${sentence}`);
+    for (const message of ignoredFieldsWarning(object.spec.workers.template, existsSync))
+      output.notice(`${name}: ${message}`);
   }
   try {
     const log = fileLog(join(run.path, 'cluster.log'));
@@ -72,7 +73,7 @@ export async function train(
     if (interrupted) output.notice('stopping the workers …');
     await cluster?.close(interrupted ? graceMs.interrupted : graceMs.finished);
     run.release();
-    const shown = shownPath(run.path, terminal.cwd);
+    const shown = displayPath(run.path, terminal.cwd);
     const last = interrupted
       ? [`stopped; nothing is left running. Logs: ${shown}`]
       : nextSteps(request.kind, shown, results);
@@ -80,7 +81,7 @@ export async function train(
   }
 }
 
-/** Puts the result of each job into `results` when it has ended. */
+/** Runs the jobs and appends each result to `results` as it finishes. */
 async function trainOn(
   cluster: Cluster,
   { jobs, configuration }: TrainRequest,
@@ -106,7 +107,7 @@ async function trainOn(
     jobs: created,
     signal,
     readReport: directReports(cluster.client),
-    isHopeless: (state) => hopelessFailure(state) !== undefined,
+    isUnrecoverable: (state) => unrecoverableFailure(state) !== undefined,
     now: () => terminal.now(),
     random: () => terminal.random(),
     onEvent: (event, state) => output.event(event, state),
@@ -118,16 +119,16 @@ async function trainOn(
 /** Creates an object, and its namespace if that does not exist. */
 async function apply<T extends KubeObject>(cluster: Cluster, resource: Resource, object: T): Promise<T> {
   const { namespace = 'default' } = object.metadata;
-  const made = { apiVersion: 'v1', kind: 'Namespace', metadata: { name: namespace } };
-  await cluster.client.create({ group: '', version: 'v1', plural: 'namespaces' }, made).catch((error: unknown) => {
+  const created = { apiVersion: 'v1', kind: 'Namespace', metadata: { name: namespace } };
+  await cluster.client.create({ group: '', version: 'v1', plural: 'namespaces' }, created).catch((error: unknown) => {
     if (!isAlreadyExists(error)) throw error;
   });
   return cluster.client.create<T>(resource, { ...object, metadata: { ...object.metadata, namespace } });
 }
 
-/** The end of the log of the worker that failed first. */
+/** Log tail of the worker that failed first. */
 function failureTail({ state }: JobResult, directory: string): string[] {
-  const pod = state.phase === 'Failed' ? lastCause(state.failures)?.pod : undefined;
-  const log = pod === undefined ? undefined : endOfLog(directory, state.namespace, pod, tailLines);
+  const pod = state.phase === 'Failed' ? lastRootCause(state.failures)?.pod : undefined;
+  const log = pod === undefined ? undefined : readLogTail(directory, state.namespace, pod, tailLines);
   return log === undefined ? [] : logTail(`${pod} (${log.path})`, log.lines);
 }

@@ -4,8 +4,8 @@ import { type Configuration, type Manifest, type Manifests, missingConfiguration
 import type { Terminal } from './output.ts';
 
 /**
- * Builds the models of jobs whose manifests are valid, checks their first batches, and prints the result for each: valid, what is wrong, or why its
- * program was not checked. @returns the exit status
+ * Builds each job's model, checks its first batch and prints the outcome: valid, invalid, or not checked.
+ * @returns the exit status
  */
 export async function validate(
   { jobs, configuration }: Manifests,
@@ -22,8 +22,8 @@ export async function validate(
       status = 2;
     } else {
       const but = unchecked === undefined ? (result?.skipped ?? []) : [`its program was not checked: ${unchecked}`];
-      const sentences = [[`${job.file}: ${job.name} is right`, ...but].join('; '), ...(result?.initialWeights ?? [])];
-      terminal.write(`${sentences.join('\n  ')}\n`);
+      const messages = [[`${job.file}: ${job.name} is valid`, ...but].join('; '), ...(result?.initialWeights ?? [])];
+      terminal.write(`${messages.join('\n  ')}\n`);
     }
   }
   return status;

@@ -1,17 +1,17 @@
 import { type Document, isNode, LineCounter, parseAllDocuments, visit } from 'yaml';
 
-/** A place in a file; both numbers count from 1. */
+/** A 1-based position in a file. */
 export interface Position {
   line: number;
   column?: number;
 }
 
-/** One document of a file: its value, or what is wrong with its YAML. */
+/** One YAML document: its value or its syntax errors. */
 export type ParsedDocument =
   | { ok: true; value: unknown; positionOf: (field: string) => Position | undefined }
   | { ok: false; problems: (Position & { message: string })[] };
 
-/** Parses all documents of a YAML or JSON file. Never throws: errors come back with their positions. */
+/** Parses all documents of a YAML or JSON file. Never throws: errors are returned with their positions. */
 export function parseYaml(text: string): ParsedDocument[] {
   const lines = new LineCounter();
   const parsed = parseAllDocuments(text, { lineCounter: lines, logLevel: 'error', merge: true });
@@ -26,9 +26,9 @@ export function parseYaml(text: string): ParsedDocument[] {
       JSON.stringify(value);
       return { ok: true, value, positionOf: (field) => positionOf(document, lines, field) };
     } catch (error) {
-      // toJS refuses aliases that expand to too much text; JSON.stringify refuses an alias inside its own anchor.
+      // toJS throws on excessive alias expansion; JSON.stringify throws on a circular alias.
       const { message } = error as Error;
-      const why = message.startsWith('Converting circular') ? 'an alias stands inside its own anchor' : message;
+      const why = message.startsWith('Converting circular') ? 'an alias refers to its own anchor' : message;
       return { ok: false, problems: [{ line: 1, message: why }] };
     }
   });
@@ -38,7 +38,7 @@ function problemsOf(document: Document.Parsed, text: string): { offset: number; 
   const problems = document.errors.map(({ code, pos, message }) => {
     if (code === 'DUPLICATE_KEY') {
       const [key = ''] = /^[^:\s]+/.exec(text.slice(pos[0])) ?? [];
-      return { offset: pos[0], message: `the key ${key} has been given above; remove one of the two` };
+      return { offset: pos[0], message: `the key ${key} is a duplicate; remove one of the two` };
     }
     if (message.startsWith('Maximum call stack')) return { offset: pos[0], message: 'is nested too deeply' };
     return { offset: pos[0], message: message.split(/ at line |:?\n/)[0] ?? message };
@@ -47,7 +47,7 @@ function problemsOf(document: Document.Parsed, text: string): { offset: number; 
   visit(document, {
     Alias(_, alias) {
       if (alias.resolve(document) !== undefined) return;
-      const message = `there is no anchor &${alias.source} before the alias *${alias.source}; a text that starts with * needs quotes`;
+      const message = `there is no anchor &${alias.source} before the alias *${alias.source}; a string that starts with * needs quotes`;
       problems.push({ offset: alias.range?.[0] ?? 0, message });
     },
   });

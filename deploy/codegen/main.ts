@@ -1,4 +1,4 @@
-/** Writes what is generated for the worker (`--check`: compares it with what is committed): protocol messages and the summing kernel. */
+/** Generates the worker's protobuf code and WASM reduction kernel. With `--check`, fails if they are out of date. */
 import { execFileSync } from 'node:child_process';
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -32,7 +32,7 @@ function current(file: string): string | undefined {
   }
 }
 
-/** Every folder's .proto files → `generated/` beside them. */
+/** Compiles each directory's .proto files into its `generated/` subdirectory. */
 function protocols(): (readonly [string, string])[] {
   const folders = new Set(
     globSync('worker/**/*.proto', { cwd: root, exclude: ['**/node_modules/**'] }).map((file) => path.dirname(file)),
@@ -55,7 +55,7 @@ function protocols(): (readonly [string, string])[] {
   });
 }
 
-/** The kernel as base64 in a module: a worker thread loads it without a path of its own. */
+/** Embeds the kernel as base64 in a module, so that worker threads need not locate a .wasm file. */
 async function kernel(): Promise<string> {
   const source = readFileSync(path.join(root, 'worker/communication/reduce/tree-sum.as'), 'utf8');
   let binary: Uint8Array | undefined;

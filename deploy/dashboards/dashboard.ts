@@ -5,9 +5,13 @@ import { datasource } from './panels.ts';
 export const uids = { fleet: 'hayate-fleet', job: 'hayate-job', operator: 'hayate-operator' } as const;
 
 /** A dashboard without panels, with links to the others. */
-export function emptyDashboard(is: keyof typeof uids, title: string, description: string): dashboard.DashboardBuilder {
+export function emptyDashboard(
+  name: keyof typeof uids,
+  title: string,
+  description: string,
+): dashboard.DashboardBuilder {
   return new dashboard.DashboardBuilder(title)
-    .uid(uids[is])
+    .uid(uids[name])
     .description(description)
     .tags(['hayate'])
     .time({ from: 'now-3h', to: 'now' })
@@ -22,15 +26,20 @@ export function emptyDashboard(is: keyof typeof uids, title: string, description
     .withVariable(new dashboard.DatasourceVariableBuilder('datasource').label('Data source').type('prometheus'));
 }
 
-/** A variable whose values the reader chooses from a list. `many`: several can be chosen, and all are by default. */
-export function chooser(name: string, label: string, query: string, many: boolean): dashboard.QueryVariableBuilder {
+/** A drop-down variable. With `multi`, several values can be selected, and the default is All. */
+export function queryVariable(
+  name: string,
+  label: string,
+  query: string,
+  multi: boolean,
+): dashboard.QueryVariableBuilder {
   const variable = new dashboard.QueryVariableBuilder(name)
     .label(label)
     .datasource(datasource)
     .query(query)
-    // So that jobs which have been deleted can be chosen in an earlier time range.
+    // Keeps deleted jobs selectable in an earlier time range.
     .refresh(dashboard.VariableRefresh.OnTimeRangeChanged)
     .sort(dashboard.VariableSort.AlphabeticalAsc);
-  if (!many) return variable;
+  if (!multi) return variable;
   return variable.multi(true).includeAll(true).allValue('.*').current({ selected: true, text: 'All', value: '$__all' });
 }

@@ -1,8 +1,8 @@
 import type { DashboardBuilder } from '@grafana/grafana-foundation-sdk/dashboard';
-import { chooser, emptyDashboard, uids } from './dashboard.ts';
-import { bars, lines, numbers, rows } from './panels.ts';
+import { emptyDashboard, queryVariable, uids } from './dashboard.ts';
+import { barGaugePanel, statPanel, tablePanel, timeSeriesPanel } from './panels.ts';
 
-const chosen = 'namespace=~"$namespace"';
+const selector = 'namespace=~"$namespace"';
 
 /** Each phase has the same colour in every panel. */
 const phaseColors = {
@@ -17,25 +17,25 @@ const phaseColors = {
 
 const ofJob = 'max by (namespace, job_name)';
 
-/** All jobs at a glance, for the people who run the cluster. */
+/** Overview of all jobs, for cluster administrators. */
 export function fleet(): DashboardBuilder {
-  return emptyDashboard('fleet', 'Hayate / Fleet', 'All training jobs: which run, which wait and why they restart.')
-    .withVariable(chooser('namespace', 'Namespace', 'label_values(hayate_job_phase, namespace)', true))
+  return emptyDashboard('fleet', 'Hayate / Fleet', 'Overview of all training jobs: phases, GPU usage and failures.')
+    .withVariable(queryVariable('namespace', 'Namespace', 'label_values(hayate_job_phase, namespace)', true))
     .withPanel(
-      numbers({
+      statPanel({
         title: 'Jobs by phase',
-        description: 'Number of jobs in each phase now. `kubectl describe tj NAME` says why a job has failed.',
-        queries: { '{{phase}}': `sum by (phase) (hayate_job_phase{${chosen}}) > 0` },
+        description: 'Current number of jobs in each phase. Run `kubectl describe tj NAME` to see why a job failed.',
+        queries: { '{{phase}}': `sum by (phase) (hayate_job_phase{${selector}}) > 0` },
         colors: phaseColors,
         width: 12,
       }),
     )
     .withPanel(
-      numbers({
+      statPanel({
         title: 'Longest wait',
         description:
-          'Time of the job that has waited longest to train. Minutes are normal while nodes start. After an hour, find the job in the table below; `kubectl describe tj NAME` says what it waits for.',
-        queries: { 'longest wait': `max(hayate_job_waiting_seconds{${chosen}})` },
+          'Longest time that a job has been waiting to start. A few minutes are normal while nodes are provisioned. After an hour, find the job in the table below and run `kubectl describe tj NAME`.',
+        queries: { 'longest wait': `max(hayate_job_waiting_seconds{${selector}})` },
         unit: 's',
         decimals: 0,
         warnAt: [600, 3600],
@@ -43,29 +43,29 @@ export function fleet(): DashboardBuilder {
       }),
     )
     .withPanel(
-      numbers({
+      statPanel({
         title: 'GPUs in use',
-        description: 'GPUs that pods of training jobs hold now. 0 where all jobs compute on CPUs.',
-        queries: { GPUs: `sum(hayate_job_gpus{${chosen}})` },
+        description: 'GPUs currently allocated to worker pods. 0 if all jobs run on CPUs.',
+        queries: { GPUs: `sum(hayate_job_gpus{${selector}})` },
         width: 4,
       }),
     )
     .withPanel(
-      numbers({
+      statPanel({
         title: 'GPU hours',
-        description: 'GPU hours that training jobs have held within the time range of the dashboard.',
-        queries: { 'GPU hours': `sum(increase(hayate_job_gpu_seconds_total{${chosen}}[$__range])) / 3600` },
+        description: 'GPU hours used by training jobs in the selected time range.',
+        queries: { 'GPU hours': `sum(increase(hayate_job_gpu_seconds_total{${selector}}[$__range])) / 3600` },
         decimals: 1,
         width: 4,
       }),
     )
     .withPanel(
-      lines({
-        title: 'Jobs that have not finished',
+      timeSeriesPanel({
+        title: 'Active jobs',
         description:
-          'Jobs over time. Most should be green. Much yellow or blue: jobs wait for nodes, so the cluster is too small for them. Much orange: workers fail again and again.',
+          'Unfinished jobs by phase. Most should be Running. Many Pending or Starting jobs indicate insufficient cluster capacity. Many Restarting jobs indicate repeated worker failures.',
         queries: {
-          '{{phase}}': `sum by (phase) (hayate_job_phase{${chosen}, phase!~"Succeeded|Failed"})`,
+          '{{phase}}': `sum by (phase) (hayate_job_phase{${selector}, phase!~"Succeeded|Failed"})`,
         },
         colors: phaseColors,
         stacked: true,
@@ -74,49 +74,49 @@ export function fleet(): DashboardBuilder {
       }),
     )
     .withPanel(
-      lines({
+      timeSeriesPanel({
         title: 'GPUs in use by namespace',
         description:
-          'GPUs that each namespace holds, over time. If a job holds GPUs but does not train, they are wasted: look at its own dashboard.',
-        queries: { '{{namespace}}': `sum by (namespace) (hayate_job_gpus{${chosen}})` },
+          'GPUs allocated per namespace. If a job holds GPUs without making progress, check its job dashboard.',
+        queries: { '{{namespace}}': `sum by (namespace) (hayate_job_gpus{${selector}})` },
         stacked: true,
         decimals: 0,
         width: 12,
       }),
     )
     .withPanel(
-      bars({
-        title: 'Why jobs restarted or failed',
+      barGaugePanel({
+        title: 'Failures by cause',
         description:
-          'Failures within the time range, by cause. `evicted` and `podDeleted` come from the cluster, `killed` mostly from a lack of memory on a node, `program` and `configuration` from the job. Each cause is explained in docs/failure-model.md.',
+          'Failures in the selected time range. `evicted` and `podDeleted` are caused by the cluster, `killed` usually by the OOM killer, and `program` and `configuration` by the job. See docs/failure-model.md for all causes.',
         queries: {
-          '{{cause}}': `count by (cause) (max by (namespace, job_name, attempt, cause) (last_over_time(hayate_job_failure_timestamp_seconds{${chosen}}[$__range])) > \${__from:date:seconds})`,
+          '{{cause}}': `count by (cause) (max by (namespace, job_name, attempt, cause) (last_over_time(hayate_job_failure_timestamp_seconds{${selector}}[$__range])) > \${__from:date:seconds})`,
         },
         width: 12,
       }),
     )
     .withPanel(
-      bars({
+      barGaugePanel({
         title: 'GPU hours by namespace',
-        description: 'GPU hours that each namespace has held within the time range.',
+        description: 'GPU hours used per namespace in the selected time range.',
         queries: {
-          '{{namespace}}': `sum by (namespace) (increase(hayate_job_gpu_seconds_total{${chosen}}[$__range])) / 3600`,
+          '{{namespace}}': `sum by (namespace) (increase(hayate_job_gpu_seconds_total{${selector}}[$__range])) / 3600`,
         },
         decimals: 1,
         width: 12,
       }),
     )
     .withPanel(
-      rows({
+      tablePanel({
         title: 'Jobs',
-        description: 'All jobs that exist now. Click the name of a job to open its dashboard.',
+        description: 'All existing jobs. Click a job name to open its dashboard.',
         queries: {
-          phase: `max by (namespace, job_name, phase) (hayate_job_phase{${chosen}}) == 1`,
-          done: `${ofJob} (hayate_job_step{${chosen}} / hayate_job_steps)`,
-          restarts: `${ofJob} (hayate_job_restarts_total{${chosen}})`,
-          waiting: `${ofJob} (hayate_job_waiting_seconds{${chosen}})`,
-          gpus: `${ofJob} (hayate_job_gpus{${chosen}})`,
-          loss: `${ofJob} (hayate_job_loss{${chosen}})`,
+          phase: `max by (namespace, job_name, phase) (hayate_job_phase{${selector}}) == 1`,
+          done: `${ofJob} (hayate_job_step{${selector}} / hayate_job_steps)`,
+          restarts: `${ofJob} (hayate_job_restarts_total{${selector}})`,
+          waiting: `${ofJob} (hayate_job_waiting_seconds{${selector}})`,
+          gpus: `${ofJob} (hayate_job_gpus{${selector}})`,
+          loss: `${ofJob} (hayate_job_loss{${selector}})`,
         },
         transformations: [{ id: 'merge', options: {} }],
         columns: [
@@ -125,12 +125,12 @@ export function fleet(): DashboardBuilder {
             field: 'job_name',
             name: 'Job',
             link: {
-              title: 'Open the dashboard of this job',
+              title: 'Open job dashboard',
               url: `/d/${uids.job}?\${datasource:queryparam}&var-namespace=\${__data.fields.Namespace}&var-job=\${__data.fields.Job}&\${__url_time_range}`,
             },
           },
           { field: 'phase', name: 'Phase' },
-          { field: 'Value #B', name: 'Done', unit: 'percentunit' },
+          { field: 'Value #B', name: 'Progress', unit: 'percentunit' },
           { field: 'Value #C', name: 'Restarts' },
           { field: 'Value #D', name: 'Waiting', unit: 's' },
           { field: 'Value #E', name: 'GPUs' },

@@ -1,34 +1,36 @@
 import { AnnotationQueryBuilder, type DashboardBuilder } from '@grafana/grafana-foundation-sdk/dashboard';
-import { chooser, emptyDashboard } from './dashboard.ts';
-import { datasource, lines, numbers, rows } from './panels.ts';
+import { emptyDashboard, queryVariable } from './dashboard.ts';
+import { datasource, statPanel, tablePanel, timeSeriesPanel } from './panels.ts';
 
-const chosen = 'namespace="$namespace", job_name="$job"';
+const selector = 'namespace="$namespace", job_name="$job"';
 
-/** Seconds per step that `part` of a step takes, mean over all workers. No value while no steps are finished. */
+/** Mean seconds per step spent in `part`, across all workers. Has no value while no steps complete. */
 const perStep = (part: string) =>
-  `sum(rate(${part}_sum{${chosen}}[$__rate_interval])) / (sum(rate(hayate_step_seconds_count{${chosen}}[$__rate_interval])) > 0)`;
+  `sum(rate(${part}_sum{${selector}}[$__rate_interval])) / (sum(rate(hayate_step_seconds_count{${selector}}[$__rate_interval])) > 0)`;
 
-const stepsLeft = `max(hayate_job_steps{${chosen}} - hayate_job_step)`;
+const stepsLeft = `max(hayate_job_steps{${selector}} - hayate_job_step)`;
 
 const failures = new AnnotationQueryBuilder()
   .name('Failures')
   .datasource(datasource)
   .enable(true)
   .iconColor('red')
-  .expr(`max by (job_name, attempt, cause, rank) (hayate_job_failure_timestamp_seconds{${chosen}}) * 1000`)
+  .expr(`max by (job_name, attempt, cause, rank) (hayate_job_failure_timestamp_seconds{${selector}}) * 1000`)
   .useValueForTime(true)
   .titleFormat('{{cause}}')
-  .textFormat('Rank {{rank}} ended first in attempt {{attempt}}. `kubectl describe tj {{job_name}}` says more.');
+  .textFormat('Rank {{rank}} failed first in attempt {{attempt}}. Run `kubectl describe tj {{job_name}}` for details.');
 
-/** One job, for the people who train it. */
+/** Dashboard of a single job, for its owner. */
 export function job(): DashboardBuilder {
   const dashboard = emptyDashboard(
     'job',
     'Hayate / Job',
-    'One training job: how far it is, how fast it trains, and what it waits for.',
+    'Progress, throughput, communication and memory of one training job.',
   )
-    .withVariable(chooser('namespace', 'Namespace', 'label_values(hayate_job_phase, namespace)', false))
-    .withVariable(chooser('job', 'Job', 'label_values(hayate_job_phase{namespace="$namespace"}, job_name)', false))
+    .withVariable(queryVariable('namespace', 'Namespace', 'label_values(hayate_job_phase, namespace)', false))
+    .withVariable(
+      queryVariable('job', 'Job', 'label_values(hayate_job_phase{namespace="$namespace"}, job_name)', false),
+    )
     .annotation(failures);
   const panels = [...progress(), ...speed(), ...resources()];
   return panels.reduce((all, panel) => all.withPanel(panel), dashboard);
@@ -36,26 +38,26 @@ export function job(): DashboardBuilder {
 
 function progress() {
   return [
-    numbers({
+    statPanel({
       title: 'Phase',
       description:
-        'Running is good. Pending and Starting: the job waits until there are nodes for all workers. Restarting: a worker failed, see the red lines below. Failed: correct the job and apply it again.',
-      queries: { '{{phase}}': `max by (phase) (hayate_job_phase{${chosen}}) == 1` },
+        'Running: the job is training. Pending or Starting: workers are waiting to be scheduled. Restarting: a worker failed; see the red annotations below. Failed: fix the job and apply it again.',
+      queries: { '{{phase}}': `max by (phase) (hayate_job_phase{${selector}}) == 1` },
       legendOnly: true,
       width: 4,
     }),
-    numbers({
-      title: 'Done',
+    statPanel({
+      title: 'Progress',
       description:
-        'Share of the steps that are done. Up to 15 s old. A job that has succeeded with less has stopped early, since the loss on validation samples fell no more.',
-      queries: { done: `max(hayate_job_step{${chosen}} / hayate_job_steps)` },
+        'Fraction of steps completed, up to 15 s old. A job that succeeded below 100% stopped early because its validation metric no longer improved.',
+      queries: { done: `max(hayate_job_step{${selector}} / hayate_job_steps)` },
       unit: 'percentunit',
       decimals: 0,
       width: 3,
     }),
-    numbers({
+    statPanel({
       title: 'Time left',
-      description: 'Number of steps that are left, multiplied by the current step time. 0 when the training is done.',
+      description: 'Remaining steps multiplied by the current step time. 0 once training has finished.',
       queries: {
         'time left': `${stepsLeft} * ${perStep('hayate_step_seconds')} or ${stepsLeft} == 0`,
       },
@@ -64,39 +66,38 @@ function progress() {
       noValue: 'not training',
       width: 3,
     }),
-    numbers({
+    statPanel({
       title: 'Steps at risk',
       description:
         'Steps since the last checkpoint: a restart repeats them. If that is too much work to lose, lower checkpoint.everySteps.',
       queries: {
-        steps: `max(hayate_job_step{${chosen}}) - (max(hayate_job_checkpoint_step{${chosen}}) or vector(0))`,
+        steps: `max(hayate_job_step{${selector}}) - (max(hayate_job_checkpoint_step{${selector}}) or vector(0))`,
       },
       width: 3,
     }),
-    numbers({
+    statPanel({
       title: 'Restarts',
       description:
-        'Times that all workers started again since the job was created. More than a few: look for the cause in the red lines below.',
-      queries: { restarts: `max(hayate_job_restarts_total{${chosen}})` },
+        'Restarts since the job was created. If there are more than a few, check the red annotations below for the cause.',
+      queries: { restarts: `max(hayate_job_restarts_total{${selector}})` },
       warnAt: [3, 10],
       width: 3,
     }),
-    numbers({
+    statPanel({
       title: 'Accuracy',
-      description:
-        'Share of the validation samples that the network gets right, if the program has `validation` with the metric `accuracy`.',
-      queries: { accuracy: `max(hayate_job_validation{${chosen}, metric="accuracy"})` },
+      description: 'Validation accuracy. Requires a program whose `validation` has the metric `accuracy`.',
+      queries: { accuracy: `max(hayate_job_validation{${selector}, metric="accuracy"})` },
       unit: 'percentunit',
       decimals: 1,
-      noValue: 'not measured',
+      noValue: 'no validation',
       width: 4,
     }),
-    numbers({
-      title: 'Computes on',
+    statPanel({
+      title: 'Engine',
       description:
-        'Engine, device and precision. `native` is the fastest engine; `wasm` means that no native one was found on the worker.',
+        'Engine, device and precision. `native` is the fastest engine; `wasm` means that the native engine was not found on the worker.',
       queries: {
-        '{{engine}}, {{device}}, {{precision}}': `max by (engine, device, precision) (hayate_engine_info{${chosen}})`,
+        '{{engine}}, {{device}}, {{precision}}': `max by (engine, device, precision) (hayate_engine_info{${selector}})`,
       },
       legendOnly: true,
       last: true,
@@ -107,45 +108,45 @@ function progress() {
 
 function speed() {
   return [
-    lines({
-      title: 'Time of a step',
+    timeSeriesPanel({
+      title: 'Step time',
       description:
-        'Mean over all workers. Orange is the time in which workers only wait for gradients from each other. Below a tenth of the step is good. Above a third, the network or one slow worker delays the training: see the panel beside this one.',
+        'Mean across workers. Exposed communication is all-reduce time that does not overlap with compute. Below 10% of the step is healthy. Above a third, the network or a straggler is the bottleneck: see the next panel.',
       queries: {
-        computing: `${perStep('hayate_step_seconds')} - ${perStep('hayate_exposed_communication_seconds')}`,
-        'waiting for gradients': perStep('hayate_exposed_communication_seconds'),
+        compute: `${perStep('hayate_step_seconds')} - ${perStep('hayate_exposed_communication_seconds')}`,
+        'exposed communication': perStep('hayate_exposed_communication_seconds'),
       },
-      colors: { computing: 'blue', 'waiting for gradients': 'orange' },
+      colors: { compute: 'blue', 'exposed communication': 'orange' },
       unit: 's',
       stacked: true,
       width: 12,
     }),
-    lines({
-      title: 'Waiting for gradients, by rank',
+    timeSeriesPanel({
+      title: 'Exposed communication by rank',
       description:
-        'Share of the time that each rank waits for gradients. All are high: the network is slow, or the batch is too small for so many workers. One is much lower than the others: that rank is slow and all others wait for it, so look at its node.',
+        'Fraction of time that each rank waits for the all-reduce. If all ranks are high, the network is slow or the batch is too small for the world size. A rank that is much lower than the others is a straggler: check its node.',
       queries: {
-        'rank {{rank}}': `sum by (rank) (rate(hayate_exposed_communication_seconds_sum{${chosen}}[$__rate_interval])) / sum by (rank) (rate(hayate_step_seconds_sum{${chosen}}[$__rate_interval]))`,
+        'rank {{rank}}': `sum by (rank) (rate(hayate_exposed_communication_seconds_sum{${selector}}[$__rate_interval])) / sum by (rank) (rate(hayate_step_seconds_sum{${selector}}[$__rate_interval]))`,
       },
       unit: 'percentunit',
       max: 1,
       width: 12,
     }),
-    lines({
+    timeSeriesPanel({
       title: 'Loss',
       description:
-        'Of training, mean over all workers, and of validation samples. Both should fall, quickly at first. If they rise or jump, lower the learning rate. If only that of validation samples rises, the network learns its training data by heart: stop there, or find more data.',
+        'Training loss (mean across workers) and validation loss. Both should decrease, quickly at first. If they rise or spike, lower the learning rate. If only the validation loss rises, the model is overfitting: stop early or add data.',
       queries: {
-        training: `max(hayate_loss{${chosen}})`,
-        validation: `max(hayate_job_validation{${chosen}, metric="loss"})`,
+        training: `max(hayate_loss{${selector}})`,
+        validation: `max(hayate_job_validation{${selector}, metric="loss"})`,
       },
       colors: { training: 'blue', validation: 'orange' },
       width: 12,
     }),
-    lines({
+    timeSeriesPanel({
       title: 'Samples per second',
-      description: 'All workers together. The line should be level. Gaps are restarts.',
-      queries: { 'samples/s': `sum(rate(hayate_samples_total{${chosen}}[$__rate_interval]))` },
+      description: 'Throughput of all workers combined. It should be steady; gaps are restarts.',
+      queries: { 'samples/s': `sum(rate(hayate_samples_total{${selector}}[$__rate_interval]))` },
       width: 12,
     }),
   ];
@@ -153,23 +154,23 @@ function speed() {
 
 function resources() {
   return [
-    lines({
-      title: 'Gradients sent, by collective',
+    timeSeriesPanel({
+      title: 'All-reduce traffic by algorithm',
       description:
-        'Bytes per second that all workers send. `one-shot` and `recursive-doubling` carry small tensors, `two-shot` large ones. If the total comes close to the bandwidth of the network, use fewer workers with larger batches.',
+        'Bytes per second sent by all workers. `one-shot` and `recursive-doubling` are used for small buckets, `two-shot` for large ones. If the total approaches the network bandwidth, use fewer workers with larger batches.',
       queries: {
-        '{{collective}}': `sum by (collective) (rate(hayate_communication_bytes_total{${chosen}}[$__rate_interval]))`,
+        '{{collective}}': `sum by (collective) (rate(hayate_communication_bytes_total{${selector}}[$__rate_interval]))`,
       },
       unit: 'Bps',
       stacked: true,
       width: 12,
     }),
-    rows({
+    tablePanel({
       title: 'Memory by rank',
       description:
-        'Most bytes in use at once: predicted before the first step, and measured. The two must be equal; a difference is a bug in Hayate, so please report it. On a GPU, `device` is the memory that its allocator held, usually a few percent more than planned.',
+        'Peak memory, as predicted before the first step and as measured. A difference between the two is a bug in Hayate; please report it. `device` is the peak of the GPU allocator, usually a few percent above the plan.',
       queries: {
-        bytes: `max by (rank, kind) (last_over_time(hayate_memory_peak_bytes{${chosen}}[$__range]))`,
+        bytes: `max by (rank, kind) (last_over_time(hayate_memory_peak_bytes{${selector}}[$__range]))`,
       },
       transformations: [
         { id: 'groupingToMatrix', options: { rowField: 'rank', columnField: 'kind', valueField: 'Value' } },

@@ -6,17 +6,17 @@ import * as stat from '@grafana/grafana-foundation-sdk/stat';
 import * as table from '@grafana/grafana-foundation-sdk/table';
 import * as timeseries from '@grafana/grafana-foundation-sdk/timeseries';
 
-/** The data source that is chosen at the top of the dashboard. */
+/** The data source selected at the top of the dashboard. */
 export const datasource = { type: 'prometheus', uid: '${datasource}' };
 
-/** Settings that all kinds of panels have. */
+/** Options common to all panel types. */
 interface Panel {
   title: string;
-  /** What is shown, what is good, and what to do when it is not. */
+  /** Explains the metric, its healthy range, and the action to take outside that range. */
   description: string;
   /** Legend → PromQL. A legend may name labels: `rank {{rank}}`. */
   queries: Readonly<Record<string, string>>;
-  /** In columns; a dashboard has 24. */
+  /** Width in grid columns, out of 24. */
   width: number;
   /** Name of a Grafana unit: `s`, `bytes`, `percentunit`. */
   unit?: string;
@@ -25,11 +25,11 @@ interface Panel {
   noValue?: string;
   /** Legend → colour, for series that have the same colour in every panel. */
   colors?: Readonly<Record<string, string>>;
-  /** Values from which a number turns orange, and red. */
+  /** Warning (orange) and critical (red) thresholds. */
   warnAt?: readonly [orange: number, red?: number];
 }
 
-/** Methods that the builders of all kinds of panels share. */
+/** Methods common to all panel builders. */
 interface Builder {
   title(title: string): this;
   description(description: string): this;
@@ -44,7 +44,7 @@ interface Builder {
   overrideByName(name: string, properties: dashboard.DynamicConfigValue[]): this;
 }
 
-function fill<B extends Builder>(builder: B, panel: Panel, height: number, kind: 'now' | 'over time'): B {
+function fill<B extends Builder>(builder: B, panel: Panel, height: number, kind: 'instant' | 'range'): B {
   builder.title(panel.title).description(panel.description).datasource(datasource);
   builder
     .span(panel.width)
@@ -54,7 +54,7 @@ function fill<B extends Builder>(builder: B, panel: Panel, height: number, kind:
   if (panel.decimals !== undefined) builder.decimals(panel.decimals);
   for (const [at, [legend, expression]] of Object.entries(panel.queries).entries()) {
     const query = new prometheus.DataqueryBuilder().refId(refId(at)).expr(expression).legendFormat(legend);
-    builder.withTarget(kind === 'now' ? query.instant() : query.range());
+    builder.withTarget(kind === 'instant' ? query.instant() : query.range());
   }
   for (const [legend, fixedColor] of Object.entries(panel.colors ?? {})) {
     builder.overrideByName(legend, [{ id: 'color', value: { mode: 'fixed', fixedColor } }]);
@@ -74,21 +74,21 @@ function refId(at: number): string {
   return String.fromCharCode('A'.charCodeAt(0) + at);
 }
 
-interface Word {
+interface ValueMapping {
   text: string;
   color: string;
 }
 
 /**
- * Large numbers, one per series.
- * @param panel.words value → text to show instead
+ * A stat panel with one value per series.
+ * @param panel.mappings value → text to show instead
  * @param panel.legendOnly shows the legend instead of the value, which is always 1
- * @param panel.last shows the last value in the time range instead of the current one, since workers that have ended have none
+ * @param panel.last shows the last value in the time range, since terminated workers have no current value
  */
-export function numbers(
-  panel: Panel & { words?: Readonly<Record<string, Word>>; legendOnly?: boolean; last?: boolean },
+export function statPanel(
+  panel: Panel & { mappings?: Readonly<Record<string, ValueMapping>>; legendOnly?: boolean; last?: boolean },
 ): stat.PanelBuilder {
-  const builder = fill(new stat.PanelBuilder(), panel, 4, panel.last === true ? 'over time' : 'now');
+  const builder = fill(new stat.PanelBuilder(), panel, 4, panel.last === true ? 'range' : 'instant');
   const isMany = panel.legendOnly !== true && Object.keys(panel.queries).some((legend) => legend.includes('{{'));
   builder
     .graphMode(common.BigValueGraphMode.None)
@@ -101,15 +101,15 @@ export function numbers(
           ? common.BigValueTextMode.ValueAndName
           : common.BigValueTextMode.Value,
     );
-  if (panel.words !== undefined) {
-    builder.mappings([{ type: dashboard.MappingType.ValueToText, options: { ...panel.words } }]);
+  if (panel.mappings !== undefined) {
+    builder.mappings([{ type: dashboard.MappingType.ValueToText, options: { ...panel.mappings } }]);
   }
   return builder;
 }
 
-/** Lines over time; `stacked`: areas whose sum means something. */
-export function lines(panel: Panel & { stacked?: boolean; max?: number }): timeseries.PanelBuilder {
-  const builder = fill(new timeseries.PanelBuilder(), panel, 8, 'over time');
+/** A time series panel. Use `stacked` if the series add up to a meaningful total. */
+export function timeSeriesPanel(panel: Panel & { stacked?: boolean; max?: number }): timeseries.PanelBuilder {
+  const builder = fill(new timeseries.PanelBuilder(), panel, 8, 'range');
   builder
     .min(0)
     .lineWidth(1)
@@ -130,8 +130,8 @@ export function lines(panel: Panel & { stacked?: boolean; max?: number }): times
 }
 
 /** One horizontal bar per series. */
-export function bars(panel: Panel): bargauge.PanelBuilder {
-  return fill(new bargauge.PanelBuilder(), panel, 6, 'now')
+export function barGaugePanel(panel: Panel): bargauge.PanelBuilder {
+  return fill(new bargauge.PanelBuilder(), panel, 6, 'instant')
     .min(0)
     .orientation(common.VizOrientation.Horizontal)
     .displayMode(common.BarGaugeDisplayMode.Basic)
@@ -139,27 +139,27 @@ export function bars(panel: Panel): bargauge.PanelBuilder {
     .reduceOptions(new common.ReduceDataOptionsBuilder().calcs(['lastNotNull']));
 }
 
-/** A column of a {@link rows} panel. */
+/** A column of a {@link tablePanel}. */
 interface Column {
   /** Field of Grafana's table: a label, or `Value #A` of the first query. */
   field: string;
   name: string;
   unit?: string;
-  /** Address that a click on a cell opens. */
+  /** Link that opens when a cell is clicked. */
   link?: { title: string; url: string };
 }
 
-/** A table, made from the answers to all queries by `transformations`. */
-export function rows(
+/** A table panel that combines the query results using `transformations`. */
+export function tablePanel(
   panel: Panel & {
     columns: readonly Column[];
-    /** Fields that the transformations need but the reader does not. */
+    /** Fields that are used by the transformations but not displayed. */
     hidden?: readonly string[];
     transformations: readonly dashboard.DataTransformerConfig[];
   },
 ): table.PanelBuilder {
   const builder = new table.PanelBuilder();
-  fill(builder, panel, 8, 'now').targets(
+  fill(builder, panel, 8, 'instant').targets(
     Object.values(panel.queries).map((expression, at) =>
       new prometheus.DataqueryBuilder()
         .refId(refId(at))

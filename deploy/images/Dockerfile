@@ -7,7 +7,7 @@
 # To pin the base, add its digest: --build-arg NODE_IMAGE=node:24.21.0-bookworm-slim@sha256:…
 ARG NODE_IMAGE=docker.io/library/node:24.21.0-bookworm-slim
 
-# The npm packages are the same on all platforms, so this stage runs on the build machine's own, without emulation.
+# The npm packages are platform-independent, so this stage runs on the build platform, without emulation.
 FROM --platform=$BUILDPLATFORM ${NODE_IMAGE} AS manifests
 WORKDIR /app
 COPY LICENSE package.json package-lock.json .npmrc ./

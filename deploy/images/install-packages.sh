@@ -1,10 +1,11 @@
 #!/bin/sh
-# Installs the npm packages that the operator or the worker needs at run time, and lists them in sbom.cdx.json (CycloneDX).
+# Installs the npm packages that the operator or the worker needs at run time, and lists them in sbom.cdx.json
+# (CycloneDX).
 set -eu
 part=$1
 npm ci --omit=dev --omit=optional --workspace=crds --workspace="$part"
 
-# Reduce package.json to what is in the image, so that the list has nothing else.
+# Trim package.json so that the SBOM lists only packages that are in the image.
 npm pkg delete devDependencies optionalDependencies scripts
 npm pkg set --json workspaces="[\"crds\", \"$part\"]"
 rm package-lock.json

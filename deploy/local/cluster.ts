@@ -4,7 +4,7 @@ import { availableParallelism, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { gpuResource } from '@hayate/crds/accelerator.ts';
-import { trainingJobDefinition } from '@hayate/crds/schema/crd.ts';
+import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { resource, type TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
@@ -12,52 +12,52 @@ import { startOperator } from '@hayate/operator/main.ts';
 import { startMps, withoutMps } from '@hayate/worker/engine/native/gpu/mps.ts';
 import type { Logger } from 'pino';
 import { kubeconfig, startEmbeddedApi, writeKubeconfig } from './api/server.ts';
-import { leftOutSentence } from './kubelet/inputs/left-out.ts';
+import { ignoredFieldsWarning } from './kubelet/inputs/ignored-fields.ts';
 import { startKubelet } from './kubelet/kubelet.ts';
 import { podApi } from './kubelet/pod-api.ts';
 import { podLogs } from './kubelet/pod-logs.ts';
 import { runDirectory } from './kubelet/pod-process.ts';
 import { PortAllocator } from './kubelet/port-allocator.ts';
 
-/** A whole cluster in this process: Kubernetes API, operator and kubelet; workers are its child processes. */
+/** An in-process cluster: API server, operator and kubelet. Workers are child processes. */
 export interface Cluster {
   /** Address of the API with its secret path. */
   url: string;
   directory: string;
   kubeconfigPath: string;
   client: KubeClient;
-  /** Ends operator, workers and API, in this order; workers that do not end in `graceMs` are killed. */
+  /** Stops the operator, the workers and the API server, in that order. Workers are killed after `graceMs`. */
   close(graceMs?: number): Promise<void>;
 }
 
 export interface ClusterOptions {
-  /** Where logs, reports, checkpoints and the kubeconfig go; one cluster at a time. */
+  /** Holds logs, reports, checkpoints and the kubeconfig. Only one cluster may use it at a time. */
   directory: string;
-  /** Of the API; 0 or none = a free one. */
+  /** The API server's port. Defaults to a free one. */
   port?: number;
-  /** GPUs for the workers, one entry for each worker, by their names for CUDA_VISIBLE_DEVICES. A GPU that several workers share has several entries. */
+  /** Allocatable GPUs, as CUDA_VISIBLE_DEVICES ids. A shared GPU is listed once per worker that may use it. */
   gpus: readonly string[];
-  /** Workers inherit what concerns them. */
+  /** Workers inherit an allow-listed subset. */
   environment?: NodeJS.ProcessEnv;
-  /** Where the operator serves its metrics, on 127.0.0.1; omitted = nowhere. */
+  /** The operator's metrics port on 127.0.0.1. Disabled by default. */
   metricsPort?: number;
   log: Logger;
-  /** Aborts the start: what had been started is closed again. */
+  /** Aborts startup and stops the components that have already started. */
   signal?: AbortSignal;
 }
 
 const nodeName = 'local';
-/** No image is pulled here; the name only fills the column. */
+/** A placeholder: the local kubelet pulls no images. */
 const workerImage = 'hayate-worker:local';
-const graceMsByDefault = 3000;
+const defaultGraceMs = 3000;
 const workerMain = fileURLToPath(import.meta.resolve('@hayate/worker/main.ts'));
 
-/** Brings a cluster up. What had been started is closed again when a later part fails. */
+/** Starts a cluster. If a component fails to start, the others are stopped. */
 export async function startCluster(options: ClusterOptions): Promise<Cluster> {
   const { directory, gpus, environment = process.env, metricsPort, log } = options;
   const unlessAborted = abortable(options.signal);
   const closers: ((graceMs: number) => Promise<void>)[] = [];
-  const close = async (graceMs = graceMsByDefault) => {
+  const close = async (graceMs = defaultGraceMs) => {
     for (let closer = closers.pop(); closer !== undefined; closer = closers.pop()) {
       await closer(graceMs).catch((error: unknown) => log.error({ err: error }, 'closing the cluster'));
     }
@@ -66,11 +66,11 @@ export async function startCluster(options: ClusterOptions): Promise<Cluster> {
     mkdirSync(directory, { recursive: true });
     const api = await startEmbeddedApi({
       port: options.port ?? 0,
-      crds: [trainingJobDefinition()],
+      crds: [trainingJobCrd()],
       now: () => new Date(),
       randomBytes,
       warningsOf: ({ kind, spec }) =>
-        kind === resource.kind ? leftOutSentence((spec as TrainingJobSpec).workers.template, existsSync) : [],
+        kind === resource.kind ? ignoredFieldsWarning((spec as TrainingJobSpec).workers.template, existsSync) : [],
       devices: gpus.length > 0 ? { [gpuResource]: gpus.length } : {},
     });
     closers.push(() => api.close());
@@ -79,7 +79,7 @@ export async function startCluster(options: ClusterOptions): Promise<Cluster> {
     writeKubeconfig(kubeconfigPath, config);
     const client = new KubeClient({ kubeconfig: config, clock: systemClock, random: Math.random });
     closers.push(() => client.close());
-    const onProblem = (sentence: string) => log.error({ component: 'kubelet' }, sentence);
+    const onProblem = (message: string) => log.error({ component: 'kubelet' }, message);
     const run = runDirectory(directory);
     const isShared = new Set(gpus).size < gpus.length;
     const mps = isShared ? await startMps(environment) : undefined;

@@ -4,28 +4,28 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { resolveAsNode } from '../../worker/program/resolution.ts';
 import { loadedFiles } from '../bundle/module-graph.ts';
-import { type Description, describePackage } from './description.ts';
+import { describePackage, type PackageJson } from './package-json.ts';
 import { forPackage } from './sources.ts';
 
 /**
- * Entry of `npm run pack`: makes hayate-VERSION.tgz, for folders of people's own. It has the files that the command line, the workers and
- * training programs load, as JavaScript, and the types of training programs.
+ * Entry point of `npm run pack`. Builds hayate-VERSION.tgz with the CLI and the worker as JavaScript, and type
+ * declarations for the program API.
  */
 const root = path.resolve(import.meta.dirname, '../..');
 const read = (file: string) => readFileSync(path.join(root, file), 'utf8');
-const descriptionOf = (folder: string) => JSON.parse(read(path.join(folder, 'package.json'))) as Description;
+const readPackageJson = (folder: string) => JSON.parse(read(path.join(folder, 'package.json'))) as PackageJson;
 
 const programApi = 'worker/api.ts';
-/** Has the version, which operator and workers compare. */
+/** Read at run time for the version check between operator and workers. */
 const versioned = 'crds/package.json';
-/** For people to read and copy, and the C++ that `hayate native` compiles. */
-const asTheyAre = [
+/** Copied verbatim: examples, and the C++ that `hayate native` compiles. */
+const copiedVerbatim = [
   'LICENSE',
-  'crds/examples/own-program.ts',
-  'crds/examples/own-program.yaml',
+  'crds/examples/custom-program.ts',
+  'crds/examples/custom-program.yaml',
   'worker/engine/native/addon',
 ];
-/** Those that the command's help and errors name, too. */
+/** Guides that CLI messages refer to. */
 const guides = ['docs/programs.md', 'docs/jobs.md', 'docs/images.md', 'docs/install.md'];
 const workspaces = ['crds', 'operator', 'worker', 'deploy/local', 'deploy/cli'];
 
@@ -49,10 +49,13 @@ function main(into: string): void {
       const packed = forPackage(file, read(file), sources);
       write(packed.file, packed.text);
     }
-    for (const each of [...loaded.filter((file) => !isCode(file)), ...asTheyAre])
+    for (const each of [...loaded.filter((file) => !isCode(file)), ...copiedVerbatim])
       cpSync(path.join(root, each), path.join(staged, each), { recursive: true });
     for (const guide of guides) write(guide, withoutLinks(read(guide)));
-    write('package.json', JSON.stringify(describePackage(descriptionOf('.'), workspaces.map(descriptionOf)), null, 2));
+    write(
+      'package.json',
+      JSON.stringify(describePackage(readPackageJson('.'), workspaces.map(readPackageJson)), null, 2),
+    );
     write('README.md', read('deploy/npm/README.md'));
     execFileSync('npm', ['pack', '--pack-destination', into], { cwd: staged, stdio: ['ignore', 'inherit', 'pipe'] });
   } finally {
@@ -60,12 +63,12 @@ function main(into: string): void {
   }
 }
 
-/** A guide without the table of programs in the repository, and without links to other files there. */
+/** Removes the examples table and the relative links, whose targets are not in the package. */
 function withoutLinks(text: string): string {
   return text.replace(/^## The public examples$.*/ms, '').replace(/\[([^\]]+)\]\((?!https:)[^)]+\)/g, '$1');
 }
 
-/** Writes the declarations of what a training program imports, and of all that these mention. */
+/** Emits type declarations for the program API and its transitive imports. */
 function declareTypes(folder: string): void {
   const options = {
     noEmit: false,

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
-import { describePackage } from './description.ts';
+import { describePackage } from './package-json.ts';
 import { forPackage } from './sources.ts';
 
 describe('A source file in the package', () => {
-  const sources = new Set(['worker/main.ts', 'worker/page/page.ts', 'crds/ranks.ts', 'deploy/local/cluster.ts']);
+  const sources = new Set(['worker/main.ts', 'worker/page/page.ts', 'crds/world-size.ts', 'deploy/local/cluster.ts']);
   const packed = (text: string, file = 'worker/page/page.ts') => forPackage(file, text, sources);
 
   it('is JavaScript, with each statement on its line', () => {
@@ -12,10 +12,10 @@ describe('A source file in the package', () => {
     assert.match(text, /^\s*\n\s*\n\s*\nexport const one\s*= 1\s*;$/);
   });
 
-  it('names other sources as they are called there, in imports and for threads and processes', () => {
+  it('rewrites source paths in imports, threads and processes', () => {
     for (const [written, expected] of [
       [`import { a } from '../main.ts';`, `import { a } from '../main.js';`],
-      [`import { a } from '@hayate/crds/ranks.ts';`, `import { a } from '../../crds/ranks.js';`],
+      [`import { a } from '@hayate/crds/world-size.ts';`, `import { a } from '../../crds/ranks.js';`],
       [`import('@hayate/local/cluster.ts');`, `import('../../deploy/local/cluster.js');`],
       [`new URL('page.ts', import.meta.url);`, `new URL('./page.js', import.meta.url);`],
     ]) {
@@ -36,7 +36,7 @@ describe('A source file in the package', () => {
 });
 
 describe('package.json of the package', () => {
-  it('needs what the workspaces need, but none of them', () => {
+  it('has the dependencies of all workspaces, but not the workspaces themselves', () => {
     const root = { version: '1.2.3', license: 'Apache-2.0', optionalDependencies: { node: '24.0.0' } };
     const [crds, worker] = [{ zod: '4.0.0' }, { zod: '4.0.0', '@hayate/crds': '1.2.3', '@grpc/grpc-js': '1.0.0' }];
     const made = describePackage(

@@ -1,7 +1,7 @@
 import { stripTypeScriptTypes } from 'node:module';
 import path from 'node:path/posix';
 
-/** Folders of the workspaces, whose names begin with @hayate/ here and exist nowhere else. */
+/** Directories of the @hayate/* workspaces, which are not published separately. */
 const workspaces: Readonly<Record<string, string>> = {
   crds: 'crds',
   operator: 'operator',
@@ -15,9 +15,9 @@ const workspaceFile = /^@hayate\/(\w+)\/(.+)$/;
 const namedSource = /(['"`])([^'"`\n]+\.ts)\1/g;
 
 /**
- * A source file as the package has it. Node strips no types below node_modules, so TypeScript becomes JavaScript, line by line. Every text in
- * it that names one of `sources` then names the JavaScript, by a relative path: imports, threads and processes.
- * @param file relative to the checkout, as `sources` are
+ * Converts a source file to JavaScript, because Node does not strip types under node_modules. Line numbers are
+ * preserved, and string literals that name one of `sources` become relative .js paths.
+ * @param file relative to the repository root, like `sources`
  */
 export function forPackage(file: string, text: string, sources: ReadonlySet<string>): { file: string; text: string } {
   const plain = /(?<!\.d)\.ts$/.test(file) ? stripTypeScriptTypes(text) : text;

@@ -1,14 +1,15 @@
-// Draws what a command printed as a terminal window: `npm start | npx node docs/figures/terminal.ts > docs/figures/run.svg`.
+// Renders command output as a terminal window:
+// `npm start | npx node docs/figures/terminal.ts > docs/figures/run.svg`.
 import { text } from 'node:stream/consumers';
 
 const size = { font: 14, line: 20, character: 8.43, padding: 20, bar: 34 };
 const colors = { window: '#14181f', bar: '#222833', text: '#cdd5e0', dim: '#7d8899', strong: '#8fd694' };
 
-/** Browsers draw several spaces as one, unless they are of the kind that does not break. */
+/** Browsers collapse consecutive spaces unless they are non-breaking. */
 const escape = (line: string) =>
   line.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('  ', '\u00a0\u00a0');
 
-/** The line that says how it ended is set off; what only repeats (progress) is dimmed. */
+/** Highlights the final status line and dims progress lines. */
 function style(line: string): string {
   if (/finished in/.test(line)) return ` fill="${colors.strong}" font-weight="bold"`;
   return /^\S+: step /.test(line) ? ` fill="${colors.dim}"` : '';

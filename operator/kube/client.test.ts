@@ -3,7 +3,7 @@ import { KubeClient } from './client.ts';
 import { systemClock } from './clock.ts';
 import { ApiError, isAlreadyExists, isConflict, isNotFound } from './errors.ts';
 import type { KubeObject } from './object.ts';
-import { refuse, TestApi } from './testing/test-api.ts';
+import { sendError, TestApi } from './testing/test-api.ts';
 
 const things = { group: '', version: 'v1', plural: 'things' };
 
@@ -11,16 +11,16 @@ describe('KubeClient', () => {
   let api: TestApi;
   let client: KubeClient;
   let kubeconfig: string;
-  const quick = {
+  const fastClock = {
     nowMs: () => systemClock.nowMs(),
-    steadyMs: () => systemClock.steadyMs(),
+    monotonicMs: () => systemClock.monotonicMs(),
     after: (ms: number, run: () => void) => systemClock.after(ms / 100, run),
   };
 
   beforeEach(async () => {
     api = new TestApi();
     kubeconfig = await api.listen();
-    client = new KubeClient({ kubeconfig, clock: quick, random: () => 0.5 });
+    client = new KubeClient({ kubeconfig, clock: fastClock, random: () => 0.5 });
   });
 
   afterEach(async () => {
@@ -34,33 +34,33 @@ describe('KubeClient', () => {
   };
 
   it('keeps the path prefix of the server and every field of an object', async () => {
-    const made = await client.create(things, thing);
-    assert.deepEqual(made.spec, thing.spec);
+    const created = await client.create(things, thing);
+    assert.deepEqual(created.spec, thing.spec);
     assert.deepEqual(api.requests, ['POST /api/v1/namespaces/n/things']);
   });
 
-  it('lets the server refuse an object with a field that it does not know, rather than leave the field out', async () => {
-    let asked: string | null = null;
+  it('requests strict field validation', async () => {
+    let fieldValidation: string | null = null;
     api.fault = ({ url }) => {
-      asked = url.searchParams.get('fieldValidation');
+      fieldValidation = url.searchParams.get('fieldValidation');
       return false;
     };
     await client.create(things, thing);
-    assert.equal(asked, 'Strict');
+    assert.equal(fieldValidation, 'Strict');
   });
 
-  it('speaks of what went wrong in words that code can ask for', async () => {
+  it('throws errors that callers can classify', async () => {
     await assert.rejects(client.get(things, 'n', 'a'), isNotFound);
-    const made = await client.create(things, thing);
+    const created = await client.create(things, thing);
     await assert.rejects(client.create(things, thing), isAlreadyExists);
     const stale = { metadata: { resourceVersion: '1' }, spec: {} };
     await assert.rejects(client.mergePatch(things, 'n', 'a', stale), (e) => isConflict(e) && (e as ApiError).retryable);
-    const fresh = { metadata: { resourceVersion: made.metadata.resourceVersion }, status: { x: 1 } };
+    const fresh = { metadata: { resourceVersion: created.metadata.resourceVersion }, status: { x: 1 } };
     const patched = await client.patchStatus(things, 'n', 'a', fresh);
     assert.deepEqual((patched as { status?: unknown }).status, { x: 1 });
   });
 
-  it('sends the uid along with a deletion', async () => {
+  it('sends a UID precondition with a deletion', async () => {
     let body: unknown;
     api.fault = (request) => {
       if (request.method === 'DELETE') ({ body } = request);
@@ -79,13 +79,13 @@ describe('KubeClient', () => {
       if (how === 'reset') response.socket?.resetAndDestroy();
       else {
         response.setHeader('retry-after', '1');
-        refuse(response, how, 'Later', 'later');
+        sendError(response, how, 'Later', 'later');
       }
       return true;
     };
   };
 
-  it('tries reads again after 429, 503 and a reset connection', async () => {
+  it('retries reads after 429, 503 and a connection reset', async () => {
     await client.create(things, thing);
     for (const how of ['reset', 503, 429] as const) {
       failing(2, how);
@@ -93,7 +93,7 @@ describe('KubeClient', () => {
     }
   });
 
-  it('gives up after three tries, with how long the server asked to wait', async () => {
+  it('gives up after three attempts and reports Retry-After', async () => {
     failing(9, 503);
     await assert.rejects(client.get(things, 'n', 'a'), (error: unknown) => {
       assert.ok(error instanceof ApiError);
@@ -103,7 +103,7 @@ describe('KubeClient', () => {
     assert.equal(api.requests.length, 3);
   });
 
-  it('never repeats a write that may have been carried out', async () => {
+  it('never retries a write that may have been applied', async () => {
     failing(1, 'reset');
     await assert.rejects(client.create(things, thing), { code: 0, reason: 'ConnectionReset' });
     failing(1, 503);
@@ -111,10 +111,10 @@ describe('KubeClient', () => {
     assert.equal(api.requests.length, 2);
   });
 
-  it('sends no write, but reads, while this process may not write', async () => {
+  it('blocks writes but not reads while it is not the leader', async () => {
     await client.create(things, thing);
     let leftMs = 0;
-    const guarded = new KubeClient({ kubeconfig, clock: quick, random: () => 0.5, mayWriteForMs: () => leftMs });
+    const guarded = new KubeClient({ kubeconfig, clock: fastClock, random: () => 0.5, mayWriteForMs: () => leftMs });
     await assert.rejects(guarded.mergePatch(things, 'n', 'a', {}), { reason: 'NotLeading' });
     assert.equal((await guarded.get(things, 'n', 'a')).metadata.name, 'a');
     leftMs = 5000;
@@ -126,13 +126,16 @@ describe('KubeClient', () => {
     await guarded.close();
   });
 
-  it('says so when nobody listens', async () => {
+  it('reports an unreachable server', async () => {
     await api.close();
     await assert.rejects(client.get(things, 'n', 'a'), /is the API server up\?/);
   });
 
-  it('refuses a kubeconfig without a cluster, with what to do', () => {
+  it('rejects a kubeconfig without a cluster and suggests a fix', () => {
     const empty = 'apiVersion: v1\nkind: Config\nclusters: []\ncontexts: []\nusers: []\n';
-    assert.throws(() => new KubeClient({ kubeconfig: empty, clock: quick, random: () => 0 }), /set current-context/);
+    assert.throws(
+      () => new KubeClient({ kubeconfig: empty, clock: fastClock, random: () => 0 }),
+      /set current-context/,
+    );
   });
 });

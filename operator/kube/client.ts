@@ -3,14 +3,14 @@ import { KubeConfig } from '@kubernetes/client-node';
 import { Agent, type Dispatcher, request } from 'undici';
 import { type Clock, sleep } from './clock.ts';
 import { podResource } from './core.ts';
-import { ApiError, errorFromAnswer } from './errors.ts';
+import { ApiError, errorFromResponse } from './errors.ts';
 import { type KubeObject, pathOf, type Resource } from './object.ts';
 import { type WatchEvent, watchEvents } from './watch-lines.ts';
 
 type Method = 'GET' | 'POST' | 'PATCH' | 'DELETE';
 type Query = Record<string, string | undefined>;
 
-/** One page of a list; `continueToken` asks for the next one. */
+/** One page of a list. Pass `continueToken` to request the next page. */
 export interface Page<T extends KubeObject> {
   items: T[];
   resourceVersion: string;
@@ -29,9 +29,9 @@ export interface WatchOptions {
   namespace: string | undefined;
   labelSelector?: string | undefined;
   resourceVersion: string;
-  /** The server ends the watch after this time. */
+  /** The server closes the watch after this time. */
   timeoutSeconds: number;
-  /** A connection silent for this long counts as dead. */
+  /** Idle timeout of the connection. */
   idleMs: number;
   /** Called when the server has accepted the watch. */
   onOpen?: () => void;
@@ -39,34 +39,33 @@ export interface WatchOptions {
 }
 
 export interface DeleteOptions {
-  /** Delete only this incarnation of the name. */
+  /** Precondition: delete the object only if it has this UID. */
   uid: string;
   gracePeriodSeconds?: number | undefined;
 }
 
 export interface ClientOptions {
-  /** Text of a kubeconfig; undefined = the service account of the pod we run in. */
+  /** Kubeconfig contents. If undefined, the pod's service account is used. */
   kubeconfig: string | undefined;
   clock: Clock;
-  /** 0 … 1, for the jitter of retries. */
+  /** Returns a number in [0, 1) for retry jitter. */
   random: () => number;
   /** Name of the client in the server's audit log. */
   userAgent?: string;
-  /** Hears of every answered request; code 0 = no answer. */
+  /** Called for every request with its HTTP status, or 0 if there was no response. */
   onRequest?: (method: string, code: number) => void;
-  /** Milliseconds for which this process may still write; 0 = the client refuses to send writes. Omitted = always. */
+  /** Remaining time in which this process may write. At 0, writes are rejected. Unlimited by default. */
   mayWriteForMs?: (() => number) | undefined;
-  /** How long one request may take. */
   requestTimeoutMs?: number;
 }
 
 const defaultTimeoutMs = 30_000;
-const credentialsFreshMs = 30_000;
-const triesOfIdempotentRequests = 3;
+const credentialsTtlMs = 30_000;
+const maxIdempotentAttempts = 3;
 
 /**
- * HTTP client of a Kubernetes API server: JSON in both directions, over one connection pool. Every failure is an {@link ApiError}. The
- * client retries only GET and DELETE.
+ * JSON client for the Kubernetes API with a single connection pool. Every failure is an {@link ApiError}. Only GET and
+ * DELETE are retried.
  */
 export class KubeClient {
   readonly #config: KubeConfig;
@@ -85,7 +84,7 @@ export class KubeClient {
     const cluster = this.#config.getCurrentCluster();
     if (!cluster) throw new Error('the kubeconfig has no current cluster; set current-context to one of its contexts');
     this.#server = cluster.server.replace(/\/+$/, '');
-    // The library accepts plain HTTP only if it is told not to verify certificates, although there is none.
+    // @kubernetes/client-node accepts plain HTTP only with skipTLSVerify.
     const user = this.#config.getCurrentUser() ?? { name: 'nobody' };
     if (this.#server.startsWith('http:')) {
       this.#config.loadFromClusterAndUser({ ...cluster, skipTLSVerify: true }, user);
@@ -103,7 +102,7 @@ export class KubeClient {
   }
 
   async list<T extends KubeObject>(resource: Resource, options: ListOptions): Promise<Page<T>> {
-    const answer = (await this.#json('GET', pathOf(resource, options.namespace), {
+    const response = (await this.#json('GET', pathOf(resource, options.namespace), {
       query: {
         labelSelector: options.labelSelector,
         limit: options.limit?.toString(),
@@ -111,23 +110,23 @@ export class KubeClient {
       },
       signal: options.signal,
     })) as { apiVersion: string; kind: string; metadata: { resourceVersion: string; continue?: string }; items: T[] };
-    const kind = answer.kind.replace(/List$/, '');
+    const kind = response.kind.replace(/List$/, '');
     return {
       // Items of a list carry neither kind nor apiVersion.
-      items: answer.items.map((item) => ({ ...item, apiVersion: answer.apiVersion, kind })),
-      resourceVersion: answer.metadata.resourceVersion,
-      continueToken: answer.metadata.continue || undefined,
+      items: response.items.map((item) => ({ ...item, apiVersion: response.apiVersion, kind })),
+      resourceVersion: response.metadata.resourceVersion,
+      continueToken: response.metadata.continue || undefined,
     };
   }
 
-  /** Fails if the object has a field that the server does not know. By default a server would leave the field out and say nothing. */
+  /** Uses strict field validation. By default the server would silently drop unknown fields. */
   async create<T extends KubeObject>(resource: Resource, object: T): Promise<T> {
     const path = pathOf(resource, object.metadata.namespace);
     const query = { fieldValidation: 'Strict' };
     return (await this.#json('POST', path, { query, body: object, contentType: 'application/json' })) as T;
   }
 
-  /** Gives a pod its node. Throws a conflict when it has one. */
+  /** Binds a pod to a node. Throws a conflict if it is already bound. */
   async bind(pod: Resource, binding: KubeObject): Promise<void> {
     const { namespace, name } = binding.metadata;
     const path = pathOf(pod, namespace, name, 'binding');
@@ -150,8 +149,8 @@ export class KubeClient {
   }
 
   /**
-   * Server-side apply: creates the object, or changes it to have the fields of `object`. Fields that the same `manager` applied
-   * before and that `object` no longer has are removed. With `dryRun` the server only checks.
+   * Server-side apply: creates the object, or changes it to have the fields of `object`. Fields that the same `manager`
+   * applied before and that `object` no longer has are removed. With `dryRun` the server only checks.
    */
   async apply<T extends KubeObject>(resource: Resource, object: T, manager: string, dryRun = false): Promise<T> {
     const { namespace, name } = object.metadata;
@@ -165,12 +164,12 @@ export class KubeClient {
     const query = { container, tailLines: String(tailLines) };
     const signal = AbortSignal.timeout(defaultTimeoutMs);
     const path = pathOf(podResource, namespace, name, 'log');
-    const answer = await this.#send('GET', path, { query, signal, bodyTimeoutMs: defaultTimeoutMs });
-    return answer.body.text();
+    const response = await this.#send('GET', path, { query, signal, bodyTimeoutMs: defaultTimeoutMs });
+    return response.body.text();
   }
 
   /** Sends `GET path` to a port of a pod, through the API server's proxy. */
-  async askPod(namespace: string, name: string, port: number, path: string, signal?: AbortSignal): Promise<unknown> {
+  async proxyGet(namespace: string, name: string, port: number, path: string, signal?: AbortSignal): Promise<unknown> {
     return this.#json('GET', `${pathOf(podResource, namespace, `${name}:${port}`, 'proxy')}${path}`, { signal });
   }
 
@@ -186,7 +185,9 @@ export class KubeClient {
     await this.#json('DELETE', pathOf(resource, namespace, name), { body, contentType: 'application/json' });
   }
 
-  /** Events after `resourceVersion` until the server ends the watch; throws on errors, 410 and silence. */
+  /**
+   * Yields events after `resourceVersion` until the server closes the watch. Throws on errors, 410 and idle timeout.
+   */
   async *watch<T extends KubeObject>(resource: Resource, options: WatchOptions): AsyncGenerator<WatchEvent<T>> {
     const query: Query = {
       watch: '1',
@@ -196,11 +197,11 @@ export class KubeClient {
       labelSelector: options.labelSelector,
     };
     const path = pathOf(resource, options.namespace);
-    const answer = await this.#send('GET', path, { query, signal: options.signal, bodyTimeoutMs: options.idleMs });
+    const response = await this.#send('GET', path, { query, signal: options.signal, bodyTimeoutMs: options.idleMs });
     options.onOpen?.();
-    answer.body.setEncoding('utf8');
+    response.body.setEncoding('utf8');
     try {
-      yield* watchEvents<T>(answer.body as AsyncIterable<string>);
+      yield* watchEvents<T>(response.body as AsyncIterable<string>);
     } catch (error) {
       throw asApiError(error, `WATCH ${path}`);
     }
@@ -215,31 +216,31 @@ export class KubeClient {
     path: string,
     content: { query?: Query; body?: object; contentType?: string; signal?: AbortSignal | undefined } = {},
   ): Promise<unknown> {
-    const tries = method === 'GET' || method === 'DELETE' ? triesOfIdempotentRequests : 1;
+    const tries = method === 'GET' || method === 'DELETE' ? maxIdempotentAttempts : 1;
     const { requestTimeoutMs = defaultTimeoutMs } = this.#options;
     for (let attempt = 1; ; attempt++) {
       try {
         const timeout = AbortSignal.timeout(Math.min(requestTimeoutMs, this.#allowedMs(method, path)));
         const signal = content.signal === undefined ? timeout : AbortSignal.any([content.signal, timeout]);
-        const answer = await this.#send(method, path, { ...content, signal, bodyTimeoutMs: requestTimeoutMs });
-        return await answer.body.json();
+        const response = await this.#send(method, path, { ...content, signal, bodyTimeoutMs: requestTimeoutMs });
+        return await response.body.json();
       } catch (cause) {
         const error = asApiError(cause, `${method} ${path}`);
         const delayMs = error.retryAfterMs ?? 100 * 2 ** attempt * (0.5 + this.#options.random());
-        const worthwhile = attempt < tries && tryAgainSoon(error) && delayMs <= requestTimeoutMs;
-        if (!worthwhile || content.signal?.aborted) throw error;
+        const shouldRetry = attempt < tries && isTransient(error) && delayMs <= requestTimeoutMs;
+        if (!shouldRetry || content.signal?.aborted) throw error;
         await sleep(this.#options.clock, delayMs, content.signal);
       }
     }
   }
 
-  /** How long a request may take. Throws if it is a write and this process may not write now. */
+  /** Maximum duration of a request. Throws for a write if this process is not the leader. */
   #allowedMs(method: Method, path: string): number {
     const { mayWriteForMs } = this.#options;
     if (method === 'GET' || mayWriteForMs === undefined) return Number.POSITIVE_INFINITY;
     const leftMs = Math.floor(mayWriteForMs());
     if (leftMs > 0) return leftMs;
-    throw new ApiError(0, 'NotLeading', `${method} ${path}: not sent, since another replica may lead by now`);
+    throw new ApiError(0, 'NotLeading', `${method} ${path}: not sent, since this replica may no longer be the leader`);
   }
 
   async #send(
@@ -253,7 +254,7 @@ export class KubeClient {
     }
     try {
       const { agent, headers } = await this.#credentials();
-      const answer = await request(url, {
+      const response = await request(url, {
         dispatcher: agent,
         method,
         headers: {
@@ -267,12 +268,12 @@ export class KubeClient {
         headersTimeout: defaultTimeoutMs,
         bodyTimeout: options.bodyTimeoutMs,
       });
-      this.#options.onRequest?.(method, answer.statusCode);
-      if (answer.statusCode >= 200 && answer.statusCode < 300) return answer;
-      if (answer.statusCode === 401) this.#headersReadMs = Number.NEGATIVE_INFINITY;
-      const retryAfter = answer.headers['retry-after'];
-      const text = await answer.body.text();
-      throw errorFromAnswer(answer.statusCode, text, String(retryAfter ?? ''), `${method} ${path}`);
+      this.#options.onRequest?.(method, response.statusCode);
+      if (response.statusCode >= 200 && response.statusCode < 300) return response;
+      if (response.statusCode === 401) this.#headersReadMs = Number.NEGATIVE_INFINITY;
+      const retryAfter = response.headers['retry-after'];
+      const text = await response.body.text();
+      throw errorFromResponse(response.statusCode, text, String(retryAfter ?? ''), `${method} ${path}`);
     } catch (cause) {
       const error = asApiError(cause, `${method} ${path}`);
       if (error.code === 0) this.#options.onRequest?.(method, 0);
@@ -280,10 +281,10 @@ export class KubeClient {
     }
   }
 
-  /** Tokens and certificates are read again now and then, since kubelets and exec plugins renew them. */
+  /** Reloads tokens and certificates periodically, because kubelets and exec plugins rotate them. */
   async #credentials(): Promise<{ agent: Agent; headers: Record<string, string> }> {
-    const nowMs = this.#options.clock.steadyMs();
-    if (this.#agent === undefined || nowMs - this.#headersReadMs > credentialsFreshMs) {
+    const nowMs = this.#options.clock.monotonicMs();
+    if (this.#agent === undefined || nowMs - this.#headersReadMs > credentialsTtlMs) {
       const read: RequestOptions = {};
       await this.#config.applyToHTTPSOptions(read);
       const { ca, cert, key, rejectUnauthorized, servername } = read as RequestOptions & { servername?: string };
@@ -295,7 +296,8 @@ export class KubeClient {
           connect: Object.fromEntries(tls),
           connectTimeout: 10_000,
           keepAliveTimeout: 30_000,
-          // By HTTP/2, undici ends the process when it is closed during a watch, and all requests would share one connection that may be dead.
+          // With HTTP/2, undici crashes the process if it is closed during a watch, and all requests would share one
+          // connection that may be dead.
           allowH2: false,
         });
         this.#tlsFingerprint = fingerprint;
@@ -311,7 +313,7 @@ export class KubeClient {
   }
 }
 
-function tryAgainSoon(error: ApiError): boolean {
+function isTransient(error: ApiError): boolean {
   return error.code === 429 || error.code === 503 || error.reason === 'ConnectionReset';
 }
 
@@ -326,10 +328,10 @@ function asApiError(error: unknown, what: string): ApiError {
   if (error instanceof ApiError) return error;
   const { code, name, message } = error as { code?: unknown; name?: string; message?: string };
   if (resetCodes.has(code)) {
-    return new ApiError(0, 'ConnectionReset', `${what}: the connection was cut`, { cause: error });
+    return new ApiError(0, 'ConnectionReset', `${what}: connection reset`, { cause: error });
   }
   if (timeoutCodes.has(code) || name === 'TimeoutError') {
-    return new ApiError(0, 'Timeout', `${what}: no answer in time`, { cause: error });
+    return new ApiError(0, 'Timeout', `${what}: request timed out`, { cause: error });
   }
   return new ApiError(0, 'Unreachable', `${what}: ${message ?? String(error)}; is the API server up?`, {
     cause: error,

@@ -32,7 +32,7 @@ export interface ContainerStatus {
   };
 }
 
-/** What a class of the client library looks like as JSON. */
+/** The JSON form of a client library class. */
 type Plain<T> = T extends object ? { [Field in keyof T]: Plain<T[Field]> } : T;
 
 export type Container = Plain<V1Container>;
@@ -59,7 +59,7 @@ export interface Service extends KubeObject {
   spec: Plain<V1ServiceSpec>;
 }
 
-/** core/v1 Event: what `kubectl describe` prints under an object. */
+/** core/v1 Event, as shown by `kubectl describe`. */
 export interface CoreEvent extends KubeObject {
   involvedObject: { apiVersion: string; kind: string; namespace: string; name: string; uid: string };
   type: 'Normal' | 'Warning';

@@ -1,4 +1,4 @@
-/** One detail of a refused request: the field and what is wrong with it. */
+/** One field error of a rejected request. Source: meta/v1 StatusCause. */
 export interface Cause {
   reason?: string;
   message?: string;
@@ -14,9 +14,9 @@ interface Status {
 const transientCodes: ReadonlySet<number> = new Set([0, 408, 409, 410, 429, 500, 502, 503, 504]);
 
 /**
- * A request that the API server refused or that never reached it.
- * `code` is the HTTP status, 0 when there was no answer; `reason` is the server's word for it (`AlreadyExists`),
- * or `Timeout` or `Unreachable`. `retryable`: the same request may succeed later without anybody changing anything.
+ * A request that the API server rejected or never received. `code` is the HTTP status, or 0 if there was no response.
+ * `reason` is the Status reason (such as `AlreadyExists`), `Timeout` or `Unreachable`. `retryable` is true for
+ * transient errors.
  */
 export class ApiError extends Error {
   override readonly name = 'ApiError';
@@ -38,8 +38,8 @@ export class ApiError extends Error {
     this.retryAfterMs = details.retryAfterMs;
   }
 
-  /** The server's own words, without the request, for people who did not send it. */
-  get answer(): string {
+  /** The server's message without the request prefix, for display to users. */
+  get serverMessage(): string {
     return this.message.replace(/^[A-Z]+ \/\S*: /, '');
   }
 
@@ -48,8 +48,13 @@ export class ApiError extends Error {
   }
 }
 
-/** Error of an answer that is not 2xx; the body is a Status, or text when something before the server answered. */
-export function errorFromAnswer(code: number, body: string, retryAfter: string | undefined, request: string): ApiError {
+/** Converts a non-2xx response to an error. The body is a Status, or plain text if it came from a proxy. */
+export function errorFromResponse(
+  code: number,
+  body: string,
+  retryAfter: string | undefined,
+  request: string,
+): ApiError {
   let status: Status = {};
   try {
     const parsed: unknown = JSON.parse(body);
@@ -70,6 +75,6 @@ const hasReason = (error: unknown, code: number, reasons: readonly string[]): bo
 export const isNotFound = (error: unknown): boolean => error instanceof ApiError && error.code === 404;
 export const isConflict = (error: unknown): boolean => hasReason(error, 409, ['Conflict']);
 export const isAlreadyExists = (error: unknown): boolean => hasReason(error, 409, ['AlreadyExists']);
-/** The server no longer remembers the resource version that was asked for. */
+/** True if the requested resource version has expired. */
 export const isGone = (error: unknown): boolean =>
   error instanceof ApiError && (error.code === 410 || error.reason === 'Expired' || error.reason === 'Gone');

@@ -24,7 +24,7 @@ function recorder(fail = false) {
 }
 
 describe('EventRecorder', () => {
-  const content = { type: 'Warning', reason: 'Refused', message: 'quota exceeded' } as const;
+  const content = { type: 'Warning', reason: 'Rejected', message: 'quota exceeded' } as const;
 
   it('writes an event into the namespace of its object', async () => {
     const { events, calls } = recorder();
@@ -41,7 +41,7 @@ describe('EventRecorder', () => {
     assert.equal(event.count, 1);
   });
 
-  it('raises the count of an event that repeats, now and then, instead of writing another', async () => {
+  it('aggregates repeated events and rate-limits count updates', async () => {
     const { events, calls, clock } = recorder();
     for (let i = 0; i < 100; i++) {
       await events.record(job, content);
@@ -51,7 +51,7 @@ describe('EventRecorder', () => {
     assert.partialDeepStrictEqual(calls[9]?.[3], { count: 91 });
   });
 
-  it('keeps the same events of two objects apart', async () => {
+  it('does not aggregate events of different objects', async () => {
     const { events, calls } = recorder();
     await events.record(job, content);
     await events.record({ ...job, metadata: { ...job.metadata, uid: 'u-2' } }, content);
@@ -59,7 +59,7 @@ describe('EventRecorder', () => {
     assert.equal(new Set(names).size, 2);
   });
 
-  it('reports an event that could not be written and goes on', async () => {
+  it('reports a failed write without throwing', async () => {
     const { events, errors } = recorder(true);
     await events.record(job, content);
     assert.equal(errors.length, 1);

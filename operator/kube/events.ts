@@ -4,7 +4,7 @@ import type { Clock } from './clock.ts';
 import { type CoreEvent, eventResource } from './core.ts';
 import type { KubeObject } from './object.ts';
 
-/** What happened to an object, in words for `kubectl describe`. */
+/** The user-visible fields of an Event. */
 export interface EventContent {
   type: 'Normal' | 'Warning';
   reason: string;
@@ -18,24 +18,24 @@ export interface RecorderOptions {
   onError: (error: unknown) => void;
 }
 
-interface Known {
+interface CachedEvent {
   name: string;
   count: number;
   sentMs: number;
 }
 
-const remembered = 1024;
-/** An event that repeats is written anew at most this often. */
+const cacheSize = 1024;
+/** Minimum interval between updates of a repeated event. */
 const repeatMs = 10_000;
 const maxMessageLength = 1024;
 
 /**
- * Writes core/v1 Events. A repeated event raises the count of the existing one. If an event cannot be written, `onError` is called and the
- * event is lost.
+ * Writes core/v1 Events. A repeated event increments the count of the existing one. If a write fails, `onError` is
+ * called and the event is dropped.
  */
 export class EventRecorder {
   readonly #options: RecorderOptions;
-  readonly #known = new Map<string, Known>();
+  readonly #known = new Map<string, CachedEvent>();
   #serial = 0;
 
   constructor(options: RecorderOptions) {
@@ -47,7 +47,7 @@ export class EventRecorder {
     const { uid = '', namespace = 'default' } = object.metadata;
     const key = JSON.stringify([uid, content.type, content.reason, content.message]);
     const nowMs = clock.nowMs();
-    const sentMs = clock.steadyMs();
+    const sentMs = clock.monotonicMs();
     const known = this.#known.get(key);
     try {
       if (known === undefined) {
@@ -67,10 +67,10 @@ export class EventRecorder {
     }
   }
 
-  #remember(key: string, value: Known): void {
+  #remember(key: string, value: CachedEvent): void {
     this.#known.delete(key);
     this.#known.set(key, value);
-    if (this.#known.size <= remembered) return;
+    if (this.#known.size <= cacheSize) return;
     for (const oldest of this.#known.keys()) {
       this.#known.delete(oldest);
       return;

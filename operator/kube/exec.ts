@@ -9,9 +9,9 @@ export class ExecError extends Error {
 }
 
 /**
- * Runs a command in a container, as `kubectl exec` does, and returns what it writes to standard output.
- * @param kubeconfig text of a kubeconfig
- * @throws ExecError with what the command wrote to standard error, or why it could not run
+ * Runs a command in a container, like `kubectl exec`, and returns its stdout.
+ * @param kubeconfig kubeconfig contents
+ * @throws ExecError with the command's stderr, or the reason why it could not run
  */
 export async function execInPod(
   kubeconfig: string,
@@ -36,11 +36,11 @@ export async function execInPod(
       false,
       (status) => {
         if (status.status === 'Success') resolve();
-        else failed(Buffer.concat(err).toString('utf8').trim() || (status.message ?? 'no reason is known'));
+        else failed(Buffer.concat(err).toString('utf8').trim() || (status.message ?? 'unknown reason'));
       },
     )
     .catch((error: unknown) => {
-      throw new ExecError(`no command can be run in pod ${pod.name}: ${reasonOf(error)}`, { cause: error });
+      throw new ExecError(`cannot exec in pod ${pod.name}: ${reasonOf(error)}`, { cause: error });
     });
   socket.on('close', () => failed('the connection to the pod was lost'));
   try {
@@ -51,7 +51,7 @@ export async function execInPod(
   return Buffer.concat(out);
 }
 
-/** The library rejects with an event of its WebSocket. */
+/** The client library rejects with a WebSocket event instead of an Error. */
 function reasonOf(error: unknown): string {
   const { message } = error as { message?: string };
   return message ?? String(error);

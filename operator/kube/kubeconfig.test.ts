@@ -8,16 +8,16 @@ import { clusterAccess, KubeconfigError } from './kubeconfig.ts';
 import { TestApi } from './testing/test-api.ts';
 
 describe('clusterAccess', () => {
-  let folder: string;
+  let directory: string;
   beforeEach(() => {
-    folder = mkdtempSync(path.join(tmpdir(), 'hayate-kubeconfig-'));
+    directory = mkdtempSync(path.join(tmpdir(), 'hayate-kubeconfig-'));
   });
-  afterEach(() => rmSync(folder, { recursive: true }));
+  afterEach(() => rmSync(directory, { recursive: true }));
 
-  /** A file with one cluster, user and context, all of this name. */
+  /** Writes a kubeconfig with one cluster, user and context, all called `name`. */
   const write = (name: string, server: string, user: object = {}, current = name): string => {
     const context = { cluster: name, user: name, namespace: `of-${name}` };
-    const file = path.join(folder, name);
+    const file = path.join(directory, name);
     const clusters = [{ name, cluster: { server } }];
     const contexts = [{ name, context }];
     writeFileSync(
@@ -26,21 +26,21 @@ describe('clusterAccess', () => {
     );
     return file;
   };
-  const refused = (env: object, context: string | undefined, message: RegExp) =>
+  const assertRejected = (env: object, context: string | undefined, message: RegExp) =>
     assert.throws(
       () => clusterAccess({ ...env }, context),
       (e) => e instanceof KubeconfigError && message.test(e.message),
     );
 
-  it('takes the current context of the first of several files, or the one that is asked for', () => {
-    const files = [write('a', 'http://a'), path.join(folder, 'absent'), write('b', 'http://b')];
+  it('uses the requested context, or the current context of the first file', () => {
+    const files = [write('a', 'http://a'), path.join(directory, 'absent'), write('b', 'http://b')];
     const env = { KUBECONFIG: files.join(path.delimiter) };
     const { context, server, namespace } = clusterAccess(env, undefined);
     assert.deepEqual([context, server, namespace], ['a', 'http://a', 'of-a']);
     assert.equal(clusterAccess(env, 'b').server, 'http://b');
   });
 
-  it('gives the client what a plugin says, as kubectl would', async () => {
+  it('authenticates with an exec plugin, like kubectl', async () => {
     const api = new TestApi();
     const [server = ''] = /http:[^"'\s]+/.exec(await api.listen()) ?? [];
     const seen: unknown[] = [];
@@ -62,11 +62,11 @@ describe('clusterAccess', () => {
   });
 
   it('says what is missing', () => {
-    refused({ KUBECONFIG: '/no/such' }, undefined, /no kubeconfig at \/no\/such; set KUBECONFIG/);
+    assertRejected({ KUBECONFIG: '/no/such' }, undefined, /no kubeconfig at \/no\/such; set KUBECONFIG/);
     const env = { KUBECONFIG: write('a', 'http://a', {}, '') };
-    refused(env, undefined, /no context is chosen .* --context; it has a$/);
-    refused(env, 'b', /no context b in .*; it has a$/);
-    writeFileSync(path.join(folder, 'a'), '{');
-    refused(env, undefined, /is no kubeconfig: /);
+    assertRejected(env, undefined, /no context is selected .* --context; it has a$/);
+    assertRejected(env, 'b', /no context b in .*; it has a$/);
+    writeFileSync(path.join(directory, 'a'), '{');
+    assertRejected(env, undefined, /is not a valid kubeconfig: /);
   });
 });

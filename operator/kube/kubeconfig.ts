@@ -5,12 +5,12 @@ import { KubeConfig } from '@kubernetes/client-node';
 
 /** A cluster that a user's kubeconfig gives access to. */
 export interface ClusterAccess {
-  /** Text of a kubeconfig whose current context is `context`; for KubeClient. */
+  /** Merged kubeconfig for KubeClient, with `context` as its current context. */
   kubeconfig: string;
   context: string;
   /** Address of the API server. */
   server: string;
-  /** Default namespace of the context; undefined if it names none. */
+  /** Default namespace of the context, if set. */
   namespace: string | undefined;
 }
 
@@ -21,26 +21,27 @@ export class KubeconfigError extends Error {
   readonly retryable = false;
 }
 
-/** Files that kubectl would read: those of KUBECONFIG, else ~/.kube/config. */
+/** The files that kubectl would read: KUBECONFIG if set, otherwise ~/.kube/config. */
 function kubeconfigFiles({ KUBECONFIG = '' }: Readonly<Record<string, string | undefined>>): string[] {
   const named = KUBECONFIG.split(path.delimiter).filter((file) => file !== '');
   return named.length > 0 ? named : [path.join(homedir(), '.kube', 'config')];
 }
 
 /**
- * Finds the cluster that kubectl would use. Of several kubeconfig files the first with an entry wins, and missing files are ignored.
- * @param wanted name of a context; undefined = the current one
+ * Finds the cluster that kubectl would use. If several files define an entry, the first wins. Missing files are
+ * ignored.
+ * @param contextName defaults to the current context
  * @throws KubeconfigError
  */
 export function clusterAccess(
   env: Readonly<Record<string, string | undefined>>,
-  wanted: string | undefined,
+  contextName: string | undefined,
 ): ClusterAccess {
   const files = kubeconfigFiles(env);
   const configs = files.filter((file) => existsSync(file)).map(load);
   if (configs.length === 0) {
     throw new KubeconfigError(
-      `there is no kubeconfig at ${files.join(' or ')}; set KUBECONFIG to the file that your cluster gave you`,
+      `there is no kubeconfig at ${files.join(' or ')}; set KUBECONFIG to your cluster's kubeconfig file`,
     );
   }
   const merged = new KubeConfig();
@@ -48,11 +49,11 @@ export function clusterAccess(
     clusters: firstOfName(configs.flatMap((config) => config.getClusters())),
     users: firstOfName(configs.flatMap((config) => config.getUsers())),
     contexts: firstOfName(configs.flatMap((config) => config.getContexts())),
-    currentContext: wanted ?? configs.map((config) => config.getCurrentContext()).find(Boolean),
+    currentContext: contextName ?? configs.map((config) => config.getCurrentContext()).find(Boolean),
   });
   const context = merged.getCurrentContext();
   const cluster = merged.getCurrentCluster();
-  if (!context || !cluster) throw new KubeconfigError(contextProblem(merged, wanted, files));
+  if (!context || !cluster) throw new KubeconfigError(contextProblem(merged, contextName, files));
   const namespace = merged.getContextObject(context)?.namespace;
   return { kubeconfig: merged.exportConfig(), context, server: cluster.server, namespace: namespace || undefined };
 }
@@ -62,7 +63,9 @@ function load(file: string): KubeConfig {
   try {
     config.loadFromFile(file);
   } catch (error) {
-    throw new KubeconfigError(`${file} is no kubeconfig: ${(error as Error).message.split('\n')[0]}`, { cause: error });
+    throw new KubeconfigError(`${file} is not a valid kubeconfig: ${(error as Error).message.split('\n')[0]}`, {
+      cause: error,
+    });
   }
   return config;
 }
@@ -71,12 +74,12 @@ function firstOfName<T extends { name: string }>(entries: readonly T[]): T[] {
   return entries.filter((entry, at) => entries.findIndex(({ name }) => name === entry.name) === at);
 }
 
-function contextProblem(config: KubeConfig, wanted: string | undefined, files: readonly string[]): string {
+function contextProblem(config: KubeConfig, contextName: string | undefined, files: readonly string[]): string {
   const names = config.getContexts().map(({ name }) => name);
   const choice = names.length === 0 ? 'it has none' : `it has ${names.join(', ')}`;
   const context = config.getCurrentContext();
   const where = files.join(' or ');
-  if (!context) return `no context is chosen in ${where}: give one with --context; ${choice}`;
+  if (!context) return `no context is selected in ${where}: give one with --context; ${choice}`;
   if (!names.includes(context)) return `there is no context ${context} in ${where}; ${choice}`;
-  return `context ${wanted ?? context} in ${where} refers to a cluster that is not defined there`;
+  return `context ${contextName ?? context} in ${where} refers to a cluster that is not defined there`;
 }

@@ -23,7 +23,7 @@ describe('mergeDiff', () => {
     ),
   }));
 
-  it('makes a patch that leads from one object to the other, and none between equal ones', () => {
+  it('creates a patch from one object to the other, and none for equal objects', () => {
     fc.assert(
       fc.property(tree, tree, (before, after) => {
         const patch = mergeDiff(before as object, after as object);
@@ -33,7 +33,7 @@ describe('mergeDiff', () => {
     );
   });
 
-  it('replaces lists whole and removes fields with null', () => {
+  it('replaces entire lists and removes fields with null', () => {
     assert.deepEqual(mergeDiff({ list: [1, 2], gone: 1, kept: { x: 1 } }, { list: [1, 3], kept: { x: 1 } }), {
       list: [1, 3],
       gone: null,

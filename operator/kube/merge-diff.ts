@@ -3,17 +3,17 @@ import { isDeepStrictEqual } from 'node:util';
 type Json = null | boolean | number | string | Json[] | { [field: string]: Json };
 
 /**
- * The JSON merge patch (RFC 7386) that turns `before` into `after`, or undefined when they are equal.
- * Lists are replaced whole; a field that `after` lacks is removed with null.
+ * Returns the JSON merge patch (RFC 7386) from `before` to `after`, or undefined if they are equal. Lists are replaced
+ * entirely, and fields missing from `after` are set to null.
  */
 export function mergeDiff(before: object, after: object): object | undefined {
   // Users choose the names of labels and parameters: a Map treats `constructor` and `__proto__` like any other key.
   const old = new Map<string, Json | undefined>(Object.entries(before));
-  const wanted = new Map<string, Json | undefined>(Object.entries(after));
+  const desired = new Map<string, Json | undefined>(Object.entries(after));
   const patch = new Map<string, unknown>();
-  for (const field of new Set([...old.keys(), ...wanted.keys()])) {
+  for (const field of new Set([...old.keys(), ...desired.keys()])) {
     const from = old.get(field);
-    const to = wanted.get(field);
+    const to = desired.get(field);
     if (to === undefined) {
       if (from !== undefined) patch.set(field, null);
     } else if (isObject(from) && isObject(to)) {

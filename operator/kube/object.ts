@@ -1,25 +1,25 @@
 import type { ObjectMeta, OwnerReference } from '@hayate/crds/object-meta.ts';
 
-/** Any Kubernetes object: raw JSON, never converted, so that no field is lost on the way. */
+/** Any Kubernetes object. It is kept as raw JSON so that unknown fields are preserved. */
 export interface KubeObject {
   apiVersion?: string;
   kind?: string;
   metadata: ObjectMeta;
 }
 
-/** Where objects of one kind live; group '' is the core group. */
+/** A group, version and resource. The core group is ''. */
 export interface Resource {
   group: string;
   version: string;
   plural: string;
 }
 
-/** `namespace/name`: what queues and caches call an object. */
+/** The `namespace/name` key used by queues and caches. */
 export function keyOf(object: KubeObject): string {
   return `${object.metadata.namespace ?? ''}/${object.metadata.name}`;
 }
 
-/** The owner that controls an object, if one does. */
+/** The object's controller owner reference, if any. */
 export function controllerOf(object: KubeObject): OwnerReference | undefined {
   return object.metadata.ownerReferences?.find((owner) => owner.controller === true);
 }

@@ -9,7 +9,7 @@ describe('KeyedQueue', () => {
     return { clock, queue: new KeyedQueue({ clock }) };
   };
 
-  it('hands out a key once, however often it was added', async () => {
+  it('deduplicates keys', async () => {
     const { queue } = make();
     for (let i = 0; i < 5; i++) queue.add('a');
     assert.equal(queue.depth, 1);
@@ -18,7 +18,7 @@ describe('KeyedQueue', () => {
     assert.equal(queue.depth, 0);
   });
 
-  it('brings a key that was added during its work back afterwards, once, and never before', async () => {
+  it('requeues a key added during processing once, after it is done', async () => {
     const { queue } = make();
     queue.add('a');
     await queue.take();
@@ -29,7 +29,7 @@ describe('KeyedQueue', () => {
     assert.equal(queue.depth, 1);
   });
 
-  it('adds a key after a delay; the soonest of several counts', () => {
+  it('adds a key after the shortest of its delays', () => {
     const { clock, queue } = make();
     queue.addAfter('a', 1000);
     queue.addAfter('a', 300);
@@ -41,7 +41,7 @@ describe('KeyedQueue', () => {
     assert.deepEqual(clock.waitingMs, []);
   });
 
-  it('doubles the delay with every failure, up to a bound, and starts anew once forgotten', () => {
+  it('backs off exponentially up to a limit, and resets on forget', () => {
     const clock = new ManualClock();
     const queue = new KeyedQueue({ clock, firstDelayMs: 5, maxDelayMs: 30 });
     const delays = [1, 2, 3, 4].map(() => {
@@ -56,13 +56,13 @@ describe('KeyedQueue', () => {
     assert.deepEqual(clock.waitingMs, [5]);
   });
 
-  it('waits at least as long as the server asked', () => {
+  it('honors Retry-After', () => {
     const { clock, queue } = make();
     queue.addAfterFailure('a', 2000);
     assert.deepEqual(clock.waitingMs, [2000]);
   });
 
-  it('ends those who wait, and leaves no timer, when closed', async () => {
+  it('wakes consumers and cancels timers on close', async () => {
     const { clock, queue } = make();
     queue.addAfter('a', 1000);
     const waiting = queue.take();
@@ -72,7 +72,7 @@ describe('KeyedQueue', () => {
     assert.deepEqual(clock.waitingMs, []);
   });
 
-  it('never works on a key twice at a time and loses no addition, in any order of events', async () => {
+  it('never processes a key concurrently or loses an add, in any interleaving', async () => {
     const move = fc.oneof(
       fc.record({ kind: fc.constant('add' as const), key: fc.constantFrom('a', 'b', 'c') }),
       fc.record({ kind: fc.constant('take' as const), key: fc.constant('') }),
@@ -86,7 +86,7 @@ describe('KeyedQueue', () => {
         const take = async () => {
           const key = (await queue.take())!;
           assert.ok(!working.has(key), `${key} twice`);
-          assert.ok(owed.delete(key), `${key} was not asked for`);
+          assert.ok(owed.delete(key), `${key} was not added`);
           working.add(key);
         };
         for (const { kind, key } of moves) {

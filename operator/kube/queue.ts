@@ -2,7 +2,7 @@ import type { Clock } from './clock.ts';
 
 export interface QueueOptions {
   clock: Clock;
-  /** First delay after a failure; doubles with every further one. */
+  /** Initial backoff. It doubles with each consecutive failure. */
   firstDelayMs?: number;
   maxDelayMs?: number;
   onAdd?: () => void;
@@ -10,43 +10,43 @@ export interface QueueOptions {
 }
 
 /**
- * Work queue of keys. A key is in the queue at most once, and only one worker has it at a time. If it is added while a worker has it, it
- * is queued again afterwards. After failures it is delayed, each time twice as long, until {@link KeyedQueue.forget}.
+ * Work queue like client-go's. A key is queued at most once and processed by one worker at a time. A key added during
+ * processing is requeued afterwards. Failed keys back off exponentially until {@link KeyedQueue.forget}.
  */
 export class KeyedQueue {
   readonly #options: QueueOptions;
   readonly #waiting = new Set<string>();
-  readonly #working = new Set<string>();
-  readonly #again = new Set<string>();
+  readonly #processing = new Set<string>();
+  readonly #dirty = new Set<string>();
   readonly #timers = new Map<string, { dueMs: number; cancel: () => void }>();
   readonly #failures = new Map<string, number>();
-  readonly #takers: ((key: string | undefined) => void)[] = [];
+  readonly #consumers: ((key: string | undefined) => void)[] = [];
   #closed = false;
 
   constructor(options: QueueOptions) {
     this.#options = options;
   }
 
-  /** Keys ready to be taken. */
+  /** Number of keys ready for processing. */
   get depth(): number {
     return this.#waiting.size;
   }
 
   add(key: string): void {
     if (this.#closed || this.#waiting.has(key)) return;
-    if (this.#working.has(key)) {
-      this.#again.add(key);
+    if (this.#processing.has(key)) {
+      this.#dirty.add(key);
       return;
     }
     this.#options.onAdd?.();
     this.#waiting.add(key);
-    this.#hand();
+    this.#dispatch();
   }
 
-  /** Adds `key` after `delayMs`; of several delays the soonest counts. */
+  /** Adds `key` after `delayMs`. If it is already scheduled, the earlier time wins. */
   addAfter(key: string, delayMs: number): void {
     if (this.#closed) return;
-    const dueMs = this.#options.clock.steadyMs() + delayMs;
+    const dueMs = this.#options.clock.monotonicMs() + delayMs;
     const known = this.#timers.get(key);
     if (known !== undefined && known.dueMs <= dueMs) return;
     known?.cancel();
@@ -57,7 +57,7 @@ export class KeyedQueue {
     this.#timers.set(key, { dueMs, cancel });
   }
 
-  /** Adds `key` after a delay that doubles with every failure in a row, and is at least `atLeastMs`. */
+  /** Adds `key` after an exponential backoff of at least `atLeastMs`. */
   addAfterFailure(key: string, atLeastMs = 0): void {
     const failures = this.#failures.get(key) ?? 0;
     this.#failures.set(key, failures + 1);
@@ -66,7 +66,7 @@ export class KeyedQueue {
     this.addAfter(key, Math.max(atLeastMs, Math.min(maxDelayMs, firstDelayMs * 2 ** Math.min(failures, 30))));
   }
 
-  /** The key's work succeeded: its next failure starts from the first delay again. */
+  /** Resets the key's backoff after a success. */
   forget(key: string): void {
     this.#failures.delete(key);
   }
@@ -75,30 +75,30 @@ export class KeyedQueue {
   take(): Promise<string | undefined> {
     return new Promise((resolve) => {
       if (this.#closed) return resolve(undefined);
-      this.#takers.push(resolve);
-      this.#hand();
+      this.#consumers.push(resolve);
+      this.#dispatch();
     });
   }
 
   done(key: string): void {
-    this.#working.delete(key);
-    if (this.#again.delete(key)) this.add(key);
+    this.#processing.delete(key);
+    if (this.#dirty.delete(key)) this.add(key);
   }
 
   close(): void {
     this.#closed = true;
     for (const { cancel } of this.#timers.values()) cancel();
     this.#timers.clear();
-    for (const taker of this.#takers.splice(0)) taker(undefined);
+    for (const consumer of this.#consumers.splice(0)) consumer(undefined);
   }
 
-  #hand(): void {
+  #dispatch(): void {
     for (const key of this.#waiting) {
-      const taker = this.#takers.shift();
-      if (taker === undefined) return;
+      const consumer = this.#consumers.shift();
+      if (consumer === undefined) return;
       this.#waiting.delete(key);
-      this.#working.add(key);
-      taker(key);
+      this.#processing.add(key);
+      consumer(key);
     }
   }
 }

@@ -12,17 +12,17 @@ export type ReflectorInput =
   | { kind: 'advanced'; resourceVersion: string }
   /** The server ended the watch without an error. */
   | { kind: 'ended'; watchedMs: number }
-  /** `relist`: the missed events cannot be watched again (410, or a line that could not be read). */
+  /** `relist` is true if the watch cannot resume (410 or a malformed line). */
   | { kind: 'failed'; relist: boolean; retryAfterMs: number | undefined }
   | { kind: 'waited' }
   | { kind: 'closed' };
 
 const firstDelayMs = 200;
 const maxDelayMs = 30_000;
-/** If the server ends a watch within this time, wait before the next one. */
+/** A watch that ends within this time triggers a backoff. */
 const instantEndMs = 1000;
 
-/** The transition function of a reflector; pure. Delays are without jitter. */
+/** Pure transition function of a reflector. The caller adds jitter to delays. */
 export function nextState(state: ReflectorState, input: ReflectorInput): ReflectorState {
   if (state.kind === 'Closed' || input.kind === 'closed') return { kind: 'Closed' };
   switch (input.kind) {
@@ -40,7 +40,7 @@ export function nextState(state: ReflectorState, input: ReflectorInput): Reflect
     }
     case 'failed': {
       const failures = failuresOf(state) + 1;
-      // The first 410 of a row is ordinary ageing: list again at once.
+      // A single 410 is normal expiry, so relist immediately.
       if (input.relist && failures === 1) return { kind: 'Listing', failures };
       return backoff(failures, input.relist ? undefined : versionOf(state), input.retryAfterMs);
     }

@@ -4,7 +4,7 @@ import { systemClock } from './clock.ts';
 import type { KubeObject } from './object.ts';
 import { Reflector, type ReflectorOptions } from './reflector.ts';
 import { nextState } from './reflector-state.ts';
-import { refuse, TestApi } from './testing/test-api.ts';
+import { sendError, TestApi } from './testing/test-api.ts';
 
 const things = { group: '', version: 'v1', plural: 'things' };
 const path = (name: string) => `/api/v1/namespaces/n/things/${name}`;
@@ -12,7 +12,7 @@ const path = (name: string) => `/api/v1/namespaces/n/things/${name}`;
 async function until(what: string, holds: () => boolean): Promise<void> {
   const deadline = performance.now() + 5000;
   while (!holds()) {
-    if (performance.now() > deadline) assert.fail(`never came: ${what}`);
+    if (performance.now() > deadline) assert.fail(`timed out waiting for ${what}`);
     await new Promise((resolve) => setTimeout(resolve, 2));
   }
 }
@@ -24,7 +24,7 @@ describe('Reflector', () => {
   let errors: unknown[];
   let seen: string[];
 
-  const open = async (options: Partial<ReflectorOptions<KubeObject>> = {}, clock = quick) => {
+  const open = async (options: Partial<ReflectorOptions<KubeObject>> = {}, clock = fastClock) => {
     reflector = new Reflector({
       client,
       resource: things,
@@ -39,10 +39,10 @@ describe('Reflector', () => {
     await reflector.waitForSync();
     await until('the watch', () => api.watches === 1);
   };
-  /** Delays of the reflector shortened a hundred times, so that tests of backoff take no time. */
-  const quick = {
+  /** A clock with 100 times shorter delays, to keep backoff tests fast. */
+  const fastClock = {
     nowMs: () => systemClock.nowMs(),
-    steadyMs: () => systemClock.steadyMs(),
+    monotonicMs: () => systemClock.monotonicMs(),
     after: (delayMs: number, run: () => void) => systemClock.after(delayMs / 100, run),
   };
   const count = (verb: string) => api.requests.filter((request) => request.startsWith(verb)).length;
@@ -50,7 +50,7 @@ describe('Reflector', () => {
   beforeEach(async () => {
     api = new TestApi();
     const kubeconfig = await api.listen();
-    client = new KubeClient({ kubeconfig, clock: quick, random: () => 0.5 });
+    client = new KubeClient({ kubeconfig, clock: fastClock, random: () => 0.5 });
     errors = [];
     seen = [];
   });
@@ -76,7 +76,7 @@ describe('Reflector', () => {
     );
   });
 
-  it('goes on after a reset connection from the version it had, without another list', async () => {
+  it('resumes after a connection reset without relisting', async () => {
     await open();
     api.endWatches('reset');
     await until('another watch', () => count('WATCH') === 2 && api.watches === 1);
@@ -85,16 +85,16 @@ describe('Reflector', () => {
     assert.equal(count('GET'), 1);
   });
 
-  it('lists again on 410, in the stream or as an answer, and finds what was deleted meanwhile', async () => {
+  it('relists on a 410 event or response and detects missed deletions', async () => {
     api.put(path('a'), { metadata: {} });
     await open();
     api.fault = ({ method }, response) => {
       if (method !== 'WATCH') return false;
       api.fault = undefined;
-      refuse(response, 410, 'Expired', 'too old');
+      sendError(response, 410, 'Expired', 'too old');
       return true;
     };
-    api.say(
+    api.sendLine(
       'things',
       `${JSON.stringify({ type: 'ERROR', object: { kind: 'Status', code: 410, reason: 'Expired' } })}\n`,
     );
@@ -104,13 +104,13 @@ describe('Reflector', () => {
     assert.deepEqual(errors, []);
   });
 
-  it('reports a name deleted and made again in a gap as a deletion and an addition', async () => {
+  it('reports an object recreated between watches as a delete and an add', async () => {
     api.put(path('a'), { metadata: { uid: 'first' } });
     await open();
     let pending = true;
     api.fault = ({ method }, response) => {
       if (method !== 'WATCH') return false;
-      if (pending) refuse(response, 410, 'Expired', 'too old');
+      if (pending) sendError(response, 410, 'Expired', 'too old');
       return pending;
     };
     api.endWatches('reset');
@@ -123,24 +123,24 @@ describe('Reflector', () => {
     assert.equal(reflector.store.get('n/a')?.metadata.uid, 'second');
   });
 
-  it('lists again after a line it cannot read, or one cut in half', async () => {
+  it('relists after a malformed or truncated line', async () => {
     await open();
-    api.say('things', '{"type":"ADDED","obj\n');
+    api.sendLine('things', '{"type":"ADDED","obj\n');
     await until('another list', () => count('GET') === 2 && api.watches === 1);
-    api.say('things', '{"type":"ADDED"');
+    api.sendLine('things', '{"type":"ADDED"');
     api.endWatches('clean');
     await until('a third list', () => count('GET') === 3 && api.watches === 1);
     assert.equal(errors.length, 2);
   });
 
-  it('waits longer and longer while the server refuses, as long as the server asks, and recovers', async () => {
+  it('backs off on server errors, honors Retry-After and recovers', async () => {
     await open();
     let refusals = 0;
     api.fault = ({ method }, response) => {
       if (method !== 'WATCH' || refusals >= 4) return false;
       refusals += 1;
       if (refusals === 1) response.setHeader('retry-after', '1');
-      refuse(response, refusals % 2 === 0 ? 503 : 429, 'ServiceUnavailable', 'later');
+      sendError(response, refusals % 2 === 0 ? 503 : 429, 'ServiceUnavailable', 'later');
       return true;
     };
     api.endWatches('reset');
@@ -150,7 +150,7 @@ describe('Reflector', () => {
     assert.equal(errors.length, 5);
   });
 
-  it('does not ask in a tight loop when watches end at once', async () => {
+  it('does not busy-loop if watches end immediately', async () => {
     await open({}, systemClock);
     api.fault = ({ method }, response) => {
       if (method === 'WATCH') response.end();
@@ -163,13 +163,13 @@ describe('Reflector', () => {
     assert.ok(count('WATCH') - before <= 1, `${count('WATCH') - before} watches in 0.1 s`);
   });
 
-  it('takes a silent watch for dead', async () => {
+  it('restarts an idle watch', async () => {
     await open({ idleMs: 50 });
     await until('another watch', () => count('WATCH') >= 2);
     assert.equal(count('GET'), 1);
   });
 
-  it('moves on with bookmarks, so that a quiet kind does not grow too old', async () => {
+  it('advances its resource version on bookmarks', async () => {
     await open();
     const versionOf = () => (reflector.state.kind === 'Watching' ? Number(reflector.state.resourceVersion) : 0);
     const before = versionOf();
@@ -178,9 +178,9 @@ describe('Reflector', () => {
     assert.deepEqual(seen, []);
   });
 
-  it('goes on when a handler throws and whoever is told of it too, and calls the others', async () => {
+  it('keeps calling other handlers if a handler and onError both throw', async () => {
     api.put(path('a'), { metadata: {} });
-    const options = { client, resource: things, namespace: undefined, clock: quick, random: () => 0.5 };
+    const options = { client, resource: things, namespace: undefined, clock: fastClock, random: () => 0.5 };
     const onError = (error: unknown) => {
       errors.push(error);
       throw new Error('bad listener');
@@ -206,7 +206,7 @@ describe('Reflector', () => {
         response.end('{"kind":"ThingList","apiVersion":"v1","metadata":{"resourceVersion":"1"},"items":[]}');
       return true;
     };
-    const options = { client, resource: things, namespace: undefined, clock: quick, random: () => 0.5 };
+    const options = { client, resource: things, namespace: undefined, clock: fastClock, random: () => 0.5 };
     reflector = new Reflector({ ...options, onError: (error) => errors.push(error) });
     reflector.start();
     await until('the list', () => count('GET') === 1);
@@ -223,7 +223,7 @@ describe('nextState', () => {
     assert.deepEqual(nextState({ kind: 'Closed' }, { kind: 'started' }), { kind: 'Closed' });
   });
 
-  it('lists again at once for the first 410 and backs off when 410 follows 410', () => {
+  it('relists immediately on the first 410 and backs off on consecutive ones', () => {
     const gone = { kind: 'failed', relist: true, retryAfterMs: undefined } as const;
     const watching = { kind: 'Watching', resourceVersion: '5', failures: 0 } as const;
     const listing = nextState(watching, gone);
@@ -237,7 +237,7 @@ describe('nextState', () => {
     });
   });
 
-  it('never waits longer than 30 s by itself', () => {
+  it('caps its backoff at 30 s', () => {
     const state = { kind: 'Watching', resourceVersion: '5', failures: 60 } as const;
     const next = nextState(state, { kind: 'failed', relist: false, retryAfterMs: undefined });
     assert.equal(next.kind === 'Backoff' && next.delayMs, 30_000);

@@ -13,20 +13,20 @@ export interface ReflectorOptions<T extends KubeObject> {
   indexOf?: (object: T) => string | undefined;
   clock: Clock;
   random: () => number;
-  /** Hears of every list, watch and 410, for metrics. */
+  /** Metrics hook, called for every list, watch and 410. */
   onRound?: (kind: 'list' | 'watch' | 'gone') => void;
-  /** Called when the server answers: after each list, and when it accepts a watch. */
-  onAnswer?: () => void;
-  /** Hears of everything that went wrong; the reflector goes on by itself. */
+  /** Called after each successful list and when the server accepts a watch. */
+  onResponse?: () => void;
+  /** Called for every error. The reflector retries automatically. */
   onError: (error: unknown) => void;
-  /** Silence after which a watch counts as dead; bookmarks come about once a minute. */
+  /** Idle timeout of a watch. Bookmarks arrive about once per minute. */
   idleMs?: number;
   pageSize?: number;
 }
 
 /**
- * Keeps a {@link Store} equal to the server's objects of one kind, by a list in pages and then watches with bookmarks. After any failure
- * it waits, and then watches or lists again.
+ * Keeps a {@link Store} in sync with one resource, using a paginated list followed by watches with bookmarks. After a
+ * failure it backs off and then resumes the watch or relists.
  */
 export class Reflector<T extends KubeObject> {
   readonly store: Store<T>;
@@ -52,7 +52,10 @@ export class Reflector<T extends KubeObject> {
     return this.#hasSynced;
   }
 
-  /** Calls `handler` for every change from now on. If it throws, the error is reported and other handlers are still called. */
+  /**
+   * Calls `handler` for every change from now on. If it throws, the error is reported and other handlers are still
+   * called.
+   */
   onChange(handler: (change: Change<T>) => void): void {
     this.#handlers.push(handler);
   }
@@ -125,11 +128,11 @@ export class Reflector<T extends KubeObject> {
         continueToken,
         signal: this.#stop.signal,
       });
-      for (const object of page.items) objects.push(slim(object));
+      for (const object of page.items) objects.push(stripManagedFields(object));
       ({ continueToken, resourceVersion } = page);
     } while (continueToken !== undefined);
-    this.#options.onAnswer?.();
-    // Swapped in one go, after the last page: readers never see half a list.
+    this.#options.onResponse?.();
+    // Replace the contents only after the last page, so that readers never see a partial list.
     if (this.#stop.signal.aborted) return;
     this.#emit(this.store.replace(objects));
     this.#hasSynced = true;
@@ -140,30 +143,30 @@ export class Reflector<T extends KubeObject> {
   async #watch(resourceVersion: string): Promise<void> {
     const { client, resource, namespace, labelSelector, clock, random, idleMs } = this.#options;
     this.#options.onRound?.('watch');
-    const startedMs = clock.steadyMs();
+    const startedMs = clock.monotonicMs();
     const events = client.watch<T>(resource, {
       namespace,
       labelSelector,
       resourceVersion,
       timeoutSeconds: Math.round(300 * (1 + random())),
       idleMs: idleMs ?? 90_000,
-      onOpen: () => this.#options.onAnswer?.(),
+      onOpen: () => this.#options.onResponse?.(),
       signal: this.#stop.signal,
     });
     for await (const event of events) {
-      if (event.type === 'DELETED') this.#emit(this.store.remove(slim(event.object)));
-      else if (event.type !== 'BOOKMARK') this.#emit(this.store.put(slim(event.object)));
+      if (event.type === 'DELETED') this.#emit(this.store.remove(stripManagedFields(event.object)));
+      else if (event.type !== 'BOOKMARK') this.#emit(this.store.put(stripManagedFields(event.object)));
       const version = event.object.metadata.resourceVersion;
       if (version !== undefined) this.#step({ kind: 'advanced', resourceVersion: version });
     }
-    this.#step({ kind: 'ended', watchedMs: clock.steadyMs() - startedMs });
+    this.#step({ kind: 'ended', watchedMs: clock.monotonicMs() - startedMs });
   }
 
   #report(error: unknown): void {
     try {
       this.#options.onError(error);
     } catch {
-      // Whoever listens is broken; the cache must go on all the same.
+      // A failing error handler must not stop the reflector.
     }
   }
 
@@ -181,7 +184,7 @@ export class Reflector<T extends KubeObject> {
 }
 
 /** managedFields are half of an object's bytes, and no controller reads them. */
-function slim<T extends KubeObject>(object: T): T {
+function stripManagedFields<T extends KubeObject>(object: T): T {
   const metadata: Record<string, unknown> = { ...object.metadata };
   delete metadata['managedFields'];
   return { ...object, metadata };

@@ -6,7 +6,7 @@ import { ManualClock } from './testing/manual-clock.ts';
 function runner(reconcile: (key: string) => Promise<Outcome>) {
   const clock = new ManualClock();
   const results: string[] = [];
-  const made = new Runner({
+  const instance = new Runner({
     clock,
     reconcile,
     concurrency: 2,
@@ -18,34 +18,34 @@ function runner(reconcile: (key: string) => Promise<Outcome>) {
       failed: (_key, error) => results.push((error as Error).message),
     },
   });
-  made.start();
-  return { clock, results, runner: made };
+  instance.start();
+  return { clock, results, runner: instance };
 }
 
 const turn = () => new Promise((resolve) => setImmediate(resolve));
 
 describe('Runner', () => {
-  it('comes back when a pass asks for it', async () => {
-    let passes = 0;
+  it('requeues a key after requeueAfterMs', async () => {
+    let reconciles = 0;
     const {
       clock,
-      runner: made,
+      runner: instance,
       results,
-    } = runner(() => Promise.resolve(passes++ === 0 ? { requeueAfterMs: 500 } : {}));
-    made.queue.add('a');
+    } = runner(() => Promise.resolve(reconciles++ === 0 ? { requeueAfterMs: 500 } : {}));
+    instance.queue.add('a');
     await turn();
     clock.advance(500);
     await turn();
-    assert.equal(passes, 2);
+    assert.equal(reconciles, 2);
     assert.deepEqual(results, ['requeue_after', 'success']);
-    await made.close();
+    await instance.close();
   });
 
-  it('tries a failed key again later, as late as the server asked, while others go on', async () => {
+  it('retries a failed key after Retry-After without blocking other keys', async () => {
     const done: string[] = [];
     const {
       clock,
-      runner: made,
+      runner: instance,
       results,
     } = runner((key) => {
       if (key === 'bad')
@@ -53,33 +53,33 @@ describe('Runner', () => {
       done.push(key);
       return Promise.resolve({});
     });
-    made.queue.add('bad');
-    made.queue.add('good');
+    instance.queue.add('bad');
+    instance.queue.add('good');
     await turn();
     assert.deepEqual(done, ['good']);
     assert.deepEqual(clock.waitingMs, [3000]);
     assert.ok(results.includes('slow down'));
-    await made.close();
+    await instance.close();
   });
 
-  it('waits for the pass under way when closed, and starts no other', async () => {
+  it('waits for running reconciles on close and starts no new ones', async () => {
     let finish = () => {};
-    let passes = 0;
-    const { runner: made } = runner(() => {
-      passes += 1;
+    let reconciles = 0;
+    const { runner: instance } = runner(() => {
+      reconciles += 1;
       return new Promise((resolve) => {
         finish = () => resolve({});
       });
     });
-    made.queue.add('a');
+    instance.queue.add('a');
     await turn();
-    made.queue.add('a');
+    instance.queue.add('a');
     let closed = false;
-    const closing = made.close().then(() => (closed = true));
+    const closing = instance.close().then(() => (closed = true));
     await turn();
     assert.equal(closed, false);
     finish();
     await closing;
-    assert.equal(passes, 1);
+    assert.equal(reconciles, 1);
   });
 });

@@ -2,20 +2,20 @@ import type { Clock } from './clock.ts';
 import { ApiError } from './errors.ts';
 import { KeyedQueue } from './queue.ts';
 
-/** When a reconciler wants to run again; empty = at the next change. */
+/** Result of a reconcile. If empty, the key is reconciled again only on the next change. */
 export interface Outcome {
   requeueAfterMs?: number | undefined;
-  /** Set if an API call failed: the key is retried with a growing delay, or after `requeueAfterMs` if that is sooner. */
+  /** Set if an API call failed. The key is retried with backoff, or after `requeueAfterMs` if that is sooner. */
   failure?: ApiError | undefined;
 }
 
 export type Reconcile = (key: string, signal: AbortSignal) => Promise<Outcome>;
 
-/** Result of a reconcile: nothing more to do, again after a time, or failed. */
+/** Values of the `result` metric label. */
 export const reconcileResults = ['success', 'requeue_after', 'error'] as const;
 export type ReconcileResult = (typeof reconcileResults)[number];
 
-/** What a runner tells metrics; names follow controller-runtime's. */
+/** Metrics hooks of a runner. The names follow controller-runtime. */
 export interface RunnerObserver {
   reconciled(result: ReconcileResult, seconds: number): void;
   added(): void;
@@ -28,7 +28,7 @@ export interface RunnerOptions {
   reconcile: Reconcile;
   clock: Clock;
   observer: RunnerObserver;
-  /** Keys worked on at the same time. */
+  /** Maximum number of concurrent reconciles. */
   concurrency: number;
 }
 
@@ -67,8 +67,8 @@ export class Runner {
 
   async #reconcile(key: string): Promise<void> {
     const { reconcile, clock, observer } = this.#options;
-    const startedMs = clock.steadyMs();
-    const seconds = () => (clock.steadyMs() - startedMs) / 1000;
+    const startedMs = clock.monotonicMs();
+    const seconds = () => (clock.monotonicMs() - startedMs) / 1000;
     try {
       const { requeueAfterMs, failure } = await reconcile(key, this.#stop.signal);
       if (requeueAfterMs !== undefined) this.queue.addAfter(key, requeueAfterMs);

@@ -1,12 +1,12 @@
 import { type KubeObject, keyOf } from './object.ts';
 
-/** What changed in a cache; a name deleted and made again is a `delete` and an `add`, since the uid is new. */
+/** A cache change. A recreated object has a new UID, so it yields a `delete` and an `add`. */
 export type Change<T extends KubeObject> =
   | { kind: 'add'; object: T }
   | { kind: 'update'; object: T; before: T }
   | { kind: 'delete'; object: T };
 
-/** Read side of a {@link Store}: what reconcilers see. */
+/** Read-only view of a {@link Store}, for reconcilers. */
 export interface Cache<T extends KubeObject> {
   get(key: string): T | undefined;
   list(): T[];
@@ -15,8 +15,8 @@ export interface Cache<T extends KubeObject> {
 }
 
 /**
- * Objects of one kind by `namespace/name`, with one index. Writers (a reflector) get back what changed.
- * `indexOf` names the groups that an object belongs to, for example its owner's key.
+ * Objects of one kind, keyed by `namespace/name`, with one secondary index. Mutations return the resulting changes.
+ * `indexOf` computes an object's index value, for example its owner's key.
  */
 export class Store<T extends KubeObject> implements Cache<T> {
   readonly #objects = new Map<string, T>();
@@ -39,7 +39,7 @@ export class Store<T extends KubeObject> implements Cache<T> {
     return [...(this.#index.get(value) ?? [])].map((key) => this.#objects.get(key)!);
   }
 
-  /** Takes a whole list as the truth: what it lacks is deleted. */
+  /** Replaces the contents. Objects that are not in the list are deleted. */
   replace(objects: readonly T[]): Change<T>[] {
     const listed = new Set(objects.map(keyOf));
     const missing = this.list().filter((object) => !listed.has(keyOf(object)));

@@ -7,14 +7,14 @@ export interface WatchEvent<T extends KubeObject> {
   object: T;
 }
 
-/** Longest accepted line; an API server refuses objects well below this. */
+/** The API server's object size limit is well below this. */
 const maxLineLength = 16 * 1024 * 1024;
 
 const types: ReadonlySet<unknown> = new Set(['ADDED', 'MODIFIED', 'DELETED', 'BOOKMARK']);
 
 /**
- * Splits the text of a watch into events. Throws for a line that is cut off or is not an event: an event is lost then, so the caller must
- * list again, or watch again from the last version it had.
+ * Parses a watch stream into events. Throws on a truncated or malformed line. An event is then lost, so the caller must
+ * relist or resume from its last resource version.
  */
 export async function* watchEvents<T extends KubeObject>(chunks: AsyncIterable<string>): AsyncGenerator<WatchEvent<T>> {
   let rest = '';
@@ -27,7 +27,7 @@ export async function* watchEvents<T extends KubeObject>(chunks: AsyncIterable<s
     }
     if (rest.length > maxLineLength) throw new ApiError(0, 'BadWatchLine', 'a watch line is longer than 16 MiB');
   }
-  if (rest.trim() !== '') throw new ApiError(0, 'BadWatchLine', 'the watch ended inside a line');
+  if (rest.trim() !== '') throw new ApiError(0, 'BadWatchLine', 'the watch ended with a truncated line');
 }
 
 function parse<T extends KubeObject>(line: string): WatchEvent<T> {

@@ -1,19 +1,19 @@
 import assert from 'node:assert/strict';
 import { withAdvice } from './advice.ts';
-import { SimulatedWorld } from './testing/simulated-world.ts';
+import { SimulatedCluster } from './testing/simulated-cluster.ts';
 
-describe('what a job says that cannot start', () => {
-  const saysOf = (prepare: (world: SimulatedWorld) => void) => {
-    const world = new SimulatedWorld();
-    world.reconcile();
-    prepare(world);
-    world.reconcile();
-    return world.status.conditions?.find(({ type }) => type === 'Running')?.message ?? '';
+describe('the condition message of a job that cannot start', () => {
+  const messageAfter = (prepare: (cluster: SimulatedCluster) => void) => {
+    const cluster = new SimulatedCluster();
+    cluster.reconcile();
+    prepare(cluster);
+    cluster.reconcile();
+    return cluster.status.conditions?.find(({ type }) => type === 'Running')?.message ?? '';
   };
 
-  it('contains what to do where no node has a GPU, and where a claim has no volume', () => {
+  it('has advice for insufficient GPUs and for an unbound PVC', () => {
     const unscheduled = (message: string) =>
-      saysOf((world) => world.schedule('vgg-w0-a1', { reason: 'Unschedulable', message }));
+      messageAfter((cluster) => cluster.schedule('vgg-w0-a1', { reason: 'Unschedulable', message }));
     assert.match(
       unscheduled('0/2 nodes are available: 2 Insufficient nvidia.com/gpu.'),
       /gpu; no node .* device plugin/,
@@ -22,27 +22,27 @@ describe('what a job says that cannot start', () => {
     assert.match(unscheduled(unbound), /give it a storageClassName that exists/);
   });
 
-  it('contains what to do about an image whose user is root', () => {
+  it('has advice for an image that runs as root', () => {
     const message = 'container has runAsNonRoot and image will run as root (pod: "vgg-w0-a1", container: worker)';
     const state = { waiting: { reason: 'CreateContainerConfigError', message } };
-    const says = saysOf((world) =>
-      world.change('vgg-w0-a1', { phase: 'Pending', containerStatuses: [{ name: 'worker', state }] }),
+    const text = messageAfter((cluster) =>
+      cluster.change('vgg-w0-a1', { phase: 'Pending', containerStatuses: [{ name: 'worker', state }] }),
     );
-    assert.match(says, /will run as root .*; set securityContext.runAsUser/);
+    assert.match(text, /will run as root .*; set securityContext.runAsUser/);
   });
 
-  it('names an image that cannot be pulled, with the same words while the kubelet tries again and again', () => {
+  it('names an image that cannot be pulled, and is stable across kubelet retries', () => {
     const [first, second] = ['ErrImagePull', 'ImagePullBackOff'].map((reason) =>
-      saysOf((world) => {
+      messageAfter((cluster) => {
         const state = { waiting: { reason, message: 'manifest unknown' } };
-        world.change('vgg-w0-a1', { phase: 'Pending', containerStatuses: [{ name: 'worker', state }] });
+        cluster.change('vgg-w0-a1', { phase: 'Pending', containerStatuses: [{ name: 'worker', state }] });
       }),
     );
-    assert.match(first ?? '', /waits: ImagePullBackOff: .* image w:1 exists .*imagePullSecrets/);
+    assert.match(first ?? '', /is waiting: ImagePullBackOff: .* image w:1 exists .*imagePullSecrets/);
     assert.equal(second, first);
   });
 
-  it('contains what to do where a quota counts resources that the job does not name, and where a priority class is missing', () => {
+  it('has advice for a quota that requires resource requests and for a missing PriorityClass', () => {
     const forbidden = 'pods "vgg-w0-a1" is forbidden:';
     assert.match(
       withAdvice(`${forbidden} failed quota: team: must specify requests.cpu for: worker`),
@@ -51,16 +51,16 @@ describe('what a job says that cannot start', () => {
     assert.match(withAdvice(`${forbidden} no PriorityClass with name urgent was found`), /; correct priorityClassName/);
   });
 
-  it('contains what to do where OpenShift gives the namespace groups of its own', () => {
+  it('has advice for an fsGroup that OpenShift rejects', () => {
     const constraint =
       'provider restricted-v2: .spec.securityContext.fsGroup: Invalid value: []int64{1000}: 1000 is not an allowed group';
-    const says = withAdvice(
+    const text = withAdvice(
       `pods "vgg-w0-a1" is forbidden: unable to validate against any security context constraint: [${constraint}]`,
     );
-    assert.match(says, /; set securityContext.fsGroup in workers.template to .*supplemental-groups/);
+    assert.match(text, /; set securityContext.fsGroup in workers.template to .*supplemental-groups/);
   });
 
-  it('is what Kubernetes says where nothing is known about it', () => {
+  it("is Kubernetes' message if there is no advice", () => {
     assert.equal(withAdvice('a webhook says no'), 'a webhook says no');
   });
 });

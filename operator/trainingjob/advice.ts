@@ -1,14 +1,14 @@
-/** Advice for the messages with which Kubernetes explains why a pod cannot start. */
+/** Advice for known Kubernetes messages about pods that cannot start. */
 const known: readonly (readonly [RegExp, string])[] = [
-  [/exceeded quota/, 'the job waits until the quota has room: end other work, or have the quota raised'],
+  [/exceeded quota/, 'the job is waiting for quota: stop other workloads, or raise the quota'],
   [
     /failed quota: .* must specify/,
-    "the namespace's quota counts these: set them in resources of each container in workers.template",
+    "the namespace's quota requires these resources: set them in resources of each container in workers.template",
   ],
   [/no PriorityClass with name/, 'correct priorityClassName in workers.template: kubectl get priorityclass'],
   [
     /violates PodSecurity/,
-    'take these settings out of workers.template, or run the job in a namespace that allows them (label pod-security.kubernetes.io/enforce)',
+    'remove these settings from workers.template, or run the job in a namespace that allows them (label pod-security.kubernetes.io/enforce)',
   ],
   [
     /security context constraint.*fsGroup/s,
@@ -16,25 +16,25 @@ const known: readonly (readonly [RegExp, string])[] = [
   ],
   [
     /has runAsNonRoot and image/,
-    'set securityContext.runAsUser in workers.template to a user other than 0, or runAsNonRoot: false where the namespace allows root',
+    'set securityContext.runAsUser in workers.template to a user other than 0, or runAsNonRoot: false if the namespace allows root',
   ],
   [/serviceaccount "[^"]*" not found/, 'create the service account, or correct serviceAccountName in workers.template'],
   [/RuntimeClass "[^"]*" not found/, 'correct runtimeClassName in workers.template: kubectl get runtimeclass'],
   [
     /unbound immediate PersistentVolumeClaims|available persistent volumes to bind/,
-    'a claim has no volume: give it a storageClassName that exists, or make a storage class the default (kubectl get pvc,storageclass)',
+    'a PersistentVolumeClaim is unbound: give it a storageClassName that exists, or make a storage class the default (kubectl get pvc,storageclass)',
   ],
   [/persistentvolumeclaim "[^"]*" not found/, 'create the claim, or correct its name'],
   [
     /Insufficient \S*(?:gpu|mig-)/,
     'no node has enough free GPUs: wait for other jobs, add nodes, or check that the device plugin runs (kubectl describe nodes)',
   ],
-  [/non-empty scheduling gates/, 'a queue holds the pod back; for Kueue, kubectl describe workloads says why'],
+  [/non-empty scheduling gates/, 'a queue has not admitted the pod yet; for Kueue, see kubectl describe workloads'],
   [/untolerated taint/, 'add a toleration for the taint to workers.template, if the job may run there'],
   [/node affinity\/selector/, 'correct nodeSelector or affinity in workers.template, or label the nodes'],
 ];
 
-/** Adds advice to a message of Kubernetes, if there is any for it. */
+/** Appends advice to a Kubernetes message, if any applies. */
 export function withAdvice(message: string): string {
   const advice = known.find(([words]) => words.test(message))?.[1];
   return advice === undefined ? message : `${message.replace(/[.\s]+$/, '')}; ${advice}`;

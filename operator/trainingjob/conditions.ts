@@ -10,51 +10,55 @@ export function isTrue(status: TrainingJobStatus, type: ConditionType): boolean 
   return conditionOf(status, type)?.status === 'True';
 }
 
-/** True once a job has ended for good; nothing starts it again. */
+/** True if the job is in a terminal state. */
 export function isFinished(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Succeeded') || isTrue(status, 'Failed');
 }
 
-/** A condition that a planner wants; time and generation are added by {@link withConditions}. */
-export interface Wanted {
+/** A desired condition. {@link withConditions} adds the transition time and generation. */
+export interface DesiredCondition {
   type: ConditionType;
   status: boolean;
   reason: string;
   message: string;
 }
 
-export const accepted: Wanted = { type: 'Accepted', status: true, reason: 'Valid', message: 'the spec is valid' };
+export const accepted: DesiredCondition = {
+  type: 'Accepted',
+  status: true,
+  reason: 'Valid',
+  message: 'the spec is valid',
+};
 
-/** Says that an attempt starts, and with how many workers. */
 export function startMessage(attempt: number, workers: number): string {
   return `attempt ${attempt} starts with ${workers === 1 ? '1 worker' : `${workers} workers`}`;
 }
 
 const maxMessageLength = 2048;
 
-/** Conditions that inform the user even when they are false: why nothing runs, or what will be lost. */
-const telling: ReadonlySet<ConditionType> = new Set<ConditionType>([
+/** Conditions that are informative when false, since they explain a blocked job or a risk. */
+const reportedWhenFalse: ReadonlySet<ConditionType> = new Set<ConditionType>([
   'Accepted',
-  'CheckpointsKept',
-  'InitialWeightsFit',
+  'CheckpointsPersistent',
+  'InitialWeightsMatched',
   'Running',
 ]);
 
 /**
- * Sets conditions; lastTransitionTime moves only when a status does. A condition that was never true is not added as
- * false, except those in {@link telling}.
+ * Sets conditions. lastTransitionTime changes only with the status. A false condition is not added unless its type is
+ * in {@link reportedWhenFalse}.
  */
 export function withConditions(
   status: TrainingJobStatus,
   generation: number,
   nowMs: number,
-  wanted: readonly Wanted[],
+  desired: readonly DesiredCondition[],
 ): TrainingJobStatus {
   const conditions = [...(status.conditions ?? [])];
-  for (const { type, status: holds, reason, message } of wanted) {
+  for (const { type, status: holds, reason, message } of desired) {
     const at = conditions.findIndex((condition) => condition.type === type);
     const before = conditions[at];
-    if (before === undefined && !holds && !telling.has(type)) continue;
+    if (before === undefined && !holds && !reportedWhenFalse.has(type)) continue;
     const value = holds ? 'True' : 'False';
     const condition: Condition = {
       type,
@@ -71,7 +75,7 @@ export function withConditions(
   return { ...next, phase: phaseOf(next) };
 }
 
-/** The printable summary of the conditions. */
+/** Summarizes the conditions as a phase. */
 function phaseOf(status: TrainingJobStatus): Phase {
   if (isTrue(status, 'Failed')) return 'Failed';
   if (isTrue(status, 'Succeeded')) return 'Succeeded';
@@ -81,6 +85,6 @@ function phaseOf(status: TrainingJobStatus): Phase {
   return (status.attempt ?? 0) > 0 ? 'Starting' : 'Pending';
 }
 
-/** Events that say what a plan has decided. */
+/** Event constructors. */
 export const normal = (reason: string, message: string): EventContent => ({ type: 'Normal', reason, message });
 export const warning = (reason: string, message: string): EventContent => ({ type: 'Warning', reason, message });

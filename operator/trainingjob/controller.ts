@@ -9,7 +9,7 @@ import { Delays } from './delays.ts';
 import { type Api, execute, jobResource } from './execute.ts';
 import { type Caches, type Observed, observe } from './observe.ts';
 import { planJob } from './plan.ts';
-import { afterRefusal } from './refusal.ts';
+import { afterRejection } from './rejection.ts';
 import type { ReportReader } from './status/progress.ts';
 
 export interface ControllerParts {
@@ -19,29 +19,29 @@ export interface ControllerParts {
   events: Pick<EventRecorder, 'record'>;
   clock: Clock;
   settings: PlanSettings;
-  /** Hears of every transition of a job. */
+  /** Called for every state transition of a job. */
   onTransition: (key: string, content: EventContent) => void;
 }
 
-/** The controller of TrainingJobs; each call reconciles one job. */
+/** Returns the reconcile function for TrainingJobs: observe, plan, execute, then update the status. */
 export function trainingJobController(parts: ControllerParts): Reconcile {
   const { caches, reports, api, clock, settings } = parts;
   const delays = new Delays(clock);
   return async (key, signal) => {
-    // What is: job, pods, service, report.
-    const observed = observe(key, caches, reports.newest(key), clock.nowMs(), delays.of(key));
+    const observed = observe(key, caches, reports.latest(key), clock.nowMs(), delays.of(key));
     if (observed === undefined) {
       reports.forget(key);
       delays.forget(key);
       return {};
     }
-    const plan = planJob(observed, settings); // what to do and why; pure
+    const plan = planJob(observed, settings);
     reports.follow(key, plan.reportSource);
-    const refused = await execute(plan.actions, observed.identity.namespace, api, signal); // stops at the first failure
-    const { status, events, requeueAfterMs } = refused === undefined ? plan : afterRefusal(observed, plan, refused);
-    await writeStatus(observed, status, api); // once, and only when it differs
-    await announce(parts, key, observed, events);
-    return { requeueAfterMs, failure: refused };
+    const rejection = await execute(plan.actions, observed.identity.namespace, api, signal);
+    const { status, events, requeueAfterMs } =
+      rejection === undefined ? plan : afterRejection(observed, plan, rejection);
+    await writeStatus(observed, status, api); // Skipped if the status is unchanged.
+    await recordEvents(parts, key, observed, events);
+    return { requeueAfterMs, failure: rejection };
   };
 }
 
@@ -59,7 +59,7 @@ async function writeStatus(observed: Observed, status: TrainingJobStatus, api: A
   }
 }
 
-async function announce(parts: ControllerParts, key: string, observed: Observed, events: EventContent[]) {
+async function recordEvents(parts: ControllerParts, key: string, observed: Observed, events: EventContent[]) {
   for (const content of events) {
     parts.onTransition(key, content);
     await parts.events.record(observed.stored, content);

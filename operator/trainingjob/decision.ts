@@ -1,5 +1,5 @@
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import type { Neighbours } from '@hayate/crds/worker-config.ts';
+import type { NamespaceJobs } from '@hayate/crds/worker-config.ts';
 import type { Pod, Service } from '../kube/core.ts';
 import type { EventContent } from '../kube/events.ts';
 import type { Job } from './desired/labels.ts';
@@ -21,7 +21,7 @@ export interface ReportSource {
   port: number;
 }
 
-/** What to do. A decision is written to the status first, and the next reconcile acts on it. */
+/** Output of the planner. A decision is first persisted in the status, and the next reconcile acts on it. */
 export interface Plan {
   actions: Action[];
   status: TrainingJobStatus;
@@ -31,12 +31,14 @@ export interface Plan {
 }
 
 export interface PlanSettings {
-  /** Image of workers whose template names none. */
+  /** Default worker image. */
   workerImage: string;
-  /** The same for workers that compute on a GPU; omitted = `workerImage`. */
+  /** Default image for GPU workers. Falls back to `workerImage`. */
   gpuWorkerImage?: string | undefined;
-  /** The other jobs of a job's namespace, for its rank 0. Without them rank 0 deletes no checkpoints of deleted jobs. */
-  neighbours?: (job: Job) => Neighbours | undefined;
-  /** True on one machine, where the kubelet gives all workers a directory that outlasts their pods: they need no volume for checkpoints. */
+  /**
+   * Lists the jobs in a job's namespace for its rank 0. Without it, checkpoints of deleted jobs are never cleaned up.
+   */
+  namespaceJobs?: (job: Job) => NamespaceJobs | undefined;
+  /** True on a local cluster, whose kubelet provides a shared persistent directory in place of a checkpoint volume. */
   hasSharedVolume?: boolean | undefined;
 }

@@ -8,19 +8,20 @@ import type { Clock } from '../kube/clock.ts';
 export type TimeLeft = (name: string, durationMs: number, sinceMs?: number) => number;
 
 /**
- * Counts down delays whose start times are stored in objects. The wall clock is read once, when this operator first sees
- * a delay. From then on a monotonic clock counts, so that setting the wall clock neither prolongs nor shortens a delay.
+ * Counts down delays whose start times are stored in objects. The wall clock is read once, when this operator first
+ * sees a delay. From then on a monotonic clock counts, so that setting the wall clock neither prolongs nor shortens a
+ * delay.
  */
 export class Delays {
-  readonly #clock: Pick<Clock, 'nowMs' | 'steadyMs'>;
+  readonly #clock: Pick<Clock, 'nowMs' | 'monotonicMs'>;
   /** Job key → delay → end of the delay in milliseconds of the monotonic clock. */
   readonly #ends = new Map<string, Map<string, number>>();
 
-  constructor(clock: Pick<Clock, 'nowMs' | 'steadyMs'>) {
+  constructor(clock: Pick<Clock, 'nowMs' | 'monotonicMs'>) {
     this.#clock = clock;
   }
 
-  /** Delays of one job for one reconcile. A delay that this reconcile does not ask for is forgotten. */
+  /** Returns the delays of one job for one reconcile. Delays that the reconcile does not use are discarded. */
   of(key: string): TimeLeft {
     const before = this.#ends.get(key);
     const ends = new Map<string, number>();
@@ -29,7 +30,7 @@ export class Delays {
       const id = `${name} ${sinceMs} ${durationMs}`;
       const end = before?.get(id) ?? this.#endOf(durationMs, sinceMs);
       ends.set(id, end);
-      return end - this.#clock.steadyMs();
+      return end - this.#clock.monotonicMs();
     };
   }
 
@@ -39,6 +40,6 @@ export class Delays {
 
   #endOf(durationMs: number, sinceMs: number | undefined): number {
     const elapsedMs = sinceMs === undefined ? 0 : Math.max(0, this.#clock.nowMs() - sinceMs);
-    return this.#clock.steadyMs() + durationMs - elapsedMs;
+    return this.#clock.monotonicMs() + durationMs - elapsedMs;
   }
 }

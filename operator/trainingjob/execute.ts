@@ -7,12 +7,12 @@ import type { Action } from './decision.ts';
 
 export const jobResource: Resource = { group: resource.group, version: resource.version, plural: resource.plural };
 
-/** What executing a plan needs of the API. */
+/** The client methods needed to execute a plan. */
 export type Api = Pick<KubeClient, 'get' | 'create' | 'mergePatch' | 'patchStatus' | 'delete'>;
 
 /**
- * Executes actions in order, one API call each, and stops at the first that fails. Returns its error instead of throwing it, since the
- * status is written in any case. If something has been created or deleted already, that is no failure.
+ * Executes actions in order and stops at the first failure. The error is returned instead of thrown, because the status
+ * must still be written. Creating an existing object or deleting a missing one is not a failure.
  */
 export async function execute(
   actions: readonly Action[],
@@ -57,12 +57,12 @@ async function create(kind: Resource, object: KubeObject, api: Api): Promise<voi
     const what = `${kind.plural} ${namespace}/${name}`;
     const existing = await api.get(kind, namespace, name).catch((gone: unknown) => {
       if (!isNotFound(gone)) throw gone;
-      throw new ApiError(409, 'Conflict', `${what} existed and has just gone`, { cause: gone });
+      throw new ApiError(409, 'Conflict', `${what} was deleted concurrently`, { cause: gone });
     });
-    const wanted = controllerOf(object);
+    const expectedOwner = controllerOf(object);
     const owner = controllerOf(existing);
-    if (owner?.uid === wanted?.uid) return;
-    if (owner?.apiVersion === apiVersion && owner.name === wanted?.name) {
+    if (owner?.uid === expectedOwner?.uid) return;
+    if (owner?.apiVersion === apiVersion && owner.name === expectedOwner?.name) {
       throw new ApiError(409, 'Conflict', `${what} still belongs to a deleted job of the same name`, { cause: error });
     }
     const message = `${what} exists and belongs to something else; delete it or give the job another name`;
@@ -80,7 +80,7 @@ async function remove(
   try {
     await api.delete(kind, namespace, name, { uid, ...grace });
   } catch (error) {
-    // 409: the name now belongs to another incarnation, so the one that was meant is gone.
+    // 409 means that the UID precondition failed, so the original object is already gone.
     if (!isNotFound(error) && !isConflict(error)) throw error;
   }
 }

@@ -1,28 +1,28 @@
 import { phases, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { conditionOf, isTrue } from './conditions.ts';
 
-/** A job as its metrics see it. */
-export interface SeenJob {
+/** The job state from which metrics are computed. */
+export interface JobSnapshot {
   status: TrainingJobStatus;
   createdMs: number;
-  /** GPUs that the job's pods hold now. */
+  /** GPUs currently allocated to the job's pods. */
   gpus: number;
-  /** GPU seconds that the job's pods have held since the operator started. */
+  /** GPU seconds used since the operator started. */
   gpuSeconds: number;
   nowMs: number;
 }
 
-/** One value, with the labels that it has besides the job's own. */
+/** A value and its labels other than `namespace` and `job_name`. */
 type Sample = [value: number, labels?: Record<string, string>];
 
 interface JobMetric {
   name: string;
-  /** Omitted = gauge. Prometheus takes a counter that falls for one that was reset. */
+  /** Defaults to gauge. Prometheus interprets a decreasing counter as a reset. */
   type?: 'counter';
   help: string;
   labels?: readonly string[];
   /** Returns no sample while the value is unknown. */
-  read: (job: SeenJob) => Sample[];
+  read: (job: JobSnapshot) => Sample[];
 }
 
 /** Metrics of a job. All of them also have the labels `namespace` and `job_name`. */
@@ -35,18 +35,18 @@ export const jobMetrics: readonly JobMetric[] = [
   },
   {
     name: 'hayate_job_waiting_seconds',
-    help: 'How long the job has been waiting to train: for nodes, for its workers to start, or for its next attempt. 0 when it trains, is suspended or has finished.',
+    help: 'Time that the job has been waiting for scheduling, worker startup or its next attempt. 0 if it is running, suspended or finished.',
     read: (job) => [[waitingSeconds(job)]],
   },
   {
     name: 'hayate_job_restarts_total',
     type: 'counter',
-    help: 'Times that all workers started again, whatever the cause; resuming a suspended job does not count.',
+    help: 'Restarts for any cause, excluding resumes after suspension.',
     read: ({ status }) => [[(status.restarts?.counted ?? 0) + (status.restarts?.uncounted ?? 0)]],
   },
   {
     name: 'hayate_job_failure_timestamp_seconds',
-    help: 'When an attempt of the job failed, with the cause and the rank that failed first; the last ten failures.',
+    help: 'Time of each of the last ten failed attempts, by cause and by the rank that failed first.',
     labels: ['attempt', 'cause', 'rank'],
     read: ({ status }) =>
       (status.failures ?? []).map((failure) => [
@@ -56,45 +56,49 @@ export const jobMetrics: readonly JobMetric[] = [
   },
   {
     name: 'hayate_job_workers',
-    help: 'Workers that the job wants.',
+    help: 'Desired number of workers.',
     read: ({ status }) => known(status.workers?.desired),
   },
   {
     name: 'hayate_job_workers_ready',
-    help: 'Workers that train.',
+    help: 'Number of ready workers.',
     read: ({ status }) => known(status.workers?.ready),
   },
-  { name: 'hayate_job_gpus', help: "GPUs that the job's pods hold.", read: ({ gpus }) => [[gpus]] },
+  { name: 'hayate_job_gpus', help: "GPUs allocated to the job's pods.", read: ({ gpus }) => [[gpus]] },
   {
     name: 'hayate_job_gpu_seconds_total',
     type: 'counter',
-    help: "GPU seconds that the job's pods have held since this operator started.",
+    help: "GPU seconds allocated to the job's pods since this operator started.",
     read: ({ gpuSeconds }) => [[gpuSeconds]],
   },
   {
     name: 'hayate_job_step',
-    help: 'Steps done, as rank 0 reported last.',
+    help: 'Completed steps, as last reported by rank 0.',
     read: ({ status }) => known(status.progress?.step),
   },
-  { name: 'hayate_job_steps', help: 'Steps to do.', read: ({ status }) => known(status.progress?.totalSteps) },
+  {
+    name: 'hayate_job_steps',
+    help: 'Total number of steps.',
+    read: ({ status }) => known(status.progress?.totalSteps),
+  },
   {
     name: 'hayate_job_checkpoint_step',
-    help: 'Step of the last checkpoint; a restart goes on from there.',
+    help: 'Step of the latest checkpoint, from which a restart resumes.',
     read: ({ status }) => known(status.checkpoint?.step),
   },
   {
     name: 'hayate_job_progress_timestamp_seconds',
-    help: 'When the job last made progress: a report with another step, or the moment when all workers were ready.',
+    help: 'Time of the last progress: a newly reported step, or all workers becoming ready.',
     read: ({ status }) => known(progressMs(status) / 1000),
   },
   {
     name: 'hayate_job_loss',
-    help: 'Mean loss over all ranks, as rank 0 reported last.',
+    help: 'Mean loss over all ranks, as last reported by rank 0.',
     read: ({ status }) => known(status.progress?.loss),
   },
   {
     name: 'hayate_job_validation',
-    help: 'What validation samples said of the model last, by metric: loss, accuracy from 0 to 1, and others.',
+    help: 'Latest validation metrics, such as loss and accuracy (0 to 1).',
     labels: ['metric'],
     read: ({ status }) =>
       Object.entries(status.progress?.validation?.metrics ?? {}).flatMap(([metric, value]) =>
@@ -108,7 +112,7 @@ function known(value: number | string | undefined): Sample[] {
   return Number.isNaN(number) ? [] : [[number]];
 }
 
-function waitingSeconds({ status, createdMs, nowMs }: SeenJob): number {
+function waitingSeconds({ status, createdMs, nowMs }: JobSnapshot): number {
   const { phase = 'Pending' } = status;
   if (phase !== 'Pending' && phase !== 'Starting' && phase !== 'Restarting') return 0;
   // Running became false when the last attempt ended, Suspended when the job was resumed.

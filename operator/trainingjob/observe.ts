@@ -14,35 +14,35 @@ import { Delays, type TimeLeft } from './delays.ts';
 import type { Job } from './desired/labels.ts';
 import { attemptOf } from './restart.ts';
 
-/** A TrainingJob as it is stored, perhaps by an older or a newer release: its spec and status must be checked before use. */
+/** A stored TrainingJob. Another release may have written it, so spec and status must be validated before use. */
 export interface StoredJob extends KubeObject {
   spec?: unknown;
   status?: unknown;
 }
 
-/** What rank 0 reported last, in the words of the status. */
+/** Rank 0's latest report, converted to status fields. */
 interface Reported {
   attempt: number;
-  /** How the weights that the program starts with fit the model, in sentences; empty if this attempt did not read them. */
+  /** Messages on how well the initial weights match the model. Empty if this attempt did not load them. */
   initialWeights: readonly string[];
   progress: Omit<Progress, 'time'>;
   checkpoint?: NonNullable<TrainingJobStatus['checkpoint']>;
 }
 
-/** Everything that a plan is made of. */
+/** Input of the planner. */
 export interface Observed {
   stored: StoredJob;
   identity: { name: string; namespace: string; uid: string; generation: number };
   deleting: boolean;
-  /** Undefined when the stored spec is invalid; `problems` says how. */
+  /** Undefined if the stored spec is invalid; see `problems`. */
   job: Job | undefined;
   problems: string[];
   status: TrainingJobStatus;
-  /** What the status is compared with before it is written: as stored, less fields that this release does not know. */
+  /** Base for the status patch: the stored status without fields unknown to this release. */
   written: object;
-  /** Pods controlled by this very job (by uid), of every attempt. */
+  /** Pods of all attempts that this job owns (matched by UID). */
   pods: Pod[];
-  /** Workers of all other jobs of the namespace. */
+  /** Worker pods of other jobs in the namespace. */
   otherPods: () => Pod[];
   service: Service | undefined;
   report: Reported | undefined;
@@ -57,23 +57,23 @@ export interface Caches {
   services: Cache<Service>;
 }
 
-/** Reads the caches; undefined when the job is gone. By default `timeLeft` knows of no earlier reconcile. */
+/** Reads a job's state from the caches, or returns undefined if it was deleted. The default `timeLeft` is stateless. */
 export function observe(
   key: string,
   caches: Caches,
   report: WorkerReport | undefined,
   nowMs: number,
-  timeLeft: TimeLeft = new Delays({ nowMs: () => nowMs, steadyMs: () => nowMs }).of(key),
+  timeLeft: TimeLeft = new Delays({ nowMs: () => nowMs, monotonicMs: () => nowMs }).of(key),
 ): Observed | undefined {
   const stored = caches.jobs.get(key);
   if (stored === undefined) return undefined;
   const { name, namespace = '', uid = '', generation = 0, labels = {}, deletionTimestamp } = stored.metadata;
   const identity = { name, namespace, uid, generation };
-  const mine = (object: KubeObject) => controllerOf(object)?.uid === uid;
-  // By name, so that one world always gives one plan.
+  const isOwned = (object: KubeObject) => controllerOf(object)?.uid === uid;
+  // Sort by name so that plans are deterministic.
   const pods = caches.pods
     .indexed(key)
-    .filter(mine)
+    .filter(isOwned)
     .sort((a, b) => (a.metadata.name < b.metadata.name ? -1 : 1));
   const service = caches.services.get(key);
   const written = trainingJobStatus.safeParse(stored.status ?? {});
@@ -88,15 +88,15 @@ export function observe(
     status: readStatus(written.data, pods),
     written: written.data ?? (stored.status as object),
     pods,
-    otherPods: () => caches.pods.list().filter((pod) => pod.metadata.namespace === namespace && !mine(pod)),
-    service: service !== undefined && mine(service) ? service : undefined,
+    otherPods: () => caches.pods.list().filter((pod) => pod.metadata.namespace === namespace && !isOwned(pod)),
+    service: service !== undefined && isOwned(service) ? service : undefined,
     report: report?.job.uid === uid ? reported(report) : undefined,
     nowMs,
     timeLeft,
   };
 }
 
-/** If the status cannot be read, it starts empty. The attempt is never lower than that of existing pods. */
+/** An invalid status is treated as empty. The attempt is never lower than that of existing pods. */
 function readStatus(status: TrainingJobStatus = {}, pods: readonly Pod[] = []): TrainingJobStatus {
   const newest = Math.max(0, ...pods.map(attemptOf));
   return newest > (status.attempt ?? 0) ? { ...status, attempt: newest } : status;
@@ -109,7 +109,7 @@ function reported(report: WorkerReport): Reported {
     samplesPerSecond: report.samplesPerSecond,
     stepSeconds: report.stepSeconds,
     exposedCommunicationSeconds: report.exposedCommunicationSeconds,
-    shortestStepSeconds: report.shortestStepSeconds,
+    stepLowerBoundSeconds: report.stepLowerBoundSeconds,
   };
   const decimals = Object.entries(numbers).flatMap(([name, n]) => (n === undefined ? [] : [[name, decimal(n)]]));
   return {
@@ -144,7 +144,7 @@ function peaksOf({ predictedBytes, measuredBytes, deviceBytes }: NonNullable<Wor
   };
 }
 
-/** Statuses hold decimal numbers as text. */
+/** The status stores decimal numbers as strings. */
 function decimal(value: number, digits = 6): string {
   return String(Number(value.toPrecision(digits)));
 }

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import * as fc from 'fast-check';
 import { isFinished } from './conditions.ts';
-import { livingAttempts, SimulatedWorld, specOf } from './testing/simulated-world.ts';
+import { liveAttempts, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
-/** One thing that happens to a world: the operator makes `writes` writes and dies, or something else moves. */
+/** A random event: the operator crashes after `writes` writes, or the cluster changes. */
 const step = fc.oneof(
   { weight: 6, arbitrary: fc.record({ kind: fc.constant('operator' as const), writes: fc.nat(5) }) },
   { weight: 3, arbitrary: fc.record({ kind: fc.constant('run' as const), pod: fc.nat(3), ready: fc.boolean() }) },
@@ -13,7 +13,7 @@ const step = fc.oneof(
     arbitrary: fc.record({
       kind: fc.constant('end' as const),
       pod: fc.nat(3),
-      // Mostly what a restart may cure: a permanent failure ends the story.
+      // Favor retryable exit codes, since a permanent failure ends the scenario.
       code: fc.oneof(
         { weight: 9, arbitrary: fc.constantFrom(0, 1, 10, 137) },
         fc.constantFrom(...Object.values(exitCodes)),
@@ -23,78 +23,82 @@ const step = fc.oneof(
   { weight: 2, arbitrary: fc.record({ kind: fc.constant('remove' as const), pod: fc.nat(3) }) },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('ask' as const), pod: fc.nat(3) }) },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('evict' as const), pod: fc.nat(3) }) },
-  { weight: 1, arbitrary: fc.record({ kind: fc.constant('schedule' as const), pod: fc.nat(3), room: fc.boolean() }) },
+  {
+    weight: 1,
+    arbitrary: fc.record({ kind: fc.constant('schedule' as const), pod: fc.nat(3), schedulable: fc.boolean() }),
+  },
   { weight: 2, arbitrary: fc.record({ kind: fc.constant('wait' as const), seconds: fc.nat(400) }) },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('suspend' as const), value: fc.boolean() }) },
 );
 type Step = typeof step extends fc.Arbitrary<infer T> ? T : never;
 
-function happen(world: SimulatedWorld, what: Step): void {
+function inject(cluster: SimulatedCluster, what: Step): void {
   if (what.kind === 'operator') {
-    world.pass(what.writes);
+    cluster.reconcileOnce(what.writes);
     return;
   }
   if (what.kind === 'wait') {
-    world.nowMs += what.seconds * 1000;
+    cluster.nowMs += what.seconds * 1000;
     return;
   }
-  if (what.kind === 'suspend') return world.edit({ suspend: what.value });
-  const name = world.podNames[what.pod % Math.max(1, world.podNames.length)];
+  if (what.kind === 'suspend') return cluster.edit({ suspend: what.value });
+  const name = cluster.podNames[what.pod % Math.max(1, cluster.podNames.length)];
   if (name === undefined) return;
-  const phase = world.pod(name).status?.phase;
-  if (what.kind === 'remove') return world.remove(name);
-  if (what.kind === 'ask') return world.ask(name);
-  if (what.kind === 'evict') return world.evict(name, 'PreemptionByScheduler');
+  const phase = cluster.pod(name).status?.phase;
+  if (what.kind === 'remove') return cluster.remove(name);
+  if (what.kind === 'ask') return cluster.requestDeletion(name);
+  if (what.kind === 'evict') return cluster.evict(name, 'PreemptionByScheduler');
   if (phase === 'Failed' || phase === 'Succeeded') return;
-  const noRoom = { reason: 'Unschedulable', message: '0/1 nodes are available' } as const;
+  const noCapacity = { reason: 'Unschedulable', message: '0/1 nodes are available' } as const;
   if (what.kind === 'schedule') {
-    if (phase === undefined || phase === 'Pending') world.schedule(name, what.room ? undefined : noRoom);
-  } else if (what.kind === 'run') world.run(name, what.ready);
-  else world.end(name, what.code);
+    if (phase === undefined || phase === 'Pending') cluster.schedule(name, what.schedulable ? undefined : noCapacity);
+  } else if (what.kind === 'run') cluster.run(name, what.ready);
+  else cluster.terminate(name, what.code);
 }
 
-/** A kubelet and a user who mean well: everything is resumed, started, ends with 0, and goes when asked to. */
-function calmDown(world: SimulatedWorld): void {
-  world.edit({ suspend: false });
-  for (let i = 0; i < 60 && !isFinished(world.status); i++) {
-    world.reconcile();
-    for (const name of world.podNames) {
-      if (world.pod(name).metadata.deletionTimestamp !== undefined) world.remove(name);
-      else if (world.pod(name).status?.phase !== 'Failed') world.end(name, 0);
+/** Stops injecting faults: resumes the job, lets all workers succeed, and completes pending deletions. */
+function runToCompletion(cluster: SimulatedCluster): void {
+  cluster.edit({ suspend: false });
+  for (let i = 0; i < 60 && !isFinished(cluster.status); i++) {
+    cluster.reconcile();
+    for (const name of cluster.podNames) {
+      if (cluster.pod(name).metadata.deletionTimestamp !== undefined) cluster.remove(name);
+      else if (cluster.pod(name).status?.phase !== 'Failed') cluster.terminate(name, 0);
     }
-    world.nowMs += 400_000;
+    cluster.nowMs += 400_000;
   }
-  world.reconcile();
-  for (const name of world.podNames) if (world.pod(name).metadata.deletionTimestamp !== undefined) world.remove(name);
-  world.reconcile();
+  cluster.reconcile();
+  for (const name of cluster.podNames)
+    if (cluster.pod(name).metadata.deletionTimestamp !== undefined) cluster.remove(name);
+  cluster.reconcile();
 }
 
-describe('planJob, whatever happens', () => {
-  it('ends, starts no attempt too many, never mixes attempts, and rests when nothing changes', () => {
+describe('planJob under random faults', () => {
+  it('terminates, respects maxRestarts, never overlaps attempts and converges', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 80, size: 'max' }), fc.nat(4), (steps, maxRestarts) => {
-        const world = new SimulatedWorld(specOf({ workers: { replicas: 3 }, failurePolicy: { maxRestarts } }));
+        const cluster = new SimulatedCluster(specOf({ workers: { replicas: 3 }, failurePolicy: { maxRestarts } }));
         let resumes = 0;
         let attempt = 0;
         for (const what of steps) {
           if (what.kind === 'suspend' && !what.value) resumes += 1;
-          happen(world, what);
-          assert.ok(livingAttempts(world.pods.list()).size <= 1, `two attempts alive: ${world.podNames.join()}`);
-          const now = world.status.attempt ?? 0;
+          inject(cluster, what);
+          assert.ok(liveAttempts(cluster.pods.list()).size <= 1, `two live attempts: ${cluster.podNames.join()}`);
+          const now = cluster.status.attempt ?? 0;
           assert.ok(now === attempt || now === attempt + 1, `attempt went from ${attempt} to ${now}`);
           attempt = now;
-          const { counted, uncounted = 0 } = { counted: 0, ...world.status.restarts };
+          const { counted, uncounted = 0 } = { counted: 0, ...cluster.status.restarts };
           assert.ok(counted <= maxRestarts, `${counted} restarts of ${maxRestarts}`);
           assert.ok(
             attempt <= 1 + counted + uncounted + resumes,
             `attempt ${attempt} with ${counted} restarts, ${uncounted} uncounted, ${resumes} resumes`,
           );
         }
-        calmDown(world);
-        assert.ok(isFinished(world.status), `never ended: ${JSON.stringify(world.status)}`);
-        assert.equal(world.pass(), 0);
-        assert.equal(livingAttempts(world.pods.list()).size, 0);
-        const { phase, failures = [] } = world.status;
+        runToCompletion(cluster);
+        assert.ok(isFinished(cluster.status), `never ended: ${JSON.stringify(cluster.status)}`);
+        assert.equal(cluster.reconcileOnce(), 0);
+        assert.equal(liveAttempts(cluster.pods.list()).size, 0);
+        const { phase, failures = [] } = cluster.status;
         if (phase === 'Failed') assert.ok(failures.length > 0);
       }),
       { numRuns: 400 },

@@ -4,25 +4,25 @@ import type { Plan, PlanSettings } from './decision.ts';
 import type { Observed } from './observe.ts';
 import { prepareAttempt } from './phases/between-attempts.ts';
 import { cleanUp } from './phases/finished.ts';
-import { attend } from './phases/in-attempt.ts';
-import { refuse } from './phases/invalid.ts';
+import { planAttempt } from './phases/in-attempt.ts';
+import { rejectSpec } from './phases/invalid.ts';
 import { suspend } from './phases/suspended.ts';
 
 /**
- * Decides what a TrainingJob needs next; pure. A job is always in one of these states, which its status alone decides: finished,
- * suspended, between attempts (attempt 0, Suspended, or restarts.nextTime set), in attempt N. The end of an attempt is written to the
- * status before any of its pods is deleted, and its start before any of its pods is created. So if the operator crashes between two
- * writes, it loses no cause, no count and no attempt number.
+ * Pure planner for a TrainingJob. A job is in one of four states: finished, suspended, between attempts (attempt 0,
+ * Suspended, or restarts.nextTime set), or in attempt N. The start of an attempt is persisted in the status before its
+ * pods are created, and its end before they are deleted. An operator crash between two writes therefore loses no
+ * failure cause, restart count or attempt number.
  */
 export function planJob(observed: Observed, settings: PlanSettings): Plan {
   const { job, status } = observed;
-  // Kubernetes deletes its pods and its service.
+  // The garbage collector deletes the pods and the service.
   if (observed.deleting) return { actions: [], status: observed.status, events: [] };
-  if (job === undefined) return refuse(observed);
+  if (job === undefined) return rejectSpec(observed);
   if (isFinished(status)) return cleanUp(observed, job);
   if (job.spec.suspend) return suspend(observed, job);
   if (isBetweenAttempts(status)) return prepareAttempt(observed, job);
-  return attend(observed, job, settings);
+  return planAttempt(observed, job, settings);
 }
 
 function isBetweenAttempts(status: TrainingJobStatus): boolean {

@@ -1,12 +1,12 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Pod } from '../kube/core.ts';
-import { type Wanted } from './conditions.ts';
+import { type DesiredCondition } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
 import type { Observed } from './observe.ts';
 import { graceSeconds } from './restart.ts';
 import { scheduledMs } from './startup.ts';
 
-/** One DELETE. Without `graceSeconds` the pod's own terminationGracePeriodSeconds counts. */
+/** `graceSeconds` defaults to the pod's terminationGracePeriodSeconds. */
 export interface DeletePod {
   kind: 'deletePod';
   name: string;
@@ -14,24 +14,24 @@ export interface DeletePod {
   graceSeconds?: number;
 }
 
-/** What to do about pods that must go. */
+/** Plan for deleting a set of pods. */
 export interface Removal {
   actions: DeletePod[];
-  /** Look again after this time even if nothing happens. */
   requeueAfterMs?: number;
-  /** Names the first pod that should be gone already, and says what happens next. */
-  overdue?: Wanted;
+  /** Condition that reports the first pod that is stuck terminating. */
+  overdue?: DesiredCondition;
 }
 
 /**
- * Asks each pod to end, once. A pod on a lost node stays Terminating for ever, because no kubelet reports its end. Such a pod
- * is deleted by force `failurePolicy.forceDeleteAfterSeconds` after its grace period. Its process may still run on that node.
+ * Deletes each pod gracefully, once. A pod on a lost node stays Terminating forever, because no kubelet confirms its
+ * termination. It is force-deleted `failurePolicy.forceDeleteAfterSeconds` after its grace period, although its process
+ * may still be running.
  */
 export function removePods({ status, timeLeft }: Observed, job: Job, pods: readonly Pod[]): Removal {
   const removal: Removal = { actions: [] };
   const forceAfterMs = job.spec.failurePolicy.forceDeleteAfterSeconds * 1000;
   for (const pod of pods) {
-    if (isOver(pod)) continue;
+    if (isTerminated(pod)) continue;
     const { name, uid = '', deletionTimestamp, deletionGracePeriodSeconds = 0, finalizers = [] } = pod.metadata;
     if (deletionTimestamp === undefined) {
       const grace = graceSeconds(pod, status.failures?.[0]);
@@ -52,21 +52,21 @@ export function removePods({ status, timeLeft }: Observed, job: Job, pods: reado
 }
 
 /**
- * True once a deleted pod has ended, or can never start, and only finalizers keep it. No worker needs to wait for such a pod: Kueue may
- * keep it until its whole group has ended.
+ * True if a deleted pod has terminated or was never scheduled, and is held only by finalizers. New workers need not
+ * wait for it: Kueue may keep it until its entire group has finished.
  */
-export function isOver(pod: Pod): boolean {
+export function isTerminated(pod: Pod): boolean {
   const { deletionTimestamp, finalizers = [] } = pod.metadata;
   if (deletionTimestamp === undefined || finalizers.length === 0) return false;
   return /^(Failed|Succeeded)$/.test(pod.status?.phase ?? '') || scheduledMs(pod) === undefined;
 }
 
-function overdue({ metadata, spec }: Pod, dueMs: number, forceMs: number): Wanted {
+function overdue({ metadata, spec }: Pod, dueMs: number, forceMs: number): DesiredCondition {
   const { name, finalizers = [] } = metadata;
   const next =
     finalizers.length > 0
-      ? `its finalizers ${finalizers.join(', ')} keep it`
-      : `it will be deleted by force at ${timestamp(forceMs)} (failurePolicy.forceDeleteAfterSeconds)`;
-  const message = `${name} on node ${spec.nodeName ?? 'unknown'} should have ended by ${timestamp(dueMs)}; ${next}`;
+      ? `its finalizers ${finalizers.join(', ')} block its deletion`
+      : `it will be force-deleted at ${timestamp(forceMs)} (failurePolicy.forceDeleteAfterSeconds)`;
+  const message = `${name} on node ${spec.nodeName ?? 'unknown'} should have terminated by ${timestamp(dueMs)}; ${next}`;
   return { type: 'Running', status: false, reason: 'PodTerminating', message };
 }

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import * as fc from 'fast-check';
-import { delaySeconds, firstCause, judge, type Termination } from './restart.ts';
-import { SimulatedWorld, specOf } from './testing/simulated-world.ts';
+import { decideRestart, delaySeconds, rootCause, type Termination } from './restart.ts';
+import { SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 const termination = (rank: number, kind: Termination['class'], timeMs = 0): Termination => ({
   class: kind,
@@ -14,20 +14,20 @@ const termination = (rank: number, kind: Termination['class'], timeMs = 0): Term
 });
 const policy = trainingJobSpec.parse(specOf()).failurePolicy;
 
-describe('firstCause', () => {
+describe('rootCause', () => {
   const rankOf = (terminations: [Termination, ...Termination[]]) => {
-    const cause = firstCause(terminations, 0, 0);
+    const cause = rootCause(terminations, 0, 0);
     return cause.kind === 'known' ? cause.termination.rank : cause;
   };
 
-  it('takes the earliest by finish time, in whatever order they were seen', () => {
+  it('selects the earliest finish time, regardless of observation order', () => {
     assert.equal(
       rankOf([termination(0, 'killed', 2000), termination(1, 'program', 1000), termination(2, 'killed', 3000)]),
       1,
     );
   });
 
-  it('never takes a lost peer while somebody has a reason of its own, even a later one', () => {
+  it('prefers any independent failure over a lost peer, even a later one', () => {
     assert.equal(
       rankOf([termination(0, 'peerLost', 0), termination(1, 'peerLost', 0), termination(2, 'killed', 2000)]),
       2,
@@ -36,13 +36,13 @@ describe('firstCause', () => {
     assert.equal(rankOf([termination(0, 'allReduceTimeout', 0), termination(1, 'program', 500)]), 1);
   });
 
-  it('waits for the culprit when only lost peers are known and somebody is still to end', () => {
-    assert.deepEqual(firstCause([termination(0, 'peerLost')], 1, 2000), { kind: 'wait', delayMs: 2000 });
-    assert.equal(firstCause([termination(0, 'peerLost')], 1, 0).kind, 'known');
-    assert.equal(firstCause([termination(0, 'peerLost')], 0, 2000).kind, 'known');
+  it('waits for the root cause if only lost peers are known and workers are still running', () => {
+    assert.deepEqual(rootCause([termination(0, 'peerLost')], 1, 2000), { kind: 'wait', delayMs: 2000 });
+    assert.equal(rootCause([termination(0, 'peerLost')], 1, 0).kind, 'known');
+    assert.equal(rootCause([termination(0, 'peerLost')], 0, 2000).kind, 'known');
   });
 
-  it('does not depend on the order of what it is given', () => {
+  it('does not depend on input order', () => {
     const kinds = fc.constantFrom<Termination['class']>(
       'peerLost',
       'killed',
@@ -56,22 +56,22 @@ describe('firstCause', () => {
         const terminations = list.map(([kind, time], rank) => termination(rank, kind, time * 1000));
         const shuffled = terminations.map((e) => ({ e, at: order.next().value as number })).sort((a, b) => a.at - b.at);
         assert.deepEqual(
-          firstCause(shuffled.map(({ e }) => e) as [Termination, ...Termination[]], 0, 0),
-          firstCause(terminations as [Termination, ...Termination[]], 0, 0),
+          rootCause(shuffled.map(({ e }) => e) as [Termination, ...Termination[]], 0, 0),
+          rootCause(terminations as [Termination, ...Termination[]], 0, 0),
         );
       }),
     );
   });
 });
 
-describe('judge', () => {
-  it('fails at once where a restart would fail the same way', () => {
+describe('decideRestart', () => {
+  it('fails immediately on a permanent failure', () => {
     for (const kind of ['configuration', 'program', 'nonFinite', 'engineMissing', 'memoryPlanInfeasible'] as const) {
-      assert.equal(judge(termination(0, kind), 1, [], 0, policy).kind, 'fail', kind);
+      assert.equal(decideRestart(termination(0, kind), 1, [], 0, policy).kind, 'fail', kind);
     }
   });
 
-  it('restarts what may pass, until the restarts are used', () => {
+  it('restarts after a transient failure, up to maxRestarts', () => {
     const passing = [
       'killed',
       'peerLost',
@@ -82,15 +82,16 @@ describe('judge', () => {
       'unknown',
     ] as const;
     for (const kind of passing) {
-      assert.equal(judge(termination(0, kind), 1, [], 9, policy).kind, 'restart', kind);
-      assert.equal(judge(termination(0, kind), 1, [], 10, policy).kind, 'fail', kind);
+      assert.equal(decideRestart(termination(0, kind), 1, [], 9, policy).kind, 'restart', kind);
+      assert.equal(decideRestart(termination(0, kind), 1, [], 10, policy).kind, 'fail', kind);
     }
   });
 
-  it('keeps the newest ten failures, newest first, each within its bounds', () => {
-    let failures: ReturnType<typeof judge>['failures'] = [];
+  it('keeps the ten latest failures, newest first, with truncated messages', () => {
+    let failures: ReturnType<typeof decideRestart>['failures'] = [];
     const long = { ...termination(0, 'killed'), message: 'x'.repeat(5000) };
-    for (let attempt = 1; attempt <= 12; attempt++) failures = judge(long, attempt, failures, 0, policy).failures;
+    for (let attempt = 1; attempt <= 12; attempt++)
+      failures = decideRestart(long, attempt, failures, 0, policy).failures;
     assert.equal(failures.length, 10);
     assert.equal(failures[0]?.attempt, 12);
     assert.equal(failures[0]?.message.length, 1024);
@@ -109,7 +110,7 @@ describe('delaySeconds', () => {
       }))
       .reverse();
 
-  it('doubles with every failure in a row, up to its bound', () => {
+  it('doubles with each consecutive failure, up to maxSeconds', () => {
     assert.deepEqual(
       [1, 2, 3, 4, 5, 6, 7, 8].map((n) =>
         delaySeconds(at(...Array.from({ length: n }, (_, i) => i * 20)), policy.backoff),
@@ -118,42 +119,50 @@ describe('delaySeconds', () => {
     );
   });
 
-  it('starts anew after a run of resetAfterSeconds, not counting the delay before it', () => {
+  it('resets after an attempt ran for resetAfterSeconds, excluding its backoff', () => {
     assert.equal(delaySeconds(at(0, 1800 + 5), policy.backoff), 5);
     assert.equal(delaySeconds(at(0, 1800 + 4), policy.backoff), 10);
   });
 });
 
 describe('workerState', () => {
-  it('believes the termination message over the container runtime, and takes garbage as text', () => {
-    const world = new SimulatedWorld();
-    world.reconcile();
-    for (const name of world.podNames) world.run(name);
-    world.end('vgg-w1-a1', 12, { reason: 'Error', message: 'Killed by\nsomething' });
-    world.reconcile();
+  it('keeps an unparsable termination message as plain text', () => {
+    const cluster = new SimulatedCluster();
+    cluster.reconcile();
+    for (const name of cluster.podNames) cluster.run(name);
+    cluster.terminate('vgg-w1-a1', 12, { reason: 'Error', message: 'Killed by\nsomething' });
+    cluster.reconcile();
     assert.deepEqual(
-      world.status.failures?.map(({ class: kind, reason, message, exitCode }) => ({ kind, reason, message, exitCode })),
+      cluster.status.failures?.map(({ class: kind, reason, message, exitCode }) => ({
+        kind,
+        reason,
+        message,
+        exitCode,
+      })),
       [{ kind: 'outOfMemory', reason: 'Error', message: 'Killed by\nsomething', exitCode: 12 }],
     );
   });
 
-  it('does not start again what no system can start: an environment that is too large', () => {
-    const world = new SimulatedWorld();
-    world.reconcile();
-    for (const name of world.podNames) world.run(name);
-    world.end('vgg-w1-a1', 128, { reason: 'StartError', message: 'exec /usr/bin/node: argument list too long' });
-    world.reconcile();
-    assert.equal(world.condition('Failed'), 'True Configuration');
-    assert.match(world.status.failures?.[0]?.message ?? '', /shorten training\.parameters/);
+  it("does not restart if the environment exceeds the kernel's limit", () => {
+    const cluster = new SimulatedCluster();
+    cluster.reconcile();
+    for (const name of cluster.podNames) cluster.run(name);
+    cluster.terminate('vgg-w1-a1', 128, {
+      reason: 'StartError',
+      message: 'exec /usr/bin/node: argument list too long',
+    });
+    cluster.reconcile();
+    assert.equal(cluster.condition('Failed'), 'True Configuration');
+    assert.match(cluster.status.failures?.[0]?.message ?? '', /shorten training\.parameters/);
   });
 
-  it('takes a pod that failed without an exit code (evicted, refused by its node) as failed', () => {
-    const world = new SimulatedWorld();
-    world.reconcile();
-    world.change('vgg-w0-a1', { phase: 'Failed', reason: 'UnexpectedAdmissionError', message: 'no GPU left' });
-    world.reconcile();
+  it('treats a Failed pod without an exit code (evicted, or rejected by its node) as a failure', () => {
+    const cluster = new SimulatedCluster();
+    cluster.reconcile();
+    cluster.change('vgg-w0-a1', { phase: 'Failed', reason: 'UnexpectedAdmissionError', message: 'no GPU left' });
+    cluster.reconcile();
     assert.deepEqual(
-      world.status.failures?.map((f) => [f.class, f.reason]),
+      cluster.status.failures?.map((f) => [f.class, f.reason]),
       [['podFailed', 'UnexpectedAdmissionError']],
     );
   });

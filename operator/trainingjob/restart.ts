@@ -1,8 +1,8 @@
 import {
   causeDistances,
-  classSentences,
   type FailureClass,
   failureClass,
+  failureMessages,
   permanentClasses,
 } from '@hayate/crds/exit-codes.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
@@ -10,7 +10,7 @@ import type { Failure, TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import {
   configVariable,
   labels,
-  rankIn,
+  parseRank,
   type TerminationMessage,
   terminationMessage,
 } from '@hayate/crds/worker-config.ts';
@@ -18,17 +18,17 @@ import type { Container, ContainerStatus, Pod, Terminated } from '../kube/core.t
 import { withAdvice } from './advice.ts';
 import { defaultWorkerName } from './desired/pod.ts';
 
-/** Why a worker ended: by its exit code, or what the operator saw happen to its pod. */
+/** Why a worker terminated, derived from its exit code or from the state of its pod. */
 type CauseClass =
   | FailureClass
   | 'podDeleted'
   | 'podFailed'
-  | 'podRefused'
+  | 'podRejected'
   | 'evicted'
   | 'exitCodeUnknown'
   | 'startupTimeout';
 
-/** A worker that will not finish its work. */
+/** An unsuccessful worker termination. */
 export interface Termination {
   class: CauseClass;
   rank: number;
@@ -40,32 +40,32 @@ export interface Termination {
   timeMs: number;
 }
 
-/** State of the worker in a pod. Other containers of the pod do not count. */
+/** State of a pod's worker container. Sidecars are ignored. */
 export type WorkerState =
   | { kind: 'waiting'; problem: string | undefined }
   | { kind: 'running'; ready: boolean }
   | { kind: 'succeeded' }
   | { kind: 'failed'; termination: Termination };
 
-/** True for a worker that trains or has finished. */
+/** True if the worker is ready or has succeeded. */
 export function isUp(state: WorkerState): boolean {
   return state.kind === 'succeeded' || (state.kind === 'running' && state.ready);
 }
 
-/** Worker index of a pod, −1 when its label is not one. */
+/** Worker index of a pod, or −1 if its label is invalid. */
 export function indexOf(pod: Pod): number {
   return labelNumber(pod, labels.workerIndex);
 }
 
-/** Attempt of a pod, −1 when its label is not one. */
+/** Attempt of a pod, or −1 if its label is invalid. */
 export function attemptOf(pod: Pod): number {
   return labelNumber(pod, labels.attempt);
 }
 
-/** Rank of the first process in a pod, from the configuration that the pod was given; the pod's index if that cannot be read. */
+/** Rank of a pod's first process, read from its worker config. Falls back to the worker index. */
 export function firstRankOf(pod: Pod): number {
   const variables = pod.spec.containers.flatMap(({ env = [] }) => env);
-  return rankIn(variables.find(({ name }) => name === configVariable)?.value ?? '') ?? indexOf(pod);
+  return parseRank(variables.find(({ name }) => name === configVariable)?.value ?? '') ?? indexOf(pod);
 }
 
 function labelNumber(pod: Pod, label: string): number {
@@ -74,8 +74,8 @@ function labelNumber(pod: Pod, label: string): number {
 }
 
 /**
- * The worker's container is the one that was given a worker's configuration. It need not be the
- * first: a service mesh may put its proxy before it, and statuses come in any order.
+ * Finds the worker container by its config variable. It is not always first: a service mesh may inject a proxy before
+ * it, and container statuses are unordered.
  */
 function workerContainer({ spec }: Pod): Container | undefined {
   return (
@@ -90,12 +90,12 @@ function workerStatus(pod: Pod): ContainerStatus | undefined {
   return pod.status?.containerStatuses?.find(({ name }) => name === worker?.name);
 }
 
-/** What a worker that has ended left in its termination message; undefined where it left none that can be read. */
+/** Parses the worker's termination message. Returns undefined if it is missing or invalid. */
 export function terminationMessageOf(pod: Pod): TerminationMessage | undefined {
   return parseMessage(workerStatus(pod)?.state?.terminated?.message);
 }
 
-/** Reads the state of a pod's worker. A failure without a time gets `nowMs`. */
+/** Derives the state of a pod's worker. `nowMs` is used for failures without a timestamp. */
 export function workerState(pod: Pod, nowMs: number): WorkerState {
   const status = workerStatus(pod);
   const terminated = status?.state?.terminated;
@@ -110,7 +110,13 @@ export function workerState(pod: Pod, nowMs: number): WorkerState {
     return { kind: 'failed', termination: orEvicted(pod, podTermination(pod, 'podFailed', reason, message, nowMs)) };
   }
   if (pod.metadata.deletionTimestamp !== undefined || disruptionOf(pod) !== undefined) {
-    const termination = podTermination(pod, 'podDeleted', 'PodDeleted', 'the pod was deleted while the job ran', nowMs);
+    const termination = podTermination(
+      pod,
+      'podDeleted',
+      'PodDeleted',
+      'the pod was deleted while the job was running',
+      nowMs,
+    );
     return { kind: 'failed', termination: orEvicted(pod, termination) };
   }
   if (status?.state?.running !== undefined) return { kind: 'running', ready: status.ready === true };
@@ -127,25 +133,25 @@ const tooLarge = /argument list too long|E2BIG/;
 const startFailed = 128;
 
 function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termination {
-  const said = parseMessage(terminated.message);
+  const reported = parseMessage(terminated.message);
   const finishedMs = Date.parse(terminated.finishedAt ?? '');
   const isTooLarge = terminated.exitCode === startFailed && tooLarge.test(terminated.message ?? '');
   const kind = isTooLarge ? 'configuration' : failureClass(terminated.exitCode);
   return {
     class: kind,
-    rank: said !== undefined && said.rank >= 0 ? said.rank : firstRankOf(pod),
+    rank: reported !== undefined && reported.rank >= 0 ? reported.rank : firstRankOf(pod),
     pod: pod.metadata.name,
     exitCode: terminated.exitCode,
-    reason: said?.reason || terminated.reason || capitalised(kind),
+    reason: reported?.reason || terminated.reason || capitalised(kind),
     message: isTooLarge
       ? 'the environment variables exceed the limit of the kernel; shorten training.parameters or env of the container'
-      : said?.message || (terminated.message ?? '').slice(-1024).trim() || classSentences[kind],
-    ...(said?.step === undefined ? {} : { step: said.step }),
+      : reported?.message || (terminated.message ?? '').slice(-1024).trim() || failureMessages[kind],
+    ...(reported?.step === undefined ? {} : { step: reported.step }),
     timeMs: Number.isNaN(finishedMs) ? nowMs : finishedMs,
   };
 }
 
-/** The termination of a worker that could not say itself why it ended. */
+/** Termination of a worker that left no termination message. */
 export function podTermination(
   pod: Pod,
   kind: CauseClass,
@@ -156,7 +162,7 @@ export function podTermination(
   return { class: kind, rank: firstRankOf(pod), pod: pod.metadata.name, reason, message, timeMs: nowMs };
 }
 
-/** Classes that name no cause: the worker or one of its peers was stopped from outside. */
+/** Classes that only indicate that the worker or a peer was stopped externally. */
 const stoppedClasses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'terminated',
   'killed',
@@ -166,7 +172,7 @@ const stoppedClasses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'allReduceTimeout',
 ]);
 
-/** Kubernetes marks a pod that it evicts or preempts with the first condition, and Kueue with the second, before the worker is asked to end. */
+/** Pod conditions that Kubernetes and Kueue, respectively, set before they evict or preempt a pod. */
 const disruptions: readonly string[] = ['DisruptionTarget', 'TerminationTarget'];
 
 function disruptionOf({ status }: Pod) {
@@ -174,14 +180,14 @@ function disruptionOf({ status }: Pod) {
 }
 
 /**
- * An eviction or preemption explains why a worker was stopped; so does a kubelet that finds no room for a scheduled pod and
- * says OutOfcpu, OutOfmemory and the like. A worker that ended for a reason of its own keeps that reason.
+ * Reclassifies an externally stopped worker as evicted if its pod was evicted, preempted, or rejected by the kubelet
+ * (OutOfcpu, OutOfmemory and so on). A worker that failed by itself keeps its class.
  */
 function orEvicted(pod: Pod, termination: Termination): Termination {
   if (!stoppedClasses.has(termination.class)) return termination;
   const disruption = disruptionOf(pod);
-  const noRoom = pod.status?.reason?.startsWith('OutOf') === true;
-  if (disruption === undefined && !noRoom) return termination;
+  const noCapacity = pod.status?.reason?.startsWith('OutOf') === true;
+  if (disruption === undefined && !noCapacity) return termination;
   const reason = disruption?.reason ?? pod.status?.reason ?? 'Evicted';
   const message = disruption?.message ?? pod.status?.message ?? 'the pod was evicted from its node';
   return { ...termination, class: 'evicted', reason, message };
@@ -196,7 +202,7 @@ function parseMessage(text: string | undefined): TerminationMessage | undefined 
   }
 }
 
-/** Reasons with which a container waits until somebody changes something. */
+/** Container waiting reasons that require user intervention. */
 const stuckReasons: ReadonlySet<string> = new Set([
   'ImagePullBackOff',
   'ErrImagePull',
@@ -206,7 +212,7 @@ const stuckReasons: ReadonlySet<string> = new Set([
   'CreateContainerError',
 ]);
 
-/** The first container of a pod that waits until somebody changes something: the worker's, an init container or a sidecar. */
+/** The first container (worker, init container or sidecar) that cannot start without user intervention. */
 export function stuckContainer({ spec, status }: Pod): { image: string; reason: string; message: string } | undefined {
   for (const { name, state } of [...(status?.initContainerStatuses ?? []), ...(status?.containerStatuses ?? [])]) {
     const { reason = '', message = '' } = state?.waiting ?? {};
@@ -223,99 +229,104 @@ function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): str
     return withAdvice(`Unschedulable: ${unscheduled.message ?? 'no node fits'}`);
   }
   if (unscheduled?.reason === 'SchedulingGated') {
-    return withAdvice(`SchedulingGated: ${unscheduled.message ?? 'a queue holds it back'}`);
+    return withAdvice(`SchedulingGated: ${unscheduled.message ?? 'waiting for queue admission'}`);
   }
   if (stuck === undefined) return undefined;
   const { image, reason, message } = stuck;
   if (reason === 'CreateContainerConfigError') return withAdvice(`${reason}: ${message}`);
   if (reason !== 'ErrImagePull' && reason !== 'ImagePullBackOff') return reason;
-  // A kubelet alternates between these two reasons while it retries. One message for both keeps the status from changing each time.
+  // A kubelet alternates between these two reasons while it retries. One message for both keeps the status from
+  // changing each time.
   return `ImagePullBackOff: check that the image ${image} exists and that the nodes may pull it (imagePullSecrets)`;
 }
 
-/** {@link causeDistances}, and the distances of failures that only the operator notices. */
+/** {@link causeDistances}, extended with the classes that only the operator detects. */
 const distances: Readonly<Record<CauseClass, number>> = {
   ...causeDistances,
   podDeleted: 1,
   exitCodeUnknown: 1,
   startupTimeout: 1,
   podFailed: 0,
-  podRefused: 0,
+  podRejected: 0,
   evicted: 0,
 };
 
-/** If workers report only lost peers, the operator waits this long for the report of the first cause. */
+/** Time to wait for the root cause if workers have reported only lost peers. */
 export const causeGraceMs = 3000;
 
-export type FirstCause = { kind: 'known'; termination: Termination } | { kind: 'wait'; delayMs: number };
+export type RootCause = { kind: 'known'; termination: Termination } | { kind: 'wait'; delayMs: number };
 
 /**
- * Finds the worker that failed first: by its class (see {@link causeDistances}), then by its own clock, then by rank. If only lost peers
- * have been reported and `others` workers still run, says to wait for `leftMs`: the report of the cause may still come.
+ * Selects the root cause by class (see {@link causeDistances}), then by finish time, then by rank. If only lost peers
+ * are known and `others` workers are still running, asks the caller to wait `leftMs` for the actual cause.
  */
-export function firstCause(
+export function rootCause(
   terminations: readonly [Termination, ...Termination[]],
   others: number,
   leftMs: number,
-): FirstCause {
+): RootCause {
   const [termination] = terminations.toSorted(
     (a, b) => distances[a.class] - distances[b.class] || a.timeMs - b.timeMs || a.rank - b.rank,
   ) as [Termination, ...Termination[]];
-  const worthwhile = termination.class === 'peerLost' && others > 0 && leftMs > 0;
-  return worthwhile ? { kind: 'wait', delayMs: leftMs } : { kind: 'known', termination };
+  const shouldWait = termination.class === 'peerLost' && others > 0 && leftMs > 0;
+  return shouldWait ? { kind: 'wait', delayMs: leftMs } : { kind: 'known', termination };
 }
 
-/** The job is not to blame for these causes, so the restarts that follow do not count towards `failurePolicy.maxRestarts`. */
-const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['evicted', 'exitCodeUnknown', 'noRoom']);
+/** These causes are external to the job, so their restarts do not count toward `failurePolicy.maxRestarts`. */
+const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['evicted', 'exitCodeUnknown', 'noSpace']);
 
-/** `counted`: the restart is one of `failurePolicy.maxRestarts`. */
-export type Verdict =
+/** `counted` is true if the restart counts toward `failurePolicy.maxRestarts`. */
+export type RestartDecision =
   | { kind: 'restart'; counted: boolean; failures: Failure[]; delaySeconds: number; reason: string; message: string }
   | { kind: 'fail'; failures: Failure[]; reason: string; message: string };
 
 /** Causes that begin with a SIGTERM: all workers then stop after the same step, and rank 0 needs time to save it. */
-const politeCauses: ReadonlySet<string> = new Set<CauseClass>(['terminated', 'podDeleted', 'podFailed', 'evicted']);
+const gracefulCauses: ReadonlySet<string> = new Set<CauseClass>(['terminated', 'podDeleted', 'podFailed', 'evicted']);
 
 /** After a failure, the other workers need about 4 s to notice it, agree on its cause and exit. */
-const survivorsSeconds = 5;
+const survivorGraceSeconds = 5;
 
 /**
- * Grace period of a pod that is deleted when `last` is the newest failure; undefined = what its template says. In an
- * attempt that failed nobody has anything left to save, and a worker that hangs would use up the whole period.
+ * Grace period for deleting a pod, given the latest failure. Undefined means the template's value. After a crash there
+ * is nothing left to save, and a hung worker would use up the entire period.
  */
 export function graceSeconds(pod: Pod, last: Failure | undefined): number | undefined {
-  if (last === undefined || last.attempt !== attemptOf(pod) || politeCauses.has(last.class)) return undefined;
-  return Math.min(survivorsSeconds, pod.spec.terminationGracePeriodSeconds ?? survivorsSeconds);
+  if (last === undefined || last.attempt !== attemptOf(pod) || gracefulCauses.has(last.class)) return undefined;
+  return Math.min(survivorGraceSeconds, pod.spec.terminationGracePeriodSeconds ?? survivorGraceSeconds);
 }
 
 const historyLength = 10;
 
-/** What a failed attempt leads to: another one after a delay, or the end. `failures` is the new history, newest first. */
-export function judge(
+/** Decides whether a failed attempt restarts or fails the job. `failures` is the updated history, newest first. */
+export function decideRestart(
   termination: Termination,
   attempt: number,
   history: readonly Failure[],
   restarts: number,
   policy: TrainingJobSpec['failurePolicy'],
-): Verdict {
+): RestartDecision {
   const failures = [recordOf(termination, attempt), ...history].slice(0, historyLength);
   const reason = capitalised(termination.class);
   const message = describe(termination);
-  const isPermanent = termination.class === 'podRefused' || permanentClasses.has(termination.class as FailureClass);
+  const isPermanent = termination.class === 'podRejected' || permanentClasses.has(termination.class as FailureClass);
   if (isPermanent) return { kind: 'fail', failures, reason, message };
   const counted = !uncountedCauses.has(termination.class);
   if (counted && restarts >= policy.maxRestarts) {
-    const used = policy.maxRestarts === 0 ? 'no restart is allowed' : `all ${policy.maxRestarts} restarts are used`;
+    const used =
+      policy.maxRestarts === 0
+        ? 'failurePolicy.maxRestarts is 0'
+        : `failurePolicy.maxRestarts (${policy.maxRestarts}) is reached`;
     return { kind: 'fail', failures, reason: 'MaxRestartsReached', message: `${message}; ${used}` };
   }
   return { kind: 'restart', counted, failures, delaySeconds: delaySeconds(failures, policy.backoff), reason, message };
 }
 
-/** One sentence: which pod ended, its exit code, and its own message. */
+/** Formats a termination: pod, exit code and the worker's message. */
 function describe(termination: Termination): string {
-  if (termination.class === 'podRefused') return `the API server refuses a pod: ${termination.message}`.slice(0, 1024);
+  if (termination.class === 'podRejected')
+    return `the API server rejected a pod: ${termination.message}`.slice(0, 1024);
   const code = termination.exitCode === undefined ? '' : ` (exit code ${termination.exitCode})`;
-  return `${termination.pod} (rank ${termination.rank}) ended first${code}: ${termination.reason}: ${termination.message}`.slice(
+  return `${termination.pod} (rank ${termination.rank}) failed first${code}: ${termination.reason}: ${termination.message}`.slice(
     0,
     1024,
   );
@@ -336,27 +347,28 @@ function recordOf(termination: Termination, attempt: number): Failure {
 }
 
 /**
- * Delay before the next attempt: initial · factor^(k−1) for the k-th failure in a row, at most maxSeconds. If an attempt ran for
- * resetAfterSeconds, the next failure is the first of a new row. All of this is computed from the history, so a restarted operator waits
- * just as long. An empty history counts as one failure.
+ * Backoff before the next attempt: initialSeconds · factor^(k−1) for the k-th consecutive failure, capped at
+ * maxSeconds. k resets after an attempt has run for resetAfterSeconds. The delay depends only on the history, so it
+ * survives operator restarts. An empty history counts as one failure.
  */
 export function delaySeconds(
   newestFirst: readonly Failure[],
   backoff: TrainingJobSpec['failurePolicy']['backoff'],
 ): number {
-  const delayOf = (row: number) => Math.min(backoff.maxSeconds, backoff.initialSeconds * backoff.factor ** (row - 1));
-  let row = 0;
+  const delayOf = (streak: number) =>
+    Math.min(backoff.maxSeconds, backoff.initialSeconds * backoff.factor ** (streak - 1));
+  let streak = 0;
   let previousMs: number | undefined;
   for (const failure of newestFirst.toReversed()) {
     const timeMs = Date.parse(failure.time);
-    const ranSeconds = previousMs === undefined ? 0 : (timeMs - previousMs) / 1000 - delayOf(row);
-    row = previousMs === undefined || ranSeconds >= backoff.resetAfterSeconds ? 1 : row + 1;
+    const ranSeconds = previousMs === undefined ? 0 : (timeMs - previousMs) / 1000 - delayOf(streak);
+    streak = previousMs === undefined || ranSeconds >= backoff.resetAfterSeconds ? 1 : streak + 1;
     previousMs = timeMs;
   }
-  return delayOf(Math.max(1, row));
+  return delayOf(Math.max(1, streak));
 }
 
-/** `allReduceTimeout` → `AllReduceTimeout`, the form that condition reasons have. */
+/** Converts a class to a condition reason: `allReduceTimeout` → `AllReduceTimeout`. */
 function capitalised(word: string): string {
   return word.charAt(0).toUpperCase() + word.slice(1);
 }

@@ -1,32 +1,32 @@
 import assert from 'node:assert/strict';
-import { runningWorld, specOf } from './testing/simulated-world.ts';
+import { runningCluster, specOf } from './testing/simulated-cluster.ts';
 
 describe('a changed spec', () => {
-  it('does not start a finished job again, which an event says once', () => {
-    const world = runningWorld();
-    for (const name of world.podNames) world.end(name, 0);
-    world.reconcile();
-    assert.equal(world.status.phase, 'Succeeded');
-    world.edit(specOf({ training: { program: { builtin: 'mnist' }, globalBatchSize: 12, steps: 9 } }));
-    world.reconcile();
-    world.reconcile();
-    assert.equal(world.status.phase, 'Succeeded');
-    assert.deepEqual(world.events.slice(-2), ['Succeeded', 'AlreadyFinished']);
+  it('does not restart a finished job, and emits one event', () => {
+    const cluster = runningCluster();
+    for (const name of cluster.podNames) cluster.terminate(name, 0);
+    cluster.reconcile();
+    assert.equal(cluster.status.phase, 'Succeeded');
+    cluster.edit(specOf({ training: { program: { builtin: 'mnist' }, globalBatchSize: 12, steps: 9 } }));
+    cluster.reconcile();
+    cluster.reconcile();
+    assert.equal(cluster.status.phase, 'Succeeded');
+    assert.deepEqual(cluster.events.slice(-2), ['Succeeded', 'AlreadyFinished']);
   });
 
-  it('waits for the next start of the workers where they were told the old one', () => {
-    const world = runningWorld();
-    world.edit(specOf({ limits: { startupSeconds: 5 }, checkpoint: { everySteps: 7 } }));
-    world.reconcile();
-    world.reconcile();
-    assert.equal(world.status.phase, 'Running');
-    assert.deepEqual(world.events.slice(-2), ['Running', 'ChangeWaits']);
+  it('is deferred to the next attempt if it affects the worker config', () => {
+    const cluster = runningCluster();
+    cluster.edit(specOf({ limits: { startupSeconds: 5 }, checkpoint: { everySteps: 7 } }));
+    cluster.reconcile();
+    cluster.reconcile();
+    assert.equal(cluster.status.phase, 'Running');
+    assert.deepEqual(cluster.events.slice(-2), ['Running', 'ChangeDeferred']);
   });
 
-  it('needs no word where it holds at once', () => {
-    const world = runningWorld();
-    world.edit(specOf({ failurePolicy: { maxRestarts: 1 }, cleanup: { ttlSecondsAfterFinished: 60 } }));
-    world.reconcile();
-    assert.equal(world.events.at(-1), 'Running');
+  it('emits no event if it takes effect immediately', () => {
+    const cluster = runningCluster();
+    cluster.edit(specOf({ failurePolicy: { maxRestarts: 1 }, cleanup: { ttlSecondsAfterFinished: 60 } }));
+    cluster.reconcile();
+    assert.equal(cluster.events.at(-1), 'Running');
   });
 });

@@ -8,21 +8,21 @@ import type { Observed } from './observe.ts';
 import { attemptOf, indexOf } from './restart.ts';
 
 /**
- * Events for a change of the spec that has no effect yet, or none at all. They say what to do instead. Running workers keep the settings
- * that they were started with.
+ * Returns events for a spec change that is deferred or ignored, with advice on how to apply it. Running workers keep
+ * the config that they started with.
  * @param worker a pod of the current attempt
  */
-export function unheededChange({ status, identity }: Observed, job: Job, worker?: Pod): EventContent[] {
+export function specChangeEvents({ status, identity }: Observed, job: Job, worker?: Pod): EventContent[] {
   if ((status.observedGeneration ?? job.generation) >= job.generation) return [];
   if (isFinished(status)) {
     const stays = 'the job has finished, so only changes to spec.cleanup have an effect';
-    const advice = `to train on, apply the job under another name with checkpoint.resumeFrom: ${identity.name}`;
+    const advice = `to continue training, apply the job under another name with checkpoint.resumeFrom: ${identity.name}`;
     return [warning('AlreadyFinished', `${stays}; ${advice}`)];
   }
   if (worker === undefined) return [];
   const before = settingsOf(worker);
   const now = settingsOf(desiredPod(job, indexOf(worker), attemptOf(worker), ''));
-  // An operator of another version may have made the pod.
+  // Another operator version may have created the pod.
   const { version: _, ...comparable } = before;
   const changed = Object.keys(comparable).filter(
     (name) => name in now && JSON.stringify(before[name]) !== JSON.stringify(now[name]),
@@ -30,7 +30,7 @@ export function unheededChange({ status, identity }: Observed, job: Job, worker?
   if (changed.length === 0) return [];
   const fields = changed.map((name) => (name === 'startupSeconds' ? 'limits.startupSeconds' : name)).join(', ');
   const advice = 'to restart them now from the last checkpoint, set suspend to true and then to false';
-  return [normal('ChangeWaits', `${fields}: the change takes effect when the workers next start; ${advice}`)];
+  return [normal('ChangeDeferred', `${fields}: the change takes effect when the workers next start; ${advice}`)];
 }
 
 function settingsOf(pod: Pod): Record<string, unknown> {

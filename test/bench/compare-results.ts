@@ -3,19 +3,19 @@ import { median } from './document.ts';
 
 const bytes = z.number().nonnegative().nullish();
 
-/** The fields that are read from the result of a training benchmark, ours or PyTorch's. */
+/** The fields read from a Hayate or PyTorch training benchmark result. */
 const trainResult = z.object({
   model: z.string(),
   batch: z.number(),
-  /** Height and width of images; null if the model has one size only. */
+  /** Image height and width; null if the model has a fixed input size. */
   imageSize: z.number().nullish(),
   engine: z.enum(['wasm', 'native', 'stock', 'stock-node', 'pytorch']),
   device: z.enum(['cpu', 'gpu']),
   precision: z.enum(['float32', 'tf32']),
   layout: z.string().nullish(),
-  /** For PyTorch, how its optimizer runs: `default` or `fused`. */
+  /** PyTorch optimizer implementation: `default` or `fused`. */
   variant: z.string().nullish(),
-  /** For PyTorch, how it pads images: `exact` as TensorFlow does, or `symmetric`, which takes less time. */
+  /** PyTorch padding mode: `exact` matches TensorFlow, `symmetric` is faster. */
   padding: z.string().nullish(),
   residentBatch: z.boolean(),
   windowSeconds: z.number().positive(),
@@ -24,7 +24,7 @@ const trainResult = z.object({
   allocatorPeakBytes: bytes,
 });
 
-/** A document of `bench train` or of pytorch/train.py. */
+/** The output of `bench train` or pytorch/train.py. */
 export const trainDocument = z.object({
   bench: z.literal('train'),
   machine: z.object({ cpu: z.string(), gpu: z.string().optional() }),
@@ -40,11 +40,11 @@ export interface Run {
   /** Median over the runs. */
   seconds: number;
   predictedBytes: number | undefined;
-  /** The highest peak of the runs: that of the allocator, or the engine's own count if there is no allocator to ask. */
+  /** Highest peak across runs, from allocator statistics if available and from the engine's counter otherwise. */
   peakBytes: number | undefined;
 }
 
-/** The results for one model, batch, image size, device and precision. Each side has its fastest run here. */
+/** Each framework's fastest run for one combination of model, batch size, image size, device and precision. */
 export interface Comparison {
   model: string;
   batch: number;
@@ -54,11 +54,11 @@ export interface Comparison {
   ours: Run | undefined;
   stock: Run | undefined;
   pytorch: Run | undefined;
-  /** With the optimizer's update as one kernel, for which users of PyTorch have to ask. */
+  /** PyTorch with its opt-in fused optimizer. */
   pytorchFused: Run | undefined;
-  /** The lowest peak of all runs of PyTorch. */
+  /** Lowest peak across all PyTorch runs. */
   pytorchPeakBytes: number | undefined;
-  /** Sentences that say why the sides are not quite comparable. */
+  /** Caveats that limit how comparable the results are. */
   notes: string[];
 }
 
@@ -106,7 +106,7 @@ function sideOf({ engine, variant }: TrainResult): Side {
   }
 }
 
-/** The runs of each engine, layout and padding, fastest first. */
+/** Aggregates results by engine, layout and padding, fastest first. */
 function runsOf(results: readonly TrainResult[]): Run[] {
   const repeated = Map.groupBy(results, ({ engine, layout, padding }) => [engine, layout, padding].join());
   const runs = [...repeated.values()].map((same): Run => {
@@ -136,7 +136,9 @@ function notesOn(group: readonly (TrainResult & { machine: string | undefined })
   if (machines.length > 1) notes.push(`measured on different devices: ${machines.join('; ')}`);
   const fresh = new Set(group.filter(({ residentBatch }) => !residentBatch).map(({ engine }) => engine));
   if (fresh.size > 0 && group.some(({ residentBatch }) => residentBatch)) {
-    notes.push(`${[...fresh].join(' and ')} took a new batch every step, the others one that was there already`);
+    notes.push(
+      `${[...fresh].join(' and ')} loaded a new batch every step, while the others reused a device-resident batch`,
+    );
   }
   return notes;
 }

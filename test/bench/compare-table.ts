@@ -8,14 +8,14 @@ export interface Table {
 
 const none = '-';
 
-/** Height and width of images. Only other sizes are printed. */
+/** Default image height and width, which the table omits. */
 const defaultSize = 224;
 
-/** Step times in milliseconds, and how they compare. */
+/** Step times in milliseconds and their ratios. */
 export function timeTable(comparisons: readonly Comparison[]): Table {
   const head = ['ours', 'PyTorch', 'ours / PyTorch', 'PyTorch fused', 'ours / fused', 'stock', 'stock / ours'];
   return {
-    title: 'Step, ms (fastest layout of each side)',
+    title: 'Step time, ms (fastest layout per framework)',
     head: [...named.head, ...head],
     rows: comparisons.map((comparison) => {
       const { ours, pytorch, pytorchFused, stock } = comparison;
@@ -33,11 +33,11 @@ export function timeTable(comparisons: readonly Comparison[]): Table {
   };
 }
 
-/** Peaks of device memory in MiB, against the plan's prediction and against the others. */
+/** Peak device memory in MiB, compared with the plan's prediction and with the other frameworks. */
 export function memoryTable(comparisons: readonly Comparison[]): Table {
   const head = ['plan', 'ours', 'ours / plan', 'PyTorch', 'ours / PyTorch', 'stock', 'stock / ours'];
   return {
-    title: 'Peak, MiB (ours and stock: of the run above; PyTorch: the least of its runs)',
+    title: 'Peak memory, MiB (ours and stock: the run above; PyTorch: the lowest of its runs)',
     head: [...named.head, ...head],
     rows: comparisons.map((comparison) => {
       const { ours, pytorchPeakBytes, stock } = comparison;
@@ -62,7 +62,7 @@ export function notesOf(comparisons: readonly Comparison[]): string[] {
   );
 }
 
-/** Aligned columns for a terminal. */
+/** Formats a table as aligned columns for a terminal. */
 export function textOf({ title, head, rows }: Table): string {
   const widths = widthsOf([head, ...rows]);
   const lines = [head, ...rows].map((cells) =>
@@ -71,7 +71,6 @@ export function textOf({ title, head, rows }: Table): string {
   return [title, ...lines.map((cells) => cells.join('  ').trimEnd())].join('\n');
 }
 
-/** The same table as Markdown. */
 export function markdownOf({ title, head, rows }: Table): string {
   const widths = widthsOf([head, ...rows]);
   const line = (cells: readonly string[]) =>
@@ -108,7 +107,7 @@ function ratio(a: number | undefined, b: number | undefined): string {
   return a === undefined || b === undefined ? none : digits(a / b);
 }
 
-/** Three significant digits, or a whole number from 100 on. */
+/** Formats with three significant digits, or as an integer from 100 up. */
 function digits(value: number): string {
   return value >= 100 ? value.toFixed(0) : value.toPrecision(3);
 }

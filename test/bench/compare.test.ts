@@ -34,7 +34,7 @@ const torch = (layout: string, windowSeconds: number, mebibytes: number, variant
 const stock = document({ engine: 'stock-node', windowSeconds: 4, allocatorPeakBytes: 8400 * mib });
 
 describe('bench compare', () => {
-  it('takes the fastest layout of each side, and the least memory of PyTorch', () => {
+  it("picks each framework's fastest layout and PyTorch's lowest peak memory", () => {
     const documents = [
       ours,
       torch('NCHW', 0.05, 2100),
@@ -53,7 +53,7 @@ describe('bench compare', () => {
     assert.deepEqual(notesOf(comparisons), []);
   });
 
-  it('compares within one precision, batch, image size and device only, and leaves out what was not measured', () => {
+  it('groups by precision, batch size, image size and device, and leaves missing results blank', () => {
     const others: Partial<Result>[] = [
       { precision: 'float32' },
       { batch: 32, imageSize: 64 },
@@ -79,14 +79,14 @@ describe('bench compare', () => {
     assert.deepEqual([comparison?.ours?.seconds, comparison?.ours?.peakBytes], [0.04, 2 * mib]);
   });
 
-  it('says what makes sides not comparable', () => {
+  it('notes when results are not comparable', () => {
     const other = document({ engine: 'pytorch' }, 'NVIDIA H100, 580.1');
     const [device, batch] = notesOf(compareResults([document({ residentBatch: false }), other]));
     assert.match(device ?? '', /resnet50 64 tf32: .*H200; NVIDIA H100/);
     assert.match(batch ?? '', /native took a new batch every step/);
   });
 
-  it('prints columns for a terminal and for Markdown', () => {
+  it('formats tables as text and Markdown', () => {
     const table = {
       title: 'Times',
       head: ['model', 'ms'],
@@ -99,7 +99,7 @@ describe('bench compare', () => {
     assert.equal(markdownOf(table), 'Times:\n\n| model | ms  |\n| ----- | --- |\n| vgg16 | 100 |\n| a     | 2   |');
   });
 
-  describe('with a folder', () => {
+  describe('with a results directory', () => {
     let folder = '';
     const main = fileURLToPath(new URL('main.ts', import.meta.url));
     const compare = (...args: string[]) =>
@@ -114,12 +114,12 @@ describe('bench compare', () => {
 
     afterEach(() => rm(folder, { recursive: true }));
 
-    it('reads the last line of every file, and passes over other benchmarks', async () => {
+    it('reads the last line of every file and ignores other benchmarks', async () => {
       const { stdout } = await compare('--model', 'resnet50', '--markdown');
       assert.match(stdout, /\| resnet50 \| 64 +\| tf32 +\| 40\.0 +\| 50\.0 NCHW \| 0\.800/);
     });
 
-    it('names every file that is no document, and what it was asked for in vain', async () => {
+    it('reports every invalid file, and filters that match nothing', async () => {
       await writeFile(path.join(folder, 'failed.json'), 'Traceback');
       await writeFile(path.join(folder, 'odd.json'), '{"bench":"train","results":[]}');
       await assert.rejects(compare(), /failed\.json: its last line is no JSON[^]*odd\.json: .*machine/);

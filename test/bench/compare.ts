@@ -7,7 +7,7 @@ import { compareResults, type TrainDocument, trainDocument } from './compare-res
 import { markdownOf, memoryTable, notesOf, textOf, timeTable } from './compare-table.ts';
 import { wholeNumber } from './document.ts';
 
-/** Runs the command with its arguments (without the name). */
+/** `argv` excludes the command name. */
 export async function run(argv: string[]): Promise<void> {
   const { values } = parseArgs({
     args: argv,
@@ -20,7 +20,8 @@ export async function run(argv: string[]): Promise<void> {
     },
   });
   const { results: folder, model, precision } = values;
-  if (folder === undefined) throw new RangeError('--results: the folder with the documents (*.json) is needed');
+  if (folder === undefined)
+    throw new RangeError('--results is required: pass the directory that contains the result files (*.json)');
   const batch = values.batch === undefined ? undefined : wholeNumber('batch', values.batch, 1, 4096);
   const comparisons = compareResults(await documentsIn(folder)).filter(
     (comparison) =>
@@ -28,13 +29,13 @@ export async function run(argv: string[]): Promise<void> {
       (batch ?? comparison.batch) === comparison.batch &&
       (precision ?? comparison.precision) === comparison.precision,
   );
-  if (comparisons.length === 0) throw new RangeError(`--results ${folder}: no result is as asked for`);
+  if (comparisons.length === 0) throw new RangeError(`--results ${folder}: no result matches the filters`);
   const print = values.markdown ? markdownOf : textOf;
   console.log([timeTable, memoryTable].map((table) => print(table(comparisons))).join('\n\n'));
   for (const note of notesOf(comparisons)) console.log(`\nNote: ${note}.`);
 }
 
-/** Reads the document in the last line of each file. Throws RangeError that names every file without one. */
+/** Parses the last line of each file. Throws a RangeError that lists all invalid files. */
 async function documentsIn(folder: string): Promise<TrainDocument[]> {
   const documents: TrainDocument[] = [];
   const problems: string[] = [];
@@ -55,13 +56,13 @@ async function namesIn(folder: string): Promise<string[]> {
   }
 }
 
-/** Returns the document, undefined if it is of another benchmark, or what is wrong with it. */
+/** Returns the document, an error message, or undefined if the line comes from another benchmark. */
 function parseDocument(line: string): TrainDocument | string | undefined {
   let given: unknown;
   try {
     given = JSON.parse(line);
   } catch {
-    return 'its last line is no JSON document; the run that wrote it has failed';
+    return 'the last line is not JSON; the run that wrote this file failed';
   }
   const { success, data, error } = trainDocument.safeParse(given);
   if (success) return data;

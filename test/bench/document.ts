@@ -1,6 +1,6 @@
 import { cpus, totalmem } from 'node:os';
 
-/** What every benchmark prints with --json, as the last line of stdout. */
+/** The --json output of every benchmark, printed as the last line of stdout. */
 export interface BenchDocument<Result> {
   bench: string;
   settings: Readonly<Record<string, unknown>>;
@@ -18,7 +18,6 @@ export interface Machine {
   gpu?: string;
 }
 
-/** The machine that this process runs on. */
 export function thisMachine(): Machine {
   const all = cpus();
   return {
@@ -29,18 +28,18 @@ export function thisMachine(): Machine {
   };
 }
 
-/** The median. Throws RangeError if there are no numbers. */
+/** @throws RangeError if `numbers` is empty. */
 export function median(numbers: readonly number[]): number {
   const sorted = numbers.toSorted((a, b) => a - b);
   const high = sorted[sorted.length >> 1];
   const low = sorted[(sorted.length - 1) >> 1];
-  if (high === undefined || low === undefined) throw new RangeError('median of nothing');
+  if (high === undefined || low === undefined) throw new RangeError('median of an empty list');
   return (low + high) / 2;
 }
 
-/** Reads a command-line option that must be a whole number. Throws RangeError if it is none. */
+/** Parses an integer option. Throws RangeError if it is malformed or out of range. */
 export function wholeNumber(option: string, text: string, least: number, most: number): number {
   const value = Number(text);
   if (Number.isInteger(value) && value >= least && value <= most) return value;
-  throw new RangeError(`--${option} ${text}: a whole number from ${least} to ${most} is needed`);
+  throw new RangeError(`--${option} ${text}: expected an integer from ${least} to ${most}`);
 }

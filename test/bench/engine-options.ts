@@ -7,18 +7,18 @@ export const engineOptions = {
   precision: { type: 'string', default: 'float32' },
 } as const;
 
-/** Reads the device. Throws RangeError if there is no such device. */
+/** Parses --device. Throws RangeError for an unknown device. */
 export function deviceOption(text: string): EngineSettings['device'] {
   if (text === 'cpu' || text === 'gpu') return text;
-  throw new RangeError(`--device ${text}: cpu or gpu is needed`);
+  throw new RangeError(`--device ${text}: expected cpu or gpu`);
 }
 
-/** Reads device and precision. Throws RangeError if they do not go together. */
+/** Parses --device and --precision. Throws RangeError if they are invalid or incompatible. */
 export function engineSettings(values: { device: string; precision: string }): EngineSettings {
   const device = deviceOption(values.device);
   const { precision } = values;
   if (precision !== 'float32' && precision !== 'tf32') {
-    throw new RangeError(`--precision ${precision}: float32 or tf32 is needed`);
+    throw new RangeError(`--precision ${precision}: expected float32 or tf32`);
   }
   if (precision === 'tf32' && device === 'cpu') throw new RangeError('--precision tf32 is for GPUs; add --device gpu');
   return { device, precision };

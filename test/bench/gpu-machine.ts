@@ -3,7 +3,7 @@ import { promisify } from 'node:util';
 import type { EngineSettings } from '../../worker/engine/engine.ts';
 import { type Machine, thisMachine } from './document.ts';
 
-/** This machine, with its GPU if that is what computes. */
+/** Describes this machine, including its GPU if `device` is `gpu`. */
 export async function machineWith(device: EngineSettings['device']): Promise<Machine> {
   const gpu = device === 'gpu' ? await gpuName() : undefined;
   return { ...thisMachine(), ...(gpu !== undefined && { gpu }) };

@@ -14,7 +14,7 @@ const [name, ...options] = process.argv.slice(2);
 const bench = benches[name ?? ''];
 if (bench === undefined) {
   console.error(
-    `${name === undefined ? 'name a benchmark' : `there is no benchmark ${name}`}: ${Object.keys(benches).join(', ')}`,
+    `${name === undefined ? 'specify a benchmark' : `unknown benchmark ${name}`}: ${Object.keys(benches).join(', ')}`,
   );
   process.exit(2);
 }

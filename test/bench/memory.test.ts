@@ -22,12 +22,12 @@ describe('memory of a training step', () => {
       return { program, parameters: { learningRate: 0.01 }, batchSize: 4, seed: 42, recycling: true, engine };
     };
 
-    it(`of ${name} is what the plan predicts, after every event and at the peak`, async () => {
+    it(`matches the plan after every event and at the peak: ${name}`, async () => {
       const training = await buildTraining(await request());
       const warnings: string[] = [];
       const { measuredPeakBytes } = await runTraining({
         training,
-        sums: singleRankReducer(training),
+        reducer: singleRankReducer(training),
         state: training.initial,
         rank: 1,
         worldSize: 1,
@@ -43,7 +43,7 @@ describe('memory of a training step', () => {
       assert.equal(measuredPeakBytes, training.plan.peak.bytes);
     });
 
-    it(`of ${name} under TensorFlow.js's own tape is what its prediction says`, async () => {
+    it(`matches the prediction for TensorFlow.js's gradient tape: ${name}`, async () => {
       const asked = await request();
       const { peakBytes } = await runStock({ ...asked, steps: 2 });
       assert.equal(await stockPeakBytes(asked), peakBytes);

@@ -1,9 +1,9 @@
 /**
- * `npm run bench -- memory`: how much memory a training step needs, predicted and measured, here and in TensorFlow.js
- * itself.
+ * `npm run bench -- memory`: compares the predicted and measured memory of a training step in Hayate and in stock
+ * TensorFlow.js.
  */
 import { parseArgs } from 'node:util';
-import { buildTraining, type Training } from '../../worker/compile/build.ts';
+import { buildTraining, type CompiledTraining } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { slotNamesOf } from '../../worker/engine/updates.ts';
 import type { Node, Value } from '../../worker/graph/graph.ts';
@@ -19,7 +19,7 @@ interface Settings {
   models: readonly Model[];
   values: Parameters<typeof trainingOf>[1];
   repeats: number;
-  /** Only plans, and trains nothing. */
+  /** Computes the memory plan without training. */
   planOnly: boolean;
   json: boolean;
 }
@@ -31,13 +31,13 @@ interface Result {
   optimizer: string;
   /** Peak of TensorFlow.js's tape and optimizer, predicted from shapes. */
   stockPeakBytes: number;
-  /** The same peak, measured in a training; null if nothing was trained, or it would not fit. */
+  /** The measured stock peak; null if training was skipped or would not fit in memory. */
   stockLedgerPeakBytes: number | null;
   plannedPeakBytes: number;
-  /** Without the temporaries of kernels, such as convolutions of the WASM engine have. */
+  /** Excludes kernel scratch buffers, such as those of WASM convolutions. */
   plannedWithoutTemporariesBytes: number;
   ledgerPeakBytes: number | null;
-  /** Whether the plan was right after every event and at the peak; null if nothing was trained. */
+  /** Whether memory use matched the plan after every event and at the peak; null if training was skipped. */
   predictionExact: boolean | null;
   measured: { stockStepSeconds: number | null; stepSeconds: number | null };
   planSeconds: number;
@@ -49,7 +49,7 @@ interface Result {
   savings: { percent: number; leanGraphBytes: number; recyclingBytes: number };
 }
 
-/** Runs the benchmark with command-line arguments (without the name). */
+/** `argv` excludes the benchmark name. */
 export async function run(argv: string[]): Promise<void> {
   const settings = parse(argv);
   const results: Result[] = [];
@@ -117,7 +117,7 @@ async function measure(model: Model, { values, repeats, planOnly }: Settings): P
   };
 }
 
-function withoutTemporaries({ graph, buckets, optimizer }: Training): number {
+function withoutTemporaries({ graph, buckets, optimizer }: CompiledTraining): number {
   const nodeBytes = ({ outputs }: Node) => outputs.reduce((sum, id) => sum + (graph.values[id] as Value).bytes, 0);
   const optimizerSlots = slotNamesOf(optimizer).length;
   return planStep({ graph, nodeBytes, buckets, optimizerSlots, recycling: true }).peak.bytes;
@@ -152,6 +152,6 @@ ${model}, batch ${batch}, ${optimizer}, engine ${engine}
 }
 
 function verdict(exact: boolean | null): string {
-  if (exact === null) return 'not compared with a ledger';
-  return exact ? 'equal to the ledger after every event, to the byte' : 'WRONG: see above';
+  if (exact === null) return 'not measured';
+  return exact ? 'matches the measured bytes after every event' : 'WRONG: see above';
 }

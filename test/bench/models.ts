@@ -16,12 +16,12 @@ export const modelOptions = {
 
 type ModelValues = { [K in keyof typeof modelOptions]?: string | undefined };
 
-/** A model that can be measured. */
+/** A benchmark model. */
 export interface Model {
   name: string;
-  /** Its program. Absent if it comes with Hayate. */
+  /** Absent for built-in programs. */
   program?: TrainingProgram;
-  /** Path of that program, for workers. */
+  /** Path from which workers load `program`. */
   module?: string;
   /** Default batch size. */
   batch: number;
@@ -44,7 +44,8 @@ export const models: readonly Model[] = [
 ];
 
 /**
- * The models that the options choose, by default all small ones. Throws RangeError if the options do not fit a model.
+ * Returns the model that the options select, or all small models by default. Throws RangeError if an option does not
+ * apply to the model.
  */
 export function chosenModels(values: ModelValues): Model[] {
   const { model: name, 'image-size': size, width } = values;
@@ -54,13 +55,13 @@ export function chosenModels(values: ModelValues): Model[] {
   }
   for (const { name, isSized } of chosen) {
     if (!isSized && (size ?? width) !== undefined) {
-      throw new RangeError(`--image-size and --width are not for ${name}, whose images have one size`);
+      throw new RangeError(`--image-size and --width do not apply to ${name}, which has a fixed input size`);
     }
   }
   return chosen;
 }
 
-/** Everything that a training of `model` is built from. Throws RangeError for sizes that the model does not take. */
+/** Resolves the program, parameters, batch size and seed. Throws RangeError for sizes the model does not support. */
 export async function trainingOf({ name, program: own, batch: usual }: Model, values: ModelValues) {
   const program = own ?? (await loadBuiltin(name as BuiltinName));
   const { 'image-size': size, width } = values;
@@ -76,7 +77,7 @@ export async function trainingOf({ name, program: own, batch: usual }: Model, va
   }
 }
 
-/** Names the program of `model` to a worker, which loads it itself. */
+/** The source from which a worker loads the model's program. */
 export function sourceOf({ name, module }: Model): ProgramSource {
   return module === undefined ? { builtin: name as BuiltinName } : { module };
 }
@@ -84,7 +85,7 @@ export function sourceOf({ name, module }: Model): ProgramSource {
 const seed = 42;
 
 /**
- * Largest step that is tried on the WASM engine, in bytes. Its memory ends at 4 GiB, of which copies of weights and
- * gaps between buffers take a part.
+ * Highest peak memory attempted on the WASM engine. WASM memory is limited to 4 GiB, and weight copies and
+ * fragmentation use part of it.
  */
 export const maxWasmBytes = 3 * 2 ** 30;

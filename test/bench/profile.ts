@@ -2,15 +2,15 @@ import type { Engine } from '../../worker/engine/engine.ts';
 import type { Graph, Node } from '../../worker/graph/graph.ts';
 import { describeEvent } from '../../worker/memory/explain.ts';
 
-/** Time of one kind of call, or of one node of the graph. */
+/** Time spent in one kind of call or in one graph node. */
 export interface Share {
   name: string;
   callsPerStep: number;
-  /** Time on the device in each step. */
+  /** Device time per step. */
   milliseconds: number;
 }
 
-/** What the device did in a step: means over `steps`. */
+/** Device activity per step, averaged over `steps`. */
 export interface Profile {
   steps: number;
   /** From the first call of a step to the last. Between calls the device waits for the host. */
@@ -18,14 +18,14 @@ export interface Profile {
   betweenCallsMilliseconds: number;
   /** By kernel, longest first. Transfers and updates are listed like kernels. */
   kernels: readonly Share[];
-  /** The nodes that took longest. */
+  /** The slowest graph nodes. */
   longest: readonly Share[];
 }
 
 interface Call {
   name: string;
   node: number | undefined;
-  /** Marks before and after the call. */
+  /** Timing marks recorded before and after the call. */
   from: number;
   to: number;
 }
@@ -33,11 +33,11 @@ interface Call {
 const longestNamed = 10;
 
 /**
- * Puts marks before and after all calls of an engine while it records. A kernel counts from the moment when the device
- * may begin it. So if the device is faster than the host, its time includes waiting for the host.
+ * Wraps every engine call in timing marks. A kernel is timed from the moment the device is free to start it, so in a
+ * host-bound step its time includes launch latency.
  */
 export class Profiler {
-  /** The engine to train on. */
+  /** The instrumented engine. */
   readonly engine: Engine;
   readonly #real: Engine;
   readonly #calls: Call[] = [];
@@ -106,7 +106,7 @@ export class Profiler {
     return made;
   }
 
-  /** Adds up the calls that have the same key. Calls without a key are left out. */
+  /** Aggregates calls by key, skipping calls that have none. */
   #shares(key: (call: Call) => string | number | undefined): Map<string | number, Total> {
     const totals = new Map<string | number, Total>();
     for (const call of this.#calls) {
@@ -127,7 +127,7 @@ interface Total {
   milliseconds: number;
 }
 
-/** A profile for people. */
+/** Formats a profile for the terminal. */
 export function profileLines(profile: Profile): string[] {
   const { steps, stepMilliseconds, betweenCallsMilliseconds, kernels, longest } = profile;
   const between = { name: 'between calls', milliseconds: betweenCallsMilliseconds };
@@ -137,7 +137,7 @@ export function profileLines(profile: Profile): string[] {
     return `    ${name.padEnd(width)} ${calls.padStart(8)} ${milliseconds.toFixed(3).padStart(11)} ms ${percent.padStart(5)} %`;
   };
   return [
-    `  profile  of ${steps} further steps, ${stepMilliseconds.toPrecision(4)} ms a step with a mark around every call`,
+    `  profile  ${steps} extra steps, ${stepMilliseconds.toPrecision(4)} ms per step including profiling overhead`,
     ...kernels.map((share) => row(share, `× ${Number(share.callsPerStep.toFixed(1))}`)),
     row(between, ''),
     '  longest',

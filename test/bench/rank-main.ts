@@ -2,8 +2,8 @@ import { type Channels, startChannels } from '../../worker/communication/channel
 import type { FromRank, LinkOrder, RankOptions, RankOrder, ToRank } from './rank-messages.ts';
 
 /**
- * Runs one rank in this process. Its parent sends orders over IPC: those about connections are carried out here, all
- * others by `obey`. The options are in the first argument of the process.
+ * Runs one rank in this process, with JSON options from the first command-line argument. The parent sends commands over
+ * IPC. Connection commands are handled here, and all others go to `handleCommand`.
  */
 export async function runRank(
   obey: (order: RankOrder, channels: Channels, options: RankOptions) => Promise<FromRank>,
@@ -42,7 +42,7 @@ async function link(channels: Channels, order: LinkOrder): Promise<FromRank> {
     case 'exit':
       return process.exit(order.code);
     default:
-      throw new Error(`unknown order ${JSON.stringify(order satisfies never)}`);
+      throw new Error(`unknown command ${JSON.stringify(order satisfies never)}`);
   }
 }
 

@@ -23,8 +23,8 @@ export class RankProcess {
   #arrived: () => void = () => {};
 
   /**
-   * @param script a module that calls runRank of rank-main.ts
-   * @param enter a command that starts the process in another network
+   * @param script a module that calls `runRank` from rank-main.ts
+   * @param enter a command prefix that enters a network namespace
    */
   constructor(script: URL, options: RankOptions, env: NodeJS.ProcessEnv, enter: readonly string[] = []) {
     this.#options = options;
@@ -43,8 +43,8 @@ export class RankProcess {
   }
 
   /**
-   * Waits for the next message. Rejects if it is not a `kind` or if the process has ended; with RankError if the rank
-   * has failed.
+   * Waits for the next message. Rejects if it has a different `kind` or the process has exited, and with a RankError if
+   * the rank reports a failure.
    */
   async hear<K extends FromRank['kind']>(kind: K): Promise<Answer<K>> {
     for (;;) {
@@ -72,10 +72,10 @@ export class RankProcess {
   }
 }
 
-/** The address of a rank, and how to start it in another network than this machine's own. */
+/** A rank's address and network namespace. */
 export interface Place {
   host: string;
-  /** See RankProcess. */
+  /** Command prefix that enters the namespace. */
   enter: readonly string[];
 }
 
@@ -84,15 +84,15 @@ export interface GroupOptions {
   channels: number;
   timeoutMs?: number;
   transport?: TransportSetting | undefined;
-  /** The module that the processes run; by default a rank that only exchanges. */
+  /** Entry module of each process. Defaults to the all-reduce benchmark rank. */
   script?: URL;
   /** Environment of a rank's process. */
   envOf?: (rank: number) => NodeJS.ProcessEnv;
-  /** Where the ranks run; by default on loopback addresses of their own. */
+  /** One placement per rank. Defaults to loopback. */
   places?: readonly Place[];
 }
 
-/** Starts `world` ranks and connects them. */
+/** Starts `worldSize` ranks and connects them. */
 export async function startRanks(options: GroupOptions): Promise<RankProcess[]> {
   const { world, channels, timeoutMs = 30_000, transport = 'Auto', envOf = () => process.env } = options;
   const script = options.script ?? new URL('./allreduce/allreduce-rank.ts', import.meta.url);

@@ -3,7 +3,7 @@ import { findGpus } from '../../worker/engine/install/machine.ts';
 import { startMps, withoutMps } from '../../worker/engine/native/gpu/mps.ts';
 import { sharedGpuEnvironment } from '../../worker/engine/native/gpu/shared-gpu.ts';
 
-/** Calls `run` with the environment that `world` processes need to compute on the first GPU together. */
+/** Calls `run` with the environment that lets `worldSize` processes share the first GPU. */
 export async function onSharedGpu<T>(
   world: number,
   env: NodeJS.ProcessEnv,

@@ -16,9 +16,9 @@ export interface StockNodeRun extends StockRun, EngineSettings {
 }
 
 /**
- * Trains with TensorFlow.js's own tape, optimizer and Node backend, which uses libtensorflow. Calls return before a GPU
- * is done. So `seconds` are what each step took in JavaScript. `windowSeconds` is the time of all counted steps until
- * the last loss has arrived, divided by their number. The other `losses` are read after that.
+ * Trains with stock TensorFlow.js: its gradient tape, optimizer and Node backend (libtensorflow). GPU calls are
+ * asynchronous, so `seconds` holds host time only. `windowSeconds` is the mean step time up to the readback of the last
+ * loss. The other `losses` are read afterwards.
  */
 export async function runStockNode(run: StockNodeRun) {
   const { program, parameters, batchSize, seed, steps, warmupSteps } = run;
@@ -66,7 +66,7 @@ function iteratorOf(batches: AsyncIterable<Batch> | Iterable<Batch>): () => Prom
   const iterator = Symbol.asyncIterator in batches ? batches[Symbol.asyncIterator]() : batches[Symbol.iterator]();
   return async () => {
     const result = await iterator.next();
-    if (result.done === true) throw new Error('the data of the program ended');
+    if (result.done === true) throw new Error('the program ran out of data');
     return result.value;
   };
 }

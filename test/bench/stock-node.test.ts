@@ -10,7 +10,7 @@ import { stockPaths } from './stock-tensorflow/paths.ts';
 import { withResidentBatch } from './train/resident-batch.ts';
 import { trainAlone } from './train/train-alone.ts';
 
-/** Batch normalisation over few samples makes rounding visible after the first update, in any two engines. */
+/** With small batches, batch normalization amplifies rounding differences between engines after the first update. */
 const models = [
   { values: { model: 'mnist', batch: '16' }, comparedSteps: 3 },
   { values: { model: 'vgg16', batch: '8', 'image-size': '32', width: '0.125' }, comparedSteps: 3 },
@@ -20,14 +20,14 @@ const models = [
 describe("TensorFlow.js's Node backend @native", () => {
   before(function () {
     if (existsSync(stockPaths(process.env, 'cpu').folder)) return;
-    console.log('      skipped: it is not set up here; npm run bench -- stock-setup');
+    console.log('      skipped: the backend is not installed; run npm run bench -- stock-setup');
     this.skip();
   });
 
   for (const { values, comparedSteps } of models) {
     for (const isBatchResident of [false, true]) {
       const which = isBatchResident ? 'the same batch' : 'a new batch';
-      it(`loses in ${values.model} with ${which} every step what the wasm engine does`, async function () {
+      it(`matches the wasm engine's losses on ${values.model} with ${which} every step`, async function () {
         this.timeout(30_000);
         const asked = ofRank0(await trainingOf(chosenModels(values)[0] as Model, values));
         const opened = { program: asked.program, engine: await openEngine('wasm') };
@@ -46,7 +46,7 @@ describe("TensorFlow.js's Node backend @native", () => {
   }
 });
 
-/** The same batches whatever rank a runner takes itself for. */
+/** Makes the program yield rank 0's batches on every rank. */
 function ofRank0<T extends { program: TrainingProgram }>(asked: T): T {
   const { program } = asked;
   return { ...asked, program: { ...program, data: (context) => program.data({ ...context, rank: 0 }) } };

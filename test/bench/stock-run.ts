@@ -18,8 +18,8 @@ export interface StockRun {
 }
 
 /**
- * Trains with TensorFlow.js's own tape and optimizer on the kernels of the WASM engine, and counts distinct buffers as
- * the engine does. The first step does not count, since it creates the optimizer's state.
+ * Trains with TensorFlow.js's gradient tape and optimizer on the WASM engine's kernels, and counts distinct buffers as
+ * the engine does. The first step is excluded because it creates the optimizer state.
  */
 export async function runStock({ program, parameters, batchSize, seed, steps }: StockRun) {
   const { backend, backendName } = await openBackend();
@@ -50,7 +50,7 @@ export async function runStock({ program, parameters, batchSize, seed, steps }: 
 
 let runs = 0;
 
-/** Opens a new WASM backend, whose count of bytes begins at 0. */
+/** Opens a new WASM backend, so that the byte counter starts at 0. */
 async function openBackend(): Promise<{ backend: MeteredWasm; backendName: string }> {
   const backend = new MeteredWasm(await loadWasmModule());
   const backendName = `measured-stock-${(runs += 1)}`;

@@ -4,30 +4,29 @@ import { parseAllDocuments } from 'yaml';
 
 export const chart = path.resolve(import.meta.dirname, '../../charts/hayate');
 
-/** Helm's program: `HELM`, else the one on the PATH. */
 const program = process.env['HELM'] ?? 'helm';
 
-/** Describes tests that render the chart; they are left out, with the reason, where Helm cannot be run. */
+/** Declares a suite that renders the chart. It is skipped with a message if Helm is unavailable. */
 export function describeChart(what: string, tests: () => void): void {
   describe(`${what} @cluster`, function () {
     this.timeout(120_000);
     before(function () {
       if (spawnSync(program, ['version']).status === 0) return;
-      console.log('      left out: Helm is neither on the PATH nor named by the variable HELM');
+      console.log('      skipped: Helm was not found; add it to PATH or set HELM');
       this.skip();
     });
     tests();
   });
 }
 
-/** An object that the chart makes. */
+/** A rendered Kubernetes object. */
 export interface Rendered {
   kind: string;
   metadata: { name: string; namespace?: string; labels: Record<string, string>; annotations?: Record<string, string> };
   [field: string]: unknown;
 }
 
-/** Runs `helm COMMAND charts/hayate OPTIONS`, or with another chart, and returns what it prints. */
+/** Runs `helm COMMAND CHART OPTIONS` and returns its output. */
 export function helm(
   command: readonly string[],
   options: readonly string[] = [],
@@ -37,7 +36,7 @@ export function helm(
   return { ok: status === 0, text: `${stdout}${stderr}` };
 }
 
-/** Options that set values, each named by its path: `{ 'crds.keep': false }`. */
+/** Converts values such as `{ 'crds.keep': false }` to --set-json flags. */
 export function set(values: Record<string, unknown>): string[] {
   return Object.entries(values).flatMap(([name, value]) => ['--set-json', `${name}=${JSON.stringify(value)}`]);
 }
@@ -57,8 +56,8 @@ export function render(
 }
 
 /** The only object of this kind and name. */
-export function the(kind: string, name: string, objects: readonly Rendered[]): Rendered {
+export function findObject(kind: string, name: string, objects: readonly Rendered[]): Rendered {
   const found = objects.filter((object) => object.kind === kind && object.metadata.name === name);
-  if (found.length !== 1) throw new Error(`${found.length} objects are called ${kind} ${name}, not one`);
+  if (found.length !== 1) throw new Error(`expected one ${kind} ${name}, found ${found.length}`);
   return found[0]!;
 }

@@ -3,9 +3,9 @@ import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { labelsOf } from '@hayate/operator/trainingjob/desired/labels.ts';
-import { chart, describeChart, type Rendered, render, the } from './helm.ts';
+import { chart, describeChart, findObject, type Rendered, render } from './helm.ts';
 
-describeChart('monitoring of an installation', () => {
+describeChart('chart monitoring', () => {
   const kinds = ['PodMonitor', 'PrometheusRule', 'ServiceMonitor'];
   const kindsOf = (objects: Rendered[]) =>
     objects
@@ -14,7 +14,7 @@ describeChart('monitoring of an installation', () => {
       .sort();
   const known = kinds.flatMap((kind) => ['--api-versions', `monitoring.coreos.com/v1/${kind}`]);
 
-  it('is created where the cluster knows its kinds, or as told', () => {
+  it('is created if its CRDs exist, unless monitoring.create overrides it', () => {
     assert.deepEqual(kindsOf(render()), []);
     assert.deepEqual(kindsOf(render({}, known)), kinds);
     assert.deepEqual(kindsOf(render({ 'monitoring.create': 'never' }, known)), []);
@@ -29,12 +29,12 @@ describeChart('monitoring of an installation', () => {
   });
 
   it('finds the workers of all jobs', () => {
-    const monitor = the('PodMonitor', 'hayate-workers', render({ 'monitoring.create': 'always' }));
+    const monitor = findObject('PodMonitor', 'hayate-workers', render({ 'monitoring.create': 'always' }));
     const { selector } = monitor['spec'] as { selector: { matchLabels: Record<string, string> } };
     assert.partialDeepStrictEqual(labelsOf({ name: 'mnist' }, 'worker'), selector.matchLabels);
   });
 
-  it('leaves the braces of Grafana and Prometheus as they are', () => {
+  it('preserves Grafana and Prometheus template braces', () => {
     const copy = mkdtempSync(path.join(tmpdir(), 'hayate-chart-'));
     try {
       cpSync(chart, copy, { recursive: true });
@@ -44,11 +44,11 @@ describeChart('monitoring of an installation', () => {
       const annotations = { summary: '{{ $labels.job_name }} stands still' };
       writeFileSync(path.join(copy, 'alerts.yaml'), JSON.stringify({ groups: [{ annotations }] }));
       const objects = render({ 'monitoring.create': 'always', 'dashboards.namespace': 'grafana' }, [], copy);
-      const map = the('ConfigMap', 'hayate-dashboard-test', objects);
+      const map = findObject('ConfigMap', 'hayate-dashboard-test', objects);
       assert.deepEqual(map['data'], { 'hayate-test.json': dashboard });
       assert.equal(map.metadata.namespace, 'grafana');
       assert.equal(map.metadata.labels['grafana_dashboard'], '1');
-      assert.deepEqual(the('PrometheusRule', 'hayate', objects)['spec'], { groups: [{ annotations }] });
+      assert.deepEqual(findObject('PrometheusRule', 'hayate', objects)['spec'], { groups: [{ annotations }] });
     } finally {
       rmSync(copy, { recursive: true });
     }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { telemetryPort } from '@hayate/crds/worker-config.ts';
 import { labelsOf } from '@hayate/operator/trainingjob/desired/labels.ts';
-import { describeChart, type Rendered, render, the } from './helm.ts';
+import { describeChart, findObject, type Rendered, render } from './helm.ts';
 
 const specOf = (object: Rendered) =>
   object['spec'] as {
@@ -11,15 +11,15 @@ const specOf = (object: Rendered) =>
     egress: { ports?: { port: number }[] }[];
   };
 
-describeChart('network of an installation', () => {
-  it('is restricted on request only', () => {
+describeChart('chart network policies', () => {
+  it('are disabled by default', () => {
     assert.deepEqual(
       render().filter(({ kind }) => kind === 'NetworkPolicy'),
       [],
     );
   });
 
-  it('protects workers in each namespace that is named, and leaves their own connections alone', () => {
+  it('restrict worker ingress in each listed namespace, but not egress', () => {
     const objects = render({ 'networkPolicies.enabled': true, 'networkPolicies.jobNamespaces': ['team-a', 'here'] });
     const policies = objects.filter(({ metadata }) => metadata.name === 'hayate-workers');
     assert.deepEqual(new Set(policies.map(({ metadata }) => metadata.namespace)), new Set(['here', 'team-a']));
@@ -32,9 +32,9 @@ describeChart('network of an installation', () => {
     }
   });
 
-  it('lets the operator reach the API server, names and the progress of jobs', () => {
+  it('allow operator egress to the API server, DNS and worker telemetry', () => {
     const objects = render({ 'networkPolicies.enabled': true, 'networkPolicies.apiServerPorts': [7443] });
-    const { egress } = specOf(the('NetworkPolicy', 'hayate-operator', objects));
+    const { egress } = specOf(findObject('NetworkPolicy', 'hayate-operator', objects));
     const ports = egress.flatMap((rule) => rule.ports?.map(({ port }) => port));
     assert.deepEqual(ports, [7443, 53, 53, telemetryPort]);
   });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { permissions } from '@hayate/operator/permissions.ts';
-import { describeChart, type Rendered, render, the } from './helm.ts';
+import { describeChart, findObject, type Rendered, render } from './helm.ts';
 
 interface Rule {
   apiGroups: string[];
@@ -9,7 +9,7 @@ interface Rule {
   verbs: string[];
 }
 
-/** One line a right: `hayate.dev/trainingjobs get`. */
+/** One line per permission: `hayate.dev/trainingjobs get`. */
 function permissionsOf(...roles: Rendered[]): string[] {
   const lines = (roles.flatMap((role) => role['rules']) as Rule[]).flatMap((rule) =>
     rule.apiGroups.flatMap((group) =>
@@ -21,25 +21,28 @@ function permissionsOf(...roles: Rendered[]): string[] {
   return lines.sort();
 }
 
-function permissionsIn(...places: string[]): string[] {
+function permissionsIn(...scopes: string[]): string[] {
   return permissions
-    .filter(({ where }) => places.includes(where))
+    .filter(({ scope }) => scopes.includes(scope))
     .flatMap(({ group, resource, verbs, names = [] }) =>
       verbs.map((verb) => `${group}/${resource} ${verb} ${names.join()}`),
     )
     .sort();
 }
 
-describeChart('permissions of the installed operator', () => {
-  it('are those that it needs, no more and no less, for all namespaces', () => {
+describeChart('operator RBAC', () => {
+  it('grants exactly the required permissions with scope=cluster', () => {
     const objects = render();
-    assert.deepEqual(permissionsOf(the('ClusterRole', 'hayate-operator', objects)), permissionsIn('jobs', 'cluster'));
-    assert.deepEqual(permissionsOf(the('Role', 'hayate-operator', objects)), permissionsIn('lease'));
+    assert.deepEqual(
+      permissionsOf(findObject('ClusterRole', 'hayate-operator', objects)),
+      permissionsIn('jobs', 'cluster'),
+    );
+    assert.deepEqual(permissionsOf(findObject('Role', 'hayate-operator', objects)), permissionsIn('lease'));
   });
 
-  it('are those that it needs, no more and no less, for one namespace', () => {
+  it('grants exactly the required permissions with scope=namespace', () => {
     assert.deepEqual(
-      permissionsOf(the('Role', 'hayate-operator', render({ scope: 'namespace' }))),
+      permissionsOf(findObject('Role', 'hayate-operator', render({ scope: 'namespace' }))),
       permissionsIn('jobs', 'lease'),
     );
   });

@@ -5,15 +5,15 @@ import { promisify } from 'node:util';
 
 const execute = promisify(execFile);
 
-/** Builds container images without a daemon or a registry, and stores them in a folder. */
+/** Builds container images into a local directory, without a daemon or a registry. */
 export class Buildah {
   readonly #storage: readonly string[];
 
-  constructor(folder: string) {
-    this.#storage = ['--root', path.join(folder, 'storage'), '--runroot', path.join(folder, 'run')];
+  constructor(directory: string) {
+    this.#storage = ['--root', path.join(directory, 'storage'), '--runroot', path.join(directory, 'run')];
   }
 
-  /** Builds a Dockerfile as `docker build` does, but takes base images from the folder only. */
+  /** Like `docker build`, but never pulls base images. */
   async build(image: string, dockerfile: string, context: string, ...args: readonly string[]): Promise<void> {
     const options = ['--layers', '--pull-never', '--network=host', '--tag', image, '--file', dockerfile];
     await this.#run('build', ...options, ...args, context);

@@ -3,7 +3,7 @@ import { apply, client, install, kubectl, operatorNamespace, restrictedNamespace
 
 const untilMs = Number(process.env['HAYATE_TEST_UNTIL_MS']);
 
-const whatHappened = [
+const diagnosticCommands = [
   'get trainingjobs --all-namespaces --output=wide',
   'get pods --all-namespaces --output=wide',
   'get events --all-namespaces --sort-by=.metadata.creationTimestamp',
@@ -11,10 +11,10 @@ const whatHappened = [
   'logs --selector=app.kubernetes.io/component=worker --prefix --tail=20 --ignore-errors',
 ];
 
-async function explain(): Promise<void> {
-  for (const question of whatHappened) {
-    const answer = await kubectl(...question.split(' ')).catch((error: Error) => error.message);
-    console.error(`\n$ kubectl ${question}\n${answer.trim()}`);
+async function printDiagnostics(): Promise<void> {
+  for (const command of diagnosticCommands) {
+    const output = await kubectl(...command.split(' ')).catch((error: Error) => error.message);
+    console.error(`\n$ kubectl ${command}\n${output.trim()}`);
   }
 }
 
@@ -23,17 +23,17 @@ export const mochaHooks = {
   async beforeAll(): Promise<void> {
     await apply(restrictedNamespace('default'), restrictedNamespace(operatorNamespace));
     await install().catch(async (error: unknown) => {
-      await explain();
+      await printDiagnostics();
       throw error;
     });
   },
   beforeEach(this: Context): void {
     if (Date.now() + this.timeout() < untilMs) return;
-    console.error(`left out, since there may not be enough time for it: ${this.currentTest?.fullTitle()}`);
+    console.error(`skipped, since it may exceed the time budget: ${this.currentTest?.fullTitle()}`);
     this.skip();
   },
   async afterEach(this: Context): Promise<void> {
-    if (this.currentTest?.state === 'failed') await explain();
+    if (this.currentTest?.state === 'failed') await printDiagnostics();
     await kubectl('delete', 'trainingjobs', '--all', '--cascade=foreground');
   },
   afterAll: () => client.close(),

@@ -9,8 +9,8 @@ import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { waitForJob } from '../e2e/local-cluster.ts';
 
 const execute = promisify(execFile);
-/** Long enough for a machine that does much else. */
-const limitMs = 500_000;
+/** Long enough for a heavily loaded machine. */
+const timeoutMs = 500_000;
 
 /** Client of the test node's API server. */
 export const client = new KubeClient({
@@ -19,7 +19,7 @@ export const client = new KubeClient({
   random: Math.random,
 });
 
-/** Runs a program with `input` and resolves with its output. The error of a failed program contains its error output. */
+/** Runs a program with `input` on stdin and resolves with its stdout. On failure, the error includes stderr. */
 export async function run(program: string, args: readonly string[], input = ''): Promise<string> {
   const running = execute(program, args, { maxBuffer: 64 * 2 ** 20 });
   running.child.stdin?.end(input);
@@ -31,13 +31,13 @@ export const kubectl = (...args: string[]): Promise<string> => run('kubectl', ar
 export const operatorNamespace = 'hayate-system';
 export const chart = path.resolve(import.meta.dirname, '../../charts/hayate');
 
-/** Installs the chart with this checkout's images, or changes what is installed, and waits until the operator is ready. */
+/** Installs or upgrades the chart with this checkout's images, and waits until the operator is ready. */
 export function install(...options: string[]): Promise<string> {
   const common = ['--namespace', operatorNamespace, '--set', 'images.registry=localhost', '--wait', '--timeout', '5m'];
   return run('helm', ['upgrade', '--install', 'hayate', chart, ...common, ...options]);
 }
 
-/** A namespace that enforces the restricted pod security standard, and warns of objects that would make other pods. */
+/** A namespace with the restricted Pod Security Standard in enforce and warn mode. */
 export function restrictedNamespace(name: string): object {
   const labels = Object.fromEntries(
     ['enforce', 'warn'].map((mode) => [`pod-security.kubernetes.io/${mode}`, 'restricted']),
@@ -45,32 +45,31 @@ export function restrictedNamespace(name: string): object {
   return { apiVersion: 'v1', kind: 'Namespace', metadata: { name, labels } };
 }
 
-/** Looks at a job of the namespace default until `condition` holds. */
+/** Polls a job in the default namespace until `condition` is true. */
 export async function jobUntil(
   name: string,
   condition: (status: TrainingJobStatus) => boolean,
 ): Promise<TrainingJobStatus> {
-  const { status = {} } = await waitForJob({ client }, name, (job) => condition(job.status ?? {}), limitMs);
+  const { status = {} } = await waitForJob({ client }, name, (job) => condition(job.status ?? {}), timeoutMs);
   return status;
 }
 
-/** The status of a job that has succeeded. */
-export async function success(name: string): Promise<TrainingJobStatus> {
+/** Waits for a job to finish, asserts that it succeeded, and returns its status. */
+export async function waitForSuccess(name: string): Promise<TrainingJobStatus> {
   const status = await jobUntil(name, ({ phase }) => phase === 'Succeeded' || phase === 'Failed');
   assert.equal(status.phase, 'Succeeded', JSON.stringify(status));
   return status;
 }
 
-/** Creates objects, or changes them into these. */
 export async function apply(...items: object[]): Promise<void> {
   await run('kubectl', ['apply', '--filename=-'], JSON.stringify({ apiVersion: 'v1', kind: 'List', items }));
 }
 
-/** Runs a line of shell as a process of the node. */
+/** Runs a shell command in the node's namespaces. */
 export const onNode = (line: string): Promise<string> =>
   run('nsenter', [`--target=${process.env['HAYATE_TEST_NODE']}`, '--pid', '--mount', 'sh', '-c', line]);
 
-/** Kills the first container of a pod, as the kernel does when memory runs out. */
+/** Sends SIGKILL to a pod's first container, like the OOM killer. */
 export async function killContainer(pod: string, namespace = 'default'): Promise<void> {
   const field = '--output=jsonpath={.status.containerStatuses[0].containerID}';
   const id = await kubectl('get', 'pod', pod, '--namespace', namespace, field);

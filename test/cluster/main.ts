@@ -7,14 +7,14 @@ import { cpuRelease } from '@hayate/worker/engine/install/release.ts';
 import { skipCommand } from '@hayate/worker/engine/testing/skip.ts';
 import { findPrometheus } from '../dashboards/prometheus.ts';
 import { nodeBinaries } from './binaries.ts';
-import { makeImages } from './images.ts';
+import { buildImages } from './images.ts';
 import { startNode } from './node.ts';
-import { missing, UnavailableError } from './requirements.ts';
+import { UnavailableError, unmetRequirements } from './requirements.ts';
 
 const usage = `usage: npm run test:cluster -- [--minutes N] [-- COMMAND...]
 Starts a Kubernetes cluster of one node on this machine and runs the tests of test/cluster on it, or COMMAND.
 Exits with 77 (skipped) if this machine cannot run a cluster.
-  --minutes N    leave out what does not fit into this time, and say what`;
+  --minutes N    time budget; tests that may exceed it are reported as skipped`;
 
 const options = {
   minutes: { type: 'string', default: '600' },
@@ -29,8 +29,8 @@ async function main(argv: string[]): Promise<number> {
     console.log(usage);
     return 0;
   }
-  const lacks = missing(([program = '', ...args]) => spawnSync(program, args).status === 0);
-  if (lacks.length > 0) return skipCommand(lacks.join('\n'));
+  const unmet = unmetRequirements(([program = '', ...args]) => spawnSync(program, args).status === 0);
+  if (unmet.length > 0) return skipCommand(unmet.join('\n'));
 
   try {
     return await runOnCluster(positionals.length > 0 ? positionals : tests, Number(values.minutes) * 60_000);
@@ -40,22 +40,25 @@ async function main(argv: string[]): Promise<number> {
   }
 }
 
-/** Runs a command beside a new cluster, and resolves with its exit code. Throws UnavailableError where there can be no cluster. */
-async function runOnCluster(command: readonly string[], limitMs: number): Promise<number> {
-  const untilMs = Date.now() + limitMs;
-  const late = AbortSignal.timeout(limitMs);
+/**
+ * Starts a cluster, runs a command against it, and resolves with the exit code.
+ * @throws UnavailableError if this machine cannot run a cluster
+ */
+async function runOnCluster(command: readonly string[], timeoutMs: number): Promise<number> {
+  const untilMs = Date.now() + timeoutMs;
+  const timeout = AbortSignal.timeout(timeoutMs);
   const caches = path.dirname(cachePaths(process.env, cpuRelease).root);
-  const binaries = await nodeBinaries(path.join(caches, 'cluster'), late, console.log).catch((error: unknown) => {
-    if (!late.aborted) throw error;
-    throw new UnavailableError('The time was up before Kubernetes was built. The next run goes on there.');
+  const binaries = await nodeBinaries(path.join(caches, 'cluster'), timeout, console.log).catch((error: unknown) => {
+    if (!timeout.aborted) throw error;
+    throw new UnavailableError('Timed out while building Kubernetes. The next run resumes the build.');
   });
-  const images = await makeImages(path.join(caches, 'images'), new Date(), console.log);
-  findPrometheus('prometheus'); // downloads it, which the tests cannot do from the node's network
+  const images = await buildImages(path.join(caches, 'images'), new Date(), console.log);
+  findPrometheus('prometheus'); // Download it now, since the node's network has no internet access.
   const node = await startNode(binaries, images).catch((cause: Error) => {
     throw new UnavailableError(`The node did not start: ${cause.message}`, { cause });
   });
   try {
-    // It sees this machine's files and the node's network.
+    // The command uses the host's file system and the node's network.
     const child = spawn('nsenter', [`--net=/proc/${node.pid}/ns/net`, '--', ...command], {
       stdio: 'inherit',
       env: {

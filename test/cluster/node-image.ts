@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 import type { Buildah } from './buildah.ts';
 
 const execute = promisify(execFile);
-const authorities = '/etc/ssl/certs/ca-certificates.crt';
+const caBundle = '/etc/ssl/certs/ca-certificates.crt';
 
 const dockerfile = `
 FROM scratch
@@ -14,15 +14,15 @@ ADD debian.tar /
 COPY files /
 RUN ln -s ../lib/node_modules/npm/bin/npm-cli.js /usr/local/bin/npm \\
  && groupadd --gid 1000 node && useradd --uid 1000 --gid node --create-home node \\
- && echo 'cafile=${authorities}' > /usr/local/etc/npmrc \\
- && printf '[global]\\ncert = ${authorities}\\n' > /etc/pip.conf
+ && echo 'cafile=${caBundle}' > /usr/local/etc/npmrc \\
+ && printf '[global]\\ncert = ${caBundle}\\n' > /etc/pip.conf
 `;
 
 /**
- * Makes a stand-in for the official Node image, for machines that reach no registry of images: Debian from its packages,
- * with the Node and npm of this process. Programs in it trust the certificate authorities that this machine trusts.
+ * Builds a substitute for the official Node image, for machines without registry access: Debian plus the Node and npm
+ * of this process. It trusts the host's CA certificates.
  */
-export async function makeNodeImage(buildah: Buildah, image: string): Promise<void> {
+export async function buildNodeImage(buildah: Buildah, image: string): Promise<void> {
   const context = mkdtempSync(path.join(tmpdir(), 'hayate-node-image-'));
   const copy = (from: string, to: string) => cpSync(from, path.join(context, 'files', to), { recursive: true });
   try {
@@ -32,7 +32,7 @@ export async function makeNodeImage(buildah: Buildah, image: string): Promise<vo
     copy(path.join(packages.trim(), 'npm'), 'usr/local/lib/node_modules/npm');
     copy(process.execPath, 'usr/local/bin/node');
     copy(path.resolve(process.execPath, '../../include'), 'usr/local/include');
-    copy(authorities, authorities);
+    copy(caBundle, caBundle);
     writeFileSync(path.join(context, 'Dockerfile'), dockerfile);
     await buildah.build(image, path.join(context, 'Dockerfile'), context);
   } finally {

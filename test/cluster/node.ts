@@ -3,23 +3,23 @@ import { once } from 'node:events';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 
-/** A Kubernetes node with its control plane, in a network of its own. Only {@link TestNode.command} can reach it. */
+/** A single-node Kubernetes cluster. It is reachable only from within its network namespace. */
 export interface TestNode {
-  /** Id of the node's first process. */
+  /** Host PID of the node's init process. */
   pid: number;
   /** The node's /var: its kubeconfig, and the logs of its components in `log`. */
   files: string;
-  /** Ends the node with all pods and removes its files. */
+  /** Stops the node and its pods, and removes its files. */
   stop(): Promise<void>;
 }
 
 /**
- * Starts a node and resolves when pods can run there. `binaries` is the folder that `tools/build.sh` filled, `images` a folder
- * with image archives (`*.tar`). The node ends when this process ends, even if it is killed.
+ * Starts a node and resolves once it can run pods. `binaries` is the output of `tools/build.sh`, and `images` is a
+ * directory of image archives (`*.tar`). The node stops when this process exits, even if it is killed.
  */
 export async function startNode(binaries: string, images: string): Promise<TestNode> {
   const script = path.join(import.meta.dirname, 'node/run.sh');
-  // Its own group: Ctrl-C in a terminal leaves it the time to clean up.
+  // A separate process group lets the script clean up after Ctrl-C.
   const child = spawn(script, [binaries, images], { stdio: ['pipe', 'pipe', 'inherit'], detached: true });
   const ended = once(child, 'exit');
   const lines = createInterface({ input: child.stdout });

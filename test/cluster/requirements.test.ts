@@ -1,23 +1,23 @@
 import assert from 'node:assert/strict';
-import { missing } from './requirements.ts';
+import { unmetRequirements } from './requirements.ts';
 
-describe('What a test cluster needs', () => {
-  it('lacks nothing where every command succeeds', () => {
+describe('test cluster requirements', () => {
+  it('are met if every check succeeds', () => {
     assert.deepEqual(
-      missing(() => true),
+      unmetRequirements(() => true),
       [],
     );
   });
 
-  it('is named in whole sentences, all at once', () => {
-    const sentences = missing(() => false);
-    assert.equal(sentences.length, 5);
-    for (const sentence of sentences) assert.match(sentence, /^[A-Z].*[.)]$/);
+  it('are all reported at once, in full sentences', () => {
+    const messages = unmetRequirements(() => false);
+    assert.equal(messages.length, 5);
+    for (const message of messages) assert.match(message, /^[A-Z].*[.)]$/);
   });
 
-  it('is root where namespaces are refused', () => {
-    const [sentence, ...others] = missing(([program]) => program !== 'unshare');
-    assert.match(sentence ?? '', /be root/);
+  it('include root if namespaces cannot be created', () => {
+    const [message, ...others] = unmetRequirements(([program]) => program !== 'unshare');
+    assert.match(message ?? '', /be root/);
     assert.deepEqual(others, []);
   });
 });

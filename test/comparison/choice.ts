@@ -1,6 +1,6 @@
 import { generator } from '../../worker/engine/random.ts';
 
-/** Chooses at random, the same from the same seeds. */
+/** Seeded random choices. */
 export class Choice {
   readonly #random: () => number;
 
@@ -12,12 +12,12 @@ export class Choice {
     return this.#random() < probability;
   }
 
-  /** One of `options`, all alike. */
+  /** Picks an option uniformly. */
   of<T>(options: readonly T[]): T {
     return options[Math.floor(this.#random() * options.length)] as T;
   }
 
-  /** An option's name, each as often as its weight says. */
+  /** Picks a key with probability proportional to its weight. */
   weighted<T extends string>(weights: Readonly<Record<T, number>>): T {
     const entries = Object.entries(weights) as [T, number][];
     let left = this.#random() * entries.reduce((sum, [, weight]) => sum + weight, 0);
@@ -28,7 +28,7 @@ export class Choice {
     return (entries[0] as [T, number])[0];
   }
 
-  /** Some settings, each there as often as `probability` says. */
+  /** Includes each setting independently with the given probability. */
   some(probability: number, settings: Readonly<Record<string, () => unknown>>): Record<string, unknown> {
     const names = Object.keys(settings).filter(() => this.chance(probability));
     return Object.fromEntries(names.map((name) => [name, settings[name]?.()]));

@@ -1,142 +1,147 @@
-import type { Training } from '../../worker/compile/build.ts';
+import type { CompiledTraining } from '../../worker/compile/build.ts';
 import { type Engine, EngineError } from '../../worker/engine/engine.ts';
 import { NonFiniteError } from '../../worker/errors/non-finite.ts';
 import { GraphError } from '../../worker/graph/graph-error.ts';
-import type { Described, DescribedLayer } from './described.ts';
-import { trainPlainly } from './plain.ts';
-import { allSteps, buildDescribed, type Outcome, snapshotSteps, type Tensors, type Trained, train } from './trained.ts';
+import { trainReference } from './reference.ts';
+import type { LayerSpec, TestCase } from './test-case.ts';
+import { allSteps, buildTestCase, type Outcome, snapshotSteps, type Tensors, type Trained, train } from './train.ts';
 
-/** What came of a training that an engine and plain TensorFlow.js were both to compute. */
-export type Verdict =
+/** Result of training one test case both on an engine and with the reference, stock TensorFlow.js. */
+export type ComparisonResult =
   | { kind: 'equal' }
   | { kind: 'different'; what: string }
-  /** The sentence with which we refuse it. */
-  | { kind: 'refused'; why: string }
+  /** Hayate rejects the model; `why` is the error message. */
+  | { kind: 'rejected'; why: string }
   /** TensorFlow.js cannot train it either. */
   | { kind: 'impossible'; why: string }
   /**
-   * TensorFlow.js's gradients are wrong or fail, and there are too many weights for quotients of differences. Or rounding decides what lamb
-   * does.
+   * No reliable reference: the TensorFlow.js gradients are wrong or fail and there are too many weights for finite
+   * differences, or the LAMB update is dominated by rounding error.
    */
   | { kind: 'unchecked' };
 
-/** Weights for which quotients of differences are computed, for the steps up to the first snapshot. */
+/** Maximum parameter count for finite differences, which are computed for the steps up to the first snapshot. */
 const maxDifferences = 150;
-/** Largest difference between equal tensors, as a share of the largest element. */
+/** Maximum difference between two tensors, relative to the largest element. */
 const tolerance = 1e-4;
-/** Elements count as at least this share of the largest of all tensors: where large numbers cancel, rounding is left. */
+/** Lower bound on a tensor's scale, relative to the largest element of all tensors. Allows for cancellation error. */
 const rounding = 0.01;
-/** A tensor below this share of the largest element of all is 0, and only measured by that element. */
+/** A tensor below this fraction of the overall maximum counts as zero, and its error is relative to that maximum. */
 const zero = 1e-7;
-/** What the largest element of all tensors counts as at least. */
-const least = 0.1;
+/** Lower bound on the overall maximum. */
+const minScale = 0.1;
 
 /**
- * Trains on an engine and plainly, and compares losses, first gradients, weights at the end and metrics of validation samples. Opens a new engine:
- * a training that fails leaves its memory behind.
+ * Trains on an engine and with the reference, and compares losses, first gradients, final weights and validation
+ * metrics. Opens a new engine each time because a failed run does not free its memory.
  */
-export async function compare(open: () => Promise<Engine>, described: Described): Promise<Verdict> {
-  let training: Training | undefined;
-  let ours: Trained | Error;
+export async function compare(open: () => Promise<Engine>, testCase: TestCase): Promise<ComparisonResult> {
+  let training: CompiledTraining | undefined;
+  let actualRun: Trained | Error;
   try {
-    training = await buildDescribed(await open(), described);
-    ours = await train(training);
+    training = await buildTestCase(await open(), testCase);
+    actualRun = await train(training);
   } catch (error) {
-    ours = error as Error;
+    actualRun = error as Error;
   }
-  const isRefusal = ours instanceof GraphError ? ours.code !== 'modelFailed' : isMissing(ours);
-  if (isRefusal) return { kind: 'refused', why: (ours as Error).message };
-  let plain: Outcome | undefined;
+  const isRejected = actualRun instanceof GraphError ? actualRun.code !== 'modelFailed' : isMissing(actualRun);
+  if (isRejected) return { kind: 'rejected', why: (actualRun as Error).message };
+  let reference: Outcome | undefined;
   try {
-    plain = await plainly(described, training);
+    reference = await tryReference(testCase, training);
   } catch (error) {
-    if (ours instanceof Error) return { kind: 'impossible', why: messageOf(error) };
+    if (actualRun instanceof Error) return { kind: 'impossible', why: messageOf(error) };
     return { kind: 'different', what: `only TensorFlow.js fails: ${messageOf(error)}` };
   }
-  if (plain === undefined) return { kind: 'unchecked' };
-  if (ours instanceof NonFiniteError && !plain.losses.every((loss) => Math.abs(loss) < 1e30)) return { kind: 'equal' };
-  if (ours instanceof Error) return { kind: 'different', what: `only we fail: ${ours.stack}` };
-  if (described.optimizer.kind === 'lamb' && hasRounding(ours.gradients, plain.gradients)) return { kind: 'unchecked' };
-  const found = differencesOf(ours, plain);
+  if (reference === undefined) return { kind: 'unchecked' };
+  if (actualRun instanceof NonFiniteError && !reference.losses.every((loss) => Math.abs(loss) < 1e30))
+    return { kind: 'equal' };
+  if (actualRun instanceof Error) return { kind: 'different', what: `only Hayate fails: ${actualRun.stack}` };
+  if (testCase.optimizer.kind === 'lamb' && hasRounding(actualRun.gradients, reference.gradients))
+    return { kind: 'unchecked' };
+  const found = differencesOf(actualRun, reference);
   return found.length === 0 ? { kind: 'equal' } : { kind: 'different', what: found.join('; ') };
 }
 
-/** Undefined where only quotients of differences tell the gradients, and would take too long. */
-async function plainly(described: Described, training: Training | undefined): Promise<Outcome | undefined> {
-  if (training === undefined) return trainPlainly(described, undefined, 1, false);
-  const { variables, draws } = training.graph;
-  if (!hasWrongGradient(described.layers)) {
+/** Returns undefined if the gradients require finite differences and those would take too long. */
+async function tryReference(testCase: TestCase, training: CompiledTraining | undefined): Promise<Outcome | undefined> {
+  if (training === undefined) return trainReference(testCase, undefined, 1, false);
+  const { variables, randomInputs } = training.graph;
+  if (!hasWrongGradient(testCase.layers)) {
     try {
-      return await trainPlainly(described, draws, allSteps, false);
+      return await trainReference(testCase, randomInputs, allSteps, false);
     } catch {
-      // Some ops have no gradient in TensorFlow.js, though none is needed.
+      // TensorFlow.js throws for some ops without a gradient, even if that gradient is not needed.
     }
   }
   const elements = variables.reduce((sum, { shape }) => sum + shape.reduce((product, size) => product * size, 1), 0);
-  return elements > maxDifferences ? undefined : trainPlainly(described, draws, snapshotSteps, true);
+  return elements > maxDifferences ? undefined : trainReference(testCase, randomInputs, snapshotSteps, true);
 }
 
 const isMissing = (error: unknown) => error instanceof EngineError && error.code === 'kernelMissing';
 const messageOf = (error: unknown) => (error instanceof Error ? error.message : String(error));
 
-/** Whether TensorFlow.js's own gradient of one of the layers is wrong on its plain backend. */
-function hasWrongGradient(layers: readonly DescribedLayer[]): boolean {
-  return layers.some(({ kind, config, ways = [] }) => {
+/** Whether the TensorFlow.js CPU backend computes a wrong gradient for any of the layers. */
+function hasWrongGradient(layers: readonly LayerSpec[]): boolean {
+  return layers.some(({ kind, config, branches = [] }) => {
     const isCut = config['padding'] === 'same' && kind.startsWith('averagePooling');
     const isWrong = kind === 'upSampling2d' || kind.startsWith('globalMax') || isCut;
-    return isWrong || ways.some(hasWrongGradient);
+    return isWrong || branches.some(hasWrongGradient);
   });
 }
 
-/** Whether a gradient is 0 but for rounding. Lamb divides by its size, so that the step has any size. */
-function hasRounding(ours: Tensors, plain: Tensors): boolean {
-  const most = Math.max(least, ...[...plain.values()].map(largest));
-  return [...plain].some(([name, gradient]) => {
-    const size = Math.max(largest(gradient), largest(ours.get(name) ?? []));
-    return size > 0 && size < zero * most;
+/** Whether a gradient is pure rounding error. LAMB normalizes it, which makes the update arbitrary. */
+function hasRounding(actualRun: Tensors, reference: Tensors): boolean {
+  const max = Math.max(minScale, ...[...reference.values()].map(largest));
+  return [...reference].some(([name, gradient]) => {
+    const size = Math.max(largest(gradient), largest(actualRun.get(name) ?? []));
+    return size > 0 && size < zero * max;
   });
 }
 
-function differencesOf(ours: Trained, plain: Outcome): string[] {
-  const found = [...ours.warnings];
-  const loss = distance(ours.losses.slice(0, plain.losses.length), plain.losses, rounding * least);
-  if (!(loss <= tolerance)) found.push(`losses ${ours.losses.join(', ')} where they are ${plain.losses.join(', ')}`);
-  found.push(...tensorDifferences('gradient', ours.gradients, plain.gradients));
-  found.push(...tensorDifferences('weight', ours.weightsAfter.get(plain.losses.length) ?? new Map(), plain.weights));
-  const weights = ours.weightsAfter.get(allSteps);
-  const untrained = [...plain.gradients].filter(([name, gradient]) => largest(gradient) > 0 && !weights?.has(name));
+function differencesOf(actualRun: Trained, reference: Outcome): string[] {
+  const found = [...actualRun.warnings];
+  const loss = distance(actualRun.losses.slice(0, reference.losses.length), reference.losses, rounding * minScale);
+  if (!(loss <= tolerance))
+    found.push(`losses are ${actualRun.losses.join(', ')}, expected ${reference.losses.join(', ')}`);
+  found.push(...tensorDifferences('gradient', actualRun.gradients, reference.gradients));
+  found.push(
+    ...tensorDifferences('weight', actualRun.weightsAfter.get(reference.losses.length) ?? new Map(), reference.weights),
+  );
+  const weights = actualRun.weightsAfter.get(allSteps);
+  const untrained = [...reference.gradients].filter(([name, gradient]) => largest(gradient) > 0 && !weights?.has(name));
   found.push(...untrained.map(([name]) => `${name} is not trained`));
-  for (const [name, expected] of Object.entries(plain.losses.length === allSteps ? plain.metrics : {})) {
-    const value = ours.metrics[name] ?? Number.NaN;
-    const off = Math.abs(value - expected) / Math.max(Math.abs(expected), rounding * least);
-    if (!(off <= tolerance)) found.push(`${name} of validation samples ${value} where it is ${expected}`);
+  for (const [name, expected] of Object.entries(reference.losses.length === allSteps ? reference.metrics : {})) {
+    const value = actualRun.metrics[name] ?? Number.NaN;
+    const off = Math.abs(value - expected) / Math.max(Math.abs(expected), rounding * minScale);
+    if (!(off <= tolerance)) found.push(`validation ${name} is ${value}, expected ${expected}`);
   }
   return found;
 }
 
-function tensorDifferences(what: string, ours: Tensors, plain: Tensors): string[] {
-  const most = Math.max(least, ...[...plain.values()].map(largest));
-  return [...ours].flatMap(([name, values]) => {
-    const expected = plain.get(name);
-    const isZero = expected !== undefined && largest(expected) < zero * most;
-    const off = expected === undefined ? Number.NaN : distance(values, expected, isZero ? most : rounding * most);
+function tensorDifferences(what: string, actualRun: Tensors, reference: Tensors): string[] {
+  const max = Math.max(minScale, ...[...reference.values()].map(largest));
+  return [...actualRun].flatMap(([name, values]) => {
+    const expected = reference.get(name);
+    const isZero = expected !== undefined && largest(expected) < zero * max;
+    const off = expected === undefined ? Number.NaN : distance(values, expected, isZero ? max : rounding * max);
     if (off <= tolerance) return [];
     const few = (numbers: ArrayLike<number> = []) =>
       Array.from(numbers)
         .slice(0, 4)
         .map((value) => value.toPrecision(4))
         .join(' ');
-    return [`${what} of ${name} off by ${off.toPrecision(2)}: ${few(values)} … where it is ${few(expected)} …`];
+    return [`${what} of ${name} off by ${off.toPrecision(2)}: ${few(values)} …, expected ${few(expected)} …`];
   });
 }
 
 function largest(values: ArrayLike<number>): number {
-  return Array.from(values).reduce((most, value) => Math.max(most, Math.abs(value)), 0);
+  return Array.from(values).reduce((max, value) => Math.max(max, Math.abs(value)), 0);
 }
 
-/** Largest difference as a share of the largest expected element, or of `floor` where that is larger. */
+/** Maximum difference, relative to the larger of `floor` and the largest expected element. */
 function distance(actual: ArrayLike<number>, expected: ArrayLike<number>, floor: number): number {
   if (actual.length !== expected.length) return Number.NaN;
-  const most = largest(Array.from(actual, (value, at) => value - (expected[at] as number)));
-  return most === 0 ? 0 : most / Math.max(largest(expected), floor);
+  const max = largest(Array.from(actual, (value, at) => value - (expected[at] as number)));
+  return max === 0 ? 0 : max / Math.max(largest(expected), floor);
 }

@@ -6,12 +6,12 @@ import { openEngine } from '../../worker/engine/open.ts';
 import { tested } from '../../worker/engine/testing/tested.ts';
 import { tf } from '../../worker/engine/tf.ts';
 import { compare } from './compare.ts';
-import type { Described, DescribedLayer } from './described.ts';
-import { randomTraining } from './random-training.ts';
+import { randomTestCase } from './random-test-case.ts';
+import type { LayerSpec, TestCase } from './test-case.ts';
 
-const layer = (kind: string, config: DescribedLayer['config'] = {}): DescribedLayer => ({ kind, config });
+const layer = (kind: string, config: LayerSpec['config'] = {}): LayerSpec => ({ kind, config });
 
-const training = (input: readonly number[], ...layers: readonly DescribedLayer[]): Described => ({
+const training = (input: readonly number[], ...layers: readonly LayerSpec[]): TestCase => ({
   seed: 3,
   batchSize: 2,
   input,
@@ -19,52 +19,52 @@ const training = (input: readonly number[], ...layers: readonly DescribedLayer[]
   loss: 'meanSquaredError',
   optimizer: { kind: 'sgd', learningRate: 0.01 },
   recycling: true,
-  alone: false,
+  singleRank: false,
 });
 
-/** Where kernels of a library below, or gradients of TensorFlow.js, are wrong. */
-const traps: Readonly<Record<string, Described>> = {
-  'a last weight of one column': training(
+/** Cases in which a library kernel or a TensorFlow.js gradient is known to be wrong. */
+const knownBugs: Readonly<Record<string, TestCase>> = {
+  'a final kernel with one column': training(
     [3],
     layer('dense', { units: 4 }),
     layer('dense', { units: 1, useBias: false }),
   ),
-  'pooling over three axes of windows without a positive element': training(
+  '3D max pooling of windows without a positive element': training(
     [4, 4, 4, 2],
     layer('dense', { units: 2 }),
     layer('maxPooling3d', { poolSize: 2 }),
   ),
-  'the first of equal elements, pooled over three axes': training(
+  'ties in 3D max pooling': training(
     [6, 1, 5, 1],
-    layer('layerNormalization'), // of one channel: all are 0
+    layer('layerNormalization'), // with one channel, every output is 0
     layer('dropout', { rate: 0.2 }),
     layer('maxPooling3d', { poolSize: [3, 1, 1] }),
     layer('dense', { units: 5 }),
   ),
-  'the mean over three axes of windows that padding cuts': training(
+  '3D average pooling of windows that overlap the padding': training(
     [3, 4, 5, 1],
     layer('dense', { units: 2 }),
     layer('averagePooling3d', { poolSize: [1, 3, 2], padding: 'same' }),
   ),
-  'the largest of equal elements': training(
+  'ties in global max pooling': training(
     [3, 2, 2],
     layer('dense', { units: 2 }),
     layer('upSampling2d'),
     layer('globalMaxPooling2d'),
   ),
-  'normalisation without scale and centre': training(
+  'normalization without scale and center': training(
     [4],
     layer('dense', { units: 3 }),
     layer('batchNormalization', { scale: false }),
     layer('layerNormalization', { scale: false, center: false }),
     layer('batchNormalization', { center: false, axis: 1 }),
   ),
-  'a recurrent layer of one time step': training(
+  'a recurrent layer with one time step': training(
     [1, 2],
     layer('gru', { units: 2, returnSequences: true }),
     layer('simpleRNN', { units: 1 }),
   ),
-  'a layer that is applied to one time step': training(
+  'timeDistributed with one time step': training(
     [1, 3, 2],
     layer('timeDistributed', { layer: layer('conv1d', { filters: 2, kernelSize: 1, activation: 'selu' }) }),
     layer('dense', { units: 1 }),
@@ -74,33 +74,33 @@ const traps: Readonly<Record<string, Described>> = {
 const perTest = 25;
 
 for (const engine of ['wasm', 'native'] as const) {
-  describe(`the engine ${engine}${engine === 'native' ? ` on the ${tested.device}` : ''}${engine === 'native' ? ' @native' : ''}`, () => {
+  describe(`the ${engine} engine${engine === 'native' ? ` on the ${tested.device}` : ''}${engine === 'native' ? ' @native' : ''}`, () => {
     before(async function () {
-      await shapeBackends(); // leaves TensorFlow.js on its plain backend
+      await shapeBackends(); // also selects the TensorFlow.js CPU backend
       const problem = engine === 'native' ? installProblem(env, tested.device) : undefined;
       if (problem === undefined) return;
-      console.log(`      left out: ${problem}`);
+      console.log(`      skipped: ${problem}`);
       this.skip();
     });
 
-    const judge = (described: Described) =>
-      compare(() => openEngine(engine, engine === 'native' ? tested : undefined), described);
+    const runComparison = (testCase: TestCase) =>
+      compare(() => openEngine(engine, engine === 'native' ? tested : undefined), testCase);
 
-    for (const [name, described] of Object.entries(traps)) {
-      it(`comes to the numbers of plain TensorFlow.js for ${name}`, async () => {
-        const verdict = await judge(described);
-        assert.equal(verdict.kind, 'equal', JSON.stringify(verdict));
+    for (const [name, testCase] of Object.entries(knownBugs)) {
+      it(`matches TensorFlow.js for ${name}`, async () => {
+        const result = await runComparison(testCase);
+        assert.equal(result.kind, 'equal', JSON.stringify(result));
       });
     }
 
     for (let first = 0; first < 8 * perTest; first += perTest) {
-      it(`comes to the same losses, gradients and weights for random models ${first} to ${first + perTest - 1}`, async () => {
+      it(`matches the reference losses, gradients and weights for random models ${first} to ${first + perTest - 1}`, async () => {
         let equal = 0;
         for (let index = first; index < first + perTest; index++) {
-          const described = randomTraining(tf, 1, index);
-          const verdict = await judge(described);
-          assert.notEqual(verdict.kind, 'different', `${JSON.stringify(verdict)} for ${JSON.stringify(described)}`);
-          if (verdict.kind === 'equal') equal += 1;
+          const testCase = randomTestCase(tf, 1, index);
+          const result = await runComparison(testCase);
+          assert.notEqual(result.kind, 'different', `${JSON.stringify(result)} for ${JSON.stringify(testCase)}`);
+          if (result.kind === 'equal') equal += 1;
         }
         assert.ok(equal > 0.6 * perTest, `only ${equal} of ${perTest} could be compared`);
       });

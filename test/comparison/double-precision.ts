@@ -1,8 +1,8 @@
 import { tf } from '../../worker/engine/tf.ts';
 
 /**
- * Runs `body` with TensorFlow.js's plain JavaScript backend computing in float64: its kernels keep their numbers in what
- * Float32Array is by then. So a difference of losses tells a derivative to many digits.
+ * Runs `body` with the TensorFlow.js CPU backend in float64, by replacing the global Float32Array that its kernels
+ * allocate. This makes finite differences accurate to many digits.
  */
 export function inDoublePrecision<T>(body: () => T): T {
   const { platform } = tf.env();
@@ -13,6 +13,6 @@ export function inDoublePrecision<T>(body: () => T): T {
     return body();
   } finally {
     globalThis.Float32Array = single;
-    Reflect.deleteProperty(platform, 'isTypedArray'); // the class has its own
+    Reflect.deleteProperty(platform, 'isTypedArray'); // restores the prototype's method
   }
 }

@@ -1,8 +1,8 @@
-import type { Described, DescribedLayer } from './described.ts';
+import type { LayerSpec, TestCase } from './test-case.ts';
 
-type Config = DescribedLayer['config'];
+type Config = LayerSpec['config'];
 
-/** Small samples: a vector, a sequence, an image, a volume. */
+/** Sample shapes. */
 const [vector, sequence, image, volume] = [[4], [4, 3], [6, 5, 4], [4, 5, 4, 2]];
 
 const recurrent = (units: number): Config[] => [
@@ -14,7 +14,7 @@ const recurrent = (units: number): Config[] => [
 ];
 const activations =
   'elu selu relu relu6 linear sigmoid hardSigmoid softplus softsign tanh softmax logSoftmax gelu gelu_new mish swish';
-const cell = (kind: string): DescribedLayer => ({ kind, config: { units: 2 } });
+const cell = (kind: string): LayerSpec => ({ kind, config: { units: 2 } });
 const filters = (kernelSize: unknown, ...others: Config[]): Config[] => {
   const config = { filters: 3, kernelSize };
   return [{}, { padding: 'same' }, { strides: 2 }, { padding: 'same', strides: 2, useBias: false }, ...others].map(
@@ -29,7 +29,7 @@ const pool: Config[] = [
 ];
 const first = { dataFormat: 'channelsFirst' };
 
-/** Every kind of layer with the settings that change what it computes, by the samples that it takes. */
+/** Every layer kind, with an input shape and the options that affect its result. */
 export const eachLayer: readonly (readonly [kind: string, input: readonly number[], configs: readonly Config[]])[] = [
   ['activation', vector, activations.split(' ').map((activation) => ({ activation }))],
   ['alphaDropout', vector, [{ rate: 0.3 }]],
@@ -128,7 +128,7 @@ export const eachLayer: readonly (readonly [kind: string, input: readonly number
     image,
     filters([2, 3], { depthMultiplier: 2 }, { dilationRate: 2 }, { ...first, useBias: false }),
   ],
-  // Of the others TensorFlow.js draws masks that it never uses.
+  // Dropout is tested only here: for other recurrent layers, TensorFlow.js samples masks that it never uses.
   ['simpleRNN', sequence, [...recurrent(2), { units: 2, dropout: 0.3, recurrentDropout: 0.3 }]],
   ['softmax', sequence, [{ axis: -1 }]],
   ['spatialDropout1d', sequence, [{ rate: 0.3 }]],
@@ -162,7 +162,7 @@ export const eachLayer: readonly (readonly [kind: string, input: readonly number
   ['dot', sequence, [{ axes: 1 }, { axes: -1, normalize: true }]],
 ];
 
-/** Layers of whole numbers, which come first. */
+/** Layers that take integer inputs and must therefore come first. */
 export const firstLayers: readonly (readonly [kind: string, input: readonly number[], configs: readonly Config[]])[] = [
   [
     'embedding',
@@ -174,8 +174,8 @@ export const firstLayers: readonly (readonly [kind: string, input: readonly numb
   ],
 ];
 
-/** What is refused, and how. */
-export const refusedLayers: readonly (readonly [
+/** Unsupported layers and their error messages. */
+export const unsupportedLayers: readonly (readonly [
   kind: string,
   input: readonly number[],
   config: Config,
@@ -197,19 +197,19 @@ export const refusedLayers: readonly (readonly [
 
 const merging = new Set(['add', 'average', 'concatenate', 'dot', 'maximum', 'minimum', 'multiply']);
 
-/** A training of a dense layer, then the layer, then another, so that gradients pass through it; with `isFirst` without the first. */
-export function trainingOf(kind: string, input: readonly number[], config: Config, isFirst = false): Described {
+/** Puts the layer between two dense layers so that gradients flow through it. `isFirst` omits the leading one. */
+export function testCaseFor(kind: string, input: readonly number[], config: Config, isFirst = false): TestCase {
   const dense = { kind: 'dense', config: { units: input.at(-1), biasInitializer: 'randomNormal' } };
-  const ways = merging.has(kind) ? { ways: [[], [dense]] } : {};
+  const branches = merging.has(kind) ? { branches: [[], [dense]] } : {};
   return {
     seed: 3,
     batchSize: 2,
     input,
     ...(isFirst && { indicesBelow: 5 }),
-    layers: [...(isFirst ? [] : [dense]), { kind, config, ...ways }, { kind: 'dense', config: { units: 2 } }],
-    loss: 'own',
+    layers: [...(isFirst ? [] : [dense]), { kind, config, ...branches }, { kind: 'dense', config: { units: 2 } }],
+    loss: 'custom',
     optimizer: { kind: 'sgd', learningRate: 0.05 },
     recycling: true,
-    alone: false,
+    singleRank: false,
   };
 }

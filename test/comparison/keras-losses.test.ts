@@ -4,7 +4,7 @@ import { shapeBackends } from '../../worker/engine/capture/capture-backend.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { tf } from '../../worker/engine/tf.ts';
 import type { Batch, Loss, LossName, TrainingProgram } from '../../worker/program/define.ts';
-import { train } from './trained.ts';
+import { train } from './train.ts';
 
 type Activation = 'softmax' | 'sigmoid' | 'linear';
 

@@ -1,62 +1,62 @@
 import { generator } from '../../worker/engine/random.ts';
 import { tf } from '../../worker/engine/tf.ts';
-import { withArrays } from '../../worker/graph/example.ts';
+import { mapBatch } from '../../worker/graph/example.ts';
 import type { Batch, BatchData, Loss, TrainingProgram } from '../../worker/program/define.ts';
-import { type Described, modelOf, ownLoss, secondOf, shapeAfter } from './described.ts';
+import { customLoss, modelOf, secondOf, shapeAfter, type TestCase } from './test-case.ts';
 
-/** Losses of logarithms and shares. */
-const ofPositive: ReadonlySet<string> = new Set([
+/** Losses that need positive targets. */
+const needsPositiveTargets: ReadonlySet<string> = new Set([
   'kullbackLeiblerDivergence',
   'meanAbsolutePercentageError',
   'meanSquaredLogarithmicError',
   'poisson',
 ]);
 
-/** The described training as a user would write it. */
-export function programOf(described: Described): TrainingProgram {
-  const { optimizer } = described;
+/** The test case as a user would write it. */
+export function programOf(testCase: TestCase): TrainingProgram {
+  const { optimizer } = testCase;
   return {
-    model: () => modelOf(tf, described),
-    loss: lossOf(described),
+    model: () => modelOf(tf, testCase),
+    loss: lossOf(testCase),
     optimizer: () => optimizer,
     *data({ startStep }) {
-      for (let step = startStep; ; step++) yield batchOf(described, step);
+      for (let step = startStep; ; step++) yield batchOf(testCase, step);
     },
     validation: {
-      data: () => validationDataOf(described),
+      data: () => validationDataOf(testCase),
       metrics: ['accuracy', 'meanSquaredError', 'meanAbsoluteError'],
     },
   };
 }
 
-function lossOf({ loss, lossSettings, second }: Described): Loss {
-  const of = loss === 'own' ? ownLoss : loss;
+function lossOf({ loss, lossSettings, second }: TestCase): Loss {
+  const of = loss === 'custom' ? customLoss : loss;
   const main = lossSettings === undefined ? of : { fn: of, ...lossSettings };
   return second === undefined ? main : { main, second: { fn: second.loss, weight: second.weight } };
 }
 
-/** Two batches of different sizes, if a batch has more than one sample. */
-export function validationDataOf(described: Described): Batch[] {
-  const { batchSize } = described;
-  const first = withArrays(batchOf(described, 1001), (array) => array.subarray(0, array.length / batchSize));
-  return [batchOf(described, 1000), first];
+/** A full batch followed by a batch of one sample. */
+export function validationDataOf(testCase: TestCase): Batch[] {
+  const { batchSize } = testCase;
+  const first = mapBatch(batchOf(testCase, 1001), (array) => array.subarray(0, array.length / batchSize));
+  return [batchOf(testCase, 1000), first];
 }
 
-/** What is fed in `step` (from 0). */
-export function batchOf(described: Described, step: number): Batch {
-  const second = secondOf(described);
-  const { x, y } = batchOfOne(described, step);
-  const random = generator(described.seed, step, 1);
-  const weight = Float32Array.from({ length: described.batchSize }, () => 2 * random());
+/** `step` is zero-based. */
+export function batchOf(testCase: TestCase, step: number): Batch {
+  const second = secondOf(testCase);
+  const { x, y } = batchOfOne(testCase, step);
+  const random = generator(testCase.seed, step, 1);
+  const weight = Float32Array.from({ length: testCase.batchSize }, () => 2 * random());
   return {
     x,
     y: second === undefined ? y : { main: y, second: batchOfOne(second, step).y },
-    ...(described.isWeighted === true && { sampleWeight: weight }),
+    ...(testCase.isWeighted === true && { sampleWeight: weight }),
   };
 }
 
-function batchOfOne(described: Described, step: number): { x: BatchData; y: BatchData } {
-  const { seed, batchSize, input, indicesBelow, loss, layers } = described;
+function batchOfOne(testCase: TestCase, step: number): { x: BatchData; y: BatchData } {
+  const { seed, batchSize, input, indicesBelow, loss, layers } = testCase;
   const random = generator(seed, step);
   const output = shapeAfter(tf, input, layers) ?? [];
   const count = (shape: readonly number[]) => shape.reduce((product, size) => product * size, batchSize);
@@ -72,7 +72,7 @@ function batchOfOne(described: Described, step: number): { x: BatchData; y: Batc
       return Number(labels[Math.floor(at / classes)] === at % classes);
     if (loss === 'sigmoidCrossEntropy') return Number(random() < 0.5);
     if (loss === 'hinge' || loss === 'squaredHinge') return random() < 0.5 ? -1 : 1;
-    return ofPositive.has(loss) ? 0.2 + random() : 2 * random() - 1;
+    return needsPositiveTargets.has(loss) ? 0.2 + random() : 2 * random() - 1;
   };
   return { x, y: Float32Array.from({ length: count(output) }, (_, at) => numberAt(at)) };
 }

@@ -1,14 +1,14 @@
 import type { Choice } from './choice.ts';
-import type { DescribedLayer } from './described.ts';
+import type { LayerSpec } from './test-case.ts';
 
 type Config = Record<string, unknown>;
-type Draw = (choice: Choice, shape: readonly number[]) => Config;
+type ConfigGenerator = (choice: Choice, shape: readonly number[]) => Config;
 
 const activations =
   'elu selu relu relu6 linear sigmoid hardSigmoid softplus softsign tanh softmax logSoftmax gelu gelu_new mish swish'.split(
     ' ',
   );
-/** Biases start with zeros. A kernel of zeros makes all elements equal, and which is the largest would be arbitrary. */
+/** Omits zeros: a zero kernel and bias would make all outputs equal, so the argmax would be arbitrary. */
 const initializers = [
   ...'glorotNormal glorotUniform heNormal heUniform identity leCunNormal leCunUniform ones'.split(' '),
   ...'orthogonal randomNormal randomUniform truncatedNormal varianceScaling'.split(' '),
@@ -40,30 +40,30 @@ const weights = (choice: Choice, kernel = 'kernel'): Config => ({
   ...choice.some(0.1, { [`${kernel}Constraint`]: () => choice.of(constraints), biasConstraint: () => 'nonNeg' }),
 });
 
-/** A size or two of `axes` axes. */
+/** Either one size for all axes or one per axis. */
 const sizes = (choice: Choice, axes: number, options = [1, 2, 3]): unknown => {
   return choice.chance(0.6) ? choice.of(options) : Array.from({ length: axes }, () => choice.of(options));
 };
 
 const convolution =
-  (axes: number, own: (choice: Choice) => Config = (choice) => ({ filters: units(choice) })): Draw =>
+  (axes: number, specific: (choice: Choice) => Config = (choice) => ({ filters: units(choice) })): ConfigGenerator =>
   (choice) => ({
-    ...own(choice),
+    ...specific(choice),
     kernelSize: sizes(choice, axes),
     ...weights(choice),
     ...choice.some(0.4, { strides: () => sizes(choice, axes), padding: () => 'same' }),
   });
 
 const pooling =
-  (axes: number): Draw =>
+  (axes: number): ConfigGenerator =>
   (choice) => ({
     poolSize: sizes(choice, axes),
     ...choice.some(0.5, { strides: () => sizes(choice, axes), padding: () => 'same' }),
   });
 
-/** Where strides leave some of a padded volume out, TensorFlow.js moves the windows. */
+/** Avoids strides with 'same' padding: TensorFlow.js shifts the 3D windows if strides skip part of the padded input. */
 const ofVolumes =
-  (draw: Draw): Draw =>
+  (draw: ConfigGenerator): ConfigGenerator =>
   (choice, shape) => {
     const { strides, ...config } = draw(choice, shape);
     return config['padding'] === 'same' || strides === undefined ? config : { ...config, strides };
@@ -83,30 +83,30 @@ const sequence = (choice: Choice): Config => ({
   ...choice.some(0.2, { goBackwards: () => true }),
 });
 
-const gated: Draw = (choice) => ({
+const gated: ConfigGenerator = (choice) => ({
   ...recurrentConfig(choice),
   ...choice.some(0.2, { recurrentActivation: () => choice.of(['sigmoid', 'tanh']) }),
   ...sequence(choice),
 });
-/** Dropout only here: the others draw masks that they never use, cells by themselves draw theirs once and for all. */
-const simple: Draw = (choice) => ({
+/** Only simpleRNN gets dropout: other recurrent layers sample masks they never use, and bare cells sample only once. */
+const simple: ConfigGenerator = (choice) => ({
   ...recurrentConfig(choice),
   ...choice.some(0.2, { dropout: () => 0.3, recurrentDropout: () => 0.3 }),
   ...sequence(choice),
 });
-const cell = (choice: Choice): DescribedLayer => ({
+const cell = (choice: Choice): LayerSpec => ({
   kind: choice.of(['simpleRNNCell', 'gruCell', 'lstmCell']),
   config: recurrentConfig(choice),
 });
 
-/** Of few numbers the variance may be nearly 0; with the usual 0.001 rounding would become 30 times as large. */
+/** The variance of a few values can be near 0. The default epsilon of 0.001 would amplify rounding errors 30-fold. */
 const epsilon = 0.1;
 
-const none: Draw = () => ({});
-const rate: Draw = (choice) => ({ rate: choice.of([0.2, 0.5]) });
+const none: ConfigGenerator = () => ({});
+const rate: ConfigGenerator = (choice) => ({ rate: choice.of([0.2, 0.5]) });
 
-/** How to draw a layer's config, by kind, for samples of as many axes as the table says. */
-const anyShape: Readonly<Record<string, Draw>> = {
+/** Config generators by layer kind. These accept any input shape; those in `byAxes` need a specific number of axes. */
+const anyShape: Readonly<Record<string, ConfigGenerator>> = {
   activation: (choice) => ({ activation: activation(choice) }),
   alphaDropout: rate,
   batchNormalization: (choice, shape) => ({
@@ -153,7 +153,7 @@ const anyShape: Readonly<Record<string, Draw>> = {
   thresholdedReLU: () => ({ theta: 0.2 }),
 };
 
-const byAxes: Readonly<Record<number, Readonly<Record<string, Draw>>>> = {
+const byAxes: Readonly<Record<number, Readonly<Record<string, ConfigGenerator>>>> = {
   1: { repeatVector: (choice) => ({ n: choice.of([1, 2, 3]) }) },
   2: {
     averagePooling1d: (choice) => ({ poolSize: choice.of([1, 2]), ...choice.some(0.5, { padding: () => 'same' }) }),
@@ -233,8 +233,8 @@ const byAxes: Readonly<Record<number, Readonly<Record<string, Draw>>>> = {
   },
 };
 
-/** Layers that merge two values of one shape. */
-const merging: Readonly<Record<string, Draw>> = {
+/** Layers that merge two tensors of the same shape. */
+const merging: Readonly<Record<string, ConfigGenerator>> = {
   add: none,
   average: none,
   concatenate: (choice, shape) => choice.some(0.5, { axis: () => choice.of(shape.map((_, axis) => axis + 1)) }),
@@ -244,30 +244,28 @@ const merging: Readonly<Record<string, Draw>> = {
   multiply: none,
 };
 
-/** A layer that may stand behind samples of `shape`, most often one of those made for as many axes. */
-export function randomLayer(choice: Choice, shape: readonly number[]): DescribedLayer {
-  const own = byAxes[shape.length] ?? {};
+/** A random layer for samples of `shape`, biased towards layers specific to that number of axes. */
+export function randomLayer(choice: Choice, shape: readonly number[]): LayerSpec {
+  const specific = byAxes[shape.length] ?? {};
   const [kinds, merges] = choice.chance(0.12)
     ? [merging, true]
-    : [choice.chance(0.6) && shape.length > 1 ? own : { ...anyShape, ...own }, false];
+    : [choice.chance(0.6) && shape.length > 1 ? specific : { ...anyShape, ...specific }, false];
   const kind = choice.of(Object.keys(kinds));
-  const config = (kinds[kind] as Draw)(choice, shape);
+  const config = (kinds[kind] as ConfigGenerator)(choice, shape);
   if (!merges) return { kind, config };
-  // A bias of 0 would be as large as what a rectifier made 0 on the other way.
+  // A zero bias would tie with the zeros that a ReLU produces on the other branch.
   const uneven = { biasInitializer: 'randomNormal' };
-  const side = (): DescribedLayer[] => [
-    { kind: 'dense', config: { units: shape.at(-1), ...weights(choice), ...uneven } },
-  ];
-  return { kind, config, ways: [choice.chance(0.4) ? [] : side(), side()] };
+  const side = (): LayerSpec[] => [{ kind: 'dense', config: { units: shape.at(-1), ...weights(choice), ...uneven } }];
+  return { kind, config, branches: [choice.chance(0.4) ? [] : side(), side()] };
 }
 
-/** A dense layer that predicts for a loss, as often as `share` says with its activation, and at times a change of shape behind it. */
-export function randomEnding(choice: Choice, closing: string, share: number): DescribedLayer[] {
+/** A dense output layer, sometimes followed by a reshape. It has the given activation with the given probability. */
+export function randomHead(choice: Choice, outputActivation: string, probability: number): LayerSpec[] {
   const dense = {
     kind: 'dense',
-    config: { units: choice.of([1, 2, 3, 5]), ...choice.some(share, { activation: () => closing }) },
+    config: { units: choice.of([1, 2, 3, 5]), ...choice.some(probability, { activation: () => outputActivation }) },
   };
-  const after: Readonly<Record<string, DescribedLayer[]>> = {
+  const after: Readonly<Record<string, LayerSpec[]>> = {
     nothing: [],
     flatten: [{ kind: 'flatten', config: {} }],
     permute: [{ kind: 'permute', config: { dims: [2, 1, 3] } }],

@@ -1,19 +1,16 @@
 import type { OptimizerOptions } from '../../worker/program/define.ts';
-import type { Described, DescribedLayer } from './described.ts';
+import type { LayerSpec, TestCase } from './test-case.ts';
 
-/** The smallest training found of which `holds` is still true, one thing being left out at a time. */
-export async function shrink(
-  described: Described,
-  holds: (smaller: Described) => Promise<boolean>,
-): Promise<Described> {
-  for (const smaller of simpler(described)) {
+/** Simplifies a test case one element at a time, for as long as `holds` stays true. */
+export async function shrink(testCase: TestCase, holds: (smaller: TestCase) => Promise<boolean>): Promise<TestCase> {
+  for (const smaller of simpler(testCase)) {
     if (await holds(smaller)) return shrink(smaller, holds);
   }
-  return described;
+  return testCase;
 }
 
-function simpler(described: Described): Described[] {
-  const { layers, batchSize, optimizer, second, lossSettings, isWeighted, ...others } = described;
+function simpler(testCase: TestCase): TestCase[] {
+  const { layers, batchSize, optimizer, second, lossSettings, isWeighted, ...others } = testCase;
   const kept = { ...others, layers, batchSize, optimizer };
   return [
     ...(second === undefined
@@ -23,13 +20,13 @@ function simpler(described: Described): Described[] {
     ...(isWeighted === undefined
       ? []
       : [{ ...kept, ...(second && { second }), ...(lossSettings && { lossSettings }) }]),
-    ...simplerLayers(layers).map((fewer) => ({ ...described, layers: fewer })),
-    ...(batchSize > 1 ? [{ ...described, batchSize: 1 }] : []),
-    ...simplerOptimizers(optimizer).map((simple) => ({ ...described, optimizer: simple })),
+    ...simplerLayers(layers).map((fewer) => ({ ...testCase, layers: fewer })),
+    ...(batchSize > 1 ? [{ ...testCase, batchSize: 1 }] : []),
+    ...simplerOptimizers(optimizer).map((simple) => ({ ...testCase, optimizer: simple })),
   ];
 }
 
-/** Plain descent with the same settings, or the same optimizer without one of them. */
+/** SGD with the same options, or the same optimizer with one option removed. */
 function simplerOptimizers(optimizer: OptimizerOptions): OptimizerOptions[] {
   const { kind, learningRate, clip, weightDecay, gradientAccumulationSteps } = optimizer;
   const shared = { learningRate, clip, weightDecay, gradientAccumulationSteps };
@@ -43,12 +40,14 @@ function simplerOptimizers(optimizer: OptimizerOptions): OptimizerOptions[] {
   ];
 }
 
-/** Without a layer, without one of the ways to it, or without one of its settings. */
-function simplerLayers(layers: readonly DescribedLayer[]): (readonly DescribedLayer[])[] {
+/** Variants with one layer or one layer option removed, including inside branches. */
+function simplerLayers(layers: readonly LayerSpec[]): (readonly LayerSpec[])[] {
   return layers.flatMap((layer, at) => {
-    const { config, ways = [] } = layer;
+    const { config, branches = [] } = layer;
     const changed = [
-      ...ways.flatMap((way, which) => simplerLayers(way).map((each) => ({ ...layer, ways: ways.with(which, each) }))),
+      ...branches.flatMap((branch, which) =>
+        simplerLayers(branch).map((each) => ({ ...layer, branches: branches.with(which, each) })),
+      ),
       ...Object.keys(config).map((name) => {
         return { ...layer, config: Object.fromEntries(Object.entries(config).filter(([other]) => other !== name)) };
       }),

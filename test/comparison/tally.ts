@@ -1,22 +1,22 @@
-import type { Verdict } from './compare.ts';
-import type { Described, DescribedLayer } from './described.ts';
+import type { ComparisonResult } from './compare.ts';
+import type { LayerSpec, TestCase } from './test-case.ts';
 
-/** tf.layers that are no layers by themselves, or another name of one. */
+/** Entries of tf.layers that are aliases or not standalone layers. */
 const others = /^([A-Z].*|input|inputLayer|avgPool.*|(global)?[mM]axPool\dd)$/;
 
-/** Counts what came of trainings, and which kinds of layers were among those that could be compared. */
+/** Counts comparison results and tracks which layer kinds were covered. */
 export class Tally {
   readonly #counts = new Map<string, number>();
   readonly #compared = new Set<string>();
 
-  add({ layers }: Described, verdict: Verdict): void {
-    const why = 'why' in verdict ? `: ${withoutNames(verdict.why)}` : '';
-    const said = `${verdict.kind}${why}`;
-    this.#counts.set(said, (this.#counts.get(said) ?? 0) + 1);
-    if (verdict.kind === 'equal') for (const kind of kindsOf(layers)) this.#compared.add(kind);
+  add({ layers }: TestCase, result: ComparisonResult): void {
+    const why = 'why' in result ? `: ${withoutNames(result.why)}` : '';
+    const label = `${result.kind}${why}`;
+    this.#counts.set(label, (this.#counts.get(label) ?? 0) + 1);
+    if (result.kind === 'equal') for (const kind of kindsOf(layers)) this.#compared.add(kind);
   }
 
-  /** Of the kinds of layers that `tf.layers` has. */
+  /** Returns the kinds in `tf.layers` that no successful comparison covered. */
   neverCompared(tfLayers: object): string[] {
     return Object.keys(tfLayers).filter((kind) => !others.test(kind) && !this.#compared.has(kind));
   }
@@ -24,18 +24,18 @@ export class Tally {
   /** Most frequent first. */
   lines(): string[] {
     const sorted = [...this.#counts].sort(([, a], [, b]) => b - a);
-    return sorted.map(([said, count]) => `${String(count).padStart(6)}  ${said}`);
+    return sorted.map(([label, count]) => `${String(count).padStart(6)}  ${label}`);
   }
 }
 
-/** One sentence for whatever layer and shape it was said of. */
-function withoutNames(sentence: string): string {
-  return sentence.replace(/ \(layer \d+, \w+\)/g, '').replace(/\[[\d, ]*\]/g, '[…]');
+/** Strips layer names and shapes so that equivalent messages are counted together. */
+function withoutNames(message: string): string {
+  return message.replace(/ \(layer \d+, \w+\)/g, '').replace(/\[[\d, ]*\]/g, '[…]');
 }
 
-function kindsOf(layers: readonly DescribedLayer[]): string[] {
-  return layers.flatMap(({ kind, config, ways = [] }) => {
+function kindsOf(layers: readonly LayerSpec[]): string[] {
+  return layers.flatMap(({ kind, config, branches = [] }) => {
     const inner = [config['layer'], config['cell'], config['cells']].flat().filter((each) => each !== undefined);
-    return [kind, ...kindsOf(inner as DescribedLayer[]), ...ways.flatMap(kindsOf)];
+    return [kind, ...kindsOf(inner as LayerSpec[]), ...branches.flatMap(kindsOf)];
   });
 }

@@ -3,8 +3,8 @@ import { createServer, type IncomingMessage, request, type Server, type ServerRe
 import type { AddressInfo } from 'node:net';
 
 /**
- * A way to the API server that breaks for good at the n-th write: `before` the server hears of it, or `after` the
- * server carried it out but before the client knows. Events and questions for permissions do not count as writes.
+ * An API server proxy that fails permanently at the n-th write: either `before` the server receives it, or `after` the
+ * server applied it but before the client gets the response. Events and access reviews do not count as writes.
  */
 export class CrashProxy {
   readonly #target: URL;
@@ -36,7 +36,7 @@ export class CrashProxy {
     return this.#writes;
   }
 
-  /** Address with the target's path. */
+  /** Starts the proxy and returns its URL, including the target's path. */
   async listen(): Promise<string> {
     this.#server.listen(0, '127.0.0.1');
     await once(this.#server, 'listening');
@@ -66,14 +66,14 @@ export class CrashProxy {
     }
     const { hostname, port } = this.#target;
     const headers = { ...incoming.headers, host: this.#target.host };
-    const onward = request({ hostname, port, method: incoming.method, path: incoming.url, headers }, (answer) => {
+    const onward = request({ hostname, port, method: incoming.method, path: incoming.url, headers }, (response) => {
       if (isFatal) {
-        answer.resume().on('end', () => this.#break());
+        response.resume().on('end', () => this.#break());
         return;
       }
-      outgoing.writeHead(answer.statusCode ?? 502, answer.headers);
+      outgoing.writeHead(response.statusCode ?? 502, response.headers);
       outgoing.flushHeaders();
-      answer.pipe(outgoing);
+      response.pipe(outgoing);
     });
     onward.on('error', () => outgoing.destroy());
     outgoing.on('close', () => onward.destroy());

@@ -2,7 +2,7 @@ import { parentPort } from 'node:worker_threads';
 import type { SharedAllReduce } from '../../worker/communication/all-reduce.ts';
 import { openAllReduce } from '../../worker/communication/open.ts';
 import type { Bucket } from '../../worker/communication/types.ts';
-import { buildTraining, type Training } from '../../worker/compile/build.ts';
+import { buildTraining, type CompiledTraining } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';
 import { loadProgram } from '../../worker/program/load.ts';
@@ -10,7 +10,7 @@ import { parseParameters } from '../../worker/program/parameters.ts';
 import { HostReducer } from '../../worker/step/host-reducer.ts';
 import { runTraining } from '../../worker/step/run.ts';
 
-/** What the exactness suite asks of a rank: plan with buckets of a size, then train over an exchange. */
+/** Requests to a rank thread: plan with a given bucket size, then train with a given all-reduce. */
 export type ToRank =
   | {
       kind: 'plan';
@@ -20,19 +20,19 @@ export type ToRank =
       maxBytes: number | undefined;
       optimizer: OptimizerOptions | undefined;
     }
-  | { kind: 'train'; exchange: SharedAllReduce; steps: number; lateMs: readonly number[] };
+  | { kind: 'train'; allReduce: SharedAllReduce; steps: number; delaysMs: readonly number[] };
 
 export type FromRank =
   | { kind: 'planned'; buckets: readonly Bucket[] }
   | { kind: 'trained'; tensors: readonly { name: string; data: Float32Array }[] };
 
-let training: Training | undefined;
+let training: CompiledTraining | undefined;
 
 async function plan(request: Extract<ToRank, { kind: 'plan' }>): Promise<FromRank> {
   const { globalBatchSize, worldSize, bucketBytes, maxBytes, optimizer } = request;
   training?.request.engine.dispose();
-  const own = await loadProgram({ builtin: 'mnist' }, import.meta.dirname);
-  const program = optimizer === undefined ? own : { ...own, optimizer: () => optimizer };
+  const builtin = await loadProgram({ builtin: 'mnist' }, import.meta.dirname);
+  const program = optimizer === undefined ? builtin : { ...builtin, optimizer: () => optimizer };
   training = await buildTraining({
     program,
     parameters: parseParameters(program, {}),
@@ -45,25 +45,25 @@ async function plan(request: Extract<ToRank, { kind: 'plan' }>): Promise<FromRan
   return { kind: 'planned', buckets: training.buckets };
 }
 
-async function train({ exchange, steps, lateMs }: Extract<ToRank, { kind: 'train' }>): Promise<FromRank> {
-  if (training === undefined) throw new Error('train comes after plan');
-  const { rank } = exchange;
-  const shared = openAllReduce(exchange);
+async function train({ allReduce, steps, delaysMs }: Extract<ToRank, { kind: 'train' }>): Promise<FromRank> {
+  if (training === undefined) throw new Error('plan must be called before train');
+  const { rank } = allReduce;
+  const shared = openAllReduce(allReduce);
   let submits = 0;
   const { state } = await runTraining({
     training,
-    // Gradients leave late, by another time at every submit: arrival at the others is in any order.
-    sums: new HostReducer(training.request.engine, {
+    // A different delay before each submit varies the order in which gradients arrive.
+    reducer: new HostReducer(training.request.engine, {
       ...shared,
       submit: (bucket) => {
-        const until = performance.now() + (lateMs[(submits += 1) % lateMs.length] ?? 0);
+        const until = performance.now() + (delaysMs[(submits += 1) % delaysMs.length] ?? 0);
         while (performance.now() < until);
         shared.submit(bucket);
       },
     }),
     state: training.initial,
     rank,
-    worldSize: exchange.plan.worldSize,
+    worldSize: allReduce.plan.worldSize,
     steps,
     checkpointEverySteps: 7,
     clock: () => performance.now(),
@@ -75,8 +75,8 @@ async function train({ exchange, steps, lateMs }: Extract<ToRank, { kind: 'train
 
 const port = parentPort;
 port?.on('message', (message: ToRank) => {
-  const answer = message.kind === 'plan' ? plan(message) : train(message);
-  answer.then(
+  const response = message.kind === 'plan' ? plan(message) : train(message);
+  response.then(
     (done) => port.postMessage(done),
     (error: unknown) =>
       queueMicrotask(() => {

@@ -12,7 +12,7 @@ const steps = 20;
 const globalBatchSize = 32;
 const worldSize = 4;
 
-/** Constants with which Auto takes one-shot for the small buckets of the program and two-shot for the large. */
+/** With these constants, Auto picks one-shot for the program's small buckets and two-shot for its large ones. */
 const constants: LinkConstants = {
   alphaSeconds: 100e-6,
   betaSecondsPerByte: 5e-9,
@@ -26,9 +26,9 @@ interface Setting {
   maxBytes?: number;
   order?: AllReduceInputs['order'];
   chunkBytes?: number;
-  /** Milliseconds by which rank r's n-th gradient leaves late, over and over. */
-  lateMs?: (rank: number) => number[];
-  /** In place of the program's own. */
+  /** Delays in milliseconds before a rank's successive submits. The list repeats. */
+  delaysMs?: (rank: number) => number[];
+  /** Overrides the program's optimizer. */
   optimizer?: OptimizerOptions;
 }
 
@@ -63,23 +63,31 @@ class Ranks {
     this.#threads = channels.map(() => new Worker(new URL('exactness-rank.ts', import.meta.url)));
   }
 
-  /** Trains from the start; returns every rank's weights, and which collectives carried the gradients. */
+  /** Trains from step 0. Returns each rank's weights and the collectives that were used. */
   async train(setting: Setting) {
-    const { algorithm, bucketBytes, maxBytes, order = 'Priority', chunkBytes, lateMs = () => [0], optimizer } = setting;
+    const {
+      algorithm,
+      bucketBytes,
+      maxBytes,
+      order = 'Priority',
+      chunkBytes,
+      delaysMs = () => [0],
+      optimizer,
+    } = setting;
     const size = this.#channels.length;
     const planned = await Promise.all(
       this.#threads.map((thread) => {
         const limits = { bucketBytes, maxBytes };
-        return ask(thread, { kind: 'plan', globalBatchSize, worldSize: size, ...limits, optimizer });
+        return request(thread, { kind: 'plan', globalBatchSize, worldSize: size, ...limits, optimizer });
       }),
     );
     const buckets = planned[0]?.kind === 'planned' ? planned[0].buckets : [];
     const extra = chunkBytes === undefined ? {} : { chunkBytes };
     const plan = planAllReduce({ buckets, worldSize: size, constants, order, algorithm, ...extra });
-    const exchanges = await Promise.all(this.#channels.map((l) => l.open(plan)));
+    const allReduces = await Promise.all(this.#channels.map((l) => l.open(plan)));
     const trained = await Promise.all(
       this.#threads.map((thread, rank) =>
-        ask(thread, { kind: 'train', exchange: exchanges[rank]!, steps, lateMs: lateMs(rank) }),
+        request(thread, { kind: 'train', allReduce: allReduces[rank]!, steps, delaysMs: delaysMs(rank) }),
       ),
     );
     const weights = trained.map((t) => (t.kind === 'trained' ? t.tensors : []));
@@ -92,10 +100,10 @@ class Ranks {
   }
 }
 
-async function ask(thread: Worker, message: ToRank): Promise<FromRank> {
+async function request(thread: Worker, message: ToRank): Promise<FromRank> {
   thread.postMessage(message);
-  const [answer] = (await once(thread, 'message')) as [FromRank];
-  return answer;
+  const [response] = (await once(thread, 'message')) as [FromRank];
+  return response;
 }
 
 type Weights = readonly { name: string; data: Float32Array }[];
@@ -130,43 +138,43 @@ describe('weights after 20 steps on 4 ranks', function () {
     return trained;
   };
 
-  it('are the same bits when every gradient is split, summed and gathered', async () => {
+  it('are bitwise identical with two-shot all-reduce', async () => {
     const { collectives } = await exact({ algorithm: 'TwoShot', bucketBytes: 16 << 10 });
     assert.deepEqual(collectives, new Set(['two-shot']));
   });
 
-  it('are the same bits when each bucket takes the collective that suits its size', async () => {
+  it('are bitwise identical if the collective is chosen per bucket', async () => {
     const { collectives } = await exact({ algorithm: 'Auto', bucketBytes: 1 });
     assert.deepEqual(collectives, new Set(['one-shot', 'two-shot']));
   });
 
-  it('are the same bits with one bucket for all gradients, in small chunks', async () => {
+  it('are bitwise identical with a single bucket and small chunks', async () => {
     const { buckets } = await exact({ algorithm: 'TwoShot', bucketBytes: 64 << 20, chunkBytes: 4096 });
     assert.equal(buckets, 1);
   });
 
-  it('are the same bits with a bucket a tensor, sent in order of readiness', async () => {
+  it('are bitwise identical with one bucket per tensor in FIFO order', async () => {
     const { buckets } = await exact({ algorithm: 'OneShot', bucketBytes: 1, order: 'FIFO' });
     assert.ok(buckets >= 6, `${buckets} buckets`);
   });
 
-  it('are the same bits when every large tensor is divided over several buckets', async () => {
-    const lateMs = (rank: number) => [0, 0, rank % 2, 0, 0];
-    const { buckets } = await exact({ algorithm: 'Auto', bucketBytes: 16 << 10, maxBytes: 1024, lateMs });
+  it('are bitwise identical if large tensors are split across buckets', async () => {
+    const delaysMs = (rank: number) => [0, 0, rank % 2, 0, 0];
+    const { buckets } = await exact({ algorithm: 'Auto', bucketBytes: 16 << 10, maxBytes: 1024, delaysMs });
     assert.ok(buckets >= 30, `${buckets} buckets`);
   });
 
-  it('are the same bits when gradients arrive in ever other orders', async () => {
-    const lateMs = (rank: number) => Array.from({ length: 7 + rank }, (_, n) => (n * 5 + rank * 3) % 8);
-    await exact({ algorithm: 'Auto', bucketBytes: 1, lateMs });
+  it('are bitwise identical for any gradient arrival order', async () => {
+    const delaysMs = (rank: number) => Array.from({ length: 7 + rank }, (_, n) => (n * 5 + rank * 3) % 8);
+    await exact({ algorithm: 'Auto', bucketBytes: 1, delaysMs });
   });
 
-  it('are the same bits on all ranks where updates need norms, of gradients of several steps and buckets', async () => {
+  it('are bitwise identical across ranks with norm-based updates and gradient accumulation', async () => {
     const { weights: all, buckets } = await ranks.train({
       algorithm: 'Auto',
       bucketBytes: 16 << 10,
       maxBytes: 1024,
-      lateMs: (rank) => [rank % 3, 0],
+      delaysMs: (rank) => [rank % 3, 0],
       optimizer: { kind: 'lamb', learningRate: 0.01, clip: { globalNorm: 0.5 }, gradientAccumulationSteps: 3 },
     });
     assert.ok(buckets >= 30, `${buckets} buckets`);
@@ -174,9 +182,9 @@ describe('weights after 20 steps on 4 ranks', function () {
     assert.deepEqual(all.map(digest), Array(worldSize).fill(digest(all[0]!)));
   });
 
-  it('are those of one process that trains on the whole batch, up to rounding', async () => {
-    // Plain momentum: Adam divides by the size of a gradient, so that the rounding of one that is nearly 0 becomes a full
-    // step, which then decides another maximum in a pool (with it: 6e-7 after 5 steps, 1e-2 after 20).
+  it('match single-process training on the global batch, up to rounding', async () => {
+    // Uses momentum because Adam normalizes by gradient magnitude. That turns the rounding error of a near-zero
+    // gradient into a full step, which changes max-pool winners (error with Adam: 6e-7 after 5 steps, 1e-2 after 20).
     const setting: Setting = {
       algorithm: 'Auto',
       bucketBytes: 16 << 10,
@@ -190,12 +198,12 @@ describe('weights after 20 steps on 4 ranks', function () {
       },
     };
     const [shared] = (await ranks.train(setting)).weights;
-    const alone = await Ranks.start(1);
-    const [whole] = (await alone.train(setting)).weights;
-    await alone.close();
-    // float32 sums of other groupings differ in the last place of a step.
+    const single = await Ranks.start(1);
+    const [expected] = (await single.train(setting)).weights;
+    await single.close();
+    // A different float32 summation order changes the last bit of an update.
     const tolerance = 1e-6;
-    for (const [i, { name, data }] of whole!.entries()) {
+    for (const [i, { name, data }] of expected!.entries()) {
       const ours = shared![i]!.data;
       const worst = data.reduce((max, value, k) => Math.max(max, Math.abs(value - ours[k]!)), 0);
       assert.ok(worst <= tolerance, `${name} differs by ${worst}`);

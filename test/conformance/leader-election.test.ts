@@ -4,7 +4,7 @@ import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { type Lease, leaseResource } from '@hayate/operator/kube/leader/lease.ts';
 import { startOperator } from '@hayate/operator/main.ts';
 import { CrashProxy } from './crash-proxy.ts';
-import { manifest, quick, Rig } from './rig.ts';
+import { fastClock, manifest, Rig } from './rig.ts';
 
 describe('operators that share a lease', () => {
   let rig: Rig;
@@ -20,9 +20,9 @@ describe('operators that share a lease', () => {
     await rig.close();
   });
 
-  /** One replica; a release is the name of its lease. */
+  /** An operator replica. `release` is the name of its lease. */
   class Replica {
-    readonly said: string[] = [];
+    readonly messages: string[] = [];
     isLost = false;
     othersAtLoss = 0;
     readonly #stop = new AbortController();
@@ -35,7 +35,7 @@ describe('operators that share a lease', () => {
       clock = systemClock,
       config = rig.kubeconfig,
     ) {
-      const note = (_: unknown, sentence?: string) => this.said.push(sentence ?? '');
+      const note = (_: unknown, message?: string) => this.messages.push(message ?? '');
       this.#started = startOperator({
         kubeconfig: config,
         workerImage: `${release}:1`,
@@ -46,18 +46,18 @@ describe('operators that share a lease', () => {
         signal: this.#stop.signal,
         onLost: () => {
           this.isLost = true;
-          this.othersAtLoss = operators.filter((other) => other !== this && other.has('this replica leads')).length;
+          this.othersAtLoss = operators.filter((other) => other !== this && other.has('acquired leadership')).length;
         },
       });
       operators.push(this);
     }
 
     has(part: string): boolean {
-      return this.said.some((sentence) => sentence.includes(part));
+      return this.messages.some((message) => message.includes(part));
     }
 
     until(part: string): Promise<void> {
-      return rig.until(`"${part}" in ${JSON.stringify(this.said)}`, () => this.has(part));
+      return rig.until(`"${part}" in ${JSON.stringify(this.messages)}`, () => this.has(part));
     }
 
     async close(): Promise<void> {
@@ -69,11 +69,11 @@ describe('operators that share a lease', () => {
   const holder = async () =>
     (await rig.client.get<Lease>(leaseResource, 'default', 'hayate-operator')).spec?.holderIdentity;
 
-  it('work one after the other: the next one goes on with the jobs when the leader stops', async () => {
+  it('fail over when the leader stops', async () => {
     const first = new Replica('a');
     await first.until('the operator is running');
     const second = new Replica('b');
-    await second.until('another replica leads');
+    await second.until('another replica is the leader');
     await rig.apply(manifest('vgg'));
     await rig.untilPods('vgg-w0-a1', 'vgg-w1-a1');
     assert.equal(await holder(), 'a');
@@ -81,15 +81,15 @@ describe('operators that share a lease', () => {
     await second.until('the operator is running');
     assert.equal(await holder(), 'b');
     await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1');
-    assert.equal(first.isLost, false, 'who gives the lease back has not lost it');
+    assert.equal(first.isLost, false, 'releasing the lease does not count as losing it');
   });
 
-  it('stop writing when they cannot renew the lease, before another one takes it', async () => {
+  it('stop writing if they cannot renew the lease, before another replica acquires it', async () => {
     const proxy = new CrashProxy(rig.api.url, 8, 'before');
     try {
-      const cutOff = new Replica('a', 'hayate-operator', undefined, quick, kubeconfig(await proxy.listen()));
+      const cutOff = new Replica('a', 'hayate-operator', undefined, fastClock, kubeconfig(await proxy.listen()));
       await cutOff.until('the operator is running');
-      const next = new Replica('b', 'hayate-operator', undefined, quick);
+      const next = new Replica('b', 'hayate-operator', undefined, fastClock);
       await next.until('the operator is running');
       assert.deepEqual([cutOff.isLost, cutOff.othersAtLoss], [true, 0]);
     } finally {
@@ -97,7 +97,7 @@ describe('operators that share a lease', () => {
     }
   });
 
-  it('of two releases for the same jobs let the one work that came first, and say so', async () => {
+  it('let the first of two conflicting releases run, and log the conflict', async () => {
     const first = new Replica('a');
     await first.until('the operator is running');
     const other = new Replica('x', 'other');
@@ -108,11 +108,11 @@ describe('operators that share a lease', () => {
     await other.until('the operator is running');
   });
 
-  it('leave the jobs of a namespace to the operator that runs there alone', async () => {
+  it('defer to a namespaced operator for its namespace', async () => {
     const local = new Replica('x', 'team', 'default');
     await local.until('the operator is running');
     const global = new Replica('a');
-    await global.until('left to the operators that run there');
+    await global.until('namespaces managed by other operators');
     await rig.apply(manifest('vgg'));
     await rig.untilPods('vgg-w0-a1', 'vgg-w1-a1');
     assert.deepEqual(

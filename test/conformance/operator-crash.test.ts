@@ -4,10 +4,10 @@ import { CrashProxy } from './crash-proxy.ts';
 import { manifest, Rig } from './rig.ts';
 
 /**
- * One job's life: start, a killed worker, a restart, success; with a kubelet that does its part whoever the operator
- * is. The operator dies at write `crashAt` and another one takes over. Returns what a person can see at the end.
+ * Runs a job through start, a killed worker, a restart and success, with a simulated kubelet. The operator crashes at
+ * write `crashAt` and is replaced. Returns the user-visible final state.
  */
-async function live(crashAt: number, when: 'before' | 'after'): Promise<{ writes: number; seen: object }> {
+async function runScenario(crashAt: number, when: 'before' | 'after'): Promise<{ writes: number; seen: object }> {
   const rig = await Rig.start();
   const proxy = new CrashProxy(rig.api.url, crashAt, when);
   const attempts = new Set<number>();
@@ -53,9 +53,9 @@ async function live(crashAt: number, when: 'before' | 'after'): Promise<{ writes
   }
 }
 
-describe('an operator that dies @e2e', () => {
-  it('is replaced by one that comes to the same end, wherever between two writes it died', async () => {
-    const undisturbed = await live(Number.POSITIVE_INFINITY, 'before');
+describe('an operator crash @e2e', () => {
+  it('does not change the outcome, at any write', async () => {
+    const undisturbed = await runScenario(Number.POSITIVE_INFINITY, 'before');
     assert.deepEqual(undisturbed.seen, {
       phase: 'Succeeded',
       attempts: [0, 1, 2],
@@ -64,7 +64,7 @@ describe('an operator that dies @e2e', () => {
       conditions: [
         'Accepted=True Valid',
         'Running=False Succeeded',
-        'CheckpointsKept=False NoVolume',
+        'CheckpointsPersistent=False NoVolume',
         'Restarting=False Succeeded',
         'Succeeded=True AllWorkersSucceeded',
       ],
@@ -74,13 +74,13 @@ describe('an operator that dies @e2e', () => {
       (['before', 'after'] as const).map((when) => ({ write, when })),
     );
     assert.ok(points.length >= 20, `only ${points.length} crash points`);
-    // Lives are mostly waiting: several at a time.
-    const channel = async () => {
+    // The scenarios mostly wait, so run several concurrently.
+    const runScenarios = async () => {
       for (let point = points.shift(); point !== undefined; point = points.shift()) {
-        const { seen } = await live(point.write, point.when);
+        const { seen } = await runScenario(point.write, point.when);
         assert.deepEqual(seen, undisturbed.seen, `crash ${point.when} write ${point.write}`);
       }
     };
-    await Promise.all([channel(), channel(), channel(), channel()]);
+    await Promise.all([runScenarios(), runScenarios(), runScenarios(), runScenarios()]);
   });
 });

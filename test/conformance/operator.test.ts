@@ -11,7 +11,7 @@ describe('the operator on the embedded API', () => {
 
   afterEach(() => rig.close());
 
-  it('runs a job from nothing to Succeeded, then rests', async () => {
+  it('runs a job to Succeeded, then stops writing', async () => {
     await rig.apply(manifest('vgg'));
     await rig.untilPods('vgg-w0-a1', 'vgg-w1-a1');
     const services = (await rig.services()).filter((service) => service.metadata.name === 'vgg');
@@ -35,17 +35,17 @@ describe('the operator on the embedded API', () => {
     for (const pod of rig.pods()) await rig.stop(pod);
     await rig.untilPods();
     await new Promise((resolve) => setTimeout(resolve, 100));
-    assert.equal(rig.version('vgg'), version, 'a finished job is written no more, and does not run again');
+    assert.equal(rig.version('vgg'), version, 'a finished job is neither updated nor rerun');
     assert.deepEqual(rig.podNames(), []);
   });
 
-  it('restarts the group once when two fail at once, names the first cause, and waits for the old pods to go', async () => {
+  it('restarts once after simultaneous failures, records the root cause, and waits for old pods', async () => {
     await rig.apply(manifest('vgg', { workers: { replicas: 3 } }));
     await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1', 'vgg-w2-a1');
-    const said = { class: 'outOfMemory', reason: 'DeviceMemory', rank: 2, step: 7, message: 'asked for 2 GiB' };
-    await Promise.all([rig.end('vgg-w0-a1', 10), rig.end('vgg-w2-a1', 12, JSON.stringify(said))]);
+    const termination = { class: 'outOfMemory', reason: 'DeviceMemory', rank: 2, step: 7, message: 'asked for 2 GiB' };
+    await Promise.all([rig.end('vgg-w0-a1', 10), rig.end('vgg-w2-a1', 12, JSON.stringify(termination))]);
     await rig.untilPhase('vgg', 'Restarting');
-    await rig.until('the old pods asked to go', () => rig.podNames().join() === 'vgg-w1-a1');
+    await rig.until('deletion of the old pods', () => rig.podNames().join() === 'vgg-w1-a1');
     await new Promise((resolve) => setTimeout(resolve, 150));
     assert.deepEqual(rig.podNames(), ['vgg-w1-a1'], 'nothing new while an old pod terminates');
     await rig.finishTerminating();
@@ -66,7 +66,7 @@ describe('the operator on the embedded API', () => {
     assert.equal(rig.condition('vgg', 'Restarting'), 'False Running');
   });
 
-  it('keeps the time of the next attempt in the status, where the next operator finds it', async () => {
+  it('persists the backoff across an operator restart', async () => {
     await rig.apply(manifest('vgg', { failurePolicy: { backoff: { initialSeconds: 0.8 } } }));
     await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1');
     for (const name of rig.podNames()) await rig.end(name, 137);
@@ -75,23 +75,23 @@ describe('the operator on the embedded API', () => {
     const nextMs = Date.parse(rig.status('vgg')!.restarts!.nextTime!);
     await rig.startOperator();
     await rig.untilPods('vgg-w0-a2', 'vgg-w1-a2');
-    assert.ok(Date.now() >= nextMs, 'not before its time');
+    assert.ok(Date.now() >= nextMs, 'restarted before the backoff elapsed');
     assert.equal(rig.status('vgg')?.restarts?.counted, 1);
   });
 
-  it('fails at once for what a restart cannot cure, and stops the others', async () => {
+  it('fails immediately on a permanent failure and stops the other workers', async () => {
     await rig.apply(manifest('vgg'));
     await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1');
     await rig.end('vgg-w1-a1', 2);
     await rig.untilPhase('vgg', 'Failed');
-    await rig.until('the survivor asked to go', () =>
+    await rig.until('deletion of the remaining worker', () =>
       rig.pods().some((pod) => pod.metadata.name === 'vgg-w0-a1' && pod.metadata.deletionTimestamp !== undefined),
     );
     assert.equal(rig.condition('vgg', 'Failed'), 'True Configuration');
     assert.equal(rig.status('vgg')?.restarts?.counted, 0);
   });
 
-  it('fails when maxRestarts are used up', async () => {
+  it('fails after maxRestarts', async () => {
     await rig.apply(
       manifest('vgg', { workers: { replicas: 1 }, failurePolicy: { maxRestarts: 2, backoff: { initialSeconds: 0 } } }),
     );
@@ -104,7 +104,7 @@ describe('the operator on the embedded API', () => {
     assert.deepEqual(rig.status('vgg')?.restarts, { counted: 2 });
   });
 
-  it('restarts the group when a person deletes a worker', async () => {
+  it('restarts all workers if one is deleted', async () => {
     await rig.apply(manifest('vgg'));
     await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1');
     await rig.stop(rig.pods()[0]!);
@@ -116,14 +116,16 @@ describe('the operator on the embedded API', () => {
     });
   });
 
-  it('suspends and resumes: teardown first, next attempt after it, nothing counted, scaled in between', async () => {
+  it('suspends, scales and resumes after the teardown, without counting a restart', async () => {
     await rig.apply(manifest('vgg'));
     await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1');
     await rig.edit('vgg', { suspend: true });
     await rig.untilPhase('vgg', 'Suspended');
     await rig.edit('vgg', { workers: { replicas: 3 } });
     await rig.edit('vgg', { suspend: false });
-    await rig.until('both asked to go', () => rig.pods().every((pod) => pod.metadata.deletionTimestamp !== undefined));
+    await rig.until('deletion of both pods', () =>
+      rig.pods().every((pod) => pod.metadata.deletionTimestamp !== undefined),
+    );
     assert.deepEqual(rig.podNames(), ['vgg-w0-a1', 'vgg-w1-a1']);
     await rig.finishTerminating();
     await rig.runAll('vgg', 'vgg-w0-a2', 'vgg-w1-a2', 'vgg-w2-a2');
@@ -131,13 +133,13 @@ describe('the operator on the embedded API', () => {
     assert.equal(rig.condition('vgg', 'Suspended'), 'False Resumed');
   });
 
-  it('makes nothing for a job created suspended', async () => {
+  it('creates no pods for a job created suspended', async () => {
     await rig.apply(manifest('vgg', { suspend: true }));
     await rig.untilPhase('vgg', 'Suspended');
     assert.deepEqual(rig.podNames(), []);
   });
 
-  it('makes a service deleted by hand again', async () => {
+  it('recreates a deleted service', async () => {
     await rig.apply(manifest('vgg'));
     await rig.untilPods('vgg-w0-a1', 'vgg-w1-a1');
     const service = async () => (await rig.services()).find((s) => s.metadata.name === 'vgg');
@@ -151,7 +153,7 @@ describe('the operator on the embedded API', () => {
     });
   });
 
-  it('leaves nothing behind when the job is deleted, and starts afresh under the same name', async () => {
+  it('cleans up a deleted job and allows reusing its name', async () => {
     await rig.apply(manifest('vgg'));
     await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1');
     await rig.deleteJob('vgg');
@@ -169,7 +171,7 @@ describe('the operator on the embedded API', () => {
     });
   });
 
-  it('says so when a name is taken by something else, and goes on when it is free', async () => {
+  it('reports a name conflict and continues once it is resolved', async () => {
     const { client } = rig;
     const pods = { group: '', version: 'v1', plural: 'pods' };
     const other = {
@@ -178,14 +180,14 @@ describe('the operator on the embedded API', () => {
     };
     const taken = await client.create(pods, other);
     await rig.apply(manifest('vgg'));
-    await rig.until('the refusal', () => rig.condition('vgg', 'Running') === 'False Refused');
+    await rig.until('the refusal', () => rig.condition('vgg', 'Running') === 'False Rejected');
     await new Promise((resolve) => setTimeout(resolve, 200));
-    assert.deepEqual(await rig.eventReasons('vgg'), ['Started', 'Refused'], 'one event, however often it is tried');
+    assert.deepEqual(await rig.eventReasons('vgg'), ['Started', 'Rejected'], 'retries emit no further events');
     await rig.stop(taken);
     await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1');
   });
 
-  it('deletes a finished job when its time to live is over', async () => {
+  it('deletes a finished job after its TTL', async () => {
     await rig.apply(
       manifest('vgg', { workers: { replicas: 1 }, cleanup: { pods: 'All', ttlSecondsAfterFinished: 0 } }),
     );

@@ -6,9 +6,9 @@ import type { KubeObject } from '@hayate/operator/kube/object.ts';
 import { startOperator } from '@hayate/operator/main.ts';
 import { permissions } from '@hayate/operator/permissions.ts';
 import { CrashProxy } from './crash-proxy.ts';
-import { manifest, quick, Rig } from './rig.ts';
+import { fastClock, manifest, Rig } from './rig.ts';
 
-/** `verb group/resource/subresource` of a request, as an API server authorizes it; undefined = everybody may. */
+/** The RBAC permission of a request, as `verb group/resource/subresource`. Undefined if it needs none. */
 function permissionFor(method: string, url: URL): string | undefined {
   const path = url.pathname.replace(/^.*?(?=\/apis?\/)/, '');
   const [, group = '', rest = ''] = /^\/(?:api|apis\/([^/]+))\/[^/]+\/(.+)$/.exec(path) ?? [];
@@ -22,8 +22,8 @@ function permissionFor(method: string, url: URL): string | undefined {
 
 const uidOf = ({ metadata }: KubeObject) => metadata.uid!;
 
-describe('the permissions of the operator', () => {
-  it('are those that it uses, and no others', async () => {
+describe("the operator's RBAC permissions", () => {
+  it('match its requests exactly', async () => {
     const rig = await Rig.start();
     const used = new Set<string>();
     const proxy = new CrashProxy(rig.api.url, Number.POSITIVE_INFINITY, 'before', (method, url) => {
@@ -34,11 +34,11 @@ describe('the permissions of the operator', () => {
       kubeconfig: kubeconfig(await proxy.listen()),
       workerImage: 'worker:1',
       lease: { namespace: 'default', name: 'hayate-operator', identity: 'a' },
-      clock: quick,
+      clock: fastClock,
       log: { debug() {}, info() {}, warn() {} },
     });
     try {
-      // Names that are taken make the operator look who has them, and say so again and again.
+      // A name conflict makes the operator get the existing object and emit a repeated event.
       const metadata = { name: 'vgg', namespace: 'default' };
       const service = await rig.client.create(serviceResource, { metadata, spec: { ports: [{ port: 1 }] } });
       await rig.apply(manifest('vgg', { cleanup: { pods: 'All', ttlSecondsAfterFinished: 0 } }));
@@ -46,14 +46,17 @@ describe('the permissions of the operator', () => {
       const pod = { metadata: { ...metadata, name: 'vgg-w1-a1' }, spec: { containers: [{ name: 'c', image: 'i' }] } };
       const taken = await rig.client.create(podResource, pod);
       await rig.client.delete(serviceResource, 'default', 'vgg', { uid: uidOf(service) });
-      await rig.until('a look at the pod', () => used.has('get /pods'));
+      await rig.until('a GET of the pod', () => used.has('get /pods'));
       await rig.stop(taken);
-      await rig.until('pods of its own', () => rig.pods().filter(({ metadata: m }) => m.ownerReferences).length === 2);
+      await rig.until(
+        'pods owned by the job',
+        () => rig.pods().filter(({ metadata: m }) => m.ownerReferences).length === 2,
+      );
       await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1');
-      // The operator never requests this itself: some API servers require it to set an owner that blocks deletion.
+      // The operator never sends this request, but some API servers require the permission to set blockOwnerDeletion.
       const [owner] = rig.pods()[0]?.metadata.ownerReferences ?? [];
       if (owner?.blockOwnerDeletion === true) used.add(`update ${resource.group}/${resource.plural}/finalizers`);
-      // Somebody breaks the service, and a worker fails.
+      // Break the service, then fail a worker.
       await rig.client.mergePatch(serviceResource, 'default', 'vgg', { spec: { publishNotReadyAddresses: false } });
       await rig.until('a repaired service', () => used.has('patch /services'));
       await rig.end('vgg-w1-a1', 137);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { trainingJobDefinition } from '@hayate/crds/schema/crd.ts';
+import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { apiVersion, resource, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { type EmbeddedApi, kubeconfig, startEmbeddedApi } from '@hayate/local/api/server.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
@@ -14,14 +14,14 @@ import { startOperator } from '@hayate/operator/main.ts';
 const jobResource = { group: resource.group, version: resource.version, plural: resource.plural };
 const namespace = 'default';
 
-/** Three times as fast as the machine's, for operators whose leases should end soon. */
-export const quick: Clock = {
+/** A clock that runs three times as fast, so that leases expire sooner. */
+export const fastClock: Clock = {
   nowMs: () => systemClock.nowMs(),
-  steadyMs: () => systemClock.steadyMs() * 3,
+  monotonicMs: () => systemClock.monotonicMs() * 3,
   after: (delayMs, run) => systemClock.after(delayMs / 3, run),
 };
 
-/** A TrainingJob as a person writes it; every delay is short. */
+/** A minimal TrainingJob manifest with short delays. */
 export function manifest(name: string, spec: object = {}): KubeObject & { spec: object } {
   return {
     apiVersion,
@@ -39,8 +39,8 @@ export function manifest(name: string, spec: object = {}): KubeObject & { spec: 
 type Job = KubeObject & { spec: object; status?: TrainingJobStatus };
 
 /**
- * The embedded API, the real operator on it over HTTP, and a kubelet that a test plays by hand: pods start, end and
- * stop only when the test says so.
+ * The embedded API server with the real operator connected over HTTP. The test acts as the kubelet, so pods change
+ * state only on request.
  */
 export class Rig {
   readonly api: EmbeddedApi;
@@ -67,7 +67,7 @@ export class Rig {
 
   static async start(): Promise<Rig> {
     const now = () => new Date(systemClock.nowMs());
-    const rig = new Rig(await startEmbeddedApi({ crds: [trainingJobDefinition()], now, randomBytes }));
+    const rig = new Rig(await startEmbeddedApi({ crds: [trainingJobCrd()], now, randomBytes }));
     for (const reflector of [rig.#pods, rig.#jobs]) {
       reflector.start();
       await reflector.waitForSync();
@@ -82,7 +82,7 @@ export class Rig {
     await this.api.close();
   }
 
-  /** Starts the operator, through another address when given one. */
+  /** Starts the operator, optionally with another kubeconfig. */
   async startOperator(config = this.kubeconfig): Promise<void> {
     const log = { debug() {}, info() {}, warn() {} };
     this.#operator = await startOperator({ kubeconfig: config, workerImage: 'worker:1', log });
@@ -97,7 +97,7 @@ export class Rig {
     return this.client.create(jobResource, job);
   }
 
-  /** Merges `spec` into a job's. */
+  /** Applies a merge patch to a job's spec. */
   async edit(name: string, spec: object): Promise<void> {
     await this.client.mergePatch(jobResource, namespace, name, { spec });
   }
@@ -149,7 +149,7 @@ export class Rig {
       .map((event) => event.reason);
   }
 
-  /** The kubelet takes the pod and its worker reports ready. */
+  /** Binds the pod and marks its worker as ready. */
   async run(name: string): Promise<void> {
     const target = { apiVersion: 'v1', kind: 'Node', name: 'here' };
     const binding = { apiVersion: 'v1', kind: 'Binding', metadata: { namespace, name }, target };
@@ -157,7 +157,7 @@ export class Rig {
     await this.#write(name, 'Running', { ready: true, state: { running: { startedAt: new Date().toISOString() } } });
   }
 
-  /** The worker ended. */
+  /** Marks the worker as terminated. */
   end(name: string, exitCode: number, message?: string): Promise<void> {
     const finishedAt = new Date().toISOString().replace(/\.\d+Z/, 'Z');
     const terminated = { exitCode, finishedAt, ...(message === undefined ? {} : { message }) };
@@ -170,7 +170,7 @@ export class Rig {
     await this.client.patchStatus(podResource, namespace, name, { status });
   }
 
-  /** Terminating pods stop, as their kubelet would make them after the grace period. */
+  /** Removes terminating pods, as a kubelet would after the grace period. */
   async finishTerminating(): Promise<void> {
     for (const pod of this.pods()) {
       if (pod.metadata.deletionTimestamp !== undefined) await this.stop(pod);
@@ -193,7 +193,7 @@ export class Rig {
     while (!(await holds())) {
       if (performance.now() > deadline) {
         const jobs = this.#jobs.store.list().map((job) => job.status);
-        assert.fail(`never came: ${what}; pods ${this.podNames().join()}; ${JSON.stringify(jobs)}`);
+        assert.fail(`timed out waiting for ${what}; pods ${this.podNames().join()}; ${JSON.stringify(jobs)}`);
       }
       await new Promise((resolve) => setTimeout(resolve, 5));
     }

@@ -49,22 +49,22 @@ describe('TSDoc of the hayate package', () => {
 
   it('has examples that type-check', function () {
     this.timeout(120_000);
-    const folder = mkdtempSync(path.join(tmpdir(), 'hayate-tsdoc-'));
+    const directory = mkdtempSync(path.join(tmpdir(), 'hayate-tsdoc-'));
     try {
       const names = all.map(({ name }) => (name in api ? name : `type ${name}`)).join(', ');
       for (const { name, doc } of all)
-        writeFileSync(path.join(folder, `${name}.mts`), `import { ${names} } from 'hayate';${exampleOf(doc)}`);
+        writeFileSync(path.join(directory, `${name}.mts`), `import { ${names} } from 'hayate';${exampleOf(doc)}`);
       const config = {
         extends: path.join(root, 'tsconfig.json'),
         compilerOptions: { noUnusedLocals: false },
         include: ['*.mts'],
       };
-      writeFileSync(path.join(folder, 'tsconfig.json'), JSON.stringify(config));
-      symlinkSync(path.join(root, 'node_modules'), path.join(folder, 'node_modules'));
-      const tsc = spawnSync(path.join(root, 'node_modules/.bin/tsc'), ['-p', folder], { encoding: 'utf8' });
+      writeFileSync(path.join(directory, 'tsconfig.json'), JSON.stringify(config));
+      symlinkSync(path.join(root, 'node_modules'), path.join(directory, 'node_modules'));
+      const tsc = spawnSync(path.join(root, 'node_modules/.bin/tsc'), ['-p', directory], { encoding: 'utf8' });
       assert.equal(tsc.status, 0, tsc.stdout + tsc.stderr);
     } finally {
-      rmSync(folder, { recursive: true });
+      rmSync(directory, { recursive: true });
     }
   });
 });

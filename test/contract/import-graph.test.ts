@@ -23,7 +23,7 @@ describe('the import graph', () => {
     assert.deepEqual(cyclesOf(files), ['a.ts → b.ts → a.ts']);
   });
 
-  it('finds a cycle between folders whose files have none', () => {
+  it('finds a cycle between directories whose files have none', () => {
     const files = { 'w/a/1.ts': `import '../b/1.ts';`, 'w/b/2.ts': `import '../a/2.ts';` };
     assert.deepEqual(cyclesOf(files), ['w/a → w/b → w/a']);
   });

@@ -39,8 +39,8 @@ function resolve(importer: string, specifier: string): string {
 }
 
 /**
- * Finds cycles among the entries of each folder. An import is an edge between the two entries of the deepest folder that
- * contains both files, so two folders that import each other form a cycle even if no two files do.
+ * Finds cycles among the entries of each directory. An import is an edge between two entries of the files' deepest
+ * common ancestor, so two directories that import each other form a cycle even if no two files do.
  */
 export function findCycles(sources: readonly Source[]): string[] {
   const edges = Map.groupBy(

@@ -15,25 +15,25 @@ const offenders = (where: (source: Source) => boolean, forbidden: (target: strin
     .filter(where)
     .flatMap((source) => source.imports.filter((i) => forbidden(i, source)).map((i) => `${source.file} → ${i}`));
 
-/** Files that decide and never act: arguments in, values out. */
+/** Pure modules: no IO, clock or randomness. */
 const pure = [
-  /^crds\/(accelerator|communication|host-ports|ranks|trainingjob|checkpoint|program|worker-config|exit-codes|object-meta|nearest|failure-policy|pod-template|quantity|version)\.ts$/,
+  /^crds\/(accelerator|communication|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|exit-codes|object-meta|nearest|failure-policy|pod-template|quantity|version)\.ts$/,
   /^crds\/schema\//,
-  /^operator\/trainingjob\/(plan|decision|conditions|advice|restart|refusal|removal|startup|unmounted|spec-change|metrics)\.ts$/,
-  /^operator\/trainingjob\/status\/(conclude|status)\.ts$/,
+  /^operator\/trainingjob\/(plan|decision|conditions|advice|restart|rejection|removal|startup|spec-change|metrics)\.ts$/,
+  /^operator\/trainingjob\/status\/(end-attempt|status)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|phases)\//,
   /^worker\/engine\/(engine|tensor|kernel-call|formats|transfers|updates|diagnostics|convolutions|uniform)\.ts$/,
   /^worker\/graph\/(graph\.ts|layout\/)/,
-  /^worker\/memory\/(event|lifetimes|order|plan|actions|buffers|intervals|explain|planned-reuse|measured-reuse|simulate|over-step|sum-places|step-events|workspaces)\.ts$/,
+  /^worker\/memory\/(event|lifetimes|order|plan|actions|ref-counts|intervals|explain|planned-reuse|measured-reuse|simulate|profile|bucket-buffers|workspaces)\.ts$/,
   /^worker\/communication\/(schedule\/|types\.ts$)/,
   /^worker\/communication\/collective\//,
   /^worker\/communication\/device\//,
   /^worker\/communication\/transport\/hello\.ts$/,
-  /^worker\/timeline\/(recorded-step|gap|replay|layer-names|trace)\.ts$/,
+  /^worker\/timeline\/(recorded-step|delay-breakdown|replay|trace)\.ts$/,
   /^worker\/checkpoint\/(format|state|history|convolutions)\.ts$/,
   /^worker\/membership\/(quorum|mismatch)\.ts$/,
-  /^worker\/validation\/(measure|standing)\.ts$/,
+  /^worker\/validation\/early-stopping\.ts$/,
   /^worker\/format\.ts$/,
 ];
 const isPure = (file: string) => pure.some((pattern) => pattern.test(file)) && !file.includes('contract');
@@ -63,8 +63,8 @@ const workerLayers = [
 ];
 const layerOf = (file: string) => workerLayers.findIndex((entry) => `${file}/`.startsWith(`worker/${entry}/`));
 
-describe('imports go one way', () => {
-  it('reads a tree of sources', () => {
+describe('import rules', () => {
+  it('finds the sources', () => {
     assert.ok(sources.length > 80, `only ${sources.length} sources found`);
     for (const pattern of pure)
       assert.ok(
@@ -73,7 +73,7 @@ describe('imports go one way', () => {
       );
   });
 
-  it('lets the contract import nothing of the halves', () => {
+  it('keeps crds independent of operator, worker and deploy', () => {
     const found = offenders(
       (s) => s.file.startsWith('crds/') && !s.file.startsWith('crds/examples/'),
       (target) => /^(operator|worker|deploy)\//.test(target),
@@ -98,7 +98,7 @@ describe('imports go one way', () => {
     );
   });
 
-  it('keeps operator/kube ignorant of training', () => {
+  it('keeps operator/kube independent of TrainingJobs', () => {
     assert.deepEqual(
       offenders(
         (s) => s.file.startsWith('operator/kube/'),
@@ -108,7 +108,7 @@ describe('imports go one way', () => {
     );
   });
 
-  it('lets only kube/client.ts, exec.ts and kubeconfig.ts speak to a Kubernetes client library, whose types core.ts passes on', () => {
+  it('lets only client.ts, core.ts, exec.ts and kubeconfig.ts import a Kubernetes client library', () => {
     assert.deepEqual(
       offenders(
         (s) => !/^operator\/kube\/(client|core|exec|kubeconfig)\.ts$/.test(s.file),
@@ -118,7 +118,7 @@ describe('imports go one way', () => {
     );
   });
 
-  it('lets only transport/grpc.ts and the control service speak gRPC', () => {
+  it('lets only transport/grpc.ts and the control service import gRPC', () => {
     assert.deepEqual(
       offenders(
         (s) => s.file !== 'worker/communication/transport/grpc.ts' && !s.file.startsWith('worker/membership/'),
@@ -138,7 +138,7 @@ describe('imports go one way', () => {
     );
   });
 
-  it('has no cycles between files or folders at any depth, types included', () => {
+  it('has no cycles between files or directories at any depth, types included', () => {
     // Examples are user programs: they import the worker, and nothing imports them.
     const product = sources.filter(({ file }) => !isTestHelper(file) && !file.startsWith('crds/examples/'));
     assert.deepEqual(findCycles(product), []);
@@ -171,7 +171,7 @@ describe('imports go one way', () => {
       'worker/inspect/model.ts',
       'worker/inspect/prediction.ts',
       'worker/inspect/recording.ts',
-      'worker/program/own-files.ts',
+      'worker/program/program-files.ts',
     ]);
   });
 
@@ -183,7 +183,7 @@ describe('imports go one way', () => {
     assert.deepEqual(found, []);
   });
 
-  it('lets only tests import from testing/ folders', () => {
+  it('lets only tests import from testing/ directories', () => {
     assert.deepEqual(
       offenders((s) => !isTestHelper(s.file), isTestHelper),
       [],

@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 
-/** An answer, parsed. */
-interface Answer {
+interface ApiResponse {
   code: number;
   headers: Headers;
   body: Body;
@@ -40,21 +39,21 @@ interface WatchEvent {
 }
 
 /**
- * What a controller relies on, as tests against the server at `base()`: the same suite runs on the embedded server and,
- * through `kubectl proxy`, on a real one with the custom resource definition installed.
+ * Tests the API semantics that controllers rely on against the server at `base()`. The suite runs on the embedded
+ * server and, through `kubectl proxy`, on a real one with the CRD installed.
  */
 export function describeKubernetesApi(name: string, base: () => string): void {
-  const call = async (method: string, path: string, body?: object, type = 'application/json'): Promise<Answer> => {
+  const call = async (method: string, path: string, body?: object, type = 'application/json'): Promise<ApiResponse> => {
     const response = await fetch(`${base()}${path}`, {
       method,
       ...(body === undefined ? {} : { body: JSON.stringify(body), headers: { 'Content-Type': type } }),
     });
     return { code: response.status, headers: response.headers, body: (await response.json()) as Body };
   };
-  const merge = (path: string, body: object): Promise<Answer> =>
+  const merge = (path: string, body: object): Promise<ApiResponse> =>
     call('PATCH', path, body, 'application/merge-patch+json');
 
-  /** Reads a watch until `enough` holds or the server ends it. */
+  /** Reads a watch until `enough` returns true or the server closes it. */
   const watch = async (path: string, enough: (events: WatchEvent[]) => boolean): Promise<WatchEvent[]> => {
     const events: WatchEvent[] = [];
     const stop = new AbortController();
@@ -95,7 +94,7 @@ export function describeKubernetesApi(name: string, base: () => string): void {
         training: { program: { builtin: 'mnist' }, globalBatchSize: 64, steps: 10 },
       },
     });
-    /** Waits until a GET answers 404: on a real server some deletions take a moment. */
+    /** Waits until an object is deleted. On a real server, some deletions are asynchronous. */
     const untilGone = async (path: string): Promise<void> => {
       const name = path.slice(path.lastIndexOf('/') + 1);
       const collection = path.slice(0, path.lastIndexOf('/'));
@@ -118,7 +117,7 @@ export function describeKubernetesApi(name: string, base: () => string): void {
       await call('DELETE', `/api/v1/namespaces/${namespace}`);
     });
 
-    it('creates, reads and refuses a second object of the same name', async () => {
+    it('creates and reads an object, and rejects a duplicate name', async () => {
       const created = await call('POST', maps, configMap('one'));
       assert.equal(created.code, 201);
       assert.match(created.body.metadata.uid, /^[0-9a-f-]{36}$/);
@@ -134,13 +133,13 @@ export function describeKubernetesApi(name: string, base: () => string): void {
       assert.equal(missing.body.reason, 'NotFound');
     });
 
-    it('makes up a name from generateName', async () => {
+    it('generates a name from generateName', async () => {
       const { code, body } = await call('POST', maps, { metadata: { generateName: 'made-' }, data: {} });
       assert.equal(code, 201);
       assert.match(body.metadata.name, /^made-[a-z0-9]{5}$/);
     });
 
-    it('pages a list without losing or repeating an object while others are written', async () => {
+    it('paginates a consistent snapshot during concurrent writes', async () => {
       const label = { labels: { page: 'yes' } };
       for (const letter of 'abcde') await call('POST', maps, configMap(`page-${letter}`, label));
       const first = await call('GET', `${maps}?limit=2&labelSelector=page%3Dyes`);
@@ -162,7 +161,7 @@ export function describeKubernetesApi(name: string, base: () => string): void {
       assert.deepEqual(names, ['page-c', 'page-d', 'page-e'], 'all pages show the version of the first');
     });
 
-    it('watches from a version: every change once, in order, a deletion under a new version', async () => {
+    it('watches from a version and delivers each change once, in order, with a new version', async () => {
       const { body: list } = await call('GET', maps);
       const created = await call('POST', maps, configMap('seen'));
       const changed = await merge(`${maps}/seen`, { data: { b: '2' } });
@@ -178,10 +177,10 @@ export function describeKubernetesApi(name: string, base: () => string): void {
         created.body.metadata.resourceVersion,
         changed.body.metadata.resourceVersion,
       ]);
-      assert.ok(!versions.slice(0, 2).includes(versions[2]!), 'the deletion has a version of its own');
+      assert.ok(!versions.slice(0, 2).includes(versions[2]!), 'the deletion has a new version');
     });
 
-    it('shows an object that leaves a selection as deleted, and one that enters as added', async () => {
+    it('sends ADDED and DELETED when an object enters and leaves a selector', async () => {
       const { body: list } = await call('GET', maps);
       await call('POST', maps, configMap('mover', { labels: { here: 'no' } }));
       await merge(`${maps}/mover`, { metadata: { labels: { here: 'yes' } } });
@@ -207,7 +206,7 @@ export function describeKubernetesApi(name: string, base: () => string): void {
       assert.ok(added.includes('one'));
     });
 
-    it('answers a watch from a version that is too old with one ERROR line, 410', async () => {
+    it('responds to an expired watch version with one 410 ERROR event', async () => {
       const events = await watch(`${maps}?watch=true&resourceVersion=1`, () => false);
       assert.deepEqual(
         events.map((event) => [event.type, event.object.code, event.object.reason]),
@@ -221,7 +220,7 @@ export function describeKubernetesApi(name: string, base: () => string): void {
       assert.deepEqual(await watch(`${maps}?${query}`, () => false), []);
     });
 
-    it('refuses a write that rests on an old version with 409', async () => {
+    it('rejects a write with a stale version with 409', async () => {
       const { body: old } = await call('POST', maps, configMap('locked'));
       await merge(`${maps}/locked`, { data: { a: '2' } });
       const put = await call('PUT', `${maps}/locked`, old);
@@ -233,15 +232,15 @@ export function describeKubernetesApi(name: string, base: () => string): void {
     });
 
     it('keeps the version when a write changes nothing', async () => {
-      const { body: made } = await call('POST', maps, configMap('quiet'));
+      const { body: created } = await call('POST', maps, configMap('quiet'));
       const { body: same } = await merge(`${maps}/quiet`, { data: { a: '1' } });
-      assert.equal(same.metadata.resourceVersion, made.metadata.resourceVersion);
+      assert.equal(same.metadata.resourceVersion, created.metadata.resourceVersion);
     });
 
-    it('counts generations for changes of the spec only, and keeps spec and status apart', async () => {
-      const { body: made } = await call('POST', jobs, { ...job('halves'), status: { phase: 'Failed' } });
-      assert.equal(made.metadata.generation, 1);
-      assert.equal(made.status, undefined, 'a status is not created');
+    it('increments the generation only on spec changes, and separates spec and status writes', async () => {
+      const { body: created } = await call('POST', jobs, { ...job('halves'), status: { phase: 'Failed' } });
+      assert.equal(created.metadata.generation, 1);
+      assert.equal(created.status, undefined, 'a status is not created');
       const status = await merge(`${jobs}/halves/status`, { spec: { suspend: false }, status: { phase: 'Pending' } });
       assert.deepEqual(status.body.status, { phase: 'Pending' });
       assert.equal(status.body.spec?.['suspend'], true);
@@ -253,7 +252,7 @@ export function describeKubernetesApi(name: string, base: () => string): void {
       assert.equal(spec.body.metadata.generation, 2);
     });
 
-    it('refuses what the schema refuses, with every cause', async () => {
+    it('rejects schema violations and lists every cause', async () => {
       const bad = { ...job('bad'), spec: { workers: { replicas: 0 }, training: { steps: 0, globalBatchSize: 64 } } };
       const { code, body } = await call('POST', jobs, bad);
       assert.equal(code, 422);
@@ -266,7 +265,7 @@ export function describeKubernetesApi(name: string, base: () => string): void {
       assert.match(body.message ?? '', /spec\.training\.steps/);
     });
 
-    it('keeps an object with finalizers until the last one is taken off', async () => {
+    it('keeps an object until its last finalizer is removed', async () => {
       await call('POST', maps, configMap('held', { finalizers: ['hayate.dev/a'] }));
       const deleted = await call('DELETE', `${maps}/held`);
       assert.equal(deleted.code, 200);
@@ -278,7 +277,7 @@ export function describeKubernetesApi(name: string, base: () => string): void {
       assert.equal((await call('GET', `${maps}/held`)).code, 404);
     });
 
-    it('deletes dependents with their owner, and keeps one that has another', async () => {
+    it('deletes dependents with their owner, unless they have another owner', async () => {
       const { body: a } = await call('POST', maps, configMap('owner-a'));
       const { body: b } = await call('POST', maps, configMap('owner-b'));
       const reference = (owner: Body): object => ({
@@ -311,7 +310,7 @@ export function describeKubernetesApi(name: string, base: () => string): void {
       assert.equal(right.code, 200);
     });
 
-    it('writes the status of a pod, and deletes a pod without a node at once', async () => {
+    it('updates pod status, and deletes an unscheduled pod immediately', async () => {
       const pod = {
         metadata: { name: 'unbound' },
         spec: {
@@ -329,7 +328,7 @@ export function describeKubernetesApi(name: string, base: () => string): void {
       assert.equal((await call('GET', `${pods}/unbound`)).code, 404);
     });
 
-    it('gives a pod its node through a binding, once, and not through the pod', async () => {
+    it('assigns a node only through a binding, and only once', async () => {
       const pod = {
         metadata: { name: 'bound' },
         spec: { automountServiceAccountToken: false, containers: [{ name: 'c', image: 'none' }] },
@@ -352,7 +351,7 @@ export function describeKubernetesApi(name: string, base: () => string): void {
       assert.equal((await call('DELETE', `${pods}/bound`, { gracePeriodSeconds: 0 })).code, 200);
     });
 
-    it('guards a lease by its version, times with six digits', async () => {
+    it('checks the resource version and MicroTime format of a lease', async () => {
       const leases = `/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases`;
       const lease = (renewTime: string, resourceVersion?: string): object => ({
         apiVersion: 'coordination.k8s.io/v1',
@@ -360,19 +359,19 @@ export function describeKubernetesApi(name: string, base: () => string): void {
         metadata: { name: 'leader', ...(resourceVersion === undefined ? {} : { resourceVersion }) },
         spec: { holderIdentity: 'a', leaseDurationSeconds: 15, renewTime },
       });
-      const made = await call('POST', leases, lease('2026-01-01T00:00:00.000000Z'));
-      assert.equal(made.code, 201);
+      const created = await call('POST', leases, lease('2026-01-01T00:00:00.000000Z'));
+      assert.equal(created.code, 201);
       assert.equal((await call('PUT', `${leases}/leader`, lease('2026-01-01T00:00:01.5Z'))).code, 400);
       const renewed = await call(
         'PUT',
         `${leases}/leader`,
-        lease('2026-01-01T00:00:02.000000Z', made.body.metadata.resourceVersion),
+        lease('2026-01-01T00:00:02.000000Z', created.body.metadata.resourceVersion),
       );
       assert.equal(renewed.code, 200);
       const late = await call(
         'PUT',
         `${leases}/leader`,
-        lease('2026-01-01T00:00:03.000000Z', made.body.metadata.resourceVersion),
+        lease('2026-01-01T00:00:03.000000Z', created.body.metadata.resourceVersion),
       );
       assert.equal(late.code, 409);
     });
@@ -386,8 +385,8 @@ export function describeKubernetesApi(name: string, base: () => string): void {
         configMap('inside', { finalizers: ['hayate.dev/a'] }),
       );
       await call('DELETE', `/api/v1/namespaces/${doomed}`);
-      const refused = await call('POST', `/api/v1/namespaces/${doomed}/configmaps`, configMap('late'));
-      assert.equal(refused.code, 403);
+      const rejected = await call('POST', `/api/v1/namespaces/${doomed}/configmaps`, configMap('late'));
+      assert.equal(rejected.code, 403);
       const query = `watch=true&timeoutSeconds=20&fieldSelector=metadata.name%3Dinside`;
       await watch(
         `/api/v1/namespaces/${doomed}/configmaps?${query}`,

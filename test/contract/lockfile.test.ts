@@ -22,13 +22,13 @@ describe('The lockfile', () => {
     assert.deepEqual(platforms.sort(), ['darwin-arm64', 'darwin-x64', 'linux-arm64', 'linux-x64']);
   });
 
-  it('carries the digest of every package that is fetched, for all platforms', () => {
-    // Everything else is a folder of this repository.
+  it('has an integrity hash for every downloaded package, on all platforms', () => {
+    // All other entries are workspaces of this repository.
     const fetched = Object.entries(packages).filter(([at, { link }]) => at.includes('node_modules/') && link !== true);
     assert.ok(fetched.length > 0);
     const without = fetched.filter(([, { integrity = '' }]) => !integrity.startsWith('sha512-')).map(([at]) => at);
-    // npm leaves a digest out for a package that the platform of whoever installs does not need:
-    // take the entries out of the file and let `npm install --package-lock-only` add them again.
+    // npm omits the hash of packages for other platforms. To fix this, remove their entries and run `npm install
+    // --package-lock-only`.
     assert.deepEqual(without, []);
   });
 });

@@ -7,13 +7,13 @@ import { buildTraining } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { loadProgram } from '../../worker/program/load.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';
-import { train } from '../comparison/trained.ts';
+import { train } from '../comparison/train.ts';
 
 const examples = path.resolve(import.meta.dirname, '../../crds/examples');
 const guide = readFileSync(path.resolve(import.meta.dirname, '../../docs/programs.md'), 'utf8');
-const [whole = '', ...parts] = [...guide.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, body]) => body as string);
+const [fullProgram = '', ...parts] = [...guide.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, body]) => body as string);
 
-/** The program with one of the parts in the place of its own. */
+/** The guide's full program, with one snippet overriding the corresponding fields. */
 const withPart = (part: string) => `
   import { z } from 'zod';
   import program from './whole.ts';
@@ -21,22 +21,22 @@ const withPart = (part: string) => `
   export default { ...program, ...defineTraining({ ${part} }) };`;
 
 describe('The guide to training programs', () => {
-  let folder: string;
+  let directory: string;
   before(async () => {
-    folder = await mkdtemp(path.join(tmpdir(), 'hayate-guide-'));
-    await writeFile(path.join(folder, 'whole.ts'), whole);
+    directory = await mkdtemp(path.join(tmpdir(), 'hayate-guide-'));
+    await writeFile(path.join(directory, 'whole.ts'), fullProgram);
     for (const data of ['iris.csv', 'stripes']) {
-      await cp(path.join(examples, data), path.join(folder, data), { recursive: true });
+      await cp(path.join(examples, data), path.join(directory, data), { recursive: true });
     }
   });
-  after(() => rm(folder, { recursive: true }));
+  after(() => rm(directory, { recursive: true }));
 
-  [whole, ...parts].forEach((snippet, at) => {
+  [fullProgram, ...parts].forEach((snippet, at) => {
     const [first = ''] = snippet.split('\n');
-    it(`shows what can be trained: ${at === 0 ? 'the program' : first}`, async () => {
+    it(`has a trainable example: ${at === 0 ? 'the program' : first}`, async () => {
       const file = `${at}.ts`;
-      await writeFile(path.join(folder, file), at === 0 ? whole : withPart(snippet));
-      const program = await loadProgram({ module: file }, folder);
+      await writeFile(path.join(directory, file), at === 0 ? fullProgram : withPart(snippet));
+      const program = await loadProgram({ module: file }, directory);
       const parameters = parseParameters(program, {});
       const engine = await openEngine('wasm');
       const request = { program, parameters, batchSize: 12, seed: 1, recycling: true, engine };

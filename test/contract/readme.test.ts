@@ -17,7 +17,7 @@ function blocks(text: string, language: string): string[] {
   return [...text.matchAll(fence)].map(([, body]) => body ?? '');
 }
 
-/** Writes the files, by their names, into a new folder. Returns what `hayate validate` prints there about the YAML files. */
+/** Writes the files to a temporary directory and returns the output of `hayate validate` on the YAML files. */
 async function validate(files: Record<string, string>): Promise<{ stdout: string; stderr: string }> {
   const cwd = await mkdtemp(path.join(tmpdir(), 'hayate-readme-'));
   try {
@@ -31,22 +31,22 @@ async function validate(files: Record<string, string>): Promise<{ stdout: string
 }
 
 describe('README', () => {
-  it('shows a program and a manifest that are whole: pasted into two files they are right', async () => {
+  it('shows a complete, valid program and manifest', async () => {
     const files: Record<string, string> = {};
     for (const [language, file] of [
-      ['ts', 'own-program.ts'],
-      ['yaml', 'own-program.yaml'],
+      ['ts', 'custom-program.ts'],
+      ['yaml', 'custom-program.yaml'],
     ] as const) {
       const [snippet = '', ...others] = blocks(read('README.md'), language);
       assert.equal(snippet, read(`crds/examples/${file}`), `crds/examples/${file} reads otherwise`);
       assert.deepEqual(others, []);
       files[file] = snippet;
     }
-    assert.deepEqual(await validate(files), { stdout: 'own-program.yaml: own-program is right\n', stderr: '' });
+    assert.deepEqual(await validate(files), { stdout: 'custom-program.yaml: custom-program is valid\n', stderr: '' });
   });
 
   it('shows what hayate plan prints', async () => {
-    const args = [path.join(root, 'deploy/cli/hayate.js'), 'plan', 'crds/examples/own-program.yaml'];
+    const args = [path.join(root, 'deploy/cli/hayate.js'), 'plan', 'crds/examples/custom-program.yaml'];
     const env = { ...process.env, HAYATE_ENGINE: 'wasm' };
     const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: root, env });
     assert.deepEqual(blocks(read('README.md'), 'text'), [`${stdout.trimEnd()}\n`]);
@@ -54,7 +54,9 @@ describe('README', () => {
 
   it('names npm scripts that exist', () => {
     const { scripts } = JSON.parse(read('package.json')) as { scripts: Record<string, string> };
-    const named = documents.flatMap((file) => [...read(file).matchAll(/npm run ([a-z:]+)/g)].map(([, name]) => name));
+    const named = documents.flatMap((file) =>
+      [...read(file).matchAll(/npm run ([a-z0-9:-]+)/g)].map(([, name]) => name),
+    );
     assert.ok(named.length > 3);
     assert.deepEqual(
       named.filter((name) => name !== undefined && scripts[name] === undefined),
@@ -62,13 +64,13 @@ describe('README', () => {
     );
   });
 
-  it('and the guide to installing show manifests that are right', async () => {
+  it('and the installation guide show valid manifests', async () => {
     const [manifest = '', ...others] = blocks(read('docs/install.md'), 'yaml').filter((text) =>
       text.includes('TrainingJob\n'),
     );
     assert.deepEqual(others, []);
     assert.deepEqual(await validate({ 'queued.yaml': manifest }), {
-      stdout: 'queued.yaml: queued is right\n',
+      stdout: 'queued.yaml: queued is valid\n',
       stderr: '',
     });
   });

@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parse } from 'yaml';
-import { findPrometheus, missing } from './prometheus.ts';
+import { findPrometheus, prometheusMissing } from './prometheus.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
 const rules = path.join(root, 'charts/hayate/alerts.yaml');
@@ -15,10 +15,11 @@ interface Rule {
 }
 const alerts = (parse(readFileSync(rules, 'utf8')) as { groups: { rules: Rule[] }[] }).groups.flatMap((g) => g.rules);
 
-/** An hour of series, one sample a minute, in promtool's notation: `0+2x60` starts at 0 and grows by 2 every minute. */
+/**
+ * One hour of series with one sample per minute, in promtool notation: `0+2x60` starts at 0 and grows by 2 per minute.
+ */
 type Hour = Record<string, string>;
 
-/** What a job that is well looks like. */
 const healthy = (job: string): Hour => ({
   [`hayate_job_phase{${job},phase="Running"}`]: '1x60',
   [`hayate_job_progress_timestamp_seconds{${job}}`]: '0+60x60',
@@ -38,12 +39,12 @@ const bad = 'namespace="n",job_name="bad"';
 const leader = { 'hayate_leader{namespace="h",pod="a"}': '0x60', 'hayate_leader{namespace="h",pod="b"}': '1x60' };
 
 /** The job `bad` has finished no step since the tenth minute. */
-const stands = {
+const stalled = {
   [`hayate_job_progress_timestamp_seconds{${bad}}`]: '600x60',
   [`hayate_step{${bad},rank="0"}`]: '1000x60',
 };
 
-/** What is wrong with the job `bad` → the only alert that must fire for it. None may fire for the job `good`. */
+/** Scenario for the job `bad` → the only alert that must fire. No alert may fire for the job `good`. */
 const causes: Record<string, { series: Hour; fires?: string }> = {
   'nothing is wrong': { series: {} },
   'it failed half an hour ago': {
@@ -59,30 +60,30 @@ const causes: Record<string, { series: Hour; fires?: string }> = {
       [`hayate_job_phase{${bad},phase="Failed"}`]: '1x60',
     },
   },
-  'no step is finished any more': {
-    series: stands,
+  'steps no longer complete': {
+    series: stalled,
     fires: 'HayateJobStalled',
   },
   'the operator cannot read its reports, and Prometheus sees its steps': {
     series: { [`hayate_job_progress_timestamp_seconds{${bad}}`]: '600x60' },
   },
   'it is suspended': {
-    series: { ...stands, [`hayate_job_phase{${bad},phase="Running"}`]: '0x60' },
+    series: { ...stalled, [`hayate_job_phase{${bad},phase="Running"}`]: '0x60' },
   },
-  'it has done all steps and evaluates the network': {
-    series: { ...stands, [`hayate_job_step{${bad}}`]: '9000x60' },
+  'it has completed all steps and is running validation': {
+    series: { ...stalled, [`hayate_job_step{${bad}}`]: '9000x60' },
   },
   'it restarts three times': {
     series: { [`hayate_job_restarts_total{${bad}}`]: '0x20 1x10 2x10 3x20' },
-    fires: 'HayateJobRestartsAgainAndAgain',
+    fires: 'HayateJobRestartingFrequently',
   },
   'it restarts twice': { series: { [`hayate_job_restarts_total{${bad}}`]: '0x30 1x10 2x20' } },
-  'another job of its name that had restarted often was deleted': {
+  'it replaces a deleted job of the same name that restarted often': {
     series: { [`hayate_job_restarts_total{${bad}}`]: '9x30 0x30' },
   },
-  'it waits for gradients half of the time': {
+  'exposed communication is half of the step time': {
     series: { [`hayate_exposed_communication_seconds_sum{${bad},rank="0"}`]: '0+30x60' },
-    fires: 'HayateJobWaitsForGradients',
+    fires: 'HayateJobCommunicationBound',
   },
   'it uses a byte more than planned': {
     series: { [`hayate_memory_peak_bytes{${bad},rank="0",kind="measured"}`]: '1000000001x60' },
@@ -100,7 +101,7 @@ describe('alerts @e2e', () => {
   before(function () {
     const found = findPrometheus('promtool');
     if (found === undefined) {
-      console.log(`    alerts are not tested: ${missing}`);
+      console.log(`    alerts are not tested: ${prometheusMissing}`);
       this.skip();
     }
     promtool = found;
@@ -108,7 +109,7 @@ describe('alerts @e2e', () => {
   });
   after(() => rmSync(directory, { recursive: true, force: true }));
 
-  /** Lets promtool evaluate the rules over an hour; `fires`: the labels of what fires at its end. */
+  /** Evaluates the rules over one hour with promtool. `fires` lists the labels of the alerts expected at the end. */
   const expect = (series: Hour, fires: readonly string[]) => {
     const file = path.join(directory, 'test.json');
     const test = {
@@ -138,7 +139,7 @@ describe('alerts @e2e', () => {
   };
 
   for (const [cause, { series, fires }] of Object.entries(causes)) {
-    it(`${fires === undefined ? 'stay quiet' : `name ${fires}`} when ${cause}`, () => {
+    it(`${fires === undefined ? 'stay silent' : `fire ${fires}`} when ${cause}`, () => {
       expect(
         { ...healthy(good), ...healthy(bad), ...leader, ...series },
         fires === undefined ? [] : [`alertname="${fires}",job_name="bad"`],
@@ -146,12 +147,12 @@ describe('alerts @e2e', () => {
     });
   }
 
-  it('name HayateNoLeader when all replicas stand by, and when none answers', () => {
+  it('fire HayateNoLeader when all replicas are on standby or none is scraped', () => {
     expect({ 'hayate_leader{namespace="h",pod="a"}': '0x60' }, ['alertname="HayateNoLeader"']);
     expect({}, ['alertname="HayateNoLeader"']);
   });
 
-  it('are all tested, and lead to a section of the runbook', () => {
+  it('are all tested and link to a runbook section', () => {
     const tested = new Set(['HayateNoLeader', ...Object.values(causes).flatMap(({ fires }) => fires ?? [])]);
     assert.deepEqual(new Set(alerts.map(({ alert }) => alert)), tested);
     const runbook = readFileSync(path.join(root, 'docs/runbook.md'), 'utf8');

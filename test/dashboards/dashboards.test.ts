@@ -4,32 +4,32 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { createJob, isOver, mnistJob, rankOf, waitForJob, workerPids } from '../e2e/local-cluster.ts';
-import { type Choice, type Dashboard, dashboards } from './expressions.ts';
+import { createJob, isFinished, mnistJob, rankOf, waitForJob, workerPids } from '../e2e/local-cluster.ts';
+import { type Dashboard, dashboards, type Selection } from './expressions.ts';
 import { type MonitoredCluster, startMonitoredCluster } from './monitored-cluster.ts';
-import { ask, emptyPanels } from './panels.ts';
-import { findPrometheus, missing } from './prometheus.ts';
+import { emptyPanels, runQuery } from './panels.ts';
+import { findPrometheus, prometheusMissing } from './prometheus.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
 const rules = path.join(root, 'charts/hayate/alerts.yaml');
 const all = dashboards();
 
 describe('dashboards', () => {
-  it('explain every panel, in sentences, under a name of its own', () => {
+  it('give every panel a unique title and a description', () => {
     assert.deepEqual([...all.keys()], ['fleet', 'job', 'operator']);
     for (const { title, panels } of all.values()) {
-      assert.equal(new Set(panels.map((panel) => panel.title)).size, panels.length, `${title}: a title comes twice`);
+      assert.equal(new Set(panels.map((panel) => panel.title)).size, panels.length, `${title}: duplicate panel title`);
       for (const panel of panels) assert.match(panel.description, /^[A-Z].{20,}[.]$/, `${title}: ${panel.title}`);
     }
   });
 
-  it('lead from one to the other by addresses that exist', () => {
+  it('link only to existing dashboards', () => {
     const uids = [...all.values()].map(({ uid }) => uid);
     const links = [...all.values()].flatMap((dashboard) => [
       ...JSON.stringify(dashboard).matchAll(/"\/d\/([\w-]+)\?/g),
     ]);
     assert.ok(links.length > 0);
-    for (const [, uid = ''] of links) assert.ok(uids.includes(uid), `no dashboard is ${uid}`);
+    for (const [, uid = ''] of links) assert.ok(uids.includes(uid), `unknown dashboard ${uid}`);
   });
 });
 
@@ -37,13 +37,13 @@ describe('dashboards and alerts over a real run @e2e', function () {
   this.timeout(1_200_000);
   let directory: string;
   let monitored: MonitoredCluster | undefined;
-  let choice: Choice;
+  let selection: Selection;
 
-  /** One job trains to its end. The other loses a worker three times, and is then suspended. */
+  /** One job runs to completion. The other loses a worker three times. */
   before(async function () {
     const program = findPrometheus('prometheus');
     if (program === undefined) {
-      console.log(`    expressions are not tested: ${missing}`);
+      console.log(`    expressions are not tested: ${prometheusMissing}`);
       this.skip();
     }
     const from = Math.floor(Date.now() / 1000);
@@ -55,7 +55,7 @@ describe('dashboards and alerts over a real run @e2e', function () {
       training: { program: { builtin: 'mnist' }, globalBatchSize: 64, steps },
     });
     await createJob(cluster, mnistJob('well', spec(1000)));
-    await waitForJob(cluster, 'well', isOver, 480_000);
+    await waitForJob(cluster, 'well', isFinished, 480_000);
     await createJob(cluster, mnistJob('unlucky', spec(1_000_000)));
     for (let restarts = 0; restarts < 3; restarts += 1) {
       await waitForJob(cluster, 'unlucky', ({ status }) => status?.phase === 'Running', 240_000);
@@ -70,7 +70,7 @@ describe('dashboards and alerts over a real run @e2e', function () {
       const [series] = await query('count_over_time(hayate_step{job_name="unlucky",rank="0"}[10s])');
       return Number(series?.value?.[1]) > 3;
     });
-    choice = { namespace: 'default', job: 'well', from, to: Math.ceil(Date.now() / 1000) };
+    selection = { namespace: 'default', job: 'well', from, to: Math.ceil(Date.now() / 1000) };
   });
 
   after(async () => {
@@ -82,34 +82,34 @@ describe('dashboards and alerts over a real run @e2e', function () {
   const until = async (what: string, holds: () => Promise<boolean>) => {
     const deadlineMs = performance.now() + 240_000;
     while (!(await holds())) {
-      if (performance.now() > deadlineMs) assert.fail(`never came: ${what}`);
+      if (performance.now() > deadlineMs) assert.fail(`timed out waiting for ${what}`);
       await sleep(200);
     }
   };
-  const answer = (dashboard: Dashboard, expression: string, isInstant: boolean) => {
+  const evaluate = (dashboard: Dashboard, expression: string, isInstant: boolean) => {
     assert.ok(monitored !== undefined);
-    return ask(monitored.prometheus, dashboard, choice, expression, isInstant);
+    return runQuery(monitored.prometheus, dashboard, selection, expression, isInstant);
   };
 
   for (const [name, dashboard] of all) {
     const { annotations, templating } = dashboard;
     it(`fill every panel of ${name}`, async () => {
       assert.ok(monitored !== undefined);
-      assert.deepEqual(await emptyPanels(monitored.prometheus, dashboard, choice), []);
+      assert.deepEqual(await emptyPanels(monitored.prometheus, dashboard, selection), []);
     });
 
-    it(`offer what there is to choose in ${name}`, async () => {
+    it(`populate the variables of ${name}`, async () => {
       for (const variable of templating.list.filter(({ query }) => query.startsWith('label_values('))) {
         const [, series = '', label = ''] = /^label_values\((.+), (\w+)\)$/.exec(variable.query) ?? [];
-        const { filled, series: found } = await answer(dashboard, `count by (${label}) (${series})`, true);
+        const { filled, series: found } = await evaluate(dashboard, `count by (${label}) (${series})`, true);
         assert.ok(found.length > 0 && found.every(({ metric }) => metric[label] !== undefined), filled);
       }
     });
 
     if (annotations.list === undefined) continue;
-    it(`mark what happened in ${name}`, async () => {
+    it(`annotate failures in ${name}`, async () => {
       for (const { expr } of annotations.list ?? []) {
-        const { series } = await answer(dashboard, expr.replaceAll('$job', 'unlucky'), false);
+        const { series } = await evaluate(dashboard, expr.replaceAll('$job', 'unlucky'), false);
         assert.deepEqual(
           series.map(({ metric }) => [metric['attempt'], metric['cause'], metric['rank']]),
           [1, 2, 3].map((attempt) => [String(attempt), 'killed', '1']),
@@ -118,7 +118,7 @@ describe('dashboards and alerts over a real run @e2e', function () {
     });
   }
 
-  it('know no metric that the documents do not explain', async () => {
+  it('see only documented metrics', async () => {
     const series = await query('count by (__name__) ({__name__=~"hayate_.+"})');
     const names = new Set(series.map(({ metric }) => metric['__name__']?.replace(/_(bucket|sum|count)$/, '') ?? ''));
     assert.ok(names.size > 20);
@@ -129,15 +129,15 @@ describe('dashboards and alerts over a real run @e2e', function () {
     );
   });
 
-  it('warn of the job that restarts again and again, and of nothing else', async () => {
-    // Others may be pending: what is short on a busy machine need not last.
+  it('fire only for the job that keeps restarting', async () => {
+    // Other alerts may be pending briefly on a busy machine.
     const firing = async () => ((await monitored?.prometheus.alerts()) ?? []).filter(({ state }) => state === 'firing');
     await until('an alert', async () => (await firing()).length > 0);
     const alerts = await firing();
     assert.deepEqual(
       alerts.map(({ labels }) => [labels['alertname'], labels['job_name']]),
-      [['HayateJobRestartsAgainAndAgain', 'unlucky']],
+      [['HayateJobRestartingFrequently', 'unlucky']],
     );
-    assert.equal(alerts[0]?.annotations['summary'], 'Training job default/unlucky restarts again and again.');
+    assert.equal(alerts[0]?.annotations['summary'], 'Training job default/unlucky is restarting frequently.');
   });
 });

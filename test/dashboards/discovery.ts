@@ -5,7 +5,7 @@ import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { type Pod, podResource } from '@hayate/operator/kube/core.ts';
 import { Reflector } from '@hayate/operator/kube/reflector.ts';
 
-/** An address to scrape, as Prometheus reads it from a file. */
+/** A scrape target in Prometheus' file_sd format. */
 interface Target {
   targets: string[];
   labels: Record<string, string>;
@@ -28,7 +28,10 @@ function portsOf(pod: Pod): Target[] {
     }));
 }
 
-/** Keeps a file of targets up to date, with the ports of `pods` and of all pods in a cluster. Debian's Prometheus cannot ask Kubernetes itself. */
+/**
+ * Keeps a file_sd target file in sync with `pods` and the cluster's pods. Debian's Prometheus build has no Kubernetes
+ * service discovery.
+ */
 export function discover(client: KubeClient, file: string, pods: readonly Pod[]): { close(): Promise<void> } {
   const reflector = new Reflector<Pod>({
     client,
@@ -36,7 +39,7 @@ export function discover(client: KubeClient, file: string, pods: readonly Pod[])
     namespace: undefined,
     clock: systemClock,
     random: Math.random,
-    // It goes on with another watch.
+    // The reflector retries automatically.
     onError: () => undefined,
   });
   const write = () => {

@@ -34,7 +34,7 @@ export interface Dashboard {
   annotations: { list?: { expr: string }[] };
 }
 
-/** The dashboards of the chart by the names of their files. */
+/** The chart's dashboards, keyed by file name. */
 export function dashboards(): Map<string, Dashboard> {
   const files = globSync('charts/hayate/dashboards/*.json', { cwd: root }).sort();
   return new Map(
@@ -45,19 +45,19 @@ export function dashboards(): Map<string, Dashboard> {
   );
 }
 
-/** The values chosen at the top of a dashboard. Where several namespaces can be chosen, all are. */
-export interface Choice {
+/** Dashboard variables and time range. Multi-value namespace variables are set to All. */
+export interface Selection {
   namespace: string;
   job: string;
   from: number;
   to: number;
 }
 
-/** Replaces Grafana's variables, as Grafana does before it queries Prometheus. Throws if one is left. */
-export function withChoice(
+/** Interpolates Grafana variables into a query. Throws on an unknown variable. */
+export function interpolate(
   expression: string,
   { templating }: Dashboard,
-  { namespace, job, from, to }: Choice,
+  { namespace, job, from, to }: Selection,
   intervalSeconds: number,
 ): string {
   const isMany = templating.list.some(({ name, includeAll }) => name === 'namespace' && includeAll);

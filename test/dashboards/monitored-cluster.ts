@@ -21,7 +21,7 @@ function documented(): ScrapeConfig {
   return first;
 }
 
-/** Starts a Prometheus that scrapes by the configuration in docs/metrics.md, but reads from the file `targets` which pods there are. */
+/** Starts Prometheus with the scrape config of docs/metrics.md, but discovers pods from the file `targets`. */
 export function startDocumentedPrometheus(
   program: string,
   directory: string,
@@ -34,7 +34,7 @@ export function startDocumentedPrometheus(
   ]);
 }
 
-/** The pod that the operator would have in a real cluster; in a local one it has none. */
+/** A stand-in for the operator pod, which a local cluster does not have. */
 function operatorPod(containerPort: number): Pod {
   return {
     metadata: { name: 'hayate-operator-0', namespace: 'hayate-system', labels: { 'app.kubernetes.io/name': 'hayate' } },

@@ -1,29 +1,33 @@
-import { type Choice, type Dashboard, withChoice } from './expressions.ts';
+import { type Dashboard, interpolate, type Selection } from './expressions.ts';
 import type { Prometheus, Series } from './prometheus.ts';
 
-/** Seconds that rates look back: some scrapes of a test's Prometheus. */
+/** Rate window. It spans several scrapes of the test Prometheus. */
 const rateSeconds = 10;
 
-/** Asks Prometheus for an expression of a dashboard as Grafana does: for now if `isInstant`, else for every second of the choice. */
-export async function ask(
+/** Runs a dashboard expression like Grafana: as an instant query, or as a range query with a 1 s step. */
+export async function runQuery(
   prometheus: Prometheus,
   dashboard: Dashboard,
-  choice: Choice,
+  selection: Selection,
   expression: string,
   isInstant: boolean,
 ): Promise<{ filled: string; series: Series[] }> {
-  const filled = withChoice(expression, dashboard, choice, rateSeconds);
-  const range = isInstant ? undefined : { from: choice.from, to: choice.to, step: 1 };
+  const filled = interpolate(expression, dashboard, selection, rateSeconds);
+  const range = isInstant ? undefined : { from: selection.from, to: selection.to, step: 1 };
   return { filled, series: await prometheus.query(filled, range) };
 }
 
-/** Panels for which Prometheus has no number, each with its expression. Throws if an expression is wrong. */
-export async function emptyPanels(prometheus: Prometheus, dashboard: Dashboard, choice: Choice): Promise<string[]> {
+/** Lists the panels that have no data, with their expressions. Throws if an expression is invalid. */
+export async function emptyPanels(
+  prometheus: Prometheus,
+  dashboard: Dashboard,
+  selection: Selection,
+): Promise<string[]> {
   const empty: string[] = [];
   for (const { title, targets } of dashboard.panels) {
-    if (targets.length === 0) empty.push(`${title} asks for nothing`);
+    if (targets.length === 0) empty.push(`${title} has no queries`);
     for (const { expr, instant = false } of targets) {
-      const { filled, series } = await ask(prometheus, dashboard, choice, expr, instant);
+      const { filled, series } = await runQuery(prometheus, dashboard, selection, expr, instant);
       if (!series.some(hasNumber)) empty.push(`${title}: ${filled}`);
     }
   }

@@ -6,10 +6,10 @@ import { homedir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** Finds Prometheus' programs on the PATH, or unpacks Debian's package into the cache directory without installing it. */
+/** Finds a Prometheus binary on the PATH, or extracts Debian's package into the cache directory. */
 export function findPrometheus(program: 'prometheus' | 'promtool'): string | undefined {
-  for (const folder of (process.env['PATH'] ?? '').split(path.delimiter)) {
-    if (folder !== '' && existsSync(path.join(folder, program))) return path.join(folder, program);
+  for (const directory of (process.env['PATH'] ?? '').split(path.delimiter)) {
+    if (directory !== '' && existsSync(path.join(directory, program))) return path.join(directory, program);
   }
   const cache = path.join(process.env['XDG_CACHE_HOME'] ?? path.join(homedir(), '.cache'), 'hayate', 'prometheus');
   const file = path.join(cache, 'usr/bin', program);
@@ -24,9 +24,9 @@ export function findPrometheus(program: 'prometheus' | 'promtool'): string | und
   return existsSync(file) ? file : undefined;
 }
 
-export const missing = 'there is no Prometheus on the PATH, and no package of Debian that has it';
+export const prometheusMissing = 'Prometheus is not on the PATH, and its Debian package could not be downloaded';
 
-/** A series in an answer of Prometheus. An instant query returns one `value`, a range query `values`. */
+/** A series in a Prometheus response. An instant query returns `value`, a range query `values`. */
 export interface Series {
   metric: Record<string, string>;
   value?: [number, string];
@@ -39,13 +39,13 @@ export interface Alert {
   state: 'pending' | 'firing';
 }
 
-/** One of `scrape_configs`, as Prometheus reads it. */
+/** An entry of `scrape_configs`. */
 export interface ScrapeConfig {
   job_name: string;
   [field: string]: unknown;
 }
 
-/** A Prometheus of its own on loopback, which scrapes every two seconds. */
+/** A test Prometheus on loopback with a 2 s scrape interval. */
 export class Prometheus {
   readonly url: string;
   readonly #process: ReturnType<typeof spawn>;
@@ -55,7 +55,7 @@ export class Prometheus {
     this.#process = process;
   }
 
-  /** @param rules files with alerts */
+  /** @param rules alerting rule files */
   static async start(
     program: string,
     directory: string,
@@ -84,15 +84,15 @@ export class Prometheus {
         () => false,
       ))
     ) {
-      if (child.exitCode !== null || performance.now() > deadlineMs) throw new Error('Prometheus does not start');
+      if (child.exitCode !== null || performance.now() > deadlineMs) throw new Error('Prometheus did not start');
       await sleep(50);
     }
     return prometheus;
   }
 
-  /** The value of an expression now, or from `range.from` to `range.to` (seconds since 1970) every `range.step` seconds. */
+  /** Runs an instant query, or a range query if `range` is given. Times are in Unix seconds. */
   async query(expression: string, range?: { from: number; to: number; step: number }): Promise<Series[]> {
-    const answer =
+    const response =
       range === undefined
         ? await this.#get('query', { query: expression })
         : await this.#get('query_range', {
@@ -101,7 +101,7 @@ export class Prometheus {
             end: String(range.to),
             step: String(range.step),
           });
-    return (answer as { result: Series[] }).result;
+    return (response as { result: Series[] }).result;
   }
 
   async alerts(): Promise<Alert[]> {

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { workerReport } from '@hayate/crds/worker-config.ts';
-import { type GroupSetting, small, WorkerRig } from './worker-group.ts';
+import { small, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
 
-describe('what a job goes on from @e2e', function () {
+describe('resuming from checkpoints @e2e', function () {
   this.timeout(120_000);
   let rig: WorkerRig;
   beforeEach(() => {
@@ -12,9 +12,9 @@ describe('what a job goes on from @e2e', function () {
   });
   afterEach(async () => await rig.close());
 
-  const alone: GroupSetting = { worldSize: 1, steps: 10, everySteps: 5 };
-  const run = async (setting: GroupSetting, expected = 0) => {
-    const workers = rig.start({ ...alone, ...setting });
+  const single: WorkerGroupOptions = { worldSize: 1, steps: 10, everySteps: 5 };
+  const run = async (setting: WorkerGroupOptions, expected = 0) => {
+    const workers = rig.start({ ...single, ...setting });
     const all = await Promise.all(workers.map(({ ended }) => ended));
     const output = workers.map((worker) => worker.output).join('\n');
     for (const { code } of all) assert.equal(code, expected, output);
@@ -22,7 +22,7 @@ describe('what a job goes on from @e2e', function () {
   };
   const write = (name: string, text: string) => writeFileSync(path.join(rig.directory, name), text);
 
-  it('refuses a program that was edited since, names the files, and takes it when told to', async () => {
+  it('rejects a changed program and names the files, unless acceptChangedProgram is set', async () => {
     write('rate.ts', 'export const learningRate = 0.1;');
     write(
       'program.ts',
@@ -33,24 +33,27 @@ export default { ...small, optimizer: () => ({ kind: 'sgd', learningRate }) };`,
     const program = { module: './program.ts' };
     await run({ program });
     write('rate.ts', 'export const learningRate = 0.2;');
-    // What had finished stays finished.
-    assert.match((await run({ program, attempt: 2 })).output, /trains nothing: all 10 steps were done before/);
+    // A finished job stays finished.
+    assert.match((await run({ program, attempt: 2 })).output, /nothing to train: all 10 steps are already complete/);
     const again = { program, attempt: 3, steps: 20 };
     const { message } = await run(again, 2);
-    assert.match(message, /came to step 10: .*rate\.ts has changed\. .*resumeFrom: job, .*acceptChangedProgram: true/);
+    assert.match(
+      message,
+      /has changed since step 10: .*rate\.ts has changed\. .*resumeFrom: job, .*acceptChangedProgram: true/,
+    );
     const { output } = await run({ ...again, attempt: 4, checkpoint: { acceptChangedProgram: true } });
     assert.match(output, /from step 10 to 20/);
     assert.match(output, /the training program has changed since that checkpoint: \S*rate\.ts has changed/);
-    // What was accepted is the program from now on.
+    // The accepted program becomes the new baseline.
     await run({ ...again, attempt: 5, steps: 25 });
   });
 
-  it('goes on from an earlier job of a name, however many there were, and from its own checkpoints after that', async () => {
+  it('resumes from the latest job with the given name, then from its own checkpoints', async () => {
     await run({ jobUid: 'first', steps: 10 });
     await run({ jobUid: 'second', steps: 20 });
     await run({ jobUid: 'other', jobName: 'another', steps: 25 });
     const { output } = await run({ jobUid: 'third', steps: 30, checkpoint: { resumeFrom: 'job' } });
-    assert.match(output, /resumes from the checkpoint of step 20 of job job/);
+    assert.match(output, /resuming from the checkpoint of step 20 of job job/);
     const undisturbed = rig.reports(1)[0]?.weightsDigest;
     const later = await run({ jobUid: 'third', steps: 40, attempt: 2, checkpoint: { resumeFrom: 'job' } });
     assert.match(later.output, /from step 30 to 40/);
@@ -60,31 +63,31 @@ export default { ...small, optimizer: () => ({ kind: 'sgd', learningRate }) };`,
     assert.equal(rig.reports(1)[0]?.weightsDigest, undisturbed);
   });
 
-  it('does not start anew where an earlier job was asked for and nothing of it can be used', async () => {
+  it('fails instead of starting from scratch if resumeFrom has no usable checkpoint', async () => {
     const nobody = await run({ checkpoint: { resumeFrom: 'nobody' } }, 2);
     assert.match(nobody.message, /no earlier job nobody of namespace default has a checkpoint in \S+\/checkpoints;/);
     await run({ jobUid: 'first', program: { builtin: 'mnist' }, globalBatchSize: 8, steps: 2 });
     const mismatch = await run({ jobUid: 'second', checkpoint: { resumeFrom: 'job', acceptChangedProgram: true } }, 2);
-    assert.match(mismatch.message, /step-2\.safetensors does not fit the model: it is of another model/);
+    assert.match(mismatch.message, /step-2\.safetensors does not fit the model: model mismatch/);
     const short = await run({ jobUid: 'third', steps: 1, checkpoint: { resumeFrom: 'job' } }, 2);
-    assert.match(short.message, /step-2\.safetensors: it is of step 2, beyond training\.steps 1/);
+    assert.match(short.message, /step-2\.safetensors: it is from step 2, beyond the job's 1 steps/);
   });
 
-  it('trains nothing again that has finished, and says the same of it on all ranks', async () => {
+  it('does not retrain a finished job, and reports the same result on all ranks', async () => {
     const program = { program: { builtin: 'mnist' }, worldSize: 2, globalBatchSize: 16 } as const;
     await run(program);
     const [before] = rig.reports(2);
     const kept = path.join(rig.directory, 'checkpoints/uid-1/1/result.json');
     const { report } = JSON.parse(readFileSync(kept, 'utf8')) as { report: unknown };
     assert.deepEqual(workerReport.parse(report).validation, before?.validation);
-    rig.forgetReports();
+    rig.clearReports();
     const { output } = await run({ ...program, attempt: 2 });
-    assert.equal(output.match(/trains nothing: all 10 steps were done before/g)?.length, 2);
+    assert.equal(output.match(/nothing to train: all 10 steps are already complete/g)?.length, 2);
     assert.deepEqual(rig.reports(2)[0], before);
     assert.equal(rig.reports(2)[1]?.weightsDigest, before?.weightsDigest);
     const left = rig.checkpoints().filter((file) => !file.startsWith('models/'));
     assert.deepEqual(left, ['uid-1/1/step-5.safetensors', 'uid-1/1/step-10.safetensors']);
-    // Without the note the weights are still there, and are evaluated once more.
+    // Without result.json, the saved weights are evaluated again.
     rmSync(kept);
     await run({ ...program, attempt: 3 });
     assert.deepEqual(rig.reports(2)[0]?.validation, before?.validation);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
-import { type GroupSetting, small, WorkerRig } from './worker-group.ts';
+import { small, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
 
 const program = { module: path.resolve(import.meta.dirname, 'programs/scheduled.ts') };
 
@@ -13,7 +13,7 @@ describe('training.epochs @e2e', function () {
   });
   afterEach(async () => await rig.close());
 
-  async function run(setting: GroupSetting, exitCode = 0): Promise<string> {
+  async function run(setting: WorkerGroupOptions, exitCode = 0): Promise<string> {
     const workers = rig.start({ program, worldSize: 2, globalBatchSize: 8, ...setting });
     for (const worker of workers) assert.equal((await worker.ended).code, exitCode, worker.output);
     return workers[0]?.output ?? '';

@@ -8,10 +8,10 @@ import { promisify } from 'node:util';
 
 const root = path.resolve(import.meta.dirname, '../..');
 const hayate = path.join(root, 'deploy/cli/hayate.js');
-/** In order: one example starts from what another has learnt. */
+/** Order matters: one example starts from the weights of another. */
 const examples = globSync('crds/examples/*.yaml', { cwd: root }).toSorted();
 
-/** The last line of `--json`, as far as it is looked at here. */
+/** The fields of the last `--json` line that this test checks. */
 interface FinishedEvent {
   event: string;
   phase: string;
@@ -21,7 +21,7 @@ interface FinishedEvent {
 }
 
 describe('every example @e2e', () => {
-  it('is there to be run', () => assert.ok(examples.length >= 2));
+  it('is discovered', () => assert.ok(examples.length >= 2));
 
   let directory: string;
   before(async () => {
@@ -30,7 +30,7 @@ describe('every example @e2e', () => {
   after(() => rm(directory, { recursive: true, force: true }));
 
   for (const example of examples) {
-    it(`runs to its end and learns what it should: ${path.basename(example)}`, async function () {
+    it(`runs to completion and reaches its target accuracy: ${path.basename(example)}`, async function () {
       this.timeout(240_000);
       const args = [hayate, 'run', path.join(root, example), '--json', '--directory', directory];
       const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: directory });

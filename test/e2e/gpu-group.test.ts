@@ -6,23 +6,23 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import * as fc from 'fast-check';
 import { installProblem } from '../../worker/engine/install/installed.ts';
 import { type Mps, startMps } from '../../worker/engine/native/gpu/mps.ts';
-import { isAlive, ranksOf } from './rank-processes.ts';
-import { type GroupSetting, range, type WorkerProcess, WorkerRig } from './worker-group.ts';
+import { isAlive, rankPids } from './rank-processes.ts';
+import { range, type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker-group.ts';
 
-/** Where the cache with the staged engine is found, and how its GPU behaves. */
-const places = Object.fromEntries(
+/** Environment variables that locate the installed engine and configure its GPU. */
+const engineEnv = Object.fromEntries(
   Object.entries(env).filter(([name]) =>
     /^(HOME|XDG_CACHE_HOME|LD_PRELOAD|LD_LIBRARY_PATH|(HAYATE|EMULATED|NCCL|CUDA)_.*)$/.test(name),
   ),
 ) as Record<string, string>;
 
-/** NCCL lets ranks share a GPU, and leaves room on it for the others' kernels. */
+/** Lets NCCL ranks share a GPU, and leaves capacity for the other ranks' kernels. */
 const shared = { NCCL_MULTI_RANK_GPU_ENABLE: '1', NCCL_MAX_CTAS: '8' };
-const onGpus = { device: 'gpu' as const, env: { ...places, ...shared } };
-/** How often a rank is killed for each number of ranks, and for how many steps they train. CONTRIBUTING.md says how to set these. */
+const onGpus = { device: 'gpu' as const, env: { ...engineEnv, ...shared } };
+/** Kills per world size, and steps per run. See CONTRIBUTING.md. */
 const kills = Number(env['KILLS'] ?? 1);
 const steps = Number(env['STEPS'] ?? 8);
-/** Convolutions, for which a GPU has several algorithms. */
+/** A convolutional model, so that the GPU can choose between algorithms. */
 const images = {
   ...onGpus,
   program: { builtin: 'vgg16' },
@@ -30,14 +30,14 @@ const images = {
   steps,
   everySteps: steps / 2,
 } as const;
-const long: GroupSetting = { ...onGpus, steps: 100_000, parameters: { batchMs: 20 }, everySteps: 100_000 };
+const long: WorkerGroupOptions = { ...onGpus, steps: 100_000, parameters: { batchMs: 20 }, everySteps: 100_000 };
 
-/** On a GPU that all ranks share, or on an emulated one: HAYATE_TEST_DEVICE=gpu. */
-describe('workers whose GPUs exchange gradients @gpu', function () {
+/** Requires HAYATE_TEST_DEVICE=gpu. All ranks share one real or emulated GPU. */
+describe('workers with GPU all-reduce @gpu', function () {
   this.timeout(180_000);
   let rig: WorkerRig;
   let mps: Mps | undefined;
-  /** After a process that used it was killed, new ones can hang. */
+  /** New MPS clients can hang after a client was killed. */
   const restartMps = async () => {
     await mps?.stop();
     mps = await startMps(env);
@@ -46,7 +46,7 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
   before(function () {
     const problem = env['HAYATE_TEST_DEVICE'] === 'gpu' ? installProblem(env, 'gpu') : 'HAYATE_TEST_DEVICE is not gpu';
     if (problem === undefined) return;
-    console.log(`      left out: ${problem}`);
+    console.log(`      skipped: ${problem}`);
     this.skip();
   });
   beforeEach(async () => {
@@ -60,15 +60,15 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
   });
 
   const started = (workers: readonly WorkerProcess[]) =>
-    Promise.all(workers.map((worker) => worker.says(/from step \d+ to/)));
-  /** Exit codes, and whom the ranks blame. */
-  const endsOf = async (workers: readonly WorkerProcess[]) => {
+    Promise.all(workers.map((worker) => worker.waitForOutput(/from step \d+ to/)));
+  /** Each worker's exit code and blamed rank. */
+  const exitsOf = async (workers: readonly WorkerProcess[]) => {
     const all = await Promise.all(workers.map(({ ended }) => ended));
     return all.map(({ code, termination }) => [code, termination?.blamedRank]);
   };
   const finished = (worldSize: number) => range(worldSize).map(() => [0, undefined]);
-  /** As if all ranks had been killed before they could save more. */
-  const forgetAllButFirstCheckpoint = () => {
+  /** Simulates all ranks being killed after the first checkpoint. */
+  const keepOnlyFirstCheckpoint = () => {
     const attempts = path.join(rig.directory, 'checkpoints', 'uid-1');
     for (const name of readdirSync(attempts))
       if (/^\d+$/.test(name) && name !== '1') rmSync(path.join(attempts, name), { recursive: true });
@@ -76,23 +76,20 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
     for (const name of readdirSync(first)) if (!name.startsWith(`step-${steps / 2}.`)) rmSync(path.join(first, name));
   };
   const outputs = (workers: readonly WorkerProcess[]) => workers.map(({ output }) => output).join('\n');
-  /** For a worker of up to three processes, which usually has a GPU for each. */
+  /** Maps up to three processes of a worker to the same GPU. */
   const onOneGpu = () => ({ ...onGpus.env, CUDA_VISIBLE_DEVICES: '0,0,0' });
 
-  it('end with the same weights on all ranks, whatever the collective, and say how much they have sent', async () => {
+  it('produce identical weights with every collective, and report bytes sent', async () => {
     const digests = new Set<string>();
     for (const [at, algorithm] of (['OneShot', 'TwoShot'] as const).entries()) {
       const workers = rig.start({ ...onGpus, algorithm, attempt: at + 1, jobUid: `uid-${at}` });
       assert.deepEqual(
-        await endsOf(workers),
+        await exitsOf(workers),
         range(3).map(() => [0, undefined]),
         outputs(workers),
       );
       const [first] = rig.reports(3);
-      assert.ok(
-        first?.communication.limits?.causes !== undefined,
-        'rank 0 has recorded no step by the clock of its GPU',
-      );
+      assert.ok(first?.communication.limits?.causes !== undefined, 'rank 0 recorded no step with the GPU clock');
       for (const { weightsDigest, communication, memory } of rig.reports(3)) {
         digests.add(weightsDigest);
         assert.equal(memory.measuredPeakBytes, memory.predictedPeakBytes);
@@ -102,22 +99,23 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
     assert.equal(digests.size, 1);
   });
 
-  it('end with the same weights if they are restarted on the way, though each measures that other algorithms are faster then', async () => {
+  it('produce identical weights after a restart, even if autotuning would now pick other algorithms', async () => {
     const setting = { ...images, worldSize: 2, globalBatchSize: 4 };
-    const run = async (more: GroupSetting, fastest: number) => {
+    const run = async (more: WorkerGroupOptions, fastest: number) => {
       const workers = rig.start({ ...setting, ...more, env: { ...onGpus.env, EMULATED_GPU_FASTEST: `${fastest}` } });
-      assert.deepEqual(await endsOf(workers), finished(2), outputs(workers));
+      assert.deepEqual(await exitsOf(workers), finished(2), outputs(workers));
       return { workers, digests: rig.reports(2).map(({ weightsDigest }) => weightsDigest) };
     };
-    const through = await run({}, 0);
-    forgetAllButFirstCheckpoint();
+    const baseline = await run({}, 0);
+    keepOnlyFirstCheckpoint();
     const restarted = await run({ attempt: 2 }, 1);
-    for (const { output } of restarted.workers) assert.match(output, /the algorithms that this training began with/);
+    for (const { output } of restarted.workers)
+      assert.match(output, /reusing the convolution algorithms that this run started with/);
     assert.match(restarted.workers[0]!.output, new RegExp(`from step ${steps / 2} to ${steps}`));
-    assert.deepEqual(restarted.digests, through.digests);
+    assert.deepEqual(restarted.digests, baseline.digests);
   });
 
-  it("end with the same weights whether they add gradients in each other's memory, as processes of one worker do, or in messages", async () => {
+  it('produce identical weights with peer-to-peer memory access and with messages', async () => {
     const digests = new Set<string>();
     for (const processesPerWorker of [1, 2]) {
       const workers = rig.start({
@@ -128,7 +126,7 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
         jobUid: `uid-${processesPerWorker}`,
         env: { ...(processesPerWorker === 1 ? onGpus.env : onOneGpu()), HAYATE_GPU_DETERMINISTIC: '1' },
       });
-      assert.deepEqual(await endsOf(workers), finished(workers.length), outputs(workers));
+      assert.deepEqual(await exitsOf(workers), finished(workers.length), outputs(workers));
       const isUsed = /add gradients in each other's GPU memory/.test(outputs(workers));
       assert.equal(isUsed, processesPerWorker === 2, outputs(workers));
       for (const { weightsDigest } of rig.reports(2)) digests.add(weightsDigest);
@@ -137,44 +135,44 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
   });
 
   for (const worldSize of env['KILLS'] === undefined ? [3] : [2, 3, 4]) {
-    it(`end with the same weights on ${worldSize} GPUs, however often one of them is killed`, async () => {
+    it(`produce identical weights on ${worldSize} GPUs despite repeated kills`, async () => {
       const setting = { ...images, worldSize, globalBatchSize: 2 * worldSize };
       const digests = () => new Set(rig.reports(worldSize).map(({ weightsDigest }) => weightsDigest));
-      const through = rig.start(setting);
-      await started(through);
+      const baseline = rig.start(setting);
+      await started(baseline);
       const startedMs = performance.now();
-      assert.deepEqual(await endsOf(through), finished(worldSize), outputs(through));
+      assert.deepEqual(await exitsOf(baseline), finished(worldSize), outputs(baseline));
       const trainingMs = performance.now() - startedMs;
       const expected = digests();
       assert.equal(expected.size, 1);
 
       const killed = fc.record({ victim: fc.nat(worldSize - 1), share: fc.double({ min: 0, max: 0.8, noNaN: true }) });
-      const drawn = fc.sample(killed, { seed: worldSize, numRuns: kills });
-      for (const [at, { victim, share }] of drawn.entries()) {
-        forgetAllButFirstCheckpoint();
+      const samples = fc.sample(killed, { seed: worldSize, numRuns: kills });
+      for (const [at, { victim, share }] of samples.entries()) {
+        keepOnlyFirstCheckpoint();
         await restartMps();
         const workers = rig.start({ ...setting, attempt: at + 2 });
         await started(workers);
         await sleep(share * trainingMs);
         workers[victim]?.signal('SIGKILL');
-        const ends = await endsOf(workers.filter(({ rank }) => rank !== victim));
-        // Who had finished before needs nobody any more.
+        const ends = await exitsOf(workers.filter(({ rank }) => rank !== victim));
+        // A rank that had already finished exits 0.
         for (const end of ends) if (end[0] !== 0) assert.deepEqual(end, [10, victim], outputs(workers));
       }
-      forgetAllButFirstCheckpoint();
+      keepOnlyFirstCheckpoint();
       await restartMps();
-      rig.forgetReports();
+      rig.clearReports();
       const last = rig.start({ ...setting, attempt: kills + 2 });
-      assert.deepEqual(await endsOf(last), finished(worldSize), outputs(last));
+      assert.deepEqual(await exitsOf(last), finished(worldSize), outputs(last));
       assert.deepEqual(digests(), expected);
     });
   }
 
-  it("end with the same weights although a process is killed while all add in each other's memory", async () => {
+  it('produce identical weights after a kill during peer-to-peer all-reduce', async () => {
     const setting = { ...images, worldSize: 3, processesPerWorker: 3, globalBatchSize: 6, env: onOneGpu() };
     const digests = () => new Set(rig.reports(3).map(({ weightsDigest }) => weightsDigest));
-    const through = rig.start(setting);
-    assert.deepEqual(await endsOf(through), finished(1), outputs(through));
+    const baseline = rig.start(setting);
+    assert.deepEqual(await exitsOf(baseline), finished(1), outputs(baseline));
     const expected = digests();
     assert.equal(expected.size, 1);
 
@@ -182,8 +180,8 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
     for (const attempt of range(kills)) {
       await restartMps();
       const [worker] = rig.start({ ...forever, attempt: attempt + 1, env: onOneGpu() }) as [WorkerProcess];
-      await worker.says(/add gradients in each other's GPU memory/);
-      const ranks = ranksOf(worker);
+      await worker.waitForOutput(/add gradients in each other's GPU memory/);
+      const ranks = rankPids(worker);
       const victim = attempt % 3;
       const killedMs = performance.now();
       process.kill(ranks[victim] ?? 0, 'SIGKILL');
@@ -192,15 +190,15 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
       assert.ok(atMs - killedMs < 3000, `took ${Math.round(atMs - killedMs)} ms`);
       assert.deepEqual(ranks.filter(isAlive), []);
     }
-    forgetAllButFirstCheckpoint();
+    keepOnlyFirstCheckpoint();
     await restartMps();
-    rig.forgetReports();
+    rig.clearReports();
     const last = rig.start({ ...setting, attempt: 2, env: onOneGpu() });
-    assert.deepEqual(await endsOf(last), finished(1), outputs(last));
+    assert.deepEqual(await exitsOf(last), finished(1), outputs(last));
     assert.deepEqual(digests(), expected);
   });
 
-  it('exit 10 within 2 s of the death of a rank, and name it: while they connect, and while they train', async () => {
+  it('exit 10 within 2 s and name a rank that dies during connection or training', async () => {
     for (const [attempt, [victim, when]] of (
       [
         [2, /NCCL/],
@@ -209,12 +207,12 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
       ] as const
     ).entries()) {
       const workers = rig.start({ ...long, attempt: attempt + 1 });
-      await Promise.all(workers.map((worker) => worker.says(when)));
+      await Promise.all(workers.map((worker) => worker.waitForOutput(when)));
       const killedMs = performance.now();
       workers[victim]?.signal('SIGKILL');
       const survivors = workers.filter(({ rank }) => rank !== victim);
       assert.deepEqual(
-        await endsOf(survivors),
+        await exitsOf(survivors),
         survivors.map(() => [10, victim]),
         outputs(workers),
       );
@@ -223,13 +221,13 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
     }
   });
 
-  it('give up a rank that is silent for 2 s', async () => {
+  it('declare a rank lost after 2 s without heartbeats', async () => {
     const workers = rig.start(long);
     await started(workers);
     workers[1]?.signal('SIGSTOP');
     const survivors = workers.filter(({ rank }) => rank !== 1);
     assert.deepEqual(
-      await endsOf(survivors),
+      await exitsOf(survivors),
       [
         [10, 1],
         [10, 1],
@@ -238,11 +236,11 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
     );
   });
 
-  it('name the rank that NCCL cannot connect, and the setting that helps', async function () {
+  it('name the rank that NCCL cannot connect, and the setting to change', async function () {
     if (env['EMULATED_GPU'] === undefined) this.skip();
-    const said =
+    const ncclError =
       'Error while creating shared memory segment /dev/shm/nccl-a (size 9637888), error: No space left on device (28)';
-    const workers = rig.start({ ...long, env: { ...long.env, EMULATED_NCCL_PROBLEM_1: said } });
+    const workers = rig.start({ ...long, env: { ...long.env, EMULATED_NCCL_PROBLEM_1: ncclError } });
     const ends = await Promise.all(workers.map(({ ended }) => ended));
     assert.deepEqual(
       ends.map(({ code }) => code),
@@ -253,11 +251,11 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
       assert.match(termination?.message ?? '', /rank 1 .*; raise the sizeLimit of .*\/dev\/shm/);
   });
 
-  it('name the rank whose data all wait for', async () => {
+  it('name the rank whose data loader hangs', async () => {
     const parameters = { fault: { rank: 1, step: 1, kind: 'hang' } };
     const workers = rig.start({ ...long, parameters, timeoutSeconds: 3 });
     assert.deepEqual(
-      await endsOf(workers),
+      await exitsOf(workers),
       [
         [10, 1],
         [11, 1],
@@ -267,10 +265,10 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
     );
   });
 
-  it('end with 14 where numbers are no longer finite, and with 10 elsewhere, with that rank named', async () => {
+  it('exit 14 on the rank with non-finite values and 10 on the others, naming that rank', async () => {
     const workers = rig.start({ ...long, parameters: { fault: { rank: 1, step: 4, kind: 'nan' } } });
     assert.deepEqual(
-      await endsOf(workers),
+      await exitsOf(workers),
       [
         [10, 1],
         [14, 1],
@@ -280,13 +278,13 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
     );
   });
 
-  it('end at once when one is asked to while they connect', async () => {
+  it('exit immediately on SIGTERM while connecting', async () => {
     const workers = rig.start(long);
-    await Promise.all(workers.map((worker) => worker.says(/NCCL/)));
-    const askedMs = performance.now();
+    await Promise.all(workers.map((worker) => worker.waitForOutput(/NCCL/)));
+    const signalledMs = performance.now();
     workers[1]?.signal('SIGTERM');
     assert.deepEqual(
-      await endsOf(workers),
+      await exitsOf(workers),
       [
         [10, 1],
         [143, 1],
@@ -294,6 +292,6 @@ describe('workers whose GPUs exchange gradients @gpu', function () {
       ],
       outputs(workers),
     );
-    assert.ok(performance.now() - askedMs < 2000);
+    assert.ok(performance.now() - signalledMs < 2000);
   });
 });

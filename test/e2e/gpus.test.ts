@@ -3,9 +3,9 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { scriptedWorker } from '@hayate/cli/testing/scripted-worker.ts';
 import type { Cluster } from '@hayate/local/cluster.ts';
-import { createJob, freshCluster, isOver, jobs, mnistJob, waitForJob } from './local-cluster.ts';
+import { createJob, freshCluster, isFinished, jobs, mnistJob, waitForJob } from './local-cluster.ts';
 
-/** Notes which GPUs it sees, then behaves like a worker that follows `script`. */
+/** A container that records its visible GPUs, then acts as a worker that runs `script`. */
 const container = (script: string) => ({
   name: 'worker',
   command: [
@@ -16,7 +16,7 @@ const container = (script: string) => ({
   env: [{ name: 'SCRIPT', value: script }],
 });
 
-describe('a job that asks for GPUs on a local cluster @e2e', () => {
+describe('a job that requests GPUs on a local cluster @e2e', () => {
   let cluster: Cluster & { remove(): Promise<void> };
   beforeEach(async () => {
     cluster = await freshCluster(['GPU-0', 'GPU-1']);
@@ -34,32 +34,37 @@ describe('a job that asks for GPUs on a local cluster @e2e', () => {
       .trim()
       .split('\n');
 
-  it('has one a worker, and the same again in the next attempt', async () => {
+  it('gets one GPU per worker, and the same GPUs in the next attempt', async () => {
     await start('pair', 2, 'fail-once');
-    const job = await waitForJob(cluster, 'pair', isOver, 30_000);
+    const job = await waitForJob(cluster, 'pair', isFinished, 30_000);
     assert.equal(job.status?.phase, 'Succeeded', JSON.stringify(job.status));
     assert.equal(job.status?.attempt, 2);
     assert.deepEqual(seen('pair').slice(0, 2).sort(), ['GPU-0', 'GPU-1']);
     assert.deepEqual(seen('pair').slice(2).sort(), ['GPU-0', 'GPU-1']);
   });
 
-  it('has one for each process of a worker', async () => {
+  it('gets one GPU per worker process', async () => {
     await start('node', 1, 'steps', 10, 2);
-    const job = await waitForJob(cluster, 'node', isOver, 30_000);
+    const job = await waitForJob(cluster, 'node', isFinished, 30_000);
     assert.equal(job.status?.phase, 'Succeeded', JSON.stringify(job.status));
     assert.deepEqual(seen('node'), ['GPU-0,GPU-1']);
   });
 
-  it('waits while another job has them, says for what, and starts when that one has ended', async () => {
+  it('is unschedulable while another job holds the GPUs, and starts when they are released', async () => {
     await start('first', 2, 'steps', 100_000);
     const first = await waitForJob(cluster, 'first', ({ status }) => (status?.workers?.created ?? 0) === 2, 20_000);
     await start('second', 1, 'steps');
-    const says =
+    const hasCondition =
       (text: RegExp) => (job: { status?: { conditions?: { message?: string | undefined }[] | undefined } }) =>
         job.status?.conditions?.some(({ message }) => text.test(message ?? '')) === true;
-    await waitForJob(cluster, 'second', says(/Unschedulable: 0\/1 nodes .*1 Insufficient nvidia\.com\/gpu/), 20_000);
+    await waitForJob(
+      cluster,
+      'second',
+      hasCondition(/Unschedulable: 0\/1 nodes .*1 Insufficient nvidia\.com\/gpu/),
+      20_000,
+    );
     await cluster.client.delete(jobs, 'default', 'first', { uid: first.metadata.uid });
-    const job = await waitForJob(cluster, 'second', isOver, 30_000);
+    const job = await waitForJob(cluster, 'second', isFinished, 30_000);
     assert.equal(job.status?.phase, 'Succeeded', JSON.stringify(job.status));
     assert.match(seen('second').join(), /^GPU-[01]$/);
   });

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { stringify } from 'yaml';
-import { freshCluster, isOver, mnistJob, waitForJob, workerPids } from './local-cluster.ts';
+import { freshCluster, isFinished, mnistJob, waitForJob, workerPids } from './local-cluster.ts';
 
 const run = promisify(execFile);
 const installed = spawnSync('kubectl', ['version', '--client']).status === 0;
@@ -18,7 +18,7 @@ describe('the walk-through with kubectl @cluster', () => {
   const children: ChildProcess[] = [];
 
   before(async function () {
-    // Without a kubectl on the machine there is nothing to walk with; the API's own suite covers the requests.
+    // Requires kubectl. The API server's own suite covers the same requests.
     if (!installed) this.skip();
     cluster = await freshCluster();
     home = mkdtempSync(path.join(tmpdir(), 'hayate-kubectl-'));
@@ -45,7 +45,7 @@ describe('the walk-through with kubectl @cluster', () => {
     return file;
   };
 
-  /** Starts a command that goes on by itself; `until` is what it has printed once that matches, or after 30 s. */
+  /** Starts a long-running command. `until` returns its output once that matches, or after 30 s. */
   const follow = (...args: string[]): { until: (pattern: RegExp) => Promise<string>; stop: () => void } => {
     const child = spawn('kubectl', args, { env: environment, stdio: ['ignore', 'pipe', 'pipe'] });
     children.push(child);
@@ -61,7 +61,7 @@ describe('the walk-through with kubectl @cluster', () => {
     return { until, stop: () => child.kill() };
   };
 
-  it('warns of what one machine does without before anything starts', async () => {
+  it('warns at apply time about features that a local cluster ignores', async () => {
     const containers = [{ name: 'worker' }, { name: 'forwarder' }];
     const file = manifest('sidecar', { suspend: true, workers: { replicas: 1, template: { spec: { containers } } } });
     const { stdout, stderr } = await run('kubectl', ['apply', '-f', file], { env: environment });
@@ -81,10 +81,10 @@ describe('the walk-through with kubectl @cluster', () => {
     const logs = follow('logs', '-f', 'walk-w0-a1');
     await kubectl('wait', '--for=condition=Succeeded', 'tj/walk', '--timeout=120s');
 
-    // Another kubectl than the one that waited, with a watch of its own: it may hear of the end later.
+    // The watch is a separate kubectl process, so it may see completion later.
     const watched = await watch.until(/^walk .*Succeeded/m);
     watch.stop();
-    assert.match(watched, /^NAME +PHASE +READY +STEP +OF +RESTARTS +AGE\n/);
+    assert.match(watched, /^NAME +PHASE +READY +STEP +STEPS +RESTARTS +AGE\n/);
     for (const phase of ['Starting', 'Running', 'Succeeded'])
       assert.match(watched, new RegExp(`^walk .*${phase}`, 'm'));
     assert.match(await logs.until(/engine/), /engine/);
@@ -96,7 +96,7 @@ describe('the walk-through with kubectl @cluster', () => {
     assert.match(await kubectl('logs', '-l', 'hayate.dev/job=walk', '--prefix', '--tail=2'), /^\[pod\/walk-w0-a1\//m);
   });
 
-  it('suspends a job without a worker left, scales it, resumes it from its checkpoint, and deletes it', async function () {
+  it('suspends a job, scales it, resumes it from its checkpoint, and deletes it', async function () {
     this.timeout(240_000);
     await kubectl(
       'apply',
@@ -115,11 +115,11 @@ describe('the walk-through with kubectl @cluster', () => {
     await waitForJob(cluster, 'pause', () => workerPids(cluster.directory).length === 0, 30_000);
     await kubectl('scale', 'tj/pause', '--replicas=2');
     await kubectl('patch', 'tj', 'pause', '--type=merge', '-p', '{"spec":{"suspend":false}}');
-    const ended = await waitForJob(cluster, 'pause', isOver, 120_000);
+    const ended = await waitForJob(cluster, 'pause', isFinished, 120_000);
     assert.equal(ended.status?.phase, 'Succeeded', JSON.stringify(ended.status));
     assert.equal(ended.status?.attempt, 2);
     assert.match(await kubectl('logs', 'pause-w0-a2'), /from step [1-9][0-9]* to 400/);
-    // Newer clients go on with the namespace.
+    // Newer clients append the namespace.
     assert.match(await kubectl('delete', 'tj', 'pause'), /^trainingjob\.hayate\.dev "pause" deleted\b/);
     await kubectl('wait', '--for=delete', 'pod', '-l', 'hayate.dev/job=pause', '--timeout=30s');
     assert.equal(
@@ -143,7 +143,7 @@ describe('the walk-through with kubectl @cluster', () => {
     assert.deepEqual(workerPids(cluster.directory), []);
   });
 
-  it('names every problem of a bad manifest at once, in the words of a real server', async () => {
+  it('reports all errors of an invalid manifest at once, worded like kube-apiserver', async () => {
     const bad = manifest('bad', {
       workers: { replicas: 0 },
       training: { program: { builtin: 'mnist' }, globalBatchSize: 64, steps: -1 },
@@ -166,7 +166,7 @@ describe('the walk-through with kubectl @cluster', () => {
     assert.match(await refused('get', 'tj', 'nobody'), /trainingjobs\.hayate\.dev "nobody" not found/);
   });
 
-  it('says in a sentence what it does not serve', async () => {
+  it('explains unsupported requests', async () => {
     await kubectl(
       'apply',
       '-f',

@@ -137,7 +137,7 @@ describe('A machine with only 127.0.0.1, no /proc, and a symlinked temporary dir
     assert.match(await up.exits(130), /nothing is left running/);
   });
 
-  it('locks the directory of `hayate up` until its process ends', async () => {
+  it('locks the directory of `hayate up` until its process exits', async () => {
     const first = hayate('up');
     await first.prints('Hayate is up');
     assert.match(await hayate('up').exits(1), new RegExp(`in use by process ${first.child.pid}`));

@@ -9,12 +9,12 @@ import { type Cluster, startCluster } from '@hayate/local/cluster.ts';
 import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
 import pino from 'pino';
 
-/** A cluster as far as jobs are created and watched there: a real one will do. */
+/** The subset of a cluster needed to create and watch jobs, so that a real cluster can be used too. */
 type WithClient = Pick<Cluster, 'client'>;
 
 export const jobs: Resource = { group: resource.group, version: resource.version, plural: resource.plural };
 
-/** A cluster of its own in a fresh directory, with GPUs of these names; `remove` also removes the directory. */
+/** Starts an isolated cluster with the given GPUs in a temporary directory. `remove` deletes both. */
 export async function freshCluster(gpus: readonly string[] = []): Promise<Cluster & { remove(): Promise<void> }> {
   const directory = await mkdtemp(path.join(tmpdir(), 'hayate-e2e-'));
   const log = pino(pino.destination(path.join(directory, 'cluster.log')));
@@ -27,7 +27,7 @@ export async function freshCluster(gpus: readonly string[] = []): Promise<Cluste
   });
 }
 
-/** Ids of live processes whose working directory lies below the run's directory: the workers of a cluster. */
+/** PIDs of a cluster's workers: live processes whose working directory is under `directory`. */
 export function workerPids(directory: string): number[] {
   return readdirSync('/proc')
     .filter((name) => /^[0-9]+$/.test(name))
@@ -53,7 +53,7 @@ function workingDirectory(pid: number): string | undefined {
   }
 }
 
-/** A small job on real digits; `spec` fields replace the defaults. */
+/** A small MNIST job. `spec` fields override the defaults. */
 export function mnistJob(name: string, spec: Record<string, unknown> = {}): KubeObject {
   return {
     apiVersion,
@@ -77,7 +77,7 @@ export async function jobOf(cluster: WithClient, name: string): Promise<Training
   return (await cluster.client.get(jobs, 'default', name)) as unknown as TrainingJob;
 }
 
-/** Looks at the job until `condition` holds; the error of a time-out shows the job's last status. */
+/** Polls the job until `condition` holds. The timeout error includes the job's last status. */
 export async function waitForJob(
   cluster: WithClient,
   name: string,
@@ -93,9 +93,9 @@ export async function waitForJob(
   }
 }
 
-export const isOver = (job: TrainingJob) => job.status?.phase === 'Succeeded' || job.status?.phase === 'Failed';
+export const isFinished = (job: TrainingJob) => job.status?.phase === 'Succeeded' || job.status?.phase === 'Failed';
 
-/** Digest of the weights that every rank reported at its end, by rank. */
+/** Final weights digests, indexed by rank. */
 export function digests(cluster: Cluster, name: string): string[] {
   const work = readlinkSync(path.join(cluster.directory, 'work', 'default', name));
   return readReports(cluster.directory, path.basename(work)).map((report) => report.weightsDigest);

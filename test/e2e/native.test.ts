@@ -6,8 +6,10 @@ import { installProblem } from '../../worker/engine/install/installed.ts';
 import { cpuRelease } from '../../worker/engine/install/release.ts';
 import { WorkerRig } from './worker-group.ts';
 
-/** Where the cache with the staged engine is found. */
-const places = Object.fromEntries(['HOME', 'XDG_CACHE_HOME'].flatMap((name) => (env[name] ? [[name, env[name]]] : [])));
+/** Environment variables that locate the installed engine. */
+const engineEnv = Object.fromEntries(
+  ['HOME', 'XDG_CACHE_HOME'].flatMap((name) => (env[name] ? [[name, env[name]]] : [])),
+);
 
 describe('workers on the native engine @native', function () {
   this.timeout(90_000);
@@ -18,10 +20,10 @@ describe('workers on the native engine @native', function () {
   });
   afterEach(async () => await rig.close());
 
-  it('train mnist on four ranks to the same bits, in the bytes that the plan predicts', async function () {
+  it('train mnist on four ranks to bitwise identical weights, with the predicted peak memory', async function () {
     const problem = installProblem(env);
     if (problem !== undefined) {
-      console.log(`      left out: ${problem}`);
+      console.log(`      skipped: ${problem}`);
       this.skip();
     }
     const workers = rig.start({
@@ -29,7 +31,7 @@ describe('workers on the native engine @native', function () {
       program: { builtin: 'mnist' },
       globalBatchSize: 32,
       steps: 40,
-      env: { ...places, HAYATE_ENGINE: 'native' },
+      env: { ...engineEnv, HAYATE_ENGINE: 'native' },
     });
     const ended = await Promise.all(workers.map((worker) => worker.ended));
     assert.deepEqual(
@@ -48,20 +50,20 @@ describe('workers on the native engine @native', function () {
     assert.ok(accuracy! > 0.5, `accuracy ${accuracy}`);
   });
 
-  it('exit 15 where no GPU answers, and say so themselves: nothing of TensorFlow comes before it @gpu', async function () {
+  it('exit 15 without TensorFlow log noise if no GPU is available @gpu', async function () {
     const problem = installProblem(env, 'gpu');
     if (problem !== undefined) {
-      console.log(`      left out: ${problem}`);
+      console.log(`      skipped: ${problem}`);
       this.skip();
     }
-    const [only] = rig.start({ worldSize: 1, device: 'gpu', env: { ...places, CUDA_VISIBLE_DEVICES: '' } });
+    const [only] = rig.start({ worldSize: 1, device: 'gpu', env: { ...engineEnv, CUDA_VISIBLE_DEVICES: '' } });
     const { code, termination } = await only!.ended;
     assert.equal(code, 15, only!.output);
     assert.match(termination?.message ?? '', /the GPU cannot be used: .*npx hayate native doctor/);
     assert.doesNotMatch(only!.output, /^[EWIF]\d{4} /m);
   });
 
-  it('exit 15 where the engine is not installed, and say how to install it', async () => {
+  it('exit 15 with install instructions if the engine is not installed', async () => {
     const nowhere = { HAYATE_ENGINE: 'native', XDG_CACHE_HOME: rig.directory };
     const [only] = rig.start({ worldSize: 1, env: nowhere });
     const { code, termination } = await only!.ended;
@@ -69,7 +71,7 @@ describe('workers on the native engine @native', function () {
     assert.match(termination?.message ?? '', /npx hayate native cpu/);
   });
 
-  it('exit 15 where the engine that is installed cannot be loaded, and say what to remove', async () => {
+  it('exit 15 and name the files to remove if the installed engine fails to load', async () => {
     const { library, addonFolder, addon } = cachePaths({ XDG_CACHE_HOME: rig.directory }, cpuRelease);
     for (const folder of [library, addonFolder]) mkdirSync(folder, { recursive: true });
     writeFileSync(addon, 'half a downl');
@@ -79,7 +81,7 @@ describe('workers on the native engine @native', function () {
     assert.match(termination?.message ?? '', /cannot be loaded \(.*\); remove .* and run npx hayate native cpu/);
   });
 
-  it('exit 15 where the job asks for a GPU and nothing is installed for one, whatever else could compute', async () => {
+  it('exit 15 instead of falling back if the job requests a GPU and no GPU engine is installed', async () => {
     const [only] = rig.start({ worldSize: 1, device: 'gpu', env: { XDG_CACHE_HOME: rig.directory } });
     const { code, termination } = await only!.ended;
     assert.equal(code, 15, only!.output);
@@ -87,7 +89,7 @@ describe('workers on the native engine @native', function () {
     assert.match(termination?.message ?? '', /asks for a GPU.*npx hayate native gpu.*npx hayate native doctor/);
   });
 
-  it('exit 2 where the environment contradicts a job that asks for a GPU, and say what to change', async () => {
+  it('exit 2 with advice if the environment conflicts with a GPU request', async () => {
     for (const env of [{ HAYATE_ENGINE: 'wasm' }, { HAYATE_DEVICE: 'cpu' }]) {
       const [only] = rig.start({ worldSize: 1, device: 'gpu', env: { XDG_CACHE_HOME: rig.directory, ...env } });
       const { code, termination } = await only!.ended;
@@ -96,10 +98,10 @@ describe('workers on the native engine @native', function () {
     }
   });
 
-  it('exit 2 where TF32 comes without a GPU', async () => {
+  it('exit 2 if TF32 is requested without a GPU', async () => {
     const [only] = rig.start({ worldSize: 1, precision: 'TF32' });
     const { code, termination } = await only!.ended;
     assert.equal(code, 2, only!.output);
-    assert.match(termination?.message ?? '', /training\.precision: TF32 is computed by GPUs only/);
+    assert.match(termination?.message ?? '', /training\.precision: TF32 requires a GPU/);
   });
 });

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { globSync, readFileSync } from 'node:fs';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
-import { createJob, digests, freshCluster, isOver, mnistJob, waitForJob, workerPids } from './local-cluster.ts';
+import { createJob, digests, freshCluster, isFinished, mnistJob, waitForJob, workerPids } from './local-cluster.ts';
 
 const small = readFileSync(new URL('./programs/small.ts', import.meta.url), 'utf8');
 const configMaps = { group: '', version: 'v1', plural: 'configmaps' };
@@ -15,7 +15,7 @@ describe('a program in a ConfigMap @e2e', function () {
   });
   after(() => cluster.remove());
 
-  it('is waited for with a reason, trains, and is the same program after a restart', async () => {
+  it('reports a missing ConfigMap, trains once it exists, and resumes after a restart', async () => {
     const items = ['main.ts', 'small.ts'].map((key) => ({ key, path: `src/${key}` }));
     const training = {
       program: { module: 'src/main.ts', configMap: { name: 'small', items } },
@@ -24,20 +24,20 @@ describe('a program in a ConfigMap @e2e', function () {
       steps: 80,
     };
     await createJob(cluster, mnistJob('mounted', { workers: { replicas: 2 }, training }));
-    const isTold = ({ status }: TrainingJob) =>
+    const isReported = ({ status }: TrainingJob) =>
       status?.conditions?.some(({ message }) => message.includes('configmap "small" not found')) === true;
-    await waitForJob(cluster, 'mounted', isTold, 20_000);
+    await waitForJob(cluster, 'mounted', isReported, 20_000);
     const data = { 'small.ts': small, 'main.ts': "export { default } from './small.ts';" };
     const object = { apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'small', namespace: 'default' }, data };
     await cluster.client.create<KubeObject>(configMaps, object);
-    // The status tells of a checkpoint some seconds later, when the job may have finished.
+    // The status reports checkpoints with a delay of seconds, by which time the job may have finished.
     const hasCheckpoint = () =>
       globSync('volume/checkpoints/*/*/step-*.safetensors', { cwd: cluster.directory }).length > 0;
     await waitForJob(cluster, 'mounted', hasCheckpoint, 60_000);
     const [pid] = workerPids(cluster.directory);
     assert.ok(pid !== undefined);
     process.kill(pid, 'SIGKILL');
-    const { status } = await waitForJob(cluster, 'mounted', isOver, 60_000);
+    const { status } = await waitForJob(cluster, 'mounted', isFinished, 60_000);
     assert.equal(status?.phase, 'Succeeded', JSON.stringify(status?.failures));
     assert.equal(status?.restarts?.counted, 1);
     assert.equal(new Set(digests(cluster, 'mounted')).size, 1);

@@ -1,15 +1,14 @@
-/** The processes of a worker that runs several ranks. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import type { WorkerProcess } from './worker-group.ts';
 
-/** Ids of a worker's processes, by rank. */
-export function ranksOf({ pid }: WorkerProcess): number[] {
+/** PIDs of a multi-process worker's children, ordered by rank. */
+export function rankPids({ pid }: WorkerProcess): number[] {
   const children = readdirSync('/proc').filter((name) => read(`/proc/${name}/status`).includes(`\nPPid:\t${pid}\n`));
-  return children.map(Number).sort((a, b) => numberOf(a) - numberOf(b));
+  return children.map(Number).sort((a, b) => localRankOf(a) - localRankOf(b));
 }
 
-/** The number that a rank's process has in its worker, from 0. NaN for the worker's first process, which only starts the others. */
-export function numberOf(pid: number): number {
+/** Zero-based local rank of a process. NaN for the launcher. */
+export function localRankOf(pid: number): number {
   return Number(/HAYATE_PROCESS=(\d+)/.exec(read(`/proc/${pid}/environ`))?.[1]);
 }
 

@@ -19,7 +19,7 @@ describe('hayate submit @e2e', function () {
   });
   after(() => cluster.remove());
 
-  /** Submits a job of this name with the program beside its manifest; `until`: presses Ctrl-C when this is printed. */
+  /** Submits a job whose program is next to its manifest. Sends SIGINT when the output matches `until`. */
   async function submit(name: string, steps: number, batchMs: number, until?: RegExp) {
     const manifest = path.join(cluster.directory, `${name}.yaml`);
     const program = { module: './small.ts' };
@@ -40,7 +40,7 @@ describe('hayate submit @e2e', function () {
     return { status, text };
   }
 
-  it('sends the program along, reports as run does, and leaves an ended job as it is', async () => {
+  it('uploads the program, reports like `hayate run`, and leaves a finished job unchanged', async () => {
     const { status, text } = await submit('sent', 20, 0);
     assert.equal(status, 0, text);
     const [digest = ''] = digests(cluster, 'sent');
@@ -54,21 +54,21 @@ describe('hayate submit @e2e', function () {
     );
     const again = await submit('sent', 20, 0);
     assert.equal(again.status, 0, again.text);
-    assert.match(again.text, /sent has already ended, .* delete trainingjob sent/);
+    assert.match(again.text, /sent has already finished, .* delete trainingjob sent/);
     const edited = await submit('sent', 21, 0);
     assert.equal(edited.status, 1);
     assert.match(
       edited.text,
-      /^hayate: a finished job sent with a different program or settings is there already; .*delete/,
+      /^hayate: a finished job sent with a different program or settings already exists; .*delete/,
     );
   });
 
-  it('leaves the job running at Ctrl-C, and says how to see and to stop it', async () => {
+  it('leaves the job running on Ctrl-C, and prints how to watch and delete it', async () => {
     const { status, text } = await submit('long', 10_000, 20, /training on 2 workers/);
     assert.equal(status, 130, text);
     assert.match(
       text,
-      /long goes on without this terminal\.[^]*get trainingjob long --watch\n.* delete trainingjob long/,
+      /long keeps running on the cluster\.[^]*get trainingjob long --watch\n.* delete trainingjob long/,
     );
     assert.equal((await jobOf(cluster, 'long')).status?.phase, 'Running');
   });

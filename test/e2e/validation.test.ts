@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { decodeLayout } from '@hayate/worker/checkpoint/format.ts';
-import { type GroupSetting, type WorkerProcess, WorkerRig } from './worker-group.ts';
+import { type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker-group.ts';
 
 const program = { module: path.resolve(import.meta.dirname, 'programs/overfitting.ts') };
 
-describe('a training with validation samples @e2e', function () {
+describe('a run with validation data @e2e', function () {
   this.timeout(300_000);
   let rig: WorkerRig;
   beforeEach(() => {
@@ -14,7 +14,7 @@ describe('a training with validation samples @e2e', function () {
   });
   afterEach(async () => await rig.close());
 
-  const start = (setting: GroupSetting = {}) =>
+  const start = (setting: WorkerGroupOptions = {}) =>
     rig.start({ program, worldSize: 2, steps: 1000, everySteps: 10, ...setting });
   const codes = async (workers: readonly WorkerProcess[], expected: readonly (number | null)[]) => {
     const all = await Promise.all(workers.map(({ ended }) => ended));
@@ -28,7 +28,7 @@ describe('a training with validation samples @e2e', function () {
   };
   const file = (name: string) => path.join(rig.directory, 'checkpoints', name);
 
-  it('ends early on all ranks after the same step, keeps the best model, and is finished for good', async () => {
+  it('stops early at the same step on all ranks, keeps the best model, and stays finished', async () => {
     const { output } = await codes(start(), [0, 0]);
     assert.match(output, /stopped early after step 20: loss on validation samples has not improved since step 5/);
     const reports = rig.reports(2);
@@ -40,34 +40,34 @@ describe('a training with validation samples @e2e', function () {
     assert.ok(best.ok && best.value.step === 5, JSON.stringify(best));
     assert.ok(readFileSync(file('models/default/job/best/model.json')).length > 0);
     const again = await codes(start({ attempt: 2 }), [0, 0]);
-    assert.equal(again.output.match(/trains nothing: all 20 steps were done before/g)?.length, 2);
+    assert.equal(again.output.match(/nothing to train: all 20 steps are already complete/g)?.length, 2);
     assert.doesNotMatch(again.output, /validation after step/);
-    // Without the note of how it ended the samples are measured once more, to the same end.
+    // Without result.json, validation runs again and reaches the same decision.
     rmSync(file('uid-1/1/result.json'));
     const third = await codes(start({ attempt: 3 }), [0, 0]);
     assert.match(third.output, /stopped early after step 20/);
     assert.equal(rig.reports(2)[0]?.weightsDigest, reports[0]?.weightsDigest);
   });
 
-  it('ends after the same step, with the same weights, when it was killed and resumed on the way', async () => {
+  it('stops at the same step with the same weights after a kill and resume', async () => {
     await codes(start(), [0, 0]);
     const [undisturbed] = rig.reports(2);
     const slow = { jobUid: 'uid-2', parameters: { batchMs: 50 } };
     const workers = start(slow);
-    await workers[0]?.says(/wrote \S*step-10/);
+    await workers[0]?.waitForOutput(/wrote \S*step-10/);
     workers[1]?.signal('SIGKILL');
     await codes(workers, [10, null]);
     const { output } = await codes(start({ ...slow, attempt: 2 }), [0, 0]);
-    assert.match(output, /resumes from the checkpoint of step 10/);
+    assert.match(output, /resuming from the checkpoint of step 10/);
     const [resumed] = rig.reports(2);
     assert.deepEqual([resumed?.steps, resumed?.weightsDigest], [20, undisturbed?.weightsDigest]);
     const best = decodeLayout(readFileSync(file('uid-2/1/best.safetensors')));
     assert.ok(best.ok && best.value.step === 5, JSON.stringify(best));
   });
 
-  it('ends within 2 s of the death of a rank that others wait for with their measurements, and names it', async () => {
+  it('exits within 2 s and names a rank that dies during validation', async () => {
     const workers = start({ worldSize: 3, parameters: { validationDataMs: 30_000 } });
-    await workers[2]?.says(/validation samples are read again/);
+    await workers[2]?.waitForOutput(/validation samples are read again/);
     const killedMs = performance.now();
     workers[2]?.signal('SIGKILL');
     const { all } = await codes(workers, [10, 10, null]);
@@ -77,12 +77,12 @@ describe('a training with validation samples @e2e', function () {
     }
   });
 
-  it('leaves a measurement that it is asked to end in to the training that is resumed there', async () => {
+  it('repeats a validation that SIGTERM interrupted after resuming', async () => {
     const workers = start({ parameters: { validationDataMs: 3000 } });
-    await workers[1]?.says(/validation samples are read again/);
+    await workers[1]?.waitForOutput(/validation samples are read again/);
     workers[1]?.signal('SIGTERM');
     const { output } = await codes(workers, [10, 143]);
-    assert.match(output, /ended after step 10/);
+    assert.match(output, /stopped after step 10/);
     assert.doesNotMatch(output, /validation after step 10:/);
     const resumed = await codes(start({ attempt: 2 }), [0, 0]);
     assert.match(resumed.output, /validation after step 10:[\s\S]*stopped early after step 20/);

@@ -3,9 +3,9 @@ import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { podResource } from '@hayate/operator/kube/core.ts';
-import { createJob, freshCluster, isOver, jobOf, jobs, mnistJob, waitForJob } from './local-cluster.ts';
+import { createJob, freshCluster, isFinished, jobOf, jobs, mnistJob, waitForJob } from './local-cluster.ts';
 
-describe('what outlasts pods and jobs @e2e', function () {
+describe('persistence across pods and jobs @e2e', function () {
   this.timeout(240_000);
   let cluster: Awaited<ReturnType<typeof freshCluster>>;
   before(async () => {
@@ -13,11 +13,11 @@ describe('what outlasts pods and jobs @e2e', function () {
   });
   after(async () => await cluster?.remove());
 
-  /** Trains a job to its end and returns its uid. */
+  /** Runs a job to completion and returns its UID. */
   const train = async (name: string, checkpoint: object = {}, spec: object = {}) => {
     const training = { program: { builtin: 'mnist' }, globalBatchSize: 8, steps: 4 };
     await createJob(cluster, mnistJob(name, { workers: { replicas: 1 }, training, checkpoint, ...spec }));
-    const job = await waitForJob(cluster, name, isOver, 60_000);
+    const job = await waitForJob(cluster, name, isFinished, 60_000);
     assert.equal(job.status?.phase, 'Succeeded', JSON.stringify(job.status));
     return job.metadata.uid;
   };
@@ -28,12 +28,12 @@ describe('what outlasts pods and jobs @e2e', function () {
   const kept = (known: string[]) =>
     readdirSync(path.join(cluster.directory, 'volume/checkpoints')).filter((uid) => known.includes(uid));
 
-  it('is the result: a job that finished while nobody watched, and whose pods are gone, is not trained again', async () => {
+  it('does not retrain a job that finished unobserved and whose pods are gone', async () => {
     await train('unseen', {}, { cleanup: { pods: 'All' } });
     const pods = () => cluster.client.list(podResource, { namespace: 'default' });
     while ((await pods()).items.length > 0) await sleep(50);
     const before = (await jobOf(cluster, 'unseen')).status;
-    // As an operator finds it that was away since the workers had started.
+    // The status that an operator would find after being down since the workers started.
     const conditions = before?.conditions?.map((condition) => ({
       ...condition,
       status: condition.type === 'Accepted' || condition.type === 'Running' ? 'True' : 'False',
@@ -42,7 +42,7 @@ describe('what outlasts pods and jobs @e2e', function () {
     const unknown = { completionTime: null, progress: null, checkpoint: null };
     const status = { ...before, phase: 'Running', conditions, workers, ...unknown };
     await cluster.client.patchStatus(jobs, 'default', 'unseen', { status });
-    const after = await waitForJob(cluster, 'unseen', (job) => isOver(job) && job.status?.attempt === 2, 60_000);
+    const after = await waitForJob(cluster, 'unseen', (job) => isFinished(job) && job.status?.attempt === 2, 60_000);
     assert.equal(after.status?.phase, 'Succeeded', JSON.stringify(after.status));
     const { time: _, ...result } = after.status.progress ?? {};
     assert.deepEqual({ ...result, time: before?.progress?.time }, before?.progress);
@@ -52,16 +52,16 @@ describe('what outlasts pods and jobs @e2e', function () {
     );
     assert.match(
       readFileSync(path.join(cluster.directory, 'logs', log), 'utf8'),
-      /trains nothing: all 4 steps were done before/,
+      /nothing to train: all 4 steps are already complete/,
     );
   });
 
-  it('are checkpoints, until jobs that start have missed theirs for the time that it asked for', async () => {
+  it('keeps the checkpoints of a deleted job until its TTL expires', async () => {
     const passing = await train('passing', { ttlSecondsAfterDeleted: 0 });
-    // The manifest of a cluster: on one machine checkpoints last without its claim.
+    // A manifest written for Kubernetes. A local cluster persists checkpoints without the claim.
     const staying = await train('staying', { volumeClaimName: 'data' });
     const { conditions = [] } = (await jobOf(cluster, 'staying')).status ?? {};
-    assert.ok(!conditions.some(({ type }) => type === 'CheckpointsKept'));
+    assert.ok(!conditions.some(({ type }) => type === 'CheckpointsPersistent'));
     await remove('passing');
     await remove('staying');
     await train('first');

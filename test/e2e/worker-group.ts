@@ -19,12 +19,11 @@ const main = path.resolve(import.meta.dirname, '../../worker/main.ts');
 /** Program for tests, see programs/small.ts. */
 export const small = { module: path.resolve(import.meta.dirname, 'programs/small.ts') };
 
-/** A program whose step the wasm engine has no room for; its batch is 4096. */
+/** A program that runs out of memory on the wasm engine. Its batch size is 4096. */
 export const large = { module: path.resolve(import.meta.dirname, 'programs/large.ts') };
 
-export interface GroupSetting {
+export interface WorkerGroupOptions {
   worldSize?: number;
-  /** Ranks of each worker process that the rig starts. */
   processesPerWorker?: number;
   attempt?: number;
   jobUid?: string;
@@ -46,23 +45,22 @@ export interface GroupSetting {
   env?: Record<string, string>;
 }
 
-/** How a worker process ended. */
-export interface Ended {
+export interface ExitStatus {
   code: number | null;
   signal: NodeJS.Signals | null;
-  /** Monotonic milliseconds at which it ended. */
+  /** Exit time on the monotonic clock. */
   atMs: number;
   termination: TerminationMessage | undefined;
 }
 
-/** One worker process, run as a process kubelet runs it. */
+/** A worker process, started the way the local kubelet starts it. */
 export class WorkerProcess {
   readonly rank: number;
   readonly hostPorts: HostPorts;
-  readonly ended: Promise<Ended>;
+  readonly ended: Promise<ExitStatus>;
   readonly #child: ChildProcess;
   #output = '';
-  #heard: (() => void)[] = [];
+  #listeners: (() => void)[] = [];
 
   constructor(rank: number, hostPorts: HostPorts, directory: string, env: Record<string, string>, cwd = directory) {
     this.rank = rank;
@@ -80,12 +78,12 @@ export class WorkerProcess {
       },
       stdio: ['pipe', 'pipe', 'pipe'],
     });
-    const hear = (text: Buffer) => {
+    const onData = (text: Buffer) => {
       this.#output += text.toString();
-      for (const check of this.#heard) check();
+      for (const check of this.#listeners) check();
     };
-    this.#child.stdout?.on('data', hear);
-    this.#child.stderr?.on('data', hear);
+    this.#child.stdout?.on('data', onData);
+    this.#child.stderr?.on('data', onData);
     this.#child.stdin?.on('error', () => {});
     this.ended = new Promise((resolve) => {
       this.#child.on('close', (code, signal) => {
@@ -108,27 +106,27 @@ export class WorkerProcess {
     this.#child.kill(name);
   }
 
-  /** As when the kubelet dies. */
+  /** Simulates the death of the kubelet. */
   closeStdin(): void {
     this.#child.stdin?.end();
   }
 
-  /** Resolves when the output matches; rejects with the output if the process ends before. */
-  async says(pattern: RegExp): Promise<void> {
-    const said = new Promise<void>((resolve) => {
+  /** Resolves when the output matches. Rejects with the output if the process exits first. */
+  async waitForOutput(pattern: RegExp): Promise<void> {
+    const matched = new Promise<void>((resolve) => {
       const check = () => {
         if (pattern.test(this.#output)) resolve();
       };
-      this.#heard.push(check);
+      this.#listeners.push(check);
       check();
     });
     const ended = this.ended.then((end) => {
       if (pattern.test(this.#output)) return;
       throw new Error(
-        `rank ${this.rank} ended (${end.code ?? end.signal}) and never said ${pattern}:\n${this.#output}`,
+        `rank ${this.rank} exited (${end.code ?? end.signal}) without printing ${pattern}:\n${this.#output}`,
       );
     });
-    await Promise.race([said, ended]);
+    await Promise.race([matched, ended]);
   }
 
   async get(page: string): Promise<{ status: number; text: string }> {
@@ -150,15 +148,14 @@ export function nextHostPorts(): HostPorts {
 
 export const controlAddress = (hostPorts: HostPorts) => `${localPodIp}:${hostPorts[29_600]}`;
 
-/** Processes and directories of one test; close() leaves nothing behind. */
+/** Owns the processes and directories of one test. `close` cleans them up. */
 export class WorkerRig {
   readonly directory = mkdtempSync(path.join(tmpdir(), 'hayate-worker-'));
-  /** Where the workers start. */
   workingDirectory = this.directory;
   readonly #workers: WorkerProcess[] = [];
 
-  /** Starts the workers of one attempt, or some of them, on ports of their own. */
-  start(setting: GroupSetting = {}, workers?: readonly number[]): WorkerProcess[] {
+  /** Starts all or some workers of one attempt, each on its own ports. */
+  start(setting: WorkerGroupOptions = {}, workers?: readonly number[]): WorkerProcess[] {
     const config = this.config(setting);
     const ports = config.peers.map(nextHostPorts);
     const hostsFile = path.join(this.directory, `hosts-${config.job.attempt}.json`);
@@ -183,7 +180,7 @@ export class WorkerRig {
     return worker;
   }
 
-  config(setting: GroupSetting): WorkerConfig {
+  config(setting: WorkerGroupOptions): WorkerConfig {
     const { worldSize = 3, attempt = 1, jobUid = 'uid-1', steps = 20, everySteps = 100 } = setting;
     const { program = small, parameters = {}, globalBatchSize = 4 * worldSize, algorithm = 'Auto' } = setting;
     const { timeoutSeconds = 30, startupSeconds = 60, checkpointDirectory = 'checkpoints' } = setting;
@@ -210,7 +207,7 @@ export class WorkerRig {
     };
   }
 
-  /** Starts a process with a configuration that need not be one. */
+  /** Starts a process with a raw environment, whose configuration may be invalid. */
   startRaw(env: Record<string, string>): WorkerProcess {
     const worker = new WorkerProcess(0, nextHostPorts(), this.directory, env);
     this.#workers.push(worker);
@@ -224,14 +221,14 @@ export class WorkerRig {
     return names.filter((name) => /\/step-\d+\.safetensors$/.test(name)).sort((a, b) => step(a) - step(b));
   }
 
-  /** What the ranks left when they had finished. */
+  /** Final reports, indexed by rank. */
   reports(worldSize: number): FinalReport[] {
     return range(worldSize).map((rank) =>
       finalReport.parse(JSON.parse(readFileSync(path.join(this.directory, 'reports', `${rank}.json`), 'utf8'))),
     );
   }
 
-  forgetReports(): void {
+  clearReports(): void {
     rmSync(path.join(this.directory, 'reports'), { recursive: true, force: true });
     mkdirSync(path.join(this.directory, 'reports'));
   }

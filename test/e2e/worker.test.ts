@@ -6,11 +6,11 @@ import path from 'node:path';
 import { workerReport } from '@hayate/crds/worker-config.ts';
 import {
   controlAddress,
-  type GroupSetting,
   large,
   nextHostPorts,
   range,
   small,
+  type WorkerGroupOptions,
   type WorkerProcess,
   WorkerRig,
 } from './worker-group.ts';
@@ -18,17 +18,17 @@ import {
 const ends = (workers: readonly WorkerProcess[]) => Promise.all(workers.map(({ ended }) => ended));
 const outputs = (workers: readonly WorkerProcess[]) => workers.map(({ output }) => output).join('\n');
 
-/** Asks all at once: stopped, each has its SIGTERM before it can hear that another has ended. */
-function askToEnd(workers: readonly WorkerProcess[]): void {
+/** Sends SIGTERM to all workers while they are stopped, so that each gets it before seeing a peer exit. */
+function sendSigterm(workers: readonly WorkerProcess[]): void {
   for (const signal of ['SIGSTOP', 'SIGTERM', 'SIGCONT'] as const) {
     for (const worker of workers) worker.signal(signal);
   }
 }
 
-const pair: GroupSetting = { worldSize: 2 };
+const pair: WorkerGroupOptions = { worldSize: 2 };
 
-/** Slow enough that a test can act while it trains, for ever as far as the test is concerned. */
-const long: GroupSetting = { steps: 100_000, parameters: { batchMs: 20 }, everySteps: 100_000 };
+/** Trains slowly and effectively forever, so that a test can intervene. */
+const long: WorkerGroupOptions = { steps: 100_000, parameters: { batchMs: 20 }, everySteps: 100_000 };
 
 describe('worker processes @e2e', function () {
   this.timeout(90_000);
@@ -48,10 +48,10 @@ describe('worker processes @e2e', function () {
     return all;
   };
   const started = async (workers: readonly WorkerProcess[]) => {
-    await Promise.all(workers.map((worker) => worker.says(/from step \d+ to/)));
+    await Promise.all(workers.map((worker) => worker.waitForOutput(/from step \d+ to/)));
   };
-  /** Runs a whole job undisturbed and returns the digest of its weights. */
-  const digest = async (setting: GroupSetting) => {
+  /** Runs a job to completion without faults and returns its weights digest. */
+  const digest = async (setting: WorkerGroupOptions) => {
     const workers = rig.start(setting);
     await codes(
       workers,
@@ -65,7 +65,7 @@ describe('worker processes @e2e', function () {
   it('train mnist on four ranks, agree on every weight and exit 0', async () => {
     const steps = 40;
     const workers = rig.start({ worldSize: 4, program: { builtin: 'mnist' }, globalBatchSize: 32, steps });
-    await workers[0]!.says(/engine wasm: the default/);
+    await workers[0]!.waitForOutput(/engine wasm: the default/);
     await started(workers);
     assert.equal((await workers[1]!.get('/readyz')).status, 200);
     const report = workerReport.parse(JSON.parse((await workers[0]!.get('/status')).text));
@@ -107,7 +107,7 @@ describe('worker processes @e2e', function () {
     }
   });
 
-  it('give up a rank that is silent for 2 s, and that rank finds itself fenced out', async () => {
+  it('fence a rank after 2 s without heartbeats', async () => {
     const workers = rig.start(long);
     await started(workers);
     workers[1]!.signal('SIGSTOP');
@@ -121,14 +121,14 @@ describe('worker processes @e2e', function () {
     assert.equal((await workers[1]!.ended).code, 16, workers[1]!.output);
   });
 
-  it('end with 3 where the program throws, and name that rank elsewhere', async () => {
+  it('exit 3 on the rank whose program throws, and name it on the others', async () => {
     const workers = rig.start({ ...long, parameters: { fault: { rank: 1, step: 4, kind: 'throw' } } });
     const [zero, one, two] = await codes(workers, [10, 3, 10]);
     assert.match(one!.termination?.message ?? '', /no batch of step 4/);
     for (const end of [zero, two]) assert.equal(end!.termination?.blamedRank, 1);
   });
 
-  it('end with 14 where numbers are no longer finite, and with 10 elsewhere, with that rank named', async () => {
+  it('exit 14 on the rank with non-finite values and 10 on the others, naming that rank', async () => {
     const workers = rig.start({ ...long, ...pair, parameters: { fault: { rank: 1, step: 4, kind: 'nan' } } });
     const all = await ends(workers);
     assert.deepEqual(
@@ -140,7 +140,7 @@ describe('worker processes @e2e', function () {
       assert.match(termination?.message ?? '', /rank 1 computed gradients that are NaN or infinite, .* in step 5;/);
   });
 
-  it('end with 12 where memory runs out in the middle of a step, and name the kernel, its shape and its place in the plan', async () => {
+  it('exit 12 on OOM during a step, and report the kernel, its shape and its position in the plan', async () => {
     const [only] = rig.start({ worldSize: 1, program: large, globalBatchSize: 4096, env: { HAYATE_ENGINE: 'wasm' } });
     const { code, termination } = await only!.ended;
     assert.equal(code, 12, only!.output);
@@ -152,14 +152,14 @@ describe('worker processes @e2e', function () {
     assert.deepEqual(rig.checkpoints(), []);
   });
 
-  it('end a stuck exchange after its timeout, with the missing rank named', async () => {
+  it('time out a stalled all-reduce and name the missing rank', async () => {
     const parameters = { fault: { rank: 1, step: 3, kind: 'hang' } };
     const workers = rig.start({ ...long, ...pair, parameters, timeoutSeconds: 2 });
     const all = await codes(workers, [10, 11]);
     for (const { termination } of all) assert.equal(termination?.blamedRank, 1, termination?.message);
   });
 
-  it('name every problem of a configuration at once, and exit 2', async () => {
+  it('report all configuration errors at once and exit 2', async () => {
     const { training, ...rest } = rig.config({ worldSize: 2 });
     const wrong = JSON.stringify({ ...rest, rank: -1, extra: 1, training: { ...training, steps: 0 } });
     const worker = rig.startRaw({ HAYATE_CONFIG: wrong, HAYATE_ENGINE: 'abacus' });
@@ -171,19 +171,19 @@ describe('worker processes @e2e', function () {
     assert.equal((await rig.startRaw({}).ended).code, 2);
   });
 
-  it('exit 3 for a program that is not there, and name it', async () => {
+  it('exit 3 and name a missing program', async () => {
     const [only] = rig.start({ worldSize: 1, program: { module: './nowhere.ts' } });
     const { code, termination } = await only!.ended;
     assert.equal(code, 3, only!.output);
     assert.match(termination?.message ?? '', /nowhere\.ts/);
   });
 
-  it('exit 15 without the engine that was asked for', async () => {
+  it('exit 15 if the requested engine is missing', async () => {
     const [only] = rig.start({ worldSize: 1, env: { HAYATE_ENGINE: 'native' } });
     assert.equal((await only!.ended).code, 15, only!.output);
   });
 
-  it('say in one sentence which port another program holds', async () => {
+  it('report a port conflict in one line', async () => {
     for (const containerPort of [29_600, 29_601, 9464]) {
       const config = rig.config({ worldSize: 1 });
       const host = '127.0.0.1';
@@ -202,7 +202,7 @@ describe('worker processes @e2e', function () {
     }
   });
 
-  it('name the rank that never came', async () => {
+  it('name the rank that never joined', async () => {
     const workers = rig.start({ worldSize: 3, startupSeconds: 3 }, [0, 1]);
     for (const { termination } of await codes(workers, [10, 10])) {
       assert.match(termination?.message ?? '', /rank 2 had not joined after 3 s/);
@@ -210,15 +210,15 @@ describe('worker processes @e2e', function () {
     }
   });
 
-  it('end with 143 at once when asked before the group is complete', async () => {
+  it('exit 143 immediately on SIGTERM during rendezvous', async () => {
     const [zero, one] = rig.start({ worldSize: 3 }, [0, 1]);
     const [lonely] = rig.start({ worldSize: 3, attempt: 2 }, [2]);
-    await Promise.all([zero!, one!, lonely!].map((worker) => worker.says(/rank \d of 3/)));
-    askToEnd([zero!, one!, lonely!]);
+    await Promise.all([zero!, one!, lonely!].map((worker) => worker.waitForOutput(/rank \d of 3/)));
+    sendSigterm([zero!, one!, lonely!]);
     await codes([zero!, one!, lonely!], [143, 143, 143]);
   });
 
-  it('exit 2 where the settings are not those of rank 0, and name what differs', async () => {
+  it('exit 2 and name the mismatch if settings differ from rank 0', async () => {
     const config = rig.config(pair);
     const ports = [0, 1].map(nextHostPorts);
     const peers = ports.map(controlAddress);
@@ -230,10 +230,10 @@ describe('worker processes @e2e', function () {
     for (const end of all) assert.match(end.termination?.message ?? '', /rank 1 .*: the training settings/);
   });
 
-  it('exit 17 when the disk is full, and keep the checkpoint before', async function () {
+  it('exit 17 and keep the previous checkpoint if the disk is full', async function () {
     const fullDisk = path.join(rig.directory, 'small-disk');
     mkdirSync(fullDisk);
-    // A full file system has to be mounted, which only root of its own namespace may do.
+    // Mounting a small file system requires root in the current namespace.
     if (spawnSync('/bin/sh', ['-c', 'mount -t tmpfs -o size=16k tmpfs "$0"', fullDisk]).status !== 0) this.skip();
     try {
       const workers = rig.start({ ...pair, checkpointDirectory: 'small-disk', everySteps: 5, steps: 20 });
@@ -249,12 +249,12 @@ describe('worker processes @e2e', function () {
     }
   });
 
-  it('resume after a kill and end with the weights of an undisturbed run', async () => {
-    const setting: GroupSetting = { ...pair, steps: 40, everySteps: 5, parameters: { batchMs: 20 } };
+  it('resume after a kill and match the weights of an uninterrupted run', async () => {
+    const setting: WorkerGroupOptions = { ...pair, steps: 40, everySteps: 5, parameters: { batchMs: 20 } };
     const undisturbed = await digest({ ...setting, parameters: {}, checkpointDirectory: 'undisturbed' });
-    rig.forgetReports();
+    rig.clearReports();
     const first = rig.start(setting);
-    await first[0]!.says(/step-10\.safetensors/);
+    await first[0]!.waitForOutput(/step-10\.safetensors/);
     first[1]!.signal('SIGKILL');
     await ends(first);
     const [before = '', newest = ''] = rig.checkpoints();
@@ -263,32 +263,32 @@ describe('worker processes @e2e', function () {
     await codes(second, [0, 0]);
     assert.match(second[0]!.output, new RegExp(`${newest} is not used: truncated`));
     const kept = /step-(\d+)/.exec(before)?.[1];
-    assert.match(second[0]!.output, new RegExp(`resumes from the checkpoint of step ${kept}\\b`));
+    assert.match(second[0]!.output, new RegExp(`resuming from the checkpoint of step ${kept}\\b`));
     assert.deepEqual(new Set(rig.reports(2).map(({ weightsDigest }) => weightsDigest)), new Set([undisturbed]));
   });
 
-  it('end after one common step when asked, lose nothing, and go on from there', async () => {
-    const setting: GroupSetting = { ...pair, steps: 100, everySteps: 1000, parameters: { batchMs: 20 } };
+  it('stop at a common step on SIGTERM and resume without losing progress', async () => {
+    const setting: WorkerGroupOptions = { ...pair, steps: 100, everySteps: 1000, parameters: { batchMs: 20 } };
     const undisturbed = await digest({ ...setting, parameters: {}, checkpointDirectory: 'undisturbed' });
     const first = rig.start(setting);
     await started(first);
     first[1]!.signal('SIGTERM');
     const all = await codes(first, [10, 143]);
-    const step = /rank 1 was asked to end, so all ranks ended after step (\d+)/.exec(
+    const step = /rank 1 received SIGTERM, so all ranks stopped after step (\d+)/.exec(
       all[0]!.termination?.message ?? '',
     );
     assert.ok(Number(step?.[1]) < 100, all[0]!.termination?.message);
     assert.equal(all[0]!.termination?.report?.checkpoint?.step, Number(step?.[1]));
     const second = rig.start({ ...setting, attempt: 2 });
-    await second[0]!.says(new RegExp(`resumes from the checkpoint of step ${step?.[1]}\\b`));
+    await second[0]!.waitForOutput(new RegExp(`resuming from the checkpoint of step ${step?.[1]}\\b`));
     await started(second);
-    askToEnd(second);
+    sendSigterm(second);
     await codes(second, [143, 143]);
     assert.equal(await digest({ ...setting, attempt: 3, parameters: {} }), undisturbed);
   });
 
-  it('give a rank without the checkpoint the state of rank 0', async () => {
-    const setting: GroupSetting = { worldSize: 2, steps: 10 };
+  it("send rank 0's state to a rank that lacks the checkpoint", async () => {
+    const setting: WorkerGroupOptions = { worldSize: 2, steps: 10 };
     await digest(setting);
     const config = rig.config({ ...setting, attempt: 2, steps: 14 });
     const ports = [0, 1].map(nextHostPorts);
@@ -302,17 +302,17 @@ describe('worker processes @e2e', function () {
       ),
     );
     await codes(workers, [0, 0]);
-    assert.match(workers[1]!.output, /takes rank 0's state of step 10/);
+    assert.match(workers[1]!.output, /fetching rank 0's state of step 10/);
     const digests = rig.reports(2).map(({ weightsDigest }) => weightsDigest);
     assert.equal(digests[0], digests[1]);
   });
 
-  it('refuse a rank of an attempt that is over', async () => {
+  it('reject a rank from a stale attempt', async () => {
     const config = rig.config({ ...long, worldSize: 2, attempt: 2 });
     const ports = [0, 1, 2].map(nextHostPorts);
     const peers = ports.slice(0, 2).map(controlAddress);
     const chief = rig.startOne({ ...config, peers }, 0, ports[0]!, {});
-    await chief.says(/engine wasm/);
+    await chief.waitForOutput(/engine wasm/);
     const stale = rig.startOne({ ...config, peers, job: { ...config.job, attempt: 1 } }, 1, ports[2]!, {});
     const { code, termination } = await stale.ended;
     assert.equal(code, 16, stale.output);
@@ -321,7 +321,7 @@ describe('worker processes @e2e', function () {
     await started([chief, right]);
   });
 
-  it('end when whoever started them is gone', async () => {
+  it('exit when their parent process dies', async () => {
     const workers = rig.start({ ...long, ...pair });
     await started(workers);
     for (const worker of workers) worker.closeStdin();
@@ -329,8 +329,8 @@ describe('worker processes @e2e', function () {
     for (const { atMs } of await ends(workers)) assert.ok(atMs - closedMs < 2000);
   });
 
-  it('work alone as well', async () => {
-    const alone = await digest({ worldSize: 1, globalBatchSize: 12, program: small });
-    assert.match(alone ?? '', /^[0-9a-f]{64}$/);
+  it('support a world size of 1', async () => {
+    const single = await digest({ worldSize: 1, globalBatchSize: 12, program: small });
+    assert.match(single ?? '', /^[0-9a-f]{64}$/);
   });
 });

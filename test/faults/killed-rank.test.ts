@@ -5,19 +5,19 @@ import * as fc from 'fast-check';
 import { times } from '../../worker/rank/context.ts';
 import { type WorkerProcess, WorkerRig } from '../e2e/worker-group.ts';
 
-/** CONTRIBUTING.md says how to set these. */
+/** See CONTRIBUTING.md. */
 const kills = Number(process.env['KILLS'] ?? 10);
 const seed = Number(process.env['SEED'] ?? 1);
 
-/** In which a survivor exits when no other program uses the cores; of a rank that is only silent, it has to make sure first. */
-const limitMs = { SIGKILL: 2000, SIGSTOP: 2000 + times.deadMs };
+/** Exit deadline for survivors, excluding CPU contention. Detecting a stopped rank adds the heartbeat timeout. */
+const limitMs = { SIGKILL: 2000, SIGSTOP: 2000 + times.heartbeatTimeoutMs };
 
 const [steps, batchMs] = [30, 10];
 
-/** What rank 0 has said last before the victim dies, and how long ago that is at most. */
+/** When to inject the fault: up to `maxMs` after rank 0 logs `line`. */
 const moments = {
-  connecting: { line: /has joined its group/, maxMs: 300 },
-  training: { line: /trains \d+ parameters/, maxMs: 2 * steps * batchMs },
+  connecting: { line: /joined the process group/, maxMs: 300 },
+  training: { line: /training \d+ parameters/, maxMs: 2 * steps * batchMs },
   finishing: { line: new RegExp(`wrote .*step-${steps}\\.`), maxMs: 100 },
 };
 
@@ -37,18 +37,18 @@ describe('a rank that is killed or stopped at a random moment @e2e', function ()
   });
   afterEach(() => rig.close());
 
-  for (const drawn of fc.sample(fault, { seed, numRuns: kills, unbiased: true })) {
-    const { signal, worldSize, moment } = drawn;
-    const victim = drawn.victim % worldSize;
+  for (const sample of fc.sample(fault, { seed, numRuns: kills, unbiased: true })) {
+    const { signal, worldSize, moment } = sample;
+    const victim = sample.victim % worldSize;
     const { line, maxMs } = moments[moment];
-    const delayMs = Math.round((drawn.percent * maxMs) / 100);
+    const delayMs = Math.round((sample.percent * maxMs) / 100);
     it(`is named by all others, which exit in time: ${signal}, rank ${victim} of ${worldSize}, ${moment} for ${delayMs} ms`, async () => {
       const workers = rig.start({ worldSize, steps, everySteps: 5, parameters: { batchMs } });
-      await Promise.all(workers.map((worker) => worker.says(moments.connecting.line)));
-      await workers[0]!.says(line);
+      await Promise.all(workers.map((worker) => worker.waitForOutput(moments.connecting.line)));
+      await workers[0]!.waitForOutput(line);
       await sleep(delayMs);
       const others = workers.filter(({ rank }) => rank !== victim);
-      const watch = new CoreWatch(others);
+      const watch = new RunQueueMonitor(others);
       const killedMs = performance.now();
       workers[victim]!.signal(signal);
       const ends = await Promise.all(others.map(({ ended }) => ended));
@@ -65,8 +65,8 @@ describe('a rank that is killed or stopped at a random moment @e2e', function ()
   }
 });
 
-/** Sees how long processes are ready to run while others have the cores: no fault of theirs. */
-class CoreWatch {
+/** Measures the run-queue wait of processes, so that CPU contention does not count against deadlines. */
+class RunQueueMonitor {
   readonly #timer: NodeJS.Timeout;
   readonly #waits: Map<number, { beforeMs: number; nowMs: number }>;
 
@@ -86,7 +86,7 @@ class CoreWatch {
   }
 }
 
-/** Undefined when the process has ended. */
+/** Returns undefined if the process has exited. */
 function waitedMs(pid: number): number | undefined {
   try {
     return Number(readFileSync(`/proc/${pid}/schedstat`, 'utf8').split(' ')[1]) / 1e6;

@@ -4,7 +4,7 @@ import {
   createJob,
   digests,
   freshCluster,
-  isOver,
+  isFinished,
   jobOf,
   jobs,
   mnistJob,
@@ -22,10 +22,10 @@ describe('a worker killed at a random moment @e2e', () => {
   });
   after(() => cluster.remove());
 
-  it(`costs nothing but time, ${kills} times: the job ends with the weights of an undisturbed one`, async function () {
+  it(`does not change the final weights, over ${kills} kills`, async function () {
     this.timeout(900_000);
     await createJob(cluster, mnistJob('undisturbed'));
-    await waitForJob(cluster, 'undisturbed', isOver, 120_000);
+    await waitForJob(cluster, 'undisturbed', isFinished, 120_000);
     const expected = digests(cluster, 'undisturbed');
     assert.equal(new Set(expected).size, 1);
     assert.equal(expected.length, 4);
@@ -33,12 +33,12 @@ describe('a worker killed at a random moment @e2e', () => {
     await createJob(cluster, mnistJob('disturbed'));
     const moments: string[] = [];
     for (let done = 0; done < kills; ) {
-      // Uniform over start-up and training alike; the last attempts must be left time to finish.
+      // Spreads kills uniformly over startup and training, with enough time for attempts to make progress.
       await sleep(Math.random() * 8000);
       const job = await jobOf(cluster, 'disturbed');
       assert.notEqual(job.status?.phase, 'Failed', JSON.stringify(job.status?.failures));
       if (job.status?.phase === 'Succeeded') {
-        // It got through between two kills: the same again, from the start.
+        // The job finished between two kills, so start it over.
         assert.deepEqual(digests(cluster, 'disturbed'), expected, moments.join('\n'));
         await restartJob(cluster);
         continue;
@@ -56,10 +56,10 @@ describe('a worker killed at a random moment @e2e', () => {
         if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error;
       }
     }
-    const ended = await waitForJob(cluster, 'disturbed', isOver, 120_000);
+    const ended = await waitForJob(cluster, 'disturbed', isFinished, 120_000);
     assert.equal(ended.status?.phase, 'Succeeded', `${JSON.stringify(ended.status?.failures)}\n${moments.join('\n')}`);
     assert.deepEqual(digests(cluster, 'disturbed'), expected, moments.join('\n'));
-    assert.deepEqual(workerPids(cluster.directory), [], 'workers are left over');
+    assert.deepEqual(workerPids(cluster.directory), [], 'worker processes leaked');
   });
 });
 

@@ -9,62 +9,65 @@ const root = path.resolve(import.meta.dirname, '../..');
 const { version } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as { version: string };
 const tarball = `hayate-${version}.tgz`;
 const unreachable = /ENOTCACHED|ENOTFOUND|EAI_AGAIN|ECONNREFUSED|ETIMEDOUT|ENETUNREACH/;
-const largestBytes = 1_000_000;
-/** Without the Node that comes along, 190 MB: this one is as new. */
-const quickly = ['--omit=optional', '--prefer-offline', '--no-audit', '--no-fund'];
+const maxBytes = 1_000_000;
+/** Omits the optional Node binary (190 MB), since the running Node is recent enough. */
+const installFlags = ['--omit=optional', '--prefer-offline', '--no-audit', '--no-fund'];
 
-describe('The package for a folder of your own @e2e', function () {
+describe('The npm package @e2e', function () {
   this.timeout(600_000);
-  let folder: string;
+  let directory: string;
   before(() => {
-    folder = mkdtempSync(path.join(tmpdir(), 'hayate-own-'));
+    directory = mkdtempSync(path.join(tmpdir(), 'hayate-own-'));
   });
-  after(() => rmSync(folder, { recursive: true, force: true }));
+  after(() => rmSync(directory, { recursive: true, force: true }));
 
-  /** Runs a command in that folder; npm finds no settings of this checkout there. */
+  /** Runs a command in the test project, without this checkout's npm settings. */
   async function run(command: string, ...args: string[]): Promise<string> {
-    const own = Object.entries(process.env).filter(([name]) => !/^npm_/i.test(name));
-    const env = { ...Object.fromEntries(own), PATH: `${path.dirname(process.execPath)}:${process.env['PATH']}` };
-    const done = promisify(execFile)(command, args, { cwd: folder, env });
+    const inherited = Object.entries(process.env).filter(([name]) => !/^npm_/i.test(name));
+    const env = { ...Object.fromEntries(inherited), PATH: `${path.dirname(process.execPath)}:${process.env['PATH']}` };
+    const done = promisify(execFile)(command, args, { cwd: directory, env });
     const { stdout, stderr } = await done.catch((error: { stdout: string; stderr: string }) =>
       assert.fail(`${[command, ...args].join(' ')}: ${error.stdout}${error.stderr}`),
     );
     return stdout + stderr;
   }
 
-  // One test, of a minute: most of it is npm, which installs TensorFlow.js.
+  // A single test, because installing TensorFlow.js takes most of a minute.
   it('installs, declares its types, and trains', async function () {
-    await run(process.execPath, path.join(root, 'deploy/npm/main.ts'), folder);
-    assert.ok(statSync(path.join(folder, tarball)).size < largestBytes);
+    await run(process.execPath, path.join(root, 'deploy/npm/main.ts'), directory);
+    assert.ok(statSync(path.join(directory, tarball)).size < maxBytes);
 
     await run('npm', 'init', '-y');
     try {
-      await run('npm', 'install', ...quickly, `./${tarball}`);
+      await run('npm', 'install', ...installFlags, `./${tarball}`);
     } catch (error) {
       if (unreachable.test(String(error))) this.skip();
       throw error;
     }
 
-    const installed = path.join(folder, 'node_modules/hayate');
+    const installed = path.join(directory, 'node_modules/hayate');
     const code = globSync('deploy/**/*.js', { cwd: installed }).map((file) =>
       readFileSync(path.join(installed, file), 'utf8'),
     );
     const named = new Set(code.join('\n').match(/\bdocs\/[\w-]+\.md/g));
-    const lacking = [...named].filter((guide) => !existsSync(path.join(installed, guide)));
-    assert.deepEqual(lacking, [], 'help and errors name guides that are not there');
+    const missing = [...named].filter((guide) => !existsSync(path.join(installed, guide)));
+    assert.deepEqual(missing, [], 'help or errors refer to guides that are not packaged');
 
     for (const extension of ['ts', 'yaml']) {
-      cpSync(path.join(root, `crds/examples/own-program.${extension}`), path.join(folder, `own-program.${extension}`));
+      cpSync(
+        path.join(root, `crds/examples/custom-program.${extension}`),
+        path.join(directory, `custom-program.${extension}`),
+      );
     }
     assert.equal(
-      await run('npx', 'hayate', 'validate', 'own-program.yaml'),
-      'own-program.yaml: own-program is right\n',
+      await run('npx', 'hayate', 'validate', 'custom-program.yaml'),
+      'custom-program.yaml: custom-program is valid\n',
     );
-    assert.match(await run('npx', 'hayate', 'run', 'own-program.yaml'), /own-program finished in .*% accuracy/);
+    assert.match(await run('npx', 'hayate', 'run', 'custom-program.yaml'), /custom-program finished in .*% accuracy/);
 
     await run('npm', 'pkg', 'set', 'type=module');
     writeFileSync(
-      path.join(folder, 'wrong.ts'),
+      path.join(directory, 'wrong.ts'),
       `import { defineTraining } from 'hayate';
 export default defineTraining({
   model: (tf) => tf.sequential({ layers: [tf.layers.dense({ units: 'many' })] }),
@@ -73,8 +76,11 @@ export default defineTraining({
   data: () => [],
 });\n`,
     );
-    const manifest = readFileSync(path.join(folder, 'own-program.yaml'), 'utf8').replace('own-program.ts', 'wrong.ts');
-    writeFileSync(path.join(folder, 'wrong.yaml'), manifest);
+    const manifest = readFileSync(path.join(directory, 'custom-program.yaml'), 'utf8').replace(
+      'custom-program.ts',
+      'wrong.ts',
+    );
+    writeFileSync(path.join(directory, 'wrong.yaml'), manifest);
     await assert.rejects(
       run('npx', 'hayate', 'validate', 'wrong.yaml'),
       /the program's model failed: .* \(at \S*wrong\.ts:3:/,
@@ -95,7 +101,7 @@ export default defineTraining({
         '--moduleResolution',
         how[1],
       ];
-      assert.equal(await run(tsc, ...options, 'own-program.ts'), '');
+      assert.equal(await run(tsc, ...options, 'custom-program.ts'), '');
       await assert.rejects(run(tsc, ...options, 'wrong.ts'), /wrong\.ts: wrong\.ts\(3,\d+\): error TS2322: [^\n]*\n$/);
     }
   });

@@ -6,11 +6,11 @@ const names = ['chromium', 'chromium-browser', 'google-chrome', 'google-chrome-s
 
 export const missing = `no browser is on the PATH (${names.join(', ')}); on Debian: apt-get install chromium`;
 
-/** Starts a browser of this machine; undefined where there is none. */
+/** Launches an installed browser. Returns undefined if there is none. */
 export async function openBrowser(): Promise<Browser | undefined> {
   const folders = (process.env['PATH'] ?? '').split(path.delimiter);
   const executablePath = names.flatMap((name) => folders.map((folder) => path.join(folder, name))).find(existsSync);
   if (executablePath === undefined) return undefined;
-  // Chromium's own sandbox refuses to run as root, as in a container.
+  // Chromium's sandbox does not work as root, which is common in containers.
   return await chromium.launch({ executablePath, chromiumSandbox: process.getuid?.() !== 0 });
 }

@@ -11,8 +11,8 @@ import { type Span, type ValidationResult, withStep } from '../../worker/checkpo
 import { buildTraining } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { type Tensor, tf } from '../../worker/engine/tf.ts';
-import { metricsOf } from '../../worker/membership/aggregate.ts';
-import { memoryOverStep } from '../../worker/memory/over-step.ts';
+import { aggregateMetrics } from '../../worker/membership/aggregate.ts';
+import { memoryProfile } from '../../worker/memory/profile.ts';
 import { allFormats, trainedModel, writeModel } from '../../worker/model-files/write-model.ts';
 import mnist from '../../worker/program/builtin/mnist.ts';
 import type { Batch, TrainingProgram } from '../../worker/program/define.ts';
@@ -26,10 +26,10 @@ import { strokesOf } from './strokes.ts';
 const side = 28;
 const pixels = side * side;
 const steps = 150;
-/** Digits; one of them may be misread, as people misread some. */
+/** Number of digits to draw. One may be misclassified. */
 const drawn = 5;
 
-/** Trains the built-in program in this process and leaves what a worker leaves. */
+/** Trains the built-in program in this process and writes the same files as a worker. */
 async function trainInto(folder: string): Promise<void> {
   const parameters = { learningRate: 0.01 };
   const engine = await openEngine('wasm');
@@ -44,7 +44,7 @@ async function trainInto(folder: string): Promise<void> {
   };
   const { state } = await runTraining({
     training,
-    sums: singleRankReducer(training),
+    reducer: singleRankReducer(training),
     state: training.initial,
     rank: 0,
     worldSize: 1,
@@ -53,8 +53,8 @@ async function trainInto(folder: string): Promise<void> {
     clock: () => performance.now(),
     post,
     stopAfter: () => undefined,
-    judge: async ({ step, measures }) => {
-      validations.push({ step, metrics: metricsOf([measures]), isBest: true });
+    reportValidation: async ({ step, measures }) => {
+      validations.push({ step, metrics: aggregateMetrics([measures]), isBest: true });
       return { isBest: true };
     },
   });
@@ -66,7 +66,7 @@ async function trainInto(folder: string): Promise<void> {
     time: new Date().toISOString(),
     spans,
     validations,
-    memory: { ...memoryOverStep(training.plan, training.graph), stockPeakBytes: 2 * training.plan.peak.bytes },
+    memory: { ...memoryProfile(training.plan, training.graph), stockPeakBytes: 2 * training.plan.peak.bytes },
   });
   await writeModel(folder, model, allFormats, 'test', disk);
 }
@@ -79,7 +79,7 @@ const scripts: Readonly<Record<string, string>> = Object.fromEntries(
   }),
 );
 
-/** Serves a folder, and TensorFlow.js for a page that loads the model in it. */
+/** Serves a directory, plus a page with TensorFlow.js that can load the model from it. */
 async function serve(folder: string): Promise<Server> {
   const html = Object.keys(scripts).map((file) => `<script src="${file}"></script>`);
   const server = createServer(({ url = '/' }, response) => {
@@ -95,24 +95,24 @@ async function serve(folder: string): Promise<Server> {
   return server;
 }
 
-describe('The page that a training leaves @e2e', () => {
+describe('The report page of a finished run @e2e', () => {
   let browser: Browser;
   let folder: string;
   let page: Page;
-  let held: Batch & { x: Float32Array };
+  let validationBatch: Batch & { x: Float32Array };
   const problems: string[] = [];
 
   before(async function () {
     const found = await openBrowser();
     if (found === undefined) {
-      console.log(`    left out: ${missing}`);
+      console.log(`    skipped: ${missing}`);
       this.skip();
     }
     browser = found;
     folder = mkdtempSync(path.join(tmpdir(), 'hayate-page-'));
     await trainInto(folder);
     const batches = mnist.validation?.data(withTf({ parameters: { learningRate: 0 }, seed: 0 })) ?? [];
-    held = [...(batches as Iterable<typeof held>)][0] as typeof held;
+    validationBatch = [...(batches as Iterable<typeof validationBatch>)][0] as typeof validationBatch;
     page = await browser.newPage({ viewport: { width: 375, height: 667 } });
     page.on('console', (message) => problems.push(message.text()));
     page.on('pageerror', (error) => problems.push(error.message));
@@ -126,28 +126,28 @@ describe('The page that a training leaves @e2e', () => {
     if (folder !== undefined) rmSync(folder, { recursive: true });
   });
 
-  const digit = (at: number) => held.x.subarray(at * pixels, (at + 1) * pixels);
+  const digit = (at: number) => validationBatch.x.subarray(at * pixels, (at + 1) * pixels);
 
-  it('opens from a file, fits on a phone and asks for nothing else', async () => {
+  it('opens from a file, fits on a phone and makes no network requests', async () => {
     assert.equal(await page.title(), 'mnist – Hayate');
-    assert.match((await page.locator('h1').textContent()) ?? '', /^9\d\.\d % right on digits/);
+    assert.match((await page.locator('h1').textContent()) ?? '', /^9\d\.\d % accuracy on validation digits/);
     assert.equal(await page.evaluate('document.documentElement.scrollWidth'), 375);
     assert.ok(statSync(path.join(folder, 'index.html')).size < 1 << 20);
     assert.deepEqual(problems, []);
   });
 
-  it('recognizes digits that are drawn in it', async () => {
+  it('recognizes digits drawn on it', async () => {
     const paper = page.locator('#paper');
     const answers: string[] = [];
     for (let at = 0; at < drawn; at++) {
       await paper.scrollIntoViewIfNeeded();
       const box = await paper.boundingBox();
       assert.ok(box !== null);
-      const place = ([x, y]: readonly [number, number]) =>
+      const position = ([x, y]: readonly [number, number]) =>
         [box.x + ((x + 0.5) * box.width) / side, box.y + ((y + 0.5) * box.height) / side] as const;
       for (const stroke of strokesOf(digit(at))) {
         for (const [nth, point] of stroke.entries()) {
-          await page.mouse.move(...place(point));
+          await page.mouse.move(...position(point));
           if (nth === 0) await page.mouse.down();
         }
         await page.mouse.up();
@@ -156,11 +156,14 @@ describe('The page that a training leaves @e2e', () => {
       await page.locator('#clear').click();
       assert.equal(await page.locator('#answer').textContent(), '?');
     }
-    const right = answers.filter((answer, at) => answer === String((held.y as Int32Array)[at])).length;
-    assert.ok(right >= drawn - 1, `${answers.join(' ')} for ${(held.y as Int32Array).slice(0, drawn).join(' ')}`);
+    const right = answers.filter((answer, at) => answer === String((validationBatch.y as Int32Array)[at])).length;
+    assert.ok(
+      right >= drawn - 1,
+      `${answers.join(' ')} for ${(validationBatch.y as Int32Array).slice(0, drawn).join(' ')}`,
+    );
   });
 
-  it('shows the value that is pointed at', async () => {
+  it('shows the value under the pointer', async () => {
     const chart = page.locator('.chart').first();
     const reading = chart.locator('.reading');
     const summary = await reading.textContent();
@@ -173,8 +176,8 @@ describe('The page that a training leaves @e2e', () => {
     assert.equal(await reading.textContent(), summary);
   });
 
-  it('stands beside a model that predicts the same in Node, in a browser and in the page itself', async () => {
-    const inputs = [...held.x.subarray(0, 5 * pixels)];
+  it('comes with a model that predicts the same in Node, in a browser and in the page itself', async () => {
+    const inputs = [...validationBatch.x.subarray(0, 5 * pixels)];
     const json = JSON.parse(readFileSync(path.join(folder, 'model.json'), 'utf8'));
     const [{ paths, weights }] = json.weightsManifest;
     const data = Uint8Array.from(readFileSync(path.join(folder, paths[0]))).buffer;

@@ -3,28 +3,28 @@ type Point = readonly [x: number, y: number];
 
 const side = 28;
 
-/** How a pen would draw a digit that is given as 28 × 28 grey values: along the middle of its lines. */
+/** Converts a 28 × 28 grayscale digit to pen strokes along its skeleton. */
 export function strokesOf(pixels: ArrayLike<number>): Point[][] {
   const ink = thinned(Array.from({ length: side * side }, (_, at) => (pixels[at] as number) > 0.4));
-  const chunks = chunksOf(ink);
+  const segments = segmentsOf(ink);
   const strokes: Point[][] = [];
-  for (let chunk = chunks.pop(); chunk !== undefined; chunk = chunks.pop()) {
-    const stroke = [...chunk];
-    const goOn = (): boolean => {
+  for (let segment = segments.pop(); segment !== undefined; segment = segments.pop()) {
+    const stroke = [...segment];
+    const extend = (): boolean => {
       const end = String(stroke.at(-1));
-      const next = chunks.findIndex((each) => each.some((point) => String(point) === end));
+      const next = segments.findIndex((each) => each.some((point) => String(point) === end));
       if (next === -1) return false;
-      stroke.push(...(chunks.splice(next, 1)[0] ?? []).filter((point) => String(point) !== end));
+      stroke.push(...(segments.splice(next, 1)[0] ?? []).filter((point) => String(point) !== end));
       return true;
     };
-    while (goOn());
+    while (extend());
     strokes.push(stroke.filter((_, at) => at % 2 === 0 || at === stroke.length - 1));
   }
   return strokes;
 }
 
-/** Lines between neighbouring pixels. */
-function chunksOf(ink: readonly boolean[]): (readonly [Point, Point])[] {
+/** Line segments between adjacent pixels. */
+function segmentsOf(ink: readonly boolean[]): (readonly [Point, Point])[] {
   const neighbours = [
     [1, 0],
     [0, 1],
@@ -51,7 +51,7 @@ function thinned(ink: readonly boolean[]): readonly boolean[] {
       );
       const [up, , right, , down, , left] = around;
       const count = around.filter(Boolean).length;
-      const changes = around.filter((each, place) => !each && around[(place + 1) % 8] === true).length;
+      const changes = around.filter((each, position) => !each && around[(position + 1) % 8] === true).length;
       const isEdge = isFirst
         ? !(up && right && down) && !(right && down && left)
         : !(up && right && left) && !(up && down && left);

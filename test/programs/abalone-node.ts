@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
 import { noise, samples, sum } from './samples.ts';
 
-/** Regression with two hidden layers, as abalone-node. */
+/** Regression with two hidden layers. Modeled on tfjs-examples/abalone-node. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({

@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
 import addition from './addition-rnn.ts';
 
-/** The same with other recurrent layers, as addition-rnn-webworker. */
+/** addition-rnn with SimpleRNN and GRU layers. Modeled on tfjs-examples/addition-rnn-webworker. */
 export default defineTraining({
   ...addition,
   model: (tf) =>

@@ -1,5 +1,5 @@
 import { defineTraining } from 'hayate';
-import { below, oneHot, samples } from './samples.ts';
+import { oneHot, randomInt, samples } from './samples.ts';
 
 const characters = '0123456789+ ';
 const coded = (text: string) =>
@@ -8,7 +8,7 @@ const coded = (text: string) =>
     characters.length,
   );
 
-/** A sum as text from its question as text, by a recurrent encoder and decoder, as addition-rnn. */
+/** Adds two numbers given as text, with an LSTM encoder and decoder. Modeled on tfjs-examples/addition-rnn. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({
@@ -24,7 +24,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'adam', learningRate: 0.01 }),
   data: (context) =>
     samples(context, (random) => {
-      const [a, b] = [below(random, 100), below(random, 100)];
+      const [a, b] = [randomInt(random, 100), randomInt(random, 100)];
       return { x: coded(`${a}+${b}`.padEnd(5)), y: coded(`${a + b}`.padEnd(3)) };
     }),
 });

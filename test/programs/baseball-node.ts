@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
-import { below, noise, samples } from './samples.ts';
+import { noise, randomInt, samples } from './samples.ts';
 
-/** Seven kinds of pitches from eight numbers, the labels being indices, as baseball-node. */
+/** Classifies seven pitch types from eight features, with sparse labels. Modeled on tfjs-examples/baseball-node. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({
@@ -16,7 +16,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'adam', learningRate: 0.001 }),
   data: (context) =>
     samples(context, (random) => {
-      const y = below(random, 7);
+      const y = randomInt(random, 7);
       return { x: noise(random, 8).map((value, at) => value + 2 * Number(at === y)), y };
     }),
 });

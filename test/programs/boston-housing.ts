@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
 import { noise, samples, sum } from './samples.ts';
 
-/** Regression with two hidden layers and an initializer by name, as boston-housing. */
+/** Regression with two hidden layers and a named initializer. Modeled on tfjs-examples/boston-housing. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({

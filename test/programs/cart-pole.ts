@@ -2,8 +2,8 @@ import { defineTraining } from 'hayate';
 import { noise, samples } from './samples.ts';
 
 /**
- * The step of cart-pole: an action that was taken becomes more likely by the reward that came after it, which is the sample's weight.
- * Games are recorded ones; data cannot play with the weights of the moment.
+ * The policy gradient step of tfjs-examples/cart-pole, with the reward as sample weight. Episodes are prerecorded
+ * because `data` has no access to the current weights.
  */
 export default defineTraining({
   model: (tf) =>

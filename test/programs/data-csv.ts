@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
 import { noise, samples, sum } from './samples.ts';
 
-/** Linear regression, as data-csv. */
+/** Linear regression. Modeled on tfjs-examples/data-csv. */
 export default defineTraining({
   model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [12], units: 1 })] }),
   loss: 'meanSquaredError',

@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
-import { below, oneHot, samples, sum } from './samples.ts';
+import { oneHot, randomInt, samples, sum } from './samples.ts';
 
-/** Who wins a game of cards, from made-up games, as data-generator. */
+/** Predicts the winner of simulated card games. Modeled on tfjs-examples/data-generator. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({
@@ -15,7 +15,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'rmsprop', learningRate: 0.01 }),
   data: (context) =>
     samples(context, (random) => {
-      const hand = [below(random, 13), below(random, 13), below(random, 13)];
+      const hand = [randomInt(random, 13), randomInt(random, 13), randomInt(random, 13)];
       return { x: oneHot(hand, 13), y: Number(sum(hand) > 18) };
     }),
 });

@@ -1,9 +1,12 @@
 import { defineTraining } from 'hayate';
-import { below, oneHot, samples } from './samples.ts';
+import { oneHot, randomInt, samples } from './samples.ts';
 
 const [inputs, outputs, letters] = [6, 5, 9];
 
-/** Sequence to sequence with attention: two inputs, masks, a layer of one's own and states that pass from encoder to decoder, as date-conversion-attention. */
+/**
+ * Sequence-to-sequence model with attention: two inputs, masking, a custom layer, and encoder state passed to the
+ * decoder. Modeled on tfjs-examples/date-conversion-attention.
+ */
 export default defineTraining({
   model: (tf) => {
     class LastStep extends tf.layers.Layer {
@@ -37,7 +40,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'adam', learningRate: 0.02 }),
   data: (context) =>
     samples(context, (random) => {
-      const question = Array.from({ length: inputs }, () => 1 + below(random, letters - 1));
+      const question = Array.from({ length: inputs }, () => 1 + randomInt(random, letters - 1));
       const answer = question.slice(0, outputs);
       return { x: { question, soFar: [0, ...answer.slice(1)] }, y: oneHot(answer, letters) };
     }),

@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
 import { samples } from './samples.ts';
 
-/** A line through points, as getting-started. */
+/** Fits a line. Modeled on tfjs-examples/getting-started. */
 export default defineTraining({
   model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [1], units: 1 })] }),
   loss: 'meanSquaredError',

@@ -1,9 +1,9 @@
 import { defineTraining } from 'hayate';
-import { below, noise, oneHot, samples } from './samples.ts';
+import { noise, oneHot, randomInt, samples } from './samples.ts';
 
 const [words, size, tags] = [6, 16, 3];
 
-/** A tag for each word of a sentence, rare tags counting more, as the tagger of intent-classifier. */
+/** Sequence tagging with class weights for rare tags. Modeled on the tagger in tfjs-examples/intent-classifier. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({
@@ -21,7 +21,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'adam', learningRate: 0.02 }),
   data: (context) =>
     samples(context, (random) => {
-      const labels = Array.from({ length: words }, () => Math.max(0, below(random, 5) - 2));
+      const labels = Array.from({ length: words }, () => Math.max(0, randomInt(random, 5) - 2));
       const x = labels.flatMap((label) => noise(random, size).map((value, at) => value + 3 * Number(at === label)));
       return { x, y: oneHot(labels, tags) };
     }),

@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
-import { below, noise, oneHot, samples } from './samples.ts';
+import { noise, oneHot, randomInt, samples } from './samples.ts';
 
-/** Three kinds of flowers from four numbers, as iris. */
+/** Classifies three species from four features. Modeled on tfjs-examples/iris. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({
@@ -14,7 +14,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'adam', learningRate: 0.02 }),
   data: (context) =>
     samples(context, (random) => {
-      const label = below(random, 3);
+      const label = randomInt(random, 3);
       return { x: noise(random, 4).map((value, at) => value + 2 * Number(at === label)), y: oneHot([label], 3) };
     }),
 });

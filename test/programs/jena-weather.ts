@@ -3,7 +3,7 @@ import { noise, samples } from './samples.ts';
 
 const [steps, features] = [12, 6];
 
-/** A temperature from the hours before, by a recurrent layer with dropout and a penalty on weights, as jena-weather. */
+/** Temperature forecast with a GRU, dropout and L2 regularization. Modeled on tfjs-examples/jena-weather. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({

@@ -1,9 +1,9 @@
 import { defineTraining } from 'hayate';
-import { below, oneHot, samples } from './samples.ts';
+import { oneHot, randomInt, samples } from './samples.ts';
 
 const [length, letters] = [8, 10];
 
-/** The next letter of a text, by two recurrent layers, as lstm-text-generation. */
+/** Next-character prediction with two LSTM layers. Modeled on tfjs-examples/lstm-text-generation. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({
@@ -17,7 +17,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'rmsprop', learningRate: 0.01 }),
   data: (context) =>
     samples(context, (random) => {
-      const first = below(random, letters);
+      const first = randomInt(random, letters);
       const text = Array.from({ length: length + 1 }, (_, at) => (first + at) % letters);
       return { x: oneHot(text.slice(0, -1), letters), y: oneHot(text.slice(-1), letters) };
     }),

@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
 import { samples } from './samples.ts';
 
-/** The same with the four coefficients as variables, which are the weight of a layer of one's own, as polynomial-regression-core. */
+/** Fits a cubic whose coefficients are a custom layer's weight. Modeled on tfjs-examples/polynomial-regression-core. */
 export default defineTraining({
   model: (tf) => {
     class Polynomial extends tf.layers.Layer {

@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
 import { samples } from './samples.ts';
 
-/** A cubic polynomial, its powers being features, as polynomial-regression. */
+/** Fits a cubic using polynomial features. Modeled on tfjs-examples/polynomial-regression. */
 export default defineTraining({
   model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [3], units: 1 })] }),
   loss: 'meanSquaredError',

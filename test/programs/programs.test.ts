@@ -6,22 +6,22 @@ import { installProblem } from '../../worker/engine/install/installed.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { tested } from '../../worker/engine/testing/tested.ts';
 import { loadProgram } from '../../worker/program/load.ts';
-import { train } from '../comparison/trained.ts';
-import { plainLosses } from './plain-losses.ts';
+import { train } from '../comparison/train.ts';
+import { referenceLosses } from './reference-losses.ts';
 
 const here = import.meta.dirname;
 const programs = globSync('**/*.ts', { cwd: here }).filter(
-  (file) => !/^(samples|plain-losses|.*\.test)\.ts$/.test(file),
+  (file) => !/^(samples|reference-losses|.*\.test)\.ts$/.test(file),
 );
 const steps = 40;
 const [batchSize, seed] = [16, 1];
 
 for (const engine of ['wasm', 'native'] as const) {
-  describe(`programs such as people have, on the engine ${engine}${engine === 'native' ? ' @native' : ''}`, function () {
+  describe(`typical user programs on the ${engine} engine${engine === 'native' ? ' @native' : ''}`, function () {
     before(function () {
       const problem = engine === 'native' ? installProblem(env, tested.device) : undefined;
       if (problem === undefined) return;
-      console.log(`      left out: ${problem}`);
+      console.log(`      skipped: ${problem}`);
       this.skip();
     });
 
@@ -39,14 +39,14 @@ for (const engine of ['wasm', 'native'] as const) {
     }
 
     for (const file of programs.filter((each) => each.startsWith('kinds/'))) {
-      it(`have the losses of plain TensorFlow.js: ${file}`, async () => {
+      it(`match the losses of stock TensorFlow.js: ${file}`, async () => {
         const program = await loadProgram({ module: file }, here);
         const opened = await openEngine(engine, engine === 'native' ? tested : undefined);
         const request = { program, parameters: {}, batchSize, seed, recycling: true, engine: opened };
         const { losses } = await train(await buildTraining(request));
-        const expected = await plainLosses(program, batchSize, seed);
+        const expected = await referenceLosses(program, batchSize, seed);
         const isNear = losses.every((loss, step) => Math.abs(loss / (expected[step] as number) - 1) < 2e-4);
-        assert.ok(isNear, `${losses.join(', ')} where they are ${expected.join(', ')}`);
+        assert.ok(isNear, `losses are ${losses.join(', ')}, expected ${expected.join(', ')}`);
       });
     }
   });

@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
 import mnist from './vision/mnist.ts';
 
-/** Images by convolutions with normalisation, as quantization trains before it quantizes. */
+/** A CNN with batch normalization. Modeled on the training stage of tfjs-examples/quantization. */
 export default defineTraining({
   ...mnist,
   model: (tf) =>

@@ -9,17 +9,17 @@ interface Sample {
   sampleWeight?: number;
 }
 
-/** Endless batches of made-up samples: `make` gets random numbers from 0 to 1, others for each sample of all ranks. */
+/** Infinite batches of synthetic samples. `make` gets a uniform [0, 1) generator seeded by the global sample index. */
 export function* samples(context: DataContext<unknown>, make: (random: () => number) => Sample): Generator<Batch> {
   const { rank, worldSize, batchSize, seed, startStep } = context;
   for (let step = startStep; ; step++) {
     const first = (step * worldSize + rank) * batchSize;
-    const made = Array.from({ length: batchSize }, (_, at) => make(generator(seed, first + at)));
-    const y = joined(made.map((sample) => sample.y ?? []));
-    const sampleWeight = made.flatMap((sample) => sample.sampleWeight ?? []);
+    const batch = Array.from({ length: batchSize }, (_, at) => make(generator(seed, first + at)));
+    const y = joined(batch.map((sample) => sample.y ?? []));
+    const sampleWeight = batch.flatMap((sample) => sample.sampleWeight ?? []);
     yield {
-      x: joined(made.map(({ x }) => x)),
-      ...(made[0]?.y !== undefined && { y }),
+      x: joined(batch.map(({ x }) => x)),
+      ...(batch[0]?.y !== undefined && { y }),
       ...(sampleWeight.length > 0 && { sampleWeight: Float32Array.from(sampleWeight) }),
     };
   }
@@ -28,14 +28,14 @@ export function* samples(context: DataContext<unknown>, make: (random: () => num
 /** `length` random numbers from −1 to 1. */
 export const noise = (random: () => number, length: number): number[] => Array.from({ length }, () => 2 * random() - 1);
 
-/** A whole number below `end`. */
-export const below = (random: () => number, end: number): number => Math.floor(end * random());
+/** A random integer in [0, end). */
+export const randomInt = (random: () => number, end: number): number => Math.floor(end * random());
 
-/** Rows of `classes` numbers, 1 at each index and 0 elsewhere. */
+/** One-hot rows, flattened. */
 export const oneHot = (indices: readonly number[], classes: number): number[] =>
   indices.flatMap((index) => Array.from({ length: classes }, (_, at) => Number(at === index)));
 
-/** Noise with a bright band whose place tells the class, of ten. */
+/** Noise with a bright band whose position encodes one of ten classes. */
 export const image = (random: () => number, label: number, pixels: number): number[] =>
   noise(random, pixels).map((value, at) => 0.3 * value + Number(Math.floor((10 * at) / pixels) === label));
 

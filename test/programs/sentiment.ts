@@ -1,9 +1,9 @@
 import { defineTraining } from 'hayate';
-import { below, samples } from './samples.ts';
+import { randomInt, samples } from './samples.ts';
 
 const [length, words] = [20, 50];
 
-/** Whether a text is friendly, from the indices of its words, by convolutions of one axis, as sentiment. */
+/** Sentiment classification from token indices with a 1D convolution. Modeled on tfjs-examples/sentiment. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({
@@ -20,7 +20,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'adam', learningRate: 0.01 }),
   data: (context) =>
     samples(context, (random) => {
-      const y = below(random, 2);
-      return { x: Array.from({ length }, () => y * below(random, 2) + 2 * below(random, words / 2)), y };
+      const y = randomInt(random, 2);
+      return { x: Array.from({ length }, () => y * randomInt(random, 2) + 2 * randomInt(random, words / 2)), y };
     }),
 });

@@ -1,9 +1,9 @@
 import { defineTraining, type Tensor } from 'hayate';
-import { below, noise, samples } from './samples.ts';
+import { noise, randomInt, samples } from './samples.ts';
 
 /**
- * The step of snake-dqn: of the values of all actions only that of the action taken has a target. Games are recorded ones; data cannot
- * play with the weights of the moment, nor compute targets with them.
+ * The Q-learning step of tfjs-examples/snake-dqn: only the chosen action's Q-value has a target. Episodes and targets
+ * are prerecorded because `data` has no access to the current weights.
  */
 export default defineTraining({
   model: (tf) =>
@@ -26,7 +26,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'adam', learningRate: 0.003 }),
   data: (context) =>
     samples(context, (random) => {
-      const action = below(random, 3);
+      const action = randomInt(random, 3);
       return { x: noise(random, 162), y: { action, value: 3 * action } };
     }),
 });

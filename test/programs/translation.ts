@@ -1,9 +1,9 @@
 import { defineTraining } from 'hayate';
-import { below, oneHot, samples } from './samples.ts';
+import { oneHot, randomInt, samples } from './samples.ts';
 
 const [length, letters] = [5, 8];
 
-/** An encoder whose last states are the first ones of a decoder, as translation. */
+/** An LSTM encoder whose final state initializes the decoder. Modeled on tfjs-examples/translation. */
 export default defineTraining({
   model: (tf) => {
     const source = tf.input({ shape: [length, letters], name: 'source' });
@@ -19,7 +19,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'rmsprop', learningRate: 0.01 }),
   data: (context) =>
     samples(context, (random) => {
-      const text = Array.from({ length }, () => below(random, letters));
+      const text = Array.from({ length }, () => randomInt(random, letters));
       const translated = text.map((letter) => (letter + 1) % letters);
       const soFar = oneHot([0, ...translated.slice(0, -1)], letters);
       return { x: { source: oneHot(text, letters), soFar }, y: oneHot(translated, letters) };

@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
 import { noise, samples, sum } from './samples.ts';
 
-/** Yes or no from thirty numbers, as website-phishing. */
+/** Binary classification from 30 features. Modeled on tfjs-examples/website-phishing. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({

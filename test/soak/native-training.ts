@@ -1,4 +1,4 @@
-/** Trains mnist in this process on the native engine, alone: `node test/soak/native-training.ts STEPS`. */
+/** Trains MNIST on a single rank with the native engine: `node test/soak/native-training.ts STEPS`. */
 import { buildTraining } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { loadBuiltin } from '../../worker/program/load.ts';
@@ -13,7 +13,7 @@ const training = await buildTraining({ program, parameters, batchSize: 32, seed:
 const losses: number[] = [];
 await runTraining({
   training,
-  sums: singleRankReducer(training),
+  reducer: singleRankReducer(training),
   state: training.initial,
   rank: 0,
   worldSize: 1,

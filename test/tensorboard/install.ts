@@ -5,21 +5,21 @@ import path from 'node:path';
 
 const version = '2.22.0';
 
-/** A folder for PYTHONPATH that has TensorBoard. Installs it into the cache directory; undefined where that is not possible. */
+/** Installs TensorBoard into the cache if needed. Returns its directory for PYTHONPATH, or undefined on failure. */
 export function findTensorBoard(): string | undefined {
   const cache = path.join(process.env['XDG_CACHE_HOME'] ?? path.join(homedir(), '.cache'), 'hayate');
-  const folder = path.join(cache, `tensorboard-${version}`);
-  if (existsSync(folder)) return folder;
-  const partial = `${folder}.${process.pid}`;
+  const target = path.join(cache, `tensorboard-${version}`);
+  if (existsSync(target)) return target;
+  const partial = `${target}.${process.pid}`;
   try {
     mkdirSync(cache, { recursive: true });
     const pip = ['-m', 'pip', 'install', '--quiet', '--target', partial, `tensorboard==${version}`];
     execFileSync('python3', pip, { stdio: 'ignore' });
-    renameSync(partial, folder);
-    return folder;
+    renameSync(partial, target);
+    return target;
   } catch {
     rmSync(partial, { recursive: true, force: true });
-    return existsSync(folder) ? folder : undefined;
+    return existsSync(target) ? target : undefined;
   }
 }
 

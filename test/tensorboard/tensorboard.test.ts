@@ -7,7 +7,7 @@ import { disk } from '../../worker/checkpoint/directory.ts';
 import { TensorBoardRun } from '../../worker/rank/tensorboard/run.ts';
 import { findTensorBoard, missing } from './install.ts';
 
-/** Prints what TensorBoard would draw: run → tag → [step, value]. */
+/** Prints the series that TensorBoard would plot: run → tag → [step, value]. */
 const reader = `
 import json, sys
 from tensorboard.backend.event_processing.event_multiplexer import EventMultiplexer
@@ -25,7 +25,7 @@ describe('TensorBoard @e2e', () => {
     this.timeout(600_000);
     const found = findTensorBoard();
     if (found === undefined) {
-      console.log(`    left out: ${missing}`);
+      console.log(`    skipped: ${missing}`);
       this.skip();
     }
     packages = found;
@@ -35,7 +35,7 @@ describe('TensorBoard @e2e', () => {
     if (directory !== undefined) rmSync(directory, { recursive: true });
   });
 
-  /** Trains from `step` to `end`, with a validation every fourth step. `loss`: what is added to the number of a step. */
+  /** Logs steps `step` + 1 to `end`, validating every fourth. The training loss is `loss` plus the step number. */
   async function train(step: number, end: number, loss: number): Promise<void> {
     const run = new TensorBoardRun({
       steps: 12,
@@ -64,7 +64,7 @@ describe('TensorBoard @e2e', () => {
     await run.close();
   }
 
-  it('shows one curve of a training that was restarted, and that of validation samples in the same chart', async () => {
+  it('shows a restarted run as one curve, with validation in the same chart', async () => {
     await train(0, 9, 100);
     await train(5, 12, 200);
     const env = { ...process.env, PYTHONPATH: packages };

@@ -11,7 +11,7 @@ describe('test tiers', () => {
   it('select every combination of tags exactly once', () => {
     const { unit: _, ...disjoint } = tiers;
     fc.assert(
-      fc.property(fc.shuffledSubarray(['@integration', '@e2e', '@native', '@gpu', 'two\nlines']), (words) => {
+      fc.property(fc.shuffledSubarray(['@integration', '@e2e', '@native', '@gpu', '@long', 'two\nlines']), (words) => {
         const title = `suite ${words.join(' ')} test`;
         assert.equal(Object.values(disjoint).filter(({ titles }) => titles.test(title)).length, 1);
       }),

@@ -1,8 +1,8 @@
 /**
- * Test tiers. A tag in the title of a test or suite selects its tier; with several tags, the last one in this list wins.
- * Untagged tests are unit tests if they sit beside the code, and integration tests if they are in test/.
+ * Test tiers. A tag in the title of a test or suite selects its tier; with several tags, the last one in this list
+ * wins. Untagged tests are unit tests if they sit beside the code, and integration tests if they are in test/.
  */
-const tags = ['@integration', '@e2e', '@native', '@gpu', '@cluster'] as const;
+const tags = ['@integration', '@e2e', '@native', '@gpu', '@long', '@cluster'] as const;
 type Tag = (typeof tags)[number];
 
 const besideCode = '{crds,operator,worker,deploy}/**/*.test.ts';
@@ -36,4 +36,5 @@ export const tiers = {
   e2e: { ...tagged('@e2e'), parallel: false, allowsSkips: true },
   native: { ...tagged('@native'), parallel: true, allowsSkips: false },
   gpu: { ...tagged('@gpu'), parallel: false, allowsSkips: true },
+  long: { ...tagged('@long'), parallel: false, allowsSkips: false },
 } satisfies Record<string, Tier>;

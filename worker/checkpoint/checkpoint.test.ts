@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { digestState } from './digest.ts';
 import { encodeCheckpoint } from './format.ts';
-import { checkState, maxBytes } from './read.ts';
+import { checkState, maxCheckpointBytes } from './read.ts';
 import type { TrainingState } from './state.ts';
 
 const state = (step: number, seed = 1): TrainingState => ({
@@ -14,7 +14,7 @@ const state = (step: number, seed = 1): TrainingState => ({
     { name: 'scale', shape: [], data: Float32Array.of(seed / 3) },
   ],
 });
-const wanted = { jobUid: 'job-a', initial: state(0), steps: 100 };
+const requirements = { jobUid: 'job-a', initial: state(0), steps: 100 };
 
 async function encode(of: TrainingState, jobUid = 'job-a'): Promise<Buffer> {
   const { tensors } = await digestState(of);
@@ -22,7 +22,7 @@ async function encode(of: TrainingState, jobUid = 'job-a'): Promise<Buffer> {
 }
 
 describe('checkpoint format', () => {
-  it('gives back every bit of a state, whatever its names, shapes and values', async () => {
+  it('round-trips any state bit for bit', async () => {
     const tensor = fc
       .tuple(fc.string({ minLength: 1, unit: 'binary' }), fc.float32Array({ maxLength: 70 }))
       .map(([name, data]) => ({ name, shape: [data.length], data }));
@@ -32,7 +32,7 @@ describe('checkpoint format', () => {
         fc.nat(100),
         async (tensors, step) => {
           const before = { step, tensors };
-          const read = await checkState(await encode(before), { ...wanted, initial: before });
+          const read = await checkState(await encode(before), { ...requirements, initial: before });
           assert.ok(read.ok, read.ok ? '' : read.reason);
           assert.deepEqual(await digestState(read.value), await digestState(before));
         },
@@ -41,25 +41,25 @@ describe('checkpoint format', () => {
     );
   });
 
-  it('notices any flipped bit, anywhere', async () => {
+  it('detects a flipped bit at any position', async () => {
     const bytes = await encode(state(7));
     for (let at = 0; at < bytes.length; at += 1) {
       const flipped = Buffer.from(bytes);
       flipped[at]! ^= 1 << (at % 8);
-      const read = await checkState(flipped, wanted);
+      const read = await checkState(flipped, requirements);
       assert.equal(read.ok, false, `byte ${at} of ${bytes.length}`);
     }
   });
 
-  it('notices a file that was cut or that goes on, anywhere', async () => {
+  it('detects truncation at any position, and trailing bytes', async () => {
     const bytes = await encode(state(7));
     for (let length = 0; length < bytes.length; length += 1) {
-      assert.equal((await checkState(bytes.subarray(0, length), wanted)).ok, false, `cut at ${length}`);
+      assert.equal((await checkState(bytes.subarray(0, length), requirements)).ok, false, `cut at ${length}`);
     }
-    assert.equal((await checkState(Buffer.concat([bytes, Buffer.alloc(1)]), wanted)).ok, false);
+    assert.equal((await checkState(Buffer.concat([bytes, Buffer.alloc(1)]), requirements)).ok, false);
   });
 
-  it('refuses arbitrary bytes with a reason', async () => {
+  it('rejects arbitrary bytes with a reason', async () => {
     const arbitrary = fc.oneof(
       fc.uint8Array({ maxLength: 300 }),
       fc
@@ -68,15 +68,15 @@ describe('checkpoint format', () => {
     );
     await fc.assert(
       fc.asyncProperty(arbitrary, async (bytes) => {
-        const read = await checkState(bytes, wanted);
+        const read = await checkState(bytes, requirements);
         assert.ok(!read.ok && read.reason.length > 0);
       }),
     );
   });
 
-  it('says what is wrong', async () => {
+  it('explains each defect', async () => {
     const bytes = await encode(state(7));
-    const reason = async (of: Uint8Array, wants = wanted) => {
+    const reason = async (of: Uint8Array, wants = requirements) => {
       const read = await checkState(of, wants);
       return read.ok ? 'fine' : read.reason;
     };
@@ -84,23 +84,23 @@ describe('checkpoint format', () => {
     assert.equal(await reason(bytes.subarray(0, bytes.length - 40)), 'truncated in tensor conv/kernel/momentum');
     const flipped = Buffer.from(bytes);
     flipped[flipped.length - 2]! ^= 4;
-    assert.equal(await reason(flipped), 'flipped bits in tensor scale');
+    assert.equal(await reason(flipped), 'checksum mismatch in tensor scale');
     assert.equal(await reason(await encode(state(7), 'job-b')), 'it belongs to another job (job-b)');
-    assert.equal(await reason(await encode(state(101))), "it is of step 101, beyond the job's 100 steps");
+    assert.equal(await reason(await encode(state(101))), "it is from step 101, beyond the job's 100 steps");
     const other = { ...state(0), tensors: [{ name: 'conv/kernel', shape: [2, 5], data: new Float32Array(10) }] };
     assert.match(
-      await reason(bytes, { ...wanted, initial: other }),
+      await reason(bytes, { ...requirements, initial: other }),
       /conv\/kernel is \[3, 5\] there and \[2, 5\] here/,
     );
   });
 
-  it('never needs more bytes than it allows for', async () => {
-    assert.ok((await encode(state(100))).length <= maxBytes(state(0)));
+  it('stays within maxCheckpointBytes', async () => {
+    assert.ok((await encode(state(100))).length <= maxCheckpointBytes(state(0)));
   });
 });
 
 describe('digestState', () => {
-  it('covers the variables in weights, and step and slots in state', async () => {
+  it('hashes variables into `weights`, and also the step and optimizer slots into `state`', async () => {
     const base = await digestState(state(4));
     const slot = state(4);
     slot.tensors[2]!.data[3] = 9;

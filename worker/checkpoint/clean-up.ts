@@ -1,18 +1,18 @@
 import path from 'node:path';
-import type { Neighbours } from '@hayate/crds/worker-config.ts';
+import type { NamespaceJobs } from '@hayate/crds/worker-config.ts';
 import type { Storage } from './directory.ts';
-import { writeWhole } from './file.ts';
-import { jobFileName, jobFolder } from './job-folder.ts';
-import { type JobFile, jobsIn } from './jobs.ts';
+import { writeAtomically } from './file.ts';
+import { jobDirectory, jobFileName } from './job-directory.ts';
+import { type JobFile, listJobs } from './jobs.ts';
 
-/** Marker file in a job's folder. Its modification time says when a worker first found the job missing from the cluster. */
-const missedName = 'job-is-deleted';
+/** Marker file in a job's directory. Its mtime records when a worker first found the job missing from the cluster. */
+const markerName = 'job-is-deleted';
 
-/** What to do with a job's folder: `miss` writes the marker file, `forget` removes it because the job exists after all. */
-export type Fate = 'leave' | 'forget' | 'miss' | 'delete';
+/** Action on a job's directory. `mark` writes the marker file; `unmark` removes it because the job still exists. */
+export type CleanupAction = 'keep' | 'unmark' | 'mark' | 'delete';
 
-/** The job whose worker cleans up, and the other jobs of its namespace. */
-export interface Cleaner extends Neighbours {
+/** The job that runs the cleanup, and the other jobs in its namespace. */
+export interface CurrentJob extends NamespaceJobs {
   namespace: string;
   uid: string;
   /** Name of an earlier job to resume from: checkpoints of jobs with this name are kept. */
@@ -21,54 +21,63 @@ export interface Cleaner extends Neighbours {
 
 /**
  * Decides what a starting worker does with the checkpoints of another job. It deletes them only if that job set
- * `checkpoint.ttlSecondsAfterDeleted`, belonged to the same cluster and namespace, was created before the worker's own job,
- * and has been missing for that time.
- * @param missedSeconds time since a worker first found the job missing; undefined if none has
+ * `checkpoint.ttlSecondsAfterDeleted`, belonged to the same cluster and namespace, was created before the worker's own
+ * job, and has been missing for that time.
+ * @param missingSeconds time since a worker first found the job missing; undefined if none has
  */
-export function fateOf(job: JobFile, mine: Omit<Cleaner, 'uid'>, missedSeconds: number | undefined): Fate {
+export function cleanupAction(
+  job: JobFile,
+  current: Omit<CurrentJob, 'uid'>,
+  missingSeconds: number | undefined,
+): CleanupAction {
   const { ttlSecondsAfterDeleted: ttl, createdTime } = job;
-  if (job.clusterUid !== mine.clusterUid || job.namespace !== mine.namespace) return 'leave';
-  if (mine.jobUids.includes(job.uid)) return missedSeconds === undefined ? 'leave' : 'forget';
-  if (ttl === undefined || createdTime === undefined) return 'leave';
-  if (Date.parse(createdTime) >= Date.parse(mine.createdTime)) return 'leave';
-  if (missedSeconds === undefined) return 'miss';
-  return missedSeconds >= ttl && job.name !== mine.resumeFrom ? 'delete' : 'leave';
+  if (job.clusterUid !== current.clusterUid || job.namespace !== current.namespace) return 'keep';
+  if (current.jobUids.includes(job.uid)) return missingSeconds === undefined ? 'keep' : 'unmark';
+  if (ttl === undefined || createdTime === undefined) return 'keep';
+  if (Date.parse(createdTime) >= Date.parse(current.createdTime)) return 'keep';
+  if (missingSeconds === undefined) return 'mark';
+  return missingSeconds >= ttl && job.name !== current.resumeFrom ? 'delete' : 'keep';
 }
 
 /**
- * Deletes the checkpoints of deleted jobs that {@link fateOf} no longer keeps, and returns these jobs. All times are
- * modification times of files, so that only the volume's clock counts. Throws StorageError or an error of the file system.
+ * Deletes expired checkpoints according to {@link cleanupAction} and returns the affected jobs. Compares only file
+ * mtimes, so clock skew between nodes does not matter. Throws StorageError or a file system error.
  */
-export async function cleanUp(directory: string, mine: Cleaner, mark: string, storage: Storage): Promise<JobFile[]> {
+export async function cleanUp(
+  directory: string,
+  current: CurrentJob,
+  processId: string,
+  storage: Storage,
+): Promise<JobFile[]> {
   const timeOf = async (file: string) => (await storage.lstat(file).catch(() => undefined))?.mtimeMs;
   const deleted: JobFile[] = [];
-  // This attempt has just written its job.json, so the time of that file is now.
-  const nowMs = await timeOf(path.join(jobFolder({ directory, jobUid: mine.uid }), jobFileName));
-  for (const job of nowMs === undefined ? [] : await jobsIn(directory, storage)) {
-    const folder = jobFolder({ directory, jobUid: job.uid });
-    const missed = path.join(folder, missedName);
-    const sinceMs = await timeOf(missed);
-    switch (fateOf(job, mine, sinceMs === undefined ? undefined : ((nowMs ?? 0) - sinceMs) / 1000)) {
-      case 'forget':
-        await storage.rm(missed, { force: true });
+  // This attempt has just written job.json, so its mtime serves as the current time.
+  const nowMs = await timeOf(path.join(jobDirectory({ directory, jobUid: current.uid }), jobFileName));
+  for (const job of nowMs === undefined ? [] : await listJobs(directory, storage)) {
+    const jobPath = jobDirectory({ directory, jobUid: job.uid });
+    const marker = path.join(jobPath, markerName);
+    const sinceMs = await timeOf(marker);
+    switch (cleanupAction(job, current, sinceMs === undefined ? undefined : ((nowMs ?? 0) - sinceMs) / 1000)) {
+      case 'unmark':
+        await storage.rm(marker, { force: true });
         break;
-      case 'miss':
-        await writeWhole(missed, [], mark, storage);
+      case 'mark':
+        await writeAtomically(marker, [], processId, storage);
         break;
       case 'delete':
-        await remove(folder, storage);
+        await remove(jobPath, storage);
         deleted.push(job);
         break;
-      case 'leave':
+      case 'keep':
     }
   }
   return deleted;
 }
 
-/** Deletes a job's folder, job.json last: the next worker needs this file to continue an interrupted removal. */
-async function remove(folder: string, storage: Storage): Promise<void> {
-  for (const name of await storage.readdir(folder)) {
-    if (name !== jobFileName) await storage.rm(path.join(folder, name), { force: true, recursive: true });
+/** Deletes a job's directory. job.json is deleted last, so that the next worker can resume an interrupted removal. */
+async function remove(jobPath: string, storage: Storage): Promise<void> {
+  for (const name of await storage.readdir(jobPath)) {
+    if (name !== jobFileName) await storage.rm(path.join(jobPath, name), { force: true, recursive: true });
   }
-  await storage.rm(folder, { force: true, recursive: true });
+  await storage.rm(jobPath, { force: true, recursive: true });
 }

@@ -1,12 +1,12 @@
 import { z } from 'zod';
 
-/** How a training computes its convolutions on a GPU. One that is restarted ends with the same bits only if it goes on so. */
+/** The GPU convolution algorithms of a run. A restarted run must reuse them to stay bitwise identical. */
 export const convolutions = z.strictObject({
-  /** See ConvolutionChoices.convolver: the GPU for which the numbers of algorithms are valid. */
+  /** Identifies the GPU for which the algorithm IDs are valid. */
   convolver: z.string().max(1000),
-  /** Order of the axes of images in memory. */
+  /** Memory layout of image tensors. */
   images: z.enum(['NHWC', 'NCHW']),
-  /** Of each node that is a convolution, in a graph that is laid out for `images`. */
+  /** One entry per convolution node of the graph built for that layout. */
   nodes: z
     .array(z.strictObject({ node: z.int().min(0), algorithm: z.int().min(0), workspaceBytes: z.int().min(0) }))
     .max(100_000),

@@ -1,31 +1,31 @@
 import { createHash } from 'node:crypto';
-import { setImmediate as breathe } from 'node:timers/promises';
+import { setImmediate as yieldToEventLoop } from 'node:timers/promises';
 import type { StateTensor } from '../graph/saved-model.ts';
 import { tensorDigest } from './format.ts';
 import type { TrainingState } from './state.ts';
 
-/** Digests of a state; two states with equal digests hold the same bits. */
+/** States with equal digests are bitwise identical. */
 export interface StateDigests {
   /** sha256 of every tensor, in order. */
   tensors: readonly string[];
-  /** Over the step and all tensors: what ranks compare before they start. */
+  /** Covers the step and all tensors. Ranks compare it during rendezvous. */
   state: string;
-  /** Over the variables alone, without optimizer slots and weights that are not trained: what a person compares. */
+  /** Covers trainable variables only, without optimizer slots or frozen weights. Shown to users. */
   weights: string;
 }
 
-/** Digests a state, tensor by tensor; the event loop runs in between, so that heartbeats go on. */
+/** Hashes a state. Yields to the event loop between tensors, so that heartbeats continue. */
 export async function digestState(state: TrainingState): Promise<StateDigests> {
   const tensors: string[] = [];
   for (const tensor of state.tensors) {
     tensors.push(tensorDigest(tensor));
-    await breathe();
+    await yieldToEventLoop();
   }
   const lines = state.tensors.map((tensor, i) => line(tensor, tensors[i] ?? ''));
   const frozen: string[] = [];
   for (const tensor of state.frozen ?? []) {
     frozen.push(line(tensor, tensorDigest(tensor)));
-    await breathe();
+    await yieldToEventLoop();
   }
   const variable = isVariable(state.tensors);
   return {

@@ -16,52 +16,52 @@ export interface Storage {
 
 export const disk: Storage = { open, lstat, mkdir, readdir, rename, rm, rmdir, statfs };
 
-/** Names in a folder; none if the folder does not exist. Throws StorageError if it cannot be listed. */
-export async function namesIn(folder: string, storage: Storage): Promise<string[]> {
+/** Lists a directory. Returns [] if it does not exist, and throws StorageError on other failures. */
+export async function listDirectory(directory: string, storage: Storage): Promise<string[]> {
   try {
-    return await storage.readdir(folder);
+    return await storage.readdir(directory);
   } catch (cause) {
     if (codeOf(cause) === 'ENOENT') return [];
-    throw storageError(folder, 'look for checkpoints', cause);
+    throw storageError(directory, 'look for checkpoints', cause);
   }
 }
 
 /**
- * Makes a folder and its missing parents. Node's own recursion never ends where the system refuses every new folder with ENOENT, as
- * in /proc, and it hides the real error of a read-only disk.
+ * Creates a directory and its missing parents. Node's recursive mkdir loops forever if every mkdir fails with ENOENT,
+ * as in /proc, and it hides the real error on a read-only disk.
  */
-export async function makeFolder(folder: string, storage: Storage): Promise<void> {
+export async function ensureDirectory(directory: string, storage: Storage): Promise<void> {
   try {
-    await makeOne(folder, storage);
+    await mkdirIfMissing(directory, storage);
   } catch (cause) {
-    const parent = path.dirname(folder);
-    if (codeOf(cause) !== 'ENOENT' || parent === folder) throw cause;
-    await makeFolder(parent, storage);
-    await makeOne(folder, storage);
+    const parent = path.dirname(directory);
+    if (codeOf(cause) !== 'ENOENT' || parent === directory) throw cause;
+    await ensureDirectory(parent, storage);
+    await mkdirIfMissing(directory, storage);
   }
 }
 
-async function makeOne(folder: string, storage: Storage): Promise<void> {
+async function mkdirIfMissing(directory: string, storage: Storage): Promise<void> {
   try {
-    await storage.mkdir(folder);
+    await storage.mkdir(directory);
   } catch (cause) {
     if (codeOf(cause) !== 'EEXIST') throw cause;
-    await storage.lstat(`${folder}/.`); // throws if it is a file
+    await storage.lstat(`${directory}/.`); // throws if it is a file
   }
 }
 
-/** `ENOENT` and the like. */
+/** The errno code, such as `ENOENT`. */
 export function codeOf(error: unknown): string | undefined {
   return (error as NodeJS.ErrnoException | undefined)?.code;
 }
 
 /**
- * - `full`, `failed`: the directory worked before, and now cannot be written or read
- * - `noRoom`: the attempt cannot start until somebody frees space
- * - `unusable`: the job has never written there, and cannot until somebody corrects the volume or the manifest
- * - `fenced`: a later attempt writes there now
+ * - `full`, `failed`: the directory worked before, but can no longer be read or written
+ * - `noSpace`: the attempt cannot start until space is freed
+ * - `unusable`: the job has never written to the directory, and cannot until the volume or manifest is fixed
+ * - `fenced`: a later attempt has taken over
  */
-export type StorageErrorCode = 'full' | 'failed' | 'noRoom' | 'unusable' | 'fenced';
+export type StorageErrorCode = 'full' | 'failed' | 'noSpace' | 'unusable' | 'fenced';
 
 /** A directory that cannot be written or read; the message names the directory and the cause. */
 export class StorageError extends Error {
@@ -71,17 +71,17 @@ export class StorageError extends Error {
   constructor(code: StorageErrorCode, message: string, cause?: unknown) {
     super(message, { cause });
     this.code = code;
-    this.retryable = code === 'full' || code === 'noRoom';
+    this.retryable = code === 'full' || code === 'noSpace';
   }
 }
 
-/** Turns an error of the file system into a StorageError that says what to do about `directory`. */
-export function storageError(directory: string, doing: string, cause: unknown): StorageError {
+/** Wraps a file system error in a StorageError with advice. */
+export function storageError(directory: string, action: string, cause: unknown): StorageError {
   if (cause instanceof StorageError) return cause;
   const code = codeOf(cause);
   const isFull = code === 'ENOSPC' || code === 'EDQUOT';
   const why = isFull ? 'the disk is full' : (code ?? String(cause));
-  const message = `could not ${doing} in ${directory}: ${why}; ${adviceFor(code)}`;
+  const message = `could not ${action} in ${directory}: ${why}; ${adviceFor(code)}`;
   return new StorageError(isFull ? 'full' : 'failed', message, cause);
 }
 
@@ -92,14 +92,14 @@ function adviceFor(code: string | undefined): string {
       return 'free space there, enlarge the volume, or change checkpoint.directory';
     case 'EEXIST':
     case 'ENOTDIR':
-      return 'a file is in the place of a folder: remove it, or change checkpoint.directory';
+      return 'a path component is not a directory: remove it, or change checkpoint.directory';
     case 'ENOENT':
-      return 'it does not exist and cannot be made: change checkpoint.directory';
+      return 'it does not exist and cannot be created: change checkpoint.directory';
     case 'EROFS':
-      return 'it is read-only: use a volume that can be written, or change checkpoint.directory';
+      return 'it is read-only: use a writable volume, or change checkpoint.directory';
     case 'EACCES':
     case 'EPERM':
-      return `user ${process.getuid?.()} may not write there: change the permissions, or in a cluster set securityContext.fsGroup in workers.template`;
+      return `user ${process.getuid?.()} has no write permission: change the permissions, or in a cluster set securityContext.fsGroup in workers.template`;
     default:
       return 'check its permissions, and that its disk is mounted and not read-only';
   }

@@ -5,10 +5,10 @@ import type { z } from 'zod';
 import { codeOf, type Storage } from './directory.ts';
 
 /** A file that cannot be used, and why. */
-export interface Unusable {
+export interface UnusableFile {
   ok: false;
   reason: string;
-  /** The file was removed after its folder was listed. */
+  /** The file was removed after its directory was listed. */
   isGone?: boolean;
 }
 
@@ -18,17 +18,17 @@ export const createFlags = constants.O_WRONLY | constants.O_CREAT | constants.O_
 const readFlags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK;
 
 /**
- * Opens a regular file, passes it to `read` and closes it. Pipes and devices are not opened: a pipe would wait for a
- * writer for ever, and opening a device may have side effects.
+ * Opens a regular file, passes it to `read` and closes it. Rejects pipes and devices: a pipe could block forever, and
+ * opening a device may have side effects.
  */
 export async function withFile<T>(
   file: string,
   storage: Storage,
   read: (handle: FileHandle, bytes: number) => Promise<T>,
-): Promise<T | Unusable> {
+): Promise<T | UnusableFile> {
   try {
-    const there = await storage.lstat(file);
-    if (!there.isFile()) return { ok: false, reason: `it is ${kindOf(there)}, not a file` };
+    const stats = await storage.lstat(file);
+    if (!stats.isFile()) return { ok: false, reason: `it is ${kindOf(stats)}, not a file` };
     const handle = await storage.open(file, readFlags);
     try {
       const opened = await handle.stat();
@@ -43,7 +43,7 @@ export async function withFile<T>(
   }
 }
 
-/** Reads `length` bytes from `at`, or fewer where the file ends before. */
+/** Reads up to `length` bytes at offset `at`. Returns fewer only at end of file. */
 export async function readBytes(handle: FileHandle, at: number, length: number): Promise<Buffer> {
   const bytes = Buffer.alloc(length);
   let done = 0;
@@ -71,19 +71,19 @@ export async function readJson<T>(file: string, schema: z.ZodType<T>, storage: S
 }
 
 /**
- * Writes a file so that a crash at any moment leaves either the old one or the new one: temporary file, fsync, rename,
- * fsync of the folder. A folder in the place of the file is renamed, not deleted, since it may hold somebody's work.
- * @param mark unique to this process, so that no two processes share a temporary file
+ * Writes a file atomically and durably: temporary file, fsync, rename, fsync of the directory. A directory at the
+ * target path is renamed rather than deleted, since it may contain user data.
+ * @param processId unique per process, so that temporary files do not collide
  */
-export async function writeWhole(
+export async function writeAtomically(
   file: string,
   chunks: readonly Uint8Array[],
-  mark: string,
+  processId: string,
   storage: Storage,
 ): Promise<void> {
-  const temporary = `${file}.${mark}.new`;
+  const temporary = `${file}.${processId}.new`;
   try {
-    await moveFolder(temporary, mark, storage);
+    await moveDirectoryAside(temporary, processId, storage);
     await storage.rm(temporary, { force: true });
     const handle = await storage.open(temporary, createFlags, 0o644);
     try {
@@ -92,32 +92,32 @@ export async function writeWhole(
     } finally {
       await handle.close();
     }
-    await moveFolder(file, mark, storage);
+    await moveDirectoryAside(file, processId, storage);
     await storage.rename(temporary, file);
   } catch (error) {
     await storage.rm(temporary, { force: true }).catch(() => {});
     throw error;
   }
-  await syncFolder(path.dirname(file), storage);
+  await syncDirectory(path.dirname(file), storage);
 }
 
-/** Writes all of `chunk`, at byte `start` of the file or where the last write ended. */
+/** Writes all of `chunk` at offset `start`, or at the current file position. */
 export async function writeAll(handle: FileHandle, chunk: Uint8Array, start?: number): Promise<void> {
   for (let at = 0; at < chunk.length; ) {
-    const place = start === undefined ? null : start + at;
-    const { bytesWritten } = await handle.write(chunk, at, chunk.length - at, place);
+    const location = start === undefined ? null : start + at;
+    const { bytesWritten } = await handle.write(chunk, at, chunk.length - at, location);
     at += bytesWritten;
   }
 }
 
-async function moveFolder(path: string, mark: string, storage: Storage): Promise<void> {
-  const there = await storage.lstat(path).catch(() => undefined);
-  if (there?.isDirectory() === true) await storage.rename(path, `${path}.${mark}.moved`);
+async function moveDirectoryAside(path: string, processId: string, storage: Storage): Promise<void> {
+  const stats = await storage.lstat(path).catch(() => undefined);
+  if (stats?.isDirectory() === true) await storage.rename(path, `${path}.${processId}.moved`);
 }
 
-/** Makes creations, renames and removals in a folder durable. */
-export async function syncFolder(folder: string, storage: Storage): Promise<void> {
-  const handle = await storage.open(folder, constants.O_RDONLY | constants.O_DIRECTORY);
+/** Makes creations, renames and removals in a directory durable. */
+export async function syncDirectory(directory: string, storage: Storage): Promise<void> {
+  const handle = await storage.open(directory, constants.O_RDONLY | constants.O_DIRECTORY);
   try {
     await handle.sync();
   } finally {
@@ -125,9 +125,9 @@ export async function syncFolder(folder: string, storage: Storage): Promise<void
   }
 }
 
-function kindOf(there: Stats): string {
-  if (there.isSymbolicLink()) return 'a link';
-  if (there.isDirectory()) return 'a folder';
-  if (there.isFIFO()) return 'a pipe';
-  return there.isSocket() ? 'a socket' : 'a device';
+function kindOf(stats: Stats): string {
+  if (stats.isSymbolicLink()) return 'a link';
+  if (stats.isDirectory()) return 'a directory';
+  if (stats.isFIFO()) return 'a pipe';
+  return stats.isSocket() ? 'a socket' : 'a device';
 }

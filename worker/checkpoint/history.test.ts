@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { decodeLayout, encodeCheckpoint } from './format.ts';
-import { type History, halved, type Span, withStep } from './history.ts';
+import { downsample, type History, type Span, withStep } from './history.ts';
 
 const near = (a: number, b: number) => Math.abs(a - b) < 1e-6 * Math.max(1, Math.abs(b));
 
@@ -13,8 +13,8 @@ function curveOf(losses: readonly number[], first = 1, before: readonly Span[] =
   return spans;
 }
 
-describe('the curve of a training', () => {
-  it('has every step in one of a few hundred points, whatever their number', () => {
+describe('training history', () => {
+  it('downsamples any number of steps to a few hundred points', () => {
     const numbers = fc.array(fc.double({ min: -1e3, max: 1e3, noNaN: true }), { minLength: 1, maxLength: 3000 });
     fc.assert(
       fc.property(numbers, (losses) => {
@@ -31,7 +31,7 @@ describe('the curve of a training', () => {
         }
         assert.equal(end, losses.length);
         assert.equal(
-          halved(spans).reduce((sum, { steps }) => sum + steps, 0),
+          downsample(spans).reduce((sum, { steps }) => sum + steps, 0),
           losses.length,
         );
       }),
@@ -39,7 +39,7 @@ describe('the curve of a training', () => {
     );
   });
 
-  it('costs no checkpoint its weights if it cannot be read', () => {
+  it('does not invalidate a checkpoint if it is unreadable', () => {
     const history = { job: 'of another version', spans: [] } as unknown as History;
     const state = { step: 1, tensors: [] };
     const layout = decodeLayout(Buffer.concat(encodeCheckpoint('uid', state, [], { history })));
@@ -48,7 +48,7 @@ describe('the curve of a training', () => {
     assert.equal(layout.value.history, undefined);
   });
 
-  it('goes on after a checkpoint as if nothing had happened', () => {
+  it('continues seamlessly after a checkpoint', () => {
     const losses = Array.from({ length: 700 }, (_, at) => 1 / (1 + at));
     const history: History = {
       job: 'j',

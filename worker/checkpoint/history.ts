@@ -1,31 +1,31 @@
 import { z } from 'zod';
-import { stepMemory } from '../memory/over-step.ts';
+import { stepMemory } from '../memory/profile.ts';
 import { timeline } from '../timeline/recorded-step.ts';
 
-/** Some consecutive steps, as one point of a curve. All numbers except the counts are means over them. */
+/** A range of consecutive steps, plotted as one point. Loss and times are means over the range. */
 const span = z.object({
-  /** The last of these steps. */
+  /** Last step of the range. */
   step: z.int().min(1),
   steps: z.int().min(1),
   /** Loss of rank 0's samples. */
   loss: z.number(),
   seconds: z.number(),
-  /** Part of `seconds` in which rank 0 waited for gradients of others. */
+  /** Exposed communication on rank 0, included in `seconds`. */
   waitedSeconds: z.number(),
 });
 export type Span = z.output<typeof span>;
 
-/** What validation samples say of the model after a step. */
+/** Validation metrics after a step. */
 export const validationResult = z.object({
   step: z.int().min(0),
-  /** By name; `loss` is always there. */
+  /** Keyed by name. Always includes `loss`. */
   metrics: z.record(z.string(), z.number()),
-  /** The best so far by the program's `monitor`. */
+  /** Whether the monitored metric is the best so far. */
   isBest: z.boolean(),
 });
 export type ValidationResult = Readonly<z.output<typeof validationResult>>;
 
-/** The curves and facts on a training's page. Checkpoints contain the history, so a resumed training continues the same curves. */
+/** Data for a run's HTML report. Stored in checkpoints, so that a resumed run continues the same curves. */
 export const historySchema = z.object({
   job: z.string(),
   /** A built-in program's name, or the path of a module. */
@@ -33,40 +33,40 @@ export const historySchema = z.object({
   /** Number of ranks. */
   workers: z.int().min(1),
   globalBatchSize: z.int().min(1),
-  /** When it was written, in ISO 8601. */
+  /** Time of writing, in ISO 8601. */
   time: z.iso.datetime(),
   spans: z.array(span).max(1000),
   validations: z.array(validationResult).max(1000),
-  /** Why the training ended before its last step, if it did so by itself. */
+  /** Reason for early stopping, if any. */
   stoppedEarly: z.string().optional(),
   memory: stepMemory.optional(),
-  /** Some steps in detail, as rank 0 saw them. */
+  /** Profiled steps of rank 0. */
   timeline: timeline.optional(),
 });
 export type History = z.output<typeof historySchema>;
 
-/** Most points of a curve. If there are more, each two become one, and from then on a point has twice as many steps. */
+/** Maximum points per curve. Beyond that, adjacent points are merged and each new point covers twice as many steps. */
 const maxSpans = 256;
 
 /** Adds a step to a curve. */
 export function withStep(spans: readonly Span[], done: Omit<Span, 'steps'>): Span[] {
   const step = { ...done, steps: 1 };
   const last = spans.at(-1);
-  if (last !== undefined && last.steps < (spans[0]?.steps ?? 1)) return [...spans.slice(0, -1), joined(last, step)];
+  if (last !== undefined && last.steps < (spans[0]?.steps ?? 1)) return [...spans.slice(0, -1), mergeSpans(last, step)];
   if (spans.length < maxSpans) return [...spans, step];
-  return [...halved(spans), step];
+  return [...downsample(spans), step];
 }
 
-/** The same curve with half as many points. */
-export function halved(spans: readonly Span[]): Span[] {
+/** Downsamples a curve by a factor of two. */
+export function downsample(spans: readonly Span[]): Span[] {
   return spans.flatMap((span, at) => {
     const next = spans[at + 1];
     if (at % 2 === 1) return [];
-    return next === undefined ? [span] : [joined(span, next)];
+    return next === undefined ? [span] : [mergeSpans(span, next)];
   });
 }
 
-function joined(first: Span, second: Span): Span {
+function mergeSpans(first: Span, second: Span): Span {
   const steps = first.steps + second.steps;
   const mean = (of: 'loss' | 'seconds' | 'waitedSeconds') =>
     (first[of] * first.steps + second[of] * second.steps) / steps;
@@ -82,8 +82,8 @@ function joined(first: Span, second: Span): Span {
 const maxValidations = 500;
 
 /**
- * Adds a result, or replaces an earlier one of the same step. If there are too many, every second one is left out, but
- * not the best.
+ * Adds a result, replacing any from the same or a later step. Above the limit, drops every second result but keeps the
+ * best.
  */
 export function withValidation(validations: readonly ValidationResult[], found: ValidationResult): ValidationResult[] {
   const all = [...validations.filter(({ step }) => step < found.step), found];
@@ -92,8 +92,8 @@ export function withValidation(validations: readonly ValidationResult[], found: 
   return all.filter((each, at) => at % 2 === 0 || each === best || each === found);
 }
 
-/** The same with four digits a number, which are enough for a curve. */
-export function rounded(history: History): History {
+/** Rounds to four significant digits, which is enough for plotting. */
+export function roundHistory(history: History): History {
   const round = (value: number) => Number(value.toPrecision(4));
   const spans = history.spans.map((each) => ({
     ...each,

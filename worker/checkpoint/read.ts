@@ -1,83 +1,89 @@
-import { setImmediate as breathe } from 'node:timers/promises';
+import { setImmediate as yieldToEventLoop } from 'node:timers/promises';
 import type { StateTensor } from '../graph/saved-model.ts';
 import type { SourceFile } from '../program/source-files.ts';
 import type { Convolutions } from './convolutions.ts';
 import type { Storage } from './directory.ts';
-import { readBytes, type Unusable, withFile } from './file.ts';
+import { readBytes, type UnusableFile, withFile } from './file.ts';
 import { type Decoded, decodeLayout, decodeTensor, headBytes, type Layout, prefixBytes } from './format.ts';
 import type { History } from './history.ts';
-import { type CheckpointFile, checkpointsOf } from './job-folder.ts';
+import { type CheckpointFile, listCheckpoints } from './job-directory.ts';
 import type { TrainingState } from './state.ts';
 
-/** What a checkpoint must match to be used. */
-export interface Wanted {
+/** Conditions that a checkpoint must meet to be used. */
+export interface CheckpointRequirements {
   jobUid: string;
-  /** State at step 0 of the model as built: names and shapes that a checkpoint must have. */
+  /** The model's state at step 0. Tensor names and shapes must match it. */
   initial: TrainingState;
-  /** Steps of the whole training; a checkpoint beyond them belongs to another setting. */
+  /** Total steps of the job. Later checkpoints come from another configuration. */
   steps: number;
 }
 
-/** The checkpoint to go on from, if there is one. */
-export interface Found {
-  /** Undefined if no file can be used, or if the newest checkpoint is of another model. */
+/** Result of searching for a checkpoint to resume from. */
+export interface CheckpointSearch {
+  /** Undefined if no file is usable, or if the newest checkpoint does not match the model. */
   state: TrainingState | undefined;
-  /** The newest checkpoint; `mismatch` says why it is not of this model. */
+  /** The newest checkpoint. `mismatch` describes how it differs from the model. */
   newest?: CheckpointFile & { program: readonly SourceFile[]; history: History | undefined; mismatch?: string };
   /** Files that could not be used, each with its reason. */
   skipped: readonly { file: string; reason: string }[];
 }
 
-/** How often to search if files vanish meanwhile: a worker of an earlier attempt may still write, and remove old files. */
+/** The search is retried if files vanish, because a worker of an earlier attempt may still be writing and pruning. */
 const maxSearches = 5;
 
-/** The newest valid checkpoint of a job in `directory`, from any attempt. Throws StorageError if it cannot be listed. */
-export async function readNewest(directory: string, wanted: Wanted, storage: Storage): Promise<Found> {
+/**
+ * The newest valid checkpoint of a job in `directory`, from any attempt. Throws StorageError if it cannot be listed.
+ */
+export async function readNewest(
+  directory: string,
+  requirements: CheckpointRequirements,
+  storage: Storage,
+): Promise<CheckpointSearch> {
   for (let search = 1; ; search += 1) {
-    const { hasMissed, ...found } = await lookForNewest(directory, wanted, storage);
-    if (!hasMissed || search === maxSearches) return found;
+    const { hasVanishedFiles, ...found } = await searchOnce(directory, requirements, storage);
+    if (!hasVanishedFiles || search === maxSearches) return found;
   }
 }
 
-async function lookForNewest(
+async function searchOnce(
   directory: string,
-  wanted: Wanted,
+  requirements: CheckpointRequirements,
   storage: Storage,
-): Promise<Found & { hasMissed: boolean }> {
+): Promise<CheckpointSearch & { hasVanishedFiles: boolean }> {
   const skipped: { file: string; reason: string }[] = [];
-  let hasMissed = false;
-  const skip = ({ path: file }: CheckpointFile, { reason, isGone = false }: Unusable) => {
+  let hasVanishedFiles = false;
+  const skip = ({ path: file }: CheckpointFile, { reason, isGone = false }: UnusableFile) => {
     skipped.push({ file, reason });
-    hasMissed ||= isGone;
+    hasVanishedFiles ||= isGone;
   };
   const usable: { file: CheckpointFile; layout: Layout }[] = [];
-  const files = await checkpointsOf({ directory, jobUid: wanted.jobUid }, storage);
+  const files = await listCheckpoints({ directory, jobUid: requirements.jobUid }, storage);
   for (const file of files.sort((a, b) => b.step - a.step || b.attempt - a.attempt)) {
     const head = await readHead(file.path, storage);
-    const reason = head.ok ? foreign(head.value, wanted) : undefined;
+    const reason = head.ok ? jobMismatch(head.value, requirements) : undefined;
     if (!head.ok) skip(file, head);
     else if (reason !== undefined) skip(file, { ok: false, reason });
     else usable.push({ file, layout: head.value });
   }
-  // The step in a file's header counts, not the one in its name: somebody may have renamed it.
+  // Trust the step in the header, since the file may have been renamed.
   usable.sort((a, b) => b.layout.step - a.layout.step);
   for (const { file, layout } of usable) {
     const newest = { ...file, step: layout.step, program: layout.program ?? [], history: layout.history };
-    const mismatch = mismatchOf(layout, wanted.initial);
-    if (mismatch !== undefined) return { state: undefined, newest: { ...newest, mismatch }, skipped, hasMissed };
-    const read = await readCheckpoint(file.path, layout, wanted, storage);
-    if (read.ok) return { state: read.value, newest, skipped, hasMissed };
+    const mismatch = mismatchOf(layout, requirements.initial);
+    if (mismatch !== undefined) return { state: undefined, newest: { ...newest, mismatch }, skipped, hasVanishedFiles };
+    const read = await readCheckpoint(file.path, layout, requirements, storage);
+    if (read.ok) return { state: read.value, newest, skipped, hasVanishedFiles };
     skip(file, read);
   }
-  return { state: undefined, skipped, hasMissed };
+  return { state: undefined, skipped, hasVanishedFiles };
 }
 
-/** How convolutions were computed by the newest checkpoint of a job, which is known before its model is. */
+/** Reads the convolution algorithms from a job's newest checkpoint. They are needed before the model is built. */
 export async function readConvolutions(
-  place: { directory: string; jobUid: string },
+  location: { directory: string; jobUid: string },
   storage: Storage,
 ): Promise<Convolutions | undefined> {
-  const files = await checkpointsOf(place, storage);
+  const files = await listCheckpoints(location, storage);
   for (const { path: file } of files.sort((a, b) => b.step - a.step || b.attempt - a.attempt)) {
     const head = await readHead(file, storage);
     if (head.ok) return head.value.convolutions;
@@ -86,38 +92,41 @@ export async function readConvolutions(
 }
 
 /** Reads the header of a checkpoint file, not its tensors. */
-async function readHead(file: string, storage: Storage): Promise<Decoded<Layout> | Unusable> {
+async function readHead(file: string, storage: Storage): Promise<Decoded<Layout> | UnusableFile> {
   return await withFile(file, storage, async (handle) => {
     const prefix = await readBytes(handle, 0, prefixBytes);
     return decodeLayout(await readBytes(handle, 0, Math.max(headBytes(prefix), prefix.length)));
   });
 }
 
-/** Reads a whole checkpoint. Of a file that is longer than its header says, one more byte is enough to refuse it. */
+/** Reads a complete checkpoint, plus one byte to detect trailing data. */
 async function readCheckpoint(
   file: string,
   { totalBytes }: Layout,
-  wanted: Wanted,
+  requirements: CheckpointRequirements,
   storage: Storage,
-): Promise<Decoded<TrainingState> | Unusable> {
+): Promise<Decoded<TrainingState> | UnusableFile> {
   return await withFile(file, storage, async (handle) =>
-    checkState(await readBytes(handle, 0, totalBytes + 1), wanted),
+    checkState(await readBytes(handle, 0, totalBytes + 1), requirements),
   );
 }
 
-/** Checks a whole checkpoint in memory and takes its state; the event loop runs between tensors. */
-export async function checkState(bytes: Uint8Array, wanted: Wanted): Promise<Decoded<TrainingState>> {
+/** Validates and decodes an in-memory checkpoint. Yields to the event loop between tensors. */
+export async function checkState(
+  bytes: Uint8Array,
+  requirements: CheckpointRequirements,
+): Promise<Decoded<TrainingState>> {
   const layout = decodeLayout(bytes);
   if (!layout.ok) return layout;
   const { step, convolutions, earlyStopping } = layout.value;
-  const wrong = foreign(layout.value, wanted) ?? mismatchOf(layout.value, wanted.initial);
+  const wrong = jobMismatch(layout.value, requirements) ?? mismatchOf(layout.value, requirements.initial);
   if (wrong !== undefined) return { ok: false, reason: wrong };
   const read: StateTensor[] = [];
-  for (const place of [...layout.value.tensors, ...layout.value.frozen]) {
-    const tensor = decodeTensor(bytes, place);
+  for (const location of [...layout.value.tensors, ...layout.value.frozen]) {
+    const tensor = decodeTensor(bytes, location);
     if (!tensor.ok) return tensor;
     read.push(tensor.value);
-    await breathe();
+    await yieldToEventLoop();
   }
   const count = layout.value.tensors.length;
   const frozen = read.slice(count);
@@ -130,17 +139,19 @@ export async function checkState(bytes: Uint8Array, wanted: Wanted): Promise<Dec
   return { ok: true, value: { ...state, ...(frozen.length > 0 && { frozen }) } };
 }
 
-/** Most bytes that a checkpoint of this model can have: its tensors, and a header that names them. */
-export function maxBytes(initial: TrainingState): number {
+/** Upper bound on the checkpoint size of this model, including the header. */
+export function maxCheckpointBytes(initial: TrainingState): number {
   const all = [...initial.tensors, ...(initial.frozen ?? [])];
   const header = all.reduce((sum, { name, shape }) => sum + 384 + 18 * name.length + 24 * shape.length, 1 << 20);
   return all.reduce((sum, { data }) => sum + data.byteLength, header);
 }
 
-/** Why a checkpoint does not belong to this training; undefined if it does. */
-function foreign({ jobUid, step }: Layout, wanted: Wanted): string | undefined {
-  if (jobUid !== wanted.jobUid) return `it belongs to another job (${jobUid})`;
-  return step > wanted.steps ? `it is of step ${step}, beyond the job's ${wanted.steps} steps` : undefined;
+/** Returns why a checkpoint does not belong to this job, or undefined if it does. */
+function jobMismatch({ jobUid, step }: Layout, requirements: CheckpointRequirements): string | undefined {
+  if (jobUid !== requirements.jobUid) return `it belongs to another job (${jobUid})`;
+  return step > requirements.steps
+    ? `it is from step ${step}, beyond the job's ${requirements.steps} steps`
+    : undefined;
 }
 
 type Named = Pick<StateTensor, 'name' | 'shape'>;
@@ -152,14 +163,14 @@ function mismatchOf(
   return modelProblem(tensors, initial.tensors) ?? modelProblem(frozen, initial.frozen ?? []);
 }
 
-function modelProblem(has: readonly Named[], needs: readonly Named[]): string | undefined {
-  for (const [i, { name, shape }] of needs.entries()) {
-    const found = has[i];
-    if (found?.name !== name) return `it is of another model: ${found?.name ?? 'nothing'} where this one has ${name}`;
+function modelProblem(actual: readonly Named[], expected: readonly Named[]): string | undefined {
+  for (const [i, { name, shape }] of expected.entries()) {
+    const found = actual[i];
+    if (found?.name !== name) return `model mismatch: ${found?.name ?? 'nothing'} where this one has ${name}`;
     if (found.shape.join() !== shape.join()) {
-      return `it is of another model: ${name} is [${found.shape.join(', ')}] there and [${shape.join(', ')}] here`;
+      return `model mismatch: ${name} is [${found.shape.join(', ')}] there and [${shape.join(', ')}] here`;
     }
   }
-  const extra = has[needs.length];
-  return extra === undefined ? undefined : `it is of another model: it has ${extra.name}, which this one lacks`;
+  const extra = actual[expected.length];
+  return extra === undefined ? undefined : `model mismatch: it has ${extra.name}, which this one lacks`;
 }

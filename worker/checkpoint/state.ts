@@ -2,17 +2,14 @@ import type { StateTensor } from '../graph/saved-model.ts';
 import type { EarlyStoppingState } from '../validation/early-stopping.ts';
 import type { Convolutions } from './convolutions.ts';
 
-/**
- * Everything that a restarted training needs: the number of steps done, from which the place in the data follows, and
- * all tensors.
- */
+/** The state needed to resume a run. The number of completed steps determines the position in the dataset. */
 export interface TrainingState {
   step: number;
   tensors: readonly StateTensor[];
-  /** On a GPU, how convolutions are computed. With this a restarted training gets the same bits. */
+  /** GPU convolution algorithms, which keep a restarted run bitwise identical. */
   convolutions?: Convolutions | undefined;
-  /** How good the models of the training were so far. Only rank 0 knows. */
+  /** Set on rank 0 only. */
   earlyStopping?: EarlyStoppingState | undefined;
-  /** Weights that training does not change. A state on its way from the compute thread has none, since they are known already. */
+  /** Non-trainable weights. Omitted from the compute thread's snapshots, since the main thread already has them. */
   frozen?: readonly StateTensor[];
 }

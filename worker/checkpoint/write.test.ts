@@ -16,11 +16,11 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import * as fc from 'fast-check';
-import { bestOf, writeBest } from './best.ts';
+import { findBestModel, writeBest } from './best.ts';
 import { digestState } from './digest.ts';
 import { disk, type Storage, StorageError } from './directory.ts';
 import { encodeCheckpoint } from './format.ts';
-import { beginAttempt, type CheckpointFile } from './job-folder.ts';
+import { beginAttempt, type CheckpointFile } from './job-directory.ts';
 import { readNewest } from './read.ts';
 import type { TrainingState } from './state.ts';
 import { superseded, type WriteOptions, writeCheckpoint } from './write.ts';
@@ -33,7 +33,7 @@ const state = (step: number, value = 1): TrainingState => ({
   ],
 });
 
-describe('checkpoints on a disk', () => {
+describe('checkpoint storage', () => {
   let directory: string;
   beforeEach(() => {
     directory = mkdtempSync(path.join(tmpdir(), 'hayate-checkpoint-'));
@@ -41,52 +41,60 @@ describe('checkpoints on a disk', () => {
   afterEach(() => rmSync(directory, { recursive: true }));
 
   const write = async (of: TrainingState, options: Partial<WriteOptions> = {}) => {
-    const place = { directory, jobUid: 'job-a', attempt: 1, keep: 2, incarnation: 'abc-1', storage: disk, ...options };
+    const location = {
+      directory,
+      jobUid: 'job-a',
+      attempt: 1,
+      keep: 2,
+      incarnation: 'abc-1',
+      storage: disk,
+      ...options,
+    };
     const { tensors } = await digestState(of);
-    return await writeCheckpoint(of.step, encodeCheckpoint(place.jobUid, of, tensors), place);
+    return await writeCheckpoint(of.step, encodeCheckpoint(location.jobUid, of, tensors), location);
   };
   const newest = (jobUid = 'job-a', steps = 1000) => readNewest(directory, { jobUid, initial: state(0), steps }, disk);
-  const there = (jobUid = 'job-a') =>
+  const listFiles = (jobUid = 'job-a') =>
     readdirSync(path.join(directory, jobUid), { recursive: true, encoding: 'utf8' })
       .filter((name) => name.includes('/'))
       .sort();
   const at = (step: number, attempt = 1) => path.join(directory, 'job-a', String(attempt), `step-${step}.safetensors`);
 
-  it('reads back the newest, and keeps as many as it was told', async () => {
+  it('reads back the newest checkpoint and retains `keep` files', async () => {
     for (const step of [5, 10, 20, 100]) await write(state(step));
-    assert.deepEqual(there(), ['1/step-100.safetensors', '1/step-20.safetensors']);
+    assert.deepEqual(listFiles(), ['1/step-100.safetensors', '1/step-20.safetensors']);
     const { state: found, skipped } = await newest();
     assert.deepEqual(found, state(100));
     assert.deepEqual(skipped, []);
   });
 
-  it('keeps the best model of all attempts besides, and the checkpoints that it may keep', async () => {
-    const place = { directory, jobUid: 'job-a', incarnation: 'abc-1', storage: disk };
+  it('keeps the best model across attempts in addition to the checkpoints', async () => {
+    const location = { directory, jobUid: 'job-a', incarnation: 'abc-1', storage: disk };
     const writeTheBest = async (step: number, attempt: number) => {
-      await beginAttempt({ ...place, attempt }, {}, 'abc-1', disk);
+      await beginAttempt({ ...location, attempt }, {}, 'abc-1', disk);
       await writeBest(encodeCheckpoint('job-a', state(step), (await digestState(state(step))).tensors), {
-        ...place,
+        ...location,
         attempt,
       });
     };
-    assert.equal(await bestOf(place, disk), undefined);
+    assert.equal(await findBestModel(location, disk), undefined);
     await writeTheBest(3, 1);
     for (const step of [5, 10, 20]) await write(state(step));
-    assert.deepEqual(there(), ['1/best.safetensors', '1/step-10.safetensors', '1/step-20.safetensors']);
+    assert.deepEqual(listFiles(), ['1/best.safetensors', '1/step-10.safetensors', '1/step-20.safetensors']);
     await write(state(30), { attempt: 2, keep: 1 });
-    assert.deepEqual(there(), ['1/best.safetensors', '2/step-30.safetensors']);
+    assert.deepEqual(listFiles(), ['1/best.safetensors', '2/step-30.safetensors']);
     await writeTheBest(40, 2);
-    assert.deepEqual(there(), ['2/best.safetensors', '2/step-30.safetensors']);
-    assert.equal(await bestOf(place, disk), path.join(directory, 'job-a/2/best.safetensors'));
+    assert.deepEqual(listFiles(), ['2/best.safetensors', '2/step-30.safetensors']);
+    assert.equal(await findBestModel(location, disk), path.join(directory, 'job-a/2/best.safetensors'));
     await assert.rejects(writeTheBest(50, 1), { name: 'StorageError', code: 'fenced' });
     assert.equal((await newest()).state?.step, 30);
   });
 
-  it('finds nothing in a directory that is not there', async () => {
+  it('finds nothing in a missing directory', async () => {
     assert.deepEqual(await newest('nobody'), { state: undefined, skipped: [] });
   });
 
-  it('lets jobs that share a directory leave each other alone, whatever they write at the same time', async () => {
+  it('isolates jobs that write to the same directory concurrently', async () => {
     const uids = ['job-a', 'job-b', 'job-c'];
     for (const step of [100, 200, 300]) {
       await Promise.all(uids.map((jobUid, n) => write(state(step, n), { jobUid, keep: 1, incarnation: `abc-${n}` })));
@@ -94,20 +102,20 @@ describe('checkpoints on a disk', () => {
     for (const [n, jobUid] of uids.entries()) assert.deepEqual((await newest(jobUid)).state, state(300, n));
   });
 
-  it('finds the newest of all attempts, and removes those of earlier attempts as it gets its own', async () => {
+  it('finds the newest checkpoint across attempts, and prunes earlier attempts', async () => {
     for (const step of [100, 200]) await write(state(step));
     await write(state(300), { attempt: 3 });
-    assert.deepEqual(there(), ['1/step-200.safetensors', '3/step-300.safetensors']);
+    assert.deepEqual(listFiles(), ['1/step-200.safetensors', '3/step-300.safetensors']);
     assert.equal((await newest()).state?.step, 300);
     await write(state(400), { attempt: 3 });
-    assert.deepEqual(there(), ['3/step-300.safetensors', '3/step-400.safetensors']);
+    assert.deepEqual(listFiles(), ['3/step-300.safetensors', '3/step-400.safetensors']);
   });
 
-  it('ends a writer whose job has gone on with another attempt, and keeps what the new one began with', async () => {
-    const place = { directory, jobUid: 'job-a' };
-    const first = await beginAttempt({ ...place, attempt: 1 }, {}, 'abc-1', disk);
+  it('fences a stale writer and keeps the checkpoint that the new attempt started from', async () => {
+    const location = { directory, jobUid: 'job-a' };
+    const first = await beginAttempt({ ...location, attempt: 1 }, {}, 'abc-1', disk);
     await write(state(100), { later: first });
-    await beginAttempt({ ...place, attempt: 2 }, {}, 'abc-2', disk);
+    await beginAttempt({ ...location, attempt: 2 }, {}, 'abc-2', disk);
     await assert.rejects(write(state(200), { later: first }), {
       code: 'fenced',
       message: /attempt 1 is over: attempt 2/,
@@ -115,14 +123,14 @@ describe('checkpoints on a disk', () => {
     assert.equal((await newest()).state?.step, 100);
   });
 
-  it('goes on where attempts are counted anew', async () => {
+  it('keeps working if attempt numbering restarts', async () => {
     await write(state(100), { attempt: 7 });
     const later = await beginAttempt({ directory, jobUid: 'job-a', attempt: 1 }, {}, 'abc-1', disk);
     await write(state(200), { later });
     assert.equal((await newest()).state?.step, 200);
   });
 
-  it('looks again when a file goes while it is looked for', async () => {
+  it('searches again if a file vanishes during the search', async () => {
     await write(state(100));
     let isFirst = true;
     const storage: Storage = {
@@ -139,7 +147,7 @@ describe('checkpoints on a disk', () => {
     assert.equal(found.state?.step, 200);
   });
 
-  it('skips torn, flipped and foreign files with a reason, and takes the next newest', async () => {
+  it('skips truncated, corrupt and foreign files with a reason, and falls back to the next newest', async () => {
     for (const step of [1, 2, 3, 4]) await write(state(step), { keep: 9 });
     await write(state(5), { jobUid: 'job-b' });
     renameSync(path.join(directory, 'job-b/1/step-5.safetensors'), at(5));
@@ -151,21 +159,21 @@ describe('checkpoints on a disk', () => {
     const { state: found, skipped } = await newest();
     assert.equal(found?.step, 2);
     assert.deepEqual(Object.fromEntries(skipped.map(({ file, reason }) => [path.basename(file), reason])), {
-      'step-3.safetensors': 'flipped bits in tensor bias',
+      'step-3.safetensors': 'checksum mismatch in tensor bias',
       'step-4.safetensors': 'truncated in its header',
       'step-5.safetensors': 'it belongs to another job (job-b)',
     });
   });
 
-  it('keeps usable files rather than those that were found unusable', async () => {
+  it('prunes unusable files before usable ones', async () => {
     for (const step of [100, 200]) await write(state(step));
     truncateSync(at(200), 200);
     const unusable = new Set((await newest()).skipped.map(({ file }) => file));
     await write(state(300), { attempt: 2, unusable });
-    assert.deepEqual(there(), ['1/step-100.safetensors', '2/step-300.safetensors']);
+    assert.deepEqual(listFiles(), ['1/step-100.safetensors', '2/step-300.safetensors']);
   });
 
-  it('believes what a file says of itself, not its name', async () => {
+  it('trusts the header over the file name', async () => {
     for (const step of [100, 200]) await write(state(step));
     renameSync(at(200), at(999));
     renameSync(at(100), at(200));
@@ -173,7 +181,7 @@ describe('checkpoints on a disk', () => {
     assert.deepEqual((await newest()).state, state(200));
   });
 
-  it('names the difference where the newest is of another model, and looks for nothing older', async () => {
+  it('reports a model mismatch instead of falling back to an older checkpoint', async () => {
     await write(state(100));
     const other = { step: 200, tensors: [{ name: 'kernel', shape: [2], data: new Float32Array(2) }] };
     await write(other);
@@ -182,7 +190,7 @@ describe('checkpoints on a disk', () => {
     assert.match(found.newest?.mismatch ?? '', /kernel is \[2\] there and \[3, 5\] here/);
   });
 
-  const odd: Record<string, (file: string) => void | Promise<void>> = {
+  const specialFiles: Record<string, (file: string) => void | Promise<void>> = {
     'a pipe': (file) => void execFileSync('mkfifo', [file]),
     'a socket': (file) =>
       new Promise((resolve) => {
@@ -195,12 +203,12 @@ describe('checkpoints on a disk', () => {
           resolve();
         });
       }),
-    'a folder': (file) => void mkdirSync(path.join(file, 'somebody'), { recursive: true }),
+    'a directory': (file) => void mkdirSync(path.join(file, 'somebody'), { recursive: true }),
     'a link': (file) => symlinkSync('/dev/zero', file),
     'a dangling link': (file) => symlinkSync('/nowhere', file),
   };
-  for (const [what, make] of Object.entries(odd)) {
-    it(`is not held up by ${what} that is named like one of its files, and opens none`, async () => {
+  for (const [what, make] of Object.entries(specialFiles)) {
+    it(`skips ${what} with the name of a checkpoint, without opening it`, async () => {
       for (const step of [100, 200]) await write(state(step));
       const names = [at(250), at(300), `${at(400)}.abc-1.new`, `${at(150)}.dead-0.new`];
       for (const name of names) await make(name);
@@ -215,41 +223,41 @@ describe('checkpoints on a disk', () => {
       );
       for (const step of [300, 400]) await write(state(step), { later: new Set([2, 3]) });
       assert.deepEqual((await newest()).state, state(400));
-      if (what === 'a folder') {
+      if (what === 'a directory') {
         assert.ok(readdirSync(path.join(directory, 'job-a/1')).some((name) => /step-300.*moved/.test(name)));
       }
     });
   }
 
-  it('skips a file that it may not read', async () => {
+  it('skips a file without read permission', async () => {
     for (const step of [100, 200]) await write(state(step));
-    // As a user other than root has it; root reads everything.
+    // Simulated, because root ignores file permissions.
     const open: Storage['open'] = async (file, flags, mode) => {
       if (file === at(200)) throw Object.assign(new Error('denied'), { code: 'EACCES' });
       return await disk.open(file, flags, mode);
     };
-    const wanted = { jobUid: 'job-a', initial: state(0), steps: 1000 };
-    const { state: found, skipped } = await readNewest(directory, wanted, { ...disk, open });
+    const requirements = { jobUid: 'job-a', initial: state(0), steps: 1000 };
+    const { state: found, skipped } = await readNewest(directory, requirements, { ...disk, open });
     assert.equal(found?.step, 100);
     assert.deepEqual(skipped, [{ file: at(200), reason: 'it cannot be read (EACCES)' }]);
   });
 
-  it('survives a crash after any single call of a write, and cleans up at the next', async () => {
+  it('survives a crash after any file system call, and cleans up on the next write', async () => {
     await write(state(1));
     let calls = 0;
-    for (let isWhole = false; !isWhole; calls += 1) {
-      const storage = dyingAfter(calls);
+    for (let isComplete = false; !isComplete; calls += 1) {
+      const storage = crashingAfter(calls);
       await write(state(2), { storage }).catch(() => {});
-      isWhole = storage.isAlive();
+      isComplete = storage.isAlive();
       const { state: found } = await newest();
       assert.ok(found !== undefined && [1, 2].includes(found.step), `after ${calls} calls: ${found?.step}`);
     }
     assert.ok(calls > 10);
     await write(state(3));
-    assert.deepEqual(there(), ['1/step-2.safetensors', '1/step-3.safetensors']);
+    assert.deepEqual(listFiles(), ['1/step-2.safetensors', '1/step-3.safetensors']);
   });
 
-  it('keeps the checkpoint before when the disk is full, and says so in one sentence', async () => {
+  it('keeps the previous checkpoint and reports a full disk', async () => {
     await write(state(1));
     const full: Storage = {
       ...disk,
@@ -269,10 +277,10 @@ describe('checkpoints on a disk', () => {
       );
       return true;
     });
-    assert.deepEqual(there(), ['1/step-1.safetensors']);
+    assert.deepEqual(listFiles(), ['1/step-1.safetensors']);
   });
 
-  it('says whose a folder is', async () => {
+  it('records the owning job in job.json', async () => {
     const about = { namespace: 'team', name: 'net', uid: 'job-a' };
     await beginAttempt({ directory, jobUid: 'job-a', attempt: 1 }, about, 'abc-1', disk);
     assert.deepEqual(JSON.parse(readFileSync(path.join(directory, 'job-a/job.json'), 'utf8')), about);
@@ -288,7 +296,7 @@ describe('superseded', () => {
   const named = (all: { attempt: number; step: number }[]): CheckpointFile[] =>
     all.map((file) => ({ ...file, path: `${file.attempt}/${file.step}` }));
 
-  it('never names what was just written, a later attempt or a later step, and leaves `keep` that are usable where there are as many', () => {
+  it('spares the new file, later attempts, later steps, and up to `keep` usable files', () => {
     fc.assert(
       fc.property(
         files,
@@ -312,10 +320,10 @@ describe('superseded', () => {
   });
 });
 
-/** Storage of a process that dies: `calls` calls succeed, all later ones never happen. */
-function dyingAfter(calls: number): Storage & { isAlive: () => boolean } {
+/** Simulates a crash: the first `calls` calls succeed and all later ones fail. */
+function crashingAfter(calls: number): Storage & { isAlive: () => boolean } {
   let left = calls;
-  const mortal =
+  const crashable =
     <A extends unknown[], T>(call: (...rest: A) => Promise<T>) =>
     async (...rest: A): Promise<T> => {
       left -= 1;
@@ -323,14 +331,14 @@ function dyingAfter(calls: number): Storage & { isAlive: () => boolean } {
       return await call(...rest);
     };
   return {
-    open: mortal(disk.open),
-    lstat: mortal(disk.lstat),
-    mkdir: mortal(disk.mkdir),
-    readdir: mortal(disk.readdir),
-    rename: mortal(disk.rename),
-    rm: mortal(disk.rm),
-    rmdir: mortal(disk.rmdir),
-    statfs: mortal(disk.statfs),
+    open: crashable(disk.open),
+    lstat: crashable(disk.lstat),
+    mkdir: crashable(disk.mkdir),
+    readdir: crashable(disk.readdir),
+    rename: crashable(disk.rename),
+    rm: crashable(disk.rm),
+    rmdir: crashable(disk.rmdir),
+    statfs: crashable(disk.statfs),
     isAlive: () => left >= 0,
   };
 }

@@ -1,34 +1,33 @@
 import path from 'node:path';
-import { makeFolder, type Storage, storageError } from './directory.ts';
-import { writeWhole } from './file.ts';
+import { ensureDirectory, type Storage, storageError } from './directory.ts';
+import { writeAtomically } from './file.ts';
 import {
-  attemptFolder,
-  attemptsOf,
+  type AttemptLocation,
+  attemptDirectory,
   type CheckpointFile,
   checkpointName,
-  checkpointsOf,
-  leftovers,
-  type Place,
-  refuseIfOver,
+  listAttempts,
+  listCheckpoints,
   resultName,
-} from './job-folder.ts';
+  temporaryFiles,
+  throwIfFenced,
+} from './job-directory.ts';
 
-export interface WriteOptions extends Place {
-  /** Newest checkpoints kept, over all attempts. */
+export interface WriteOptions extends AttemptLocation {
+  /** Number of checkpoints to retain, across all attempts. */
   keep: number;
-  /** Unique to this process; part of the names of its temporary files. */
+  /** Unique per process. Used in temporary file names. */
   incarnation: string;
-  /** Later attempts that this one found when it began, see beginAttempt. */
+  /** Higher-numbered attempts that predate this one. See beginAttempt. */
   later?: ReadonlySet<number>;
-  /** Files that could not be read when this attempt began: they do not count as kept. */
+  /** Files that were unreadable when this attempt started. They do not count towards `keep`. */
   unusable?: ReadonlySet<string>;
   storage: Storage;
 }
 
 /**
- * Writes a checkpoint so that a crash at any moment leaves either the old files or the new one, then removes what
- * {@link superseded} names.
- * @param chunks of encodeCheckpoint
+ * Writes a checkpoint atomically, then removes the {@link superseded} files.
+ * @param chunks output of encodeCheckpoint
  * @throws StorageError
  */
 export async function writeCheckpoint(
@@ -37,24 +36,24 @@ export async function writeCheckpoint(
   options: WriteOptions,
 ): Promise<string> {
   const { storage, incarnation, later = new Set<number>() } = options;
-  const folder = attemptFolder(options);
-  const file = path.join(folder, checkpointName(step));
+  const attemptPath = attemptDirectory(options);
+  const file = path.join(attemptPath, checkpointName(step));
   try {
-    await refuseIfOver(options, later, storage);
-    await makeFolder(folder, storage);
-    await writeWhole(file, chunks, incarnation, storage);
+    await throwIfFenced(options, later, storage);
+    await ensureDirectory(attemptPath, storage);
+    await writeAtomically(file, chunks, incarnation, storage);
   } catch (cause) {
-    throw storageError(folder, `write the checkpoint of step ${step}`, cause);
+    throw storageError(attemptPath, `write the checkpoint of step ${step}`, cause);
   }
-  // The checkpoint is safe: old files that cannot be removed cost room, not the training.
+  // The checkpoint is durable. A failed prune only wastes space, so it must not fail the run.
   await prune({ ...options, step }).catch(() => {});
   return file;
 }
 
 /**
- * Files to remove after a checkpoint was written. The newest `keep` stay: this attempt's first, then those of earlier
- * attempts. Unusable files go. Files of later steps than the written one stay in any case. This attempt did not resume
- * from them: either they could not be read, or a worker of an earlier attempt has written them since.
+ * Selects the files to remove after a write. Retains the newest `keep` usable files, preferring later attempts. Files
+ * beyond the written step are always retained: they were either unreadable at resume time or written since by a stale
+ * worker.
  */
 export function superseded(
   files: readonly CheckpointFile[],
@@ -72,26 +71,26 @@ export function superseded(
 async function prune(options: WriteOptions & { step: number }): Promise<void> {
   const { storage, attempt, keep } = options;
   const files: CheckpointFile[] = [];
-  for (const file of await checkpointsOf(options, storage)) {
+  for (const file of await listCheckpoints(options, storage)) {
     if ((await storage.lstat(file.path).catch(() => undefined))?.isFile() === true) files.push(file);
   }
   const old = new Set(superseded(files, options, keep, options.unusable));
   for (const { path: file } of old) await removeFile(file, storage);
   const inUse = new Set(files.filter((file) => !old.has(file)).map((file) => file.attempt));
-  for (const begun of await attemptsOf(options, storage)) {
+  for (const begun of await listAttempts(options, storage)) {
     const isOver = begun < attempt && !inUse.has(begun);
     if (begun !== attempt && !isOver) continue;
-    const folder = attemptFolder({ ...options, attempt: begun });
-    const names = await storage.readdir(folder).catch(() => []);
-    for (const name of [...leftovers(names), ...(isOver ? [resultName] : [])]) {
-      await removeFile(path.join(folder, name), storage);
+    const attemptPath = attemptDirectory({ ...options, attempt: begun });
+    const names = await storage.readdir(attemptPath).catch(() => []);
+    for (const name of [...temporaryFiles(names), ...(isOver ? [resultName] : [])]) {
+      await removeFile(path.join(attemptPath, name), storage);
     }
-    // A folder that holds anything else stays.
-    if (isOver) await storage.rmdir(folder).catch(() => {});
+    // Fails harmlessly if the directory contains other files.
+    if (isOver) await storage.rmdir(attemptPath).catch(() => {});
   }
 }
 
-/** Removes a file; a folder of that name stays. */
+/** Removes a file, but not a directory with the same name. */
 async function removeFile(file: string, storage: Storage): Promise<void> {
   await storage.rm(file, { force: true }).catch(() => {});
 }

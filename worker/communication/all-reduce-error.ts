@@ -1,4 +1,5 @@
 import type { FailureClass } from '@hayate/crds/exit-codes.ts';
+import { rankNames } from '../format.ts';
 
 export type AllReduceErrorCode =
   | 'peerLost'
@@ -8,7 +9,7 @@ export type AllReduceErrorCode =
   | 'portInUse'
   | 'transportMissing';
 
-/** The class of failure (crds/exit-codes.ts) with which a worker ends, by error code. */
+/** Maps each error code to the worker's failure class (crds/exit-codes.ts). */
 export const allReduceClasses = {
   peerLost: 'peerLost',
   allReduceTimeout: 'allReduceTimeout',
@@ -18,7 +19,7 @@ export const allReduceClasses = {
   transportMissing: 'configuration',
 } as const satisfies Readonly<Record<AllReduceErrorCode, FailureClass>>;
 
-/** The exchange has failed. `blamedRank` is the rank that is missing, late, or has sent wrong data. */
+/** A failed all-reduce. `blamedRank` is the rank that was lost, timed out or sent invalid data. */
 export class AllReduceError extends Error {
   override readonly name = 'AllReduceError';
   readonly code: AllReduceErrorCode;
@@ -34,4 +35,48 @@ export class AllReduceError extends Error {
     this.retryable = allReduceClasses[code] === 'peerLost' || code === 'allReduceTimeout';
     this.blamedRank = options.blamedRank;
   }
+}
+
+/** The all-reduce timed out waiting for `rank` in the zero-based training `step`. */
+export function timeoutError(
+  { rank, bucket, layer, step }: { rank: number; bucket: number; layer: number; step: number },
+  timeoutMs: number,
+): AllReduceError {
+  const message =
+    `rank ${rank} sent nothing for the gradients of layer ${layer} (bucket ${bucket}) in step ${step + 1} ` +
+    `within ${timeoutMs / 1000} s; look at its log, or raise communication.timeoutSeconds if its steps take that long`;
+  return new AllReduceError('allReduceTimeout', message, { blamedRank: rank });
+}
+
+/**
+ * A reduced gradient in the zero-based `step` is NaN or infinite. `ranks` lists the ranks with non-finite inputs, and
+ * is empty if finite inputs overflowed.
+ */
+export function nonFiniteError(
+  ranks: readonly number[],
+  worldSize: number,
+  layer: number,
+  step: number,
+): AllReduceError {
+  const who = ranks.length === worldSize ? 'all ranks' : rankNames(ranks);
+  const what =
+    ranks.length === 0
+      ? 'the gradients of all ranks are finite, but their sum overflows'
+      : `${who} computed gradients that are NaN or infinite`;
+  const advice = ranks.length === 0 ? 'lower the learning rate' : 'lower the learning rate, or check the data for NaN';
+  const message = `${what}, for layer ${layer} in step ${step + 1}; ${advice}`;
+  return new AllReduceError('nonFinite', message, { blamedRank: ranks[0] });
+}
+
+export function corruptFrameError(from: number, what: string): AllReduceError {
+  return new AllReduceError('corruptFrame', `invalid message from rank ${from}: ${what}`, { blamedRank: from });
+}
+
+export function peerLostError(rank: number, reason: string): AllReduceError {
+  return new AllReduceError('peerLost', `rank ${rank} is gone: ${reason}`, { blamedRank: rank });
+}
+
+export function unreachableError(ranks: readonly number[], timeoutMs: number, why: string): AllReduceError {
+  const message = `${rankNames(ranks)} could not be reached within ${Math.round(timeoutMs / 100) / 10} s: ${why}`;
+  return new AllReduceError('peerLost', message, { blamedRank: ranks[0] });
 }

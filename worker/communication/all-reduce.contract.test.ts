@@ -15,15 +15,15 @@ const sizes = [0, 1, 15, 17, 1000, 16_387, 65_536];
 const largest = 1_000_003;
 const chunks = [16_384, 65_536, 262_144];
 
-const ways: readonly { way: string; options: Partial<ChannelsOptions>; ranksPerHost: number }[] = [
+const transports: readonly { way: string; options: Partial<ChannelsOptions>; ranksPerHost: number }[] = [
   { way: 'TCP within a machine @linux', options: { transport: 'TCP', hasLargeSockets: true }, ranksPerHost: 1 },
   { way: 'TCP between machines @linux', options: { transport: 'TCP', hasLargeSockets: false }, ranksPerHost: 2 },
   { way: 'gRPC', options: { transport: 'GRPC' }, ranksPerHost: 4 },
 ];
 
 /**
- * Small buckets: every collective with every size. The largest bucket has one collective and one chunk size in each
- * plan; over all plans, each of them occurs with every transport and every number of ranks.
+ * Small buckets cover every combination of collective and size. The largest bucket uses one collective and chunk size
+ * per plan, rotated across transports and world sizes.
  */
 function planOf(worldSize: number, way: number): AllReducePlan {
   const possible = candidates(worldSize);
@@ -31,14 +31,14 @@ function planOf(worldSize: number, way: number): AllReducePlan {
   const large = { collective: possible[(worldSize + 4 - way) % possible.length]!, elements: largest };
   return {
     worldSize,
-    ranksPerHost: ways[way]!.ranksPerHost,
+    ranksPerHost: transports[way]!.ranksPerHost,
     order: 'Priority',
     chunkBytes: chunks[(worldSize + way) % chunks.length]!,
     buckets: [...small, large].map((bucket, id) => ({ ...bucket, id, layer: id >> 1, parts: [], reason: '' })),
   };
 }
 
-/** Ranks as threads of this process. */
+/** Starts the ranks as threads of this process. */
 async function start(worldSize: number, options: Partial<ChannelsOptions>): Promise<Channels[]> {
   const fence = { jobUid: 'contract', attempt: 1 };
   const common = { host: '127.0.0.1', port: 0, worldSize, fence, timeoutMs: 60_000, connectTimeoutMs: 60_000 };
@@ -52,7 +52,7 @@ async function start(worldSize: number, options: Partial<ChannelsOptions>): Prom
   return ranks;
 }
 
-/** sha256 of the right sums, in the order in which ranks read them. */
+/** sha256 of the expected results, in the order in which ranks read them. */
 function referenceDigest({ worldSize, buckets }: AllReducePlan): string {
   const digest = createHash('sha256');
   for (let step = 0; step < steps; step++)
@@ -60,34 +60,35 @@ function referenceDigest({ worldSize, buckets }: AllReducePlan): string {
   return digest.digest('hex');
 }
 
-describe('exchange contract: the same bits on all ranks', function () {
+describe('all-reduce contract: bitwise identical results @integration', function () {
   this.timeout(300_000);
 
   for (const worldSize of worldSizes) {
-    let wanted = '';
+    let expected = '';
     before(() => {
-      wanted = referenceDigest(planOf(worldSize, 0));
+      expected = referenceDigest(planOf(worldSize, 0));
     });
 
-    for (const [at, { way, options }] of ways.entries())
-      it(`of ${worldSize} rank(s) over ${way}, from no element to a million, by every collective`, async () => {
+    for (const [at, { way, options }] of transports.entries())
+      it(`on ${worldSize} rank(s) over ${way}, for every collective and 0 to 1M elements`, async () => {
         const plan = planOf(worldSize, at);
         const ranks = await start(worldSize, options);
         const threads = ranks.map(
           () => new Worker(new URL('../../test/bench/allreduce/allreduce-thread.ts', import.meta.url)),
         );
         const shared = await Promise.all(ranks.map((channels) => channels.open(plan)));
-        const answers = threads.map(async (thread, rank) => {
+        const responses = threads.map(async (thread, rank) => {
           thread.postMessage({ order: { kind: 'steps', plan, steps }, shared: shared[rank]! } satisfies ToThread);
           return ((await once(thread, 'message')) as [FromRank])[0];
         });
-        for (const answer of await Promise.all(answers)) assert.deepEqual(answer, { kind: 'summed', digest: wanted });
+        for (const response of await Promise.all(responses))
+          assert.deepEqual(response, { kind: 'summed', digest: expected });
         await Promise.all(ranks.map((channels) => channels.close()));
         await Promise.all(threads.map((thread) => thread.terminate()));
       });
   }
 
-  it('measures ways between hosts and within them', async () => {
+  it('calibrates inter-host and intra-host links', async () => {
     const ranks = await start(4, { ranksPerHost: 2 });
     for (const constants of await Promise.all(ranks.map((channels) => channels.calibrate())))
       assert.ok(constants.betaSecondsPerByte > 0 && constants.localBetaSecondsPerByte! > 0);

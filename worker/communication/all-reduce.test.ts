@@ -21,7 +21,7 @@ function planOf(
   return planAllReduce({ buckets: planBuckets(variables, { bucketBytes: 4096 }), worldSize, constants, ...settings });
 }
 
-/** sha256 of the right sums of all steps, in the order in which ranks read them. */
+/** sha256 of the expected results of all steps, in the order in which ranks read them. */
 function referenceDigest(plan: AllReducePlan, ofSteps = steps): string {
   const digest = createHash('sha256');
   for (let step = 0; step < ofSteps; step++)
@@ -29,7 +29,7 @@ function referenceDigest(plan: AllReducePlan, ofSteps = steps): string {
   return digest.digest('hex');
 }
 
-describe('exchange between processes', () => {
+describe('all-reduce across processes @integration', () => {
   let ranks: RankProcess[] = [];
   afterEach(async () => {
     await Promise.all(ranks.splice(0).map((rank) => rank.end()));
@@ -39,7 +39,7 @@ describe('exchange between processes', () => {
     { world: 2, channels: 1 },
     { world: 4, channels: 2 },
   ])
-    it(`gives all of ${world} ranks the right bits in every order, over ${channels} channel(s), and lets them end`, async () => {
+    it(`is exact on ${world} ranks over ${channels} channel(s) in either order, and shuts down cleanly`, async () => {
       ranks = await startRanks({ world, channels });
       for (const setting of [
         { order: 'Priority', algorithm: 'Auto', chunkBytes: 4096 },
@@ -57,7 +57,7 @@ describe('exchange between processes', () => {
       );
     });
 
-  it('gives the right bits of a bucket that travels in several parts, while a more urgent one comes and after it', async () => {
+  it('is exact if a higher-priority bucket preempts a multi-slice bucket', async () => {
     ranks = await startRanks({ world: 3, channels: 1 });
     const buckets = [60_000, 2_200_000].map((elements, id) => ({ id, layer: id, elements, parts: [] }));
     const plan = planAllReduce({ buckets, worldSize: 3, constants, order: 'Priority', algorithm: 'TwoShot' });
@@ -75,7 +75,7 @@ describe('exchange between processes', () => {
     assert.ok(mergeConstants(answers.map((a) => a.constants)).gammaSecondsPerByte > 0);
   });
 
-  it('tells the survivors within 2 s whom they lost, also while they wait for a sum', async () => {
+  it('reports a lost rank to all survivors within 2 s, including blocked ones', async () => {
     ranks = await startRanks({ world: 4, channels: 1 });
     const plan = planOf(4, { order: 'Priority', algorithm: 'Auto', chunkBytes: 4096 });
     const waiting = [0, 1].map((rank) => ranks[rank]!);
@@ -90,8 +90,8 @@ describe('exchange between processes', () => {
     }
   });
 
-  it('names the rank that takes no part once the time is up', async () => {
-    // Longer than a rank may take to start its threads on a busy machine, or that rank would be the late one.
+  it('names the rank that does not participate after the timeout', async () => {
+    // Must exceed thread startup time on a busy machine, or a slow starter would be blamed instead.
     ranks = await startRanks({ world: 4, channels: 1, timeoutMs: 2000 });
     const plan = planOf(4, { order: 'Priority', algorithm: 'TwoShot', chunkBytes: 4096 });
     for (const rank of [0, 1, 3]) ranks[rank]!.tell({ kind: 'steps', plan, steps });

@@ -5,12 +5,10 @@ import type { Transfer } from './transfer-times.ts';
 import type { Connection } from './transport/connection.ts';
 import type { AllReducePlan } from './types.ts';
 
-/**
- * What a thread needs to exchange gradients. All threads of a rank share the memory, and each has sockets of its own.
- */
+/** Per-thread all-reduce context. The threads of a rank share the memory, but each has its own sockets. */
 export interface SharedAllReduce {
   plan: AllReducePlan;
-  /** Number of the plan, from 0 in the order in which the group has opened plans. */
+  /** Zero-based sequence number of the plan within the group. */
   number: number;
   rank: number;
   memory: KernelMemory;
@@ -19,27 +17,23 @@ export interface SharedAllReduce {
   /** This thread's connection to each rank; undefined for this rank. */
   connections: readonly (Connection | undefined)[];
   timeoutMs: number;
-  /** Memory of transfer-times.ts. The compute thread's times come after those of the channels. */
+  /** Backing memory for transfer-times.ts: the channels' entries, then the compute thread's. */
   times: SharedArrayBuffer;
 }
 
 /**
- * The exchange, as the compute thread uses it. For each bucket: fill `outgoing`, call `submit`, and in the next step
- * call `await` and read `sum`. Only `await` waits for other ranks.
+ * The compute thread's all-reduce interface. For each bucket, fill `outgoing` and call `submit`. In the next step, call
+ * `await` and read `reduced`. Only `await` blocks on other ranks.
  */
 export interface AllReduce {
-  /** The memory for this rank's local gradient to the bucket. */
+  /** Buffer for the bucket's local gradients. */
   outgoing(bucket: number): Float32Array;
-  /** Sends a small bucket, or hands a large one to the channels. All ranks must submit their buckets in the same order. */
+  /** Sends a small bucket, or queues a large one for the channels. All ranks must submit buckets in the same order. */
   submit(bucket: number): void;
-  /**
-   * Blocks until the bucket's sum has arrived. Returns the seconds that it has waited. Throws {@link AllReduceError}.
-   */
+  /** Blocks until the bucket is reduced. Returns the wait in seconds. Throws {@link AllReduceError}. */
   await(bucket: number): number;
-  /**
-   * The sum over all ranks. It replaces this rank's local gradient in memory, and stays until that is filled in again.
-   */
-  sum(bucket: number): Float32Array;
-  /** When the awaited sum was exchanged; undefined if nothing was. */
+  /** The gradients summed over all ranks. Aliases `outgoing`, so it is valid until that buffer is refilled. */
+  reduced(bucket: number): Float32Array;
+  /** Timing of the bucket's last all-reduce, or undefined if there was none. */
   transfer(bucket: number): Transfer | undefined;
 }

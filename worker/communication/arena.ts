@@ -4,9 +4,9 @@ import type { Route } from './schedule/routes.ts';
 import { stateBytes } from './shared-state.ts';
 import type { AllReducePlan } from './types.ts';
 
-/** Addresses of the memory that belongs to one exchanging thread. */
+/** Addresses of one thread's private buffers. */
 export interface ThreadSlots {
-  /** Working memory of the kernel that adds. */
+  /** Scratch memory of the reduction kernel. */
   scratch: number;
   /** Three message headers: sent, received and expected. */
   headers: number;
@@ -18,17 +18,17 @@ export interface ThreadSlots {
 /** Layout of the memory that the threads of a rank share. Addresses are in bytes. */
 export interface Arena {
   bytes: number;
-  /** For each bucket, the address of this rank's local gradient, which the sum replaces. */
+  /** Address of each bucket's gradients, which are reduced in place. */
   buckets: readonly number[];
   channels: readonly ThreadSlots[];
   computeThread: ThreadSlots;
 }
 
-/** Size of a message's header. */
+/** Size of a message header. */
 export const headerBytes = 32;
 
 /** Lays out the memory for `plan`. Throws if it exceeds the 4 GiB that WebAssembly can address. */
-export function layArena(
+export function layOutArena(
   { buckets, worldSize, chunkBytes }: AllReducePlan,
   routes: readonly Route[],
   channels: number,
@@ -59,7 +59,7 @@ export function layArena(
   };
   if (end > 2 ** 32)
     throw new RangeError(
-      `the exchange needs ${formatBytes(end)} of shared memory, at most 4 GiB can be addressed; train with fewer parameters a process`,
+      `the all-reduce needs ${formatBytes(end)} of shared memory, but the limit is 4 GiB; use a model with fewer parameters`,
     );
   return { bytes: end, ...arena };
 }

@@ -18,7 +18,7 @@ const ranks = { worldSize: connections.length, ranksPerHost };
 const streams = connections.map(openStream);
 const header = new Uint8Array(32);
 const nothing = new Uint8Array();
-/** Any socket buffers this many bytes before the other end reads. */
+/** Every socket can buffer at least this many unread bytes. */
 const aheadBytes = 64 << 10;
 
 function probeOf({ next, previous }: { next: number; previous: number }): Probe {
@@ -33,7 +33,7 @@ function probeOf({ next, previous }: { next: number; previous: number }): Probe 
         if (i >= ahead) from.read(header, payload);
       }
     },
-    everybody() {
+    allToAll() {
       for (const other of receivers(rank, others)) streams[other]!.write(header, nothing);
       for (const other of senders(rank, others)) streams[other]!.read(header, nothing);
     },

@@ -1,24 +1,23 @@
 import { createKernel, scratchBytes, sharedMemory } from './reduce/kernel.ts';
 import type { LinkConstants, Ranks } from './types.ts';
 
-/** Exchanges of messages whose time is measured. */
+/** Communication patterns that calibration times. */
 export interface Probe {
   /** Sends `count` messages of `bytes` to the next rank, and receives as many from the previous one. */
   next(count: number, bytes: number): void;
   /** Sends an empty message to every other rank, and receives one from each. */
-  everybody(): void;
+  allToAll(): void;
 }
 
-/** During the measurement a rank sends to `next` and receives from `previous`. */
+/** During calibration, a rank sends to `next` and receives from `previous`. */
 interface Neighbours {
   next: number;
   previous: number;
 }
 
 /**
- * The neighbours of a rank over the network and within its host. Over the network, all ranks of a host send to the next
- * host at the same time, as in an exchange, so each measures its share of the host's link. `local` is left out if there
- * is only one host, or one rank on each.
+ * A rank's inter-host and intra-host neighbours. All ranks of a host send to the next host concurrently, as in an
+ * all-reduce, so each measures its share of the host's link. `local` is omitted for a single host or one rank per host.
  */
 export function neighbours(
   rank: number,
@@ -41,29 +40,29 @@ const repeats = 9;
 const streamMessages = 64;
 const streamMessageBytes = 32 << 10;
 const sumBytes = 256 << 10;
-const sums = 8;
-/** The smallest results. They keep the cost formulas finite if the clock measures 0. */
+const reductionRepeats = 8;
+/** Floors that keep the cost model finite if the clock measures 0. */
 const minSeconds = 1e-7;
 const minSecondsPerByte = 1e-11;
 
 /**
- * Measures this rank's link, and how fast the rank adds. All ranks call it at the same time, so each link carries data
- * in both directions, as in an exchange. `probe` is undefined if there is only one rank.
+ * Measures this rank's link and reduction speed. All ranks call it concurrently, so links carry traffic in both
+ * directions, as in an all-reduce. `probe` is undefined for a single rank.
  *
  * - α + 2o is the time of an empty message to the next rank.
  * - α + 2(P − 1)o is the time of an empty message to every other rank.
- * - β follows from the best time of many large messages in a row.
+ * - β is derived from the best time for a stream of large messages.
  *
- * The first two are medians: ranks that share cores wait for their turn, here as in the training.
+ * The first two are medians, so that they include the CPU contention that training will see too.
  */
 export function calibrate(probe: Probe | undefined, worldSize: number, seconds: () => number): LinkConstants {
-  const gammaSecondsPerByte = summingRate(worldSize, seconds);
+  const gammaSecondsPerByte = measureReduction(worldSize, seconds);
   if (probe === undefined)
     return { alphaSeconds: 0, betaSecondsPerByte: minSecondsPerByte, gammaSecondsPerByte, overheadSeconds: 0 };
-  const measure = (act: () => void, times = 1) =>
+  const measure = (operation: () => void, times = 1) =>
     Array.from({ length: repeats }, () => {
       const start = seconds();
-      for (let i = 0; i < times; i++) act();
+      for (let i = 0; i < times; i++) operation();
       return (seconds() - start) / times;
     });
   const stream = () => probe.next(streamMessages, streamMessageBytes);
@@ -71,8 +70,8 @@ export function calibrate(probe: Probe | undefined, worldSize: number, seconds: 
   // A single message may arrive before this rank waits for it. In a series, each is sent only after the previous one
   // has arrived.
   const one = median(measure(() => probe.next(1, 0), trips));
-  const all = median(measure(() => probe.everybody(), trips));
-  // With two ranks both times are the same. Then only α + 2o is known, which is all that the formulas need.
+  const all = median(measure(() => probe.allToAll(), trips));
+  // With two ranks both times are equal. Only α + 2o is then known, which is all that the cost model needs.
   const overheadSeconds = Math.max(minSeconds, worldSize > 2 ? (all - one) / (worldSize - 2) / 2 : 0);
   const transfer = Math.min(...measure(stream)) - one;
   return {
@@ -84,8 +83,8 @@ export function calibrate(probe: Probe | undefined, worldSize: number, seconds: 
 }
 
 /**
- * Combines the measurements of all ranks into the constants that all of them use: the slowest link, since everybody
- * waits for it, and the median of everything else.
+ * Merges the calibration results of all ranks. Uses the slowest link, since it limits every rank, and the median of the
+ * other constants.
  */
 export function mergeConstants(all: readonly LinkConstants[]): LinkConstants {
   const local = all.flatMap((c) => c.localBetaSecondsPerByte ?? []);
@@ -98,14 +97,14 @@ export function mergeConstants(all: readonly LinkConstants[]): LinkConstants {
   };
 }
 
-/** Seconds to add one incoming byte. */
-function summingRate(worldSize: number, seconds: () => number): number {
+/** Reduction time in seconds per incoming byte. */
+function measureReduction(worldSize: number, seconds: () => number): number {
   const inputs = Math.min(4, Math.max(2, worldSize));
   const scratch = (inputs + 1) * sumBytes;
   const { sum } = createKernel(sharedMemory(scratch + scratchBytes(inputs)), scratch);
   const sources = Array.from({ length: inputs }, (_, i) => (i + 1) * sumBytes);
   const times: number[] = [];
-  for (let i = 0; i < sums; i++) {
+  for (let i = 0; i < reductionRepeats; i++) {
     const start = seconds();
     sum(0, sources, sumBytes);
     times.push(seconds() - start);
@@ -113,9 +112,9 @@ function summingRate(worldSize: number, seconds: () => number): number {
   return Math.max(minSeconds, median(times)) / ((inputs - 1) * sumBytes);
 }
 
-/** The median; of an even number of values, the lower of the two in the middle. */
+/** Returns the lower median if the count is even. */
 function median(values: readonly number[]): number {
   const middle = values.toSorted((a, b) => a - b)[(values.length - 1) >> 1];
-  if (middle === undefined) throw new RangeError('median of nothing');
+  if (middle === undefined) throw new RangeError('median of an empty list');
   return middle;
 }

@@ -22,7 +22,7 @@ const base: ChannelsOptions = {
   connectTimeoutMs: 10_000,
 };
 
-/** One small bucket. The compute thread exchanges it, but channels do with `TwoShot`. */
+/** A plan with one small bucket. The compute thread reduces it, unless `TwoShot` routes it to the channels. */
 function planOf(worldSize: number, algorithm: AlgorithmSetting = 'Auto'): AllReducePlan {
   const buckets = planBuckets([{ index: 0, layer: 0, elements: 100 }], { bucketBytes: 1 << 20 });
   return planAllReduce({ buckets, worldSize, constants, order: 'Priority', algorithm });
@@ -35,11 +35,11 @@ async function startPair(options: Partial<ChannelsOptions>[] = [{}, {}]): Promis
   return pair;
 }
 
-/** Code of a compute thread that waits for the sum of bucket 0, and reports it. */
+/** Compute thread code that awaits bucket 0 and posts the result. */
 const waiting = `
       try {
-        exchange.await(0);
-        parentPort.postMessage([...new Set(exchange.sum(0))]);
+        allReduce.await(0);
+        parentPort.postMessage([...new Set(allReduce.reduced(0))]);
       } catch ({ code, message, blamedRank }) {
         parentPort.postMessage({ code, message, blamedRank });
       }`;
@@ -49,9 +49,9 @@ function compute(shared: SharedAllReduce, rest: string): Worker {
   const code = `
     const { parentPort, workerData } = require('node:worker_threads');
     import(workerData.module).then(({ openAllReduce }) => {
-      const exchange = openAllReduce(workerData.shared);
-      exchange.outgoing(0).fill(1 + workerData.shared.rank);
-      exchange.submit(0);
+      const allReduce = openAllReduce(workerData.shared);
+      allReduce.outgoing(0).fill(1 + workerData.shared.rank);
+      allReduce.submit(0);
       parentPort.postMessage('submitted');
       ${rest}
     });`;
@@ -59,7 +59,7 @@ function compute(shared: SharedAllReduce, rest: string): Worker {
   return new Worker(code, { eval: true, workerData });
 }
 
-/** The next message of the worker. Messages that arrive together are kept. */
+/** Returns the worker's next message, buffering any that arrive together. */
 async function next(worker: Worker): Promise<unknown> {
   const messages = inboxes.get(worker) ?? on(worker, 'message');
   inboxes.set(worker, messages);
@@ -76,7 +76,7 @@ describe('startChannels', () => {
     await Promise.all(workers.splice(0).map((worker) => worker.terminate()));
   });
 
-  it('sums between compute threads', async () => {
+  it('all-reduces between compute threads', async () => {
     const pair = await startPair();
     started.push(...pair);
     const threads = (await Promise.all(pair.map((channels) => channels.open(planOf(2))))).map((shared) =>
@@ -87,7 +87,7 @@ describe('startChannels', () => {
     assert.deepEqual(await Promise.all(threads.map(next)), [[3], [3]]);
   });
 
-  it('uses as many channels as the rank with the fewest has', async () => {
+  it('uses the smallest channel count of all ranks', async () => {
     const pair = await startPair([{ channels: 2 }, { channels: 1 }]);
     started.push(...pair);
     const shared = await Promise.all(pair.map((channels) => channels.open(planOf(2, 'TwoShot'))));
@@ -101,7 +101,7 @@ describe('startChannels', () => {
     assert.deepEqual(await Promise.all(threads.map(next)), [[3], [3]]);
   });
 
-  it('wakes a compute thread that waits when the exchange is aborted, and tells the listener once', async () => {
+  it('wakes a blocked compute thread on abort, and calls the listener once', async () => {
     const pair = await startPair();
     started.push(...pair);
     const [shared] = await Promise.all(pair.map((channels) => channels.open(planOf(2))));
@@ -119,7 +119,7 @@ describe('startChannels', () => {
     await assert.rejects(pair[0]!.open(planOf(2)), error);
   });
 
-  it('names the missing rank and the bucket to compute when a sum does not come in time', async () => {
+  it('reports the missing rank and the bucket to the compute thread on timeout', async () => {
     const pair = await startPair([{ timeoutMs: 100 }, {}]);
     started.push(...pair);
     const [shared] = await Promise.all(pair.map((channels) => channels.open(planOf(2))));
@@ -131,7 +131,7 @@ describe('startChannels', () => {
     assert.match(failure.message, /^rank 1 sent nothing for the gradients of layer 0 \(bucket 0\) in step 1 /);
   });
 
-  it('refuses a port that is in use, by name', async () => {
+  it('reports a port that is in use', async () => {
     const first = await startChannels(base);
     started.push(first);
     const { port } = first.endpoint;
@@ -141,7 +141,7 @@ describe('startChannels', () => {
     });
   });
 
-  it('says what a network must allow where a rank does not answer', async () => {
+  it('gives network policy advice if a rank is unreachable', async () => {
     const channels = await startChannels({ ...base, worldSize: 2, rank: 0, connectTimeoutMs: 300 });
     started.push(channels);
     const peers = [
@@ -149,11 +149,11 @@ describe('startChannels', () => {
       { host: '127.0.0.1', port: 1, channels: 1 },
     ];
     const message =
-      /rank 1 .* within 0.3 s: nobody answers at 127.0.0.1:1; .* communication.port and the ports after it/;
+      /rank 1 .* within 0.3 s: no response from 127.0.0.1:1; .* communication.port and the ports after it/;
     await assert.rejects(channels.connect(peers), { code: 'peerLost', message });
   });
 
-  it('refuses a peer of another attempt', async () => {
+  it('rejects a peer from another attempt', async () => {
     const pair = [{}, { fence: { ...fence, attempt: 2 } }].map((o, rank) =>
       startChannels({ ...base, worldSize: 2, rank, connectTimeoutMs: 300, ...o }),
     );

@@ -1,40 +1,35 @@
 /**
- * A channel: a thread that exchanges its units of large buckets, one after another.
+ * The comm thread of a channel. All-reduces its slices of large buckets sequentially.
  *
- * All ranks must exchange the same unit next, but their gradients are ready at different moments. So rank 0 decides: it
- * takes the most urgent unit that it has, and the others wait until they have it too. When nothing more urgent can
- * follow in this step, rank 0 takes all remaining units of the bucket at once, and they follow each other without a
- * pause.
+ * All ranks must process slices in the same order, but their gradients become ready at different times. Rank 0
+ * therefore picks its highest-priority ready slice, and the other ranks wait until theirs is ready. If no
+ * higher-priority bucket can follow in this step, rank 0 schedules all remaining slices of the bucket back to back.
  */
 import { workerData } from 'node:worker_threads';
 import type { SharedAllReduce } from './all-reduce.ts';
-import { AllReduceError } from './all-reduce-error.ts';
+import { AllReduceError, corruptFrameError } from './all-reduce-error.ts';
 import { receivers } from './collective/chunks.ts';
 import { allRanks } from './collective/groups.ts';
 import { programOf } from './collective/program.ts';
 import type { Step } from './collective/step.ts';
 import { CollectiveExecutor } from './collective-executor.ts';
-import { unusable } from './failures.ts';
-import { joined } from './joined.ts';
-import type { Unit } from './schedule/routes.ts';
+import { pipelineSlices } from './pipeline-slices.ts';
+import type { Slice } from './schedule/routes.ts';
 import { toRecord } from './shared-state.ts';
 import { Ring } from './transport/ring.ts';
 
-/** What a channel thread is started with. */
 export interface CommThreadData {
   channel: number;
   shared: SharedAllReduce;
-  /**
-   * Leads to a thread that writes for this channel; undefined if sockets buffer enough. See transport/queued-stream.ts.
-   */
+  /** The sender thread's queue, or undefined if socket buffers are large enough. See transport/queued-stream.ts. */
   queue: SharedArrayBuffer | undefined;
 }
 
-/** The units of a bucket on this channel. `done` counts all that were exchanged since the plan was opened. */
+/** A bucket's slices on this channel. `done` counts completed slices since the plan was opened. */
 interface Work {
   bucket: number;
   layer: number;
-  units: readonly (Unit & { program: readonly Step[] })[];
+  slices: readonly (Slice & { program: readonly Step[] })[];
   done: number;
 }
 
@@ -45,80 +40,81 @@ const thread = new CollectiveExecutor(shared, channel, queue && new Ring(queue))
 const { state, times, chunks } = thread;
 const others = receivers(rank, allRanks(worldSize));
 
-const works = plan.buckets.flatMap(({ id, layer, collective }): Work[] => {
+const workItems = plan.buckets.flatMap(({ id, layer, collective }): Work[] => {
   const route = routes[id]!;
-  const mine = route.by === 'channels' ? route.units.filter((unit) => unit.channel === channel) : [];
-  const units = mine.map((unit) => {
-    const shape = { elements: unit.length, chunkElements: plan.chunkBytes / 4, worldSize, rank, ranksPerHost };
-    return { ...unit, program: programOf(collective, shape) };
+  const assigned = route.by === 'channels' ? route.slices.filter((slice) => slice.channel === channel) : [];
+  const slices = assigned.map((slice) => {
+    const shape = { elements: slice.length, chunkElements: plan.chunkBytes / 4, worldSize, rank, ranksPerHost };
+    return { ...slice, program: programOf(collective, shape) };
   });
-  return units.length === 0 ? [] : [{ bucket: id, layer, units, done: 0 }];
+  return slices.length === 0 ? [] : [{ bucket: id, layer, slices, done: 0 }];
 });
 
-/** What the ranks exchange next: this many units of a bucket. */
+/** A scheduling decision: the next bucket and how many of its slices to reduce. */
 interface Turn {
   work: Work;
-  units: number;
+  slices: number;
 }
 
 try {
-  for (let turn = next(); turn !== undefined; turn = next()) exchange(turn);
+  for (let turn = next(); turn !== undefined; turn = next()) reduceTurn(turn);
 } catch (error) {
   if (!(error instanceof AllReduceError)) throw error;
   state.fail(toRecord(error));
 }
 
-/** Blocks until there is something to exchange. Undefined if the exchange is over. */
+/** Blocks until work is available. Returns undefined after shutdown or failure. */
 function next(): Turn | undefined {
   const urgent = state.waitFor(mostUrgent);
   if (urgent === undefined) return undefined;
   if (rank === 0) {
     const { bucket } = urgent;
-    const units = isLast(urgent) ? unitsLeft(urgent) : 1;
-    chunks.send(others, { plan: number, step: ~bucket, bucket, content: 'turn', offset: units }, 0, 0);
-    return { work: urgent, units };
+    const slices = isLast(urgent) ? slicesLeft(urgent) : 1;
+    chunks.send(others, { plan: number, step: ~bucket, bucket, content: 'turn', offset: slices }, 0, 0);
+    return { work: urgent, slices };
   }
-  const { bucket, units } = chunks.receiveTurn(number, urgent.bucket);
-  const work = works.find((one) => one.bucket === bucket);
-  if (work === undefined) throw unusable(0, `bucket ${bucket} is not for channel ${channel}`);
-  return state.waitFor(() => (isSubmitted(work) ? { work, units } : undefined));
+  const { bucket, slices } = chunks.receiveTurn(number, urgent.bucket);
+  const work = workItems.find((one) => one.bucket === bucket);
+  if (work === undefined) throw corruptFrameError(0, `bucket ${bucket} is not assigned to channel ${channel}`);
+  return state.waitFor(() => (isSubmitted(work) ? { work, slices } : undefined));
 }
 
-/** Units that are still to be exchanged in this step. */
-function unitsLeft({ units, done }: Work): number {
-  return units.length - (done % units.length);
+/** Slices remaining in this step. */
+function slicesLeft({ slices, done }: Work): number {
+  return slices.length - (done % slices.length);
 }
 
-/** Whether everything more urgent has been exchanged in this step. */
+/** Whether all higher-priority buckets have completed in this step. */
 function isLast({ bucket, layer }: Work): boolean {
   const steps = state.submitted(bucket);
   return (
-    plan.order === 'FIFO' || works.every((other) => other.layer >= layer || other.done >= steps * other.units.length)
+    plan.order === 'FIFO' ||
+    workItems.every((other) => other.layer >= layer || other.done >= steps * other.slices.length)
   );
 }
 
-function isSubmitted({ bucket, units, done }: Work): boolean {
-  return state.submitted(bucket) * units.length > done;
+function isSubmitted({ bucket, slices, done }: Work): boolean {
+  return state.submitted(bucket) * slices.length > done;
 }
 
 /**
- * The submitted bucket of the lowest layer, which the next forward pass needs first. With the order FIFO, the one that
- * was submitted first.
+ * The submitted bucket with the lowest layer, which the next forward pass needs first. In FIFO order, the one submitted
+ * first.
  */
 function mostUrgent(): Work | undefined {
   const urgency = plan.order === 'Priority' ? (work: Work) => work.layer : (work: Work) => state.ticket(work.bucket);
-  return works.filter(isSubmitted).reduce<Work | undefined>((best, work) => {
+  return workItems.filter(isSubmitted).reduce<Work | undefined>((best, work) => {
     return best === undefined || urgency(work) < urgency(best) ? work : best;
   }, undefined);
 }
 
-function exchange({ work, units: count }: Turn): void {
-  const { bucket, units, done } = work;
-  const first = done % units.length;
-  const step = Math.floor(done / units.length);
+function reduceTurn({ work, slices: count }: Turn): void {
+  const { bucket, slices, done } = work;
+  const first = done % slices.length;
+  const step = Math.floor(done / slices.length);
   times.start(bucket, first === 0);
-  for (const { act, offset } of joined(units.slice(first, first + count)))
-    thread.follow(act, { bucket, first: offset, step });
+  for (const { operation, offset } of pipelineSlices(slices.slice(first, first + count)))
+    thread.execute(operation, { bucket, first: offset, step });
   chunks.flush();
   times.end(bucket);
   work.done += count;

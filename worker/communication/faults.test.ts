@@ -21,7 +21,7 @@ const planOf = (worldSize: number) =>
     algorithm: 'Auto',
   });
 
-describe('an exchange with a faulty rank', function () {
+describe('all-reduce with a faulty rank @integration', function () {
   this.timeout(120_000);
   let ranks: RankProcess[] = [];
   afterEach(async () => {
@@ -32,7 +32,7 @@ describe('an exchange with a faulty rank', function () {
     ['killed', 'SIGKILL'],
     ['stopped', 'SIGSTOP'],
   ] as const)
-    it(`names the one that is ${fault}, at whatever moment, and lets the others exit`, async () => {
+    it(`names a rank that is ${fault} at any time, and lets the others exit`, async () => {
       for (let round = 0; round < 5; round++) {
         ranks = await startRanks({ world: 3, channels: 1, timeoutMs: 1000 });
         for (const rank of ranks) rank.tell({ kind: 'steps', plan: planOf(3), steps: 1_000_000 });
@@ -52,12 +52,12 @@ describe('an exchange with a faulty rank', function () {
       }
     });
 
-  it('lets the others exit that are measuring their links to it', async () => {
+  it('lets the other ranks exit during calibration', async () => {
     ranks = await startRanks({ world: 3, channels: 1 });
     ranks[2]!.child.kill('SIGSTOP');
     const others = ranks.slice(0, 2);
     for (const rank of others) rank.tell({ kind: 'calibrate' });
-    // By then the threads that measure are usually blocked.
+    // By then the calibration threads are usually blocked.
     await new Promise((resolve) => setTimeout(resolve, 500));
     const exits = others.map(({ child }) => once(child, 'exit'));
     for (const rank of others) rank.tell({ kind: 'close' });
@@ -65,12 +65,12 @@ describe('an exchange with a faulty rank', function () {
   });
 
   for (const [fault, bytes, everyMs, code] of [
-    ['trickles', 1, 20, 'allReduceTimeout'],
-    ['lies', 1000, 1, 'corruptFrame'],
+    ['sends too slowly', 1, 20, 'allReduceTimeout'],
+    ['sends garbage', 1000, 1, 'corruptFrame'],
     ['closes the connection in the middle of a message', 10, undefined, 'peerLost'],
   ] as const)
     for (const transport of ['Auto', 'GRPC'] as const)
-      it(`names the one that ${fault}, with transport ${transport}`, async () => {
+      it(`names a rank that ${fault}, with transport ${transport}`, async () => {
         const fence = { jobUid: 'job', attempt: 1 };
         const group = { host: '127.0.0.1', port: 0, worldSize: 2, transport };
         const honest = await startChannels({
@@ -102,7 +102,7 @@ describe('an exchange with a faulty rank', function () {
         const stream = openStream(faulty.connections(1)[0])!;
         const send = () => stream.write(new Uint8Array(bytes).fill(7), new Uint8Array());
         send();
-        if (everyMs === undefined) faulty.cut();
+        if (everyMs === undefined) faulty.reset();
         const sending = everyMs === undefined ? undefined : setInterval(send, everyMs);
         const { code: found, blamedRank } = await failed;
         clearInterval(sending);

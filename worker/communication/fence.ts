@@ -1,12 +1,12 @@
 import { createHash } from 'node:crypto';
 
-/** The attempt of a job that a connection belongs to. Others are refused. */
+/** Fencing token. Connections from another job or attempt are rejected. */
 export interface Fence {
   jobUid: string;
   attempt: number;
 }
 
-/** A hash of the fence, with which every connection begins. */
+/** Sent in the handshake of every connection. */
 export function fenceHash({ jobUid, attempt }: Fence): bigint {
   const text = JSON.stringify([jobUid, attempt]);
   return createHash('sha256').update(text).digest().readBigUInt64LE(0);

@@ -6,37 +6,37 @@ import { CollectiveExecutor } from './collective-executor.ts';
 import { fromRecord, type SharedState, toRecord } from './shared-state.ts';
 
 /**
- * The main thread names the missing rank after the timeout. If it does not, the compute thread gives up after so much
- * more time.
+ * Normally the main thread reports a timeout and names the rank. The compute thread times out this much later, as a
+ * fallback.
  */
 const graceMs = 5000;
 
-/**
- * Opens the exchange for the compute thread, or any other thread that may block. It begins with `firstStep` of the
- * training.
- */
+/** Opens the all-reduce on a thread that may block, usually the compute thread. Training starts at `firstStep`. */
 export function openAllReduce(shared: SharedAllReduce, firstStep = 0): AllReduce {
   const { memory, arena, plan, routes, timeoutMs } = shared;
   const thread = new CollectiveExecutor(shared, arena.channels.length);
   const { state, times } = thread;
   state.firstStep = firstStep;
   const small = new SmallBuckets(shared, thread);
-  const numbers = arena.buckets.map((at, b) => new Float32Array(memory.buffer, at, plan.buckets[b]!.elements));
+  const buffers = arena.buckets.map((at, b) => new Float32Array(memory.buffer, at, plan.buckets[b]!.elements));
   return {
-    outgoing: (bucket) => numbers[bucket]!,
-    sum: (bucket) => numbers[bucket]!,
+    outgoing: (bucket) => buffers[bucket]!,
+    reduced: (bucket) => buffers[bucket]!,
     transfer: (bucket) => times.read(bucket),
     submit(bucket) {
       const route = routes[bucket]!;
-      const step = state.submit(bucket, route.by === 'channels' ? route.units.length : 0) - 1;
+      const step = state.submit(bucket, route.by === 'channels' ? route.slices.length : 0) - 1;
       if (route.by === 'computeThread') orFail(state, () => small.send(bucket, step));
     },
     await(bucket) {
       const started = performance.now();
-      if (routes[bucket]!.by === 'computeThread') orFail(state, () => small.sumUntil(bucket));
+      if (routes[bucket]!.by === 'computeThread') orFail(state, () => small.reduceUntil(bucket));
       const outcome = state.wait(bucket, timeoutMs + graceMs);
       if (outcome === undefined) {
-        throw new AllReduceError('allReduceTimeout', `bucket ${bucket} was not summed within ${timeoutMs / 1000} s`);
+        throw new AllReduceError(
+          'allReduceTimeout',
+          `the all-reduce of bucket ${bucket} timed out after ${timeoutMs / 1000} s`,
+        );
       }
       if (outcome !== 'done') throw fromRecord(outcome);
       return (performance.now() - started) / 1000;
@@ -44,10 +44,10 @@ export function openAllReduce(shared: SharedAllReduce, firstStep = 0): AllReduce
   };
 }
 
-/** Runs `act`. If it fails, the exchange ends for all threads. */
-function orFail(state: SharedState, act: () => void): void {
+/** Runs the callback and propagates an AllReduceError to all threads. */
+function orFail(state: SharedState, operation: () => void): void {
   try {
-    act();
+    operation();
   } catch (error) {
     if (error instanceof AllReduceError) state.fail(toRecord(error));
     throw error;
@@ -55,13 +55,13 @@ function orFail(state: SharedState, act: () => void): void {
 }
 
 /**
- * Exchanges small buckets on the compute thread, since waking another thread would take longer than sending them.
- * `send` sends this rank's local gradient to all others. Theirs wait in the buffers of the sockets until `sumUntil` reads
- * them, in the order in which all ranks submit.
+ * All-reduces small buckets on the compute thread, since waking another thread would cost more than sending them.
+ * `send` broadcasts the local gradient. The peers' gradients stay in the socket buffers until `reduceUntil` reads them
+ * in submission order.
  */
 class SmallBuckets {
   readonly #thread: CollectiveExecutor;
-  /** For each bucket, the step that `send` takes, and the steps that `sumUntil` takes. */
+  /** Each bucket's program, split into the parts for `send` and `reduceUntil`. */
   readonly #programs: readonly { sent: Step | undefined; summed: readonly Step[] }[];
   readonly #submitted: { bucket: number; step: number }[] = [];
 
@@ -77,14 +77,15 @@ class SmallBuckets {
     this.#submitted.push({ bucket, step });
     this.#thread.times.start(bucket);
     const { sent } = this.#programs[bucket]!;
-    if (sent !== undefined) this.#thread.follow(sent, { bucket, step, first: 0 });
+    if (sent !== undefined) this.#thread.execute(sent, { bucket, step, first: 0 });
   }
 
-  /** Sums the submitted buckets in their order, up to `wanted`. */
-  sumUntil(wanted: number): void {
-    while (this.#submitted.some(({ bucket }) => bucket === wanted)) {
+  /** Reduces submitted buckets in order, up to and including the given one. */
+  reduceUntil(lastBucket: number): void {
+    while (this.#submitted.some(({ bucket }) => bucket === lastBucket)) {
       const { bucket, step } = this.#submitted.shift()!;
-      for (const act of this.#programs[bucket]!.summed) this.#thread.follow(act, { bucket, step, first: 0 });
+      for (const operation of this.#programs[bucket]!.summed)
+        this.#thread.execute(operation, { bucket, step, first: 0 });
       this.#thread.times.end(bucket);
       this.#thread.state.finish(bucket);
     }

@@ -1,7 +1,4 @@
-/**
- * A thread that writes the messages of a channel, so that the channel can read at the same time. See
- * transport/queued-stream.ts.
- */
+/** Writes a channel's messages, so that its comm thread can read concurrently. See transport/queued-stream.ts. */
 import { workerData } from 'node:worker_threads';
 import type { SharedAllReduce } from './all-reduce.ts';
 import { AllReduceError } from './all-reduce-error.ts';
@@ -12,10 +9,10 @@ import { Ring } from './transport/ring.ts';
 import { waitFor } from './waiting.ts';
 
 export interface SenderThreadData {
-  /** Its connections are those of the channel. */
+  /** Has the same connections as the comm thread. */
   shared: SharedAllReduce;
   queue: SharedArrayBuffer;
-  /** Number of this thread in the shared state. */
+  /** Thread index in the shared state. */
   thread: number;
 }
 

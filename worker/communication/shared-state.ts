@@ -1,35 +1,33 @@
 import { AllReduceError, type AllReduceErrorCode } from './all-reduce-error.ts';
 
-/** An {@link AllReduceError} as data, for other threads and ranks. */
+/** A serializable {@link AllReduceError}, for other threads and ranks. */
 export interface FailureRecord {
   code: AllReduceErrorCode;
   message: string;
   blamedRank?: number | undefined;
 }
 
-/**
- * Words that belong to no single thread or bucket. Channels wait for `bell` to change, and the main thread for `alarm`.
- */
+/** Indexes of the global words. Comm threads wait on `doorbell`, and the main thread on `alarm`. */
 const words = {
   claimed: 0,
   failureLength: 1,
   firstStep: 2,
-  bell: 3,
+  doorbell: 3,
   closed: 4,
   alarm: 5,
   suspect: 6,
   tickets: 7,
 } as const;
 
-/** Most threads of a rank that exchange: the compute thread, the channels, and the threads that write for them. */
+/** Maximum communicating threads per rank: the compute thread, comm threads and sender threads. */
 export const maxThreads = 16;
-/** Words of a thread: how many messages it has sent and received, and the rank (+ 1) and bucket that it waits for. */
+/** Per-thread words: the message count, and the peer (rank + 1) and bucket that the thread is blocked on. */
 const wordsPerThread = 4;
 const threadWords = { moved: 0, peer: 1, bucket: 2 } as const;
 
 /**
- * Words of a bucket: steps submitted, steps done, parts of the current step that channels have not finished, and when it
- * was last submitted.
+ * Per-bucket words: steps submitted, steps completed, unfinished slices of the current step, and the sequence number of
+ * the last submit.
  */
 const wordsPerBucket = 4;
 const bucketWords = { submitted: 0, done: 1, left: 2, ticket: 3 } as const;
@@ -37,7 +35,7 @@ const bucketWords = { submitted: 0, done: 1, left: 2, ticket: 3 } as const;
 const firstThread = 8;
 const failureText = 4 * (firstThread + maxThreads * wordsPerThread);
 const headerBytes = 4096;
-/** `done` of a bucket if the exchange has failed. */
+/** Sentinel in a bucket's `done` word after a failure. */
 const failed = -1;
 
 export function stateBytes(buckets: number): number {
@@ -48,13 +46,13 @@ export function stateBytes(buckets: number): number {
 export interface Blocked {
   peer: number;
   bucket: number;
-  /** Changes with every message that the thread has sent or received. */
+  /** Messages sent or received by the thread so far. */
   moved: number;
 }
 
 /**
- * Tells the threads of a rank how far the others are. It is at the start of their shared memory. Steps of a bucket
- * count from 1 since the plan was opened.
+ * Synchronization state of a rank's threads, stored at the start of their shared memory. Bucket steps are one-based and
+ * counted since the plan was opened.
  */
 export class SharedState {
   readonly #words: Int32Array;
@@ -67,7 +65,7 @@ export class SharedState {
     this.#text = new Uint8Array(memory, failureText, headerBytes - failureText);
   }
 
-  /** Step of the training, from 0, with which the exchange began; for messages to people. */
+  /** Zero-based training step at which the plan was opened. Used in error messages. */
   get firstStep(): number {
     return Atomics.load(this.#words, words.firstStep);
   }
@@ -80,14 +78,14 @@ export class SharedState {
     return Atomics.load(this.#words, this.#at(bucket, 'submitted'));
   }
 
-  /** Orders buckets by when they were last submitted. */
+  /** Sequence number of the bucket's last submit. */
   ticket(bucket: number): number {
     return Atomics.load(this.#words, this.#at(bucket, 'ticket'));
   }
 
   /**
-   * Called by the compute thread when its local gradient to the next step of `bucket` is ready. Channels will sum it in
-   * `parts` parts. Returns the number of the step.
+   * Called by the compute thread when the local gradients of `bucket` are ready. The channels reduce them in `parts`
+   * slices. Returns the bucket's step number.
    */
   submit(bucket: number, parts: number): number {
     Atomics.store(this.#words, this.#at(bucket, 'left'), parts);
@@ -97,7 +95,7 @@ export class SharedState {
     return step;
   }
 
-  /** Called when one part of a submitted bucket is summed. After the last part, the compute thread wakes up. */
+  /** Marks one slice as reduced. The last slice wakes the compute thread. */
   finish(bucket: number): void {
     if (Atomics.sub(this.#words, this.#at(bucket, 'left'), 1) > 1) return;
     const done = this.#at(bucket, 'done');
@@ -107,31 +105,31 @@ export class SharedState {
   }
 
   /**
-   * Blocks until all submitted steps of `bucket` are summed. Returns the failure if the exchange has failed, or
-   * undefined after `timeoutMs`.
+   * Blocks until all submitted steps of `bucket` are reduced. Returns the failure record on failure, or undefined after
+   * `timeoutMs`.
    */
   wait(bucket: number, timeoutMs: number): FailureRecord | 'done' | undefined {
     const at = this.#at(bucket, 'done');
-    const wanted = this.submitted(bucket);
+    const target = this.submitted(bucket);
     for (;;) {
       const done = Atomics.load(this.#words, at);
       if (done === failed) return this.failure();
-      if (done >= wanted) return 'done';
+      if (done >= target) return 'done';
       if (Atomics.wait(this.#words, at, done, timeoutMs) === 'timed-out') return undefined;
     }
   }
 
   /**
-   * Called by a channel: blocks until `find` returns something. `find` is called again after every submit. Returns
-   * undefined if the exchange is over.
+   * Blocks a comm thread until `find` returns a value, retrying after each submit. Returns undefined after shutdown or
+   * failure.
    */
   waitFor<T>(find: () => T | undefined): T | undefined {
     for (;;) {
-      const bell = Atomics.load(this.#words, words.bell);
+      const doorbell = Atomics.load(this.#words, words.doorbell);
       if (this.isOver) return undefined;
       const found = find();
       if (found !== undefined) return found;
-      Atomics.wait(this.#words, words.bell, bell);
+      Atomics.wait(this.#words, words.doorbell, doorbell);
     }
   }
 
@@ -139,14 +137,14 @@ export class SharedState {
     return Atomics.load(this.#words, words.closed) !== 0 || this.failure() !== undefined;
   }
 
-  /** Ends the exchange. Channels finish what they are exchanging. */
+  /** Starts shutdown. Comm threads finish their current work. */
   close(): void {
     Atomics.store(this.#words, words.closed, 1);
     this.#ring();
     this.#alarm();
   }
 
-  /** A thread begins to wait until `peer` sends or takes a message for `bucket`. */
+  /** Records that a thread is blocked on `peer`, sending or receiving a message for `bucket`. */
   block(thread: number, peer: number, bucket: number): void {
     const at = firstThread + thread * wordsPerThread;
     Atomics.store(this.#words, at + threadWords.bucket, bucket);
@@ -172,14 +170,14 @@ export class SharedState {
   }
 
   /**
-   * Called when a thread's connection to `peer` has broken. The main thread finds out why. Returns the failure that it
-   * has found, or `own` after `timeoutMs`.
+   * Reports a broken connection to `peer` and waits for the main thread to determine the root cause. Returns that
+   * failure, or `fallback` after `timeoutMs`.
    */
-  suspect(peer: number, own: FailureRecord, timeoutMs: number): FailureRecord {
+  suspect(peer: number, fallback: FailureRecord, timeoutMs: number): FailureRecord {
     Atomics.compareExchange(this.#words, words.suspect, 0, peer + 1);
     this.#alarm();
     if (this.failure() === undefined) Atomics.wait(this.#words, words.failureLength, 0, timeoutMs);
-    this.fail(own);
+    this.fail(fallback);
     return this.failure()!;
   }
 
@@ -188,7 +186,7 @@ export class SharedState {
     return peer < 0 ? undefined : peer;
   }
 
-  /** Ends the exchange for all threads. Only the first failure is kept. */
+  /** Aborts the all-reduce on all threads. Only the first failure is kept. */
   fail(record: FailureRecord): void {
     if (Atomics.compareExchange(this.#words, words.claimed, 0, 1) !== 0) return;
     const { written } = new TextEncoder().encodeInto(JSON.stringify(record), this.#text);
@@ -208,7 +206,7 @@ export class SharedState {
     return JSON.parse(new TextDecoder().decode(this.#text.slice(0, length))) as FailureRecord;
   }
 
-  /** Resolves at the next failure or broken connection. Blocks nothing. */
+  /** Resolves on the next failure or broken connection, without blocking the event loop. */
   async alarmed(): Promise<void> {
     await Atomics.waitAsync(this.#words, words.alarm, 0).value;
     Atomics.store(this.#words, words.alarm, 0);
@@ -220,8 +218,8 @@ export class SharedState {
   }
 
   #ring(): void {
-    Atomics.add(this.#words, words.bell, 1);
-    Atomics.notify(this.#words, words.bell);
+    Atomics.add(this.#words, words.doorbell, 1);
+    Atomics.notify(this.#words, words.doorbell);
   }
 
   #at(bucket: number, word: keyof typeof bucketWords): number {

@@ -1,18 +1,15 @@
-/** When a rank last exchanged a bucket. */
+/** Timing of a bucket's last all-reduce on one rank. */
 export interface Transfer {
-  /** By the clock that times the rest of the step: {@link monotonicMs}, or marks of a GPU. */
+  /** Timestamps of the step's clock: {@link monotonicMs} or GPU events. */
   started: number;
   ended: number;
-  /**
-   * How long this rank worked on the bucket, not counting more urgent ones in between. Absent: all the time from
-   * `started` to `ended`.
-   */
+  /** Time spent on this bucket, excluding preemptions. Defaults to the whole interval from `started` to `ended`. */
   busyMs?: number;
-  /** The rank that this one waited for longest; undefined if unknown. */
+  /** The peer that this rank waited for longest, if known. */
   latest?: { rank: number; waitedMs: number } | undefined;
 }
 
-/** Milliseconds of a clock that all threads of this machine share. */
+/** A monotonic clock shared by all threads on this machine. */
 export function monotonicMs(): number {
   return Number(process.hrtime.bigint()) / 1e6;
 }
@@ -20,14 +17,14 @@ export function monotonicMs(): number {
 const fields = { startedMs: 0, endedMs: 1, rank: 2, waitedMs: 3, busyMs: 4, sinceMs: 5 } as const;
 const fieldsPerBucket = 6;
 
-/** Memory for the times of `threads` threads that exchange `buckets` buckets. */
+/** Allocates the backing memory of {@link TransferTimes}. */
 export function timesMemory(buckets: number, threads: number): SharedArrayBuffer {
   return new SharedArrayBuffer(8 * fieldsPerBucket * buckets * threads);
 }
 
 /**
- * Notes when the threads of a rank exchange each bucket. Each thread writes times of its own. The compute thread reads
- * them all after the bucket's sum has arrived.
+ * Records all-reduce timings per thread and bucket. Each thread writes only its own entries. The compute thread reads
+ * all of them once the bucket is reduced.
  */
 export class TransferTimes {
   readonly #all: Float64Array;
@@ -41,7 +38,7 @@ export class TransferTimes {
     this.#thread = thread;
   }
 
-  /** The thread begins with the bucket. If `isFirst` is false, it goes on with it after a more urgent one. */
+  /** Marks the start of work on a bucket. `isFirst` is false when resuming after preemption. */
   start(bucket: number, isFirst = true): void {
     const at = this.#at(this.#thread, bucket);
     const nowMs = monotonicMs();
@@ -50,7 +47,7 @@ export class TransferTimes {
     this.#all[at + fields.sinceMs] = nowMs;
   }
 
-  /** Measures `receive`, which blocks until a message of `rank` has arrived. */
+  /** Times `receive`, which blocks until a message from `rank` arrives. */
   timed(bucket: number, rank: number, receive: () => void): void {
     const startedMs = monotonicMs();
     receive();
@@ -61,7 +58,7 @@ export class TransferTimes {
     this.#all[at + fields.waitedMs] = waitedMs;
   }
 
-  /** The thread has done its part, or turns to a more urgent bucket. */
+  /** Marks the end of work on a bucket, on completion or preemption. */
   end(bucket: number): void {
     const at = this.#at(this.#thread, bucket);
     const nowMs = monotonicMs();
@@ -69,7 +66,7 @@ export class TransferTimes {
     this.#all[at + fields.endedMs] = nowMs;
   }
 
-  /** The last exchange of `bucket`, over all threads that took part; undefined if there was none. */
+  /** Timing of the last all-reduce of `bucket`, merged over all threads. Undefined if there was none. */
   read(bucket: number): Transfer | undefined {
     const threads = this.#all.length / (fieldsPerBucket * this.#buckets);
     const noted = Array.from({ length: threads }, (_, thread) => {

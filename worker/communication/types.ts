@@ -1,22 +1,22 @@
 /**
- * Ways to sum a bucket over all ranks. In the terms of MPI and NCCL, one-shot is an all-gather after which each rank
- * adds, and two-shot a reduce-scatter followed by an all-gather.
+ * All-reduce algorithms. One-shot is an all-gather followed by a local reduction. Two-shot is a reduce-scatter followed
+ * by an all-gather.
  */
 export const collectives = ['one-shot', 'recursive-doubling', 'two-shot'] as const;
 export type Collective = (typeof collectives)[number];
 
-/** A variable's gradient in a bucket, or a part of it, in float32 elements. */
+/** A range of a variable's gradient within a bucket, in float32 elements. */
 export interface BucketPart {
   variable: number;
-  /** First element of the variable that belongs to this part. */
+  /** Element offset in the variable. */
   first: number;
   offset: number;
   length: number;
 }
 
 /**
- * Gradients of neighbouring layers that are exchanged together, or a part of one gradient. `layer` is the lowest of
- * these layers. Its forward pass needs the sum, so buckets of lower layers are exchanged first.
+ * Gradients of adjacent layers that are all-reduced together, or part of one large gradient. `layer` is the lowest of
+ * these layers. Lower layers have priority, because the forward pass needs them first.
  */
 export interface Bucket {
   id: number;
@@ -25,18 +25,18 @@ export interface Bucket {
   parts: readonly BucketPart[];
 }
 
-/** Constants of the cost formulas (Hockney, LogGP). They are measured at the start, and equal on all ranks. */
+/** Cost model parameters (Hockney, LogGP). Calibrated at startup and identical on all ranks. */
 export interface LinkConstants {
   /** Latency of a message. */
   alphaSeconds: number;
   /**
-   * Seconds per byte in each direction of a rank's link, while all ranks send. If there are several hosts, this is the
-   * link between them, which the ranks of a host share.
+   * Inverse bandwidth per direction while all ranks send. With several hosts, this describes a rank's share of the
+   * inter-host link.
    */
   betaSecondsPerByte: number;
-  /** The same between ranks of one host; absent if the ranks have only one kind of link. */
+  /** Inverse intra-host bandwidth. Absent if there is only one kind of link. */
   localBetaSecondsPerByte?: number | undefined;
-  /** Seconds to add one incoming byte. */
+  /** Reduction time per incoming byte. */
   gammaSecondsPerByte: number;
   /** CPU seconds to send or receive a message. */
   overheadSeconds: number;
@@ -44,23 +44,23 @@ export interface LinkConstants {
 
 export interface ScheduledBucket extends Bucket {
   collective: Collective;
-  /** Why this collective was chosen, in one sentence. */
+  /** Human-readable reason for choosing the collective. */
   reason: string;
 }
 
-/** How many ranks there are in all, and on each host. They are numbered host by host. */
+/** Ranks on the same host are numbered consecutively. */
 export interface Ranks {
   worldSize: number;
   ranksPerHost: number;
 }
 
-/** How gradients are exchanged. All ranks must have the same plan before the first step. */
+/** The communication schedule. All ranks must agree on it before the first step. */
 export interface AllReducePlan extends Ranks {
   order: 'Priority' | 'FIFO';
-  /** Most bytes in a message. */
+  /** Maximum message size. */
   chunkBytes: number;
-  /** Most bytes that a channel exchanges without a break; 4 MiB by default. */
-  unitBytes?: number;
+  /** Maximum bytes that a channel reduces without preemption. Defaults to 4 MiB. */
+  sliceBytes?: number;
   buckets: readonly ScheduledBucket[];
 }
 

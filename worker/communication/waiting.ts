@@ -1,30 +1,30 @@
-import { lost } from './failures.ts';
+import { peerLostError } from './all-reduce-error.ts';
 import { fromRecord, type SharedState, toRecord } from './shared-state.ts';
-import { Broken } from './transport/stream.ts';
+import { ConnectionClosedError } from './transport/stream.ts';
 
-/** Within this time the main thread finds out why a connection broke. */
-const verdictMs = 5000;
+/** Time for the main thread to determine why a connection broke. */
+const rootCauseTimeoutMs = 5000;
 
-/** The thread that waits, and for what. */
+/** Identifies a blocked thread and the peer and bucket that it waits for. */
 export interface Waiting {
   state: SharedState;
-  /** Number of the thread in `state`. */
+  /** Thread index in `state`. */
   thread: number;
   rank: number;
   bucket: number;
 }
 
 /**
- * Runs `act`, which may block, and lets the main thread see for whom it waits. If the connection breaks, throws the
- * failure that has ended the exchange.
+ * Runs a blocking call and publishes the wait to the main thread's watchdog. If the connection breaks, throws the root
+ * cause.
  */
-export function waitFor({ state, thread, rank, bucket }: Waiting, act: () => void): void {
+export function waitFor({ state, thread, rank, bucket }: Waiting, operation: () => void): void {
   state.block(thread, rank, bucket);
   try {
-    act();
+    operation();
   } catch (error) {
-    if (!(error instanceof Broken)) throw error;
-    throw fromRecord(state.suspect(rank, toRecord(lost(rank, error.message)), verdictMs));
+    if (!(error instanceof ConnectionClosedError)) throw error;
+    throw fromRecord(state.suspect(rank, toRecord(peerLostError(rank, error.message)), rootCauseTimeoutMs));
   }
   state.unblock(thread);
 }

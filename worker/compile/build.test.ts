@@ -21,7 +21,7 @@ describe('buildTraining', () => {
     );
   };
 
-  it('gives the same plan for the same program, however often it is built, and another for any other', async () => {
+  it('produces the same plan hash for the same program and a different one for any other', async () => {
     const { planHash } = await build();
     assert.match(planHash, /^[0-9a-f]{64}$/);
     assert.equal((await build()).planHash, planHash);
@@ -41,7 +41,7 @@ describe('buildTraining', () => {
     assert.equal(new Set([planHash, ...others.map((other) => other.planHash)]).size, 6);
   });
 
-  it('waits for a model that is made or loaded asynchronously, and draws the same weights for it', async () => {
+  it('awaits an async model function and initializes the same weights', async () => {
     const late: TrainingProgram['model'] = async (tf, parameters) => {
       await new Promise((resolve) => setTimeout(resolve, 1));
       return await everything.model(tf, parameters);
@@ -52,7 +52,7 @@ describe('buildTraining', () => {
     assert.equal(later.stockPeakBytes, sooner.stockPeakBytes);
   });
 
-  it('trains a model that was loaded from its weights', async () => {
+  it('starts from the weights of a loaded model', async () => {
     const load: TrainingProgram['model'] = async (tf) => {
       const saved = tf.sequential({ layers: [tf.layers.dense({ inputShape: [6, 6, 1], units: 3 })] });
       saved.setWeights([tf.tensor2d([[0.25, 0.25, 0.25]]), tf.zeros([3])]);
@@ -69,27 +69,27 @@ describe('buildTraining', () => {
     assert.deepEqual(initial.tensors[0]?.data, Float32Array.of(0.25, 0.25, 0.25));
   });
 
-  it('says what a model must be when it is something else', async () => {
+  it('rejects a model function that does not return a LayersModel', async () => {
     for (const wrong of [undefined, null, 3, {}, []]) {
       const model = () => wrong as never;
-      await assert.rejects(build({ model }), /model must return what tf\.sequential or tf\.model makes, not/);
+      await assert.rejects(build({ model }), /model must return the result of tf\.sequential or tf\.model, not/);
     }
   });
 
-  it('says where ops belong that are called on the output of a layer', async () => {
+  it('explains that ops cannot be called on a symbolic tensor', async () => {
     const model: TrainingProgram['model'] = (tf) => {
       const inputs = tf.input({ shape: [6, 6, 1] });
       const outputs: unknown = tf.relu(inputs as never);
       return tf.model({ inputs, outputs: outputs as typeof inputs });
     };
-    await assert.rejects(build({ model }), /got 'SymbolicTensor'; make layers with the tf that model gets, and call/);
+    await assert.rejects(build({ model }), /got 'SymbolicTensor'; create layers with the tf passed to model, and call/);
   });
 
-  it('says that a model was made by another copy of TensorFlow.js', async () => {
+  it('rejects a model created by another copy of TensorFlow.js', async () => {
     const require = createRequire(import.meta.url);
     const file = require.resolve('@tensorflow/tfjs-layers');
     const { [file]: ours } = require.cache;
-    // Both copies register their layers in the same place, from which later tests take them.
+    // Both copies register their layers in one global map, which later tests rely on.
     const registered = serialization.SerializationMap.getMap().classNameMap;
     const own = { ...registered };
     delete require.cache[file];
@@ -104,7 +104,7 @@ describe('buildTraining', () => {
     theirs.dispose();
   });
 
-  it('names the state by variable, with zeroed slots for what is trained and none for what the program averages', async () => {
+  it('names state tensors by variable, with zeroed slots for trainable weights and none for moving averages', async () => {
     const { initial, buckets, parameters } = await build();
     assert.equal(initial.step, 0);
     const names = initial.tensors.map(({ name }) => name);
@@ -118,7 +118,7 @@ describe('buildTraining', () => {
     assert.equal(elements, parameters);
   });
 
-  it('needs less than the tape of TensorFlow.js', async () => {
+  it('needs less memory than the TensorFlow.js gradient tape', async () => {
     const { predictedPeakBytes, stockPeakBytes } = await build();
     assert.ok(predictedPeakBytes < stockPeakBytes);
   });

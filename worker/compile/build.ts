@@ -7,57 +7,57 @@ import { ProgramData } from '../data/program-data.ts';
 import type { DataSource } from '../data/source.ts';
 import type { Engine } from '../engine/engine.ts';
 import { slotNamesOf } from '../engine/updates.ts';
-import { accumulating } from '../graph/accumulate.ts';
+import { withGradientAccumulation } from '../graph/accumulate.ts';
 import { captureTraining } from '../graph/capture.ts';
+import { estimateLayerCosts } from '../graph/cost-model.ts';
 import type { Graph, Node, Value } from '../graph/graph.ts';
 import type { Objective } from '../graph/loss/objective.ts';
 import type { CaptureRequest } from '../graph/model.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { stockPeakBytes } from '../graph/stock/stock.ts';
-import { layersOf } from '../graph/work.ts';
 import { onePass } from '../memory/actions.ts';
 import { type Plan, planStep } from '../memory/plan.ts';
 import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
-import { ofProgram } from '../program/program-error.ts';
-import { checkEpochs } from '../validation/due.ts';
+import { callProgram } from '../program/program-error.ts';
 import { type Monitor, monitorOf } from '../validation/monitor.ts';
+import { checkEpochs } from '../validation/schedule.ts';
 import { chooseLayout, type LaidOut } from './choose-layout.ts';
 import { initialState } from './initial-state.ts';
 import { checkOptimizer } from './optimizer/check-optimizer.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
-import { checkExceptions, passesOf } from './optimizer/optimizer-steps.ts';
+import { checkWeightDecayPatterns, passesOf } from './optimizer/optimizer-steps.ts';
 import { type EvaluationPlan, planEvaluation } from './plan-evaluation.ts';
 import { planHash } from './plan-hash.ts';
-import type { Built, Planned } from './summary.ts';
+import type { BuildSummary, PlanSummary } from './summary.ts';
 
 export interface BuildRequest {
   program: TrainingProgram;
-  /** As the program's schema returned them. */
+  /** Already parsed by the program's schema. */
   parameters: unknown;
-  /** Samples of one rank's step. */
+  /** Samples per rank and step. */
   batchSize: number;
   seed: number;
   recycling: boolean;
   engine: Engine;
-  /** How this training computed convolutions before its restart, or how rank 0 does. */
+  /** Convolution algorithms to reuse, from before a restart or from rank 0. */
   convolutions?: Convolutions | undefined;
-  /** This rank is the only one: nothing is exchanged, see planStep. */
-  alone?: boolean;
-  /** Absent: the program's is read by this thread. */
+  /** The world size is 1, so there is no all-reduce. See planStep. */
+  singleRank?: boolean;
+  /** By default, the program's data is read on the calling thread. */
   data?: DataSource;
-  /** The rank whose data is opened; 0 by default. */
+  /** The rank whose data shard is opened. Defaults to 0. */
   rank?: number;
-  /** Decides the size of the receive buffers on a GPU. Absent for a single rank, which needs none. */
+  /** Determines the size of the receive buffers on a GPU. Omitted for a single rank, which needs none. */
   ranks?: Pick<AllReducePlan, 'worldSize' | 'order'>;
-  /** Absent: the usual ones. */
+  /** Overrides the default bucket sizes. */
   bucketSizes?: BucketSizes;
 }
 
-/** A program made ready for training. */
-export interface Training extends LaidOut {
+/** A compiled training program. */
+export interface CompiledTraining extends LaidOut {
   request: BuildRequest;
   optimizer: OptimizerOptions;
-  /** What the settings of the optimizer cost, in sentences for people. */
+  /** Human-readable notes on the time and memory cost of the optimizer options. */
   optimizerCosts: readonly string[];
   data: DataSource;
   buckets: readonly Bucket[];
@@ -65,23 +65,23 @@ export interface Training extends LaidOut {
   initial: TrainingState;
   model: SavedModel;
   objective: Objective;
-  /** Where the program has validation samples. */
-  validation?: { measuring: EvaluationPlan; monitor: Monitor };
+  /** Set if the program has validation data. */
+  validation?: { evaluation: EvaluationPlan; monitor: Monitor };
 }
 
-/** program → graph → plan. Throws everything that is wrong with the program and can be known before the first step. */
-export async function buildTraining(request: BuildRequest): Promise<Training> {
+/** Compiles a program to a graph and a memory plan. Throws for any program error detectable before the first step. */
+export async function buildTraining(request: BuildRequest): Promise<CompiledTraining> {
   const { engine, program, parameters, batchSize, seed, rank = 0, ranks } = request;
   const worldSize = ranks?.worldSize ?? 1;
-  const place = { parameters, rank, worldSize, batchSize, seed, startStep: 0 };
-  const data = request.data ?? (await ProgramData.open(program, place));
+  const context = { parameters, rank, worldSize, batchSize, seed, startStep: 0 };
+  const data = request.data ?? (await ProgramData.open(program, context));
   checkEpochs(program.validation ?? {}, data.samples);
-  const asked = { ...request, example: data.example };
+  const planRequest = { ...request, example: data.example };
   return {
     request,
     data,
     ...(await planTraining(
-      asked,
+      planRequest,
       (graph) => nodeBytes(engine, graph),
       engine.exchange !== undefined,
       layoutFor(engine, request.convolutions),
@@ -91,28 +91,28 @@ export async function buildTraining(request: BuildRequest): Promise<Training> {
 
 type ChooseLayout = (graph: Graph, planOf: (graph: Graph) => Plan) => LaidOut;
 
-/** Returns the function that chooses the layout of a graph for the convolutions of `engine`. */
+/** Returns a function that chooses a graph's convolution layout for `engine`. */
 export function layoutFor(engine: Engine, before?: Convolutions): ChooseLayout {
   return (graph, planOf) => chooseLayout(engine, graph, planOf, before);
 }
 
 /**
- * The same without an engine, for predictions.
- * @param bytesOf returns the bytes that a node of a graph takes while it runs
- * @param choose absent: the graph keeps the layout in which it was captured
+ * Like {@link buildTraining}, but needs no engine. Used for predictions.
+ * @param bytesOf returns the bytes that a node allocates while it runs
+ * @param choose by default, the graph keeps its captured layout
  */
 export async function planTraining(
   request: Omit<BuildRequest, 'engine'> & Pick<CaptureRequest<unknown>, 'example'>,
   bytesOf: (graph: Graph) => (node: Node) => number,
   isOnGpu: boolean,
   choose: ChooseLayout = (graph) => ({ graph }),
-): Promise<Omit<Training, 'request' | 'data'>> {
-  const { program, parameters, recycling, alone = false, ranks = { worldSize: 1, order: 'Priority' } } = request;
-  const optimizer = checkOptimizer(ofProgram('optimizer', () => program.optimizer(parameters)));
+): Promise<Omit<CompiledTraining, 'request' | 'data'>> {
+  const { program, parameters, recycling, singleRank = false, ranks = { worldSize: 1, order: 'Priority' } } = request;
+  const optimizer = checkOptimizer(callProgram('optimizer', () => program.optimizer(parameters)));
   const { graph: captured, initial, described, objective } = await captureTraining(request);
   const sizes = captured.variables.map(({ index, layer }) => ({ index, layer, elements: initial[index]?.length ?? 0 }));
-  const buckets = alone ? [] : planBuckets(sizes, request.bucketSizes);
-  checkExceptions(optimizer, captured);
+  const buckets = singleRank ? [] : planBuckets(sizes, request.bucketSizes);
+  checkWeightDecayPatterns(optimizer, captured);
   const optimizerSlots = slotNamesOf(optimizer).length;
   const received = receiveBuffers(buckets, ranks.worldSize, ranks.order);
   const gpu = isOnGpu ? { receiveBytes: 4 * (received.urgent + received.bulk) } : undefined;
@@ -124,21 +124,22 @@ export async function planTraining(
       buckets,
       optimizerSlots,
       passes,
-      alone,
+      singleRank,
       gpu,
       recycling,
     });
-  const wholeOf = (graph: Graph) => ((optimizer.gradientAccumulationSteps ?? 1) > 1 ? accumulating(graph) : graph);
-  const laid = choose(captured, (graph) => planOf(wholeOf(graph)));
-  const graph = wholeOf(laid.graph);
+  const withAccumulation = (graph: Graph) =>
+    (optimizer.gradientAccumulationSteps ?? 1) > 1 ? withGradientAccumulation(graph) : graph;
+  const laid = choose(captured, (graph) => planOf(withAccumulation(graph)));
+  const graph = withAccumulation(laid.graph);
   const plan = planOf(graph);
   const waits = passesOf(optimizer).all.length > 0;
-  const moreBytes = waits ? plan.peak.bytes - planOf(graph, onePass).peak.bytes : 0;
+  const extraBytes = waits ? plan.peak.bytes - planOf(graph, onePass).peak.bytes : 0;
   const { validation } = program;
-  const measuring = validation && (await planEvaluation(request, laid, bytesOf));
+  const evaluation = validation && (await planEvaluation(request, laid, bytesOf));
   return {
     optimizer,
-    optimizerCosts: optimizerCosts({ optimizer, graph, buckets, moreBytes }),
+    optimizerCosts: optimizerCosts({ optimizer, graph, buckets, extraBytes }),
     ...laid,
     graph,
     plan,
@@ -146,13 +147,13 @@ export async function planTraining(
     initial: { ...initialState(captured, initial, optimizer), frozen: described.frozen },
     model: described.model,
     objective,
-    ...(measuring && { validation: { measuring, monitor: monitorOf(validation, measuring.names) } }),
+    ...(evaluation && { validation: { evaluation, monitor: monitorOf(validation, evaluation.names) } }),
   };
 }
 
-/** Most bytes alive on this rank, in a training step or while it measures validation samples. */
-export function peakBytes({ plan, validation }: Pick<Training, 'plan' | 'validation'>): number {
-  return Math.max(plan.peak.bytes, plan.baseBytes + (validation?.measuring.moreBytes ?? 0));
+/** Peak live bytes on this rank, across training and validation. */
+export function peakBytes({ plan, validation }: Pick<CompiledTraining, 'plan' | 'validation'>): number {
+  return Math.max(plan.peak.bytes, plan.baseBytes + (validation?.evaluation.extraBytes ?? 0));
 }
 
 function constraintBytes(graph: Graph, bytesOf: (graph: Graph) => (node: Node) => number, recycling: boolean) {
@@ -165,19 +166,19 @@ function constraintBytes(graph: Graph, bytesOf: (graph: Graph) => (node: Node) =
   );
 }
 
-/** Most bytes that `engine` takes while it runs a node of `graph`. */
+/** Peak bytes that `engine` allocates while running a node of `graph`. */
 export function nodeBytes(engine: Engine, graph: Graph): (node: Node) => number {
   const valueOf = (id: number) => graph.values[id] as Value;
   return (node) => engine.runBytes(node, valueOf);
 }
 
-/** Bytes of the results of a node, without the temporaries of any engine. */
+/** Bytes of a node's outputs, excluding engine-specific temporaries. */
 export function outputBytes(graph: Graph): (node: Node) => number {
   return ({ outputs }) => outputs.reduce((sum, id) => sum + (graph.values[id] as Value).bytes, 0);
 }
 
-/** What the main thread and the other ranks are told. */
-export async function describeTraining(training: Training): Promise<Built> {
+/** Builds the summary that is sent to the main thread and the other ranks. */
+export async function describeTraining(training: CompiledTraining): Promise<BuildSummary> {
   const { request, graph, buckets, initial, optimizer } = training;
   return {
     kind: 'built',
@@ -189,11 +190,11 @@ export async function describeTraining(training: Training): Promise<Built> {
     layers: graph.layerCount,
     parameters: parameterCount(graph),
     datasetSize: training.data.samples,
-    ...((optimizer.gradientAccumulationSteps ?? 1) === 1 && { work: layersOf(graph, 1) }),
+    ...((optimizer.gradientAccumulationSteps ?? 1) === 1 && { work: estimateLayerCosts(graph, 1) }),
   };
 }
 
-export function describePlan(training: Training): Planned {
+export function describePlan(training: CompiledTraining): PlanSummary {
   const { optimizer, optimizerCosts, graph, plan, layout } = training;
   return {
     planHash: planHash(graph, plan, optimizer),
@@ -206,7 +207,7 @@ export function parameterCount(graph: Graph): number {
   return graph.variables.reduce((sum, { value }) => sum + (graph.values[value]?.bytes ?? 0) / 4, 0);
 }
 
-/** The plan of a constraint. It assigns the variable, and exchanges nothing. */
+/** Plans a weight constraint, which assigns its variable and needs no communication. */
 export function planConstraint(graph: Graph, bytesOf: Parameters<typeof planStep>[0]['nodeBytes'], recycling: boolean) {
-  return planStep({ graph, nodeBytes: bytesOf, buckets: [], optimizerSlots: 0, alone: true, recycling });
+  return planStep({ graph, nodeBytes: bytesOf, buckets: [], optimizerSlots: 0, singleRank: true, recycling });
 }

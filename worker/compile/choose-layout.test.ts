@@ -9,7 +9,7 @@ import { openEngine } from '../engine/open.ts';
 import { layingOut } from '../engine/testing/laying-out.ts';
 import { tested } from '../engine/testing/tested.ts';
 import type { Graph, Node } from '../graph/graph.ts';
-import { metricsOf } from '../membership/aggregate.ts';
+import { aggregateMetrics } from '../membership/aggregate.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
@@ -17,18 +17,18 @@ import type { FromCompute } from '../rank/compute/messages.ts';
 import { singleRankReducer } from '../step/loopback.ts';
 import { runTraining } from '../step/run.ts';
 import { everything, plain, rectified } from '../step/testing/small-programs.ts';
-import { buildTraining, describeTraining, type Training } from './build.ts';
+import { buildTraining, type CompiledTraining, describeTraining } from './build.ts';
 
 const formats: readonly ImageFormat[] = ['NHWC', 'NCHW'];
 const imagesOf = ({ attrs }: Pick<Node, 'attrs'>) => attrs['dataFormat'] as ImageFormat;
 
-/** How convolutions of the forward pass are computed. */
-const waysOf = ({ nodes }: Graph) =>
+/** Algorithm and workspace size of each forward convolution. */
+const algorithmsOf = ({ nodes }: Graph) =>
   nodes
     .filter(({ attrs, role }) => attrs['filterFormat'] !== undefined && role === 'forward')
     .map(({ attrs: { algorithm, workspaceBytes } }) => [algorithm, workspaceBytes]);
 
-/** Convolutions take so many milliseconds each, and half of that with a workspace of `bytes`. */
+/** Fake timings: each convolution takes `milliseconds`, or half as long with a workspace of `bytes`. */
 const taking =
   (milliseconds: Readonly<Record<ImageFormat, number>>, bytes = 4096) =>
   (node: Pick<Node, 'attrs'>): Algorithm[] => [
@@ -42,7 +42,7 @@ async function smallVgg(): Promise<{ program: TrainingProgram; parameters: unkno
 }
 
 interface Run {
-  training: Training;
+  training: CompiledTraining;
   engine: Engine;
   state: TrainingState;
   snapshots: TrainingState[];
@@ -51,16 +51,16 @@ interface Run {
   measuredPeakBytes: number;
 }
 
-describe('a training that is laid out for its engine', () => {
+describe('layout selection', () => {
   let wasm: Engine;
   beforeEach(async () => {
     wasm = await openEngine('wasm');
   });
 
-  const build = (engine: Engine, subject: { program: TrainingProgram; parameters?: unknown }, alone = false) =>
-    buildTraining({ parameters: {}, ...subject, batchSize: 4, seed: 7, recycling: true, engine, alone });
+  const build = (engine: Engine, subject: { program: TrainingProgram; parameters?: unknown }, singleRank = false) =>
+    buildTraining({ parameters: {}, ...subject, batchSize: 4, seed: 7, recycling: true, engine, singleRank });
 
-  const train = async (training: Training, from = training.initial): Promise<Run> => {
+  const train = async (training: CompiledTraining, from = training.initial): Promise<Run> => {
     const snapshots: TrainingState[] = [];
     const warnings: string[] = [];
     let metrics: Run['metrics'] = {};
@@ -70,7 +70,7 @@ describe('a training that is laid out for its engine', () => {
     };
     const { state, measuredPeakBytes } = await runTraining({
       training,
-      sums: singleRankReducer(training),
+      reducer: singleRankReducer(training),
       state: from,
       rank: 0,
       worldSize: 1,
@@ -79,8 +79,8 @@ describe('a training that is laid out for its engine', () => {
       clock: () => performance.now(),
       post,
       stopAfter: () => undefined,
-      judge: async ({ measures }) => {
-        metrics = metricsOf([measures]);
+      reportValidation: async ({ measures }) => {
+        metrics = aggregateMetrics([measures]);
         return { isBest: false };
       },
     });
@@ -92,10 +92,10 @@ describe('a training that is laid out for its engine', () => {
   for (const images of formats) {
     for (const [name, subject] of [
       ['a small VGG', smallVgg],
-      ['batch normalisation and dropout by Adam', () => ({ program: everything })],
+      ['batch normalization and dropout with Adam', () => ({ program: everything })],
       ['one convolution and pooling', () => ({ program: plain })],
     ] as const) {
-      it(`ends in ${images} with the weights of a plain one, for ${name}`, async function () {
+      it(`trains to the same weights in ${images} as in the captured layout, for ${name}`, async function () {
         this.timeout(30_000);
         const asked = await subject();
         const expected = await train(await build(wasm, asked));
@@ -110,22 +110,21 @@ describe('a training that is laid out for its engine', () => {
           near(found.snapshots[0]!, expected.snapshots[0]!);
           assert.equal(found.metrics['accuracy'], expected.metrics['accuracy']);
           const { graph, validation } = found.training;
-          if (validation !== undefined) assert.deepEqual(waysOf(validation.measuring.graph), waysOf(graph));
+          if (validation !== undefined)
+            assert.deepEqual(algorithmsOf(validation.evaluation.graph), algorithmsOf(graph));
         }
       });
     }
   }
 
-  it('ends with the weights of a plain one on the native engine, in each layout that it knows @gpu', async function () {
+  it('trains to the same weights in every layout that the native engine supports @gpu', async function () {
     this.timeout(120_000);
     const problem = installProblem(env, tested.device);
     const native = problem === undefined ? await openEngine('native', tested) : undefined;
     const choices = native?.convolutions;
     if (native === undefined || choices === undefined || choices.imageFormats.length === 0) {
       native?.dispose();
-      console.log(
-        `      left out: ${problem ?? 'this engine knows no layouts; HAYATE_TEST_DEVICE=gpu has one that does'}`,
-      );
+      console.log(`      skipped: ${problem ?? 'this engine has no layout support; set HAYATE_TEST_DEVICE=gpu'}`);
       this.skip();
     }
     const { convolver } = choices;
@@ -144,7 +143,7 @@ describe('a training that is laid out for its engine', () => {
     native.dispose();
   });
 
-  it('starts from the same weights, and goes on from the checkpoint of a plain one, and the other way round', async () => {
+  it('keeps initial weights and checkpoints interchangeable between layouts', async () => {
     const [usual, laid] = [
       await build(wasm, { program: plain }),
       await build(layingOut(wasm, ['NCHW']), { program: plain }),
@@ -155,7 +154,7 @@ describe('a training that is laid out for its engine', () => {
     near((await train(usual, (await train(laid)).snapshots[0])).state, expected.state);
   });
 
-  it('takes the first layout unless another is 5 % faster, and says why', async () => {
+  it('picks the first layout unless another is 5 % faster, and reports why', async () => {
     const subject = await smallVgg();
     const layoutOf = async (milliseconds: Readonly<Record<ImageFormat, number>>) =>
       (await build(layingOut(wasm, formats, taking(milliseconds, 0)), subject)).layout!;
@@ -163,20 +162,20 @@ describe('a training that is laid out for its engine', () => {
     assert.equal(alike.images, 'NHWC');
     assert.match(
       alike.reasons[0]!,
-      /^images lie in NHWC: 1900\.0 ms a step for convolutions and transposes, 1824\.0 ms in NCHW, which is not 5 % faster$/,
+      /^image layout is NHWC: 1900\.0 ms per step for convolutions and transposes, 1824\.0 ms in NCHW, which is not 5 % faster$/,
     );
     const faster = await layoutOf({ NHWC: 100, NCHW: 94 });
     assert.equal(faster.images, 'NCHW');
-    assert.match(faster.reasons[0]!, /^images lie in NCHW: 1786\.0 ms a step .*, 1900\.0 ms in NHWC$/);
+    assert.match(faster.reasons[0]!, /^image layout is NCHW: 1786\.0 ms per step .*, 1900\.0 ms in NHWC$/);
   });
 
-  it('counts the transposes of a layout against it', async () => {
+  it('includes the cost of added transposes', async () => {
     const subject = await smallVgg();
     const times = { NHWC: 1e-6, NCHW: 0.5e-6 };
     assert.equal((await build(layingOut(wasm, formats, taking(times)), subject)).layout!.images, 'NHWC');
   });
 
-  it('has workspaces in its plan, which change neither the events nor what ranks must have alike', async () => {
+  it('plans workspaces without changing the events or the plan hash', async () => {
     const subject = await smallVgg();
     const build4 = (bytes: number, milliseconds: number) =>
       build(layingOut(wasm, ['NHWC'], taking({ NHWC: milliseconds, NCHW: 1 }, bytes)), subject);
@@ -196,17 +195,17 @@ describe('a training that is laid out for its engine', () => {
     assert.notEqual(other.planHash, first!.planHash);
   });
 
-  describe('and is restarted', () => {
+  describe('after a restart', () => {
     const on = (convolver: string, imageFormats = formats, milliseconds = { NHWC: 1, NCHW: 100 }) =>
       layingOut(wasm, imageFormats, taking(milliseconds), convolver);
     const measuresNothing = (convolver: string) =>
-      layingOut(wasm, formats, () => assert.fail('it is measured again'), convolver);
-    const restart = async (engine: Engine, subject: Awaited<ReturnType<typeof smallVgg>>, before: Training) => {
+      layingOut(wasm, formats, () => assert.fail('algorithms were benchmarked again'), convolver);
+    const restart = async (engine: Engine, subject: Awaited<ReturnType<typeof smallVgg>>, before: CompiledTraining) => {
       const convolutions = before.layout!.convolutions;
       return buildTraining({ ...subject, batchSize: 4, seed: 7, recycling: true, engine, convolutions });
     };
 
-    it('is computed as before by a GPU of the same kind, which measures nothing', async () => {
+    it('reuses the previous algorithms on the same GPU model without benchmarking', async () => {
       const subject = await smallVgg();
       const before = await build(on('a GPU', formats, { NHWC: 100, NCHW: 1 }), subject);
       const after = await restart(measuresNothing('a GPU'), subject, before);
@@ -217,20 +216,24 @@ describe('a training that is laid out for its engine', () => {
       assert.ok(algorithms.length > 10 && algorithms.includes(1));
     });
 
-    it('is measured anew by another GPU, in another layout and for another model, and says why', async () => {
+    it('benchmarks again if the GPU, layout or model changed, and reports why', async () => {
       const subject = await smallVgg();
       const before = await build(on('a GPU'), subject);
       for (const [engine, asked, why] of [
         [
           on('another GPU'),
           subject,
-          /anew: before they were chosen for a GPU, and this is another GPU; weights may differ/,
+          /reselecting convolution algorithms: they were chosen for a GPU, but this is another GPU; weights may differ/,
         ],
-        [on('a GPU', ['NCHW']), subject, /anew: before images lay in NHWC, which HAYATE_GPU_LAYOUT excludes; weights/],
+        [
+          on('a GPU', ['NCHW']),
+          subject,
+          /reselecting convolution algorithms: the previous layout was NHWC, which HAYATE_GPU_LAYOUT excludes; weights/,
+        ],
         [
           on('a GPU'),
           { program: plain, parameters: {} },
-          /anew: the model has other convolutions than before; weights/,
+          /reselecting convolution algorithms: the convolutions of the model have changed; weights/,
         ],
       ] as const) {
         const after = await restart(engine, asked, before);
@@ -242,12 +245,12 @@ describe('a training that is laid out for its engine', () => {
     });
   });
 
-  it('says that it had no choice where one layout is all there is', async () => {
+  it('reports if only one layout is available', async () => {
     const { layout } = await build(layingOut(wasm, ['NCHW']), { program: plain });
-    assert.equal(layout!.reasons[0], 'images lie in NCHW, which is the only layout to choose from');
+    assert.equal(layout!.reasons[0], 'image layout is NCHW, the only one available');
   });
 
-  it('is as it was captured where the engine names no layout, or nothing is convolved', async () => {
+  it('keeps the captured graph if the engine has no layouts or the model has no convolutions', async () => {
     assert.equal((await build(wasm, { program: plain })).layout, undefined);
     const dense: TrainingProgram = {
       ...plain,
@@ -260,7 +263,7 @@ describe('a training that is laid out for its engine', () => {
   });
 });
 
-/** The same tensors, to rounding: `tolerance` is a share of the largest element. */
+/** Asserts that two states are equal within `tolerance`, relative to each tensor's largest element. */
 function near(found: TrainingState, expected: TrainingState, tolerance = 1e-3): void {
   assert.equal(found.step, expected.step);
   assert.deepEqual(

@@ -7,33 +7,32 @@ import { layOut } from '../graph/layout/layout.ts';
 import type { Plan } from '../memory/plan.ts';
 import { chooseWorkspaces } from '../memory/workspaces.ts';
 
-/** How a training's convolutions are computed, and why. */
+/** The layout and algorithms chosen for a graph's convolutions. */
 export interface Layout {
   images: ImageFormat;
   /** The largest workspace of a convolution. */
   workspaceBytes: number;
-  /** With this another rank, or a restarted training, computes convolutions in the same way. */
+  /** Lets another rank or a restarted run use the same algorithms. */
   convolutions: Convolutions;
-  /** Sentences for people. They contain measured times, so they differ between ranks. */
+  /** Human-readable explanations. They contain measured times, so they differ between ranks. */
   reasons: readonly string[];
 }
 
-/** A graph as it is computed. Without `layout` it is as it was captured. */
+/** The graph to execute. If `layout` is unset, it is the captured graph. */
 export interface LaidOut {
   graph: Graph;
   layout?: Layout;
 }
 
-/** Share of the time that another layout must save. Ranks measure slightly different times, and should choose the same. */
-const worthwhile = 0.05;
-/** Bytes that a Transpose reads and writes on a GPU. */
+/** Fraction of time another layout must save. The margin keeps timing noise from making ranks choose differently. */
+const minSpeedup = 0.05;
+/** Assumed GPU memory bandwidth of a Transpose, counting reads and writes. */
 const bytesPerMillisecond = 2e9;
 
 /**
- * Chooses the layout of images and filters, and the algorithm of each convolution. If the training has computed them
- * `before`, on the same kind of GPU and with the same graph, it keeps its choice. Else it takes the layout with the
- * fastest convolutions, within the workspaces that the plan allows. The engine's first layout wins unless
- * another is 5 % faster.
+ * Chooses the image and filter layout and each convolution's algorithm. Reuses the choice in `before` if the GPU model
+ * and graph are unchanged. Otherwise it picks the layout with the fastest convolutions within the plan's workspace
+ * budget. The engine's first layout wins unless another is 5 % faster.
  */
 export function chooseLayout(
   engine: Engine,
@@ -45,28 +44,28 @@ export function chooseLayout(
   if (choices === undefined) return { graph };
   if (before === undefined) return measureLayout(engine, choices, graph, planOf);
   const laid = layOut(graph, before.images);
-  const obstacle = obstacleTo(before, choices, laid);
+  const obstacle = reuseBlocker(before, choices, laid);
   if (obstacle === undefined) {
-    return laidOut(laid, before, ['convolutions are computed by the algorithms that this training began with']);
+    return laidOut(laid, before, ['reusing the convolution algorithms that this run started with']);
   }
   const { graph: measured, layout } = measureLayout(engine, choices, graph, planOf);
   if (layout === undefined) return { graph: measured };
-  const anew = `algorithms of convolutions are chosen anew: ${obstacle}; weights may differ in their last bits`;
-  return { graph: measured, layout: { ...layout, reasons: [anew, ...layout.reasons] } };
+  const notice = `reselecting convolution algorithms: ${obstacle}; weights may differ in their last bits`;
+  return { graph: measured, layout: { ...layout, reasons: [notice, ...layout.reasons] } };
 }
 
-/** Why the choice made before cannot be used for `laid`; undefined if it can. */
-function obstacleTo(
+/** Returns why the previous choice cannot be reused, or undefined if it can. */
+function reuseBlocker(
   { convolver, images, nodes }: Convolutions,
   choices: ConvolutionChoices,
   laid: Graph,
 ): string | undefined {
-  if (choices.convolver !== convolver)
-    return `before they were chosen for ${convolver}, and this is ${choices.convolver}`;
-  if (!choices.imageFormats.includes(images)) return `before images lay in ${images}, which HAYATE_GPU_LAYOUT excludes`;
+  if (choices.convolver !== convolver) return `they were chosen for ${convolver}, but this is ${choices.convolver}`;
+  if (!choices.imageFormats.includes(images))
+    return `the previous layout was ${images}, which HAYATE_GPU_LAYOUT excludes`;
   return nodes.every(({ node }) => isConvolution(laid.nodes[node]))
     ? undefined
-    : 'the model has other convolutions than before';
+    : 'the convolutions of the model have changed';
 }
 
 function measureLayout(
@@ -75,10 +74,10 @@ function measureLayout(
   graph: Graph,
   planOf: (graph: Graph) => Plan,
 ): LaidOut {
-  const tried = choices.imageFormats.flatMap((images) => tryOut(engine, choices, graph, images, planOf) ?? []);
+  const tried = choices.imageFormats.flatMap((images) => benchmarkLayout(engine, choices, graph, images, planOf) ?? []);
   const [first, ...others] = tried;
   if (first === undefined) return { graph };
-  const quick = others.filter(({ milliseconds }) => milliseconds <= (1 - worthwhile) * first.milliseconds);
+  const quick = others.filter(({ milliseconds }) => milliseconds <= (1 - minSpeedup) * first.milliseconds);
   const best = quick.toSorted((a, b) => a.milliseconds - b.milliseconds)[0] ?? first;
   const { images, workspaces, algorithms } = best;
   const nodes = [...workspaces.workspaceBytes].map(([node, workspaceBytes]) => {
@@ -89,7 +88,7 @@ function measureLayout(
   return laidOut(best.graph, { convolver: choices.convolver, images, nodes }, reasons);
 }
 
-/** Writes the algorithms of `convolutions` into the nodes of a graph that has their layout. */
+/** Writes the chosen algorithms into the node attributes. `graph` must already have the chosen layout. */
 function laidOut(graph: Graph, convolutions: Convolutions, reasons: readonly string[]): Required<LaidOut> {
   const { images, nodes } = convolutions;
   const chosen = new Map(nodes.map(({ node, ...attrs }) => [node, attrs]));
@@ -105,10 +104,10 @@ function laidOut(graph: Graph, convolutions: Convolutions, reasons: readonly str
 
 const isConvolution = (node: Node | undefined) => node?.attrs['filterFormat'] !== undefined;
 
-type Tried = NonNullable<ReturnType<typeof tryOut>>;
+type LayoutBenchmark = NonNullable<ReturnType<typeof benchmarkLayout>>;
 
-/** Undefined where there is no convolution to lay out. */
-function tryOut(
+/** Returns undefined if the graph has no convolutions. */
+function benchmarkLayout(
   engine: Engine,
   choices: ConvolutionChoices,
   plain: Graph,
@@ -134,13 +133,13 @@ function addedBytes(plain: Graph, laid: Graph): number {
   return laid.values.slice(plain.values.length).reduce((sum, { bytes }) => sum + 2 * bytes, 0);
 }
 
-function layoutReason(best: Tried, tried: readonly Tried[]): string {
-  const time = ({ milliseconds }: Tried) => `${milliseconds.toFixed(1)} ms`;
+function layoutReason(best: LayoutBenchmark, tried: readonly LayoutBenchmark[]): string {
+  const time = ({ milliseconds }: LayoutBenchmark) => `${milliseconds.toFixed(1)} ms`;
   const others = tried.filter((each) => each !== best);
-  if (others.length === 0) return `images lie in ${best.images}, which is the only layout to choose from`;
+  if (others.length === 0) return `image layout is ${best.images}, the only one available`;
   const against = others.map((other) => {
     const isFaster = other.milliseconds < best.milliseconds;
-    return `${time(other)} in ${other.images}${isFaster ? `, which is not ${100 * worthwhile} % faster` : ''}`;
+    return `${time(other)} in ${other.images}${isFaster ? `, which is not ${100 * minSpeedup} % faster` : ''}`;
   });
-  return `images lie in ${best.images}: ${time(best)} a step for convolutions and transposes, ${against.join(', ')}`;
+  return `image layout is ${best.images}: ${time(best)} per step for convolutions and transposes, ${against.join(', ')}`;
 }

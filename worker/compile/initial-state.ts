@@ -4,7 +4,7 @@ import type { Graph, Variable } from '../graph/graph.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 
-/** State at step 0: the variables' start values, and what the optimizer begins with. */
+/** State at step 0: initial variable values and optimizer slots. */
 export function initialState(
   graph: Pick<Graph, 'variables'>,
   initial: readonly Float32Array[],
@@ -20,7 +20,9 @@ export function initialState(
   return { step: 0, tensors };
 }
 
-/** Names of a variable's tensors in a state. Accumulated gradients have none, since a state is saved after an update. */
+/**
+ * Names of a variable's state tensors. Gradient accumulators have none, because state is only saved after an update.
+ */
 export function tensorNames({ name, kind }: Variable, optimizer: OptimizerOptions): string[] {
   if (kind === 'accumulated') return [];
   return kind === 'averaged' ? [name] : [name, ...slotNamesOf(optimizer).map((slot) => `${name}/${slot}`)];

@@ -1,5 +1,5 @@
 import type { Algorithm, ConvolutionChoices } from '../engine/convolutions.ts';
-import { captureEvaluation, type Measuring } from '../graph/capture.ts';
+import { captureEvaluation, type EvaluationGraph } from '../graph/capture.ts';
 import type { Constant, Graph, Node, Value, ValueId } from '../graph/graph.ts';
 import { layOut } from '../graph/layout/layout.ts';
 import type { CaptureRequest } from '../graph/model.ts';
@@ -7,18 +7,18 @@ import type { Schedule } from '../memory/event.ts';
 import { planStep } from '../memory/plan.ts';
 import type { LaidOut } from './choose-layout.ts';
 
-/** The plan by which a batch of validation samples is measured. */
-export interface EvaluationPlan extends Measuring {
-  stream: Schedule;
-  /** Weights that are not trained are constants in both graphs. Maps those of this graph to those of a training step. */
+/** The plan for evaluating one validation batch. */
+export interface EvaluationPlan extends EvaluationGraph {
+  schedule: Schedule;
+  /** Maps frozen weights in this graph to the same constants in the training graph. */
   shared: ReadonlyMap<ValueId, ValueId>;
-  /** Bytes at the peak, beyond what the training holds all the time. */
-  moreBytes: number;
+  /** Peak bytes on top of the memory that training keeps resident. */
+  extraBytes: number;
 }
 
 /**
- * Plans how validation samples are measured. Weights have the layout, and convolutions the algorithms, that they have in a training step.
- * @param algorithms for convolutions that a training step does not have
+ * Plans validation, with the same weight layouts and convolution algorithms as the training step.
+ * @param algorithms used for convolutions that do not occur in the training step
  */
 export async function planEvaluation(
   request: CaptureRequest<unknown>,
@@ -33,18 +33,18 @@ export async function planEvaluation(
       : withAlgorithms(
           layOut(captured, layout.images, ({ stored }) => stored ?? 'plain'),
           trained,
-          (node, shapes) => quickest(algorithms?.(node, shapes) ?? [], layout.workspaceBytes),
+          (node, shapes) => fastestWithin(algorithms?.(node, shapes) ?? [], layout.workspaceBytes),
         );
   const plan = planStep({ graph, nodeBytes: bytesOf(graph), buckets: [], optimizerSlots: 0, recycling: true });
   const shared = sharedConstants(graph, trained);
-  const held = [...graph.variables.map(({ value }) => value), ...shared.keys()];
-  const heldBytes = held.reduce((sum, value) => sum + (graph.values[value]?.bytes ?? 0), 0);
-  return { graph, names, stream: plan.steady, shared, moreBytes: plan.peak.bytes - heldBytes };
+  const resident = [...graph.variables.map(({ value }) => value), ...shared.keys()];
+  const residentBytes = resident.reduce((sum, value) => sum + (graph.values[value]?.bytes ?? 0), 0);
+  return { graph, names, schedule: plan.steady, shared, extraBytes: plan.peak.bytes - residentBytes };
 }
 
 type Chosen = Readonly<Record<string, unknown>>;
 
-/** Gives each convolution the algorithm that it has in a training step, or the one that `choose` returns. */
+/** Assigns each convolution its algorithm from the training step, falling back to `choose`. */
 function withAlgorithms(
   graph: Graph,
   trained: Graph,
@@ -66,8 +66,8 @@ function withAlgorithms(
   return { ...graph, nodes: graph.nodes.map((node) => ({ ...node, attrs: { ...node.attrs, ...chosen(node) } })) };
 }
 
-/** The fastest algorithm whose workspace is small enough, or the one with the smallest. `algorithms` are in order of time. */
-function quickest(algorithms: readonly Algorithm[], maxBytes: number): Chosen {
+/** The fastest algorithm within `maxBytes`, or else the one with the smallest workspace. Expects fastest first. */
+function fastestWithin(algorithms: readonly Algorithm[], maxBytes: number): Chosen {
   const fits = algorithms.find((each) => each.workspaceBytes <= maxBytes);
   const chosen = fits ?? algorithms.toSorted((a, b) => a.workspaceBytes - b.workspaceBytes)[0];
   return chosen === undefined ? {} : { algorithm: chosen.number, workspaceBytes: chosen.workspaceBytes };

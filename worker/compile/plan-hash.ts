@@ -4,8 +4,8 @@ import type { Plan } from '../memory/plan.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 
 /**
- * sha256 of all that must be equal on all ranks: the graph, its constants, the events of a step, the optimizer. The
- * algorithms of convolutions are left out, since they change no event.
+ * SHA-256 of everything that must match across ranks: the graph, its constants, the step's events and the optimizer.
+ * Convolution algorithms are omitted because they do not affect events.
  */
 export function planHash(graph: Graph, plan: Plan, optimizer: OptimizerOptions): string {
   const hash = createHash('sha256');
@@ -17,13 +17,13 @@ export function planHash(graph: Graph, plan: Plan, optimizer: OptimizerOptions):
   hash.update(canonical({ structure: { ...structure, nodes: alike }, events: plan.steady.events, optimizer }));
   for (const { value, data, weight } of constants) {
     hash.update(`constant ${value} ${weight ?? ''} `);
-    // All ranks take the numbers of weights from one state.
+    // Weight values are skipped: all ranks load them from the same state.
     if (weight === undefined) hash.update(new Uint8Array(data.buffer, data.byteOffset, data.byteLength));
   }
   return hash.digest('hex');
 }
 
-/** JSON with sorted keys, and functions by their source. */
+/** JSON with sorted keys. Functions are serialized as source text. */
 function canonical(value: unknown): string {
   return JSON.stringify(value, (_, inner: unknown) => {
     if (typeof inner === 'function') return String(inner);

@@ -3,54 +3,54 @@ import type { Layer } from '../communication/schedule/predict-step.ts';
 import type { Bucket } from '../communication/types.ts';
 import type { EngineName } from '../engine/engine.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
-import type { StepMemory } from '../memory/over-step.ts';
+import type { StepMemory } from '../memory/profile.ts';
 import type { Monitor } from '../validation/monitor.ts';
 
-/** Facts about a plan. They depend on how convolutions are computed. */
-export interface Planned {
-  /** Hash of graph and memory plan; all ranks must have the same. */
+/** The properties of a plan that depend on the choice of convolution layout and algorithms. */
+export interface PlanSummary {
+  /** Hash of the graph and memory plan. Must match across ranks. */
   planHash: string;
   predictedPeakBytes: number;
-  /** Sentences for people: what was chosen for this rank's device and why, and what settings of the optimizer cost. */
+  /** Human-readable notes on the choices made for this rank's device and on the cost of the optimizer options. */
   choices: readonly string[];
 }
 
-/** What the compute thread knows before the first step. Only `choices` and the predicted peak may differ between ranks. */
-export interface Built extends Planned {
+/** Sent by the compute thread after compilation. Only `choices` and the predicted peak may differ between ranks. */
+export interface BuildSummary extends PlanSummary {
   kind: 'built';
-  /** Fused gradients, ordered by layer; the exchange plan is made of these. */
+  /** Gradient buckets in layer order. The all-reduce plan is built from them. */
   buckets: readonly Bucket[];
-  /** State at step 0, drawn from training.seed: variables and zeroed optimizer slots. */
+  /** State at step 0, sampled from training.seed: variables and initial optimizer slots. */
   initial: TrainingState;
-  /** Peak of the same model under TensorFlow.js's own tape, predicted by shape; see graph/stock/stock.ts. */
+  /** Predicted peak memory of the same model with the TensorFlow.js gradient tape. See graph/stock/stock.ts. */
   stockPeakBytes: number;
   engine: EngineName;
   layers: number;
   parameters: number;
   /** Training samples of all ranks, if the program declares their number. */
   datasetSize?: number | undefined;
-  /** Seconds that each layer takes of a step of one second. Absent if gradients are accumulated over several steps. */
+  /** Time per layer, normalized to a one-second step. Unset with gradient accumulation. */
   work?: readonly Layer[];
-  /** Set where GPUs exchange gradients among themselves. */
-  device?: DeviceIntroduction;
-  /** From layer 1 on; on rank 0. */
+  /** Set if gradients are all-reduced directly between GPUs. */
+  device?: DeviceHandshake;
+  /** Starts at layer 1. Rank 0 only. */
   layerNames?: readonly string[];
-  /** On rank 0, which writes checkpoints. */
+  /** Only on rank 0, which writes checkpoints. */
   model?: SavedModel;
-  /** On rank 0, which tells people about the training. */
+  /** Only on rank 0, which writes the report. */
   stepMemory?: StepMemory;
-  /** Of the program; on rank 0, which gives its state to the others. */
+  /** The program's `initialWeights`. Only on rank 0, which broadcasts its state. */
   initialWeights?: string;
-  /** On rank 0, which judges what all ranks have measured of validation samples. */
+  /** Only on rank 0, which aggregates the validation results and decides on early stopping. */
   monitor?: Monitor;
 }
 
-/** What the ranks must know of each other's GPUs before they connect them. */
-export interface DeviceIntroduction {
-  /** As 'NVIDIA H200'. */
+/** GPU information that ranks share before they create the communicator. */
+export interface DeviceHandshake {
+  /** For example 'NVIDIA H200'. */
   device: string;
-  /** As 'NCCL 2.32.3'. */
+  /** For example 'NCCL 2.32.3'. */
   library: string;
-  /** Rank 0's, see bootstrap.ts; empty on other ranks. */
+  /** The NCCL unique id on rank 0, empty on other ranks. See bootstrap.ts. */
   uniqueId: Uint8Array;
 }

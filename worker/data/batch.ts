@@ -2,58 +2,55 @@ import { elementsOf, type HostData } from '../engine/tensor.ts';
 import type { Feed, Graph, Value } from '../graph/graph.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { Batch, IterableDataset } from '../program/define.ts';
-import { ProgramError, textOf, threw } from '../program/program-error.ts';
-import { refuseOthers } from './samples.ts';
+import { asProgramError, ProgramError, textOf } from '../program/program-error.ts';
+import { rejectUnknownKeys } from './samples.ts';
 
-/** The batches of a program, one at a time. Errors of the program become a {@link ProgramError}. */
+/** Iterates over a program's batches. Errors thrown by the program are wrapped in a {@link ProgramError}. */
 export async function* batchesOf(
   part: 'data' | 'validation.data',
   make: () => IterableDataset | Promise<IterableDataset>,
 ): AsyncGenerator<Batch, void, undefined> {
   try {
-    const made = await make();
-    if (!isIterable(made)) throw notBatches(part, made);
-    for await (const batch of made) {
+    const dataset = await make();
+    if (!isIterable(dataset)) throw notBatches(part, dataset);
+    for await (const batch of dataset) {
       if (!isBatch(batch)) throw new ProgramError('badBatch', `${part} must yield { x, y }, not ${formOf(batch)}`);
-      refuseOthers(`a batch of ${part}`, batch);
+      rejectUnknownKeys(`a batch of ${part}`, batch);
       yield batch;
     }
   } catch (error) {
-    throw threw(part, error);
+    throw asProgramError(part, error);
   }
 }
 
-const isIterable = (made: unknown) =>
-  typeof made === 'object' && made !== null && (Symbol.iterator in made || Symbol.asyncIterator in made);
+const isIterable = (dataset: unknown) =>
+  typeof dataset === 'object' && dataset !== null && (Symbol.iterator in dataset || Symbol.asyncIterator in dataset);
 
 const isBatch = (batch: Partial<Batch> | null | undefined) => typeof batch?.x === 'object' && batch.x !== null;
 
-/** An object by its names, without the many numbers that it may have. */
+/** Describes an object by its keys only, since the values may be huge. */
 function formOf(batch: unknown): string {
   const names = typeof batch === 'object' && batch !== null && !Array.isArray(batch) ? Object.keys(batch) : [];
   return names.length === 0 ? textOf(batch) : `{ ${names.join(', ')} }`;
 }
 
-function notBatches(part: string, made: unknown): ProgramError {
-  const { x, xs = x } = (made ?? {}) as { x?: unknown; xs?: unknown };
-  const advice =
-    xs === undefined
-      ? ''
-      : '; if these are all samples, return { numSamples, x, y } and say in numSamples how many there are';
+function notBatches(part: string, dataset: unknown): ProgramError {
+  const { x, xs = x } = (dataset ?? {}) as { x?: unknown; xs?: unknown };
+  const advice = xs === undefined ? '' : '; if this is the entire dataset, return { numSamples, x, y }';
   return new ProgramError(
     'badBatch',
-    `${part} must return batches one after the other, as a generator (function*) or a list does, not ${formOf(made)}${advice}`,
+    `${part} must return an iterable of batches, such as a generator (function*) or an array, not ${formOf(dataset)}${advice}`,
   );
 }
 
-/** What a graph takes from a batch for one of its feeds. */
-export interface Wanted extends Pick<Feed, 'part' | 'name'>, Pick<Value, 'shape' | 'dtype'> {
-  /** Number of classes, if this feed has labels for a loss by name. */
+/** Describes one tensor that a graph reads from each batch. */
+export interface FeedSpec extends Pick<Feed, 'part' | 'name'>, Pick<Value, 'shape' | 'dtype'> {
+  /** Number of classes, if this feed holds the class indices for a built-in loss. */
   classes: number | undefined;
 }
 
-/** What `graph` takes from a batch, in the order of its feeds. */
-export function wantedBy(graph: Graph): Wanted[] {
+/** Returns one spec per feed of `graph`, in order. */
+export function feedSpecs(graph: Graph): FeedSpec[] {
   return graph.feeds.map(({ part, name, value }) => {
     const { shape, dtype } = graph.values[value] as Value;
     return { part, name, shape, dtype, classes: dtype === 'int32' ? classesOf(graph, value) : undefined };
@@ -61,15 +58,15 @@ export function wantedBy(graph: Graph): Wanted[] {
 }
 
 /**
- * The tensors of a batch in the order of `wanted`. Throws a {@link ProgramError} that names every tensor that is
- * missing or has a wrong length or wrong numbers.
+ * Returns the tensors of a batch in the order of `specs`. Throws a {@link ProgramError} that lists every tensor that is
+ * missing or has the wrong length or invalid values.
  * @param which names the batch in the error
  */
-export function feedsOf(wanted: readonly Wanted[], batch: Batch, which: string): HostData[] {
-  const problems = [...problemsOfParts(wanted, batch)];
+export function feedsOf(specs: readonly FeedSpec[], batch: Batch, which: string): HostData[] {
+  const problems = [...problemsOfParts(specs, batch)];
   if (problems.length > 0) throw new ProgramError('badBatch', `${which}: ${problems.join('; ')}`);
-  const feeds = wanted.map((feed) => {
-    // A sample without a weight counts as usual.
+  const feeds = specs.map((feed) => {
+    // Sample weights default to 1.
     const data =
       dataOf(batch, feed) ?? (feed.part === 'sampleWeight' ? new Float32Array(feed.shape[0] ?? 0).fill(1) : undefined);
     problems.push(...problemsOf(feed, data));
@@ -79,8 +76,8 @@ export function feedsOf(wanted: readonly Wanted[], batch: Batch, which: string):
   return feeds;
 }
 
-/** Finds one array where the graph has several inputs or outputs, and weights that the first batch did not have. */
-function* problemsOfParts(feeds: readonly Wanted[], batch: Batch): Iterable<string> {
+/** Reports a single array given for several inputs or outputs, and sample weights that the first batch did not have. */
+function* problemsOfParts(feeds: readonly FeedSpec[], batch: Batch): Iterable<string> {
   for (const part of ['x', 'y'] as const) {
     const names = feeds.filter((feed) => feed.part === part).map(({ name }) => name);
     if (names.length < 2 || !ArrayBuffer.isView(batch[part])) continue;
@@ -89,41 +86,41 @@ function* problemsOfParts(feeds: readonly Wanted[], batch: Batch): Iterable<stri
   }
   const isTraining = feeds.some(({ part }) => part !== 'x');
   if (isTraining && batch.sampleWeight !== undefined && !feeds.some(({ part }) => part === 'sampleWeight'))
-    yield 'it has weights, which the first batch had not; give them to all batches, 1 where a sample counts as usual';
+    yield 'it has sampleWeight, but the first batch did not; set it in every batch, using 1 for unweighted samples';
 }
 
-function problemsOf(feed: Wanted, data: unknown): string[] {
+function problemsOf(feed: FeedSpec, data: unknown): string[] {
   const { name, shape, dtype, classes } = feed;
   const elements = elementsOf(shape);
   if (!(data instanceof Float32Array || data instanceof Int32Array)) {
     return [`${name} must be a Float32Array or an Int32Array of shape [${shape.join(', ')}]`];
   }
   if (data.length !== elements) {
-    const wrong = `${name} has ${data.length} numbers where shape [${shape.join(', ')}] needs ${elements}`;
+    const wrong = `${name} has ${data.length} values, but shape [${shape.join(', ')}] needs ${elements}`;
     return [wrong + adviceOn(feed, data.length / elements)];
   }
   if (classes === undefined) {
     const broken =
       dtype === 'int32' && data instanceof Float32Array ? data.find((x) => !Number.isInteger(x)) : undefined;
-    return broken === undefined ? [] : [`${name} has ${broken} where whole numbers are needed`];
+    return broken === undefined ? [] : [`${name} must contain integers, but has ${broken}`];
   }
   const wrong = data.find((label) => !(Number.isInteger(label) && label >= 0 && label < classes));
-  return wrong === undefined ? [] : [`${name} has class ${wrong} where the model knows 0 … ${classes - 1}`];
+  return wrong === undefined ? [] : [`${name} has class ${wrong}, but the model's classes are 0 … ${classes - 1}`];
 }
 
 /**
- * For class indices where each class needs a number, the other way round, and for weights of time steps. `share` is how much there is of what
- * is needed.
+ * Returns a hint if sparse and one-hot labels were confused, or if weights are per time step. `ratio` is the actual
+ * length divided by the expected length.
  */
-function adviceOn({ part, shape, classes }: Wanted, share: number): string {
-  if (part === 'sampleWeight' && share > 1 && Number.isInteger(share))
-    return '; for a weight for each time step, yield y: { labels, weights } and write the loss as a function';
+function adviceOn({ part, shape, classes }: FeedSpec, ratio: number): string {
+  if (part === 'sampleWeight' && ratio > 1 && Number.isInteger(ratio))
+    return '; to weight each time step, yield y: { labels, weights } and write the loss as a function';
   if (part !== 'y') return '';
-  if (share === classes) return '; for a number for each class, write softmaxCrossEntropy';
-  return share * (shape.at(-1) ?? 1) === 1 ? '; for class indices, write sparseSoftmaxCrossEntropy' : '';
+  if (ratio === classes) return '; for one-hot labels, write softmaxCrossEntropy';
+  return ratio * (shape.at(-1) ?? 1) === 1 ? '; for class indices, write sparseSoftmaxCrossEntropy' : '';
 }
 
-/** Number of classes of the labels in `value`, which a loss by name has. */
+/** Number of classes, if `value` holds the class indices for a built-in loss. */
 function classesOf(graph: Graph, value: number): number | undefined {
   const root = (id: unknown) => graph.values[id as number]?.aliasOf ?? id;
   for (const { kernel, inputs, attrs } of graph.nodes) {

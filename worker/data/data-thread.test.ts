@@ -3,18 +3,18 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { failureOf } from '../errors/classify.ts';
-import type { Wanted } from './batch.ts';
+import type { FeedSpec } from './batch.ts';
 import { DataThread, type DataTimeouts } from './data-thread.ts';
 import type { PreparedBatch } from './queue.ts';
 
-const wanted: Wanted[] = [
+const specs: FeedSpec[] = [
   { part: 'x', name: 'x', shape: [2, 1], dtype: 'float32', classes: undefined },
   { part: 'y', name: 'y', shape: [2], dtype: 'int32', classes: 100 },
 ];
 const longTimeouts: DataTimeouts = { openMs: 60_000, batchMs: 60_000, slowMs: 60_000, warn: () => {} };
-const place = { rank: 1, worldSize: 2, batchSize: 2, seed: 5 };
+const shard = { rank: 1, worldSize: 2, batchSize: 2, seed: 5 };
 
-describe('the data thread', () => {
+describe('the data thread @integration', () => {
   let directory: string;
   before(() => {
     directory = mkdtempSync(path.join(tmpdir(), 'hayate-data-'));
@@ -32,8 +32,11 @@ describe('the data thread', () => {
       ${data}
     };`;
     writeFileSync(path.join(directory, module), text);
-    const context = { ...place, startStep: 0 };
-    return DataThread.open({ program: { module }, directory, given: {}, context }, { ...longTimeouts, ...timeouts });
+    const context = { ...shard, startStep: 0 };
+    return DataThread.open(
+      { program: { module }, directory, rawParameters: {}, context },
+      { ...longTimeouts, ...timeouts },
+    );
   };
   const read = async (batches: AsyncIterable<PreparedBatch>): Promise<number[][]> => {
     const all: number[][] = [];
@@ -57,51 +60,51 @@ describe('the data thread', () => {
       }
     },`;
 
-  it('reads the batches of a rank from any step on, and no more than are trained on', async () => {
+  it('reads exactly the requested range of steps for a rank', async () => {
     const data = await open(steps);
     assert.deepEqual(data.example?.y, Int32Array.of(2, 3));
-    assert.deepEqual(await read(data.training(wanted, { ...place, startStep: 0, steps: 3 })), [
+    assert.deepEqual(await read(data.training(specs, { ...shard, startStep: 0, steps: 3 })), [
       [2, 3],
       [6, 7],
       [10, 11],
     ]);
-    assert.deepEqual(await read(data.training(wanted, { ...place, startStep: 7, steps: 8 })), [[30, 31]]);
+    assert.deepEqual(await read(data.training(specs, { ...shard, startStep: 7, steps: 8 })), [[30, 31]]);
     await data.close();
   });
 
-  it('reads validation samples while it trains', async () => {
+  it('reads validation data while the training data is open', async () => {
     const validationData = `validation: { data: () => ({ numSamples: 7, x: new Float32Array(7), y: Int32Array.of(0, 1, 2, 3, 4, 5, 6) }) },`;
     const data = await open(steps, undefined, validationData);
-    const training = data.training(wanted, { ...place, startStep: 0, steps: 1000 });
+    const training = data.training(specs, { ...shard, startStep: 0, steps: 1000 });
     await training.next();
-    assert.deepEqual(await read(data.validationData(wanted, place)), [[2, 3], [6]]);
+    assert.deepEqual(await read(data.validationData(specs, shard)), [[2, 3], [6]]);
     assert.deepEqual([...((await training.next()).value as PreparedBatch).feeds[1]!], [6, 7]);
     await data.close();
   });
 
-  it('names the line of the program that threw, at the step that misses its batch', async () => {
+  it('reports the program line that threw, at the step that needs the batch', async () => {
     const data = await open(`*data() {
         yield { x: new Float32Array(2), y: new Int32Array(2) };
         throw new TypeError('no such file');
       },`);
-    const batches = data.training(wanted, { ...place, startStep: 0, steps: 9 });
+    const batches = data.training(specs, { ...shard, startStep: 0, steps: 9 });
     assert.equal((await batches.next()).done, false);
     const message = await failing(batches.next());
     assert.match(message, /data of the training program threw TypeError: no such file \(at .*program\d+\.mjs:8:\d+\)/);
     await data.close();
   });
 
-  it('names data that ends, or has batches that do not fit', async () => {
+  it('reports data that ends early or has invalid batches', async () => {
     const ending = await open(`data: () => [{ x: new Float32Array(2), y: new Int32Array(2) }],`);
-    const all = read(ending.training(wanted, { ...place, startStep: 0, steps: 9 }));
+    const all = read(ending.training(specs, { ...shard, startStep: 0, steps: 9 }));
     assert.match(await failing(all), /ended before step 2/);
     const wrong = await open(`data: () => [{ x: new Float32Array(3), y: Int32Array.of(0, 100) }],`);
-    const message = await failing(read(wrong.training(wanted, { ...place, startStep: 0, steps: 9 })));
-    assert.match(message, /step 1: x has 3 numbers where shape \[2, 1\] needs 2; y has class 100/);
+    const message = await failing(read(wrong.training(specs, { ...shard, startStep: 0, steps: 9 })));
+    assert.match(message, /step 1: x has 3 values, but shape \[2, 1\] needs 2; y has class 100/);
     await Promise.all([ending.close(), wrong.close()]);
   });
 
-  it('names data that never yields, whatever it is busy with', async () => {
+  it('reports data that never yields, whether it is idle or busy', async () => {
     const never = open(`data: async () => { await new Promise(() => {}); },`);
     assert.match(await failing(never), /waits for a promise that never settles/);
     const busy = open(`data: () => { for (;;); },`, { openMs: 1000 });
@@ -115,14 +118,14 @@ describe('the data thread', () => {
       { batchMs: 500, slowMs: 100, warn: (message) => warnings.push(message) },
     );
     const message = await failing(
-      read(later.training(wanted, { ...place, startStep: 0, steps: 9 })),
+      read(later.training(specs, { ...shard, startStep: 0, steps: 9 })),
       'allReduceTimeout',
     );
     assert.match(message, /has not yielded the batch of step 2 in 0\.5 s/);
-    assert.match(warnings.at(-1) ?? '', /step 2 in 0\.1 s; the training waits for it/);
+    assert.match(warnings.at(-1) ?? '', /step 2 in 0\.1 s; training is waiting for it/);
   });
 
-  it('names data that ends its process', async () => {
+  it('reports data that calls process.exit', async () => {
     assert.match(await failing(open(`data: () => process.exit(3),`)), /with code 3; it must not call process\.exit/);
   });
 });

@@ -3,23 +3,22 @@ import { AllReduceError } from '../communication/all-reduce-error.ts';
 import { DataError } from '../errors/data-error.ts';
 import type { Example } from '../graph/example.ts';
 import { ProgramError } from '../program/program-error.ts';
-import type { Wanted } from './batch.ts';
+import type { FeedSpec } from './batch.ts';
 import type { FromData, OpenRequest, ToData } from './messages.ts';
-import { type BatchQueue, endQueue, makeQueue, type PreparedBatch, readBatches } from './queue.ts';
-import type { DataSource, Place, Span } from './source.ts';
+import { type BatchQueue, closeQueue, createQueue, type PreparedBatch, readBatches } from './queue.ts';
+import type { DataShard, DataSource, StepRange } from './source.ts';
 
-/** How long the program's data may take. */
 export interface DataTimeouts {
-  /** Milliseconds to the first batch. */
+  /** Timeout for the first batch. */
   openMs: number;
-  /** Milliseconds to any later one. */
+  /** Timeout for each later batch. */
   batchMs: number;
-  /** Milliseconds after which a warning says what the training waits for. */
+  /** Delay after which a slow batch triggers a warning. */
   slowMs: number;
   warn: (message: string) => void;
 }
 
-/** Reads the program's data on a thread of its own, a few batches ahead of the training. */
+/** Prefetches the program's data on a dedicated thread. */
 export class DataThread implements DataSource {
   example: Example | undefined;
   samples: number | undefined;
@@ -27,28 +26,29 @@ export class DataThread implements DataSource {
   readonly #timeouts: DataTimeouts;
   readonly #opened = Promise.withResolvers<this>();
   readonly #queues = new Set<BatchQueue>();
-  #isOver = false;
-  /** Memory of a queue that was read to its end, for the next pass over the validation samples. */
+  #hasExited = false;
+  /** Buffer of a drained queue, reused for the next validation pass. */
   #spare: SharedArrayBuffer | undefined;
-  /** The first thing that went wrong. */
+  /** Resolves with the first error. */
   readonly #failed = Promise.withResolvers<Error>();
 
   private constructor(request: OpenRequest, timeouts: DataTimeouts) {
     this.#timeouts = timeouts;
     this.#thread = new Worker(new URL('./thread.ts', import.meta.url), { name: 'data', workerData: request });
     this.#thread.on('message', (message: FromData) => this.#onMessage(message));
-    // Errors that the program does not catch end the compute thread too, and the worker reports them.
+    // There is no 'error' handler: uncaught program errors also terminate the compute thread, and the worker reports
+    // them.
     this.#thread.on('exit', (code) => {
-      this.#report(new ProgramError('threw', endOf(code)));
-      this.#isOver = true;
-      for (const queue of this.#queues) endQueue(queue, 'failed');
+      this.#report(new ProgramError('threw', exitMessage(code)));
+      this.#hasExited = true;
+      for (const queue of this.#queues) closeQueue(queue, 'failed');
     });
   }
 
-  /** Loads the program on a new thread and reads its first batch there. Rejects with what is wrong with it. */
+  /** Loads the program on a new thread and reads its first batch. Rejects if either fails. */
   static open(request: OpenRequest, timeouts: DataTimeouts): Promise<DataThread> {
     const thread = new DataThread(request, timeouts);
-    return thread.#inTime(
+    return thread.#withTimeout(
       thread.#opened.promise,
       timeouts.openMs,
       'its first batch',
@@ -56,35 +56,35 @@ export class DataThread implements DataSource {
     );
   }
 
-  training(wanted: readonly Wanted[], place: Place & Span): AsyncGenerator<PreparedBatch, void, undefined> {
+  training(specs: readonly FeedSpec[], shard: DataShard & StepRange): AsyncGenerator<PreparedBatch, void, undefined> {
     return this.#read(
-      { kind: 'training', wanted, place, queue: makeQueue(wanted) },
+      { kind: 'training', specs, shard, queue: createQueue(specs) },
       'the batch of step',
-      place.startStep,
+      shard.startStep,
     );
   }
 
-  validationData(wanted: readonly Wanted[], place: Place): AsyncGenerator<PreparedBatch, void, undefined> {
-    const queue = makeQueue(wanted, this.#spare);
+  validationData(specs: readonly FeedSpec[], shard: DataShard): AsyncGenerator<PreparedBatch, void, undefined> {
+    const queue = createQueue(specs, this.#spare);
     this.#spare = undefined;
-    return this.#read({ kind: 'validationData', wanted, place, queue }, 'validation batch', 0);
+    return this.#read({ kind: 'validationData', specs, shard, queue }, 'validation batch', 0);
   }
 
   async close(): Promise<void> {
     await this.#thread.terminate();
   }
 
-  async *#read(order: ToData, what: string, first: number): AsyncGenerator<PreparedBatch, void, undefined> {
-    const { queue, place } = order;
-    // A disk or a network may be slow only once, so the job may start again.
-    const tooLate = (late: string) => new AllReduceError('allReduceTimeout', late, { blamedRank: place.rank });
-    this.#thread.postMessage(order);
+  async *#read(request: ToData, what: string, first: number): AsyncGenerator<PreparedBatch, void, undefined> {
+    const { queue, shard } = request;
+    // A slow disk or network may be transient, so this error allows the job to restart.
+    const timeoutError = (late: string) => new AllReduceError('allReduceTimeout', late, { blamedRank: shard.rank });
+    this.#thread.postMessage(request);
     this.#queues.add(queue);
-    if (this.#isOver) endQueue(queue, 'failed');
+    if (this.#hasExited) closeQueue(queue, 'failed');
     const batches = readBatches(queue);
     try {
       for (let count = first + 1; ; count++) {
-        const next = await this.#inTime(batches.next(), this.#timeouts.batchMs, `${what} ${count}`, tooLate);
+        const next = await this.#withTimeout(batches.next(), this.#timeouts.batchMs, `${what} ${count}`, timeoutError);
         if (next.done !== true) yield next.value;
         else if (next.value === 'failed') throw await this.#failed.promise;
         else break;
@@ -95,18 +95,23 @@ export class DataThread implements DataSource {
     }
   }
 
-  /** Waits for `coming`. Warns after `slowMs`, and ends the thread after `maxMs`. */
-  async #inTime<T>(coming: Promise<T>, maxMs: number, what: string, tooLate: (late: string) => Error): Promise<T> {
+  /** Awaits `pending`. Warns after `slowMs` and terminates the thread after `maxMs`. */
+  async #withTimeout<T>(
+    pending: Promise<T>,
+    maxMs: number,
+    what: string,
+    timeoutError: (late: string) => Error,
+  ): Promise<T> {
     const late = (ms: number) => `data of the training program has not yielded ${what} in ${ms / 1000} s`;
-    const giveUp = () => this.#fail(tooLate(late(maxMs)));
+    const giveUp = () => this.#fail(timeoutError(late(maxMs)));
     const { slowMs, warn } = this.#timeouts;
-    const tell = () => {
-      warn(`${late(slowMs)}; the training waits for it`);
+    const warnSlow = () => {
+      warn(`${late(slowMs)}; training is waiting for it`);
       timer = setTimeout(giveUp, maxMs - slowMs);
     };
-    let timer = maxMs > slowMs ? setTimeout(tell, slowMs) : setTimeout(giveUp, maxMs);
+    let timer = maxMs > slowMs ? setTimeout(warnSlow, slowMs) : setTimeout(giveUp, maxMs);
     try {
-      return await coming;
+      return await pending;
     } finally {
       clearTimeout(timer);
     }
@@ -127,13 +132,13 @@ export class DataThread implements DataSource {
     this.#opened.reject(error);
   }
 
-  /** Ends the thread, and with it everything that waits for it. */
+  /** Terminates the thread, which fails all pending reads. */
   #fail(error: Error): void {
     this.#report(error);
     void this.#thread.terminate();
   }
 }
 
-function endOf(code: number): string {
-  return `data of the training program ended the thread that it runs in, with code ${code}; it must not call process.exit`;
+function exitMessage(code: number): string {
+  return `data of the training program exited its thread with code ${code}; it must not call process.exit`;
 }

@@ -2,10 +2,10 @@ import { readFile } from 'node:fs/promises';
 import { fileURLToPath } from 'node:url';
 import type { Pixels } from './resize.ts';
 
-/** Red, green, blue and opacity, from 0 to 255. */
+/** Decodes to RGBA values from 0 to 255. */
 type Decode = (file: Uint8Array) => Promise<Pixels>;
 
-/** Node's type declarations leave this global out. */
+/** Node's type declarations omit this global. */
 const { WebAssembly: wasm } = globalThis as unknown as {
   WebAssembly: { compile: (bytes: Uint8Array) => Promise<never> };
 };
@@ -16,7 +16,7 @@ const kinds: readonly { begins: readonly number[]; open: () => Promise<Decode> }
 ];
 const decoders = new Map<(typeof kinds)[number], Promise<Decode>>();
 
-/** The pixels of a JPEG or PNG file. Throws where it is neither, or damaged. */
+/** Decodes a JPEG or PNG file. Throws if the file is corrupt or has another format. */
 export async function decodeImage(file: Uint8Array): Promise<Pixels> {
   const kind = kinds.find(({ begins }) => begins.every((byte, at) => file[at] === byte));
   if (kind === undefined) throw new TypeError('it is neither a JPEG nor a PNG file');

@@ -1,14 +1,16 @@
 import type { Batch, BatchData, Dataset, TfDataset } from '../program/define.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
-import { refuseOthers } from './samples.ts';
+import { rejectUnknownKeys } from './samples.ts';
 
-/** Whether a program's `data` returned a dataset of `tf.data`, of any copy of TensorFlow.js. */
-export function isTfDataset(made: Dataset): made is TfDataset {
-  const { iterator, batch } = (made ?? {}) as Partial<TfDataset>;
+/** Detects a `tf.data` dataset by duck typing, since it may come from any copy of TensorFlow.js. */
+export function isTfDataset(dataset: Dataset): dataset is TfDataset {
+  const { iterator, batch } = (dataset ?? {}) as Partial<TfDataset>;
   return typeof iterator === 'function' && typeof batch === 'function';
 }
 
-/** One pass over the elements of a dataset, as batches of any sizes. Throws {@link ProgramError} if an element has no numbers. */
+/**
+ * Yields each element of a dataset once, as a batch of any size. Throws {@link ProgramError} for non-numeric elements.
+ */
 export async function* elementsOf(dataset: TfDataset): AsyncGenerator<Batch, void, undefined> {
   const iterator = await dataset.iterator();
   for (;;) {
@@ -23,7 +25,7 @@ function batchOf(element: unknown): Batch {
   if (x === undefined) {
     throw new ProgramError('badBatch', `elements of a dataset must be { xs, ys }, not ${textOf(element)}`);
   }
-  refuseOthers('an element of the dataset', element as object, ['xs', 'ys', 'x', 'y', 'sampleWeight']);
+  rejectUnknownKeys('an element of the dataset', element as object, ['xs', 'ys', 'x', 'y', 'sampleWeight']);
   return {
     x: arraysOf('xs', x),
     ...(y !== undefined && { y: arraysOf('ys', y) }),
@@ -35,7 +37,7 @@ function arraysOf(name: string, value: unknown): Batch['x'] {
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return arrayOf(name, value);
   if (ArrayBuffer.isView(value) || isTensor(value)) return arrayOf(name, value);
   const columns = Object.entries(value);
-  // A row of a table, as tf.data.csv gives it: its columns are the numbers of one input.
+  // A row from tf.data.csv: its columns are the features of a single input.
   if (columns.every(([, cell]) => typeof cell !== 'object')) {
     return Float32Array.from(columns, ([column, cell]) => numberOf(`${name}.${column}`, cell));
   }
@@ -44,7 +46,7 @@ function arraysOf(name: string, value: unknown): Batch['x'] {
 
 function arrayOf(name: string, value: unknown): BatchData {
   if (isTensor(value)) {
-    const numbers = value.dtype === 'string' ? ['a tensor of text'] : value.dataSync();
+    const numbers = value.dtype === 'string' ? ['a string tensor'] : value.dataSync();
     value.dispose();
     return arrayOf(name, numbers);
   }
@@ -53,7 +55,7 @@ function arrayOf(name: string, value: unknown): BatchData {
   if (ArrayBuffer.isView(value)) return Int32Array.from(value as Uint8Array);
   const numbers: unknown[] = Array.isArray(value) ? value.flat(Number.POSITIVE_INFINITY) : [value];
   if (numbers.some(isTensor)) {
-    const problem = `${name} is a list of tensors; make it an object that has them by the names of the model's layers`;
+    const problem = `${name} is a list of tensors; use an object keyed by the names of the model's layers`;
     throw new ProgramError('badBatch', problem);
   }
   return Float32Array.from(numbers, (each) => numberOf(name, each));
@@ -61,7 +63,7 @@ function arrayOf(name: string, value: unknown): BatchData {
 
 function numberOf(name: string, value: unknown): number {
   if (typeof value === 'number' || typeof value === 'boolean') return Number(value);
-  const problem = `${name} of an element of the dataset has ${textOf(value)} where a number is needed; turn it into one with dataset.map`;
+  const problem = `${name} of a dataset element must be numeric, but has ${textOf(value)}; convert it with dataset.map`;
   throw new ProgramError('badBatch', problem);
 }
 

@@ -15,7 +15,7 @@ describe('imageFolder', () => {
   });
   after(() => rmSync(directory, { recursive: true }));
 
-  it('reads JPEG and PNG files in the size asked for, with the number of their folder', async () => {
+  it('reads JPEG and PNG files at the requested size, labeled by directory', async () => {
     const { numSamples, classes, getItem } = imageFolder(stripes, { height: 8, width: 10 });
     assert.deepEqual([numSamples, classes], [36, ['diagonal', 'horizontal', 'vertical']]);
     for (const [index, label] of [0, 1, 12, 35].map((index) => [index, Math.floor(index / 12)] as const)) {
@@ -28,12 +28,12 @@ describe('imageFolder', () => {
     }
   });
 
-  it('says which file is no image, and what a folder must have', async () => {
+  it('reports invalid images and explains the expected directory layout', async () => {
     const size = { height: 8, width: 8 };
     mkdirSync(path.join(directory, 'cats'));
     assert.throws(
       () => imageFolder(directory, size),
-      /needs a folder for each class, with JPEG or PNG files; it has cats/,
+      /needs one subdirectory per class, with JPEG or PNG files; it has cats/,
     );
     writeFileSync(path.join(directory, 'cats/text.png'), 'hello');
     await assert.rejects(
@@ -51,13 +51,13 @@ describe('resize', () => {
   const pixels = Array.from({ length: 5 * 4 * 2 }, (_, at) => Math.sin(at) * 100);
   const image = { height: 5, width: 4, channels: 2, data: pixels };
 
-  it('enlarges an image as TensorFlow.js does', () => {
+  it('upscales like TensorFlow.js', () => {
     const expected = tf.image.resizeBilinear(tf.tensor3d(pixels, [5, 4, 2]), [9, 7], false, true);
     const difference = tf.sub(expected, tf.tensor3d(resize(image, 7, 9), [9, 7, 2]));
     assert.ok((tf.max(tf.abs(difference)).dataSync()[0] as number) < 1e-4);
   });
 
-  it('takes all pixels into account where it makes an image smaller', () => {
+  it('uses every source pixel when downscaling', () => {
     const [first = 0, second = 0] = resize(image, 1, 1);
     const changed = pixels.map((_, at) => {
       const data = pixels.with(at, 1000);

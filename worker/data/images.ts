@@ -8,7 +8,7 @@ import { decodeImage } from './decode-image.ts';
 import { resize } from './resize.ts';
 
 export interface ImageSize {
-  /** Pixels. */
+  /** In pixels. */
   height: number;
   width: number;
 }
@@ -19,7 +19,7 @@ export interface Image extends Batch {
   y: Int32Array;
 }
 
-/** Images of a folder, and the names of its classes. */
+/** An image dataset and its class names. */
 export interface Images extends IndexedDataset {
   classes: readonly string[];
   getItem: (index: number) => Promise<Image>;
@@ -44,7 +44,7 @@ export function imageFolder(folder: string | URL, { height, width }: ImageSize):
   if (files.length === 0) {
     throw new ProgramError(
       'badBatch',
-      `${root} needs a folder for each class, with JPEG or PNG files; it has ${classes.join(', ') || 'no folder'}`,
+      `${root} needs one subdirectory per class, with JPEG or PNG files; it has ${classes.join(', ') || 'none'}`,
     );
   }
   const getItem = async (index: number): Promise<Image> => {
@@ -63,7 +63,7 @@ export function imageFolder(folder: string | URL, { height, width }: ImageSize):
   return { numSamples: files.length, getItem, classes };
 }
 
-/** Names in the same order on every machine. */
+/** Sorted, so that the order is the same on every machine. */
 function entriesOf(folder: string, areFolders: boolean): string[] {
   let entries: { name: string; isDirectory(): boolean }[];
   try {

@@ -2,26 +2,26 @@ import type { ComputeFailure } from '../errors/termination.ts';
 import type { Example } from '../graph/example.ts';
 import type { DataContext } from '../program/define.ts';
 import type { ProgramSource } from '../program/load.ts';
-import type { Wanted } from './batch.ts';
+import type { FeedSpec } from './batch.ts';
 import type { BatchQueue } from './queue.ts';
-import type { Place, Span } from './source.ts';
+import type { DataShard, StepRange } from './source.ts';
 
-/** What the data thread begins with. */
+/** The `workerData` of the data thread. */
 export interface OpenRequest {
   program: ProgramSource;
-  /** The program's path counts from here. */
+  /** Base directory for the program's path. */
   directory: string;
-  /** As they are in the manifest. */
-  given: Readonly<Record<string, unknown>>;
+  /** The unparsed parameters from the manifest. */
+  rawParameters: Readonly<Record<string, unknown>>;
   context: Omit<DataContext<unknown>, 'tf' | 'parameters'>;
 }
 
 /** Compute thread → data thread: fill `queue` with batches. */
 export type ToData =
-  | { kind: 'training'; wanted: readonly Wanted[]; place: Place & Span; queue: BatchQueue }
-  | { kind: 'validationData'; wanted: readonly Wanted[]; place: Place; queue: BatchQueue };
+  | { kind: 'training'; specs: readonly FeedSpec[]; shard: DataShard & StepRange; queue: BatchQueue }
+  | { kind: 'validationData'; specs: readonly FeedSpec[]; shard: DataShard; queue: BatchQueue };
 
-/** Data thread → compute thread. `failed` comes before the queue is marked as failed. */
+/** Data thread → compute thread. `failed` is sent before the queue is marked as failed. */
 export type FromData =
   | { kind: 'opened'; example: Example | undefined; samples: number | undefined }
   | { kind: 'failed'; failure: ComputeFailure };

@@ -1,17 +1,17 @@
 import assert from 'node:assert/strict';
 import { dataTf as tf } from '../engine/data-tf.ts';
 import type { Dataset, TrainingProgram } from '../program/define.ts';
-import type { Wanted } from './batch.ts';
+import type { FeedSpec } from './batch.ts';
 import { ProgramData } from './program-data.ts';
 
-/** Each sample has its number as label, and twice that and one more as x. */
+/** Sample i has the label i and the features [2i, 2i + 1]. */
 const sampleOf = (label: number) => ({ xs: [2 * label, 2 * label + 1], ys: label });
-const wantedOf = (batchSize: number): Wanted[] => [
+const specsForBatchSize = (batchSize: number): FeedSpec[] => [
   { part: 'x', name: 'x', shape: [batchSize, 2], dtype: 'float32', classes: undefined },
   { part: 'y', name: 'y', shape: [batchSize], dtype: 'int32', classes: undefined },
 ];
 
-interface Asked {
+interface ReadOptions {
   rank?: number;
   worldSize?: number;
   batchSize?: number;
@@ -19,18 +19,22 @@ interface Asked {
   steps?: number;
 }
 
-async function open(data: () => Dataset, { rank = 0, worldSize = 1, batchSize = 4 }: Asked = {}) {
+async function open(data: () => Dataset, { rank = 0, worldSize = 1, batchSize = 4 }: ReadOptions = {}) {
   const program = { data, validation: { data } } as unknown as TrainingProgram;
   return await ProgramData.open(program, { parameters: {}, rank, worldSize, batchSize, seed: 5, startStep: 0 });
 }
 
 /** The labels of each batch. */
-async function labelsOf(data: () => Dataset, asked: Asked = {}, part: 'training' | 'validationData' = 'training') {
-  const { rank = 0, worldSize = 1, batchSize = 4, startStep = 0, steps = 6 } = asked;
-  const opened = await open(data, asked);
-  const place = { rank, worldSize, batchSize, seed: 5, startStep, steps };
+async function labelsOf(
+  data: () => Dataset,
+  options: ReadOptions = {},
+  part: 'training' | 'validationData' = 'training',
+) {
+  const { rank = 0, worldSize = 1, batchSize = 4, startStep = 0, steps = 6 } = options;
+  const opened = await open(data, options);
+  const shard = { rank, worldSize, batchSize, seed: 5, startStep, steps };
   const labels: number[][] = [];
-  for await (const { feeds } of opened[part](wantedOf(batchSize), place)) {
+  for await (const { feeds } of opened[part](specsForBatchSize(batchSize), shard)) {
     const [x, y] = feeds as [Float32Array, Float32Array];
     assert.deepEqual(
       [...x],
@@ -46,11 +50,11 @@ const singles = () => tf.data.array(numbers.map(sampleOf));
 const kinds: Readonly<Record<string, () => Dataset>> = {
   'a dataset of samples': singles,
   'a dataset of batches': () => singles().batch(3),
-  'samples that are read one by one': () => ({
+  'an indexed dataset': () => ({
     numSamples: 10,
     getItem: async (index) => ({ x: Float32Array.from(sampleOf(index).xs), y: Int32Array.of(index) }),
   }),
-  'samples in memory': () => ({
+  'an in-memory dataset': () => ({
     numSamples: 10,
     x: Float32Array.from(numbers.flatMap((label) => sampleOf(label).xs)),
     y: Int32Array.from(numbers),
@@ -58,13 +62,13 @@ const kinds: Readonly<Record<string, () => Dataset>> = {
 };
 
 describe("a program's data", () => {
-  // As on the data thread. Other tests of this process may load the WASM backend, which would come first.
+  // Use the data thread's backend. Other tests may have loaded the WASM backend, which has higher priority.
   before(() => tf.setBackend('cpu'));
 
   for (const [kind, data] of Object.entries(kinds)) {
-    it(`is the same for any number of ranks, has each sample once in every pass, and goes on at any step: ${kind}`, async () => {
-      const whole = await labelsOf(data, { batchSize: 4, steps: 6 });
-      const [first, second] = [whole.flat().slice(0, 10), whole.flat().slice(10, 20)];
+    it(`is independent of the world size, has each sample once per epoch, and resumes at any step: ${kind}`, async () => {
+      const full = await labelsOf(data, { batchSize: 4, steps: 6 });
+      const [first, second] = [full.flat().slice(0, 10), full.flat().slice(10, 20)];
       for (const pass of [first, second])
         assert.deepEqual(
           pass.toSorted((a, b) => a - b),
@@ -77,11 +81,11 @@ describe("a program's data", () => {
           [0, 1].map((rank) => labelsOf(data, { rank, worldSize: 2, batchSize: 2, startStep, steps: 6 })),
         );
         const joined = ranks[0]?.map((labels, step) => [...labels, ...(ranks[1]?.[step] ?? [])]);
-        assert.deepEqual(joined, whole.slice(startStep));
+        assert.deepEqual(joined, full.slice(startStep));
       }
     });
 
-    it(`is divided over the ranks where it is held out, in its own order: ${kind}`, async () => {
+    it(`is sharded across ranks without shuffling for validation: ${kind}`, async () => {
       const ranks = await Promise.all([0, 1].map((rank) => labelsOf(data, { rank, worldSize: 2 }, 'validationData')));
       assert.deepEqual(ranks, [
         [
@@ -93,7 +97,7 @@ describe("a program's data", () => {
     });
   }
 
-  it('takes tensors, columns and lists from the elements of a dataset, and leaves no tensor behind', async () => {
+  it('accepts tensors, columns and typed arrays as dataset elements, and leaks no tensors', async () => {
     const before = tf.memory().numTensors;
     const elements: Readonly<Record<string, (label: number) => unknown>> = {
       tensors: (label) => ({ xs: tf.tensor1d(sampleOf(label).xs), ys: tf.scalar(label, 'int32') }),
@@ -110,14 +114,11 @@ describe("a program's data", () => {
     assert.equal(tf.memory().numTensors, before);
   });
 
-  it('says what is wrong with the elements of a dataset', async () => {
+  it('reports invalid dataset elements', async () => {
     const wrong: readonly [object[], RegExp][] = [
-      [
-        [{ xs: [1, 2], ys: 'setosa' }],
-        /ys of an element of the dataset has 'setosa' where a number is needed.*dataset\.map/,
-      ],
+      [[{ xs: [1, 2], ys: 'setosa' }], /ys of a dataset element must be numeric, but has 'setosa'.*dataset\.map/],
       [[{ features: [1, 2] }], /elements of a dataset must be \{ xs, ys \}, not \{ features: \[ 1, 2 \] \}/],
-      [[{ xs: [1, 2, 3], ys: 0 }], /element 1: x has 3 numbers, no multiple of the 2 of a sample/],
+      [[{ xs: [1, 2, 3], ys: 0 }], /element 1: x has 3 values, which is not a multiple of the 2 per sample/],
       [[], /the dataset that data returned has no elements/],
     ];
     for (const [elements, expected] of wrong) {
@@ -126,7 +127,7 @@ describe("a program's data", () => {
     }
   });
 
-  it('takes the size that a stream declares, and reads the same batches', async () => {
+  it('uses the size that a stream declares, and reads the same batches', async () => {
     const batches = () =>
       numbers.map((label) => ({ x: Float32Array.from(sampleOf(label).xs), y: Int32Array.of(label) }));
     for (const stream of [singles, batches]) {

@@ -1,19 +1,19 @@
 import { generator } from '../engine/random.ts';
 import type { Example } from '../graph/example.ts';
 import type { Batch, DataContext, Dataset, IterableDataset, TrainingProgram } from '../program/define.ts';
-import { ProgramError, threw } from '../program/program-error.ts';
+import { asProgramError, ProgramError } from '../program/program-error.ts';
 import { withTf } from '../program/with-tf.ts';
-import { batchesOf, feedsOf, type Wanted } from './batch.ts';
+import { batchesOf, type FeedSpec, feedsOf } from './batch.ts';
 import { elementsOf, isTfDataset } from './elements.ts';
 import type { PreparedBatch } from './queue.ts';
-import { batchesOfRows, perSample, repeated, rowsOf, shuffled, wantedOf } from './rows.ts';
-import { batchesOfSamples, batchOfSamples, datasetSize, isSamples } from './samples.ts';
-import type { DataSource, Place, Span } from './source.ts';
+import { batchesOfRows, perSample, repeated, rowsOf, shuffled, specsForBatchSize } from './rows.ts';
+import { batchesOfSamples, batchOfSamples, datasetSize, isMapStyle } from './samples.ts';
+import type { DataShard, DataSource, StepRange } from './source.ts';
 
 type Context = Omit<DataContext<unknown>, 'tf'>;
-type BatchesToDo = AsyncGenerator<Batch, void, undefined>;
+type BatchGenerator = AsyncGenerator<Batch, void, undefined>;
 
-/** Size of the buffer in which samples of a dataset are shuffled. */
+/** Limits of the shuffle buffer, in samples and in bytes. */
 const maxShuffled = 10_000;
 const maxShuffledBytes = 64 << 20;
 
@@ -23,147 +23,157 @@ export class ProgramData implements DataSource {
   readonly samples: number | undefined;
   readonly #program: TrainingProgram;
   readonly #context: Context;
-  readonly #made: Dataset;
-  /** The batches that `open` has begun to read, for the first call of `training`. */
-  #opened: { first: Batch; rest: BatchesToDo } | undefined;
-  /** What validation.data returned, if it can be read several times. */
+  readonly #dataset: Dataset;
+  /** The iterator started by `open`, reused by the first call to `training`. */
+  #opened: { first: Batch; rest: BatchGenerator } | undefined;
+  /** Cached result of validation.data, if it can be iterated repeatedly. */
   #validationData: Dataset | undefined;
 
   private constructor(
     program: TrainingProgram,
     context: Context,
-    made: Dataset,
+    data: Dataset,
     example?: Example,
-    rest?: BatchesToDo,
+    rest?: BatchGenerator,
   ) {
     this.#program = program;
     this.#context = context;
-    this.#made = made;
+    this.#dataset = data;
     this.example = example;
-    this.samples = datasetSize(made);
+    this.samples = datasetSize(data);
     this.#opened = example && rest && { first: example, rest };
   }
 
-  /** Calls the program's `data` and reads the first batch, which decides the inputs of the graph. */
+  /** Calls the program's `data` and reads the first batch, which determines the inputs of the graph. */
   static async open(program: TrainingProgram, context: Context): Promise<ProgramData> {
-    const made = await callData(program, context);
-    if (isTfDataset(made)) {
-      const elements = elementsOf(made);
+    const data = await callData(program, context);
+    if (isTfDataset(data)) {
+      const elements = elementsOf(data);
       const first = await elements.next().catch(rethrown('data'));
       await elements.return();
       const example = first.done === true ? undefined : { ...first.value, isElement: true };
-      return new ProgramData(program, context, made, example);
+      return new ProgramData(program, context, data, example);
     }
-    const batches = batchesOfMade(made, context);
+    const batches = toBatches(data, context);
     const first = await batches.next();
-    return new ProgramData(program, context, made, first.value ?? undefined, batches);
+    return new ProgramData(program, context, data, first.value ?? undefined, batches);
   }
 
-  async *training(wanted: readonly Wanted[], place: Place & Span): AsyncGenerator<PreparedBatch, void, undefined> {
-    const { startStep, steps, batchSize } = place;
-    if (isTfDataset(this.#made)) {
-      const batches = this.#ofDataset(wanted, place);
+  async *training(
+    specs: readonly FeedSpec[],
+    shard: DataShard & StepRange,
+  ): AsyncGenerator<PreparedBatch, void, undefined> {
+    const { startStep, steps, batchSize } = shard;
+    if (isTfDataset(this.#dataset)) {
+      const batches = this.#ofDataset(specs, shard);
       for (let step = startStep; step < steps; step++) yield (await batches.next()).value as PreparedBatch;
       return;
     }
-    const batches = await this.#from(place);
+    const batches = await this.#from(shard);
     for (let step = startStep; step < steps; step++) {
       const next = await batches.next();
       if (next.done === true) {
-        const problem = `data of the training program ended before step ${step + 1}; it must yield without end`;
+        const problem = `data of the training program ended before step ${step + 1}; it must yield batches indefinitely`;
         throw new ProgramError('badBatch', problem);
       }
-      yield { samples: batchSize, feeds: feedsOf(wanted, next.value, `the batch of step ${step + 1}`) };
+      yield { samples: batchSize, feeds: feedsOf(specs, next.value, `the batch of step ${step + 1}`) };
     }
     await batches.return();
   }
 
-  async *validationData(wanted: readonly Wanted[], place: Place): AsyncGenerator<PreparedBatch, void, undefined> {
+  async *validationData(specs: readonly FeedSpec[], shard: DataShard): AsyncGenerator<PreparedBatch, void, undefined> {
     const part = 'validation.data';
     const { parameters, seed } = this.#context;
-    const { rank, worldSize, batchSize } = place;
+    const { rank, worldSize, batchSize } = shard;
     try {
-      const made = this.#validationData ?? (await this.#program.validation?.data(withTf({ parameters, seed })));
-      if (made === undefined) return;
-      if (isSamples(made) || isTfDataset(made) || Array.isArray(made)) this.#validationData = made;
-      if (isSamples(made)) {
-        for (let first = rank * batchSize; first < made.numSamples; first += worldSize * batchSize) {
-          const samples = Math.min(batchSize, made.numSamples - first);
+      const data = this.#validationData ?? (await this.#program.validation?.data(withTf({ parameters, seed })));
+      if (data === undefined) return;
+      if (isMapStyle(data) || isTfDataset(data) || Array.isArray(data)) this.#validationData = data;
+      if (isMapStyle(data)) {
+        for (let first = rank * batchSize; first < data.numSamples; first += worldSize * batchSize) {
+          const samples = Math.min(batchSize, data.numSamples - first);
           const batch = await batchOfSamples(
-            made,
+            data,
             Array.from({ length: samples }, (_, at) => first + at),
             { seed, first },
           );
-          yield { samples, feeds: feedsOf(wantedOf(wanted, samples), batch, `validation samples from ${first} on`) };
+          yield {
+            samples,
+            feeds: feedsOf(
+              specsForBatchSize(specs, samples),
+              batch,
+              `the validation batch starting at sample ${first}`,
+            ),
+          };
         }
         return;
       }
-      const batches = isTfDataset(made) ? elementsOf(made) : batchesOf(part, () => made);
-      yield* batchesOfRows(rowsOf(batches, wanted, 'validation batch'), wanted, place);
+      const batches = isTfDataset(data) ? elementsOf(data) : batchesOf(part, () => data);
+      yield* batchesOfRows(rowsOf(batches, specs, 'validation batch'), specs, shard);
     } catch (error) {
-      throw threw(part, error);
+      throw asProgramError(part, error);
     }
   }
 
-  /** The batches from a step on. Goes on with those that `open` has begun, if they are for the same rank and step. */
-  async #from(place: Place & Span): Promise<BatchesToDo> {
+  /** Returns the batches from `startStep`. Reuses the iterator from `open` if the shard and step match. */
+  async #from(shard: DataShard & StepRange): Promise<BatchGenerator> {
     const opened = this.#opened;
     this.#opened = undefined;
     const { rank, worldSize, startStep } = this.#context;
-    if (opened && rank === place.rank && worldSize === place.worldSize && startStep === place.startStep)
+    if (opened && rank === shard.rank && worldSize === shard.worldSize && startStep === shard.startStep)
       return resumed(opened.first, opened.rest);
     await opened?.rest.return();
-    const context = { ...this.#context, ...place };
-    return batchesOfMade(isSamples(this.#made) ? this.#made : await callData(this.#program, context), context);
+    const context = { ...this.#context, ...shard };
+    return toBatches(isMapStyle(this.#dataset) ? this.#dataset : await callData(this.#program, context), context);
   }
 
-  /**
-   * Batches of a dataset, pass after pass. Single samples are shuffled. If the dataset has batches, the program has
-   * decided their order.
-   */
-  async *#ofDataset(wanted: readonly Wanted[], place: Place & Span): AsyncGenerator<PreparedBatch, void, undefined> {
-    const dataset = this.#made as Parameters<typeof elementsOf>[0];
+  /** Repeats a `tf.data` dataset indefinitely. Unbatched samples are shuffled; a batched dataset keeps its order. */
+  async *#ofDataset(
+    specs: readonly FeedSpec[],
+    shard: DataShard & StepRange,
+  ): AsyncGenerator<PreparedBatch, void, undefined> {
+    const dataset = this.#dataset as Parameters<typeof elementsOf>[0];
     const { example } = this;
-    const bytes = wanted.reduce((sum, each) => sum + 4 * perSample(each), 0);
-    const held = Math.min(maxShuffled, Math.floor(maxShuffledBytes / bytes));
+    const bytes = specs.reduce((sum, each) => sum + 4 * perSample(each), 0);
+    const bufferSize = Math.min(maxShuffled, Math.floor(maxShuffledBytes / bytes));
     const passOf = (pass: number) => {
-      const rows = rowsOf(elementsOf(dataset), wanted, 'element');
-      return isOneSample(example, wanted) ? shuffled(rows, held, generator(place.seed, pass)) : rows;
+      const rows = rowsOf(elementsOf(dataset), specs, 'element');
+      return isOneSample(example, specs) ? shuffled(rows, bufferSize, generator(shard.seed, pass)) : rows;
     };
-    const first = place.startStep * place.worldSize * place.batchSize;
+    const first = shard.startStep * shard.worldSize * shard.batchSize;
     try {
-      yield* batchesOfRows(repeated(passOf, first), wanted, place);
+      yield* batchesOfRows(repeated(passOf, first), specs, shard);
     } catch (error) {
-      throw threw('data', error);
+      throw asProgramError('data', error);
     }
   }
 }
 
-function isOneSample(example: Example | undefined, wanted: readonly Wanted[]): boolean {
-  const [input] = wanted;
+function isOneSample(example: Example | undefined, specs: readonly FeedSpec[]): boolean {
+  const [input] = specs;
   if (example === undefined || input === undefined) return false;
   const x = ArrayBuffer.isView(example.x) ? example.x : example.x[input.name];
   return x?.length === perSample(input);
 }
 
-/** The batches of a program whose `data` returns no dataset. */
-export async function* openBatches(program: TrainingProgram, context: Context): BatchesToDo {
-  yield* batchesOfMade(await callData(program, context), context);
+/** Iterates over a program's batches. Does not support `tf.data` datasets. */
+export async function* openBatches(program: TrainingProgram, context: Context): BatchGenerator {
+  yield* toBatches(await callData(program, context), context);
 }
 
 async function callData(program: TrainingProgram, context: Context): Promise<Dataset> {
   try {
     return await program.data(withTf(context));
   } catch (error) {
-    throw threw('data', error);
+    throw asProgramError('data', error);
   }
 }
 
-function batchesOfMade(made: Dataset, context: Context): BatchesToDo {
-  return batchesOf('data', () => (isSamples(made) ? batchesOfSamples(made, context) : (made as IterableDataset)));
+function toBatches(data: Dataset, context: Context): BatchGenerator {
+  return batchesOf('data', () => (isMapStyle(data) ? batchesOfSamples(data, context) : (data as IterableDataset)));
 }
 
-async function* resumed(first: Batch, rest: BatchesToDo): BatchesToDo {
+async function* resumed(first: Batch, rest: BatchGenerator): BatchGenerator {
   yield first;
   yield* rest;
 }
@@ -171,5 +181,5 @@ async function* resumed(first: Batch, rest: BatchesToDo): BatchesToDo {
 const rethrown =
   (part: string) =>
   (error: unknown): never => {
-    throw threw(part, error);
+    throw asProgramError(part, error);
   };

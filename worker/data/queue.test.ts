@@ -1,28 +1,28 @@
 import assert from 'node:assert/strict';
 import { setImmediate as turn } from 'node:timers/promises';
 import * as fc from 'fast-check';
-import { endQueue, makeQueue, type PreparedBatch, queueSize, readBatches, writeBatches } from './queue.ts';
+import { closeQueue, createQueue, type PreparedBatch, queueSize, readBatches, writeBatches } from './queue.ts';
 
 const parts = [
   { dtype: 'float32', shape: [4, 3] },
   { dtype: 'int32', shape: [4] },
 ] as const;
 
-/** Batch `count`, whose numbers say so; the last one may be smaller. */
+/** A batch whose values identify its index. */
 const batch = (count: number, samples = 4): PreparedBatch => ({
   samples,
   feeds: [new Float32Array(3 * samples).fill(count / 2), new Int32Array(samples).fill(count)],
 });
 
-async function* made(count: number, lastSamples: number, pause: () => Promise<unknown>) {
+async function* produce(count: number, lastSamples: number, pause: () => Promise<unknown>) {
   for (let at = 0; at < count; at++) {
     await pause();
     yield batch(at, at === count - 1 ? lastSamples : 4);
   }
 }
 
-describe('a queue of batches', () => {
-  it('gives them all in their order, whoever of writer and reader is the faster', async () => {
+describe('the batch queue', () => {
+  it('delivers all batches in order, whether the writer or the reader is faster', async () => {
     const cases = fc.record({
       count: fc.integer({ min: 0, max: 200 }),
       lastSamples: fc.integer({ min: 1, max: 4 }),
@@ -34,8 +34,8 @@ describe('a queue of batches', () => {
     };
     await fc.assert(
       fc.asyncProperty(cases, async ({ count, lastSamples, writerPauses, readerPauses }) => {
-        const queue = makeQueue(parts);
-        const writing = writeBatches(queue, made(count, lastSamples, pauser(writerPauses)), (error) =>
+        const queue = createQueue(parts);
+        const writing = writeBatches(queue, produce(count, lastSamples, pauser(writerPauses)), (error) =>
           assert.fail(String(error)),
         );
         const read: PreparedBatch[] = [];
@@ -52,13 +52,13 @@ describe('a queue of batches', () => {
     );
   });
 
-  it('gives what was written before a failure, then says so', async () => {
+  it('delivers the batches written before a failure, then reports it', async () => {
     const errors: unknown[] = [];
     const failing = async function* () {
       yield batch(0);
       throw new Error('no more');
     };
-    const queue = makeQueue(parts);
+    const queue = createQueue(parts);
     await writeBatches(queue, failing(), (error) => errors.push(error));
     const batches = readBatches(queue);
     assert.equal((await batches.next()).done, false);
@@ -66,11 +66,11 @@ describe('a queue of batches', () => {
     assert.match(String(errors), /no more/);
   });
 
-  it('wakes a reader that waits when the writer is gone', async () => {
-    const queue = makeQueue(parts);
+  it('wakes a waiting reader if the writer is terminated', async () => {
+    const queue = createQueue(parts);
     const next = readBatches(queue).next();
     await turn();
-    endQueue(queue, 'failed');
+    closeQueue(queue, 'failed');
     assert.deepEqual(await next, { done: true, value: 'failed' });
   });
 

@@ -1,4 +1,4 @@
-/** Pixels row by row, `channels` numbers each. */
+/** A row-major, channels-last image. */
 export interface Pixels {
   width: number;
   height: number;
@@ -6,19 +6,19 @@ export interface Pixels {
   data: ArrayLike<number>;
 }
 
-/** The old pixels that a new one is made of, along one axis: the index of the first, and the weights of this and the next ones. */
-interface Share {
+/** Filter taps of one output pixel along one axis: the weights of consecutive source pixels, starting at `first`. */
+interface Taps {
   first: number;
   weights: Float32Array;
 }
 
 /**
- * Resizes an image by linear interpolation. Where it gets smaller, a new pixel is the mean of all that it covers, as
- * in Pillow's `bilinear` and in tf.image.resize with antialias.
+ * Bilinear resize with antialiasing: when downscaling, each output pixel averages all source pixels that it covers.
+ * Matches Pillow's `bilinear` and tf.image.resize with antialias.
  */
 export function resize(image: Pixels, width: number, height: number): Float32Array {
   const { channels } = image;
-  const across = shares(image.width, width);
+  const across = filterTaps(image.width, width);
   const rows = new Float32Array(image.height * width * channels);
   for (let y = 0, to = 0; y < image.height; y++) {
     for (const { first, weights } of across) {
@@ -34,7 +34,7 @@ export function resize(image: Pixels, width: number, height: number): Float32Arr
   }
   const line = width * channels;
   const resized = new Float32Array(height * line);
-  shares(image.height, height).forEach(({ first, weights }, y) => {
+  filterTaps(image.height, height).forEach(({ first, weights }, y) => {
     weights.forEach((weight, at) => {
       const from = (first + at) * line;
       for (let i = 0; i < line; i++)
@@ -44,8 +44,8 @@ export function resize(image: Pixels, width: number, height: number): Float32Arr
   return resized;
 }
 
-/** Weights fall linearly with the distance from the middle of the new pixel; their sum is 1. */
-function shares(before: number, after: number): Share[] {
+/** A triangle filter centered on each output pixel, normalized to sum to 1. */
+function filterTaps(before: number, after: number): Taps[] {
   const scale = before / after;
   const reach = Math.max(1, scale);
   return Array.from({ length: after }, (_, at) => {

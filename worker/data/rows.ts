@@ -2,31 +2,30 @@ import { elementsOf, type HostData } from '../engine/tensor.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { Batch } from '../program/define.ts';
 import { ProgramError } from '../program/program-error.ts';
-import { feedsOf, type Wanted } from './batch.ts';
+import { type FeedSpec, feedsOf } from './batch.ts';
 import type { PreparedBatch } from './queue.ts';
 
 /** The tensors of one sample, in the order of a graph's feeds. */
 type Row = readonly HostData[];
 
-export const perSample = ({ shape }: Wanted): number => elementsOf(shape.slice(1));
+export const perSample = ({ shape }: FeedSpec): number => elementsOf(shape.slice(1));
 
-/** The same feeds for a batch of another size. */
-export function wantedOf(wanted: readonly Wanted[], samples: number): Wanted[] {
-  return wanted.map((each) => ({ ...each, shape: [samples, ...each.shape.slice(1)] }));
+export function specsForBatchSize(specs: readonly FeedSpec[], samples: number): FeedSpec[] {
+  return specs.map((each) => ({ ...each, shape: [samples, ...each.shape.slice(1)] }));
 }
 
-/** The samples of batches of any sizes, one after the other. `batchName` says what a batch is, for errors. */
+/** Splits batches of any size into single samples. `batchName` labels a batch in error messages. */
 export async function* rowsOf(
   batches: AsyncIterable<Batch>,
-  wanted: readonly Wanted[],
+  specs: readonly FeedSpec[],
   batchName: string,
 ): AsyncGenerator<Row, void, undefined> {
   let count = 0;
   for await (const batch of batches) {
     count += 1;
-    const samples = samplesIn(batch, wanted, `${batchName} ${count}`);
-    const feeds = feedsOf(wantedOf(wanted, samples), batch, `${batchName} ${count}`);
-    const sizes = wanted.map(perSample);
+    const samples = samplesIn(batch, specs, `${batchName} ${count}`);
+    const feeds = feedsOf(specsForBatchSize(specs, samples), batch, `${batchName} ${count}`);
+    const sizes = specs.map(perSample);
     for (let sample = 0; sample < samples; sample++) {
       yield feeds.map((feed, at) => {
         const size = sizes[at] as number;
@@ -36,14 +35,14 @@ export async function* rowsOf(
   }
 }
 
-/** The number of samples of a batch, by the length of its first input. */
-function samplesIn(batch: Batch, wanted: readonly Wanted[], which: string): number {
-  const [input] = wanted;
+/** Infers the batch size from the length of the first input. */
+function samplesIn(batch: Batch, specs: readonly FeedSpec[], which: string): number {
+  const [input] = specs;
   if (input === undefined) return 0;
   const data = dataOf(batch, input);
   const samples = (data?.length ?? 0) / perSample(input);
   if (Number.isInteger(samples) && samples > 0) return samples;
-  const problem = `${input.name} has ${data?.length ?? 'no'} numbers, no multiple of the ${perSample(input)} of a sample`;
+  const problem = `${input.name} has ${data?.length ?? 'no'} values, which is not a multiple of the ${perSample(input)} per sample`;
   throw new ProgramError('badBatch', `${which}: ${problem}`);
 }
 
@@ -53,24 +52,24 @@ export async function* shuffled(
   size: number,
   random: () => number,
 ): AsyncGenerator<Row, void, undefined> {
-  const held: Row[] = [];
+  const buffer: Row[] = [];
   const swap = (row: Row): Row => {
-    const at = Math.floor(random() * (held.length + 1));
-    const drawn = held[at];
+    const at = Math.floor(random() * (buffer.length + 1));
+    const drawn = buffer[at];
     if (drawn === undefined) return row;
-    held[at] = row;
+    buffer[at] = row;
     return drawn;
   };
   for await (const row of rows) {
-    if (held.length < size) held.push(row);
+    if (buffer.length < size) buffer.push(row);
     else yield swap(row);
   }
-  for (let last = held.pop(); last !== undefined; last = held.pop()) yield swap(last);
+  for (let last = buffer.pop(); last !== undefined; last = buffer.pop()) yield swap(last);
 }
 
 /**
- * Repeats the same samples pass after pass, from the sample `first` of all passes on. Passes before that are skipped,
- * but for the first one, which says how many samples a pass has.
+ * Repeats the samples indefinitely, starting at global sample index `first`. Earlier epochs are skipped without being
+ * read, except for epoch 0, which is needed to count the samples.
  */
 export async function* repeated(
   passOf: (pass: number) => AsyncIterable<Row>,
@@ -92,28 +91,28 @@ export async function* repeated(
 }
 
 /**
- * Batches of one rank. Every worldSize × batchSize samples are divided among the ranks, batchSize for each, in order of rank. At the end a
- * rank's last batch may be smaller.
+ * Shards samples into one rank's batches. Each global batch is split into consecutive blocks of `batchSize` in rank
+ * order. The last batch may be smaller.
  */
 export async function* batchesOfRows(
   rows: AsyncIterable<Row>,
-  wanted: readonly Wanted[],
+  specs: readonly FeedSpec[],
   { rank, worldSize, batchSize }: { rank: number; worldSize: number; batchSize: number },
 ): AsyncGenerator<PreparedBatch, void, undefined> {
-  const feeds = wanted.map((each) => {
+  const feeds = specs.map((each) => {
     const elements = batchSize * perSample(each);
     return each.dtype === 'int32' ? new Int32Array(elements) : new Float32Array(elements);
   });
-  let place = -rank * batchSize;
+  let position = -rank * batchSize;
   for await (const row of rows) {
-    if (place >= 0 && place < batchSize) row.forEach((data, at) => feeds[at]?.set(data, place * data.length));
-    place += 1;
-    if (place === (worldSize - rank) * batchSize) {
+    if (position >= 0 && position < batchSize) row.forEach((data, at) => feeds[at]?.set(data, position * data.length));
+    position += 1;
+    if (position === (worldSize - rank) * batchSize) {
       yield { samples: batchSize, feeds };
-      place = -rank * batchSize;
+      position = -rank * batchSize;
     }
   }
-  const samples = Math.min(place, batchSize);
+  const samples = Math.min(position, batchSize);
   if (samples > 0) {
     yield { samples, feeds: feeds.map((feed) => feed.subarray(0, (feed.length / batchSize) * samples)) };
   }

@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import type { Batch } from '../program/define.ts';
 import { batchesOfSamples } from './samples.ts';
 
-/** Samples whose numbers say which they are. */
+/** Samples whose values identify their index. */
 const data = (numSamples: number) => ({
   numSamples,
   x: Float32Array.from({ length: 2 * numSamples }, (_, at) => at),
@@ -16,8 +16,8 @@ const take = async (batches: AsyncIterator<Batch>, count: number): Promise<Batch
   return taken;
 };
 
-describe('samples in memory', () => {
-  it('come in the same batches for any number of ranks, all of them once in every pass, also after a restart', async () => {
+describe('in-memory samples', () => {
+  it('form the same global batches for any world size and after a restart, and occur once per epoch', async () => {
     const cases = fc.record({
       numSamples: fc.integer({ min: 1, max: 40 }),
       worldSize: fc.integer({ min: 1, max: 4 }),
@@ -42,15 +42,15 @@ describe('samples in memory', () => {
             );
             return [...label];
           });
-        const whole = await labels(0, 1, worldSize * batchSize, 0);
+        const full = await labels(0, 1, worldSize * batchSize, 0);
         const ranks = await Promise.all(
           Array.from({ length: worldSize }, (_, rank) => labels(rank, worldSize, batchSize, startStep)),
         );
         assert.deepEqual(
-          whole.slice(startStep),
-          whole.slice(startStep).map((_, step) => ranks.flatMap((of) => of[step])),
+          full.slice(startStep),
+          full.slice(startStep).map((_, step) => ranks.flatMap((of) => of[step])),
         );
-        const firstPass = whole.flat().slice(0, numSamples);
+        const firstPass = full.flat().slice(0, numSamples);
         assert.deepEqual(
           firstPass.toSorted((a, b) => a - b),
           Array.from({ length: numSamples }, (_, at) => at),
@@ -60,19 +60,19 @@ describe('samples in memory', () => {
     );
   });
 
-  it('are read with random numbers that are new in each pass, and the same for any number of ranks and after a restart', async () => {
+  it('get fresh random numbers each epoch, independent of the world size and of restarts', async () => {
     const getItem = (index: number, random: () => number) => ({ x: Float32Array.of(index, random(), random()) });
     const from = (rank: number, worldSize: number, batchSize: number, startStep: number) =>
       batchesOfSamples({ numSamples: 4, getItem }, { rank, worldSize, batchSize, seed: 3, startStep });
     const numbers = (batches: readonly Batch[]) => batches.flatMap(({ x }) => [...(x as Float32Array)]);
-    const whole = numbers(await take(from(0, 1, 4, 0), 3));
-    const drawn = whole.filter((_, at) => at % 3 !== 0);
+    const full = numbers(await take(from(0, 1, 4, 0), 3));
+    const drawn = full.filter((_, at) => at % 3 !== 0);
     assert.equal(new Set(drawn).size, 24);
     const parts = await Promise.all([0, 1].map(async (rank) => numbers(await take(from(rank, 2, 2, 1), 1))));
-    assert.deepEqual(parts.flat(), whole.slice(12, 24));
+    assert.deepEqual(parts.flat(), full.slice(12, 24));
   });
 
-  it('are refused where arrays do not divide into them, all at once', async () => {
+  it('are rejected if array lengths are not multiples of numSamples, listing all such arrays', async () => {
     const context = { rank: 0, worldSize: 1, batchSize: 2, seed: 1, startStep: 0 };
     const uneven = { numSamples: 4, x: new Float32Array(8), y: { a: new Int32Array(3), b: new Int32Array(5) } };
     await assert.rejects(
@@ -81,7 +81,7 @@ describe('samples in memory', () => {
     );
     await assert.rejects(
       batchesOfSamples({ numSamples: 0, x: new Float32Array(8) }, context).next(),
-      /there are 0 samples/,
+      /data declares 0 samples/,
     );
   });
 });

@@ -1,14 +1,19 @@
 import { generator } from '../engine/random.ts';
-import { withArrays } from '../graph/example.ts';
+import { mapBatch } from '../graph/example.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { ArrayDataset, Batch, BatchData, DataContext, Dataset, IndexedDataset } from '../program/define.ts';
 import { permutation } from '../program/permutation.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
 
-/** Whether a program's `data` returned samples, not batches of them. */
-export function isSamples(made: Dataset): made is ArrayDataset | IndexedDataset {
+/** Whether a program's `data` returned a map-style dataset rather than a stream of batches. */
+export function isMapStyle(dataset: Dataset): dataset is ArrayDataset | IndexedDataset {
   const streamKeys = [Symbol.iterator, Symbol.asyncIterator, 'iterator'];
-  return typeof made === 'object' && made !== null && 'numSamples' in made && !streamKeys.some((key) => key in made);
+  return (
+    typeof dataset === 'object' &&
+    dataset !== null &&
+    'numSamples' in dataset &&
+    !streamKeys.some((key) => key in dataset)
+  );
 }
 
 /** The number of samples per epoch, if the data declares it. Throws {@link ProgramError} if it is invalid. */
@@ -19,9 +24,8 @@ export function datasetSize(data: Dataset): number | undefined {
 }
 
 /**
- * Batches without end. Each pass has every sample once, in a new order that follows from the seed. The global batch
- * has the same samples for any number of ranks. Throws {@link ProgramError} if the length of an array is not a
- * multiple of the number of samples.
+ * Yields batches indefinitely. Each epoch has every sample once, in an order derived from the seed. Global batches do
+ * not depend on the world size. Throws {@link ProgramError} if an array's length is not a multiple of `numSamples`.
  */
 export async function* batchesOfSamples(
   data: ArrayDataset | IndexedDataset,
@@ -34,14 +38,14 @@ export async function* batchesOfSamples(
   }: Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize' | 'seed' | 'startStep'>,
 ): AsyncGenerator<Batch, never, undefined> {
   const { numSamples } = data;
-  refuseUneven(data);
+  checkLengths(data);
   let pass = -1;
   let order = new Uint32Array();
-  const sampleAt = (place: number): number => {
-    const wanted = Math.floor(place / numSamples);
-    if (wanted !== pass) order = permutation(numSamples, seed, wanted);
-    pass = wanted;
-    return order[place % numSamples] as number;
+  const sampleAt = (position: number): number => {
+    const epoch = Math.floor(position / numSamples);
+    if (epoch !== pass) order = permutation(numSamples, seed, epoch);
+    pass = epoch;
+    return order[position % numSamples] as number;
   };
   for (let step = startStep; ; step++) {
     const first = (step * worldSize + rank) * batchSize;
@@ -53,16 +57,22 @@ export async function* batchesOfSamples(
   }
 }
 
-/** Throws {@link ProgramError} if `batch` has parts that nobody would read, such as weights under another name. */
-export function refuseOthers(what: string, batch: object, known: readonly string[] = ['x', 'y', 'sampleWeight']): void {
+/**
+ * Throws {@link ProgramError} if `batch` has keys that would be silently ignored, such as a misspelled `sampleWeight`.
+ */
+export function rejectUnknownKeys(
+  what: string,
+  batch: object,
+  known: readonly string[] = ['x', 'y', 'sampleWeight'],
+): void {
   const others = Object.keys(batch).filter((name) => !known.includes(name));
   if (others.length === 0) return;
   throw new ProgramError('badBatch', `${what} has ${others.join(', ')}; it can have ${known.join(', ')}`);
 }
 
 /**
- * The samples of these indices, in this order. `first` is the place of the first among all that are read. It decides the
- * random numbers that `getItem` gets, so these are the same for any number of ranks and after a restart.
+ * Gathers the samples with the given indices. `first` is the batch's offset in the global sample stream. It seeds the
+ * random generator passed to `getItem`, which makes augmentation independent of the world size and of restarts.
  */
 export async function batchOfSamples(
   data: ArrayDataset | IndexedDataset,
@@ -74,7 +84,7 @@ export async function batchOfSamples(
       await Promise.all(chosen.map(async (index, i) => data.getItem(index, generator(seed, first + i, 1)))),
     );
   }
-  return withArrays(data, (all) => {
+  return mapBatch(data, (all) => {
     const size = all.length / data.numSamples;
     const batch = emptyLike(all, size * chosen.length);
     chosen.forEach((sample, i) => batch.set(all.subarray(sample * size, (sample + 1) * size), i * size));
@@ -82,12 +92,12 @@ export async function batchOfSamples(
   });
 }
 
-/** Joins batches of one sample. */
+/** Concatenates single-sample batches. */
 function joined(parts: readonly Batch[]): Batch {
   const wrong = parts.find((part) => typeof part?.x !== 'object');
   if (wrong !== undefined) throw new ProgramError('badBatch', `getItem must return { x, y }, not ${textOf(wrong)}`);
-  for (const part of parts) refuseOthers('what getItem returns', part);
-  return withArrays(parts[0] as Batch, (first, feed) => {
+  for (const part of parts) rejectUnknownKeys('the result of getItem', part);
+  return mapBatch(parts[0] as Batch, (first, feed) => {
     const arrays = parts.map((part) => dataOf(part, feed) ?? emptyLike(first, 0));
     const all = emptyLike(
       first,
@@ -105,8 +115,8 @@ function joined(parts: readonly Batch[]): Batch {
 const emptyLike = (array: BatchData, length: number): BatchData =>
   array instanceof Int32Array ? new Int32Array(length) : new Float32Array(length);
 
-/** Throws {@link ProgramError} if samples are in lists or tensors. */
-function refuseLists({ x, y, sampleWeight }: ArrayDataset): void {
+/** Throws {@link ProgramError} if the samples are plain arrays or tensors instead of typed arrays. */
+function checkTypedArrays({ x, y, sampleWeight }: ArrayDataset): void {
   const isArray = (part: unknown) =>
     ArrayBuffer.isView(part) ||
     (typeof part === 'object' && part !== null && Object.values(part).every((each) => ArrayBuffer.isView(each)));
@@ -118,20 +128,20 @@ function refuseLists({ x, y, sampleWeight }: ArrayDataset): void {
     .filter(([, part]) => !isArray(part))
     .map(([name]) => name);
   if (wrong.length === 0) return;
-  const advice = 'Float32Array.from(list.flat()) makes one of a list, and await tensor.data() of a tensor';
+  const advice = 'convert a list with Float32Array.from(list.flat()) and a tensor with await tensor.data()';
   throw new ProgramError(
     'badBatch',
     `data must return ${wrong.join(' and ')} as a Float32Array or an Int32Array, row by row; ${advice}`,
   );
 }
 
-function refuseUneven(data: ArrayDataset | IndexedDataset): void {
+function checkLengths(data: ArrayDataset | IndexedDataset): void {
   const { numSamples } = data;
-  if (!('getItem' in data)) refuseOthers('what data returns', data, ['numSamples', 'x', 'y', 'sampleWeight']);
+  if (!('getItem' in data)) rejectUnknownKeys('the result of data', data, ['numSamples', 'x', 'y', 'sampleWeight']);
   const problems: string[] = [];
   if (!('getItem' in data)) {
-    refuseLists(data);
-    withArrays(data, (array, { part, name }) => {
+    checkTypedArrays(data);
+    mapBatch(data, (array, { part, name }) => {
       if (array.length === 0 || array.length % numSamples !== 0)
         problems.push(`${part === name ? part : `${part}.${name}`} has ${array.length} numbers`);
       return array;
@@ -140,6 +150,6 @@ function refuseUneven(data: ArrayDataset | IndexedDataset): void {
   if (Number.isInteger(numSamples) && numSamples > 0 && problems.length === 0) return;
   throw new ProgramError(
     'badBatch',
-    `data says that there are ${numSamples} samples, but ${problems.join(', ') || 'that is no count'}`,
+    `data declares ${numSamples} samples, but ${problems.join(', ') || 'that is not a positive integer'}`,
   );
 }

@@ -10,30 +10,30 @@ import { writeBatches } from './queue.ts';
 
 const port = parentPort as MessagePort;
 const post = (message: FromData) => port.postMessage(message);
-const { program, directory, given, context } = workerData as OpenRequest;
+const { program, directory, rawParameters, context } = workerData as OpenRequest;
 const failed = (error: unknown) =>
   post({ kind: 'failed', failure: failureOf(error, undefined, moduleFile(program, directory)) });
 
 /** Opens the program's data, and then fills the queues that the compute thread sends. */
 async function serveData(): Promise<void> {
   const loaded = await loadProgram(program, directory);
-  const data = await ProgramData.open(loaded, { ...context, parameters: parseParameters(loaded, given) });
+  const data = await ProgramData.open(loaded, { ...context, parameters: parseParameters(loaded, rawParameters) });
   const { example, samples } = data;
   post({ kind: 'opened', example: example && withoutInput(example), samples });
   port.on('message', (order: ToData) => {
-    const { kind, wanted, place, queue } = order;
-    const batches = kind === 'training' ? data.training(wanted, place) : data.validationData(wanted, place);
+    const { kind, specs, shard, queue } = order;
+    const batches = kind === 'training' ? data.training(specs, shard) : data.validationData(specs, shard);
     void writeBatches(queue, batches, failed);
   });
 }
 
-/** Before the first batch is there, Node has found nothing left to wait for. */
+/** `beforeExit` fires if the event loop empties before the first batch arrives. */
 process.once('beforeExit', () =>
   failed(new ProgramError('threw', 'data of the training program waits for a promise that never settles')),
 );
 serveData().catch(failed);
 
-/** Leaves out the numbers of x, which may be large. The graph needs only those of a single sample. */
+/** Drops x, which may be large. Capture needs it only to count the samples in a `tf.data` element. */
 function withoutInput(example: Example): Example {
   return example.isElement === true ? example : { ...example, x: new Float32Array() };
 }

@@ -1,4 +1,4 @@
-/** Counts the bytes of all buffers that are alive, and remembers the highest count. */
+/** Tracks the current and peak size of live buffers. */
 export class ByteMeter {
   live = 0;
   peak = 0;
@@ -8,7 +8,7 @@ export class ByteMeter {
     if (this.live > this.peak) this.peak = this.live;
   }
 
-  /** For memory that is held only while a kernel runs. */
+  /** Records scratch memory that exists only while a kernel runs. */
   brief(bytes: number): void {
     this.hold(bytes);
     this.release(bytes);

@@ -6,7 +6,7 @@ import { calibrateDevices } from './calibrate-devices.ts';
 import type { DeviceAllReduce } from './device-all-reduce.ts';
 import type { Handle } from './tensor.ts';
 
-/** An engine and an exchange that take exactly as long as the constants say, but longer for the first message to each rank. */
+/** A fake engine and all-reduce that follow the cost model exactly, plus a connection delay on first contact. */
 function follows(constants: LinkConstants, failure?: Error) {
   let seconds = 0;
   let plan: DevicePlan | undefined;
@@ -31,7 +31,7 @@ function follows(constants: LinkConstants, failure?: Error) {
     prepare: (next) => {
       plan = next;
     },
-    pack: () => assert.fail('nothing is packed'),
+    pack: () => assert.fail('unexpected call to pack'),
     start: (bucket) => {
       const { stream, steps } = plan?.buckets[bucket] ?? assert.fail(`no bucket ${bucket}`);
       for (const step of steps) {
@@ -67,26 +67,26 @@ describe('calibrateDevices', () => {
     overheadSeconds: 2e-6,
   };
 
-  it('finds the constants of links that follow the cost formula', () => {
+  it('recovers the constants of links that follow the cost model', () => {
     for (const worldSize of [2, 3, 16]) {
       const { engine, exchange, live } = follows(constants);
       const found = calibrateDevices(engine, exchange, { rank: 1, worldSize });
       for (const [name, value] of Object.entries(constants)) {
         const ratio = found[name as keyof typeof constants] / value;
-        assert.ok(Math.abs(ratio - 1) < 0.02, `${name} is ${ratio} times what it should be`);
+        assert.ok(Math.abs(ratio - 1) < 0.02, `${name} is off by a factor of ${ratio}`);
       }
       assert.equal(live.size, 0);
     }
   });
 
-  it('lets each rank meet every other on both streams, so that no step waits for that', () => {
+  it('connects to every peer on both streams before training starts', () => {
     const { engine, exchange, met } = follows(constants);
     calibrateDevices(engine, exchange, { rank: 2, worldSize: 5 });
     const expected = ['bulk', 'urgent'].flatMap((stream) => [0, 1, 3, 4].map((peer) => `${stream} ${peer}`));
     assert.deepEqual([...met].toSorted(), expected);
   });
 
-  it('measures nothing with a group that has lost a rank', () => {
+  it('fails if a peer is lost', () => {
     const lost = new AllReduceError('peerLost', 'rank 0 is gone');
     const { engine, exchange } = follows(constants, lost);
     assert.throws(() => calibrateDevices(engine, exchange, { rank: 1, worldSize: 2 }), lost);

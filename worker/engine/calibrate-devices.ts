@@ -4,26 +4,26 @@ import type { LinkConstants } from '../communication/types.ts';
 import type { DeviceAllReduce } from './device-all-reduce.ts';
 import type { Engine } from './engine.ts';
 
-/** 16 MiB. Latency no longer matters for so many bytes, and a link of 1 Gbit/s carries them in 0.13 s. */
+/** 16 MiB: large enough to make latency negligible, yet only 0.13 s on a 1 Gbit/s link. */
 const largeElements = 4 << 20;
 const smallElements = 16;
 const train = 16;
 const repeats = 5;
-/** The smallest result. The cost formulas need numbers above 0, even if the clock sees no difference. */
+/** Floor for all measurements. The cost model needs positive values even below the clock's resolution. */
 const minSeconds = 1e-7;
 
 type Timed = Pick<Engine, 'upload' | 'free' | 'mark' | 'between' | 'clearMarks'>;
 
 /**
- * Measures the constants of the cost formulas (communication/schedule/cost.ts) with the clock of the GPU. All ranks call it at the same time,
- * after they have connected. Each sends to the next rank and receives from the previous one, so links carry data both ways as in training.
+ * Measures the cost model's constants (communication/schedule/cost.ts) with the GPU clock. This is a collective call:
+ * all ranks make it after connecting. Messages travel in a ring, so links are loaded in both directions as in training.
  *
- * - o, the overhead of a message: the time of 16 small messages and of one, compared.
- * - α, the latency: the time of one small message, without o.
- * - β, seconds per byte: the time of a large message.
- * - γ, seconds per byte that is added: the time of a large addition.
+ * - o, per-message overhead: from the time difference between 16 small messages and one.
+ * - α, latency: the time of one small message, minus overhead.
+ * - β, seconds per transferred byte: from a large message.
+ * - γ, seconds per reduced byte: from a large reduction.
  *
- * Throws as {@link DeviceAllReduce.check} does.
+ * Throws like {@link DeviceAllReduce.check}.
  */
 export function calibrateDevices(
   engine: Timed,
@@ -43,7 +43,7 @@ export function calibrateDevices(
   };
   const median = (bucket: number): number =>
     Array.from({ length: repeats }, () => secondsOf(bucket)).toSorted((a, b) => a - b)[repeats >> 1] as number;
-  // NCCL connects two ranks when they first exchange a message. That happens here, so that no training step waits for it.
+  // NCCL connects peers lazily on their first message. Trigger that now so that no training step pays for it.
   for (const bucket of [0, 1]) secondsOf(bucket);
   const [one, many, large, addition] = [median(2), median(3), median(4), median(5)];
   engine.clearMarks();
@@ -57,7 +57,10 @@ export function calibrateDevices(
   };
 }
 
-/** Buckets 0 and 1: every rank sends to every other one, on each stream. 2: a small message. 3: 16 of them. 4: a large one. 5: an addition. */
+/**
+ * Buckets 0 and 1: all-to-all, one per stream. 2: one small message. 3: 16 small messages. 4: one large message. 5: a
+ * reduction.
+ */
 function calibrationPlan({ rank, worldSize }: { rank: number; worldSize: number }): DevicePlan {
   const receiveElements = {
     urgent: smallElements * worldSize,

@@ -10,7 +10,7 @@ const onGpu: Asked = { device: 'gpu', precision: 'Float32' };
 const choose = (forced: Partial<Forced>, asked: Asked, installed: Devices) =>
   chooseEngine({ engine: undefined, device: undefined, ...forced }, asked, (device) => installed.includes(device));
 
-/** `engine device precision`, or the class and what it says. */
+/** Formats the choice as `engine device precision`, or as the failure class and messages. */
 const chosen = (forced: Partial<Forced>, asked: Asked, installed: Devices = both) => {
   const choice = choose(forced, asked, installed);
   if (!choice.ok) return `${choice.class}: ${choice.problems.join('; ')}`;
@@ -18,30 +18,30 @@ const chosen = (forced: Partial<Forced>, asked: Asked, installed: Devices = both
 };
 
 describe('chooseEngine', () => {
-  it('takes the native engine where it is installed for CPUs, and WASM elsewhere', () => {
+  it('defaults to the native CPU engine if it is installed, and to WASM otherwise', () => {
     assert.equal(chosen({}, onCpu), 'native cpu float32');
     assert.equal(chosen({ engine: '', device: '' }, onCpu), 'native cpu float32');
     assert.equal(chosen({}, onCpu, []), 'wasm cpu float32');
     assert.equal(chosen({}, onCpu, ['gpu']), 'wasm cpu float32');
   });
 
-  it('takes what is asked for, installed or not: no other engine stands in for it', () => {
+  it('honours HAYATE_ENGINE without fallback, even if that engine is not installed', () => {
     assert.equal(chosen({ engine: 'wasm' }, onCpu), 'wasm cpu float32');
     assert.equal(chosen({ engine: 'native' }, onCpu, []), 'native cpu float32');
   });
 
-  it('computes on a GPU where the job asks for one, in the precision of the job', () => {
+  it("uses a GPU with the job's precision if the job requests one", () => {
     assert.equal(chosen({}, onGpu), 'native gpu float32');
     assert.equal(chosen({ engine: 'native', device: 'gpu' }, onGpu, ['gpu']), 'native gpu float32');
     assert.equal(chosen({}, { ...onGpu, precision: 'TF32' }), 'native gpu tf32');
   });
 
-  it('lets HAYATE_DEVICE decide for a job that asks for nothing', () => {
+  it('honours HAYATE_DEVICE if the job requests no GPU', () => {
     assert.equal(chosen({ device: 'gpu' }, onCpu), 'native gpu float32');
     assert.equal(chosen({ device: 'cpu' }, onCpu), 'native cpu float32');
   });
 
-  it('never lets the CPU stand in for a GPU', () => {
+  it('never falls back from GPU to CPU', () => {
     const missing = chosen({}, onGpu, ['cpu']);
     assert.match(
       missing,
@@ -52,7 +52,7 @@ describe('chooseEngine', () => {
     assert.match(chosen({ engine: 'native' }, onGpu, ['cpu']), /^engineMissing: /);
   });
 
-  it('says which of two things that contradict each other to change', () => {
+  it('explains how to resolve conflicting settings', () => {
     for (const engine of ['wasm', 'cpu']) {
       assert.equal(
         chosen({ engine }, onGpu),
@@ -69,14 +69,14 @@ describe('chooseEngine', () => {
     );
   });
 
-  it('names everything that does not exist, at once', () => {
+  it('reports all unknown values together', () => {
     assert.equal(
       chosen({ engine: 'cuda', device: 'tpu' }, onCpu),
       'configuration: HAYATE_ENGINE: "cuda" is none of wasm, cpu, node, native; HAYATE_DEVICE: "tpu" is none of cpu, gpu',
     );
   });
 
-  it('says why', () => {
+  it('gives the reason for its choice', () => {
     const why = (forced: Partial<Forced>, asked: Asked, installed: Devices) => {
       const choice = choose(forced, asked, installed);
       assert.ok(choice.ok);

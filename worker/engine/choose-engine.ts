@@ -1,7 +1,7 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { EngineName, EngineSettings } from './engine.ts';
 
-/** Environment variables. They override the defaults, but not the job. */
+/** Environment variables. They override the defaults, but not the job spec. */
 export interface Forced {
   /** HAYATE_ENGINE */
   engine: string | undefined;
@@ -9,25 +9,25 @@ export interface Forced {
   device: string | undefined;
 }
 
-/** What the job says. */
+/** Settings from the job spec. */
 export interface Asked {
   device: EngineSettings['device'];
   precision: WorkerConfig['training']['precision'];
 }
 
-/** The engine with its settings, and why; or all reasons why there is none, with the class of the failure. */
+/** The selected engine and the reason for it, or a failure class with all problems found. */
 export type EngineChoice =
   | { ok: true; engine: EngineName; settings: EngineSettings; why: string }
   | { ok: false; class: 'configuration'; problems: readonly string[] }
-  /** The native engine with these settings is missing. */
+  /** The native engine is not installed for these settings. */
   | { ok: false; class: 'engineMissing'; settings: EngineSettings; problems: readonly string[] };
 
 const engines: readonly EngineName[] = ['wasm', 'cpu', 'node', 'native'];
 const devices: readonly EngineSettings['device'][] = ['cpu', 'gpu'];
 
 /**
- * Chooses the engine. On the CPU that is the one in HAYATE_ENGINE, else the native engine if it is installed, else
- * WASM. On a GPU it is always the native engine: a job that asks for a GPU never computes on the CPU.
+ * Selects the engine. On the CPU the precedence is HAYATE_ENGINE, the native engine if installed, then WASM. A GPU
+ * always uses the native engine and never falls back to the CPU.
  */
 export function chooseEngine(
   forced: Forced,
@@ -53,7 +53,7 @@ export function chooseEngine(
     : { ok: true, engine: 'wasm', settings, why: 'the default' };
 }
 
-/** Environment variables that exclude the GPU that is asked for. */
+/** Reports environment variables that conflict with a GPU request. */
 function contradictions(forced: Forced, asked: Asked): string[] {
   const problems: string[] = [];
   if (forced.device === 'cpu') {

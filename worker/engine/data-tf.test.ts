@@ -6,7 +6,7 @@ import { pathToFileURL } from 'node:url';
 import { dataTf } from './data-tf.ts';
 
 describe('tf.data.csv', () => {
-  it('reads a file in a folder with spaces and accents by its URL', async () => {
+  it('reads a file URL whose path contains spaces and accents', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'möbel und häuser '));
     writeFileSync(join(folder, '100 % wood.csv'), 'area,price\n40,139.5\n');
     const { href } = pathToFileURL(join(folder, '100 % wood.csv'));
@@ -14,7 +14,7 @@ describe('tf.data.csv', () => {
     rmSync(folder, { recursive: true });
   });
 
-  it('says how to name a file beside the program', () => {
+  it('explains how to refer to a file next to the program', () => {
     for (const name of ['houses.csv', 'file://houses.csv'])
       assert.throws(() => dataTf.data.csv(name), /write new URL\('houses\.csv', import\.meta\.url\)\.href$/);
   });

@@ -5,10 +5,10 @@ import * as data from '@tensorflow/tfjs-data';
 import { chainOps } from './tfjs/chained-ops.ts';
 
 chainOps();
-// Without this TensorFlow.js advises to install its Node backend.
+// Suppresses TensorFlow.js's suggestion to install tfjs-node.
 core.env().set('PROD', true);
 
-/** `tf.data.csv`. TensorFlow.js's own takes the `%20` of a file's URL for a part of its name. */
+/** Wraps `tf.data.csv`, which does not decode escapes such as `%20` in file URLs. */
 const csv: typeof data.csv = (source, settings) => {
   const address = source instanceof Request ? source.url : String(source);
   if (address.startsWith('file:///')) return data.csv(`file://${fileURLToPath(address)}`, settings);
@@ -17,6 +17,6 @@ const csv: typeof data.csv = (source, settings) => {
   throw new TypeError(`${address} is no URL of a file; ${advice}`);
 };
 
-/** The `tf` that the `data` of a training program gets: ops, which run on the CPU, and `tf.data`. */
+/** The `tf` passed to a program's `data` function: CPU ops and `tf.data`. */
 export const dataTf: DataTf = { ...core, data: { ...data, csv } };
 export type DataTf = typeof core & { readonly data: typeof data };

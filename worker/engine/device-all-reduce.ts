@@ -3,44 +3,46 @@ import type { Transfer } from '../communication/transfer-times.ts';
 import type { Handle } from './tensor.ts';
 import type { SentPart } from './transfers.ts';
 
-/** When a rank stops waiting for the others. */
+/** Cancellation flag and timeout for waits on other ranks. */
 export interface AllReduceWatch {
-  /** One number in shared memory. Another thread sets it to 1, which ends every wait for other ranks within milliseconds. */
+  /** A flag in shared memory. Setting it to 1 from another thread aborts all waits within milliseconds. */
   cancelled: Int32Array;
-  /** If the sum of a bucket takes longer, the exchange fails with `allReduceTimeout`. */
+  /** Timeout per bucket, after which the all-reduce fails with `allReduceTimeout`. */
   timeoutMs: number;
 }
 
 /**
- * Adds gradients over the ranks of a job, from GPU to GPU by NCCL. The compute thread calls it. It enqueues the work and never waits.
+ * GPU-to-GPU gradient all-reduce over NCCL. The compute thread enqueues work without blocking.
  *
- * If a rank fails, nothing hangs: the work that is enqueued ends at once with undefined numbers, and {@link check} throws.
+ * A rank failure never causes a hang: enqueued work finishes immediately with undefined results, and {@link check}
+ * throws.
  */
 export interface DeviceAllReduce {
   /** Must be the same on all ranks, for example 'NVIDIA H200'. */
   readonly device: string;
   /** Must be the same on all ranks, for example 'NCCL 2.32.3'. */
   readonly library: string;
-  /** Made by rank 0. All ranks connect with these bytes. */
+  /** Creates the NCCL unique id. Rank 0 calls this, and all ranks pass the result to {@link connect}. */
   invite(): Uint8Array;
   /** Blocks until all ranks have connected. Throws AllReduceError `peerLost` or `allReduceTimeout`, or an EngineError. */
   connect(uniqueId: Uint8Array, place: { rank: number; worldSize: number }, watch: AllReduceWatch): void;
-  /** Sets how each bucket is exchanged, and allocates the receive buffers. Replaces an earlier plan. */
+  /** Installs the per-bucket schedule and allocates the receive buffers. Replaces any earlier plan. */
   prepare(plan: DevicePlan): void;
-  /** Copies parts of tensors into `buffer`, with one kernel for all of them. */
+  /** Copies tensor slices into `buffer` with a single kernel launch. */
   pack(parts: readonly SentPart[], buffer: Handle): void;
   /**
-   * Adds a bucket over all ranks, in place. Its elements are those of `tensor` from `first` on. The GPU begins once it has done what it was
-   * asked for before, and computes meanwhile. All ranks must start their buckets in the same order. The tensor must live until {@link join}.
-   * @returns if `isTimed`, when the exchange began and ended: marks of the engine, which can be read after {@link join}
+   * Starts an in-place all-reduce of a bucket, which is stored in `tensor` at element offset `first`. It runs after
+   * previously enqueued compute and overlaps with later compute. All ranks must start buckets in the same order, and
+   * the tensor must stay live until {@link join}.
+   * @returns if `isTimed`, the start and end timing marks, readable after {@link join}
    */
   start(bucket: number, tensor: Handle, first: number, isTimed?: boolean): Transfer | undefined;
-  /** Makes the GPU wait for the sum of the bucket before it does what it is asked for later. The host goes on. */
+  /** Makes the compute stream wait for the bucket's all-reduce. Does not block the host. */
   join(bucket: number): void;
-  /** Seconds that the GPU waits because of {@link join} in a step. It measures this now and then. */
+  /** Exposed communication: seconds per step that the GPU stalls in {@link join}. Sampled periodically. */
   waitedSeconds(): number;
-  /** Throws AllReduceError if the exchange has failed. Numbers are valid only if this is called after reading them, and returns. */
+  /** Throws AllReduceError after a failure. Values read from the GPU are valid only if a later check succeeds. */
   check(): void;
-  /** Ends the exchange. It fails on the ranks that still need something from this one. */
+  /** Closes the communicators. Peers that still depend on this rank fail. */
   close(): void;
 }

@@ -1,6 +1,6 @@
 import type { Handle } from './tensor.ts';
 
-/** What the allocator of a GPU says, in bytes. Alignment and the workspaces of libraries are included. */
+/** GPU allocator statistics in bytes, including alignment and library workspaces. */
 export interface DeviceMemory {
   inUse: number;
   /** Highest `inUse` since {@link Diagnostics.resetPeak}. */
@@ -11,26 +11,26 @@ export interface DeviceMemory {
   reserved: number;
 }
 
-/** Where a buffer lies in the memory of its device. */
+/** A buffer's address range in device memory. */
 export interface Place {
   address: number;
   bytes: number;
 }
 
-/** Measurements for tests, benchmarks and reports. Training would work without them. */
+/** Instrumentation for tests, benchmarks and reports. Training does not depend on it. */
 export interface Diagnostics {
-  /** Bytes of all buffers that are alive. Tensors that share a buffer count once. */
+  /** Total size of live buffers. Tensors that share a buffer count once. */
   liveBytes(): number;
-  /** Highest {@link liveBytes} since the last reset, including what kernels hold only while they run. */
+  /** Highest {@link liveBytes} since the last reset, including kernel scratch memory. */
   peakBytes(): number;
   resetPeak(): void;
   /** Undefined on the CPU. */
   deviceMemory(): DeviceMemory | undefined;
-  /** Undefined where buffers have no addresses. */
+  /** Undefined if the engine does not expose addresses. */
   placeOf(handle: Handle): Place | undefined;
-  /** Marks this moment in the order of the calls, as an event of CUDA does. Returns the number of the mark. */
+  /** Records a timing mark in stream order, like cudaEventRecord, and returns its id. */
   mark(): number;
-  /** Milliseconds that the device took from one mark to another. Waits for both. */
+  /** Device time between two marks in milliseconds. Blocks until both have completed. */
   between(from: number, to: number): number;
   clearMarks(): void;
 }

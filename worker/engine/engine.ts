@@ -7,58 +7,58 @@ import type { Transfer, Transfers } from './transfers.ts';
 import type { Uniform } from './uniform.ts';
 import type { Updates } from './updates.ts';
 
-/** `wasm`, `cpu` and `node` are backends of TensorFlow.js, `native` is libtensorflow. Only `native` computes on GPUs. */
+/** `wasm`, `cpu` and `node` are TensorFlow.js backends; `native` is libtensorflow. Only `native` supports GPUs. */
 export type EngineName = 'wasm' | 'cpu' | 'node' | 'native';
 
 export interface EngineSettings {
   device: 'cpu' | 'gpu';
-  /** tf32: matrix products and convolutions on a GPU round their factors to 10 bits of mantissa, and add in float32. */
+  /** With tf32, GPU matmuls and convolutions round their inputs to a 10-bit mantissa and accumulate in float32. */
   precision: 'float32' | 'tf32';
 }
 
 export const hostFloat32: EngineSettings = { device: 'cpu', precision: 'float32' };
 
 /**
- * Computes with tensors. Nothing is collected: a tensor lives until {@link Engine.free}, and the memory plan decides when that is.
- * An engine belongs to one thread. Every call may throw {@link EngineError}.
+ * Executes kernels on tensors. There is no garbage collection: a tensor lives until {@link Engine.free}, which the
+ * memory plan schedules. An engine belongs to one thread. Every call may throw {@link EngineError}.
  */
 export interface Engine extends Updates, Diagnostics {
   readonly name: EngineName;
-  /** Only on a GPU, where copies to the host take their time. */
+  /** Asynchronous device-to-host copies. GPU only. */
   readonly transfers?: Transfers | undefined;
-  /** Only on a GPU. */
+  /** GPU only. */
   readonly convolutions?: ConvolutionChoices | undefined;
-  /** Adds gradients over the ranks from GPU to GPU. Without it the host adds them. */
+  /** GPU-to-GPU all-reduce. If absent, gradients are reduced on the host. */
   readonly exchange?: DeviceAllReduce | undefined;
-  /** A new tensor with a copy of `data`, which is row-major. */
+  /** Copies row-major `data` into a new tensor. */
   upload(data: HostData, shape: readonly number[], dtype: DType): Handle;
-  /** A new float32 tensor of random numbers, the same on all engines. */
+  /** Creates a uniform random float32 tensor. All engines produce the same values. */
   uniform(shape: readonly number[], uniform: Uniform): Handle;
-  /** A new float32 tensor of one axis with undefined contents. */
+  /** Allocates an uninitialized 1-D float32 tensor. */
   empty(elements: number): Handle;
-  /** Runs a kernel. Returns new tensors; those of Reshape, Identity, ExpandDims and a Cast to the same type share the buffer of the input. */
+  /** Runs a kernel and returns new handles. Reshape, Identity, ExpandDims and a same-type Cast alias their input. */
   run(call: KernelCall, inputs: Readonly<Record<string, Handle | readonly Handle[]>>): Handle[];
-  /** Ends a handle. The buffer is released with its last handle. */
+  /** Releases a handle. The buffer is freed with its last handle. */
   free(handle: Handle): void;
-  /** A copy of the contents. Waits for the device. */
+  /** Copies a tensor to the host. Synchronizes with the device. */
   read(handle: Handle): HostData;
   /**
-   * Copies elements of a float32 tensor, from `first` on, until `target` is full. `target` may be shared memory.
+   * Fills `target`, which may be shared memory, from a float32 tensor starting at element `first`.
    *
-   * With {@link transfers}, the copy may arrive after this call has returned. Until then the tensor must not be changed in place. It may be
-   * freed, but then the GPU finishes the copy before it goes on.
+   * With {@link transfers} the copy is asynchronous, and the tensor must not be modified until it completes. Freeing
+   * the tensor is safe, but makes the compute stream wait for the copy.
    */
   send(handle: Handle, target: Float32Array, first?: number): Transfer;
-  /** Most bytes that `run(call)` will hold besides its inputs: its outputs, and what the kernel needs while it runs. */
+  /** Peak bytes that `run(call)` allocates: its outputs plus scratch memory. */
   runBytes(call: KernelCall, shapes: (tensor: number) => { shape: readonly number[]; dtype: DType }): number;
-  /** Gives memory back that no tensor uses, such as what measuring algorithms took. Nothing may be on its way. */
+  /** Releases cached memory, such as autotuning workspaces. No work may be in flight. */
   trim?(): void;
   dispose(): void;
 }
 
 export type EngineErrorCode = 'kernelMissing' | 'outOfMemory' | 'engineMissing' | 'kernelFailed';
 
-/** A kernel or the engine itself has failed. The message says what to do. */
+/** A kernel or engine failure with an actionable message. */
 export class EngineError extends Error {
   override readonly name = 'EngineError';
   readonly code: EngineErrorCode;

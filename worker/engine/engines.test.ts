@@ -30,7 +30,7 @@ describe('node engine @native', () => {
 });
 
 describe('openEngine', () => {
-  it('says what to run where the native engine is not installed', async () => {
+  it('suggests the install command if the native engine is missing', async () => {
     const { XDG_CACHE_HOME: caches } = process.env;
     process.env['XDG_CACHE_HOME'] = '/nowhere';
     try {
@@ -45,7 +45,7 @@ describe('openEngine', () => {
     }
   });
 
-  it('gives engines of one process that do not disturb each other', async () => {
+  it('returns independent engines within one process', async () => {
     const [first, second] = [await openEngine('wasm'), await openEngine('wasm')];
     const one = first.upload(Float32Array.of(1), [1], 'float32');
     const two = second.upload(Float32Array.of(2), [1], 'float32');

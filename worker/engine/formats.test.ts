@@ -5,7 +5,7 @@ import { type Format, fromStored, permutation, storedShape, toStored } from './f
 const formats: readonly Format[] = ['plain', 'NCHW', 'OHWI', 'OIHW'];
 const shape = fc.tuple(...[1, 2, 3, 4].map(() => fc.integer({ min: 1, max: 4 })));
 
-/** The element with the logical indices `place` in a tensor that is stored in `format`. */
+/** Reads the element at the given logical indices from a tensor stored in `format`. */
 function elementAt(stored: Float32Array, logical: readonly number[], format: Format, place: readonly number[]): number {
   const sizes = storedShape(logical, format);
   const at = storedShape(place, format);
@@ -21,14 +21,14 @@ const numbered = (sizes: readonly number[]) =>
   Float32Array.from({ length: sizes.reduce((product, size) => product * size, 1) }, (_, at) => at);
 
 describe('formats', () => {
-  it('name the axes in the order in which they lie', () => {
+  it('list axes in memory order', () => {
     assert.deepEqual(storedShape([64, 5, 6, 3], 'NCHW'), [64, 3, 5, 6]);
     assert.deepEqual(storedShape([5, 6, 3, 8], 'OHWI'), [8, 5, 6, 3]);
     assert.deepEqual(storedShape([5, 6, 3, 8], 'OIHW'), [8, 3, 5, 6]);
     assert.deepEqual(storedShape([7, 2], 'plain'), [7, 2]);
   });
 
-  it('keep every element at its logical place, and give the data back', () => {
+  it('preserve logical indices and round-trip the data', () => {
     fc.assert(
       fc.property(shape, fc.constantFrom(...formats), (sizes, format) => {
         const data = numbered(sizes);
@@ -40,7 +40,7 @@ describe('formats', () => {
     );
   });
 
-  it('become each other by the permutation of a Transpose', () => {
+  it('convert into each other with a Transpose', () => {
     fc.assert(
       fc.property(shape, fc.constantFrom(...formats), fc.constantFrom(...formats), (sizes, from, to) => {
         const perm = permutation(from, to);

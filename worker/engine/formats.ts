@@ -1,29 +1,29 @@
 import type { KernelCall } from './kernel-call.ts';
 import { elementsOf } from './tensor.ts';
 
-/** Order in which the axes of images lie in memory. */
+/** Memory order of an image tensor's axes. */
 export type ImageFormat = 'NHWC' | 'NCHW';
 
 /**
- * How a tensor lies in memory. `plain`: in the order of its logical axes, which are NHWC for images and HWIO (height, width, in, out) for
- * filters. The other formats reorder these four axes: NCHW is for images, OHWI and OIHW are for filters.
+ * A tensor's memory layout. `plain` is the logical axis order: NHWC for images and HWIO (height, width, in, out) for
+ * filters. NCHW permutes image axes; OHWI and OIHW permute filter axes.
  */
 export type Format = 'plain' | 'NCHW' | 'OHWI' | 'OIHW';
 
-/** The {@link Format} of images in each order. */
+/** The {@link Format} for each image layout. */
 export const imageFormats: Readonly<Record<ImageFormat, Format>> = { NHWC: 'plain', NCHW: 'NCHW' };
 
-/** The format in which cuDNN wants the filters for such images. */
+/** The filter format that cuDNN expects for each image layout. */
 export const filterFormats: Readonly<Record<ImageFormat, 'OHWI' | 'OIHW'>> = { NHWC: 'OHWI', NCHW: 'OIHW' };
 
-/** For each axis in memory, the logical axis. */
+/** Maps each stored axis to its logical axis. */
 const orders: Readonly<Record<Exclude<Format, 'plain'>, readonly number[]>> = {
   NCHW: [0, 3, 1, 2],
   OHWI: [3, 0, 1, 2],
   OIHW: [3, 2, 0, 1],
 };
 
-/** For each axis in memory, the logical axis. `rank` is the number of axes, 4 for formats other than plain. */
+/** Maps each stored axis to its logical axis. `rank` must be 4 unless the format is plain. */
 export function orderOf(format: Format, rank: number): readonly number[] {
   return format === 'plain' ? Array.from({ length: rank }, (_, axis) => axis) : orders[format];
 }
@@ -45,7 +45,7 @@ export function permutation(from: Format, to: Format): number[] {
   return orderOf(to, 4).map((axis) => places.indexOf(axis));
 }
 
-/** Brings row-major data of the logical `shape` into a format. Returns `data` itself for plain. */
+/** Converts row-major data with the logical `shape` to `format`. Does not copy for plain. */
 export function toStored<T extends Float32Array | Int32Array | Uint8Array>(
   data: T,
   shape: readonly number[],
@@ -63,7 +63,7 @@ export function fromStored<T extends Float32Array | Int32Array | Uint8Array>(
   return format === 'plain' ? data : reordered(data, storedShape(shape, format), permutation(format, 'plain'));
 }
 
-/** A transposed copy of data with four axes. */
+/** Returns a transposed copy of 4-D data. */
 function reordered<T extends Float32Array | Int32Array | Uint8Array>(
   data: T,
   shape: readonly number[],
@@ -85,13 +85,13 @@ function reordered<T extends Float32Array | Int32Array | Uint8Array>(
   return target;
 }
 
-/** What kind of tensor the input `name` of a convolution's kernel is. */
+/** Classifies an input of a convolution kernel by name. */
 export function convolutionInput(name: string): 'filter' | 'image' | 'plain' {
   if (name === 'filter') return 'filter';
   return name === 'x' || name === 'dy' ? 'image' : 'plain';
 }
 
-/** What kind of tensor a convolution's kernel returns. */
+/** Classifies the output of a convolution kernel. */
 export function convolutionOutput({ kernel }: Pick<KernelCall, 'kernel'>): 'filter' | 'image' {
   return kernel === 'Conv2DBackpropFilter' ? 'filter' : 'image';
 }

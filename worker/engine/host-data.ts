@@ -1,7 +1,7 @@
 import { EngineError } from './engine.ts';
 import type { DType, HostData } from './tensor.ts';
 
-/** `data` in the array type of `dtype`, copied only if it has another one. */
+/** Converts `data` to the typed array for `dtype`, copying only if necessary. */
 export function ofType(data: HostData, dtype: DType): HostData {
   switch (dtype) {
     case 'float32':
@@ -18,7 +18,7 @@ export function outOfMemory(what: string, cause: unknown): EngineError {
   return new EngineError('outOfMemory', message, { cause });
 }
 
-/** Runs `body`. Whatever it throws comes out as an {@link EngineError} that names `what`. */
+/** Runs `body` and wraps any error in an {@link EngineError} that names `operation`. */
 export function attempt<T>(what: string, body: () => T): T {
   try {
     return body();

@@ -1,21 +1,21 @@
-/** One call of a kernel. Tensors have numbers, as those of a graph. */
+/** A kernel invocation. Tensors are referenced by their graph value ids. */
 export interface KernelCall {
-  /** The name of a kernel of TensorFlow.js, or of one in tfjs/lean-kernels. */
+  /** Name of a TensorFlow.js kernel or of one in tfjs/lean-kernels. */
   kernel: string;
-  /** Under the names that TensorFlow.js gives them, in the order of the call. */
+  /** Keyed by TensorFlow.js input name, in argument order. */
   inputs: Readonly<Record<string, number | readonly number[]>>;
   attrs: Readonly<Record<string, unknown>>;
   outputs: readonly number[];
 }
 
-/** Replaces the tensors of a call's inputs by what `of` returns for their numbers. */
+/** Maps each input tensor id of a call, preserving names and lists. */
 export function mapInputs<T>({ inputs }: Pick<KernelCall, 'inputs'>, of: (id: number) => T): Record<string, T | T[]> {
   return Object.fromEntries(
     Object.entries(inputs).map(([name, ids]) => [name, typeof ids === 'number' ? of(ids) : ids.map(of)]),
   );
 }
 
-/** Kernels that compute every element of their output from one element of their only input, `x`. */
+/** Elementwise kernels with the single input `x`. */
 export const unaryKernels: readonly string[] =
   'Abs Acos Acosh Asin Asinh Atan Atanh Ceil Cos Cosh Elu Erf Exp Expm1 Floor Log Log1p LogicalNot Neg Reciprocal Relu Relu6 Round Rsqrt Selu Sigmoid Sign Sin Sinh Softplus Sqrt Square Tan Tanh'.split(
     ' ',

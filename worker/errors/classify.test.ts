@@ -9,8 +9,8 @@ import { EngineError, type EngineErrorCode } from '../engine/engine.ts';
 import { engineErrorOf } from '../engine/native/errors.ts';
 import { openEngine } from '../engine/open.ts';
 import { loadProgram } from '../program/load.ts';
-import { threw } from '../program/program-error.ts';
-import { failureOf, withDoctor } from './classify.ts';
+import { asProgramError } from '../program/program-error.ts';
+import { failureOf, withDoctorHint } from './classify.ts';
 import type { ComputeFailure } from './termination.ts';
 
 describe('failureOf', () => {
@@ -28,14 +28,14 @@ describe('failureOf', () => {
     `  data: () => [],`,
     `};`,
   ];
-  /** What building a program ends in whose line `at` reads `line`. */
+  /** Builds the program with line `at` replaced by `line`, and returns the failure. */
   const building = async (name: string, at: number, line: string): Promise<ComputeFailure> => {
     const module = path.join(directory, `${name}.mjs`);
     writeFileSync(module, lines.with(at - 1, line).join('\n'));
     const program = await loadProgram({ module }, directory);
     const request = { program, parameters: {}, batchSize: 2, seed: 1, recycling: true };
     const error = await buildTraining({ ...request, engine: await openEngine('wasm') }).then(
-      () => assert.fail('it was built'),
+      () => assert.fail('the build should have failed'),
       (thrown: unknown) => thrown,
     );
     return failureOf(error, undefined);
@@ -56,7 +56,7 @@ describe('failureOf', () => {
     );
   });
 
-  it('names the line of a program that cannot be read, and none of Node itself', async () => {
+  it('names the line of a program that fails to load, without Node internals', async () => {
     const loading = async (name: string, text: string): Promise<string> => {
       writeFileSync(path.join(directory, name), text);
       const error = await loadProgram({ module: name }, directory).catch((thrown: unknown) => thrown);
@@ -95,14 +95,14 @@ describe('failureOf', () => {
     assert.match(wrong.message, /^the layer own_Own\d+: .*matMul.*\(at .*own\.mjs:2:\d+\)$/s);
   });
 
-  it('says that networks cannot be trained in turn', async () => {
+  it('reports that alternating training of several networks is unsupported', async () => {
     const model = 'tf.sequential({ layers: [tf.layers.dense({ inputShape: [2], units: 1 })] })';
     const several = await building(
       'several',
       2,
       `  model: (tf) => ({ generator: ${model}, discriminator: ${model} }),`,
     );
-    assert.match(several.message, /trained in turn, as in a GAN, cannot be trained yet: return one model/);
+    assert.match(several.message, /training networks alternately, as in a GAN, is not supported yet: return one model/);
     const optimizers = await building(
       'optimizers',
       4,
@@ -110,36 +110,36 @@ describe('failureOf', () => {
     );
     assert.match(
       optimizers.message,
-      /one for all weights; networks that are trained in turn, .* cannot be trained yet/,
+      /one for all weights; training several networks alternately .* is not supported yet/,
     );
   });
 
-  it('names all that is wrong with optimizer settings', async () => {
+  it('lists all errors in the optimizer options', async () => {
     const failure = await building('settings', 4, `  optimizer: () => ({ kind: 'momentum', learningRate: NaN }),`);
     assert.equal(failure.class, 'program');
     assert.match(failure.message, /learningRate must be a number of at least 0, not NaN; momentum must be/);
     assert.match((await building('kind', 4, `  optimizer: () => 'adam',`)).message, /sgd \| momentum \| rmsprop/);
   });
 
-  it('says in words what a program threw, whatever it was', () => {
-    const untold = new Proxy({}, { get: () => assert.fail('asked for a property') });
+  it('describes any thrown value', () => {
+    const hostileProxy = new Proxy({}, { get: () => assert.fail('a property was accessed') });
     for (const [thrown, words] of [
       [null, /data of the training program threw null/],
       [undefined, /threw undefined/],
       ['no more data', /threw 'no more data'/],
       [Symbol('end'), /threw Symbol\(end\)/],
       [Object.create(null), /threw \[Object: null prototype\]/],
-      [untold, /threw /],
+      [hostileProxy, /threw /],
       [new RangeError('x'.repeat(1e6)), /threw RangeError: x{3000}/],
     ] as const) {
-      const failure = failureOf(threw('data', thrown), 3);
+      const failure = failureOf(asProgramError('data', thrown), 3);
       assert.deepEqual([failure.class, failure.step], ['program', 3]);
       assert.match(failure.message, words);
       assert.ok(failure.message.length < 5000);
     }
   });
 
-  it('keeps the class of what the exchange and the engine report', () => {
+  it('preserves the class of all-reduce and engine errors', () => {
     const lost = failureOf(new AllReduceError('peerLost', 'rank 2 is gone', { blamedRank: 2 }), 7);
     assert.deepEqual([lost.class, lost.reason, lost.blamedRank, lost.step], ['peerLost', 'PeerLost', 2, 7]);
     assert.equal(failureOf(new AllReduceError('allReduceTimeout', 'late'), 7).class, 'allReduceTimeout');
@@ -147,7 +147,7 @@ describe('failureOf', () => {
     assert.equal(failureOf(new RangeError('Array buffer allocation failed'), 7).class, 'outOfMemory');
   });
 
-  it('gives every code of the engine a class, a word and its sentence', () => {
+  it('maps every engine error code to a class, reason and message', () => {
     const cases: Readonly<Record<EngineErrorCode, readonly [ComputeFailure['class'], string, number]>> = {
       engineMissing: ['engineMissing', 'EngineMissing', 15],
       outOfMemory: ['outOfMemory', 'OutOfMemory', 12],
@@ -155,14 +155,14 @@ describe('failureOf', () => {
       kernelFailed: ['program', 'KernelFailed', 3],
     };
     for (const [code, [kind, reason, exit]] of Object.entries(cases)) {
-      const failure = failureOf(new EngineError(code as EngineErrorCode, `the sentence of ${code}`), 7);
+      const failure = failureOf(new EngineError(code as EngineErrorCode, `the message of ${code}`), 7);
       assert.deepEqual([failure.class, failure.reason, failure.step], [kind, reason, 7]);
-      assert.equal(failure.message, `the sentence of ${code}`);
+      assert.equal(failure.message, `the message of ${code}`);
       assert.equal(exitCodes[failure.class], exit);
     }
   });
 
-  it('tells a device that was lost, which another start may have again, from a kernel that always fails', () => {
+  it('distinguishes a retryable device failure from a permanent kernel failure', () => {
     const addonError = (code: string) =>
       Object.assign(new Error('stream: unspecified launch failure'), { code, op: '' });
     const failed = (code: string) => engineErrorOf('MatMul', addonError(code));
@@ -175,27 +175,27 @@ describe('failureOf', () => {
     assert.equal(failureOf(new EngineError('kernelFailed', 'x', { retryable: true }), 7).class, 'deviceFailed');
   });
 
-  it('shows the stack of what nobody foresaw', () => {
+  it('includes the stack trace of unexpected errors', () => {
     assert.match(failureOf(new TypeError('x is undefined'), 1).message, /x is undefined[\s\S]*classify\.test\.ts/);
     assert.match(failureOf('text', 1).message, /text/);
   });
 });
 
-describe('withDoctor', () => {
-  it('says where to look when a GPU cannot be used, once', () => {
+describe('withDoctorHint', () => {
+  it('adds the doctor hint to a GPU error only once', () => {
     const two = new EngineError('engineMissing', '2 GPUs are visible; set CUDA_VISIBLE_DEVICES');
-    const told = withDoctor(two, 'gpu');
-    assert.ok(told instanceof EngineError);
-    assert.match(told.message, /^2 GPUs are visible; set CUDA_VISIBLE_DEVICES; npx hayate native doctor says/);
-    assert.deepEqual([failureOf(told, undefined).class, told.cause], ['engineMissing', two]);
-    assert.equal(withDoctor(told, 'gpu'), told);
+    const hinted = withDoctorHint(two, 'gpu');
+    assert.ok(hinted instanceof EngineError);
+    assert.match(hinted.message, /^2 GPUs are visible; set CUDA_VISIBLE_DEVICES; npx hayate native doctor checks/);
+    assert.deepEqual([failureOf(hinted, undefined).class, hinted.cause], ['engineMissing', two]);
+    assert.equal(withDoctorHint(hinted, 'gpu'), hinted);
   });
 
-  it('leaves everything else as it was', () => {
+  it('leaves other errors unchanged', () => {
     for (const error of [new EngineError('outOfMemory', 'full'), new TypeError('x'), undefined]) {
-      assert.equal(withDoctor(error, 'gpu'), error);
+      assert.equal(withDoctorHint(error, 'gpu'), error);
     }
     const missing = new EngineError('engineMissing', 'not installed');
-    assert.equal(withDoctor(missing, 'cpu'), missing);
+    assert.equal(withDoctorHint(missing, 'cpu'), missing);
   });
 });

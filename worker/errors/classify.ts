@@ -2,7 +2,7 @@ import { AllReduceError, allReduceClasses } from '../communication/all-reduce-er
 import { EngineError, type EngineErrorCode, type EngineSettings } from '../engine/engine.ts';
 import { isAddonError } from '../engine/install/addon-api.ts';
 import { GraphError } from '../graph/graph-error.ts';
-import { withPlace } from '../program/place.ts';
+import { withLocation } from '../program/error-location.ts';
 import { ConfigurationError, ProgramError, textOf } from '../program/program-error.ts';
 import { DataError } from './data-error.ts';
 import { NonFiniteError } from './non-finite.ts';
@@ -18,9 +18,9 @@ const engineClasses: Readonly<Record<EngineErrorCode, Class>> = {
 };
 
 /**
- * Describes an error of the compute thread, for the operator and for people.
- * @param step steps done
- * @param module path of the program's module, if it has one
+ * Classifies an error from the compute thread and adds a user-facing message.
+ * @param step number of completed steps
+ * @param module path of the program's module, if any
  */
 export function failureOf(error: unknown, step: number | undefined, module?: string): ComputeFailure {
   const failure = (cause: Class, code: string, message: string, blamedRank?: number): ComputeFailure => ({
@@ -34,7 +34,7 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
   if (error instanceof DataError) return { ...error.failure, step };
   if (error instanceof ConfigurationError) return failure('configuration', error.code, error.message);
   if (error instanceof ProgramError || error instanceof GraphError) {
-    return failure('program', error.code, withPlace(error.message, error, module));
+    return failure('program', error.code, withLocation(error.message, error, module));
   }
   if (error instanceof NonFiniteError) return { ...failure('nonFinite', error.code, error.message), step: error.step };
   if (error instanceof AllReduceError) {
@@ -49,19 +49,19 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
 }
 
 /**
- * When a kernel refuses its arguments, the program is wrong and a restart does not help. But the addon reports errors
- * of CUDA itself as INTERNAL, as when a GPU has fallen off the bus. Then the device has failed.
+ * A kernel that rejects its arguments indicates a program error, which a restart cannot fix. CUDA errors, such as a GPU
+ * falling off the bus, are reported by the addon as INTERNAL and count as device failures.
  */
 function engineClass({ code, retryable, cause }: EngineError): Class {
   if (code !== 'kernelFailed') return engineClasses[code];
   return retryable || (isAddonError(cause) && cause.code === 'INTERNAL') ? 'deviceFailed' : engineClasses[code];
 }
 
-/** Adds to the error of a GPU engine that could not be opened the command that finds out more. */
-export function withDoctor(error: unknown, device: EngineSettings['device']): unknown {
+/** Appends a `hayate native doctor` hint if the GPU engine failed to open. */
+export function withDoctorHint(error: unknown, device: EngineSettings['device']): unknown {
   if (device !== 'gpu' || !(error instanceof EngineError) || error.code !== 'engineMissing') return error;
   if (error.message.includes('doctor')) return error;
   const { message, retryable } = error;
-  const advice = 'npx hayate native doctor says what was found of GPU, driver and libraries';
+  const advice = 'npx hayate native doctor checks the GPU, driver and libraries';
   return new EngineError('engineMissing', `${message}; ${advice}`, { retryable, cause: error });
 }

@@ -1,6 +1,6 @@
 import type { ComputeFailure } from './termination.ts';
 
-/** A failure of the data thread, which the compute thread reports as it is. */
+/** A data thread failure, which the compute thread forwards unchanged. */
 export class DataError extends Error {
   override readonly name = 'DataError';
   readonly code: string;

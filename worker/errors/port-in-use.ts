@@ -5,7 +5,7 @@ export class PortInUseError extends Error {
   readonly retryable = false;
 }
 
-/** @param setting what a person can change instead */
+/** @param setting advice on how to resolve the conflict */
 export function portInUse(host: string, port: number, setting: string, cause: unknown): PortInUseError {
   const taken = /EADDRINUSE|in use/.test(String(cause));
   const why = taken ? 'is in use by another program' : `cannot be opened (${String(cause)})`;

@@ -1,6 +1,6 @@
 import type { exitCodes, FailureClass } from '@hayate/crds/exit-codes.ts';
 
-/** How a worker ends: the class of its exit code, a reason for machines and a sentence for people. */
+/** Why a worker exits: its exit code class, a machine-readable reason and a human-readable message. */
 export interface Termination {
   class: FailureClass;
   reason: string;
@@ -9,7 +9,6 @@ export interface Termination {
   blamedRank?: number | undefined;
 }
 
-/** Why the compute thread gave up. */
 export interface ComputeFailure extends Termination {
   kind: 'failed';
   class: keyof typeof exitCodes;

@@ -5,11 +5,11 @@ import { generator } from '../engine/random.ts';
 import type { Tensor, Tf } from '../engine/tf.ts';
 import type { LossFunction, LossName, TrainingProgram } from '../program/define.ts';
 import { captureEvaluation, captureTraining } from './capture.ts';
-import { drawInto } from './draw.ts';
 import type { Graph } from './graph.ts';
 import { GraphError } from './graph-error.ts';
-import { runGraph } from './run-graph.ts';
+import { sampleInto } from './random-input.ts';
 import { stockPeakBytes } from './stock/stock.ts';
+import { runGraph } from './testing/run-graph.ts';
 
 function program(
   model: TrainingProgram['model'],
@@ -76,7 +76,7 @@ function lambda(body: (t: Tf, x: Tensor) => Tensor): TrainingProgram {
   });
 }
 
-function refuses(subject: TrainingProgram, code: GraphError['code'], ...words: RegExp[]): Promise<void> {
+function rejects(subject: TrainingProgram, code: GraphError['code'], ...words: RegExp[]): Promise<void> {
   return assert.rejects(captureTraining(request(subject)), (error: unknown) => {
     assert.ok(error instanceof GraphError, String(error));
     assert.equal(error.code, code);
@@ -104,7 +104,7 @@ function feedsOf(graph: Graph, seed: number) {
 }
 
 describe('captureTraining', () => {
-  it("numbers layers in the order in which forward needs them, a layer's weights together", async () => {
+  it("numbers layers by first use in the forward pass and keeps each layer's weights together", async () => {
     const { graph, initial } = await captureTraining(request(digits));
     assert.deepEqual(
       graph.variables.map(({ name, layer }) => `${layer} ${name}`),
@@ -127,11 +127,11 @@ describe('captureTraining', () => {
       );
   });
 
-  it('names every value before it is read, and nothing twice', async () => {
+  it('defines every value exactly once, before it is read', async () => {
     for (const subject of [digits, vgg]) {
       const { graph } = await captureTraining(request(subject));
       const known = new Set(
-        [...graph.variables, ...graph.constants, ...graph.feeds, ...graph.draws].map(({ value }) => value),
+        [...graph.variables, ...graph.constants, ...graph.feeds, ...graph.randomInputs].map(({ value }) => value),
       );
       for (const node of graph.nodes) {
         for (const id of Object.values(node.inputs).flat()) assert.ok(known.has(id), `${node.kernel} reads ${id}`);
@@ -144,7 +144,7 @@ describe('captureTraining', () => {
     }
   });
 
-  it("computes a layer's weight gradients before the gradient of its input, none for the batch", async () => {
+  it("computes a layer's weight gradients before its input gradient, and no gradient for the batch", async () => {
     const { graph } = await captureTraining(request(digits));
     const at = (kernel: string, layer: number) =>
       graph.nodes.findIndex((node) => node.kernel === kernel && node.layer === layer);
@@ -156,16 +156,14 @@ describe('captureTraining', () => {
     }
   });
 
-  it('keeps of a convolution with bias and ReLU one output', async () => {
+  it('fuses a convolution with its bias and ReLU', async () => {
     const { graph } = await captureTraining(request(vgg));
     const forward = graph.nodes.filter(({ role }) => role === 'forward').map(({ kernel }) => kernel);
-    assert.deepEqual(
-      forward.filter((kernel) => ['Conv2D', 'Relu', 'BatchMatMul'].includes(kernel)),
-      [],
-    );
+    const unfused = forward.filter((kernel) => ['Conv2D', 'Relu', 'BatchMatMul'].includes(kernel));
+    assert.deepEqual(unfused, []);
   });
 
-  it('draws the same start from the same seed, another from another, and leaves Math.random alone', async () => {
+  it('derives the initial weights from the seed alone and restores Math.random', async () => {
     const random = Math.random;
     const [first, again, other] = [
       await captureTraining(request(digits)),
@@ -193,7 +191,7 @@ describe('captureTraining', () => {
     assert.deepEqual(printed, []);
   });
 
-  it('adds the penalties of regularizers to the loss', async () => {
+  it('adds regularization penalties to the loss', async () => {
     const plain = { units: 3, inputShape: [4], kernelInitializer: 'ones' as const };
     const engine = await openEngine('wasm');
     const lossOf = async (subject: TrainingProgram) => {
@@ -209,20 +207,20 @@ describe('captureTraining', () => {
     assert.ok(Math.abs(penalised - without - 0.5 * 12) < 1e-5);
   });
 
-  it('lets gradients end at comparisons', async () => {
+  it('stops gradients at comparisons', async () => {
     const { graph } = await captureTraining(request(lambda((t, x) => t.where(t.greater(x, 0), x, t.mul(x, 0.1)))));
     assert.ok(graph.variables.some(({ name }) => name === 'first/kernel'));
   });
 
-  it('draws dropout masks anew in every step and rank, and again for the same step', async () => {
+  it('samples dropout masks deterministically per step and rank', async () => {
     const { graph } = await captureTraining(request(digits));
     assert.deepEqual(
-      graph.draws.map(({ distribution }) => distribution),
+      graph.randomInputs.map(({ distribution }) => distribution),
       [{ kind: 'uniform', min: 0, max: 1 }],
     );
     const mask = (step: number, rank: number) => {
       const target = new Float32Array(64);
-      drawInto(graph.draws[0]!, 0, { seed: 5, step, rank }, target);
+      sampleInto(graph.randomInputs[0]!, 0, { seed: 5, step, rank }, target);
       return target;
     };
     assert.deepEqual(mask(1, 0), mask(1, 0));
@@ -231,15 +229,15 @@ describe('captureTraining', () => {
     assert.ok(mask(1, 0).every((value) => value >= 0 && value < 1));
   });
 
-  it('knows normal noise by its mean and spread', async () => {
+  it('infers the mean and standard deviation of Gaussian noise', async () => {
     const { graph } = await captureTraining(request(lambda((t, x) => t.add(x, t.randomNormal(x.shape, 0.5, 2)))));
     assert.deepEqual(
-      graph.draws.map(({ distribution }) => distribution),
+      graph.randomInputs.map(({ distribution }) => distribution),
       [{ kind: 'normal', mean: 0.5, stddev: 2 }],
     );
   });
 
-  it('averages the statistics that batch normalisation assigns', async () => {
+  it('treats batch normalization statistics as averaged variables', async () => {
     const { graph, initial } = await captureTraining(
       request(
         program((t) =>
@@ -268,8 +266,8 @@ describe('captureTraining', () => {
     localGradients[mean.index]!.forEach((value, c) => assert.ok(Math.abs(value - expected[c]!) < 1e-6));
   });
 
-  it('refuses a program that reads data, and names what it read', async () => {
-    await refuses(
+  it('rejects a program that reads tensor data, and names the tensor', async () => {
+    await rejects(
       lambda((t, x) => (t.sigmoid(x).dataSync()[0]! > 0 ? x : t.neg(x))),
       'dataDependent',
       /depends on data/,
@@ -277,27 +275,27 @@ describe('captureTraining', () => {
     );
   });
 
-  it('refuses a layer that is async, and an op that no engine has, with what to write instead', async () => {
+  it('rejects async layers and unsupported ops, and suggests alternatives', async () => {
     const mask = lambda((t, x) => t.booleanMaskAsync(x, t.greater(x, 0)) as never);
-    await refuses(mask, 'dataDependent', /^the layer custom_Custom\d+: call returns a promise; .* without async/);
+    await rejects(mask, 'dataDependent', /^the layer custom_Custom\d+: call returns a promise; .* without async/);
     const spectrum = lambda((t, x) => t.abs(t.complex(x, x)));
-    await refuses(
+    await rejects(
       spectrum,
       'unsupported',
       /^the layer custom_Custom\d+: Complex cannot be .*; compute spectra in data/,
     );
   });
 
-  it("refuses an op whose result's shape depends on data", async () => {
-    await refuses(
+  it('rejects an op with a data-dependent output shape', async () => {
+    await rejects(
       lambda((t, x) => t.add(x, t.sum(t.unique(t.reshape(x, [-1])).values))),
       'dataDependent',
       /Unique/,
     );
   });
 
-  it('refuses an op without gradient on the way from weights to loss, naming op and layer', async () => {
-    await refuses(
+  it('rejects a non-differentiable op between the weights and the loss, naming the op and layer', async () => {
+    await rejects(
       lambda((t, x) => t.tensorScatterUpdate(x, [[0]], t.slice(x, 0, 1))),
       'noGradient',
       /TensorScatterUpdate/,
@@ -305,8 +303,8 @@ describe('captureTraining', () => {
     );
   });
 
-  it('says what failed when the model itself throws', async () => {
-    await refuses(
+  it('names the layer in which the model throws', async () => {
+    await rejects(
       lambda((t, x) => t.reshape(x, [3, 3])),
       'modelFailed',
       /^the layer custom_Custom\d+: Size/,
@@ -315,23 +313,21 @@ describe('captureTraining', () => {
 });
 
 describe('captureEvaluation', () => {
-  it('predicts what the training graph would, without dropout', async () => {
+  it('captures only the forward pass, without dropout', async () => {
     const { graph, initial } = await captureTraining(request(vgg));
     const total = (_: Tf, __: Tensor, predicted: Tensor) => predicted.sum(-1).mean();
     const validation = { data: () => [], metrics: [{ total }] };
     const measured = request({ ...vgg, loss: 'meanSquaredError', validation });
     const { graph: forward } = await captureEvaluation({ ...measured, batchSize: 3, variables: graph.variables });
-    assert.deepEqual(
-      forward.nodes.filter(({ role }) => role !== 'forward'),
-      [],
-    );
+    const backward = forward.nodes.filter(({ role }) => role !== 'forward');
+    assert.deepEqual(backward, []);
     const engine = await openEngine('wasm');
     const { outputs } = runGraph(engine, forward, { variables: initial, feeds: feedsOf(forward, 2) });
     const [, , sum, count] = outputs[0] as Float32Array;
     assert.ok(Math.abs(sum! / count! - 1) < 1e-5, 'probabilities of a sample sum to 1');
     const { variables } = (await captureTraining(request(digits))).graph;
     const without = await captureEvaluation({ ...request(digits), variables });
-    assert.deepEqual(without.graph.draws, []);
+    assert.deepEqual(without.graph.randomInputs, []);
   });
 });
 
@@ -340,7 +336,7 @@ describe('a captured step on an engine', () => {
     ['digits', digits],
     ['vgg', vgg],
   ] as const) {
-    it(`holds while each kernel runs exactly the bytes predicted (${name})`, async () => {
+    it(`allocates exactly the predicted bytes for each kernel (${name})`, async () => {
       const { graph, initial } = await captureTraining(request(subject));
       const engine = await openEngine('wasm');
       const watched: Engine = Object.create(engine) as Engine;
@@ -354,21 +350,21 @@ describe('a captured step on an engine', () => {
           node.kernel,
         );
         const kept = node.outputs.reduce((sum, id) => sum + graph.values[id]!.bytes, 0);
-        assert.equal(engine.liveBytes() - before, kept, `${node.kernel} keeps what its outputs have`);
+        assert.equal(engine.liveBytes() - before, kept, `${node.kernel} retains only its outputs`);
         return outputs;
       };
       runGraph(watched, graph, { variables: initial, feeds: feedsOf(graph, 3) });
       assert.equal(engine.liveBytes(), 0);
     });
 
-    it(`has the gradients that finite differences have (${name})`, async () => {
+    it(`has gradients that match finite differences (${name})`, async () => {
       const { graph, initial } = await captureTraining(request(subject));
       const engine = await openEngine('wasm');
       const feeds = feedsOf(graph, 4);
       const run = (variables: Float32Array[]) => runGraph(engine, graph, { variables, feeds });
       const { localGradients } = run(initial);
-      // Along the gradient itself, where float32 differences are largest: (L(w + hg) − L(w − hg)) / 2h = |g|², to 5 %:
-      // ReLU and max pooling have kinks that a step of finite size crosses.
+      // Step along the gradient, which maximizes the float32 signal: (L(w + hg) − L(w − hg)) / 2h = |g|². The tolerance
+      // is 5 % because a finite step crosses kinks of ReLU and max pooling.
       for (const { index, name: variable } of graph.variables) {
         const gradient = localGradients[index] as Float32Array;
         const squared = gradient.reduce((sum, g) => sum + g * g, 0);
@@ -388,12 +384,12 @@ describe('a captured step on an engine', () => {
 });
 
 describe('stockPeakBytes', () => {
-  it('is far above what the graph keeps, the same each time, and grows with the batch', async () => {
+  it('exceeds the size of the captured graph, is deterministic, and grows with the batch size', async () => {
     const peak = await stockPeakBytes(request(vgg));
     assert.equal(await stockPeakBytes(request(vgg)), peak);
     const { graph } = await captureTraining(request(vgg));
     const everything = graph.values.reduce((sum, value) => sum + value.bytes, 0);
-    assert.ok(peak > everything, `${peak} is not above ${everything}, all values of the lean graph together`);
+    assert.ok(peak > everything, `${peak} does not exceed ${everything}, the total size of the captured values`);
     assert.ok((await stockPeakBytes({ ...request(vgg), batchSize: 16 })) > 1.5 * peak);
   });
 });

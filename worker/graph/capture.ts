@@ -8,22 +8,21 @@ import { type Constraint, constraintGraph } from './constraint.ts';
 import { type DescribedModel, describeModel } from './describe-model.ts';
 import { distributionOf } from './distribution.ts';
 import { fuse } from './fuse.ts';
-import { completeNormalizations, useBatchNormKernel } from './gradients/batch-norm.ts';
+import { patchNormalizations, useBatchNormKernel } from './gradients/batch-norm.ts';
 import { differentiate, type TapeNode } from './gradients/differentiate.ts';
-import { products } from './gradients/einsum.ts';
+import { einsumDecomposition } from './gradients/einsum.ts';
 import { indexing } from './gradients/indexing.ts';
-import { useShortLayerNorm } from './gradients/layer-norm.ts';
+import { useBroadcastLayerNorm } from './gradients/layer-norm.ts';
 import { operands } from './gradients/operands.ts';
-import { withOwnGradients } from './gradients/own-gradients.ts';
-import { withOwnKernels } from './gradients/own-kernel.ts';
+import { ops3d } from './gradients/ops-3d.ts';
+import { withCustomGradFixes, withDecompositions } from './gradients/overrides.ts';
 import { padding } from './gradients/padding.ts';
-import { volumes } from './gradients/volumes.ts';
 import type { Constant, Feed, Graph, Value, ValueId, Variable } from './graph.ts';
 import { asGraphError, GraphError } from './graph-error.ts';
-import { nameFailures, refuseUnknownWeights } from './layers.ts';
+import { addLayerNameToErrors, rejectUntrackedWeights } from './layers.ts';
 import { scoresOf } from './loss/logits.ts';
-import { leanLoss, lossOf, regularized } from './loss/loss.ts';
-import { meanOf, measuresOf, yOf } from './loss/metrics.ts';
+import { fusedLoss, lossOf, regularized } from './loss/loss.ts';
+import { computeMetrics, meanOf, yOf } from './loss/metrics.ts';
 import { type Objective, objectiveOf } from './loss/objective.ts';
 import { buildModel, type CaptureRequest, exampleFor, outputsOf, weightOrigins } from './model.ts';
 import { prune } from './prune.ts';
@@ -32,17 +31,16 @@ import { type RecordedWeight, Recording } from './recording.ts';
 /** A program's training step as a graph. */
 export interface CapturedTraining {
   graph: Graph;
-  /** The initial value of each variable, by its index. They depend on the seed alone. */
+  /** Initial values by variable index. They depend only on the seed. */
   initial: Float32Array[];
-  /** The model itself, for checkpoints and exports. */
+  /** Topology and frozen weights, for checkpoints and exports. */
   described: DescribedModel;
   objective: Objective;
 }
 
 /**
- * Makes the graph of a program's training step. The program's model runs once on a backend that computes only shapes, and all kernel calls
- * are recorded. Then the loss is differentiated. Throws {@link GraphError} if the model's operations depend on data, or if one has no
- * gradient.
+ * Traces a program's training step. The model runs once on a shape-only backend that records all kernel calls, and the
+ * loss is then differentiated. Throws {@link GraphError} if an op is data-dependent or has no gradient.
  */
 export async function captureTraining<P>(request: CaptureRequest<P>): Promise<CapturedTraining> {
   return capture(request, (session) => {
@@ -52,8 +50,8 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
       const predictions = predict(session, feeds.tensors, true);
       const objective = objectiveOf(request.program.loss, outputsOf(model, predictions), exampleFor(request, model));
       const fed = feedTargets(session, objective, feeds);
-      const total = lossOf(objective, fed, scoresOf(recording, predictions, objective), leanLoss);
-      refuseUnknownWeights(recording);
+      const total = lossOf(objective, fed, scoresOf(recording, predictions, objective), fusedLoss);
+      rejectUntrackedWeights(recording);
       return { objective, loss: regularized(model, total) };
     });
     const loss = recording.valueOf(run.result.loss);
@@ -81,19 +79,19 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
 
 type ForwardRequest<P> = CaptureRequest<P> & { variables: readonly Variable[] };
 
-/** A graph that measures a model on a batch of validation samples. */
-export interface Measuring {
-  /** Its only output has two numbers for each metric, the sum and the count of a {@link Measure}. */
+/** A graph that evaluates a model on one validation batch. */
+export interface EvaluationGraph {
+  /** Its only output holds two numbers per metric: the sum and the count. */
   graph: Graph;
   /** Names of the metrics. The first is the loss. */
   names: readonly string[];
 }
 
 /**
- * Makes the graph of the model's inference and of the metrics in the program's `validation`. Throws {@link GraphError} if a metric does not
- * fit the model.
+ * Traces inference and the metrics in the program's `validation`. Throws {@link GraphError} if a metric does not apply
+ * to the model.
  */
-export async function captureEvaluation<P>(request: ForwardRequest<P>): Promise<Measuring> {
+export async function captureEvaluation<P>(request: ForwardRequest<P>): Promise<EvaluationGraph> {
   return capture(request, (session) => {
     const { recording, model } = session;
     const feeds = inputFeeds(session, request.batchSize);
@@ -106,12 +104,12 @@ export async function captureEvaluation<P>(request: ForwardRequest<P>): Promise<
         y: yOf(objective, fed, output, name),
         loss: objective.terms.find((term) => term.output === output)?.fn,
         scoreFor: (fn: BuiltinLoss) => {
-          const asked = { terms: [{ fn, output, y: undefined }], targets: [] };
-          return scoresOf(recording, predictions, asked)[output] as Tensor;
+          const metricObjective = { terms: [{ fn, output, y: undefined }], targets: [] };
+          return scoresOf(recording, predictions, metricObjective)[output] as Tensor;
         },
       }));
-      const loss = meanOf('loss', lossOf(objective, fed, scores, leanLoss), request.batchSize);
-      const measures = [loss, ...measuresOf(request.program.validation?.metrics, { outputs, objective, fed })];
+      const loss = meanOf('loss', lossOf(objective, fed, scores, fusedLoss), request.batchSize);
+      const measures = [loss, ...computeMetrics(request.program.validation?.metrics, { outputs, objective, fed })];
       const numbers = measures.flatMap(({ sum, count }) => [sum, count].map((each) => tf.cast(each, 'float32')));
       return { names: measures.map(({ name }) => name), numbers: tf.stack(numbers) };
     });
@@ -144,7 +142,7 @@ interface Session {
   model: LayersModel;
   recording: Recording;
   backend: CaptureBackend;
-  /** The name of each weight in checkpoints, by the object that tf.layers has for the weight. */
+  /** Maps each tf.layers weight object to its checkpoint name. */
   names: ReadonlyMap<object, string>;
   seed: number;
   describe: ReturnType<typeof describeModel>;
@@ -156,9 +154,9 @@ async function capture<P, T>(request: CaptureRequest<P>, body: (session: Session
   try {
     const model = await buildModel(request);
     useBatchNormKernel(model);
-    useShortLayerNorm(model);
-    completeNormalizations(model);
-    nameFailures(model);
+    useBroadcastLayerNorm(model);
+    patchNormalizations(model);
+    addLayerNameToErrors(model);
     const origins = weightOrigins(model);
     const describe = await withoutHints(() => Promise.resolve(describeModel(model, origins)));
     const names = new Map(
@@ -175,7 +173,7 @@ async function capture<P, T>(request: CaptureRequest<P>, body: (session: Session
     }
   } catch (error) {
     const isSymbolic = error instanceof Error && error.message.endsWith("got 'SymbolicTensor'");
-    const advice = '; make layers with the tf that model gets, and call ops such as tf.relu in a layer of your own';
+    const advice = '; create layers with the tf passed to model, and call ops such as tf.relu inside a custom layer';
     throw asGraphError('model', error, isSymbolic ? advice : '');
   } finally {
     tf.engine().endScope();
@@ -200,7 +198,7 @@ function inputFeeds({ model, recording }: Session, batchSize: number): Feeds {
   return { list, tensors };
 }
 
-/** Adds a feed for each target of the objective, in their order. */
+/** Adds one feed per target of the objective, in order. */
 function feedTargets({ recording }: Session, { targets }: Objective, { list }: Feeds): Tensor[] {
   return targets.map(({ shape, dtype, ...feed }) => {
     const tensor = recording.feed(shape, dtype);
@@ -209,9 +207,9 @@ function feedTargets({ recording }: Session, { targets }: Objective, { list }: F
   });
 }
 
-const ownKernels = { ...volumes, ...indexing, ...operands, ...padding, ...products };
+const decompositions = { ...ops3d, ...indexing, ...operands, ...padding, ...einsumDecomposition };
 
-/** Runs `body` while TensorFlow.js's tape records its ops, and `recording` its kernels. */
+/** Runs `body`, recording its ops on the TensorFlow.js tape and its kernels in `recording`. */
 function forward<T>(session: Session, body: () => T): { result: T; tape: TapeNode[] } {
   const { backend, recording, seed } = session;
   const engine = tf.engine() as unknown as Taping;
@@ -223,10 +221,13 @@ function forward<T>(session: Session, body: () => T): { result: T; tape: TapeNod
   const { stackTraceLimit } = Error;
   return backend.record(recording, () =>
     withRandom(random, () => {
-      Error.stackTraceLimit = 100; // the stack of an error must reach from the recording, through TensorFlow.js, to the program
+      Error.stackTraceLimit = 100; // stack traces must reach through TensorFlow.js to the user's code
       engine.startTape();
       try {
-        return { result: withOwnGradients(() => withOwnKernels(ownKernels, body)), tape: engine.state.activeTape };
+        return {
+          result: withCustomGradFixes(() => withDecompositions(decompositions, body)),
+          tape: engine.state.activeTape,
+        };
       } finally {
         Error.stackTraceLimit = stackTraceLimit;
         engine.endTape();
@@ -246,7 +247,7 @@ function predict({ model }: Session, inputs: Tensor[], training: boolean): Tenso
   return [model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training }) as Tensor | Tensor[]].flat();
 }
 
-/** Weights that the program has assigned while it ran, such as moving averages: the new value by the weight's name. */
+/** New values of the weights that the forward pass assigned, such as moving averages, by weight name. */
 function assignments(
   model: LayersModel,
   recording: Recording,
@@ -298,10 +299,10 @@ function variablesOf(
   return variables;
 }
 
-/** Adds to each variable the constraint that its layer puts on it. */
+/** Attaches each trainable variable's weight constraint, if any. */
 function constrained({ model, backend, names }: Session, variables: readonly Variable[]): Variable[] {
-  const held = model.weights as unknown as { constraint: Constraint | null }[];
-  const constraints = new Map(held.map((weight) => [names.get(weight), weight.constraint]));
+  const layerWeights = model.weights as unknown as { constraint: Constraint | null }[];
+  const constraints = new Map(layerWeights.map((weight) => [names.get(weight), weight.constraint]));
   return variables.map((variable) => {
     const constraint = variable.kind === 'trained' ? constraints.get(variable.name) : undefined;
     return constraint ? { ...variable, constraint: constraintGraph(backend, variable, constraint) } : variable;
@@ -321,7 +322,10 @@ function finish(
       values: recording.values,
       nodes: recording.nodes,
       constants: [...recording.constants, ...frozen],
-      draws: recording.draws.map(({ value, seed, sample }) => ({ value, distribution: distributionOf(sample, seed) })),
+      randomInputs: recording.randomInputs.map(({ value, seed, sample }) => ({
+        value,
+        distribution: distributionOf(sample, seed),
+      })),
       layerCount: recording.layerCount,
       ...parts,
     }),

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { openEngine } from '../engine/open.ts';
 import { defineTraining } from '../program/define.ts';
 import { captureTraining } from './capture.ts';
-import { runGraph } from './run-graph.ts';
+import { runGraph } from './testing/run-graph.ts';
 
 const constrained = defineTraining({
   model: (tf) =>
@@ -13,7 +13,7 @@ const constrained = defineTraining({
 });
 
 describe('captureTraining', () => {
-  it('writes down what the constraint of a weight does, as a step that assigns the weight', async () => {
+  it('captures a weight constraint as a graph that assigns the weight', async () => {
     const { graph } = await captureTraining({ program: constrained, parameters: {}, batchSize: 2, seed: 1 });
     const [kernel, bias] = graph.variables.toSorted((a, b) => b.shape.length - a.shape.length);
     assert.equal(bias?.constraint, undefined);

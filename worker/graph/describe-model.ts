@@ -3,7 +3,7 @@ import type { Variable } from './graph.ts';
 import { leafLayers } from './layers.ts';
 import type { WeightOrigin } from './recording.ts';
 import type { SavedModel, StateTensor } from './saved-model.ts';
-import { nameApart } from './weight-names.ts';
+import { deduplicateLayerNames } from './weight-names.ts';
 
 interface LayerWeight {
   originalName: string;
@@ -18,15 +18,15 @@ export interface DescribedModel {
 }
 
 /**
- * Reads the model's layers, and its weights with their initial values. So it must be called before the model runs. The function that is
- * returned gets the variables, which are the weights that training changes. It returns the description for checkpoints.
+ * Reads the model's topology and initial weights, so it must be called before the model runs. The returned function
+ * takes the graph's variables, treats all other weights as frozen, and builds the description for checkpoints.
  */
 export function describeModel(
   model: LayersModel,
   origins: ReadonlyMap<object, WeightOrigin>,
 ): (variables: readonly Variable[]) => DescribedModel {
   const topology = model.toJSON(undefined, false) as Record<string, unknown>;
-  const layersNames = nameApartWithWeights(model, topology);
+  const layersNames = uniqueWeightNames(model, topology);
   const all = (model.weights as unknown as LayerWeight[]).flatMap((weight) => {
     const name = origins.get(weight.val.dataId)?.name;
     if (name === undefined) return [];
@@ -51,11 +51,11 @@ export function describeModel(
   };
 }
 
-/** Names layers of the topology apart. Returns what they will call their weights. */
-function nameApartWithWeights(model: LayersModel, topology: object): Map<unknown, string> {
+/** Makes the layer names in `topology` unique and returns the resulting weight names. */
+function uniqueWeightNames(model: LayersModel, topology: object): Map<unknown, string> {
   const layers = leafLayers(model);
   return new Map(
-    nameApart(topology).flatMap((name, at) => {
+    deduplicateLayerNames(topology).flatMap((name, at) => {
       const { name: given = '', weights = [] } = layers[at] ?? {};
       return weights.map((weight): [unknown, string] => {
         const { originalName } = weight;

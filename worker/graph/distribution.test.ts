@@ -5,10 +5,10 @@ import { distributionOf } from './distribution.ts';
 
 describe('distributionOf', () => {
   before(async () => {
-    await shapeBackends(); // leaves TensorFlow.js on its plain backend
+    await shapeBackends(); // also selects the TensorFlow.js CPU backend
   });
 
-  it('tells normal numbers from uniform ones, also where there are only two', () => {
+  it('distinguishes normal from uniform samples, even with only two values', () => {
     for (const count of [2, 3, 50]) {
       for (const seed of [0.1, 0.5, 0.9]) {
         const drawn = (tensor: ReturnType<typeof tf.zeros>) => tensor.dataSync() as Float32Array;

@@ -1,33 +1,30 @@
 import type { Batch, BatchData } from '../program/define.ts';
 import type { Feed } from './graph.ts';
 
-/** A batch that shows the type and length of y, and whether samples have weights. */
+/** An example batch, used to infer the dtype and length of y and whether there are sample weights. */
 export interface Example extends Batch {
-  /** True if the number of samples may differ from that of the training's batches. The length of x tells it. */
+  /** True for a `tf.data` element. Its sample count may differ from the batch size and is inferred from x. */
   isElement?: boolean;
-  /** How many samples it has, where x cannot tell: the thread that reads the data keeps that of a batch. */
+  /** Explicit sample count, for an example whose x was dropped by the data thread. */
   samples?: number;
 }
 
-/** The example as a batch of `samples` samples. `perSample` is the number of elements that a sample has in the model's first input. */
-export function wholeExample(example: Example, inputName: string, perSample: number, samples: number): Batch {
+/** Resizes the example to `samples` samples. `perSample` is the element count of one sample in the first input. */
+export function resizeExample(example: Example, inputName: string, perSample: number, samples: number): Batch {
   if (example.isElement !== true) return example;
   const x = ArrayBuffer.isView(example.x) ? example.x : example.x[inputName];
-  const own = example.samples ?? (x?.length ?? 0) / perSample;
+  const exampleSamples = example.samples ?? (x?.length ?? 0) / perSample;
   // Wrong lengths are reported when the first batch is checked.
-  if (!Number.isInteger(own) || own === 0) return example;
-  return withArrays(example, (array, { part }) => {
-    const length = part === 'x' ? 0 : (array.length / own) * samples;
+  if (!Number.isInteger(exampleSamples) || exampleSamples === 0) return example;
+  return mapBatch(example, (array, { part }) => {
+    const length = part === 'x' ? 0 : (array.length / exampleSamples) * samples;
     return array instanceof Int32Array ? new Int32Array(length) : new Float32Array(length);
   });
 }
 
-/** A batch of the same form with other arrays. */
-export function withArrays(
-  { x, y, sampleWeight }: Batch,
-  change: (array: BatchData, place: Place) => BatchData,
-): Batch {
-  const changed = (part: Place['part'], data: Batch['x']) =>
+/** Maps every array of a batch and preserves its structure. */
+export function mapBatch({ x, y, sampleWeight }: Batch, change: (array: BatchData, key: FeedKey) => BatchData): Batch {
+  const changed = (part: FeedKey['part'], data: Batch['x']) =>
     ArrayBuffer.isView(data)
       ? change(data, { part, name: part })
       : Object.fromEntries(Object.entries(data).map(([name, array]) => [name, change(array, { part, name })]));
@@ -38,4 +35,4 @@ export function withArrays(
   };
 }
 
-export type Place = Pick<Feed, 'part' | 'name'>;
+export type FeedKey = Pick<Feed, 'part' | 'name'>;

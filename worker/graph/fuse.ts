@@ -1,40 +1,40 @@
 import { type Graph, inputsOf, type Node, type ValueId } from './graph.ts';
 
 /**
- * Joins two nodes into one if no other node reads the tensor between them. That saves a buffer and a pass over memory. Joined are: a
- * convolution or matrix product with its bias and ReLU; batch normalisation with the shortcut that is added to it and the ReLU; and the
- * gradients of such pairs.
+ * Operator fusion: merges two nodes if nothing else reads the tensor between them, which saves a buffer and a pass over
+ * memory. Fuses a convolution or matmul with its bias and ReLU, batch normalization with its residual and ReLU, and the
+ * corresponding gradients.
  */
 export function fuse(graph: Graph): Graph {
-  const joined = fuseOnce(fuseOnce(fuseOnce(graph, poolingGradient), bias), activation);
-  return [normalisationGradient, residual, normalisation, sharedGradient].reduce(fuseOnce, joined);
+  const fused = fuseOnce(fuseOnce(fuseOnce(graph, poolingGradient), bias), activation);
+  return [normalizationGradient, residual, normalizationRelu, sharedGradient].reduce(fuseOnce, fused);
 }
 
 /**
- * Tries to join `node` with the node that makes one of its inputs. `only` returns the node that makes a value, if no other node reads that
- * value. Undefined if the two cannot be joined.
+ * Tries to fuse `node` with the producer of one of its inputs, and returns undefined if it cannot. `producer` returns a
+ * value's producer only if the value has a single consumer.
  */
-type Join = (
+type FusionRule = (
   graph: Graph,
   node: Node,
   producer: (id: ValueId) => Node | undefined,
-) => { joined: Node; replaced: Node } | undefined;
+) => { fused: Node; replaced: Node } | undefined;
 
-function fuseOnce(graph: Graph, join: Join): Graph {
+function fuseOnce(graph: Graph, rule: FusionRule): Graph {
   const producers = new Map(graph.nodes.flatMap((node) => node.outputs.map((id) => [id, node] as const)));
   const readers = readerCounts(graph);
-  const only = (id: ValueId) => (readers.get(id) === 1 ? producers.get(id) : undefined);
-  const gone = new Set<Node>();
+  const soleProducer = (id: ValueId) => (readers.get(id) === 1 ? producers.get(id) : undefined);
+  const removed = new Set<Node>();
   const nodes: Node[] = [];
   for (const node of graph.nodes) {
-    const found = join(graph, node, only);
-    if (found !== undefined) gone.add(found.replaced);
-    nodes.push(found?.joined ?? node);
+    const found = rule(graph, node, soleProducer);
+    if (found !== undefined) removed.add(found.replaced);
+    nodes.push(found?.fused ?? node);
   }
-  return { ...graph, nodes: nodes.filter((node) => !gone.has(node)).map((node, id) => ({ ...node, id })) };
+  return { ...graph, nodes: nodes.filter((node) => !removed.has(node)).map((node, id) => ({ ...node, id })) };
 }
 
-/** For each value, how often it is read: by nodes, through aliases, as an output and as a local gradient. */
+/** Use count of each value: as a node input, alias target, output, loss or local gradient. */
 function readerCounts(graph: Graph): Map<ValueId, number> {
   const counts = new Map<ValueId, number>();
   const read = (id: ValueId) => counts.set(id, (counts.get(id) ?? 0) + 1);
@@ -49,15 +49,15 @@ function readerCounts(graph: Graph): Map<ValueId, number> {
 const fusedKernel: Readonly<Record<string, string>> = { Conv2D: 'FusedConv2D', BatchMatMul: '_FusedMatMul' };
 
 /** Conv2D or BatchMatMul, followed by Add of a bias. */
-const bias: Join = (graph, node, only) => {
+const bias: FusionRule = (graph, node, soleProducer) => {
   if (node.kernel !== 'Add') return undefined;
   const [a, b] = [node.inputs['a'] as ValueId, node.inputs['b'] as ValueId];
-  const replaced = only(a);
+  const replaced = soleProducer(a);
   const kernel = fusedKernel[replaced?.kernel ?? ''];
   if (replaced === undefined || kernel === undefined || !isBias(graph, a, b)) return undefined;
   const attrs = { ...replaced.attrs, activation: 'linear' };
   const layer = Math.max(node.layer, replaced.layer);
-  return { replaced, joined: { ...node, kernel, inputs: { ...replaced.inputs, bias: b }, attrs, layer } };
+  return { replaced, fused: { ...node, kernel, inputs: { ...replaced.inputs, bias: b }, attrs, layer } };
 };
 
 function isBias(graph: Graph, sum: ValueId, addend: ValueId): boolean {
@@ -66,49 +66,51 @@ function isBias(graph: Graph, sum: ValueId, addend: ValueId): boolean {
 }
 
 /** Conv2D or BatchMatMul with its bias, followed by ReLU. */
-const activation: Join = (_graph, node, only) => {
+const activation: FusionRule = (_graph, node, soleProducer) => {
   if (node.kernel !== 'Relu') return undefined;
-  const replaced = only(node.inputs['x'] as ValueId);
+  const replaced = soleProducer(node.inputs['x'] as ValueId);
   if (replaced === undefined || !Object.values(fusedKernel).includes(replaced.kernel)) return undefined;
   if (replaced.attrs['activation'] !== 'linear') return undefined;
   const { kernel, inputs } = replaced;
-  return { replaced, joined: { ...node, kernel, inputs, attrs: { ...replaced.attrs, activation: 'relu' } } };
+  return { replaced, fused: { ...node, kernel, inputs, attrs: { ...replaced.attrs, activation: 'relu' } } };
 };
 
 /**
- * Gradient of max pooling, followed by the gradient of the ReLU before the pooling. The ReLU's gradient is 0 exactly where the largest
- * element of the window is 0.
+ * Max pooling gradient, followed by the gradient of the preceding ReLU. The latter is 0 exactly if the window's maximum
+ * is 0.
  */
-const poolingGradient: Join = (_graph, node, only) => {
+const poolingGradient: FusionRule = (_graph, node, soleProducer) => {
   if (node.kernel !== 'ReluGrad' || node.attrs['limit'] !== undefined) return undefined;
-  const replaced = only(node.inputs['dy'] as ValueId);
+  const replaced = soleProducer(node.inputs['dy'] as ValueId);
   if (replaced?.kernel !== 'MaxPoolGrad' || replaced.inputs['input'] !== node.inputs['y']) return undefined;
-  return { replaced, joined: { ...node, kernel: 'MaxPoolReluGrad', inputs: replaced.inputs, attrs: replaced.attrs } };
+  return { replaced, fused: { ...node, kernel: 'MaxPoolReluGrad', inputs: replaced.inputs, attrs: replaced.attrs } };
 };
 
-/** Gradient of a ReLU, followed by that of the batch normalisation before it. `y` is the result of the ReLU. */
-const normalisationGradient: Join = (graph, node, only) => {
+/** ReLU gradient, followed by the gradient of the preceding batch normalization. `y` is the ReLU's output. */
+const normalizationGradient: FusionRule = (graph, node, soleProducer) => {
   if (node.kernel !== 'BatchNormTrainingGrad' || node.inputs['y'] !== undefined) return undefined;
-  const replaced = only(node.inputs['dy'] as ValueId);
+  const replaced = soleProducer(node.inputs['dy'] as ValueId);
   if (replaced?.kernel !== 'ReluGrad' || replaced.attrs['limit'] !== undefined) return undefined;
   const y = replaced.inputs['y'] as ValueId;
   const relu = graph.nodes.find(({ outputs }) => outputs[0] === y);
   const norm = graph.nodes.find(({ outputs }) => outputs[1] === node.inputs['mean']);
-  if (relu?.kernel !== 'Relu' || norm === undefined || only(relu.inputs['x'] as ValueId) !== norm) return undefined;
+  if (relu?.kernel !== 'Relu' || norm === undefined || soleProducer(relu.inputs['x'] as ValueId) !== norm)
+    return undefined;
   const inputs = { ...node.inputs, dy: replaced.inputs['dy'] as ValueId, beta: norm.inputs['beta'] as ValueId, y };
-  return { replaced, joined: { ...node, inputs } };
+  return { replaced, fused: { ...node, inputs } };
 };
 
-/** Batch normalisation, followed by Add of a tensor of the same shape. */
-const residual: Join = (graph, node, only) => {
+/** Batch normalization, followed by Add of a tensor of the same shape. */
+const residual: FusionRule = (graph, node, soleProducer) => {
   if (node.kernel !== 'Add') return undefined;
   const operands = [node.inputs['a'] as ValueId, node.inputs['b'] as ValueId];
-  const own = operands.find((id) => isPlainNorm(only(id), id));
-  const other = operands.find((id) => id !== own);
-  if (own === undefined || other === undefined || shapeOf(graph, own) !== shapeOf(graph, other)) return undefined;
-  const replaced = only(own) as Node;
+  const normOutput = operands.find((id) => isPlainNorm(soleProducer(id), id));
+  const other = operands.find((id) => id !== normOutput);
+  if (normOutput === undefined || other === undefined || shapeOf(graph, normOutput) !== shapeOf(graph, other))
+    return undefined;
+  const replaced = soleProducer(normOutput) as Node;
   const outputs = [node.outputs[0] as ValueId, ...replaced.outputs.slice(1)];
-  return { replaced, joined: { ...replaced, inputs: { ...replaced.inputs, residual: other }, outputs } };
+  return { replaced, fused: { ...replaced, inputs: { ...replaced.inputs, residual: other }, outputs } };
 };
 
 function isPlainNorm(node: Node | undefined, output: ValueId): boolean {
@@ -117,25 +119,25 @@ function isPlainNorm(node: Node | undefined, output: ValueId): boolean {
 
 const shapeOf = (graph: Graph, id: ValueId) => graph.values[id]?.shape.join();
 
-/** Sum of two gradients, followed by the gradient of a ReLU. Occurs if two nodes have read the result of the ReLU. */
-const sharedGradient: Join = (_graph, node, only) => {
+/** Sum of two gradients, followed by a ReLU gradient. Occurs if the ReLU's output has two consumers. */
+const sharedGradient: FusionRule = (_graph, node, soleProducer) => {
   if (node.kernel !== 'ReluGrad' || node.attrs['limit'] !== undefined) return undefined;
-  const replaced = only(node.inputs['dy'] as ValueId);
+  const replaced = soleProducer(node.inputs['dy'] as ValueId);
   const tensors = replaced?.kernel === 'AddN' ? (replaced.inputs['tensors'] as readonly ValueId[]) : [];
   if (replaced === undefined || tensors.length !== 2) return undefined;
   const [dy, dy2] = tensors as [ValueId, ValueId];
-  return { replaced, joined: { ...node, inputs: { ...node.inputs, dy, dy2 } } };
+  return { replaced, fused: { ...node, inputs: { ...node.inputs, dy, dy2 } } };
 };
 
-/** Batch normalisation, with the tensor that is added to it if any, followed by ReLU. */
-const normalisation: Join = (graph, node, only) => {
+/** Batch normalization with an optional residual, followed by ReLU. */
+const normalizationRelu: FusionRule = (graph, node, soleProducer) => {
   if (node.kernel !== 'Relu') return undefined;
-  const replaced = only(node.inputs['x'] as ValueId);
+  const replaced = soleProducer(node.inputs['x'] as ValueId);
   if (replaced?.kernel !== 'BatchNormTraining' || replaced.outputs[0] !== node.inputs['x']) return undefined;
-  // A gradient without `y` needs the result from before the ReLU. With a residual that cannot happen, since ReluGrad then comes before
-  // the gradient of the normalisation.
+  // A gradient node without `y` needs the pre-activation output, which prevents fusion. This does not apply with a
+  // residual, because a separate ReluGrad then runs before the batch normalization gradient.
   const isPlain = graph.nodes.some(({ inputs }) => inputs['mean'] === replaced.outputs[1] && inputs['y'] === undefined);
   if (isPlain && replaced.inputs['residual'] === undefined) return undefined;
   const outputs = [node.outputs[0] as ValueId, ...replaced.outputs.slice(1)];
-  return { replaced, joined: { ...replaced, outputs, attrs: { ...replaced.attrs, activation: 'relu' } } };
+  return { replaced, fused: { ...replaced, outputs, attrs: { ...replaced.attrs, activation: 'relu' } } };
 };

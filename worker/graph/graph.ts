@@ -6,7 +6,8 @@ import type { DType } from '../engine/tensor.ts';
 export type ValueId = number;
 
 /**
- * A tensor of a step. If it shares the buffer of another value, `aliasOf` is that value, which has no `aliasOf` itself, and `bytes` is 0.
+ * A tensor in the graph. For an alias, `aliasOf` is the value that owns the buffer (never another alias) and `bytes` is
+ * 0.
  */
 export interface Value {
   id: ValueId;
@@ -18,36 +19,36 @@ export interface Value {
 
 export type Role = 'forward' | 'inputGradient' | 'weightGradient';
 
-/** One kernel call of a step. Its tensors are values of the graph. */
+/** One kernel call. Its inputs and outputs are graph values. */
 export interface Node extends KernelCall {
   id: number;
   /**
-   * Number of the layer, from 1 in the order in which the forward pass first uses their variables. So gradients of low numbers are needed
-   * first in the next step.
+   * Layers are numbered from 1 by first use in the forward pass, so the next step needs the lowest layers' gradients
+   * first.
    */
   layer: number;
   role: Role;
 }
 
 /**
- * A weight, or a sum of gradients. What a step contributes to it depends on `kind`:
+ * A weight or a gradient accumulator. The meaning of `localGradient` depends on `kind`:
  *
  * - `trained`: the gradient of the weight.
- * - `averaged`: the new value of the weight, which the program itself computes, such as a moving average. It is averaged over the ranks.
- * - `accumulated`: no weight, but a sum of gradients of this rank, see accumulate.ts. The local gradient is the new sum.
+ * - `averaged`: the new value that the program assigns, such as a moving average. It is averaged across ranks.
+ * - `accumulated`: the accumulator's new total on this rank. See accumulate.ts.
  */
 export interface Variable {
   index: number;
   name: string;
   value: ValueId;
-  /** The logical shape. That of `value` is in the order in which the variable is stored. */
+  /** The logical shape. The shape of `value` is in storage order. */
   shape: readonly number[];
   layer: number;
   kind: 'trained' | 'averaged' | 'accumulated';
   localGradient: ValueId;
-  /** Order of value and local gradient in memory. Absent: plain. */
+  /** Memory format of the value and its local gradient. Defaults to 'plain'. */
   stored?: Format;
-  /** Computes the variable's new value after each update, see constraint.ts. It is a graph that assigns the variable of the same index. */
+  /** A graph that reassigns this variable after each update. See constraint.ts. */
   constraint?: Graph;
 }
 
@@ -56,43 +57,43 @@ export interface Constant {
   value: ValueId;
   data: Float32Array | Int32Array | Uint8Array;
   /**
-   * Set if the constant is a weight that is not trained. Then `data` has the initial values, and a training that resumes takes those of its
-   * checkpoint.
+   * The weight's name, if the constant is a frozen weight. `data` then holds the initial values, which a resumed run
+   * replaces from its checkpoint.
    */
   weight?: string;
-  /** Order of `data` in memory. Absent: plain. */
+  /** Memory format of `data`. Defaults to 'plain'. */
   stored?: Format;
 }
 
-/** A tensor of random numbers, which the host draws anew in each step. See draw.ts. */
-export interface Draw {
+/** A random tensor that is resampled at every step. See random-input.ts. */
+export interface RandomInput {
   value: ValueId;
   distribution: { kind: 'uniform'; min: number; max: number } | { kind: 'normal'; mean: number; stddev: number };
 }
 
-/** A tensor that comes with each batch: an input of the model, labels for the loss, or the weights of the samples. */
+/** A tensor supplied by each batch: a model input, labels or sample weights. */
 export interface Feed {
   part: 'x' | 'y' | 'sampleWeight';
-  /** Its key in that part of the batch. If the part is a single array, the name of the part. */
+  /** The key within that part of the batch, or the part's name if it is a single array. */
   name: string;
   value: ValueId;
 }
 
 /**
- * A training step as data. The nodes are in the order in which they can run. `loss` is a scalar, and graphs for inference have none.
- * `outputs` are the model's predictions.
+ * A serializable training or inference step, with nodes in topological order. `loss` is a scalar and is unset for
+ * inference. `outputs` are read back to the host.
  */
 export interface Graph {
   values: readonly Value[];
   nodes: readonly Node[];
   variables: readonly Variable[];
   constants: readonly Constant[];
-  draws: readonly Draw[];
-  /** First x, then y, then weight. */
+  randomInputs: readonly RandomInput[];
+  /** Ordered x, y, sampleWeight. */
   feeds: readonly Feed[];
   loss?: ValueId;
   outputs: readonly ValueId[];
-  /** Layers have the numbers 1 to layerCount. */
+  /** Layers are numbered from 1 to layerCount. */
   layerCount: number;
 }
 

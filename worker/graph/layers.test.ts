@@ -4,19 +4,19 @@ import { elementsOf } from '../engine/tensor.ts';
 import { type LayersModel, type Tensor, type Tf, tf } from '../engine/tf.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { captureTraining } from './capture.ts';
-import { runGraph } from './run-graph.ts';
+import { runGraph } from './testing/run-graph.ts';
 
 type Dense = ReturnType<Tf['layers']['dense']>;
 
-/** A model with a layer that has a dense layer inside. `announce` gets both when the outer one is built. */
-const program = (announce: (outer: Dense, inner: Dense) => void): TrainingProgram => ({
+/** A model whose custom layer wraps a dense layer. The callback receives both when the outer layer is built. */
+const program = (onBuild: (outer: Dense, inner: Dense) => void): TrainingProgram => ({
   model: (t) => {
     class Block extends t.layers.Layer {
       static className = 'Block';
       readonly #inner = t.layers.dense({ units: 4 });
       override build(shape: number[]) {
         this.#inner.build(shape);
-        announce(this as never, this.#inner);
+        onBuild(this as never, this.#inner);
         this.built = true;
       }
       override call(inputs: unknown) {
@@ -30,20 +30,20 @@ const program = (announce: (outer: Dense, inner: Dense) => void): TrainingProgra
   data: () => [],
 });
 
-const trainedOf = async (announce: (outer: Dense, inner: Dense) => void) => {
-  const { graph } = await captureTraining({ program: program(announce), parameters: {}, batchSize: 2, seed: 1 });
+const trainedOf = async (onBuild: (outer: Dense, inner: Dense) => void) => {
+  const { graph } = await captureTraining({ program: program(onBuild), parameters: {}, batchSize: 2, seed: 1 });
   return graph.variables.map(({ name }) => name);
 };
 
-describe('a layer inside a layer of the program', () => {
-  it('is refused where the model does not know its weights, with what to write', async () => {
+describe('a layer nested in a custom layer', () => {
+  it('is rejected with advice if the model does not track its weights', async () => {
     await assert.rejects(
       trainedOf(() => undefined),
-      /does not know the weights \S+kernel, \S+bias, .*write.* this\.trainableWeights = inner\.trainableWeights/,
+      /does not track the weights \S+kernel, \S+bias, .*write.* this\.trainableWeights = inner\.trainableWeights/,
     );
   });
 
-  it('is trained once the outer layer has its weights, and stays as it is if it is not trainable', async () => {
+  it('is trained if the outer layer exposes its weights, and is frozen if it is not trainable', async () => {
     const all = await trainedOf((outer, inner) => {
       outer.trainableWeights = inner.trainableWeights;
     });
@@ -55,8 +55,8 @@ describe('a layer inside a layer of the program', () => {
   });
 });
 
-describe('a layer of the program', () => {
-  /** Reads its input in another order, hides a part of it, and multiplies it with what `factor` makes. */
+describe('a custom layer', () => {
+  /** The layer permutes and masks its input, then multiplies it by `factor()`. */
   const lossOf = async (factor: () => Tensor) => {
     class Chosen extends tf.layers.Layer {
       static className = 'Chosen';
@@ -85,17 +85,17 @@ describe('a layer of the program', () => {
     return runGraph(await openEngine('wasm'), graph, { variables: initial, feeds }).loss;
   };
 
-  it('may have weights of integers and of booleans', async () => {
+  it('may have integer and boolean weights', async () => {
     assert.equal(await lossOf(() => tf.tensor1d([1, 1, 2])), 100 + 2 * 10);
   });
 
-  it('may read a tensor of its module each time that the model is captured, as for validation', async () => {
+  it('may read a module-level tensor across several captures', async () => {
     const factor = tf.tensor1d([1, 1, 2]);
     assert.deepEqual([await lossOf(() => factor), await lossOf(() => factor)], [120, 120]);
     assert.deepEqual([...factor.dataSync()], [1, 1, 2]);
   });
 
-  it('may draw integers, and a single number between any limits', async () => {
+  it('may sample random integers, and a single value from any range', async () => {
     const loss = await lossOf(() => tf.add(tf.randomUniformInt([3], 1, 5), tf.randomUniform([1], 0.2, 0.3)));
     const [hundreds, tens] = [Math.floor((loss as number) / 100), ((loss as number) % 100) / 10];
     assert.ok([1, 2, 3, 4].includes(hundreds), `${loss}`);
@@ -107,7 +107,7 @@ describe('a layer of the program', () => {
     );
   });
 
-  it('is refused if it computes with a tf.variable, which nobody would train', async () => {
+  it('is rejected if it uses an untracked tf.variable', async () => {
     const factor = tf.variable(tf.scalar(2));
     await assert.rejects(
       lossOf(() => factor),
@@ -121,25 +121,25 @@ describe('a layer of the program', () => {
 describe('regularizers', () => {
   const kernelRegularizer = () => tf.regularizers.l2({ l2: 1 });
   const models: Readonly<Record<string, () => LayersModel>> = {
-    'recurrent layers, also in others': () => {
+    'recurrent layers, including wrapped ones': () => {
       const lstm = (units: number) =>
         tf.layers.lstm({ units, returnSequences: true, kernelRegularizer: kernelRegularizer() });
       const twoWays = tf.layers.bidirectional({ inputShape: [3, 4], layer: lstm(2), mergeMode: 'concat' });
       return tf.sequential({ layers: [twoWays, lstm(3)] });
     },
-    'a layer that is used twice, once': () => {
+    'a shared layer, only once': () => {
       const input = tf.input({ shape: [4] });
       const shared = tf.layers.dense({ units: 4, kernelRegularizer: kernelRegularizer() });
       return tf.model({ inputs: input, outputs: shared.apply(shared.apply(input)) as never });
     },
-    'models inside models': () => {
+    'nested models': () => {
       const dense = (units: number) =>
         tf.layers.dense({ inputShape: [4], units, kernelRegularizer: kernelRegularizer() });
       return tf.sequential({ layers: [tf.sequential({ layers: [dense(4)] }), dense(2)] });
     },
   };
   for (const [which, model] of Object.entries(models)) {
-    it(`count for ${which}`, async () => {
+    it(`are applied to ${which}`, async () => {
       const subject: TrainingProgram = {
         ...program(() => undefined),
         model,

@@ -17,7 +17,7 @@ describe('buildModel', () => {
     return buildModel({ program, parameters: {}, batchSize: 4, seed: 1 });
   };
 
-  it('refuses a layer whose window is larger than its input, since nothing comes out of it', async () => {
+  it('rejects a layer whose window is larger than its input', async () => {
     await assert.rejects(
       build((tf) =>
         tf.sequential({
@@ -27,18 +27,18 @@ describe('buildModel', () => {
           ],
         }),
       ),
-      /pool leaves nothing of its input; make its window smaller/,
+      /pool has an empty output; make its window smaller/,
     );
   });
 
-  it('takes a model in a model, also with a single layer', async () => {
+  it('accepts a nested model, even with a single layer', async () => {
     await build((tf) => {
       const inner = tf.sequential({ layers: [tf.layers.dense({ inputShape: [3], units: 1 })] });
       return tf.sequential({ layers: [tf.layers.dense({ inputShape: [2], units: 3 }), inner] });
     });
   });
 
-  it('refuses layers that carry a state from batch to batch, also in a bidirectional layer or an inner model', async () => {
+  it('rejects stateful layers, including inside a bidirectional layer or a nested model', async () => {
     const batchInputShape = [4, 3, 2];
     await assert.rejects(
       build((tf) =>

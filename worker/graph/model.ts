@@ -4,35 +4,35 @@ import { elementsOf } from '../engine/tensor.ts';
 import { type LayersModel, tf } from '../engine/tf.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
 import { textOf } from '../program/program-error.ts';
-import { type Example, wholeExample } from './example.ts';
+import { type Example, resizeExample } from './example.ts';
 import { GraphError } from './graph-error.ts';
-import { leafLayers, refuseLayers } from './layers.ts';
+import { leafLayers, rejectUnsupportedLayers } from './layers.ts';
 import type { Output } from './loss/objective.ts';
 import type { WeightOrigin } from './recording.ts';
-import { freeName, prefixesOf } from './weight-names.ts';
+import { prefixesOf, uniqueName } from './weight-names.ts';
 
 export interface CaptureRequest<P> {
   program: TrainingProgram<P>;
   parameters: P;
-  /** Number of samples in a step of one rank. */
+  /** Samples per rank and step. */
   batchSize: number;
-  /** The seed of the training, which decides the initial weights. */
+  /** Determines the initial weights. */
   seed: number;
-  /** A batch of the training, see {@link objectiveOf}. */
+  /** See {@link objectiveOf}. */
   example?: Example | undefined;
 }
 
-/** The example as a batch of the size asked for. */
+/** The example, resized to the requested batch size. */
 export function exampleFor<P>({ example, batchSize }: CaptureRequest<P>, model: LayersModel): Batch | undefined {
   const [input] = model.inputs;
   if (example === undefined || input === undefined) return example;
   const perSample = elementsOf(input.shape.slice(1) as number[]);
-  return wholeExample(example, model.inputNames[0] ?? '', perSample, batchSize);
+  return resizeExample(example, model.inputNames[0] ?? '', perSample, batchSize);
 }
 
 /**
- * Builds the program's model. Layers without a seed get one that depends on `seed`. Throws {@link GraphError} if the model cannot be
- * trained.
+ * Builds the program's model. Layers without a seed get one that depends on `seed`. Throws {@link GraphError} if the
+ * model cannot be trained.
  */
 export async function buildModel<P>({ program, parameters, seed }: CaptureRequest<P>): Promise<LayersModel> {
   const model = await withoutHints(() => withRandomUntil(generator(seed), () => program.model(tf, parameters)));
@@ -42,22 +42,22 @@ export async function buildModel<P>({ program, parameters, seed }: CaptureReques
   if (model.inputs.some((input) => input.shape.slice(1).includes(null))) {
     throw new GraphError(
       'unsupported',
-      'the model has an input of unknown size; give every axis but the first a number',
+      'the model has an input of unknown size; give every axis except the batch axis a fixed size',
     );
   }
-  refuseLayers(model);
+  rejectUnsupportedLayers(model);
   const empty = model.layers.find((layer) => layer.inboundNodes.some((node) => node.outputShapes.flat(2).includes(0)));
   if (empty !== undefined) {
     throw new GraphError(
       'unsupported',
-      `${empty.name} leaves nothing of its input; make its window smaller, or pad with 'same'`,
+      `${empty.name} has an empty output; make its window smaller, or pad with 'same'`,
     );
   }
   const stateful = leafLayers(model).find((layer) => layer.stateful);
   if (stateful !== undefined) {
     throw new GraphError(
       'unsupported',
-      `${stateful.name} is stateful; each batch starts from a new state here, remove stateful: true`,
+      `${stateful.name} is stateful, but state is not carried between batches; remove stateful: true`,
     );
   }
   return model;
@@ -68,11 +68,11 @@ function notAModel(returned: unknown): GraphError {
   if (parts.filter((each) => each instanceof tf.LayersModel).length > 1) {
     return new GraphError(
       'unsupported',
-      'model returned several models; networks that are trained in turn, as in a GAN, cannot be trained yet: return one model, with an output for each loss',
+      'model returned several models; training networks alternately, as in a GAN, is not supported yet: return one model, with an output for each loss',
     );
   }
   const wrong = (what: string) =>
-    new GraphError('modelFailed', `model must return what tf.sequential or tf.model makes, not ${what}`);
+    new GraphError('modelFailed', `model must return the result of tf.sequential or tf.model, not ${what}`);
   if (returned === undefined) return wrong('undefined; add a return statement');
   if (returned instanceof tf.SymbolicTensor) return wrong("a layer's output; return tf.model({ inputs, outputs })");
   if (parts.some((each) => each instanceof tf.LayersModel))
@@ -97,7 +97,7 @@ interface WeightHolder {
   originalName: string;
 }
 
-/** For each weight its layer and a name, by the object that identifies its data now. Names do not depend on other models in the process. */
+/** Maps each weight's current `dataId` to its name and layer. Names do not depend on other models in the process. */
 export function weightOrigins(model: LayersModel): Map<object, WeightOrigin> {
   const origins = new Map<object, WeightOrigin>();
   const taken = new Set<string>();
@@ -107,7 +107,7 @@ export function weightOrigins(model: LayersModel): Map<object, WeightOrigin> {
   leaves.forEach((layer, owner) => {
     const prefix = prefixes[owner];
     for (const weight of layer.weights as unknown as WeightHolder[]) {
-      const name = freeName(`${prefix}/${weight.originalName.split('/').at(-1)}`, taken);
+      const name = uniqueName(`${prefix}/${weight.originalName.split('/').at(-1)}`, taken);
       taken.add(name);
       origins.set(weight.val.dataId, { name, owner, trainable: trainable.has(weight) });
     }

@@ -2,8 +2,8 @@ import { mapInputs } from '../engine/kernel-call.ts';
 import type { Graph, Node, Value, ValueId } from './graph.ts';
 
 /**
- * Removes nodes and values on which neither the loss, nor an output, nor a variable's local gradient depends. The others are numbered anew
- * from 0, in their order.
+ * Dead code elimination: removes nodes and values that the loss, the outputs and the local gradients do not depend on.
+ * The rest are renumbered from 0, in order.
  */
 export function prune(graph: Graph): Graph {
   const needed = new Set<ValueId>([
@@ -39,7 +39,7 @@ export function prune(graph: Graph): Graph {
     constants: graph.constants
       .filter(({ value }) => needed.has(value))
       .map((constant) => ({ ...constant, value: renumbered(constant.value) })),
-    draws: graph.draws
+    randomInputs: graph.randomInputs
       .filter(({ value }) => needed.has(value))
       .map((draw) => ({ ...draw, value: renumbered(draw.value) })),
     feeds: graph.feeds.map((feed) => ({ ...feed, value: renumbered(feed.value) })),

@@ -1,9 +1,9 @@
 import type { CaptureBackend, Recorder } from '../engine/capture/capture-backend.ts';
 import type { DType, HostData } from '../engine/tensor.ts';
 import { type Tensor, type TensorInfo, tf } from '../engine/tf.ts';
-import { conversionFor, selecting } from './element-types.ts';
 import type { Constant, Node, Role, Value, ValueId } from './graph.ts';
 import { GraphError } from './graph-error.ts';
+import { conversionFor, indexInputs } from './type-promotion.ts';
 
 type Inputs = Readonly<Record<string, TensorInfo | readonly TensorInfo[] | undefined>>;
 type Attrs = Readonly<Record<string, unknown>>;
@@ -16,10 +16,10 @@ export interface WeightOrigin {
   trainable: boolean;
 }
 
-/** A weight that the program has read while it was recorded. */
+/** A weight that the program read during capture. */
 export interface RecordedWeight extends WeightOrigin {
   value: ValueId;
-  /** What the program reads: the weight in its own type. All weights are stored as float32. */
+  /** The weight cast to its declared dtype, as the program sees it. All weights are stored as float32. */
   read: ValueId;
   shape: readonly number[];
   layer: number;
@@ -27,13 +27,13 @@ export interface RecordedWeight extends WeightOrigin {
 }
 
 /** A random tensor whose distribution is not known yet. */
-export interface RecordedDraw {
+export interface RecordedRandomInput {
   value: ValueId;
   seed: number;
   sample: Float32Array;
 }
 
-/** Kernels whose output shapes depend on data. A graph needs all shapes before it runs, so they are refused. */
+/** Kernels with data-dependent output shapes. They are rejected because graphs need static shapes. */
 const dataDependent = new Set(
   'Where NonMaxSuppressionV3 NonMaxSuppressionV4 NonMaxSuppressionV5 Unique SparseFillEmptyRows SparseReshape StringSplit StringNGrams SparseSegmentMean SparseSegmentSum SparseToDense ListDiff'.split(
     ' ',
@@ -45,12 +45,12 @@ export class Recording implements Recorder {
   readonly values: Value[] = [];
   readonly nodes: Node[] = [];
   readonly constants: Constant[] = [];
-  readonly draws: RecordedDraw[] = [];
+  readonly randomInputs: RecordedRandomInput[] = [];
   readonly weights: RecordedWeight[] = [];
   /** For each value, the highest layer whose variables it depends on. 0 if there are none. */
   private readonly layers: number[] = [];
   private readonly producers: (Node | undefined)[] = [];
-  private readonly places: (Error | undefined)[] = [];
+  private readonly stacks: (Error | undefined)[] = [];
   private readonly ids = new WeakMap<object, ValueId>();
   private readonly scalars = new Map<string, ValueId>();
   private readonly layerOfOwner = new Map<number, number>();
@@ -59,10 +59,10 @@ export class Recording implements Recorder {
   /** Role and layer of the nodes recorded from now on. */
   role: Role = 'forward';
   backwardLayer: number | undefined;
-  /** The last result of Math.random. It is the seed of the next random tensor. Undefined after that has been made. */
+  /** The latest result of Math.random, which seeds the next random tensor. Cleared once that tensor is created. */
   pendingSeed: number | undefined;
 
-  /** `origins` has the model's weights, by the objects that identify their initial data. */
+  /** `origins` is keyed by the initial `dataId` of each model weight. */
   constructor(backend: CaptureBackend, origins: ReadonlyMap<object, WeightOrigin>) {
     this.backend = backend;
     this.origins = origins;
@@ -72,7 +72,7 @@ export class Recording implements Recorder {
     return this.layerOfOwner.size;
   }
 
-  /** The value of the graph that a tensor of the program stands for. */
+  /** The graph value that a tensor represents. */
   valueOf(tensor: Pick<TensorInfo, 'dataId'>): ValueId {
     const known = this.ids.get(tensor.dataId);
     if (known !== undefined) return known;
@@ -82,8 +82,8 @@ export class Recording implements Recorder {
     return fetched;
   }
 
-  /** Whether the program has computed with this data, which is none of the model's weights. */
-  hasOther(dataId: object): boolean {
+  /** Whether the program used this tensor data and it is not a model weight. */
+  usesNonWeight(dataId: object): boolean {
     return this.ids.has(dataId) && !this.origins.has(dataId);
   }
 
@@ -91,9 +91,9 @@ export class Recording implements Recorder {
     return this.values[id]?.aliasOf ?? id;
   }
 
-  /** An error whose stack says where the program has computed a value. */
-  placeOf(id: ValueId): Error | undefined {
-    return this.places[id];
+  /** An error whose stack trace points to the code that computed the value. */
+  stackOf(id: ValueId): Error | undefined {
+    return this.stacks[id];
   }
 
   producerOf(id: ValueId): Node | undefined {
@@ -104,13 +104,13 @@ export class Recording implements Recorder {
     return this.layers[id] ?? 0;
   }
 
-  /** A new tensor that stands for a value, so that other ops can read it. */
+  /** Wraps a value in a new tensor so that ops can read it. */
   tensorOf(id: ValueId): Tensor {
     const { shape, dtype } = this.values[id] as Value;
     return this.tensor(id, shape, dtype);
   }
 
-  /** A new tensor that comes with each batch. */
+  /** Creates a placeholder for a batch tensor. */
   feed(shape: readonly number[], dtype: DType): Tensor {
     return this.tensor(this.addValue(shape, dtype, 0), shape, dtype);
   }
@@ -132,7 +132,7 @@ export class Recording implements Recorder {
       const seed = this.pendingSeed;
       this.pendingSeed = undefined;
       const value = this.addValue(shape, type, 0);
-      this.draws.push({ value, seed, sample: values as Float32Array });
+      this.randomInputs.push({ value, seed, sample: values as Float32Array });
       this.ids.set(dataId, value);
       return;
     }
@@ -169,7 +169,7 @@ export class Recording implements Recorder {
     return value;
   }
 
-  /** A tensor whose elements all have one value. It is made in each step by a node, so that it takes no memory in between. */
+  /** A uniform tensor. A Fill node recreates it at every step so that it does not stay resident. */
   private addFill(shape: readonly number[], dtype: DType, value: number): ValueId {
     const id = this.addValue(shape, dtype, 0);
     this.addNode('Fill', {}, { shape: [...shape], value, dtype }, [id]);
@@ -189,7 +189,7 @@ export class Recording implements Recorder {
   }
 
   kernel(name: string, inputs: Inputs, attrs: Attrs): TensorInfo | TensorInfo[] {
-    const operands = Object.entries(inputs).flatMap(([key, given]) => (selecting.has(key) ? [] : (given ?? [])));
+    const operands = Object.entries(inputs).flatMap(([key, given]) => (indexInputs.has(key) ? [] : (given ?? [])));
     const conversion = conversionFor(
       name,
       operands.map(({ dtype }) => dtype as DType),
@@ -197,11 +197,11 @@ export class Recording implements Recorder {
     if (conversion === undefined) return this.call(name, inputs, attrs);
     const convert = (tensor: TensorInfo) => this.cast(tensor, conversion.inputs);
     const converted = Object.entries(inputs).map(([key, given]) => {
-      if (given === undefined || given === null || selecting.has(key)) return [key, given];
+      if (given === undefined || given === null || indexInputs.has(key)) return [key, given];
       return [key, Array.isArray(given) ? given.map(convert) : convert(given as TensorInfo)];
     });
-    const made = this.call(name, Object.fromEntries(converted) as Inputs, attrs);
-    return conversion.result === undefined ? made : this.cast(made as TensorInfo, conversion.result);
+    const result = this.call(name, Object.fromEntries(converted) as Inputs, attrs);
+    return conversion.result === undefined ? result : this.cast(result as TensorInfo, conversion.result);
   }
 
   private call(name: string, inputs: Inputs, attrs: Attrs): TensorInfo | TensorInfo[] {
@@ -244,12 +244,13 @@ export class Recording implements Recorder {
     return result;
   }
 
-  /** Casts a tensor. */
   private cast(tensor: TensorInfo, dtype: DType): TensorInfo {
     return tensor.dtype === dtype ? tensor : (this.kernel('Cast', { x: tensor }, { dtype }) as TensorInfo);
   }
 
-  /** An output that shares the buffer of its input. If the shape is the same, it is the same value. Otherwise it is a Reshape. */
+  /**
+   * Records an output that shares its input's buffer: the same value if the shape is unchanged, otherwise a Reshape.
+   */
   private alias(id: ValueId, info: TensorInfo): TensorInfo {
     const known = this.values[id] as Value;
     if (known.shape.length === info.shape.length && known.shape.every((size, axis) => size === info.shape[axis]))
@@ -257,9 +258,9 @@ export class Recording implements Recorder {
     const source = this.root(id);
     const output = this.addValue(info.shape, known.dtype, this.layerOf(id), source);
     this.addNode('Reshape', { x: source }, { shape: [...info.shape] }, [output]);
-    const own = this.backend.makeOutput([...info.shape], info.dtype);
-    this.ids.set(own.dataId, output);
-    return own;
+    const view = this.backend.makeOutput([...info.shape], info.dtype);
+    this.ids.set(view.dataId, output);
+    return view;
   }
 
   private addValue(shape: readonly number[], dtype: DType, layer: number, aliasOf?: ValueId): ValueId {
@@ -280,17 +281,17 @@ export class Recording implements Recorder {
     const layer = this.backwardLayer ?? Math.max(1, ...outputs.map((id) => this.layers[id] ?? 0));
     const node: Node = { id: this.nodes.length, kernel, inputs, attrs, outputs, layer, role: this.role };
     this.nodes.push(node);
-    const place = this.role === 'forward' ? new Error('computed here') : undefined;
+    const stack = this.role === 'forward' ? new Error('computed here') : undefined;
     for (const id of outputs) {
       this.producers[id] = node;
-      this.places[id] = place;
+      this.stacks[id] = stack;
     }
   }
 }
 
 function supported(dtype: string, what: string): DType {
   if (dtype === 'float32' || dtype === 'int32' || dtype === 'bool') return dtype;
-  throw new GraphError('unsupported', `${what} has element type ${dtype}; float32, int32 and bool can be computed`);
+  throw new GraphError('unsupported', `${what} has dtype ${dtype}; only float32, int32 and bool are supported`);
 }
 
 function clean(attrs: Attrs): Attrs {

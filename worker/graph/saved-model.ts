@@ -5,10 +5,10 @@ export interface StateTensor {
   data: Float32Array;
 }
 
-/** The layers of a model as TensorFlow.js describes them. */
+/** A model in the TensorFlow.js Layers format. */
 export interface SavedModel {
-  /** What tf.loadLayersModel builds the layers from. */
+  /** The `modelTopology` for tf.loadLayersModel. */
   topology: Readonly<Record<string, unknown>>;
-  /** All weights in the order of the layers: their names in this file, and those that the layers know them by. */
+  /** All weights in layer order, with their checkpoint names and their tf.layers names. */
   weights: readonly { name: string; layersName: string }[];
 }

@@ -1,13 +1,12 @@
-/** A layer as its model names it. */
 interface NamedLayer {
   name: string;
   className: string;
 }
 
 /**
- * The prefix of the weights' names for each layer. It is the layer's name if the program gave it one. TensorFlow.js
- * makes up names such as `dense_Dense7`, with a number that depends on what else the process has built. These become
- * `dense2` for the second dense layer of the model.
+ * The weight name prefix of each layer, which is its name if the program set one. Generated names such as
+ * `dense_Dense7` depend on what else the process has built, so they are renumbered per model: the second dense layer
+ * becomes `dense2`.
  */
 export function prefixesOf(layers: readonly NamedLayer[]): string[] {
   const counts = new Map<string, number>();
@@ -15,50 +14,52 @@ export function prefixesOf(layers: readonly NamedLayer[]): string[] {
     const kind = className.toLowerCase();
     const number = (counts.get(kind) ?? 0) + 1;
     counts.set(kind, number);
-    const isMadeUp = name.endsWith(className + (/\d+$/.exec(name)?.[0] ?? ''));
-    return isMadeUp ? `${kind}${number}` : name;
+    const isGenerated = name.endsWith(className + (/\d+$/.exec(name)?.[0] ?? ''));
+    return isGenerated ? `${kind}${number}` : name;
   });
 }
 
-/** `name`, or `name_2` and so on where it is taken: the LSTMs in a bidirectional layer both have a kernel. */
-export function freeName(name: string, taken: { has: (name: string) => boolean }): string {
+/** Appends `_2`, `_3`, … if `name` is taken. For example, both LSTMs of a bidirectional layer have a `kernel`. */
+export function uniqueName(name: string, taken: { has: (name: string) => boolean }): string {
   let candidate = name;
   for (let n = 2; taken.has(candidate); n++) candidate = `${name}_${n}`;
   return candidate;
 }
 
-/** The names that a training gives to the weights of a model.json. `names` are those in the file, in its order. */
-export function namesInTraining(topology: unknown, names: readonly string[]): string[] {
+/** Translates the weight names of a model.json, given in file order, to Hayate's names. */
+export function canonicalWeightNames(topology: unknown, names: readonly string[]): string[] {
   const layers = layersIn(topology);
   const prefixes = prefixesOf(layers);
   const prefixOf = new Map(layers.map(({ name }, at) => [name, prefixes[at]]));
   const taken = new Set<string>();
   for (const name of names) {
     const parts = name.split('/');
-    // Names of layers may have slashes, a layer may put names of its own before those of its weights, and Keras 3 puts the model's name first.
+    // Search the whole path: layer names may contain slashes, layers may add scopes, and Keras 3 prepends the model
+    // name.
     const layer = parts
       .flatMap((_, first) => parts.slice(first).map((_part, left) => parts.slice(first, -1 - left).join('/')))
       .find((part) => prefixOf.has(part));
-    taken.add(freeName(layer === undefined ? name : `${prefixOf.get(layer)}/${parts.at(-1)}`, taken));
+    taken.add(uniqueName(layer === undefined ? name : `${prefixOf.get(layer)}/${parts.at(-1)}`, taken));
   }
   return [...taken];
 }
 
 /**
- * Gives each layer that is called like an earlier one another name, in the topology itself. Inner models may have layers of the same name,
- * but `tf.loadLayersModel` refuses them. Returns the names of the layers that hold no others, in order.
+ * Renames duplicate layers in `topology` in place. Nested models may reuse layer names, but `tf.loadLayersModel`
+ * rejects duplicates. Returns the names of the leaf layers, in order.
  */
-export function nameApart(topology: unknown, taken = new Set<string>()): string[] {
+export function deduplicateLayerNames(topology: unknown, taken = new Set<string>()): string[] {
   const { config } = topology as Config;
   const layers = (Array.isArray(config) ? config : (config?.layers ?? [])) as Config[];
   const renamed = new Map<unknown, string>();
   const names = layers.flatMap((layer) => {
-    const own = layer.config;
-    if (own === undefined || Array.isArray(own) || own.layers !== undefined) return nameApart(layer, taken);
-    const name = freeName(own.name ?? '', taken);
+    const layerConfig = layer.config;
+    if (layerConfig === undefined || Array.isArray(layerConfig) || layerConfig.layers !== undefined)
+      return deduplicateLayerNames(layer, taken);
+    const name = uniqueName(layerConfig.name ?? '', taken);
     taken.add(name);
-    renamed.set(own.name, name);
-    own.name = name;
+    renamed.set(layerConfig.name, name);
+    layerConfig.name = name;
     if (layer.name !== undefined) layer.name = name;
     return [name];
   });
@@ -68,7 +69,7 @@ export function nameApart(topology: unknown, taken = new Set<string>()): string[
   return names;
 }
 
-/** Layers that hold no others, in order. Keras writes `model_config` around them. */
+/** The leaf layers, in order. Keras wraps the topology in `model_config`. */
 function layersIn(topology: unknown): NamedLayer[] {
   const { model_config: inner, class_name: className = '', config } = (topology ?? {}) as Config;
   if (inner !== undefined) return layersIn(inner);
@@ -77,7 +78,7 @@ function layersIn(topology: unknown): NamedLayer[] {
   return [{ name: config?.name ?? '', className }];
 }
 
-/** A layer by its name, and which of its outputs. */
+/** A layer name followed by indices that select one of its outputs. */
 type Reference = unknown[];
 
 interface Config {

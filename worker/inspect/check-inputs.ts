@@ -1,45 +1,45 @@
 import { isAbsolute } from 'node:path';
 import { disk } from '../checkpoint/directory.ts';
 import { earlierJob } from '../checkpoint/jobs.ts';
-import type { Training } from '../compile/build.ts';
-import { wantedBy } from '../data/batch.ts';
+import type { CompiledTraining } from '../compile/build.ts';
+import { feedSpecs } from '../data/batch.ts';
 import { ProgramData } from '../data/program-data.ts';
-import { givenWeights, jobIn, type Places } from '../model-files/given-weights.ts';
-import { fitSentences, sourceOf, withWeights } from '../model-files/initial-weights.ts';
+import { initialWeightsSource, matchMessages, matchWeights } from '../model-files/initial-weights.ts';
+import { jobIn, loadPretrainedWeights, type WeightSourceContext } from '../model-files/pretrained-weights.ts';
 import type { DataContext, TrainingProgram } from '../program/define.ts';
 import { adviceOnPath } from '../program/program-error.ts';
 
-/** What is known of the files that a program reads. */
+/** Result of checking a program's data and initial weights. */
 export interface InputCheck {
-  /** What was not checked and why. */
+  /** Messages about skipped checks. */
   skipped: readonly string[];
-  /** How the weights of a file that the program starts with fit the model, in sentences. */
+  /** Messages on how well the initial weights match the model. */
   initialWeights?: readonly string[];
 }
 
 export interface InputCheckRequest {
   program: TrainingProgram;
   context: Omit<DataContext<unknown>, 'tf'>;
-  /** If it is open already. */
+  /** The dataset, if it is already open. */
   data: ProgramData | undefined;
-  places: Places;
-  /** Called with the part of the program that is read next. */
+  places: WeightSourceContext;
+  /** Called with the name of the program field that is checked next. */
   onRunning: (part: string | undefined) => void;
 }
 
-/** Checks a program's first batch and its initial weights. Throws if the program is wrong. */
+/** Checks a program's first batch and its initial weights. Throws if either is invalid. */
 export async function checkInputs(
   { program, context, data, places, onRunning }: InputCheckRequest,
-  { graph, initial, model }: Pick<Training, 'graph' | 'initial' | 'model'>,
+  { graph, initial, model }: Pick<CompiledTraining, 'graph' | 'initial' | 'model'>,
 ): Promise<InputCheck> {
   const skipped: string[] = [];
   onRunning('data');
-  const noBatch = await whyMissing(async () => {
+  const noBatch = await unavailableReason(async () => {
     const opened = data ?? (await ProgramData.open(program, context));
-    await opened.training(wantedBy(graph), { ...context, steps: 1 }).next();
+    await opened.training(feedSpecs(graph), { ...context, steps: 1 }).next();
   });
   if (noBatch !== undefined) skipped.push(`its data was not checked: ${noBatch}`);
-  const source = sourceOf(program, context.parameters);
+  const source = initialWeightsSource(program, context.parameters);
   if (source === undefined) return { skipped };
   const name = jobIn(source);
   if (name !== undefined && (await earlierJob(places.checkpoints, { ...places.job, name }, disk)) === undefined)
@@ -47,19 +47,22 @@ export async function checkInputs(
   onRunning('initialWeights');
   let initialWeights: readonly string[] = [];
   const check = async () => {
-    const given = await givenWeights(source, places);
-    initialWeights = fitSentences(withWeights(initial, model.weights, given), source);
+    const given = await loadPretrainedWeights(source, places);
+    initialWeights = matchMessages(matchWeights(initial, model.weights, given), source);
   };
-  // Workers may have other volumes and another network, but they look for a relative path beside the program.
-  const isElsewhere = isAbsolute(source) || URL.canParse(source);
-  if (!isElsewhere) await check();
-  const noWeights = isElsewhere ? await whyMissing(check) : undefined;
+  // Absolute paths and URLs may be reachable only from workers. A relative path must exist next to the program.
+  const isExternal = isAbsolute(source) || URL.canParse(source);
+  if (!isExternal) await check();
+  const noWeights = isExternal ? await unavailableReason(check) : undefined;
   if (noWeights !== undefined) skipped.push(`its weights were not checked: ${noWeights}`);
   return { skipped, initialWeights };
 }
 
-/** Runs `check`. Returns the reason if a file or a server is missing on this machine, since workers may have it. */
-async function whyMissing(check: () => Promise<void>): Promise<string | undefined> {
+/**
+ * Runs `check`. If a file or server is unavailable locally, returns the reason instead of throwing, since workers may
+ * have access.
+ */
+async function unavailableReason(check: () => Promise<void>): Promise<string | undefined> {
   try {
     await check();
     return undefined;

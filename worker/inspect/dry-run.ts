@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Worker } from 'node:worker_threads';
-import { withPlace } from '../program/place.ts';
+import { withLocation } from '../program/error-location.ts';
 import { textOf } from '../program/program-error.ts';
 import type { DryRunMessage, DryRunResult } from './dry-run-thread.ts';
 import type { DryRunRequest, OnRunning } from './predict.ts';
@@ -21,8 +21,8 @@ export async function dryRun(
 ): Promise<DryRunResult> {
   const cwd = process.cwd();
   // Like a worker, the program runs in an empty working directory.
-  const folder = mkdtempSync(join(tmpdir(), 'hayate-dry-run-'));
-  process.chdir(folder);
+  const directory = mkdtempSync(join(tmpdir(), 'hayate-dry-run-'));
+  process.chdir(directory);
   const thread = new Worker(new URL('./dry-run-thread.ts', import.meta.url), {
     workerData: request,
     env,
@@ -38,13 +38,13 @@ export async function dryRun(
       thread.on('message', (message: DryRunMessage) =>
         'result' in message ? resolve(message.result) : onRunning(message.running),
       );
-      thread.once('error', (error) => fail(withPlace(`throws outside of its functions: ${textOf(error)}`, error)));
+      thread.once('error', (error) => fail(withLocation(`throws outside of its functions: ${textOf(error)}`, error)));
       thread.once('exit', (code) => fail(describeExit(code)));
     });
   } finally {
     await thread.terminate();
     process.chdir(cwd);
-    rmSync(folder, { recursive: true, force: true });
+    rmSync(directory, { recursive: true, force: true });
   }
 }
 
@@ -53,5 +53,5 @@ const unsettledAwait = 13;
 
 function describeExit(code: number): string {
   if (code === unsettledAwait) return 'waits for a promise that never settles';
-  return `ends its process (exit code ${code}); it must not call process.exit`;
+  return `exited its process (exit code ${code}); it must not call process.exit`;
 }

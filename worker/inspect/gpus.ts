@@ -2,11 +2,11 @@ import { type VisibleDevice, visibleDevices } from '../engine/install/cuda/verdi
 import { findGpus } from '../engine/install/machine.ts';
 import { sharedGpuEnvironment } from '../engine/native/gpu/shared-gpu.ts';
 
-/** What a cluster on this machine is started with. */
+/** GPU configuration of a local cluster. */
 export interface OfferedGpus {
   /** Names for CUDA_VISIBLE_DEVICES. A GPU that several ranks share is listed several times. */
   gpus: readonly string[];
-  /** With what ranks that share a GPU need. */
+  /** Includes the variables needed for GPU sharing. */
   environment: NodeJS.ProcessEnv;
 }
 
@@ -20,11 +20,11 @@ export async function visibleGpus(env: NodeJS.ProcessEnv): Promise<VisibleGpus> 
 /** Lists each GPU once. With HAYATE_SHARE_GPU=1 and fewer GPUs than ranks, lists it once per rank that shares it. */
 export function allocateGpus(ranks: number, devices: VisibleGpus, env: NodeJS.ProcessEnv): OfferedGpus {
   const gpus = devices.map(({ name }) => name);
-  const ranksOfEach = Math.ceil(ranks / gpus.length);
-  if (env['HAYATE_SHARE_GPU'] !== '1' || gpus.length === 0 || ranksOfEach <= 1) return { gpus, environment: env };
+  const ranksPerGpu = Math.ceil(ranks / gpus.length);
+  if (env['HAYATE_SHARE_GPU'] !== '1' || gpus.length === 0 || ranksPerGpu <= 1) return { gpus, environment: env };
   const memoryMiB = Math.min(...devices.map(({ gpu }) => gpu.memoryMiB));
   return {
-    gpus: Array.from({ length: ranksOfEach }, () => gpus).flat(),
-    environment: { ...sharedGpuEnvironment(ranksOfEach, { memoryMiB }), ...env },
+    gpus: Array.from({ length: ranksPerGpu }, () => gpus).flat(),
+    environment: { ...sharedGpuEnvironment(ranksPerGpu, { memoryMiB }), ...env },
   };
 }

@@ -5,7 +5,7 @@ import { parseParameters } from '../program/parameters.ts';
 import { predictMemory } from './memory.ts';
 
 describe('predictMemory', () => {
-  it('counts what kernels hold for themselves where there is an engine, and only outputs where there is none', async () => {
+  it('includes kernel scratch memory with an engine, and only outputs without one', async () => {
     const program = await loadBuiltin('mnist');
     const parameters = parseParameters(program, {});
     const request = { program, parameters, batchSize: 16, seed: 1, recycling: true };
@@ -24,12 +24,12 @@ describe('predictMemory', () => {
     assert.ok(keeping.reusedBytes === 0 && fromShapes.reusedBytes > 0);
   });
 
-  it('counts what GPUs of several workers receive gradients in, and pack them into', async () => {
+  it('includes the all-reduce buffers of multi-GPU jobs', async () => {
     const program = await loadBuiltin('mnist');
     const request = { program, parameters: parseParameters(program, {}), batchSize: 16, seed: 1, recycling: true };
     const order = 'Priority';
     const [one, two] = [
-      await predictMemory({ ...request, alone: true, ranks: { worldSize: 1, order } }, undefined, true),
+      await predictMemory({ ...request, singleRank: true, ranks: { worldSize: 1, order } }, undefined, true),
       await predictMemory({ ...request, ranks: { worldSize: 2, order } }, undefined, true),
     ];
     assert.ok(two.baseBytes > one.baseBytes && two.peakBytes - two.baseBytes >= one.peakBytes - one.baseBytes);

@@ -1,5 +1,5 @@
 import { layoutFor, nodeBytes, outputBytes, parameterCount, peakBytes, planTraining } from '../compile/build.ts';
-import { wantedBy } from '../data/batch.ts';
+import { feedSpecs } from '../data/batch.ts';
 import { queueSize } from '../data/queue.ts';
 import type { Engine } from '../engine/engine.ts';
 import { formatBytes } from '../format.ts';
@@ -26,8 +26,8 @@ type MemoryPrediction = Pick<
 type Planned = Awaited<ReturnType<typeof planTraining>>;
 
 /**
- * Plans a step and predicts its memory. Without an engine, kernels count only with their outputs, and `isOnGpu` says where workers
- * compute. `check` gets what was planned. Throws what buildTraining throws.
+ * Plans a step and predicts its memory. Without an engine, only kernel outputs are counted and `isOnGpu` selects the
+ * device. `check` is called with the plan. Throws the same errors as buildTraining.
  */
 export async function predictMemory(
   request: Parameters<typeof planTraining>[0],
@@ -52,9 +52,9 @@ export async function predictMemory(
     baseBytes: plan.baseBytes,
     peakAt:
       moreBytes > 0
-        ? `the measurement of validation samples, which needs ${formatBytes(moreBytes)} more than a step`
+        ? `validation, which needs ${formatBytes(moreBytes)} more than a step`
         : describeEvent(graph, plan.steady.events[plan.peak.event]),
-    readAheadBytes: queueSize(wantedBy(graph)).bytes,
+    readAheadBytes: queueSize(feedSpecs(graph)).bytes,
     allocatedBytes,
     reusedBytes: plannedBytes,
     choices: layout?.reasons ?? [],

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { disk } from '../checkpoint/directory.ts';
 import { pageName } from '../model-files/page/page.ts';
-import { type CheckpointModel, modelIn, readModel } from '../model-files/read-model.ts';
+import { type CheckpointModel, decodeModel, readModel } from '../model-files/read-model.ts';
 import { allFormats, type ModelFormat, writeModel } from '../model-files/write-model.ts';
 
 /** Parses the file name of a checkpoint. Undefined for other files. */
@@ -17,22 +17,22 @@ export function stepOf(file: string): number | 'best' | undefined {
  * @throws StorageError if the checkpoint is unreadable or corrupt
  */
 export async function loadModel(file: string, bytes?: Uint8Array): Promise<CheckpointModel> {
-  return bytes === undefined ? readModel(file, disk) : modelIn(file, bytes);
+  return bytes === undefined ? readModel(file, disk) : decodeModel(file, bytes);
 }
 
 /**
- * Writes a model to `folder`, by default in all formats.
+ * Writes a model to `directory`, by default in all formats.
  * @throws StorageError
  */
 export async function exportModel(
-  folder: string,
+  directory: string,
   model: CheckpointModel['model'],
   format?: ModelFormat,
 ): Promise<void> {
-  await writeModel(folder, model, format === undefined ? allFormats : [format], randomUUID(), disk);
+  await writeModel(directory, model, format === undefined ? allFormats : [format], randomUUID(), disk);
 }
 
 /** URL of the HTML training report of an exported model. */
-export function reportUrl(folder: string): string {
-  return pathToFileURL(join(folder, pageName)).href;
+export function reportUrl(directory: string): string {
+  return pathToFileURL(join(directory, pageName)).href;
 }

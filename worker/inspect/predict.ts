@@ -1,7 +1,7 @@
 import { dirname, resolve } from 'node:path';
 import { acceleratorOf } from '@hayate/crds/accelerator.ts';
-import { ranksOf } from '@hayate/crds/ranks.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { worldSizeOf } from '@hayate/crds/world-size.ts';
 import { totalSteps } from '../data/epochs.ts';
 import { ProgramData } from '../data/program-data.ts';
 import { chooseEngine } from '../engine/choose-engine.ts';
@@ -9,12 +9,12 @@ import { type Engine, EngineError, type EngineSettings } from '../engine/engine.
 import { isInstalled } from '../engine/install/installed.ts';
 import { openEngine } from '../engine/open.ts';
 import { failureOf } from '../errors/classify.ts';
-import { wantsExample } from '../graph/loss/objective.ts';
+import { needsExample } from '../graph/loss/objective.ts';
 import type { DataContext, TrainingProgram } from '../program/define.ts';
 import { programDirectory } from '../program/directory.ts';
 import { loadProgram, moduleFile } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
-import { checkEpochs } from '../validation/due.ts';
+import { checkEpochs } from '../validation/schedule.ts';
 import { checkInputs, type InputCheck } from './check-inputs.ts';
 import { predictMemory } from './memory.ts';
 import { DryRunError, type DryRunOptions, type Prediction } from './prediction.ts';
@@ -31,7 +31,7 @@ export interface DryRunRequest {
   volume: string;
 }
 
-/** Called with the part of a program that starts to run, and with undefined when it has returned. */
+/** Called with the name of a program function when it starts, and with undefined when it returns. */
 export type OnRunning = (part: string | undefined) => void;
 
 export interface DryRunReport extends InputCheck {
@@ -51,19 +51,19 @@ export async function predict(
   const { workspaceBytes, checksInputs } = options;
   const { engine, settings } = await workersEngine(spec, env);
   const { training, workers, memory, communication } = spec;
-  const ranks = ranksOf(workers);
+  const ranks = worldSizeOf(workers);
   const batchSize = training.globalBatchSize / ranks;
   const directory = programDirectory(env, cwd);
   try {
     onRunning('module');
     const loaded = await loadProgram(training.program, directory);
     onRunning(undefined);
-    const program = watched(loaded, onRunning);
+    const program = instrument(loaded, onRunning);
     const parameters = parseParameters(program, training.parameters);
     const context = { parameters, rank: 0, worldSize: ranks, batchSize, seed: training.seed, startStep: 0 };
-    const isRead = wantsExample(program.loss) || (training.epochs ?? program.validation?.everyEpochs) !== undefined;
-    if (isRead) onRunning('data');
-    const data = isRead ? await dataOf(loaded, context) : undefined;
+    const needsData = needsExample(program.loss) || (training.epochs ?? program.validation?.everyEpochs) !== undefined;
+    if (needsData) onRunning('data');
+    const data = needsData ? await dataOf(loaded, context) : undefined;
     onRunning(undefined);
     if (data !== undefined) checkEpochs(program.validation ?? {}, data.samples);
     const { epochs } = training;
@@ -75,7 +75,7 @@ export async function predict(
       batchSize,
       seed: training.seed,
       recycling: memory.recycling,
-      alone: ranks === 1,
+      singleRank: ranks === 1,
       ranks: { worldSize: ranks, order: communication.order },
     };
     const isOnGpu = settings.device === 'gpu';
@@ -128,8 +128,8 @@ export async function predict(
   }
 }
 
-/** Wraps the functions of a program, to report when they are called and when they have returned. */
-function watched(program: TrainingProgram, onRunning: OnRunning): TrainingProgram {
+/** Wraps a program's functions to report when they start and return. */
+function instrument(program: TrainingProgram, onRunning: OnRunning): TrainingProgram {
   const parts = Object.entries(program).map(([name, part]: [string, unknown]) => {
     if (typeof part !== 'function') return [name, part];
     const run = (...args: unknown[]): unknown => {
@@ -139,13 +139,13 @@ function watched(program: TrainingProgram, onRunning: OnRunning): TrainingProgra
       onRunning(undefined);
       return returned;
     };
-    // Whether a loss takes weights is seen by its length.
+    // Preserve `length`, which determines whether a loss accepts sample weights.
     return [name, Object.defineProperties(run, { name: { value: part.name }, length: { value: part.length } })];
   });
   return Object.fromEntries(parts) as TrainingProgram;
 }
 
-/** The data of a program with its first batch; undefined where it is not on this machine. */
+/** Opens a program's data and reads its first batch. Returns undefined if it is unavailable locally. */
 async function dataOf(
   program: TrainingProgram,
   context: Omit<DataContext<unknown>, 'tf'>,

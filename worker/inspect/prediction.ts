@@ -10,40 +10,40 @@ export interface DryRunOptions {
   scaling?: ScalingOptions | undefined;
 }
 
-/** Predicted memory of one rank, in bytes, and where it would compute. */
+/** Predicted memory of one rank, and its engine settings. */
 export interface Prediction {
   name: string;
   namespace: string;
   workers: number;
-  /** Processes of all workers. */
+  /** World size. */
   ranks: number;
   batchSize: number;
   globalBatchSize: number;
   /** Set if the job has training.epochs and its data is on this machine. */
   duration?: { epochs: number; steps: number };
   settings: EngineSettings;
-  /** The workers' engine; undefined where it is not on this machine and bytes were counted from shapes. */
+  /** The workers' engine. Undefined if it is unavailable locally, in which case memory is estimated from shapes. */
   engine: EngineName | undefined;
   parameters: number;
   layers: number;
-  /** At the peak, without `workspaceBytes`. */
+  /** Peak memory, excluding `workspaceBytes`. */
   peakBytes: number;
   /** The part of the peak that is always in use: weights, optimizer state, constants, and receive buffers of GPUs. */
   baseBytes: number;
-  /** What runs at the peak, in words. */
+  /** Description of the operation at which the peak occurs. */
   peakAt: string;
   workspaceBytes: number;
-  /** Of main memory, for batches that are read ahead. */
+  /** Host memory for prefetched batches. */
   readAheadBytes: number;
-  /** Of all buffers that a step makes. */
+  /** Total size of the buffers allocated in a step. */
   allocatedBytes: number;
-  /** How many of these have room in what the same step has freed. */
+  /** The part of `allocatedBytes` that reuses memory freed in the same step. */
   reusedBytes: number;
-  /** Choices that were measured on the device, in sentences. The peak then includes workspaces. */
+  /** Descriptions of the choices autotuned on the device. If there are any, the peak includes workspaces. */
   choices: readonly string[];
-  /** What settings of the optimizer cost, in sentences. */
+  /** Descriptions of the overhead of optimizer settings. */
   optimizerCosts: readonly string[];
-  /** TensorFlow.js's own training step; 0 where it cannot train the program. */
+  /** Peak of a stock TensorFlow.js training step, or 0 if it cannot train the program. */
   stockPeakBytes: number;
   /** Set if requested in the options. */
   scaling?: Scaling;
@@ -57,15 +57,15 @@ export interface ScalingOptions {
   stepSeconds: number | undefined;
 }
 
-/** How long steps take on other numbers of ranks, each with as many samples as now. */
+/** Predicted step times for other world sizes at a fixed per-rank batch size (weak scaling). */
 export interface Scaling {
   options: ScalingOptions;
-  /** What a rank computes in a step. */
+  /** Compute time of one rank per step. */
   computeSeconds: number;
   gradientBytes: number;
-  /** One of so many steps exchanges gradients: `worlds` are about that one. */
+  /** Steps per all-reduce. `worlds` describes a step that includes the all-reduce. */
   gradientAccumulationSteps: number;
-  /** By index of a variable. */
+  /** Layer of each variable, by variable index. */
   layerOf: readonly number[];
   worlds: readonly PredictedWorld[];
 }

@@ -1,10 +1,8 @@
 import { writeFileSync } from 'node:fs';
-import type { Policy } from '../communication/schedule/predict-step.ts';
-import { shortestOver } from '../communication/schedule/predict-step.ts';
+import { lowerBoundForLink, type Policy } from '../communication/schedule/predict-step.ts';
 import type { LinkConstants } from '../communication/types.ts';
-import { type Gap, gapOf } from '../timeline/gap.ts';
-import { layersIn } from '../timeline/layer-names.ts';
-import type { RecordedStep, ReducedBucket, Timeline } from '../timeline/recorded-step.ts';
+import { type DelayBreakdown, delayBreakdown } from '../timeline/delay-breakdown.ts';
+import { bucketLabel, type RecordedStep, type ReducedBucket, type Timeline } from '../timeline/recorded-step.ts';
 import { betweenSeconds, layersOf, recordedSeconds, replay } from '../timeline/replay.ts';
 import { traceOf } from '../timeline/trace.ts';
 
@@ -15,23 +13,23 @@ export interface Recording {
 }
 
 export interface StepAnalysis extends Recording {
-  gap: Gap;
+  gap: DelayBreakdown;
   /** By bucket id: the names of its layers, and the ids of the buckets that delayed its all-reduce. */
   buckets: { layers: string; queuedBehind: number[] }[];
 }
 
-export type DelayCause = keyof Gap['causes'];
+export type DelayCause = keyof DelayBreakdown['causes'];
 
 /** Attributes the time that a step took beyond its lower bound to causes and buckets. */
 export function analyzeRecording({ timeline, step }: Recording): StepAnalysis {
   const buckets = step.buckets.map((_, id) => ({
-    layers: layersIn(timeline, id),
+    layers: bucketLabel(timeline, id),
     queuedBehind: aheadOf(step.buckets, id),
   }));
-  return { timeline, step, gap: gapOf(timeline, step), buckets };
+  return { timeline, step, gap: delayBreakdown(timeline, step), buckets };
 }
 
-/** Buckets that the link carried after `id` was ready and before it was sent. */
+/** Buckets that occupied the link while bucket `id` was ready but not yet started. */
 function aheadOf(buckets: readonly ReducedBucket[], id: number): number[] {
   const { readyMs, startMs } = buckets[id]!;
   return buckets.flatMap((other, at) => (at !== id && other.startMs < startMs && other.endMs > readyMs ? [at] : []));
@@ -48,13 +46,13 @@ interface LinkOverrides {
   latencySeconds: number | undefined;
 }
 
-/** A recorded step over another link, or in another order. */
+/** Simulated times of a recorded step with another link or all-reduce order. */
 export interface StepReplay {
   recordedSeconds: number;
-  /** The recorded step, replayed without a change: shows how accurate a replay is. */
+  /** Simulated time with the recorded settings, which indicates the simulation's accuracy. */
   replayedSeconds: number;
   changed: Record<Policy, { seconds: number; waitedSeconds: number }>;
-  shortestSeconds: number;
+  lowerBoundSeconds: number;
 }
 
 export function replayRecording({ timeline, step }: Recording, options: LinkOverrides): StepReplay {
@@ -68,11 +66,11 @@ export function replayRecording({ timeline, step }: Recording, options: LinkOver
     recordedSeconds: recordedSeconds(step),
     replayedSeconds: replay(timeline, step).seconds,
     changed: { scheduled: under('scheduled'), fifo: under('fifo'), serial: under('serial') },
-    shortestSeconds: shortestOver(layersOf(timeline, step, []), timeline, link, betweenSeconds(step)),
+    lowerBoundSeconds: lowerBoundForLink(layersOf(timeline, step, []), timeline, link, betweenSeconds(step)),
   };
 }
 
-/** Undefined where the link stays as it was. */
+/** Returns undefined if nothing is overridden. */
 function linkOf(measured: LinkConstants, { bitsPerSecond, latencySeconds }: LinkOverrides): LinkConstants | undefined {
   if (bitsPerSecond === undefined && latencySeconds === undefined) return undefined;
   return {

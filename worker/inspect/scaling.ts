@@ -7,35 +7,35 @@ import { outputBytes, planTraining } from '../compile/build.ts';
 import type { ProgramData } from '../data/program-data.ts';
 import type { Engine } from '../engine/engine.ts';
 import { failureOf } from '../errors/classify.ts';
-import { layersOf } from '../graph/work.ts';
+import { estimateLayerCosts } from '../graph/cost-model.ts';
 import { DryRunError, type Scaling, type ScalingOptions } from './prediction.ts';
 import { timeStep } from './time-step.ts';
 
 export interface ScalingRequest {
   options: ScalingOptions;
   request: Parameters<typeof planTraining>[0];
-  /** The workers' engine, where it is on this machine. */
+  /** The workers' engine, if it is available locally. */
   engine: Engine | undefined;
   openData: () => Promise<ProgramData>;
   isOnGpu: boolean;
-  /** They share a link. */
+  /** Ranks on one host share a link. */
   ranksPerHost: number;
   communication: Pick<TrainingJobSpec['communication'], 'order'> & { algorithm: AlgorithmSetting };
 }
 
 /** Time to handle a message, as workers measure it on Linux. */
 const overheadSeconds = 4e-6;
-/** Time to add a byte, as workers measure it on one core, and from the memory bandwidth of a GPU. */
+/** Reduction time per byte: measured on one CPU core, and derived from memory bandwidth for a GPU. */
 const gammaSecondsPerByte = { cpu: 2e-10, gpu: 1e-12 };
 
 /** Time to send a byte within a host, over its loopback device or NVLink. */
 const localBetaSecondsPerByte = { cpu: 5e-10, gpu: 3e-12 };
 
-/** Throws {@link DryRunError} where a step has to be measured, and cannot be on this machine. */
-export async function predictScaling(of: ScalingRequest): Promise<Scaling> {
-  const { options, request, isOnGpu, communication, ranksPerHost } = of;
-  const computeSeconds = options.stepSeconds ?? (await measured(of));
-  const { graph, buckets, optimizer } = await planTraining({ ...request, alone: false }, outputBytes, isOnGpu);
+/** @throws DryRunError if the compute time is not given and cannot be measured on this machine */
+export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
+  const { options, request, isOnGpu, communication, ranksPerHost } = input;
+  const computeSeconds = options.stepSeconds ?? (await measureStep(input));
+  const { graph, buckets, optimizer } = await planTraining({ ...request, singleRank: false }, outputBytes, isOnGpu);
   const constants: LinkConstants = {
     alphaSeconds: options.latencySeconds,
     betaSecondsPerByte: (8 * ranksPerHost) / options.bitsPerSecond,
@@ -43,7 +43,7 @@ export async function predictScaling(of: ScalingRequest): Promise<Scaling> {
     gammaSecondsPerByte: gammaSecondsPerByte[isOnGpu ? 'gpu' : 'cpu'],
     overheadSeconds,
   };
-  const layers = layersOf(graph, computeSeconds);
+  const layers = estimateLayerCosts(graph, computeSeconds);
   const training = { layers, buckets, constants, ranksPerHost, ...communication, ...sizes[isOnGpu ? 'gpu' : 'cpu'] };
   return {
     options,
@@ -55,11 +55,14 @@ export async function predictScaling(of: ScalingRequest): Promise<Scaling> {
   };
 }
 
-async function measured({ request, engine, openData }: ScalingRequest): Promise<number> {
+async function measureStep({ request, engine, openData }: ScalingRequest): Promise<number> {
   const problem = (why: string, cause?: unknown) =>
-    new DryRunError(`a step cannot be measured here: ${why}; say how long one worker computes, as with --step-ms 100`, {
-      cause,
-    });
+    new DryRunError(
+      `cannot measure the step time locally: ${why}; pass the compute time per step, for example --step-ms 100`,
+      {
+        cause,
+      },
+    );
   if (engine === undefined) throw problem('the engine that the workers use is not on this machine');
   try {
     return await timeStep({ ...request, engine, data: await openData() }, () => performance.now());

@@ -5,7 +5,7 @@ import { parseParameters } from '../program/parameters.ts';
 import { timeStep } from './time-step.ts';
 
 describe('timeStep', () => {
-  it('takes the fastest of a few steps, and leaves nothing on the engine', async () => {
+  it('returns the fastest of several steps and frees all engine memory', async () => {
     const engine = await openEngine('wasm');
     const program = await loadBuiltin('mnist');
     const request = {
@@ -17,7 +17,7 @@ describe('timeStep', () => {
       recycling: true,
     };
     let reads = 0;
-    // Every look at this clock takes longer than the one before: the first step is the fastest.
+    // This clock accelerates with each read, so the first step is the fastest.
     const seconds = await timeStep(request, () => (reads++) ** 2);
     assert.ok(seconds > 0 && seconds < 0.1, `${seconds}`);
     assert.equal(engine.liveBytes(), 0);

@@ -6,17 +6,17 @@ const maxSteps = 20;
 const maxMs = 3000;
 
 /**
- * Seconds that one rank takes for a step by itself. It trains a few steps and takes the fastest, since other programs
- * on the machine can only slow a step down. Throws as {@link buildTraining}.
+ * Measures the single-rank step time in seconds. Runs a few steps and returns the fastest, since other processes can
+ * only slow a step down. Throws the same errors as {@link buildTraining}.
  * @param clock monotonic milliseconds
  */
 export async function timeStep(request: BuildRequest, clock: () => number): Promise<number> {
-  const training = await buildTraining({ ...request, alone: true });
+  const training = await buildTraining({ ...request, singleRank: true });
   const steps: number[] = [];
   const startedMs = clock();
   await runTraining({
     training,
-    sums: singleRankReducer(training),
+    reducer: singleRankReducer(training),
     state: training.initial,
     rank: 0,
     worldSize: 1,
@@ -26,7 +26,7 @@ export async function timeStep(request: BuildRequest, clock: () => number): Prom
     post: (message) => {
       if (message.kind === 'step') steps.push(message.seconds);
     },
-    // The first step is slow: kernels are compiled and memory is taken.
+    // The first step is slow because it compiles kernels and allocates memory.
     stopAfter: () => (steps.length > 1 && clock() - startedMs > maxMs ? 0 : undefined),
   });
   return Math.min(...steps);

@@ -3,14 +3,14 @@ import * as fc from 'fast-check';
 import { MeanLoss } from './aggregate.ts';
 
 describe('MeanLoss', () => {
-  it('is the mean over ranks in the newest step that all have told of, however far some are ahead', () => {
+  it('averages the latest step that all ranks have reported, even if some are ahead', () => {
     const chunks = fc.array(fc.record({ rank: fc.nat(3), steps: fc.integer({ min: 0, max: 5 }) }));
     fc.assert(
-      fc.property(fc.integer({ min: 1, max: 4 }), fc.nat(100), chunks, (worldSize, start, told) => {
+      fc.property(fc.integer({ min: 1, max: 4 }), fc.nat(100), chunks, (worldSize, start, reports) => {
         const mean = new MeanLoss(worldSize);
         const done = Array.from({ length: worldSize }, () => start);
         const lossOf = (rank: number, step: number) => 10 * step + rank;
-        for (const { rank, steps } of told) {
+        for (const { rank, steps } of reports) {
           if (rank >= worldSize) continue;
           const losses = Array.from({ length: steps }, (_, i) => lossOf(rank, done[rank]! + 1 + i));
           done[rank]! += steps;

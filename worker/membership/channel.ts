@@ -6,12 +6,12 @@ export type MemberMessage = NonNullable<proto.MemberMessage['body']>;
 /** A message from rank 0 to a member. */
 export type CoordinatorMessage = NonNullable<proto.CoordinatorMessage['body']>;
 
-/** Largest control message: a table of a few thousand ranks. Larger ones are refused before they are read. */
+/** Fits a peer table of a few thousand ranks. Larger messages are rejected before they are read. */
 const maxMessageBytes = 1 << 20;
 
 /**
- * Options for both ends of a control connection. gRPC's keepalive is not used: it would take a main thread that is busy
- * for a second for dead. Heartbeats of our own find silent ranks.
+ * Options for both ends of a control connection. gRPC keepalive is off, because it would declare a main thread dead
+ * after a busy second. Application-level heartbeats detect unresponsive ranks instead.
  */
 export const channelOptions: ChannelOptions = {
   'grpc.max_receive_message_length': maxMessageBytes,

@@ -1,40 +1,48 @@
 import * as grpc from '@grpc/grpc-js';
 import { portInUse } from '../errors/port-in-use.ts';
-import { MeanLoss, metricsOf } from './aggregate.ts';
+import { aggregateMetrics, MeanLoss } from './aggregate.ts';
 import { type CoordinatorMessage, channelOptions, type MemberMessage } from './channel.ts';
 import {
   type ControlServer,
   ControlService,
-  type Measure,
-  type Measured,
-  type Refusal,
+  type MetricSum,
+  type Rejection,
   type ValidationDecision,
+  type ValidationReport,
 } from './generated/control.ts';
 import { formatAddress } from './hosts.ts';
-import { type Effect, emptyQuorum, type Group, isOver, type Quorum, type QuorumEvent, transition } from './quorum.ts';
+import {
+  type Effect,
+  emptyQuorum,
+  type Group,
+  isTerminal,
+  type Quorum,
+  type QuorumEvent,
+  transition,
+} from './quorum.ts';
 
 export interface CoordinatorOptions {
   group: Group;
   host: string;
   port: number;
   heartbeatMs: number;
-  /** A connection that has sent no hello after this time is closed. */
+  /** Timeout for the hello on a new connection. */
   helloMs: number;
   /** Monotonic milliseconds. */
   clock: () => number;
-  /** A step that no rank can have passed 1 s from now. */
+  /** Returns a step that no rank can pass before a stop message reaches it. */
   stopStep: () => number;
-  /** Decides what follows from the metrics of all validation samples after `step`. */
-  judge: (step: number, metrics: Readonly<Record<string, number>>) => ValidationDecision;
+  /** Makes the early-stopping decision from the global validation metrics after `step`. */
+  decide: (step: number, metrics: Readonly<Record<string, number>>) => ValidationDecision;
 }
 
-/** How the coordinator sends to a member. */
+/** The coordinator's outbound side of a member connection. */
 interface Connection {
   send: (message: CoordinatorMessage) => void;
   close: () => void;
 }
 
-/** How the coordinator receives from a member. */
+/** The coordinator's inbound side of a member connection. */
 export interface CoordinatorEnd {
   receive: (message: MemberMessage) => void;
   lost: (message: string) => void;
@@ -42,13 +50,12 @@ export interface CoordinatorEnd {
 
 type StateCall = Parameters<ControlServer['fetchState']>[0];
 
-/** Bytes of state in one message. */
+/** Maximum payload of a FetchState message. */
 const stateChunkBytes = 512 << 10;
 
 /**
- * Rank 0's side of the group. It turns messages, broken connections and the passing of time into events of the quorum,
- * and sends the messages that follow from them. Other ranks connect by gRPC. Rank 0's own member calls {@link
- * Coordinator.accept}.
+ * Rank 0's side of the control protocol. Feeds messages, disconnects and timer ticks into the quorum state machine, and
+ * executes its effects. Remote ranks connect over gRPC, while rank 0's own member calls `accept` directly.
  */
 export class Coordinator {
   readonly #options: CoordinatorOptions;
@@ -57,9 +64,9 @@ export class Coordinator {
   readonly #connections = new Map<number, Connection>();
   readonly #timer: NodeJS.Timeout;
   readonly #losses: MeanLoss;
-  #measured: { step: number; byRank: Map<number, readonly Measure[]> } = { step: -1, byRank: new Map() };
+  #validation: { step: number; byRank: Map<number, readonly MetricSum[]> } = { step: -1, byRank: new Map() };
   #quorum: Quorum = emptyQuorum;
-  #tickedMs: number;
+  #lastTickMs: number;
   #state: readonly Uint8Array[] | undefined;
   port = 0;
 
@@ -96,16 +103,16 @@ export class Coordinator {
       fetchState: (call) => void this.#fetchState(call),
     };
     this.#server.addService(ControlService, service);
-    this.#tickedMs = options.clock();
+    this.#lastTickMs = options.clock();
     this.#timer = setInterval(() => this.#tick(), options.heartbeatMs);
   }
 
-  /** Offers rank 0's state, in the checkpoint format, to ranks that start from different bytes. */
+  /** Publishes rank 0's state, in checkpoint format, for ranks whose state differs. */
   offerState(chunks: readonly Uint8Array[]): void {
     this.#state = chunks;
   }
 
-  /** Takes a new connection. Its rank is unknown until the hello. */
+  /** Accepts a connection. Its rank is unknown until the hello arrives. */
   accept(connection: Connection): CoordinatorEnd {
     let rank: number | undefined;
     return {
@@ -114,11 +121,11 @@ export class Coordinator {
         if (kind === 'hello') {
           if (rank === undefined && this.#apply({ kind, hello: value }, connection)) rank = value.rank;
         } else if (rank === undefined) {
-          refuse(connection, { class: 'configuration', reason: 'the first message must be a hello', retry: false });
+          reject(connection, { class: 'configuration', reason: 'the first message must be a hello', retry: false });
         } else if (kind === 'stopRequest') {
           this.#apply({ kind, rank, afterStep: this.#options.stopStep() });
-        } else if (kind === 'measured') {
-          this.#take(rank, value);
+        } else if (kind === 'validationReport') {
+          this.#onValidationReport(rank, value);
         } else {
           if (kind === 'heartbeat') this.#losses.add(rank, value.step, value.losses);
           this.#apply({ kind: 'message', rank, message });
@@ -132,7 +139,7 @@ export class Coordinator {
     };
   }
 
-  /** Gives members up to `flushMs` to take their last message and leave, then closes everything. */
+  /** Waits up to `flushMs` for members to receive their last message and disconnect, then shuts down. */
   async close(flushMs: number): Promise<void> {
     clearInterval(this.#timer);
     await new Promise<void>((resolve) => {
@@ -147,35 +154,37 @@ export class Coordinator {
 
   #tick(): void {
     const now = this.#options.clock();
-    const lateMs = now - this.#tickedMs - this.#options.heartbeatMs;
-    this.#tickedMs = now;
-    this.#apply(lateMs > this.#options.group.deadMs / 2 ? { kind: 'slept', ms: lateMs } : { kind: 'tick' });
-    if (!isOver(this.#quorum)) this.#pulse();
+    const lateMs = now - this.#lastTickMs - this.#options.heartbeatMs;
+    this.#lastTickMs = now;
+    this.#apply(
+      lateMs > this.#options.group.heartbeatTimeoutMs / 2 ? { kind: 'paused', ms: lateMs } : { kind: 'tick' },
+    );
+    if (!isTerminal(this.#quorum)) this.#heartbeat();
   }
 
-  #pulse(): void {
-    this.#broadcast({ $case: 'pulse', value: { loss: this.#losses.newest() } });
+  #heartbeat(): void {
+    this.#broadcast({ $case: 'heartbeat', value: { loss: this.#losses.newest() } });
   }
 
-  /** True unless the sender was refused. */
+  /** Returns false if the sender was rejected. */
   #apply(event: QuorumEvent, sender?: Connection): boolean {
     const { quorum, effects } = transition(this.#options.group, this.#quorum, event, this.#options.clock());
     this.#quorum = quorum;
     for (const effect of effects) this.#perform(effect, sender);
-    return !effects.some((effect) => effect.kind === 'refuse');
+    return !effects.some((effect) => effect.kind === 'reject');
   }
 
   #perform(effect: Effect, sender: Connection | undefined): void {
     switch (effect.kind) {
-      case 'refuse':
-        if (sender !== undefined) refuse(sender, effect.refusal);
+      case 'reject':
+        if (sender !== undefined) reject(sender, effect.rejection);
         return;
       case 'welcome':
         if (sender !== undefined) this.#connections.set(effect.rank, sender);
         sender?.send({ $case: 'welcome', value: {} });
         return;
       case 'broadcast':
-        if (effect.message.$case === 'dismissed') this.#pulse(); // nobody leaves without the last step's loss
+        if (effect.message.$case === 'completed') this.#heartbeat(); // delivers the final loss first
         this.#broadcast(effect.message);
     }
   }
@@ -184,27 +193,27 @@ export class Coordinator {
     for (const connection of this.#connections.values()) connection.send(message);
   }
 
-  /** Collects what the ranks have measured after a step. When all have sent theirs, all are told what follows. */
-  #take(rank: number, { step, measures }: Measured): void {
-    if (isOver(this.#quorum)) return;
-    if (this.#measured.step !== step) this.#measured = { step, byRank: new Map() };
-    const { byRank } = this.#measured;
+  /** Collects validation reports. Broadcasts the decision once all ranks have reported. */
+  #onValidationReport(rank: number, { step, measures }: ValidationReport): void {
+    if (isTerminal(this.#quorum)) return;
+    if (this.#validation.step !== step) this.#validation = { step, byRank: new Map() };
+    const { byRank } = this.#validation;
     byRank.set(rank, measures);
     const { worldSize } = this.#options.group;
     if (byRank.size < worldSize) return;
     const inOrder = Array.from({ length: worldSize }, (_, each) => byRank.get(each) ?? []);
-    this.#broadcast({ $case: 'judged', value: this.#options.judge(step, metricsOf(inOrder)) });
+    this.#broadcast({ $case: 'validationDecision', value: this.#options.decide(step, aggregateMetrics(inOrder)) });
   }
 
   #join(call: Parameters<ControlServer['join']>[0]): void {
     const end = this.accept({ send: (body) => void call.write({ body }), close: () => call.end() });
-    const nobody = setTimeout(() => call.end(), this.#options.helloMs);
+    const helloTimer = setTimeout(() => call.end(), this.#options.helloMs);
     const gone = (message: string) => {
-      clearTimeout(nobody);
+      clearTimeout(helloTimer);
       end.lost(message);
     };
     call.on('data', ({ body }: { body: MemberMessage | undefined }) => {
-      if (body?.$case === 'hello') clearTimeout(nobody);
+      if (body?.$case === 'hello') clearTimeout(helloTimer);
       if (body !== undefined) end.receive(body);
     });
     call.on('end', () => {
@@ -226,8 +235,8 @@ export class Coordinator {
     for (const chunk of this.#state) {
       for (let at = 0; at < chunk.length; at += stateChunkBytes) {
         if (call.cancelled) return;
-        const mayGoOn = call.write({ data: chunk.subarray(at, at + stateChunkBytes) });
-        if (!mayGoOn) await drained(call);
+        const hasCapacity = call.write({ data: chunk.subarray(at, at + stateChunkBytes) });
+        if (!hasCapacity) await drained(call);
       }
     }
     call.end();
@@ -241,7 +250,7 @@ function drained(call: StateCall): Promise<void> {
   });
 }
 
-function refuse(connection: Connection, value: Refusal): void {
-  connection.send({ $case: 'refusal', value });
+function reject(connection: Connection, value: Rejection): void {
+  connection.send({ $case: 'rejection', value });
   connection.close();
 }

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import * as grpc from '@grpc/grpc-js';
 import { type CoordinatorMessage, channelOptions, type MemberMessage } from './channel.ts';
 import type { Coordinator } from './coordinator.ts';
-import { ControlClient, type Hello, type Refusal, type StateChunk } from './generated/control.ts';
+import { ControlClient, type Hello, type Rejection, type StateChunk } from './generated/control.ts';
 
 /** A member's connection to rank 0. */
 export interface Link {
@@ -17,22 +17,22 @@ export interface LinkOwner {
   onClosed: (reason: string) => void;
 }
 
-/** The connection of rank 0's own member, without a network. */
+/** In-process connection for rank 0's own member. */
 export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
   const end = coordinator.accept({
     send: (message) => queueMicrotask(() => owner.onMessage(message)),
-    close: () => queueMicrotask(() => owner.onClosed('refused')),
+    close: () => queueMicrotask(() => owner.onClosed('rejected')),
   });
   return {
     send: end.receive,
-    fetchState: () => Promise.reject(new Error('rank 0 has its own state')),
+    fetchState: () => Promise.reject(new Error('rank 0 cannot fetch state from itself')),
     close: () => end.lost('ended'),
   };
 }
 
 const connectMs = 5000;
 
-/** A connection to rank 0 at `address` (ip:port). If it cannot be made, `onClosed` is called. */
+/** Connects to rank 0 at `address` (ip:port). Calls `onClosed` on failure. */
 export function grpcLink(address: string, owner: LinkOwner): Link {
   const client = new ControlClient(address, grpc.credentials.createInsecure(), channelOptions);
   const call = client.join();
@@ -43,9 +43,9 @@ export function grpcLink(address: string, owner: LinkOwner): Link {
     client.close();
     owner.onClosed(reason);
   };
-  // TCP itself would wait two minutes for a pod that is gone, and whose address DNS may still have.
+  // DNS may still resolve to a deleted pod, and TCP's own connect timeout is two minutes.
   client.waitForReady(Date.now() + connectMs, (error) => {
-    if (error) close(`nobody answers at ${address}`);
+    if (error) close(`no response from ${address}`);
   });
   call.on('data', ({ body }: { body: CoordinatorMessage | undefined }) => {
     if (body !== undefined) owner.onMessage(body);
@@ -84,67 +84,67 @@ export type OpenLink = (owner: LinkOwner) => Link;
 
 export interface DialOptions {
   hello: Hello;
-  /** Finds out how to reach rank 0. This is called for every try, since the address may appear or change. */
+  /** Resolves rank 0's address. Called on every retry, since the address may appear or change. */
   reach: (signal: AbortSignal) => Promise<OpenLink>;
-  /** If another job or an older attempt answers at that address, its refusal is final only after this time. */
+  /** How long to keep retrying while another job or an older attempt holds the address. */
   olderAttemptMs: number;
-  /** Wait before the second try. Later ones become up to ten times as long, to spare the cluster's DNS. */
+  /** Initial retry delay. Backs off to ten times this value, to limit the load on cluster DNS. */
   retryMs: number;
-  /** After this time `onSlow` is called once, with what is in the way. */
-  patienceMs: number;
-  onSlow: (obstacle: string) => void;
+  /** Delay after which `onSlow` is called once with the latest error. */
+  warnAfterMs: number;
+  onSlow: (lastError: string) => void;
   clock: () => number;
 }
 
-type Answer =
+type JoinResponse =
   | { kind: 'joined'; link: Link }
-  | { kind: 'refused'; refusal: Refusal }
+  | { kind: 'rejected'; rejection: Rejection }
   | { kind: 'unreachable'; reason: string };
-export type Dialled = Exclude<Answer, { kind: 'unreachable' }>;
+export type DialResult = Exclude<JoinResponse, { kind: 'unreachable' }>;
 
 /**
- * Tries to join until rank 0 accepts this rank, or refuses it for good. After the welcome, messages go to `owner`. If
- * `signal` aborts, throws what was in the way last.
+ * Retries until rank 0 accepts or permanently rejects this rank. Messages after the welcome go to `owner`. Throws the
+ * latest connection error if `signal` aborts.
  */
-export async function dial(options: DialOptions, owner: LinkOwner, signal: AbortSignal): Promise<Dialled> {
+export async function dial(options: DialOptions, owner: LinkOwner, signal: AbortSignal): Promise<DialResult> {
   const startedMs = options.clock();
-  let obstacle = 'its address is not known';
-  const slow = setTimeout(() => options.onSlow(obstacle), options.patienceMs);
+  let lastError = 'its address is not known';
+  const slow = setTimeout(() => options.onSlow(lastError), options.warnAfterMs);
   try {
     for (let waitMs = options.retryMs; ; waitMs = Math.min(1.5 * waitMs, 10 * options.retryMs)) {
-      const answer = await tryToJoin(await options.reach(signal), options.hello, owner, signal);
-      if (answer.kind === 'joined') return answer;
+      const response = await tryToJoin(await options.reach(signal), options.hello, owner, signal);
+      if (response.kind === 'joined') return response;
       const mayRetry = options.clock() - startedMs < options.olderAttemptMs;
-      if (answer.kind === 'refused' && !(answer.refusal.retry && mayRetry)) return answer;
-      obstacle = answer.kind === 'refused' ? answer.refusal.reason : answer.reason;
+      if (response.kind === 'rejected' && !(response.rejection.retry && mayRetry)) return response;
+      lastError = response.kind === 'rejected' ? response.rejection.reason : response.reason;
       await sleep(waitMs, undefined, { signal });
     }
   } catch (cause) {
-    throw new Error(obstacle, { cause });
+    throw new Error(lastError, { cause });
   } finally {
     clearTimeout(slow);
   }
 }
 
-function tryToJoin(open: OpenLink, hello: Hello, owner: LinkOwner, signal: AbortSignal): Promise<Answer> {
+function tryToJoin(open: OpenLink, hello: Hello, owner: LinkOwner, signal: AbortSignal): Promise<JoinResponse> {
   return new Promise((resolve) => {
     let joined = false;
-    const finish = (answer: Answer) => {
+    const finish = (response: JoinResponse) => {
       signal.removeEventListener('abort', onAbort);
-      if (answer.kind !== 'joined') link.close();
-      resolve(answer);
+      if (response.kind !== 'joined') link.close();
+      resolve(response);
     };
     const link = open({
       onMessage: (message) => {
         if (joined) return owner.onMessage(message);
-        if (message.$case === 'refusal') return finish({ kind: 'refused', refusal: message.value });
+        if (message.$case === 'rejection') return finish({ kind: 'rejected', rejection: message.value });
         if (message.$case !== 'welcome') return;
         joined = true;
         finish({ kind: 'joined', link });
       },
       onClosed: (reason) => (joined ? owner.onClosed(reason) : finish({ kind: 'unreachable', reason })),
     });
-    const onAbort = () => finish({ kind: 'unreachable', reason: 'it said nothing' });
+    const onAbort = () => finish({ kind: 'unreachable', reason: 'no response' });
     signal.addEventListener('abort', onAbort);
     link.send({ $case: 'hello', value: hello });
   });

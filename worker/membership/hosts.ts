@@ -7,7 +7,7 @@ export interface Address {
   port: number;
 }
 
-/** Splits `host:port` (or `[v6]:port`). Throws an error that quotes a wrong address. */
+/** Parses `host:port` or `[v6]:port`. Throws on an invalid address. */
 export function parseAddress(text: string): Address {
   const match = /^(?:\[([^\]]+)\]|([^:]+)):(\d{1,5})$/.exec(text);
   const host = match?.[1] ?? match?.[2];
@@ -18,18 +18,18 @@ export function parseAddress(text: string): Address {
   return { host, port };
 }
 
-/** `host:port` with brackets where IPv6 needs them. */
+/** Formats `host:port`, with brackets for IPv6. */
 export function formatAddress({ host, port }: Address): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
 /**
- * Resolves names of pods by the JSON file `hostsFile` (`name:port` → `ip:port`), or by DNS if there is none. Both know
- * a pod only some time after it was created, so they are asked again until `signal` aborts.
+ * Resolves pod names through the JSON `hostsFile` (`name:port` → `ip:port`) if given, or else DNS. New pods appear in
+ * both with a delay, so lookups are retried until `signal` aborts.
  */
 export function resolver(hostsFile: string | undefined): (peer: Address, signal: AbortSignal) => Promise<Address> {
   return async (peer, signal) => {
-    // Ever longer: pods may wait long for one that has no node yet, and each look-up is several questions to the cluster's DNS.
+    // Back off: a peer may stay unscheduled for a long time, and each lookup costs several DNS queries.
     for (let waitMs = 100; ; waitMs = Math.min(1.5 * waitMs, 1000)) {
       const address = hostsFile === undefined ? await fromDns(peer) : await fromFile(hostsFile, peer);
       if (address !== undefined) return address;
@@ -46,7 +46,7 @@ async function fromDns({ host, port }: Address): Promise<Address | undefined> {
   }
 }
 
-/** A file that is missing, half written or without the name is read again later. IP addresses need no entry. */
+/** Returns undefined if the file is missing, incomplete or lacks the name. IP addresses need no entry. */
 async function fromFile(file: string, peer: Address): Promise<Address | undefined> {
   if (/^[\d.]+$|:/.test(peer.host)) return peer;
   try {

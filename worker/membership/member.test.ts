@@ -11,10 +11,10 @@ const options = {
   startupMs: 5000,
   olderAttemptMs: 300,
   retryMs: 20,
-  patienceMs: 5000,
+  warnAfterMs: 5000,
   onSlow: () => {},
   heartbeatMs: 50,
-  deadMs: 2000,
+  heartbeatTimeoutMs: 2000,
   clock: () => performance.now(),
   onLoss: () => {},
   onStop: () => {},
@@ -23,9 +23,9 @@ const options = {
 };
 
 describe('Member', () => {
-  it('tries ever more seldom to reach rank 0, and says once what is in the way, long before it gives up', async () => {
+  it('backs off while dialing rank 0, and warns once before timing out', async () => {
     const address = '127.0.0.1:1';
-    const obstacles: string[] = [];
+    const lastErrors: string[] = [];
     let tries = 0;
     const member = new Member({
       ...options,
@@ -36,26 +36,26 @@ describe('Member', () => {
       retryMs: 5,
       rank0: address,
       startupMs: 400,
-      patienceMs: 100,
-      onSlow: (obstacle) => obstacles.push(obstacle),
+      warnAfterMs: 100,
+      onSlow: (lastError) => lastErrors.push(lastError),
     });
     await assert.rejects(
       member.join(),
-      /^MembershipError: rank 0 at 127.* did not answer within 0.4 s \(limits.startupSeconds\): ./,
+      /^MembershipError: rank 0 at 127.* did not respond within 0.4 s \(limits.startupSeconds\): ./,
     );
-    assert.equal(obstacles.length, 1);
-    // 5 ms between all tries would make 80 of them.
+    assert.equal(lastErrors.length, 1);
+    // Without backoff there would be 80 tries.
     assert.ok(tries < 20, `${tries} tries`);
   });
 
-  it('tells the group a failure in a message that the connection can carry, even if a program has thrown megabytes of text', async () => {
+  it('truncates a huge failure message to fit the connection', async () => {
     const sent: MemberMessage[] = [];
     const open: OpenLink = (owner) => ({
       send: (message) => {
         sent.push(message);
         if (message.$case === 'hello') setImmediate(() => owner.onMessage({ $case: 'welcome', value: {} }));
       },
-      fetchState: () => assert.fail('nobody asked for it'),
+      fetchState: () => assert.fail('unexpected fetchState'),
       close: () => {},
     });
     const member = new Member({ ...options, reach: () => Promise.resolve(open) });

@@ -2,21 +2,21 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import type { CoordinatorMessage } from './channel.ts';
-import { type Dialled, dial, type Link, type OpenLink } from './dial.ts';
+import { type DialResult, dial, type Link, type OpenLink } from './dial.ts';
 import type {
   Abort,
   Done,
   Hello,
-  Introduction,
-  Measured,
+  PeerInfo,
   Ready,
   Start,
   Stop,
   ValidationDecision,
+  ValidationReport,
 } from './generated/control.ts';
-import { failureOf } from './quorum.ts';
+import { parseFailureClass } from './quorum.ts';
 
-/** The attempt is over for this rank, which ends with the class `code`. */
+/** The attempt was aborted. This rank exits with failure class `code`. */
 export class MembershipError extends Error {
   override readonly name = 'MembershipError';
   readonly code: FailureClass;
@@ -32,50 +32,44 @@ export class MembershipError extends Error {
 export interface MemberOptions {
   hello: Hello;
   reach: (signal: AbortSignal) => Promise<OpenLink>;
-  /** Where rank 0 is expected, for error messages. */
+  /** Address of rank 0, for error messages. */
   rank0: string;
   startupMs: number;
   olderAttemptMs: number;
   retryMs: number;
-  patienceMs: number;
-  onSlow: (obstacle: string) => void;
+  warnAfterMs: number;
+  onSlow: (lastError: string) => void;
   heartbeatMs: number;
-  deadMs: number;
+  heartbeatTimeoutMs: number;
   clock: () => number;
-  /**
-   * Called with the mean loss over all ranks in a recent step. That of the last step comes before {@link Member.done}
-   * returns.
-   */
+  /** Called with the global mean loss of a recent step. The final loss arrives before {@link Member.done} returns. */
   onLoss: (loss: number) => void;
   onStop: (stop: Stop) => void;
-  /** Called when all ranks have sent what they have {@link Member.measured}. */
-  onValidationDecision: (judged: ValidationDecision) => void;
-  /** Called once, if the attempt ends before its time. Every pending and later call throws the same error. */
+  /** Called once all ranks have reported their validation metrics. */
+  onValidationDecision: (decision: ValidationDecision) => void;
+  /** Called once if the attempt is aborted. All pending and later calls throw the same error. */
   onEnd: (error: MembershipError) => void;
 }
 
-/** Longest message about a failure, in characters. The connection breaks if a message is too large. */
+/** Maximum length of a failure message. An oversized message would break the connection. */
 const maxCharacters = 2048;
 
-/**
- * One rank's part in its group, from the first message to the last. Call the methods in the order in which they stand
- * here.
- */
+/** One rank's side of the control protocol. Call the methods in declaration order. */
 export class Member {
   readonly #options: MemberOptions;
-  readonly #table = Promise.withResolvers<readonly Introduction[]>();
+  readonly #table = Promise.withResolvers<readonly PeerInfo[]>();
   readonly #constants = Promise.withResolvers<LinkConstants>();
   readonly #start = Promise.withResolvers<Start>();
-  readonly #dismissed = Promise.withResolvers<void>();
+  readonly #completed = Promise.withResolvers<void>();
   readonly #ended = Promise.withResolvers<never>();
   #end: MembershipError | undefined;
   #link: Link | undefined;
   #timer: NodeJS.Timeout | undefined;
-  #heardMs = 0;
-  #tickedMs = 0;
+  #lastSeenMs = 0;
+  #lastTickMs = 0;
   #left = false;
   #step = 0;
-  /** Losses that rank 0 does not know yet. */
+  /** Losses not yet sent to rank 0. */
   #losses: number[] = [];
 
   constructor(options: MemberOptions) {
@@ -90,41 +84,40 @@ export class Member {
       onMessage: (message: CoordinatorMessage) => this.#onMessage(message),
       onClosed: (reason: string) => this.#finish(new MembershipError('peerLost', `lost rank 0: ${reason}`, 0)),
     };
-    let answer: Dialled;
+    let response: DialResult;
     try {
-      answer = await Promise.race([dial(this.#options, owner, AbortSignal.timeout(startupMs)), this.#ended.promise]);
+      response = await Promise.race([dial(this.#options, owner, AbortSignal.timeout(startupMs)), this.#ended.promise]);
     } catch (cause) {
       if (cause instanceof MembershipError) throw cause;
-      const obstacle = cause instanceof Error ? cause.message : String(cause);
-      const message = `rank 0 at ${rank0} did not answer within ${startupMs / 1000} s (limits.startupSeconds): ${obstacle}`;
+      const lastError = cause instanceof Error ? cause.message : String(cause);
+      const message = `rank 0 at ${rank0} did not respond within ${startupMs / 1000} s (limits.startupSeconds): ${lastError}`;
       throw this.#finish(new MembershipError('peerLost', message, 0));
     }
-    if (answer.kind === 'refused') {
-      const { refusal } = answer;
-      throw this.#finish(new MembershipError(failureOf(refusal.class), `refused by rank 0: ${refusal.reason}`));
+    if (response.kind === 'rejected') {
+      const { rejection } = response;
+      throw this.#finish(
+        new MembershipError(parseFailureClass(rejection.class), `rejected by rank 0: ${rejection.reason}`),
+      );
     }
-    this.#link = answer.link;
-    this.#heardMs = clock();
-    this.#tickedMs = clock();
+    this.#link = response.link;
+    this.#lastSeenMs = clock();
+    this.#lastTickMs = clock();
     this.#timer = setInterval(() => this.#tick(), this.#options.heartbeatMs);
   }
 
-  /**
-   * Says what this rank computes on and how it can be reached. Resolves to the same of all ranks, if they fit each
-   * other.
-   */
-  async introduce(value: Introduction): Promise<readonly Introduction[]> {
-    this.#link?.send({ $case: 'introduction', value });
+  /** Sends this rank's device and endpoint. Resolves to those of all ranks if they are compatible. */
+  async sharePeerInfo(value: PeerInfo): Promise<readonly PeerInfo[]> {
+    this.#link?.send({ $case: 'peerInfo', value });
     return await this.#orEnd(this.#table.promise);
   }
 
-  /** Sends what this rank has measured. Resolves to the constants that all ranks use. */
-  async agree(value: LinkConstants): Promise<LinkConstants> {
+  /** Sends this rank's calibration result. Resolves to the merged constants. */
+  async shareConstants(value: LinkConstants): Promise<LinkConstants> {
     this.#link?.send({ $case: 'constants', value });
     return await this.#orEnd(this.#constants.promise);
   }
 
-  /** Says what this rank would run. Resolves when all ranks would run the same. */
+  /** Sends this rank's plan and state digests. Resolves once the plans of all ranks match. */
   async ready(value: Ready): Promise<Start> {
     this.#link?.send({ $case: 'ready', value });
     const start = await this.#orEnd(this.#start.promise);
@@ -138,47 +131,49 @@ export class Member {
     return await this.#orEnd(this.#link.fetchState(this.#options.hello, maxBytes));
   }
 
-  /** This rank has done `step` steps, with its own `loss` in the last of them. The next heartbeat tells the group. */
+  /** Records a completed step and its local loss for the next heartbeat. */
   stepped(step: number, loss: number): void {
     this.#step = step;
     this.#losses.push(loss);
   }
 
-  /** Sends what this rank has measured on its validation samples. The answer is `onValidationDecision`. */
-  measured(value: Measured): void {
-    this.#link?.send({ $case: 'measured', value });
+  /** Sends this rank's validation metrics. The response arrives through `onValidationDecision`. */
+  reportValidation(value: ValidationReport): void {
+    this.#link?.send({ $case: 'validationReport', value });
   }
 
   /**
-   * Asks the whole group to end after a common step. The answer is `onStop`. Returns false before this rank has joined.
+   * Requests that all ranks stop at a common step, which arrives through `onStop`. Returns false if this rank has not
+   * joined yet.
    */
   requestStop(): boolean {
     this.#link?.send({ $case: 'stopRequest', value: {} });
     return this.#link !== undefined;
   }
 
-  /** Waits until every rank has finished. If this rank left earlier, the others would take it for lost. */
+  /** Final barrier. A rank that exited earlier would be reported as lost. */
   async done(value: Done): Promise<void> {
-    this.#beat();
+    this.#sendHeartbeat();
     this.#link?.send({ $case: 'done', value });
-    await this.#orEnd(this.#dismissed.promise);
+    await this.#orEnd(this.#completed.promise);
     this.#leave();
   }
 
   /**
-   * Tells the group why this rank cannot go on. Waits up to `verdictMs` for the group's verdict, since another rank may
-   * have failed first. If this rank does not know who is to blame, it first gives the others time to find out.
+   * Reports a failure and waits up to `rootCauseTimeoutMs` for the group's root cause, since another rank may have
+   * failed first. If `cause` blames no rank, first gives the others time to identify one.
    */
-  async abort(cause: Abort, verdictMs: number): Promise<MembershipError> {
+  async abort(cause: Abort, rootCauseTimeoutMs: number): Promise<MembershipError> {
     const isOwn = cause.blamedRank === this.#options.hello.rank;
     const own = isOwn
-      ? new MembershipError(failureOf(cause.class), cause.message, cause.blamedRank)
-      : verdict(cause, -1);
+      ? new MembershipError(parseFailureClass(cause.class), cause.message, cause.blamedRank)
+      : errorForRank(cause, -1);
     if (this.#link !== undefined) {
-      if (mayBeFollowed(cause) && this.#options.hello.worldSize > 1) await this.#endWithin(1.5 * this.#options.deadMs);
+      if (mayLearnRootCause(cause) && this.#options.hello.worldSize > 1)
+        await this.#endWithin(1.5 * this.#options.heartbeatTimeoutMs);
       const value = { ...cause, message: cause.message.slice(0, maxCharacters) };
       if (this.#end === undefined) this.#link.send({ $case: 'abort', value });
-      await this.#endWithin(verdictMs);
+      await this.#endWithin(rootCauseTimeoutMs);
     }
     return this.#finish(own);
   }
@@ -191,7 +186,7 @@ export class Member {
   }
 
   #onMessage({ $case: kind, value }: CoordinatorMessage): void {
-    this.#heardMs = this.#options.clock();
+    this.#lastSeenMs = this.#options.clock();
     switch (kind) {
       case 'table':
         return this.#table.resolve(value.members);
@@ -201,47 +196,49 @@ export class Member {
         return this.#start.resolve(value);
       case 'stop':
         return this.#options.onStop(value);
-      case 'judged':
+      case 'validationDecision':
         return this.#options.onValidationDecision(value);
-      case 'dismissed':
-        return this.#dismissed.resolve();
+      case 'completed':
+        return this.#completed.resolve();
       case 'abort':
-        this.#finish(verdict(value, this.#options.hello.rank));
+        this.#finish(errorForRank(value, this.#options.hello.rank));
         return;
-      case 'pulse':
+      case 'heartbeat':
         if (value.loss !== undefined) this.#options.onLoss(value.loss);
         return;
       case 'welcome':
-      case 'refusal': // dial has taken these
+      case 'rejection': // handled by dial()
     }
   }
 
   #tick(): void {
-    const { clock, heartbeatMs, deadMs } = this.#options;
+    const { clock, heartbeatMs, heartbeatTimeoutMs } = this.#options;
     const now = clock();
-    const lateMs = now - this.#tickedMs - heartbeatMs;
-    this.#tickedMs = now;
-    if (lateMs > deadMs && this.#options.hello.rank !== 0) {
+    const lateMs = now - this.#lastTickMs - heartbeatMs;
+    this.#lastTickMs = now;
+    if (lateMs > heartbeatTimeoutMs && this.#options.hello.rank !== 0) {
       const seconds = (lateMs / 1000).toFixed(1);
       this.#finish(
-        new MembershipError('fenced', `this process did not run for ${seconds} s: the group has gone on without it`),
+        new MembershipError('fenced', `this process did not run for ${seconds} s: the group has declared it lost`),
       );
       return;
     }
-    if (lateMs > deadMs / 2) this.#heardMs = now;
-    if (now - this.#heardMs > deadMs) {
-      this.#finish(new MembershipError('peerLost', `rank 0 was silent for more than ${deadMs / 1000} s`, 0));
+    if (lateMs > heartbeatTimeoutMs / 2) this.#lastSeenMs = now;
+    if (now - this.#lastSeenMs > heartbeatTimeoutMs) {
+      this.#finish(
+        new MembershipError('peerLost', `rank 0 was silent for more than ${heartbeatTimeoutMs / 1000} s`, 0),
+      );
       return;
     }
-    this.#beat();
+    this.#sendHeartbeat();
   }
 
-  #beat(): void {
+  #sendHeartbeat(): void {
     this.#link?.send({ $case: 'heartbeat', value: { step: this.#step, losses: this.#losses } });
     this.#losses = [];
   }
 
-  /** Only the first end counts. */
+  /** Only the first call takes effect. */
   #finish(error: MembershipError): MembershipError {
     if (this.#end !== undefined || this.#left) return this.#end ?? error;
     this.#end = error;
@@ -262,20 +259,20 @@ export class Member {
   }
 }
 
-/** Whether another rank may still say that it is to blame. After a timeout there is nothing more to wait for. */
-function mayBeFollowed({ class: cause, blamedRank }: Abort): boolean {
+/** Whether another rank may still report the root cause. After an all-reduce timeout, waiting longer is pointless. */
+function mayLearnRootCause({ class: cause, blamedRank }: Abort): boolean {
   return blamedRank === undefined && cause !== 'allReduceTimeout';
 }
 
-/** What the abort of the group means for one rank: its own failure, or that another rank has failed first. */
-function verdict({ class: word, blamedRank, message }: Abort, rank: number): MembershipError {
-  const cause = failureOf(word);
+/** Converts a group abort into the error for `rank`: either its own failure or a lost peer. */
+function errorForRank({ class: word, blamedRank, message }: Abort, rank: number): MembershipError {
+  const cause = parseFailureClass(word);
   if (blamedRank === undefined) return new MembershipError(cause, message);
   if (blamedRank !== rank) {
     const text = cause === 'peerLost' ? message : `rank ${blamedRank} failed first (${cause}): ${message}`;
     return new MembershipError('peerLost', text, blamedRank);
   }
   return cause === 'peerLost'
-    ? new MembershipError('fenced', `the group has gone on without this rank: ${message}`, rank)
+    ? new MembershipError('fenced', `the group has declared this rank lost: ${message}`, rank)
     : new MembershipError(cause, message, rank);
 }

@@ -4,7 +4,7 @@ import { createConnection, createServer } from 'node:net';
 import type { LinkConstants } from '../communication/types.ts';
 import { Coordinator, type CoordinatorOptions } from './coordinator.ts';
 import { grpcLink, localLink } from './dial.ts';
-import type { Hello, Introduction, Ready, Stop, ValidationDecision } from './generated/control.ts';
+import type { Hello, PeerInfo, Ready, Stop, ValidationDecision } from './generated/control.ts';
 import { Member, type MemberOptions, MembershipError } from './member.ts';
 import { protocolVersion } from './quorum.ts';
 
@@ -16,7 +16,7 @@ const constants: LinkConstants = {
   overheadSeconds: 1e-5,
 };
 const ready: Ready = { plan: [{ name: 'the memory plan', digest: 'aa' }], step: 3, stateDigest: 'dd', finished: false };
-/** Any bytes: the ranks only pass them on. */
+/** Arbitrary bytes, which the ranks only forward. */
 const uniqueId = Array.from({ length: 256 }, (_, at) => at);
 const clock = () => performance.now();
 
@@ -24,7 +24,7 @@ interface Setting {
   attempt?: number;
   worldSize?: number;
   startupMs?: number;
-  deadMs?: number;
+  heartbeatTimeoutMs?: number;
 }
 
 describe('membership over gRPC', () => {
@@ -33,15 +33,18 @@ describe('membership over gRPC', () => {
     for (const { close } of opened.splice(0)) await close();
   });
 
-  async function listen({ attempt = 2, worldSize = 3, startupMs = 5000, deadMs = 2000 }: Setting = {}, port = 0) {
+  async function listen(
+    { attempt = 2, worldSize = 3, startupMs = 5000, heartbeatTimeoutMs = 2000 }: Setting = {},
+    port = 0,
+  ) {
     const options: CoordinatorOptions = {
       group: {
         jobUid: 'job-a',
         attempt,
         worldSize,
-        startByMs: clock() + startupMs,
+        startDeadlineMs: clock() + startupMs,
         startupMs,
-        deadMs,
+        heartbeatTimeoutMs,
         mergeConstants: (all) => ({ ...constants, alphaSeconds: Math.max(...all.map((c) => c.alphaSeconds)) }),
       },
       host,
@@ -50,7 +53,7 @@ describe('membership over gRPC', () => {
       helloMs: 300,
       clock,
       stopStep: () => 12,
-      judge: (step, metrics) => ({ step, metrics, isBest: true, stopReason: 'enough' }),
+      decide: (step, metrics) => ({ step, metrics, isBest: true, stopReason: 'enough' }),
     };
     const coordinator = await Coordinator.listen(options);
     opened.push({ close: () => coordinator.close(0) });
@@ -62,15 +65,9 @@ describe('membership over gRPC', () => {
     const ends: MembershipError[] = [];
     const stops: Stop[] = [];
     const losses: number[] = [];
-    const judgements: ValidationDecision[] = [];
+    const decisions: ValidationDecision[] = [];
     const joined = new Member({
-      hello: {
-        jobUid,
-        attempt,
-        protocolVersion: changes.protocolVersion ?? protocolVersion,
-        rank,
-        worldSize,
-      },
+      hello: { jobUid, attempt, protocolVersion: changes.protocolVersion ?? protocolVersion, rank, worldSize },
       reach: () =>
         Promise.resolve((owner) =>
           rank === 0 ? localLink(coordinator, owner) : grpcLink(`${host}:${coordinator.port}`, owner),
@@ -78,31 +75,31 @@ describe('membership over gRPC', () => {
       rank0: `${host}:${coordinator.port}`,
       startupMs: 5000,
       olderAttemptMs: 300,
-      patienceMs: 5000,
+      warnAfterMs: 5000,
       onSlow: () => {},
       retryMs: 20,
       heartbeatMs: 50,
-      deadMs: 2000,
+      heartbeatTimeoutMs: 2000,
       clock,
       onLoss: (loss) => losses.push(loss),
       onStop: (stop) => stops.push(stop),
-      onValidationDecision: (judged) => judgements.push(judged),
+      onValidationDecision: (decision) => decisions.push(decision),
       onEnd: (error) => ends.push(error),
       ...rest,
     });
     opened.push({ close: () => void joined.abort({ class: 'terminated', blamedRank: rank, message: 'test' }, 0) });
-    return { member: joined, ends, stops, losses, judgements };
+    return { member: joined, ends, stops, losses, decisions };
   }
 
   const group = (coordinator: Coordinator, size = 3) =>
     Array.from({ length: size }, (_, rank) => member(coordinator, rank, { worldSize: size }));
 
-  /** Everybody joins and says that it computes on an H200, unless changed. */
-  async function meet(members: ReturnType<typeof group>, changes: readonly Partial<Introduction>[] = []) {
+  /** Joins all members. Each reports an H200 unless `changes` overrides it. */
+  async function meet(members: ReturnType<typeof group>, changes: readonly Partial<PeerInfo>[] = []) {
     await Promise.all(members.map((m) => m.member.join()));
     const gpu = { device: 'NVIDIA H200', library: 'NCCL 2.32.3' };
     return members.map((m, rank) =>
-      m.member.introduce({
+      m.member.sharePeerInfo({
         ...gpu,
         uniqueId: Uint8Array.from(rank === 0 ? uniqueId : []),
         port: 7000 + rank,
@@ -115,7 +112,7 @@ describe('membership over gRPC', () => {
   async function start(members: ReturnType<typeof group>) {
     const tables = await Promise.all(await meet(members));
     const agreed = await Promise.all(
-      members.map((m, rank) => m.member.agree({ ...constants, alphaSeconds: rank + 1 })),
+      members.map((m, rank) => m.member.shareConstants({ ...constants, alphaSeconds: rank + 1 })),
     );
     const starts = await Promise.all(members.map((m) => m.member.ready(ready)));
     return { tables, agreed, starts };
@@ -130,7 +127,7 @@ describe('membership over gRPC', () => {
     return error;
   };
 
-  it('takes a group from hello to dismissal and gives every rank the same answers', async () => {
+  it('runs the whole protocol and sends every rank the same responses', async () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     const { tables, agreed, starts } = await start(members);
@@ -148,19 +145,21 @@ describe('membership over gRPC', () => {
     );
   });
 
-  it('adds up what all ranks have measured, and gives every rank the same answer', async () => {
+  it('aggregates validation metrics and broadcasts one decision', async () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     await start(members);
     const measure = (rank: number) => ({ name: 'accuracy', sum: rank, count: rank === 0 ? 0 : 4 });
-    members.forEach(({ member }, rank) => member.measured({ step: 7, measures: rank === 0 ? [] : [measure(rank)] }));
-    while (members.some(({ judgements }) => judgements.length === 0))
+    members.forEach(({ member }, rank) =>
+      member.reportValidation({ step: 7, measures: rank === 0 ? [] : [measure(rank)] }),
+    );
+    while (members.some(({ decisions }) => decisions.length === 0))
       await new Promise((resolve) => setTimeout(resolve, 5));
-    const judged = { step: 7, metrics: { accuracy: 3 / 8 }, isBest: true, stopReason: 'enough' };
-    for (const { judgements } of members) assert.deepEqual(judgements, [judged]);
+    const decision = { step: 7, metrics: { accuracy: 3 / 8 }, isBest: true, stopReason: 'enough' };
+    for (const { decisions } of members) assert.deepEqual(decisions, [decision]);
   });
 
-  it('tells every rank the mean loss of the last step before it leaves, and of a recent one under way', async () => {
+  it('broadcasts the mean loss during training and before completion', async () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     await start(members);
@@ -173,7 +172,7 @@ describe('membership over gRPC', () => {
     for (const { losses } of members) assert.equal(losses.at(-1), 71);
   });
 
-  it('never calls it a success when a rank ends with other weights', async () => {
+  it('fails if a rank finishes with different weights', async () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     await start(members);
@@ -184,10 +183,10 @@ describe('membership over gRPC', () => {
       errors.map(({ code }) => code),
       ['peerLost', 'peerLost', 'unknown'],
     );
-    for (const { message } of errors) assert.match(message, /rank 2 ended step 5 with other weights than rank 0/);
+    for (const { message } of errors) assert.match(message, /rank 2 ended step 5 with weights that differ from rank 0/);
   });
 
-  it('ends a group whose GPUs cannot exchange gradients, as a configuration error of the rank that differs', async () => {
+  it('reports incompatible GPUs as a configuration error of the differing rank', async () => {
     const { coordinator } = await listen();
     const answers = await meet(group(coordinator), [{}, {}, { device: 'NVIDIA A100' }]);
     const errors = await Promise.all(answers.map(rejection));
@@ -198,23 +197,23 @@ describe('membership over gRPC', () => {
     for (const { message } of errors) assert.match(message, /NVIDIA H200: ranks 0, 1; NVIDIA A100: rank 2/);
   });
 
-  it('finds out whom a rank has lost that only knows that somebody is gone', async () => {
-    const { coordinator } = await listen({ deadMs: 400 });
-    const members = Array.from({ length: 3 }, (_, rank) => member(coordinator, rank, { deadMs: 400 }));
+  it('identifies the failed rank for peers that only see an anonymous NCCL error', async () => {
+    const { coordinator } = await listen({ heartbeatTimeoutMs: 400 });
+    const members = Array.from({ length: 3 }, (_, rank) => member(coordinator, rank, { heartbeatTimeoutMs: 400 }));
     await start(members);
-    const suffering = [0, 1].map((rank) =>
+    const survivors = [0, 1].map((rank) =>
       members[rank]!.member.abort({ class: 'peerLost', message: 'NCCL lost a peer' }, 1000),
     );
     await members[2]!.member.abort({ class: 'outOfMemory', blamedRank: 2, message: 'no memory left' }, 1000);
-    for (const { code, blamedRank, message } of await Promise.all(suffering)) {
+    for (const { code, blamedRank, message } of await Promise.all(survivors)) {
       assert.deepEqual([code, blamedRank], ['peerLost', 2]);
       assert.match(message, /rank 2 failed first \(outOfMemory\): no memory left/);
     }
   });
 
-  it('blames nobody if GPUs lose each other while all ranks live', async () => {
-    const { coordinator } = await listen({ deadMs: 200 });
-    const members = Array.from({ length: 3 }, (_, rank) => member(coordinator, rank, { deadMs: 200 }));
+  it('blames no rank if NCCL fails while all ranks are live', async () => {
+    const { coordinator } = await listen({ heartbeatTimeoutMs: 200 });
+    const members = Array.from({ length: 3 }, (_, rank) => member(coordinator, rank, { heartbeatTimeoutMs: 200 }));
     await start(members);
     const own = await members[1]!.member.abort({ class: 'peerLost', message: 'NCCL lost a peer' }, 1000);
     const other = await rejection(members[2]!.member.done({ step: 5, weightsDigest: 'w' }));
@@ -223,21 +222,21 @@ describe('membership over gRPC', () => {
     }
   });
 
-  it('keeps a rank that is done until the others are', async () => {
+  it('holds a finished rank until all have finished', async () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     await start(members);
-    let dismissed = false;
+    let completed = false;
     const first = members[1]!.member.done({ step: 5, weightsDigest: 'w' }).then(() => {
-      dismissed = true;
+      completed = true;
     });
     await members[2]!.member.fetchState(1).catch(() => {});
-    assert.equal(dismissed, false);
+    assert.equal(completed, false);
     await Promise.all([first, ...[0, 2].map((r) => members[r]!.member.done({ step: 5, weightsDigest: 'w' }))]);
-    assert.equal(dismissed, true);
+    assert.equal(completed, true);
   });
 
-  it('tells all survivors which rank is gone when its connection breaks', async () => {
+  it('reports a disconnected rank to all survivors', async () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     await start(members);
@@ -249,7 +248,7 @@ describe('membership over gRPC', () => {
     }
   });
 
-  it('lets the first cause win: its rank keeps its class, the others lost a peer', async () => {
+  it('keeps the first failure as the root cause and reports peerLost on other ranks', async () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     await start(members);
@@ -269,7 +268,7 @@ describe('membership over gRPC', () => {
     const { coordinator } = await listen({ startupMs: 300, worldSize: 4 });
     const members = [0, 1].map((rank) => member(coordinator, rank, { worldSize: 4 }));
     await Promise.all(members.map((m) => m.member.join()));
-    const errors = await Promise.all(members.map((m) => rejection(m.member.agree(constants))));
+    const errors = await Promise.all(members.map((m) => rejection(m.member.shareConstants(constants))));
     for (const error of errors) {
       assert.match(error.message, /ranks 2, 3 had not joined after 0.3 s/);
       assert.equal(error.blamedRank, 2);
@@ -277,7 +276,7 @@ describe('membership over gRPC', () => {
     }
   });
 
-  it('refuses a stale attempt for good, another job after a while, and both with a reason', async () => {
+  it('rejects a stale attempt immediately and another job after retries, each with a reason', async () => {
     const { coordinator } = await listen();
     const stale = await rejection(member(coordinator, 1, { attempt: 1 }).member.join());
     assert.equal(stale.code, 'fenced');
@@ -298,7 +297,7 @@ describe('membership over gRPC', () => {
     await joining;
   });
 
-  it('refuses another protocol version and another group size as configuration errors', async () => {
+  it('rejects a protocol version or world size mismatch as a configuration error', async () => {
     const { coordinator } = await listen();
     const version = await rejection(member(coordinator, 1, { protocolVersion: 99 }).member.join());
     assert.equal(version.code, 'configuration');
@@ -311,7 +310,7 @@ describe('membership over gRPC', () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     await Promise.all(await meet(members));
-    await Promise.all(members.map((m) => m.member.agree(constants)));
+    await Promise.all(members.map((m) => m.member.shareConstants(constants)));
     const other = { ...ready, plan: [{ name: 'the memory plan', digest: 'bb' }] };
     const errors = await Promise.all(members.map((m, r) => rejection(m.member.ready(r === 2 ? other : ready))));
     assert.deepEqual(
@@ -321,13 +320,13 @@ describe('membership over gRPC', () => {
     for (const error of errors) assert.match(error.message, /rank 2 .*the memory plan is bb against aa/);
   });
 
-  it('gives a rank with other weights the state of rank 0', async () => {
+  it("sends rank 0's state to a rank with different weights", async () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     const chunks = [Buffer.alloc(1_300_000, 1), Buffer.alloc(10, 2)];
     coordinator.offerState(chunks);
     await Promise.all(await meet(members));
-    await Promise.all(members.map((m) => m.member.agree(constants)));
+    await Promise.all(members.map((m) => m.member.shareConstants(constants)));
     const starts = await Promise.all(
       members.map((m, r) => m.member.ready(r === 1 ? { ...ready, stateDigest: 'ee' } : ready)),
     );
@@ -336,7 +335,7 @@ describe('membership over gRPC', () => {
     await assert.rejects(members[1]!.member.fetchState(1000), /larger than 1000 bytes/);
   });
 
-  it('ends all ranks after one common step when one is asked to end', async () => {
+  it('stops all ranks at a common step on a stop request', async () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     await start(members);
@@ -346,7 +345,7 @@ describe('membership over gRPC', () => {
     for (const m of members) assert.deepEqual(m.stops, [{ afterStep: 12, requestedBy: m.stops[0]?.requestedBy }]);
   });
 
-  it('names the port that another program holds', async () => {
+  it('reports a port that is in use', async () => {
     const squatter = createServer().listen(0, host);
     await new Promise((resolve) => squatter.once('listening', resolve));
     opened.push({ close: () => void squatter.close() });
@@ -357,7 +356,7 @@ describe('membership over gRPC', () => {
     });
   });
 
-  it('survives hostile bytes and silent strangers, and still gathers its group', async () => {
+  it('completes rendezvous despite malformed and idle connections', async () => {
     const { coordinator } = await listen();
     const garbage = createConnection(coordinator.port, host, () => garbage.write(Buffer.alloc(4096, 0xa7)));
     garbage.on('error', () => {}).resume();

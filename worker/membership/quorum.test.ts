@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
-import { classSentences } from '@hayate/crds/exit-codes.ts';
+import { failureMessages } from '@hayate/crds/exit-codes.ts';
 import * as fc from 'fast-check';
 import type { LinkConstants } from '../communication/types.ts';
-import type { Abort, Hello, Introduction, Ready } from './generated/control.ts';
+import type { Abort, Hello, PeerInfo, Ready } from './generated/control.ts';
 import {
   type Effect,
   emptyQuorum,
@@ -25,9 +25,9 @@ const group = (worldSize: number): Group => ({
   jobUid: 'job',
   attempt: 3,
   worldSize,
-  startByMs: 10_000,
+  startDeadlineMs: 10_000,
   startupMs: 10_000,
-  deadMs: 2000,
+  heartbeatTimeoutMs: 2000,
   mergeConstants: ([first]) => first ?? measured,
 });
 
@@ -43,14 +43,14 @@ const hello = (rank: number, changes: Partial<Hello> = {}): QuorumEvent => ({
   },
 });
 
-/** The introduction of a rank on the CPU. */
-const introductionOf = (rank: number): Introduction => {
+/** Peer info of a CPU rank. */
+const peerInfoOf = (rank: number): PeerInfo => {
   return { device: 'cpu', library: '', uniqueId: Uint8Array.of(rank), port: rank, channels: 1 };
 };
-const introduction = (rank: number, changes: Partial<Introduction> = {}): QuorumEvent =>
-  message(rank, { $case: 'introduction', value: { ...introductionOf(rank), ...changes } });
+const peerInfo = (rank: number, changes: Partial<PeerInfo> = {}): QuorumEvent =>
+  message(rank, { $case: 'peerInfo', value: { ...peerInfoOf(rank), ...changes } });
 
-/** Plays events one millisecond apart. */
+/** Applies events one millisecond apart. */
 function play(settings: Group, events: readonly QuorumEvent[], from: Quorum = emptyQuorum, startMs = 0) {
   let quorum = from;
   const effects: Effect[] = [];
@@ -62,7 +62,7 @@ function play(settings: Group, events: readonly QuorumEvent[], from: Quorum = em
   return { quorum, effects };
 }
 
-const said = (effects: readonly Effect[]) =>
+const broadcasts = (effects: readonly Effect[]) =>
   effects.flatMap((effect) => (effect.kind === 'broadcast' ? [effect.message] : []));
 
 const ranks = [0, 1, 2, 3];
@@ -71,7 +71,7 @@ const message = (rank: number, m: (QuorumEvent & { kind: 'message' })['message']
   rank,
   message: m,
 });
-const joined = [...ranks.map((r) => hello(r)), ...ranks.map((r) => introduction(r))];
+const joined = [...ranks.map((r) => hello(r)), ...ranks.map((r) => peerInfo(r))];
 const training = () =>
   play(group(4), [
     ...joined,
@@ -80,7 +80,7 @@ const training = () =>
   ]).quorum;
 
 describe('transition', () => {
-  it('starts training for any order of arrival within each phase, with repeats and stale hellos between', () => {
+  it('reaches training for any arrival order within a phase, despite duplicates and stale hellos', () => {
     const noise = fc.constantFrom<QuorumEvent>(
       hello(1, { attempt: 2 }),
       hello(2, { jobUid: 'other' }),
@@ -107,14 +107,14 @@ describe('transition', () => {
     fc.assert(
       fc.property(
         phase((r) => hello(r)),
-        phase((r) => introduction(r)),
+        phase((r) => peerInfo(r)),
         phase((r) => message(r, { $case: 'constants', value: { ...measured, alphaSeconds: r } })),
         phase((r) => message(r, { $case: 'ready', value: ready })),
-        (hellos, introductions, constants, readies) => {
-          const { quorum, effects } = play(group(4), [...hellos, ...introductions, ...constants, ...readies]);
+        (hellos, peerInfos, constants, readies) => {
+          const { quorum, effects } = play(group(4), [...hellos, ...peerInfos, ...constants, ...readies]);
           assert.equal(quorum.phase, 'training');
-          assert.deepEqual(said(effects), [
-            { $case: 'table', value: { members: ranks.map(introductionOf) } },
+          assert.deepEqual(broadcasts(effects), [
+            { $case: 'table', value: { members: ranks.map(peerInfoOf) } },
             { $case: 'constants', value: { ...measured, alphaSeconds: 0 } },
             { $case: 'start', value: { step: 0, stateDigest: 's', fetching: [], finished: false } },
           ]);
@@ -123,7 +123,7 @@ describe('transition', () => {
     );
   });
 
-  it('refuses every hello that is not of this group, and never lets it in', () => {
+  it('rejects every hello from outside the group', () => {
     fc.assert(
       fc.property(
         fc.record({
@@ -142,18 +142,18 @@ describe('transition', () => {
             changes.rank < 4 &&
             changes.worldSize === 4;
           assert.equal(quorum.joined.size, fits ? 1 : 0);
-          assert.equal(effects[0]?.kind, fits ? 'welcome' : 'refuse');
+          assert.equal(effects[0]?.kind, fits ? 'welcome' : 'reject');
         },
       ),
     );
   });
 
-  it('never leaves an end, whatever comes after it', () => {
+  it('never leaves a terminal state', () => {
     const any = fc.constantFrom<QuorumEvent>(
       hello(1),
       { kind: 'tick' },
       { kind: 'lost', rank: 2, message: 'late' },
-      { kind: 'slept', ms: 9000 },
+      { kind: 'paused', ms: 9000 },
       { kind: 'stopRequest', rank: 1, afterStep: 4 },
       message(3, { $case: 'abort', value: { class: 'program', blamedRank: 3, message: 'late' } }),
       message(1, { $case: 'done', value: { step: 1, weightsDigest: '' } }),
@@ -164,45 +164,40 @@ describe('transition', () => {
         const aborted = play(group(4), [message(1, { $case: 'abort', value: first })], training(), 20);
         const { quorum, effects } = play(group(4), later, aborted.quorum, 100_000);
         assert.deepEqual(quorum.phase === 'aborted' && quorum.abort, first);
-        assert.deepEqual(said(effects), []);
+        assert.deepEqual(broadcasts(effects), []);
       }),
     );
   });
 
-  it('finds a silent rank after 2 s, and not one whose heartbeats come', () => {
+  it('detects only the rank that misses heartbeats for 2 s', () => {
     const beats = ranks.slice(0, 3).map((r) => message(r, { $case: 'heartbeat', value: { step: 1, losses: [] } }));
     const warm = play(group(4), beats, training(), 1900).quorum;
     assert.deepEqual(play(group(4), [{ kind: 'tick' }], warm, 1990).effects, []);
     const { effects } = play(group(4), [{ kind: 'tick' }], warm, 2100);
-    const [abort] = said(effects);
+    const [abort] = broadcasts(effects);
     assert.ok(abort?.$case === 'abort');
     assert.equal(abort.value.blamedRank, 3);
     assert.match(abort.value.message, /silent for more than 2 s/);
   });
 
-  it('blames nobody for what it could not hear while it was stopped itself', () => {
-    const short = play(group(4), [{ kind: 'slept', ms: 1500 }, { kind: 'tick' }], training(), 5000);
+  it('does not blame peers for heartbeats missed while rank 0 was paused', () => {
+    const short = play(group(4), [{ kind: 'paused', ms: 1500 }, { kind: 'tick' }], training(), 5000);
     assert.deepEqual(short.effects, []);
-    const long = play(group(4), [{ kind: 'slept', ms: 5000 }], training(), 5000);
-    const [abort] = said(long.effects);
+    const long = play(group(4), [{ kind: 'paused', ms: 5000 }], training(), 5000);
+    const [abort] = broadcasts(long.effects);
     assert.ok(abort?.$case === 'abort' && abort.value.blamedRank === 0 && abort.value.class === 'fenced');
   });
 
-  it('names the ranks that kept the group from starting', () => {
+  it('names the ranks that blocked startup', () => {
     const late = play(group(4), [hello(2), { kind: 'tick' }], emptyQuorum, 9_999);
-    assert.deepEqual(said(late.effects), []);
+    assert.deepEqual(broadcasts(late.effects), []);
     const over = play(group(4), [{ kind: 'tick' }], late.quorum, 10_001);
     assert.match(JSON.stringify(over.effects), /ranks 0, 1, 3 had not joined after 10 s/);
-    const building = play(
-      group(4),
-      [...ranks.map((r) => hello(r)), introduction(1), { kind: 'tick' }],
-      emptyQuorum,
-      9_999,
-    );
+    const building = play(group(4), [...ranks.map((r) => hello(r)), peerInfo(1), { kind: 'tick' }], emptyQuorum, 9_999);
     assert.match(JSON.stringify(building.effects), /ranks 0, 2, 3 had not built the training program after 10 s/);
   });
 
-  it('never starts a group whose ranks cannot exchange gradients, and says what each has', () => {
+  it('aborts if ranks have incompatible devices or libraries, and lists them', () => {
     const kinds = fc.record({
       device: fc.constantFrom('NVIDIA H200', 'NVIDIA A100-SXM4-80GB'),
       library: fc.constantFrom('NCCL 2.32.3', 'NCCL 2.30.4'),
@@ -210,11 +205,11 @@ describe('transition', () => {
     const kind = fc.oneof(kinds, fc.constant({ device: 'cpu', library: '' }));
     fc.assert(
       fc.property(fc.tuple(kind, kind, kind, kind), fc.shuffledSubarray(ranks, { minLength: 4 }), (all, order) => {
-        const events = [...ranks.map((r) => hello(r)), ...order.map((r) => introduction(r, all[r]))];
+        const events = [...ranks.map((r) => hello(r)), ...order.map((r) => peerInfo(r, all[r]))];
         const { quorum, effects } = play(group(4), events);
         const differing = ranks.find((r) => JSON.stringify(all[r]) !== JSON.stringify(all[0]));
         if (differing === undefined) return assert.equal(quorum.phase, 'calibrating');
-        const [abort] = said(effects);
+        const [abort] = broadcasts(effects);
         assert.ok(quorum.phase === 'aborted' && abort?.$case === 'abort');
         assert.equal(abort.value.class, 'configuration');
         const text = abort.value.message;
@@ -226,12 +221,12 @@ describe('transition', () => {
     );
   });
 
-  it('blames the rank that has done fewer steps where GPUs cannot say for whom they wait, or whose NaN they have added', () => {
+  it('blames the lagging rank for a GPU timeout or NaN of unknown origin', () => {
     const beats = ranks.map((r) => message(r, { $case: 'heartbeat', value: { step: r === 2 ? 0 : 1, losses: [] } }));
     const timeout: Abort = { class: 'allReduceTimeout', message: 'gradients did not come within 60 s' };
     const abortOf = (before: readonly QuorumEvent[], abort = timeout) => {
       const { effects } = play(group(4), [...before, message(0, { $case: 'abort', value: abort })], training());
-      const [found] = said(effects);
+      const [found] = broadcasts(effects);
       return found?.$case === 'abort' ? found.value : assert.fail('nothing happened');
     };
     assert.equal(abortOf(beats).blamedRank, 2);
@@ -244,7 +239,7 @@ describe('transition', () => {
     assert.equal(abortOf(beats, { class: 'peerLost', message: 'the network broke' }).blamedRank, undefined);
   });
 
-  it('lets no group plan with what cannot be measured, and names the rank that sent it', () => {
+  it('rejects invalid link constants and names the sender', () => {
     for (const value of [Number.NaN, Infinity, -1]) {
       const all = ranks.map((r) => ({ ...measured, ...(r === 2 && { betaSecondsPerByte: value }) }));
       const events = all.map((each, r) => message(r, { $case: 'constants', value: each }));
@@ -262,23 +257,23 @@ describe('transition', () => {
     const events = ranks.map((r) =>
       message(r, { $case: 'ready', value: { ...ready, stateDigest: r > 1 ? 'x' : 's' } }),
     );
-    const [start] = said(play(group(4), events, preparing).effects);
+    const [start] = broadcasts(play(group(4), events, preparing).effects);
     assert.deepEqual(start?.$case === 'start' && start.value.fetching, [2, 3]);
   });
 
-  it('ends at once when a rank is asked to end before training', () => {
+  it('aborts immediately on a stop request before training', () => {
     const { quorum } = play(group(4), [hello(0), hello(1), { kind: 'stopRequest', rank: 1, afterStep: 9 }]);
     assert.ok(quorum.phase === 'aborted' && quorum.abort.class === 'terminated' && quorum.abort.blamedRank === 1);
   });
 
-  it('never ends a failed attempt with success, whatever word a rank sends for its failure', () => {
+  it('never maps a reported failure class to success', () => {
     const word = fc.oneof(fc.constantFrom('done', ...Object.getOwnPropertyNames(Object.prototype)), fc.string());
     const classOf = (sent: string) => {
       const abort = message(1, { $case: 'abort', value: { class: sent, blamedRank: 1, message: 'm' } });
       const { quorum } = play(group(4), [abort], training());
-      return quorum.phase === 'aborted' ? quorum.abort.class : assert.fail('it goes on');
+      return quorum.phase === 'aborted' ? quorum.abort.class : assert.fail('the attempt was not aborted');
     };
-    const failures = Object.keys(classSentences).filter((name) => name !== 'done');
+    const failures = Object.keys(failureMessages).filter((name) => name !== 'done');
     for (const name of failures) assert.equal(classOf(name), name);
     fc.assert(
       fc.property(

@@ -2,80 +2,79 @@ import { type FailureClass, isFailure } from '@hayate/crds/exit-codes.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { rankNames } from '../format.ts';
 import type { CoordinatorMessage, MemberMessage } from './channel.ts';
-import type { Abort, Done, Hello, Introduction, Ready, Refusal, Stop } from './generated/control.ts';
-import { mismatch } from './mismatch.ts';
+import type { Abort, Done, Hello, PeerInfo, Ready, Rejection, Stop } from './generated/control.ts';
+import { findPeerMismatch } from './mismatch.ts';
 
 /*
- * How the ranks of an attempt become a group, and how the group ends.
+ * The rendezvous and failure detection state machine of an attempt.
  *
- * Rank 0 coordinates. It holds one state, the quorum, and one pure function changes it: `transition` takes an event and returns the next
- * state and the messages to send. The group passes through phases. Each ends when every rank has sent its part, and rank 0 then answers all:
+ * Rank 0 holds the state. The pure function `transition` maps an event to the next state and the messages to send. Each
+ * phase is a barrier: once every rank has sent its message, rank 0 broadcasts the response.
  *
- *   phase         every rank sends                     rank 0 answers
- *   gathering     hello, introduction (its device)     table: how to reach all ranks
- *   calibrating   constants (its links, measured)      constants: what all use for their plans
- *   preparing     ready (digests of plan and state)    start: who must fetch rank 0's state first
- *   training      heartbeats; done (digest of weights) dismissed
+ *   phase         every rank sends                    rank 0 broadcasts
+ *   joining       hello, peerInfo (its device)        table: the endpoints of all ranks
+ *   calibrating   constants (its link measurements)   constants: the merged values for planning
+ *   preparing     ready (plan and state digests)      start: the ranks that must fetch rank 0's state
+ *   training      heartbeats, done (weights digest)   completed
  *
- * A group is complete or it is nothing: a synchronous step needs every rank. So the first rank that fails, is silent for `deadMs`, or
- * differs from rank 0 aborts the attempt for all, and the abort names that rank. The operator then starts the next attempt. Messages of an
- * older attempt are refused by its number.
+ * Synchronous training needs every rank. The first rank that fails, misses heartbeats or differs from rank 0 aborts the
+ * attempt and is named in the abort. The operator then starts the next attempt, whose number fences out stale ranks.
  *
- * This is no consensus protocol such as Raft: rank 0 decides alone, and if it is lost, every member ends by itself. The meeting works as in
- * torch.distributed, where rank 0 serves the store at which all ranks meet. Cost: four messages from each rank, then a heartbeat every 200 ms.
+ * This is not a consensus protocol. As with torch.distributed's TCPStore, rank 0 is the single authority, and all
+ * members exit if it is lost. Each rank sends four messages at startup, then a heartbeat every 200 ms.
  */
 
 /** Version of the control messages; both ends must have the same. */
 export const protocolVersion = 6;
 
-/** What does not change while an attempt lives. Times are of one monotonic clock. */
+/** Fixed settings of an attempt. Timestamps use one monotonic clock. */
 export interface Group {
   jobUid: string;
   attempt: number;
   worldSize: number;
-  /** All ranks must be training by this time. */
-  startByMs: number;
+  /** Deadline for all ranks to start training. */
+  startDeadlineMs: number;
   startupMs: number;
-  /** A rank that was silent for so long is lost. */
-  deadMs: number;
+  /** A rank that sends nothing for this long is considered lost. */
+  heartbeatTimeoutMs: number;
   mergeConstants: (all: readonly LinkConstants[]) => LinkConstants;
 }
 
-/** What rank 0 knows of a rank that has joined. */
+/** Rank 0's record of a member. */
 interface Joined {
-  heardMs: number;
-  /** Steps done. */
+  lastSeenMs: number;
+  /** Number of completed steps. */
   step: number;
-  introduction?: Introduction;
+  peerInfo?: PeerInfo;
 }
 
 type ByRank<T> = ReadonlyMap<number, T>;
 
-/** Where an attempt stands. */
+/** The coordinator's state. */
 export type Quorum = { joined: ByRank<Joined> } & (
-  | { phase: 'gathering' }
+  | { phase: 'joining' }
   | { phase: 'calibrating'; constants: ByRank<LinkConstants> }
   | { phase: 'preparing'; ready: ByRank<Ready> }
   | { phase: 'training'; done: ByRank<Done>; stop: Stop | undefined }
-  | { phase: 'dismissed' }
+  | { phase: 'completed' }
   | { phase: 'aborted'; abort: Abort }
 );
 
 /** Messages that change the quorum after the hello. */
-type LaterMessage = Exclude<MemberMessage, { $case: 'hello' | 'stopRequest' | 'measured' }>;
+type LaterMessage = Exclude<MemberMessage, { $case: 'hello' | 'stopRequest' | 'validationReport' }>;
 
 export type QuorumEvent =
   | { kind: 'hello'; hello: Hello }
   | { kind: 'message'; rank: number; message: LaterMessage }
-  /** A rank asks to end. No rank can have passed step `afterStep` when it hears of this. */
+  /** A rank requests a stop. No rank can pass `afterStep` before the broadcast reaches it. */
   | { kind: 'stopRequest'; rank: number; afterStep: number }
   | { kind: 'lost'; rank: number; message: string }
   | { kind: 'tick' }
-  /** Rank 0 itself has not run for a while, so it cannot say who was silent. */
-  | { kind: 'slept'; ms: number };
+  /** Rank 0 itself was paused, so missed heartbeats say nothing about its peers. */
+  | { kind: 'paused'; ms: number };
 
 export type Effect =
-  | { kind: 'refuse'; refusal: Refusal }
+  | { kind: 'reject'; rejection: Rejection }
   | { kind: 'welcome'; rank: number }
   | { kind: 'broadcast'; message: CoordinatorMessage };
 
@@ -84,76 +83,83 @@ export interface Transition {
   effects: readonly Effect[];
 }
 
-export const emptyQuorum: Quorum = { phase: 'gathering', joined: new Map() };
+export const emptyQuorum: Quorum = { phase: 'joining', joined: new Map() };
 
-/** The only way a quorum changes. */
+/** Pure transition function of the state machine. */
 export function transition(group: Group, quorum: Quorum, event: QuorumEvent, nowMs: number): Transition {
   if (event.kind === 'hello') return hello(group, quorum, event.hello, nowMs);
-  if (isOver(quorum)) return same(quorum);
+  if (isTerminal(quorum)) return unchanged(quorum);
   switch (event.kind) {
     case 'message':
-      return message(group, withRank(quorum, event.rank, { heardMs: nowMs }), event.rank, event.message);
+      return message(group, withRank(quorum, event.rank, { lastSeenMs: nowMs }), event.rank, event.message);
     case 'stopRequest':
       return stopRequest(quorum, event.rank, event.afterStep);
     case 'lost':
       return abort(quorum, 'peerLost', event.rank, event.message);
     case 'tick':
       return tick(group, quorum, nowMs);
-    case 'slept':
-      return slept(group, quorum, event.ms, nowMs);
+    case 'paused':
+      return paused(group, quorum, event.ms, nowMs);
   }
 }
 
 function hello(group: Group, quorum: Quorum, hello: Hello, nowMs: number): Transition {
-  const refusal = refuse(group, quorum, hello);
-  if (refusal !== undefined) return { quorum, effects: [{ kind: 'refuse', refusal }] };
-  const joined = new Map(quorum.joined).set(hello.rank, { heardMs: nowMs, step: 0 });
+  const rejection = reject(group, quorum, hello);
+  if (rejection !== undefined) return { quorum, effects: [{ kind: 'reject', rejection }] };
+  const joined = new Map(quorum.joined).set(hello.rank, { lastSeenMs: nowMs, step: 0 });
   return { quorum: { ...quorum, joined }, effects: [{ kind: 'welcome', rank: hello.rank }] };
 }
 
-/** Why a rank may not join; undefined if it may. */
-function refuse(group: Group, quorum: Quorum, hello: Hello): Refusal | undefined {
-  const no = (reason: string, cause: FailureClass = 'fenced', retry = false) => ({ class: cause, reason, retry });
+/** Returns the reason to reject a hello, or undefined to accept it. */
+function reject(group: Group, quorum: Quorum, hello: Hello): Rejection | undefined {
+  const rejectWith = (reason: string, cause: FailureClass = 'fenced', retry = false) => ({
+    class: cause,
+    reason,
+    retry,
+  });
   if (hello.jobUid !== group.jobUid) {
-    return no(`this address belongs to job ${group.jobUid}, not to job ${hello.jobUid}`, 'fenced', true);
+    return rejectWith(`this address belongs to job ${group.jobUid}, not to job ${hello.jobUid}`, 'fenced', true);
   }
   if (hello.attempt < group.attempt) {
-    return no(`attempt ${hello.attempt} is over: attempt ${group.attempt} has taken its place`);
+    return rejectWith(`attempt ${hello.attempt} is over: attempt ${group.attempt} has replaced it`);
   }
   if (hello.attempt > group.attempt) {
-    return no(`rank 0 is still of attempt ${group.attempt}, before attempt ${hello.attempt}`, 'fenced', true);
+    return rejectWith(`rank 0 is still in attempt ${group.attempt}, before attempt ${hello.attempt}`, 'fenced', true);
   }
   if (hello.protocolVersion !== protocolVersion) {
     const reason = `rank ${hello.rank} speaks version ${hello.protocolVersion} of the control protocol, rank 0 version ${protocolVersion}; run one version of the worker in all pods`;
-    return no(reason, 'configuration');
+    return rejectWith(reason, 'configuration');
   }
   if (hello.worldSize !== group.worldSize || hello.rank >= group.worldSize) {
-    return no(`rank ${hello.rank} of ${hello.worldSize} does not fit a group of ${group.worldSize}`, 'configuration');
+    return rejectWith(
+      `rank ${hello.rank} of ${hello.worldSize} does not fit a group of ${group.worldSize}`,
+      'configuration',
+    );
   }
-  if (quorum.phase === 'aborted') return no(`the attempt has ended: ${quorum.abort.message}`, 'peerLost');
+  if (quorum.phase === 'aborted') return rejectWith(`the attempt has ended: ${quorum.abort.message}`, 'peerLost');
   if (!quorum.joined.has(hello.rank)) return undefined;
-  return no(`rank ${hello.rank} has joined already, as another process or over another connection`);
+  return rejectWith(`rank ${hello.rank} has joined already, as another process or over another connection`);
 }
 
-/** Messages that belong to another phase have come late or twice, and change nothing. */
+/** Messages for another phase are late or duplicated, and are ignored. */
 function message(group: Group, quorum: Quorum, rank: number, { $case: kind, value }: LaterMessage): Transition {
-  if (!quorum.joined.has(rank)) return same(quorum);
-  if (kind === 'heartbeat') return same(withRank(quorum, rank, { step: value.step }));
+  if (!quorum.joined.has(rank)) return unchanged(quorum);
+  if (kind === 'heartbeat') return unchanged(withRank(quorum, rank, { step: value.step }));
   if (kind === 'abort') return blame(quorum, value);
-  if (kind === 'introduction' && quorum.phase === 'gathering') return introduction(group, quorum, rank, value);
+  if (kind === 'peerInfo' && quorum.phase === 'joining') return peerInfo(group, quorum, rank, value);
   if (kind === 'constants' && quorum.phase === 'calibrating') return constants(group, quorum, rank, value);
   if (kind === 'ready' && quorum.phase === 'preparing') return ready(group, quorum, rank, value);
   if (kind === 'done' && quorum.phase === 'training') return done(group, quorum, rank, value);
-  return same(quorum);
+  return unchanged(quorum);
 }
 
-function introduction(group: Group, quorum: Quorum, rank: number, own: Introduction): Transition {
-  const { joined } = quorum.joined.get(rank)?.introduction ? quorum : withRank(quorum, rank, { introduction: own });
-  const members = ranks(group).flatMap((r) => joined.get(r)?.introduction ?? []);
-  if (members.length < group.worldSize) return same({ phase: 'gathering', joined });
-  const problem = mismatch(members);
+function peerInfo(group: Group, quorum: Quorum, rank: number, received: PeerInfo): Transition {
+  const { joined } = quorum.joined.get(rank)?.peerInfo ? quorum : withRank(quorum, rank, { peerInfo: received });
+  const members = ranks(group).flatMap((r) => joined.get(r)?.peerInfo ?? []);
+  if (members.length < group.worldSize) return unchanged({ phase: 'joining', joined });
+  const problem = findPeerMismatch(members);
   if (problem !== undefined) return abort(quorum, 'configuration', problem.blamedRank, problem.message);
-  return to({ phase: 'calibrating', joined, constants: new Map() }, { $case: 'table', value: { members } });
+  return advance({ phase: 'calibrating', joined, constants: new Map() }, { $case: 'table', value: { members } });
 }
 
 function constants(
@@ -165,25 +171,25 @@ function constants(
   const wrong = Object.entries(measured).find(([, value = 0]) => !(value >= 0 && value < Infinity));
   if (wrong !== undefined) return abort(quorum, 'unknown', rank, `rank ${rank} has measured ${wrong.join(' = ')}`);
   const all = withFirst(quorum.constants, rank, measured);
-  if (all.size < group.worldSize) return same({ ...quorum, constants: all });
+  if (all.size < group.worldSize) return unchanged({ ...quorum, constants: all });
   const value = group.mergeConstants(ranks(group).flatMap((r) => all.get(r) ?? []));
-  return to({ phase: 'preparing', joined: quorum.joined, ready: new Map() }, { $case: 'constants', value });
+  return advance({ phase: 'preparing', joined: quorum.joined, ready: new Map() }, { $case: 'constants', value });
 }
 
-function ready(group: Group, quorum: Quorum & { phase: 'preparing' }, rank: number, own: Ready): Transition {
-  const all = withFirst(quorum.ready, rank, own);
+function ready(group: Group, quorum: Quorum & { phase: 'preparing' }, rank: number, received: Ready): Transition {
+  const all = withFirst(quorum.ready, rank, received);
   const first = all.get(0);
-  if (first === undefined) return same({ ...quorum, ready: all });
+  if (first === undefined) return unchanged({ ...quorum, ready: all });
   for (const [other, theirs] of all) {
     const difference = firstDifference(first, theirs);
     if (difference === undefined) continue;
-    const text = `rank ${other} would not run what rank 0 runs: ${difference}; give all workers the same program, parameters and version`;
+    const text = `rank ${other} does not match rank 0: ${difference}; give all workers the same program, parameters and version`;
     return abort(quorum, 'configuration', other, text);
   }
-  if (all.size < group.worldSize) return same({ ...quorum, ready: all });
+  if (all.size < group.worldSize) return unchanged({ ...quorum, ready: all });
   const { step, stateDigest, finished } = first;
   const fetching = ranks(group).filter((r) => all.get(r)?.stateDigest !== stateDigest);
-  return to(
+  return advance(
     { phase: 'training', joined: quorum.joined, done: new Map(), stop: undefined },
     { $case: 'start', value: { step, stateDigest, fetching, finished } },
   );
@@ -200,104 +206,111 @@ function firstDifference(first: Ready, other: Ready): string | undefined {
   return undefined;
 }
 
-/** Ranks that end with different weights have not trained one network: that is never a success. */
-function done(group: Group, quorum: Quorum & { phase: 'training' }, rank: number, own: Done): Transition {
-  const all = withFirst(quorum.done, rank, own);
-  if (all.size < group.worldSize) return same({ ...quorum, done: all });
+/** Fails the attempt if the final weights differ, since the replicas have then diverged. */
+function done(group: Group, quorum: Quorum & { phase: 'training' }, rank: number, received: Done): Transition {
+  const all = withFirst(quorum.done, rank, received);
+  if (all.size < group.worldSize) return unchanged({ ...quorum, done: all });
   const first = all.get(0);
   const differing = ranks(group).find((r) => all.get(r)?.weightsDigest !== first?.weightsDigest);
   if (differing !== undefined) {
-    const text = `rank ${differing} ended step ${first?.step} with other weights than rank 0: it ran another program, or its memory is faulty`;
+    const text = `rank ${differing} ended step ${first?.step} with weights that differ from rank 0: it ran another program, or its memory is faulty`;
     return abort(quorum, 'unknown', differing, text);
   }
-  return to({ phase: 'dismissed', joined: quorum.joined }, { $case: 'dismissed', value: {} });
+  return advance({ phase: 'completed', joined: quorum.joined }, { $case: 'completed', value: {} });
 }
 
-/** Before training there is nothing to finish: the attempt ends at once. Later all ranks end after the same step. */
+/** Aborts immediately before training. During training, stops all ranks at a common step. */
 function stopRequest(quorum: Quorum, rank: number, afterStep: number): Transition {
   if (quorum.phase !== 'training') {
-    return abort(quorum, 'terminated', rank, `rank ${rank} was asked to end before training began`);
+    return abort(quorum, 'terminated', rank, `rank ${rank} received SIGTERM before training started`);
   }
-  if (quorum.stop !== undefined) return same(quorum);
+  if (quorum.stop !== undefined) return unchanged(quorum);
   const stop = { afterStep, requestedBy: rank };
-  return to({ ...quorum, stop }, { $case: 'stop', value: stop });
+  return advance({ ...quorum, stop }, { $case: 'stop', value: stop });
 }
 
 function tick(group: Group, quorum: Quorum, nowMs: number): Transition {
-  const silent = [...quorum.joined].find(([rank, { heardMs }]) => rank !== 0 && nowMs - heardMs > group.deadMs);
+  const silent = [...quorum.joined].find(
+    ([rank, { lastSeenMs }]) => rank !== 0 && nowMs - lastSeenMs > group.heartbeatTimeoutMs,
+  );
   if (silent !== undefined) {
     const [rank] = silent;
-    return abort(quorum, 'peerLost', rank, `rank ${rank} was silent for more than ${group.deadMs / 1000} s`);
+    return abort(
+      quorum,
+      'peerLost',
+      rank,
+      `rank ${rank} was silent for more than ${group.heartbeatTimeoutMs / 1000} s`,
+    );
   }
-  const missing = nowMs > group.startByMs ? missingRanks(group, quorum) : undefined;
-  if (missing === undefined) return same(quorum);
+  const missing = nowMs > group.startDeadlineMs ? missingRanks(group, quorum) : undefined;
+  if (missing === undefined) return unchanged(quorum);
   const text = `${rankNames(missing.ranks)} had not ${missing.what} after ${group.startupMs / 1000} s (limits.startupSeconds)`;
   return abort(quorum, 'peerLost', missing.ranks[0], text);
 }
 
-function slept(group: Group, quorum: Quorum, ms: number, nowMs: number): Transition {
-  if (ms > group.deadMs && quorum.joined.size > 1) {
-    const text = `rank 0 did not run for ${(ms / 1000).toFixed(1)} s, so the other ranks have given it up`;
+function paused(group: Group, quorum: Quorum, ms: number, nowMs: number): Transition {
+  if (ms > group.heartbeatTimeoutMs && quorum.joined.size > 1) {
+    const text = `rank 0 did not run for ${(ms / 1000).toFixed(1)} s, so the other ranks have declared it lost`;
     return abort(quorum, 'fenced', 0, text);
   }
-  const joined = new Map([...quorum.joined].map(([rank, known]) => [rank, { ...known, heardMs: nowMs }]));
-  return same({ ...quorum, joined });
+  const joined = new Map([...quorum.joined].map(([rank, known]) => [rank, { ...known, lastSeenMs: nowMs }]));
+  return unchanged({ ...quorum, joined });
 }
 
-/** The ranks that a phase waits for, and what they have not done yet. */
+/** The ranks that block the current phase, and their pending action. */
 function missingRanks(group: Group, quorum: Quorum): { ranks: number[]; what: string } | undefined {
   const without = (known: ByRank<unknown>) => ranks(group).filter((r) => !known.has(r));
   switch (quorum.phase) {
-    case 'gathering': {
+    case 'joining': {
       const absent = without(quorum.joined);
       if (absent.length > 0) return { ranks: absent, what: 'joined' };
-      const building = ranks(group).filter((r) => quorum.joined.get(r)?.introduction === undefined);
+      const building = ranks(group).filter((r) => quorum.joined.get(r)?.peerInfo === undefined);
       return { ranks: building, what: 'built the training program' };
     }
     case 'calibrating':
-      return { ranks: without(quorum.constants), what: 'connected to all others and measured its links' };
+      return { ranks: without(quorum.constants), what: 'finished connecting and calibrating' };
     case 'preparing':
-      return { ranks: without(quorum.ready), what: 'made its plan' };
+      return { ranks: without(quorum.ready), what: 'finished planning' };
     case 'training':
-    case 'dismissed':
+    case 'completed':
     case 'aborted':
       return undefined;
   }
 }
 
 /**
- * Ends the attempt because a member has failed. A GPU cannot tell which rank it waits for, or whose NaN is in a sum.
- * Then the coordinator blames a rank that has done fewer steps than others: either the others wait for that rank, or a
- * NaN of its own ended that rank a step earlier.
+ * Aborts the attempt after a member's failure. A GPU cannot identify the rank that stalled an all-reduce or contributed
+ * a NaN. In that case a lagging rank is blamed: either the others are waiting for it, or its own NaN stopped it one
+ * step earlier.
  */
-function blame(quorum: Quorum, { class: word, blamedRank, message: text }: Abort): Transition {
-  const cause = failureOf(word);
-  const most = Math.max(...[...quorum.joined.values()].map(({ step }) => step));
-  const behind = [...quorum.joined].filter(([, { step }]) => step < most).map(([rank]) => rank);
+function blame(quorum: Quorum, { class: className, blamedRank, message: text }: Abort): Transition {
+  const cause = parseFailureClass(className);
+  const maxStep = Math.max(...[...quorum.joined.values()].map(({ step }) => step));
+  const behind = [...quorum.joined].filter(([, { step }]) => step < maxStep).map(([rank]) => rank);
   if (blamedRank !== undefined || cause === 'peerLost' || behind.length === 0) {
     return abort(quorum, cause, blamedRank, text);
   }
-  const late = `${rankNames(behind)} had not finished step ${most}, which others had`;
+  const late = `${rankNames(behind)} had not finished step ${maxStep}, which others had`;
   return abort(quorum, cause, Math.min(...behind), `${late}: ${text}`);
 }
 
-/** The class of failure that a message names; `unknown` for any word that is none. */
-export function failureOf(word: string): FailureClass {
-  return isFailure(word) ? word : 'unknown';
+/** Parses a failure class from the wire. Unrecognized values become `unknown`. */
+export function parseFailureClass(className: string): FailureClass {
+  return isFailure(className) ? className : 'unknown';
 }
 
 function abort({ joined }: Quorum, cause: FailureClass, blamedRank: number | undefined, message: string): Transition {
   const value = { class: cause, blamedRank, message };
-  return to({ phase: 'aborted', joined, abort: value }, { $case: 'abort', value });
+  return advance({ phase: 'aborted', joined, abort: value }, { $case: 'abort', value });
 }
 
-/** Dismissed or aborted: nothing changes any more. */
-export function isOver({ phase }: Quorum): boolean {
-  return phase === 'dismissed' || phase === 'aborted';
+/** Whether the state is terminal. */
+export function isTerminal({ phase }: Quorum): boolean {
+  return phase === 'completed' || phase === 'aborted';
 }
 
-const same = (quorum: Quorum): Transition => ({ quorum, effects: [] });
-const to = (quorum: Quorum, message: CoordinatorMessage): Transition => {
+const unchanged = (quorum: Quorum): Transition => ({ quorum, effects: [] });
+const advance = (quorum: Quorum, message: CoordinatorMessage): Transition => {
   return { quorum, effects: [{ kind: 'broadcast', message }] };
 };
 

@@ -3,64 +3,63 @@ import { type Graph, inputsOf, type Node, rootOf, type ValueId, type Variable } 
 import type { Action, Passes } from './event.ts';
 import { orderNodes } from './order.ts';
 
-/** Where a part of a variable, from its element `first` on, lies in its bucket. */
-interface Place {
+/** Maps `length` elements of a variable, starting at `first`, to `offset` in a bucket. */
+interface BucketSlice {
   bucket: number;
   first: number;
   offset: number;
   length: number;
 }
 
-/** A local gradient that its variable can be updated from, since nothing in this step reads the variable any more. */
+/** A local gradient that can be applied, because the step no longer reads its variable. */
 interface Applicable {
   variable: number;
   value: ValueId;
 }
 
-/** On a GPU, where each update costs a launch, updates from local gradients up to this size are collected. */
+/** Each update costs a kernel launch on a GPU, so updates up to this size are batched. */
 const maxSmallBytes = 256 << 10;
 const maxCollectedBytes = 4 << 20;
 
 /** An update that needs no norm. */
-export const onePass: Passes = { all: [], own: ['update'] };
+export const onePass: Passes = { all: [], perVariable: ['update'] };
 
 export interface ActionOptions {
-  /** This rank is the only one. */
-  alone: boolean;
-  /** On a GPU small updates are done together, and the parts of a bucket are packed together. */
-  together: boolean;
-  /** This step adds its gradients to those of earlier steps, and exchanges none; see accumulate.ts. */
+  /** The world size is 1. */
+  singleRank: boolean;
+  /** Set on a GPU: batches small updates and packs all parts of a bucket at once. */
+  coalesce: boolean;
+  /** This step only accumulates gradients and skips the all-reduce. See accumulate.ts. */
   accumulates?: boolean;
   passes?: Passes | undefined;
 }
 
 /**
- * All that a step does, in order, but freeing:
- * - Batch tensors and random numbers are uploaded right before their first use.
- * - The sum of a bucket is awaited right before the first use of one of its variables, and all its variables are
- *   updated then.
- * - A local gradient (the gradient of a trained variable, or the new value of one that the program assigns) is handed
- *   over to its bucket as soon as it is final. The bucket is submitted with its last part.
- * - Loss and outputs are read last, when waiting for them delays no gradient.
+ * All events of a step in order, except frees:
+ * - Batch tensors and random inputs are uploaded just before their first use.
+ * - A bucket's all-reduce is awaited just before any of its variables is first used. All of them are then updated.
+ * - A local gradient (or the new value of an assigned variable) is marked ready as soon as it is final.
+ * - A bucket is submitted once its last part is ready.
+ * - The loss and outputs are read last, so that waiting for them delays no gradient.
  *
- * With `alone` there are no buckets: a variable is updated after its last use in the step. A step that `accumulates`
- * hands nothing over, and updates only variables that the program assigns.
+ * With `singleRank` there are no buckets, and each variable is updated after its last use. A step that `accumulates`
+ * marks nothing ready and updates only the variables that the program assigns.
  */
 export function stepActions(
   graph: Graph,
   buckets: readonly Bucket[],
-  { alone, together, accumulates = false, passes = onePass }: ActionOptions,
+  { singleRank, coalesce, accumulates = false, passes = onePass }: ActionOptions,
 ): Action[] {
   const actions: Action[] = [];
-  const places = new Map<number, Place[]>();
+  const slices = new Map<number, BucketSlice[]>();
   for (const { id, parts } of buckets) {
-    for (const { variable, ...place } of parts) {
-      places.set(variable, [...(places.get(variable) ?? []), { bucket: id, ...place }]);
+    for (const { variable, ...slice } of parts) {
+      slices.set(variable, [...(slices.get(variable) ?? []), { bucket: id, ...slice }]);
     }
   }
   const missing = new Map(buckets.map(({ id, parts }) => [id, parts.length]));
   const prepare = preparations(graph, buckets, passes, actions);
-  // An accumulated gradient is stored before it is handed over, since its sum over the ranks may take its place.
+  // Store accumulators before marking gradients ready, because the all-reduce may overwrite a gradient in place.
   const accumulatedFirst = graph.variables.toSorted(
     (a, b) => Number(b.kind === 'accumulated') - Number(a.kind === 'accumulated'),
   );
@@ -69,7 +68,7 @@ export function stepActions(
   const nodes = orderNodes(graph);
   const lastUse = lastUses(graph, nodes);
   const applicable = new Map<number, Applicable[]>();
-  const apply = applying(graph, actions, accumulates ? onePass : passes, together ? maxSmallBytes : 0);
+  const apply = applying(graph, actions, accumulates ? onePass : passes, coalesce ? maxSmallBytes : 0);
 
   const markReady = ({ index, value, localGradient, kind }: Variable, at: number): void => {
     if (kind === 'accumulated') {
@@ -80,21 +79,21 @@ export function stepActions(
       prepare(rootOf(graph, value));
       return;
     }
-    if (alone || accumulates) {
+    if (singleRank || accumulates) {
       prepare(rootOf(graph, value));
       const last = Math.max(at, lastUse.get(rootOf(graph, value)) ?? -1);
       applicable.set(last, [...(applicable.get(last) ?? []), { variable: index, value: localGradient }]);
       return;
     }
-    const parts = places.get(index);
+    const parts = slices.get(index);
     if (parts === undefined) return;
-    prepare(rootOf(graph, value)); // the last step's sum must be taken in before its bucket is filled again
+    prepare(rootOf(graph, value)); // apply the previous reduced gradient before the bucket is refilled
     prepare(rootOf(graph, localGradient));
-    for (const place of parts) {
-      actions.push({ kind: 'markReady', value: localGradient, ...place });
-      const left = (missing.get(place.bucket) ?? 0) - 1;
-      missing.set(place.bucket, left);
-      if (left === 0) actions.push({ kind: 'submit', bucket: place.bucket });
+    for (const slice of parts) {
+      actions.push({ kind: 'markReady', value: localGradient, ...slice });
+      const left = (missing.get(slice.bucket) ?? 0) - 1;
+      missing.set(slice.bucket, left);
+      if (left === 0) actions.push({ kind: 'submit', bucket: slice.bucket });
     }
   };
   const markAllReady = (localGradient: ValueId, at: number): void => {
@@ -117,7 +116,7 @@ export function stepActions(
   return actions;
 }
 
-/** Returns a function that adds the actions needed before the first use of a root value. Further calls for it add nothing. */
+/** Returns an idempotent function that emits the actions required before the first use of a root value. */
 function preparations(
   graph: Graph,
   buckets: readonly Bucket[],
@@ -126,12 +125,12 @@ function preparations(
 ): (root: ValueId) => void {
   const first = new Map<ValueId, (readonly Action[])[]>();
   graph.feeds.forEach(({ value }, feed) => first.set(value, [[{ kind: 'feed', feed, value }]]));
-  graph.draws.forEach(({ value }, draw) => first.set(value, [[{ kind: 'draw', draw, value }]]));
-  for (const group of takenInTogether(graph, buckets, passes)) {
-    const takeIn = takingIn(graph, group, passes);
+  graph.randomInputs.forEach(({ value }, draw) => first.set(value, [[{ kind: 'draw', draw, value }]]));
+  for (const group of awaitGroups(graph, buckets, passes)) {
+    const updates = updateActions(graph, group, passes);
     for (const variable of new Set(group.flatMap(({ parts }) => parts.map((part) => part.variable)))) {
       const { value } = graph.variables[variable] as Variable;
-      first.set(value, [...(first.get(value) ?? []), takeIn]);
+      first.set(value, [...(first.get(value) ?? []), updates]);
     }
   }
   const done = new Set<readonly Action[]>();
@@ -145,20 +144,19 @@ function preparations(
 }
 
 /**
- * Groups of buckets that are taken in together. All buckets are one group if the optimizer needs the norm of all
- * gradients. Else the buckets of one variable are a group if the norm of its gradient is needed, or if the variable
- * has a constraint.
+ * Groups the buckets that must be awaited together. If the optimizer needs the global gradient norm, all buckets form
+ * one group. Otherwise a variable's buckets are grouped if it needs a per-variable norm or has a constraint.
  */
-function takenInTogether(graph: Graph, buckets: readonly Bucket[], { all, own }: Passes): (readonly Bucket[])[] {
+function awaitGroups(graph: Graph, buckets: readonly Bucket[], { all, perVariable }: Passes): (readonly Bucket[])[] {
   const groups = Map.groupBy(buckets, ({ id, parts: [part] }) => {
     if (all.length > 0) return 'all';
-    const isWhole = own.length > 1 || graph.variables[part?.variable ?? -1]?.constraint !== undefined;
-    return isWhole ? part?.variable : `bucket ${id}`; // a variable of several buckets is alone in them
+    const isWhole = perVariable.length > 1 || graph.variables[part?.variable ?? -1]?.constraint !== undefined;
+    return isWhole ? part?.variable : `bucket ${id}`; // a split variable never shares its buckets
   });
   return [...groups.values()];
 }
 
-function takingIn(graph: Graph, buckets: readonly Bucket[], { all, own }: Passes): Action[] {
+function updateActions(graph: Graph, buckets: readonly Bucket[], { all, perVariable }: Passes): Action[] {
   const parts = buckets.flatMap(({ id, parts }) => parts.map((part) => ({ ...part, bucket: id })));
   const isTrained = ({ variable }: { variable: number }) => graph.variables[variable]?.kind === 'trained';
   return [
@@ -167,7 +165,7 @@ function takingIn(graph: Graph, buckets: readonly Bucket[], { all, own }: Passes
     ...[...Map.groupBy(parts, ({ variable }) => variable)].flatMap(([variable, ofOne]): Action[] =>
       isTrained({ variable })
         ? [
-            ...own.flatMap((pass) => ofOne.map((part): Action => ({ kind: 'update', pass, ...part }))),
+            ...perVariable.flatMap((pass) => ofOne.map((part): Action => ({ kind: 'update', pass, ...part }))),
             ...constraining(graph, variable),
           ]
         : ofOne.map((part) => ({ kind: 'average', ...part })),
@@ -180,13 +178,13 @@ function constraining(graph: Graph, variable: number): Action[] {
 }
 
 /**
- * Returns a function that collects local gradients and adds the updates from them, in their order. It does so when one of them is large, when
- * there are many, or at the end of the step. If the optimizer needs the norm of all gradients, it waits for the end.
+ * Returns a function that queues local gradients and emits their updates in order. The queue is flushed by a large
+ * gradient, by its total size or at the end of the step. With a global gradient norm it is flushed only at the end.
  */
 function applying(
   graph: Graph,
   actions: Action[],
-  { all, own }: Passes,
+  { all, perVariable }: Passes,
   smallBytes: number,
 ): (ready: readonly Applicable[], isEnd?: boolean) => void {
   const waiting: Applicable[] = [];
@@ -199,17 +197,17 @@ function applying(
     const areFew = waitingBytes < maxCollectedBytes && bytes.every((each) => each <= smallBytes);
     if (!isEnd && (areFew || all.length > 0)) return;
     const applicable = waiting.splice(0);
-    const over = (passes: Passes['own'], some: readonly Applicable[]) =>
+    const over = (passes: Passes['perVariable'], some: readonly Applicable[]) =>
       passes.flatMap((pass) => some.map((each): Action => ({ kind: 'apply', pass, ...each })));
     actions.push(...over(all, applicable.filter(isTrained)));
     for (const each of applicable) {
-      actions.push(...over(isTrained(each) ? own : ['update'], [each]), ...constraining(graph, each.variable));
+      actions.push(...over(isTrained(each) ? perVariable : ['update'], [each]), ...constraining(graph, each.variable));
     }
     waitingBytes = 0;
   };
 }
 
-/** Place of the last node that reads each variable. */
+/** Index of the last node that reads each variable. */
 function lastUses(graph: Graph, nodes: readonly Node[]): Map<ValueId, number> {
   const variables = new Set(graph.variables.map(({ value }) => value));
   const last = new Map<ValueId, number>();

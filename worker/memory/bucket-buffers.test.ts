@@ -11,26 +11,26 @@ const planned = (step: ArbitraryStep, recycling = true) => planStep({ ...step, r
 const bytesOf = ({ values }: Graph, id: ValueId) => values[id]?.bytes ?? 0;
 const sum = (numbers: Iterable<number>) => [...numbers].reduce((total, number) => total + number, 0);
 
-/** What a GPU holds: does what streams say one after the other, and finds out who disturbs a sum. */
+/** A model of GPU memory that replays schedules and detects accesses to a gradient during its all-reduce. */
 class Device {
   readonly #step: ArbitraryStep;
   readonly #resident: ReadonlySet<ValueId>;
   readonly #baseBytes: number;
-  readonly #alive: Set<ValueId>;
+  readonly #live: Set<ValueId>;
   readonly #buffers = new Map<number, number>();
-  /** Parts handed over, by bucket, until it is submitted. */
+  /** The ready parts of each bucket that has not been submitted yet. */
   readonly #parts = new Map<number, ValueId[]>();
-  /** Where submitted buckets are summed: in a gradient, or in their buffer. */
-  readonly #places = new Map<number, ValueId | 'buffer'>();
-  /** Buckets that are being summed. */
-  readonly #summing = new Set<number>();
+  /** The storage in which each submitted bucket is reduced: a gradient or a packed buffer. */
+  readonly #storage = new Map<number, ValueId | 'buffer'>();
+  /** Buckets with an all-reduce in flight. */
+  readonly #reducing = new Set<number>();
 
   constructor(step: ArbitraryStep, baseBytes: number) {
     const { variables, constants } = step.graph;
     this.#step = step;
     this.#baseBytes = baseBytes;
     this.#resident = new Set([...variables, ...constants].map(({ value }) => value));
-    this.#alive = new Set(this.#resident);
+    this.#live = new Set(this.#resident);
   }
 
   do({ events, liveBytes }: Schedule): void {
@@ -51,7 +51,7 @@ class Device {
           this.#read(event.value);
           break;
         case 'markReady':
-          assert.ok(this.#alive.has(event.value));
+          assert.ok(this.#live.has(event.value));
           this.#parts.set(event.bucket, [...(this.#parts.get(event.bucket) ?? []), event.value]);
           break;
         case 'pack':
@@ -61,32 +61,32 @@ class Device {
           this.#buffers.set(event.bucket, 4 * event.elements);
           break;
         case 'submit': {
-          assert.ok(!this.#summing.has(event.bucket));
+          assert.ok(!this.#reducing.has(event.bucket));
           const parts = this.#parts.get(event.bucket) ?? [];
           assert.equal(parts.length, this.#buffers.has(event.bucket) ? 0 : 1);
           this.#parts.delete(event.bucket);
-          this.#places.set(event.bucket, parts[0] ?? 'buffer');
-          this.#summing.add(event.bucket);
+          this.#storage.set(event.bucket, parts[0] ?? 'buffer');
+          this.#reducing.add(event.bucket);
           break;
         }
         case 'await':
-          assert.ok(this.#summing.delete(event.bucket));
+          assert.ok(this.#reducing.delete(event.bucket));
           break;
         case 'release':
-          assert.ok(!this.#summing.has(event.bucket) && this.#buffers.delete(event.bucket));
+          assert.ok(!this.#reducing.has(event.bucket) && this.#buffers.delete(event.bucket));
           break;
         case 'free':
-          assert.ok(this.#alive.delete(event.value));
-          for (const bucket of this.#summing) assert.ok(this.#isThere(bucket), 'a gradient is freed too early');
+          assert.ok(this.#live.delete(event.value));
+          for (const bucket of this.#reducing) assert.ok(this.#isThere(bucket), 'a gradient is freed too early');
           break;
         case 'apply':
         case 'accumulate':
         case 'constrain':
-          assert.fail('ranks of a group apply nothing, and these accumulate nothing and have no constraints');
+          assert.fail('these multi-rank plans have no local updates, accumulation or constraints');
           break;
         case 'update':
         case 'average':
-          assert.ok(!this.#summing.has(event.bucket) && this.#isThere(event.bucket));
+          assert.ok(!this.#reducing.has(event.bucket) && this.#isThere(event.bucket));
           break;
         default:
           throw new TypeError(`unknown event ${JSON.stringify(event satisfies never)}`);
@@ -96,25 +96,25 @@ class Device {
   }
 
   isEmpty(): boolean {
-    return this.#alive.size === this.#resident.size && this.#buffers.size === 0 && this.#summing.size === 0;
+    return this.#live.size === this.#resident.size && this.#buffers.size === 0 && this.#reducing.size === 0;
   }
 
   #isThere(bucket: number): boolean {
-    const place = this.#places.get(bucket);
-    return place === 'buffer' ? this.#buffers.has(bucket) : place !== undefined && this.#alive.has(place);
+    const target = this.#storage.get(bucket);
+    return target === 'buffer' ? this.#buffers.has(bucket) : target !== undefined && this.#live.has(target);
   }
 
   #make(value: ValueId): void {
-    assert.ok(!this.#alive.has(value));
-    this.#alive.add(value);
+    assert.ok(!this.#live.has(value));
+    this.#live.add(value);
   }
 
   #read(value: ValueId): void {
     const { graph } = this.#step;
-    assert.ok(this.#alive.has(value));
-    for (const place of [...this.#summing].map((bucket) => this.#places.get(bucket))) {
+    assert.ok(this.#live.has(value));
+    for (const target of [...this.#reducing].map((bucket) => this.#storage.get(bucket))) {
       assert.ok(
-        typeof place !== 'number' || rootOf(graph, place) !== rootOf(graph, value),
+        typeof target !== 'number' || rootOf(graph, target) !== rootOf(graph, value),
         'a gradient is read too late',
       );
     }
@@ -122,33 +122,31 @@ class Device {
 
   #bytes(): number {
     const { graph } = this.#step;
-    const roots = new Set(
-      [...this.#alive].map((value) => rootOf(graph, value)).filter((id) => !this.#resident.has(id)),
-    );
+    const roots = new Set([...this.#live].map((value) => rootOf(graph, value)).filter((id) => !this.#resident.has(id)));
     return this.#baseBytes + sum([...roots].map((root) => bytesOf(graph, root))) + sum(this.#buffers.values());
   }
 }
 
-describe('gradients that GPUs add', () => {
-  it('stay untouched until their sums are taken in, in the bytes predicted, wherever all sums are taken in between', () => {
+describe('gradients that are all-reduced on GPUs', () => {
+  it('stay untouched until they are applied and use the predicted bytes, also across drains', () => {
     const property = fc.property(arbitraryStep, fc.boolean(), (step, recycling) => {
       const { first, steady, drain, baseBytes } = planned(step, recycling);
       const device = new Device(step, baseBytes);
-      for (const stream of [first, steady, steady, drain, first, drain]) device.do(stream);
+      for (const schedule of [first, steady, steady, drain, first, drain]) device.do(schedule);
       assert.ok(device.isEmpty());
     });
     fc.assert(property, { numRuns: 500 });
   });
 
-  it('raise the peak by no more than themselves, the buffers that they are packed into, and the receive buffers', () => {
+  it('raise the peak by at most their own size plus the packed and receive buffers', () => {
     const property = fc.property(arbitraryStep, (step) => {
       const { graph } = step;
       const { steady, peak } = planned(step);
-      const alone = planStep({ ...step, buckets: [], alone: true, recycling: true }).peak.bytes;
+      const singleRank = planStep({ ...step, buckets: [], singleRank: true, recycling: true }).peak.bytes;
       const gradients = new Set(graph.variables.map(({ localGradient }) => rootOf(graph, localGradient)));
       const packed = steady.events.map((event) => (event.kind === 'pack' ? 4 * event.elements : 0));
-      const most = alone + sum([...gradients].map((id) => bytesOf(graph, id))) + sum(packed) + receiveBytes;
-      assert.ok(peak.bytes <= most, `${peak.bytes} bytes, not ${most}`);
+      const max = singleRank + sum([...gradients].map((id) => bytesOf(graph, id))) + sum(packed) + receiveBytes;
+      assert.ok(peak.bytes <= max, `${peak.bytes} bytes, not ${max}`);
     });
     fc.assert(property, { numRuns: 300 });
   });

@@ -8,7 +8,7 @@ const graph = {
   nodes: [{ id: 0, kernel: 'Conv2D', inputs: {}, attrs: {}, outputs: [1], layer: 2, role: 'forward' }],
   values: [{}, { id: 1, shape: [8, 4, 4, 16], dtype: 'float32', bytes: 8192 }],
 } as unknown as Graph;
-const stream: Schedule = {
+const schedule: Schedule = {
   events: [
     { kind: 'feed', feed: 0, value: 0 },
     { kind: 'run', node: 0 },
@@ -17,25 +17,25 @@ const stream: Schedule = {
 };
 
 describe('withEvent', () => {
-  it('says at which kernel, shape and event of the plan an engine failed, and keeps what it was', () => {
+  it('adds the kernel, shape and event to an engine error and preserves its code and cause', () => {
     const cause = new Error('RESOURCE_EXHAUSTED');
     const failed = new EngineError('outOfMemory', 'no memory left while running Conv2D', { cause });
-    const told = withEvent(failed, graph, stream, 1) as EngineError;
+    const annotated = withEvent(failed, graph, schedule, 1) as EngineError;
     assert.equal(
-      told.message,
-      'no memory left while running Conv2D (at Conv2D → [8, 4, 4, 16] (layer 2, forward), event 2 of 2 of a step, with 3.00 MiB alive by the plan)',
+      annotated.message,
+      'no memory left while running Conv2D (at Conv2D → [8, 4, 4, 16] (layer 2, forward), event 2 of 2 of a step, with 3.00 MiB live according to the plan)',
     );
-    assert.deepEqual([told.code, told.retryable, told.cause], ['outOfMemory', true, cause]);
+    assert.deepEqual([annotated.code, annotated.retryable, annotated.cause], ['outOfMemory', true, cause]);
   });
 
-  it('knows of nothing alive before the first event', () => {
-    const told = withEvent(new EngineError('kernelFailed', 'no'), graph, stream, 0) as EngineError;
-    assert.equal(told.message, 'no (at feed feed 0, value 0, event 1 of 2 of a step)');
-    assert.equal((told.cause as Error).message, 'no');
+  it('omits live bytes for the first event', () => {
+    const annotated = withEvent(new EngineError('kernelFailed', 'no'), graph, schedule, 0) as EngineError;
+    assert.equal(annotated.message, 'no (at feed feed 0, value 0, event 1 of 2 of a step)');
+    assert.equal((annotated.cause as Error).message, 'no');
   });
 
-  it('leaves what is not of an engine alone', () => {
+  it('returns other errors unchanged', () => {
     const error = new TypeError('x');
-    assert.equal(withEvent(error, graph, stream, 1), error);
+    assert.equal(withEvent(error, graph, schedule, 1), error);
   });
 });

@@ -3,7 +3,7 @@ import { formatBytes } from '../format.ts';
 import { type Graph, type Node, rootOf, type ValueId } from '../graph/graph.ts';
 import type { Event, Schedule } from './event.ts';
 
-/** An event in words, for people: which kernel of which layer. */
+/** A human-readable description of an event. For a node, it names the kernel and layer. */
 export function describeEvent(graph: Graph, event: Event | undefined): string {
   if (event === undefined) return 'between steps';
   if (event.kind === 'run') {
@@ -17,7 +17,7 @@ export function describeEvent(graph: Graph, event: Event | undefined): string {
     .join(', ')}`;
 }
 
-/** A value in words, for people: what made it, or which variable it is. */
+/** A human-readable description of a value: its variable name or its producer. */
 export function describeValue(graph: Graph, id: ValueId): string {
   const variable = graph.variables.find(({ value }) => value === rootOf(graph, id));
   if (variable !== undefined) return variable.name;
@@ -33,11 +33,11 @@ const roles: Readonly<Record<Node['role'], string>> = {
   weightGradient: 'weight gradient',
 };
 
-/** Adds the event of the plan to an error of the engine. Other errors stay as they are. */
+/** Adds the current event to the message of an EngineError. Other errors are returned unchanged. */
 export function withEvent(error: unknown, graph: Graph, { events, liveBytes }: Schedule, at: number): unknown {
   if (!(error instanceof EngineError)) return error;
   const { code, message, retryable, cause = error } = error;
-  const alive = at === 0 ? '' : `, with ${formatBytes(liveBytes[at - 1] ?? 0)} alive by the plan`;
-  const where = `at ${describeEvent(graph, events[at])}, event ${at + 1} of ${events.length} of a step${alive}`;
+  const live = at === 0 ? '' : `, with ${formatBytes(liveBytes[at - 1] ?? 0)} live according to the plan`;
+  const where = `at ${describeEvent(graph, events[at])}, event ${at + 1} of ${events.length} of a step${live}`;
   return new EngineError(code, `${message} (${where})`, { retryable, cause });
 }

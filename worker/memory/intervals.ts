@@ -1,4 +1,4 @@
-/** Addresses from `start` to before `end`. */
+/** The half-open address range [start, end). */
 export interface Interval {
   start: number;
   end: number;
@@ -6,19 +6,19 @@ export interface Interval {
 
 /** A set of addresses. */
 export class Intervals {
-  /** In order; neither overlapping nor touching. */
+  /** Sorted, disjoint and non-adjacent. */
   #parts: Interval[] = [];
 
   add({ start, end }: Interval): void {
     if (start >= end) return;
     const joined = this.#parts.filter((part) => part.start <= end && part.end >= start);
-    const whole = {
+    const merged = {
       start: Math.min(start, ...joined.map((part) => part.start)),
       end: Math.max(end, ...joined.map((part) => part.end)),
     };
     const before = this.#parts.filter((part) => part.end < start);
     const after = this.#parts.filter((part) => part.start > end);
-    this.#parts = [...before, whole, ...after];
+    this.#parts = [...before, merged, ...after];
   }
 
   remove({ start, end }: Interval): void {
@@ -32,13 +32,13 @@ export class Intervals {
     });
   }
 
-  /** Addresses of `interval` that are in the set. */
+  /** Number of addresses in `interval` that are in the set. */
   overlap(interval: Interval): number {
     return this.#parts.reduce((sum, part) => sum + overlapOf(part, interval), 0);
   }
 }
 
-/** Addresses that are in both. */
+/** Size of the intersection. */
 export function overlapOf(a: Interval, b: Interval): number {
   return Math.max(0, Math.min(a.end, b.end) - Math.max(a.start, b.start));
 }

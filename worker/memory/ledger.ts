@@ -3,26 +3,26 @@ import type { Handle } from '../engine/tensor.ts';
 import type { Node, ValueId } from '../graph/graph.ts';
 import type { Event } from './event.ts';
 
-/** The plan and the engine disagree about the bytes that are alive. */
+/** A mismatch between the planned and the measured live bytes. */
 export interface Deviation {
-  /** The first event after which they did. */
+  /** The first event after which they differed. */
   event: Event;
   predictedBytes: number;
   measuredBytes: number;
 }
 
-/** Told of every handle that comes and goes. */
+/** Notified whenever a handle is allocated or freed. */
 export interface Watcher {
-  made(value: ValueId, handle: Handle): void;
+  allocated(value: ValueId, handle: Handle): void;
   freed(value: ValueId): void;
 }
 
-/** Which handle holds which value, and whether the engine holds as many bytes as the plan says. */
+/** Maps values to engine handles and checks the engine's live bytes against the plan. */
 export class Ledger {
   readonly #engine: Engine;
   readonly #handles: (Handle | undefined)[] = [];
   #watcher: Watcher | undefined;
-  /** The first deviation since the start, or undefined as long as all predictions were exact. */
+  /** The first deviation, or undefined if all predictions have been exact. */
   deviation: Deviation | undefined;
 
   constructor(engine: Engine) {
@@ -31,7 +31,7 @@ export class Ledger {
 
   hold(value: ValueId, handle: Handle): void {
     this.#handles[value] = handle;
-    this.#watcher?.made(value, handle);
+    this.#watcher?.allocated(value, handle);
   }
 
   holdAll(values: readonly ValueId[], handles: readonly Handle[]): void {
@@ -40,7 +40,7 @@ export class Ledger {
 
   handleOf(value: ValueId): Handle {
     const handle = this.#handles[value];
-    if (handle === undefined) throw new Error(`value ${value} is not alive: the plan is wrong`);
+    if (handle === undefined) throw new Error(`value ${value} is not live: the memory plan is wrong`);
     return handle;
   }
 
@@ -59,11 +59,11 @@ export class Ledger {
     this.#handles[value] = undefined;
   }
 
-  /** From now on tells `watcher`, of what is there first of all; undefined ends that. */
+  /** Sets the watcher and reports all existing handles to it. Pass undefined to stop watching. */
   watch(watcher: Watcher | undefined): void {
     this.#watcher = watcher;
     this.#handles.forEach((handle, value) => {
-      if (handle !== undefined) watcher?.made(value, handle);
+      if (handle !== undefined) watcher?.allocated(value, handle);
     });
   }
 

@@ -18,11 +18,11 @@ describe('orderNodes', () => {
     assert.ok(filterOfSecond! < inputOfSecond! && inputOfSecond! < filterOfFirst!, order.join(' '));
   });
 
-  it('runs a weight gradient with the last gradient that it needs, ahead of the next one', () => {
+  it('runs a weight gradient right after its last dependency', () => {
     fc.assert(
       fc.property(arbitraryStep, ({ graph }) => {
         const order = orderNodes(graph);
-        const place = new Map(order.map((node, at) => [node.id, at]));
+        const position = new Map(order.map((node, at) => [node.id, at]));
         const spine = order.filter(({ role }) => role !== 'weightGradient');
         for (const { localGradient } of graph.variables) {
           const producer = graph.nodes.find(({ outputs }) => outputs.includes(localGradient)) as Node;
@@ -31,14 +31,14 @@ describe('orderNodes', () => {
           const last = Math.max(-1, ...needed.map((node) => spine.indexOf(node)));
           const next = spine[last + 1];
           if (next === undefined || last === -1) continue;
-          assert.ok(place.get(producer.id)! < place.get(next.id)!);
+          assert.ok(position.get(producer.id)! < position.get(next.id)!);
         }
       }),
       { numRuns: 200 },
     );
   });
 
-  it('keeps forward as it was captured', () => {
+  it('keeps the forward pass in capture order', () => {
     fc.assert(
       fc.property(arbitraryStep, ({ graph }) => {
         const forward = orderNodes(graph).filter(({ role }) => role === 'forward');

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { isDeepStrictEqual } from 'node:util';
 import * as fc from 'fast-check';
 import { planBuckets } from '../communication/schedule/buckets.ts';
-import { accumulating } from '../graph/accumulate.ts';
+import { withGradientAccumulation } from '../graph/accumulate.ts';
 import { type Graph, inputsOf, type Node, rootOf, type ValueId } from '../graph/graph.ts';
 import type { Event } from './event.ts';
 import { type PlanRequest, planStep } from './plan.ts';
@@ -12,17 +12,17 @@ const planned = (step: ArbitraryStep, recycling = true) => planStep({ ...step, r
 const holds = (property: (step: ArbitraryStep) => void) =>
   fc.assert(fc.property(arbitraryStep, property), { numRuns: 300 });
 
-/** What an engine would do: handles by value, checked at every event. Returns the bytes alive after each. */
+/** Replays events like an engine, checking every access. Returns the live bytes after each event. */
 function replay({ graph, optimizerSlots }: ArbitraryStep, events: readonly Event[]): number[] {
   const resident = new Set<ValueId>([...graph.variables, ...graph.constants].map(({ value }) => value));
-  const alive = new Set<ValueId>(resident);
+  const live = new Set<ValueId>(resident);
   const gone = new Set<ValueId>();
   const slots = graph.variables.filter(({ kind }) => kind === 'trained').map(({ value }) => bytesOf(graph, value));
   const make = (value: ValueId) => {
-    assert.ok(!alive.has(value) && !gone.has(value), `value ${value} is made twice`);
-    alive.add(value);
+    assert.ok(!live.has(value) && !gone.has(value), `value ${value} is defined twice`);
+    live.add(value);
   };
-  const read = (value: ValueId) => assert.ok(alive.has(value), `value ${value} is read while it is not alive`);
+  const read = (value: ValueId) => assert.ok(live.has(value), `value ${value} is read while it is not live`);
   const bytes = events.map((event) => {
     if (event.kind === 'run') {
       const node = graph.nodes[event.node] as Node;
@@ -33,13 +33,13 @@ function replay({ graph, optimizerSlots }: ArbitraryStep, events: readonly Event
     if (['markReady', 'apply', 'accumulate', 'read'].includes(event.kind)) read((event as { value: ValueId }).value);
     if (event.kind === 'free') {
       read(event.value);
-      alive.delete(event.value);
+      live.delete(event.value);
       gone.add(event.value);
     }
-    const roots = new Set([...alive].map((value) => rootOf(graph, value)));
+    const roots = new Set([...live].map((value) => rootOf(graph, value)));
     return [...roots].reduce((sum, root) => sum + bytesOf(graph, root), 0) + optimizerSlots * total(slots);
   });
-  assert.deepEqual(alive, resident, 'something of the step outlives it');
+  assert.deepEqual(live, resident, 'a value outlives the step');
   return bytes;
 }
 
@@ -47,7 +47,7 @@ const bytesOf = (graph: Graph, id: ValueId) => graph.values[id]?.bytes ?? 0;
 const total = (numbers: readonly number[]) => numbers.reduce((sum, number) => sum + number, 0);
 
 describe('planStep', () => {
-  it('reads only what is alive, frees everything once, and predicts the bytes after every event', () => {
+  it('reads only live values, frees everything once, and predicts the bytes after every event', () => {
     holds((step) => {
       const { steady, first } = planned(step);
       assert.deepEqual(steady.liveBytes, replay(step, steady.events));
@@ -55,7 +55,7 @@ describe('planStep', () => {
     });
   });
 
-  it('predicts as well when nothing is freed before the end, and never more than that when it is', () => {
+  it('predicts the bytes without recycling too, and recycling never raises the peak', () => {
     holds((step) => {
       const kept = planned(step, false);
       assert.deepEqual(kept.steady.liveBytes, replay(step, kept.steady.events));
@@ -65,15 +65,21 @@ describe('planStep', () => {
     });
   });
 
-  it('measures all gradients before the first update, and a gradient before its own, once the sums are there', () => {
-    const passes = { all: ['gradientNorm'], own: ['lambNorms', 'update'] } as const;
+  it('orders awaits before the global norm, and per-variable norms before each update', () => {
+    const passes = { all: ['gradientNorm'], perVariable: ['lambNorms', 'update'] } as const;
     const passOf = (event: Event | undefined) => (event !== undefined && 'pass' in event ? event.pass : undefined);
     holds((step) => {
-      for (const alone of [false, true]) {
-        const { steady } = planStep({ ...step, ...(alone && { buckets: [] }), alone, passes, recycling: true });
+      for (const singleRank of [false, true]) {
+        const { steady } = planStep({
+          ...step,
+          ...(singleRank && { buckets: [] }),
+          singleRank,
+          passes,
+          recycling: true,
+        });
         assert.deepEqual(steady.liveBytes, replay(step, steady.events));
         const taken = steady.events.filter((event) => passOf(event) !== undefined || event.kind === 'await');
-        const order = ['await', 'gradientNorm', 'own'];
+        const order = ['await', 'gradientNorm', 'perVariable'];
         const kinds = taken.map((event) => order.indexOf(event.kind === 'await' ? 'await' : (passOf(event) as string)));
         const ranked = kinds.map((rank) => (rank === -1 ? 2 : rank));
         const isTrained = (event: Event) =>
@@ -84,21 +90,21 @@ describe('planStep', () => {
           trained.toSorted((a, b) => a - b),
         );
         for (const { index } of step.graph.variables.filter(({ kind }) => kind === 'trained')) {
-          const own = taken.filter((event) => 'variable' in event && event.variable === index).map(passOf);
-          const parts = own.length / 3;
+          const perVariable = taken.filter((event) => 'variable' in event && event.variable === index).map(passOf);
+          const parts = perVariable.length / 3;
           assert.deepEqual(
-            own,
-            [...passes.all, ...passes.own].flatMap((pass) => Array(parts).fill(pass)),
+            perVariable,
+            [...passes.all, ...passes.perVariable].flatMap((pass) => Array(parts).fill(pass)),
           );
         }
       }
     });
   });
 
-  it('hands nothing over in a step that accumulates gradients, and all that was accumulated in one that does not', () => {
+  it('submits no buckets in an accumulation step and all buckets in an update step', () => {
     holds((step) => {
       fc.pre(step.graph.variables.some(({ kind }) => kind === 'trained'));
-      const accumulates = { ...step, graph: accumulating(step.graph) };
+      const accumulates = { ...step, graph: withGradientAccumulation(step.graph) };
       const plan = planned(accumulates);
       for (const streams of [plan, plan.accumulating!]) {
         assert.deepEqual(streams.steady.liveBytes, replay(accumulates, streams.steady.events));
@@ -113,7 +119,7 @@ describe('planStep', () => {
     });
   });
 
-  it('puts the peak where it is', () => {
+  it('reports the size and event of the peak', () => {
     holds((step) => {
       const { steady, peak, baseBytes } = planned(step);
       const highs = steady.events.map((event, at) => {
@@ -136,31 +142,31 @@ describe('planStep', () => {
     });
   });
 
-  it('awaits each bucket once, updates a variable before anything reads it, and submits a bucket when it is whole', () => {
+  it('awaits each bucket once, updates a variable before it is read, and submits only complete buckets', () => {
     holds((step) => {
       const { events } = planned(step).steady;
-      const at = (wanted: (event: Event) => boolean) => events.findIndex(wanted);
+      const at = (predicate: (event: Event) => boolean) => events.findIndex(predicate);
       for (const { id, parts } of step.buckets) {
         const inBucket = events.filter((event) => 'bucket' in event && event.bucket === id).map(({ kind }) => kind);
         assert.equal(inBucket[0], 'await');
         assert.equal(inBucket.at(-1), 'submit');
         assert.equal(inBucket.length, 2 + 2 * parts.length);
-        for (const { variable, ...place } of parts) {
+        for (const { variable, ...slice } of parts) {
           const { value, localGradient, kind } = step.graph.variables[variable]!;
-          const way = kind === 'trained' ? { kind: 'update', pass: 'update' } : { kind: 'average' };
-          const takes = { ...way, variable, bucket: id, ...place };
+          const variant = kind === 'trained' ? { kind: 'update', pass: 'update' } : { kind: 'average' };
+          const takes = { ...variant, variable, bucket: id, ...slice };
           const updated = at((event) => isDeepStrictEqual(event, takes));
           assert.notEqual(updated, -1);
           const read = at((event) => event.kind === 'run' && readsRoot(step.graph, event.node, value));
           assert.ok(read === -1 || updated < read);
-          const hands = { kind: 'markReady', value: localGradient, bucket: id, ...place };
+          const hands = { kind: 'markReady', value: localGradient, bucket: id, ...slice };
           assert.ok(at((event) => isDeepStrictEqual(event, hands)) > updated);
         }
       }
     });
   });
 
-  it('takes in and hands over the parts of a large variable one after the other, each with its own bucket and its own place', () => {
+  it('updates and submits the parts of a large variable in order, each with its perVariable bucket and offset', () => {
     const variable = {
       index: 0,
       name: 'w',
@@ -176,7 +182,7 @@ describe('planStep', () => {
       nodes: [{ ...node, id: 0, outputs: [1] }],
       variables: [variable],
       constants: [],
-      draws: [],
+      randomInputs: [],
       feeds: [],
       outputs: [],
       layerCount: 1,
@@ -190,19 +196,19 @@ describe('planStep', () => {
       gpu: { receiveBytes: 0 },
       recycling: true,
     });
-    const said = steady.events.flatMap((event) => {
-      const place = 'first' in event ? ` from ${event.first}` : '';
-      return [`${event.kind}${'bucket' in event ? ` ${event.bucket}` : ''}${place}`];
+    const labels = steady.events.flatMap((event) => {
+      const slice = 'first' in event ? ` from ${event.first}` : '';
+      return [`${event.kind}${'bucket' in event ? ` ${event.bucket}` : ''}${slice}`];
     });
-    const takenIn = (bucket: number) => `await ${bucket}, update ${bucket} from ${16 * bucket}`;
+    const applied = (bucket: number) => `await ${bucket}, update ${bucket} from ${16 * bucket}`;
     const markedReady = (bucket: number) => {
       return `markReady ${bucket} from ${16 * bucket}, submit ${bucket}`;
     };
-    const [before, after] = [takenIn, markedReady].map((say) => [0, 1, 2].map(say).join(', '));
-    assert.equal(said.join(', '), `${before}, free, run, ${after}`);
+    const [before, after] = [applied, markedReady].map((format) => [0, 1, 2].map(format).join(', '));
+    assert.equal(labels.join(', '), `${before}, free, run, ${after}`);
   });
 
-  it('hands a local gradient over before any other node runs, once the node that makes it has run', () => {
+  it('marks a local gradient ready immediately after its producer', () => {
     holds((step) => {
       const { events } = planned(step).steady;
       events.forEach((event, index) => {
@@ -213,10 +219,10 @@ describe('planStep', () => {
     });
   });
 
-  it('takes local gradients in alone: each once, when no node to come reads the variable, in the bytes predicted', () => {
+  it('applies each gradient once on a single rank, after the last read of its variable, in the predicted bytes', () => {
     holds((step) => {
       for (const gpu of [undefined, { receiveBytes: 0 }]) {
-        const { events, liveBytes } = planStep({ ...step, buckets: [], alone: true, gpu, recycling: true }).steady;
+        const { events, liveBytes } = planStep({ ...step, buckets: [], singleRank: true, gpu, recycling: true }).steady;
         const applies = events.flatMap((event, at) => (event.kind === 'apply' ? [{ at, ...event }] : []));
         assert.deepEqual(
           applies.map(({ variable }) => variable).toSorted((a, b) => a - b),
@@ -233,7 +239,7 @@ describe('planStep', () => {
     });
   });
 
-  it('applies small local gradients together on a GPU, at the next large one or at the end', () => {
+  it('batches small updates on a GPU until the next large one or the end of the step', () => {
     const sizes = [1000, 100_000, 2000, 3000].map((elements) => 4 * elements);
     const values = [...sizes, ...sizes].map((bytes, id) => ({
       id,
@@ -250,12 +256,12 @@ describe('planStep', () => {
         return { index, name, value: index, shape, layer: 1, kind: 'trained', localGradient: index + 4 };
       }),
       constants: [],
-      draws: [],
+      randomInputs: [],
       feeds: [],
       outputs: [],
       layerCount: 1,
     };
-    const request = { graph, nodeBytes: () => 0, buckets: [], optimizerSlots: 0, alone: true, recycling: true };
+    const request = { graph, nodeBytes: () => 0, buckets: [], optimizerSlots: 0, singleRank: true, recycling: true };
     const kinds = (gpu: PlanRequest['gpu']) =>
       planStep({ ...request, gpu })
         .steady.events.filter(({ kind }) => kind !== 'free')
@@ -265,7 +271,7 @@ describe('planStep', () => {
     assert.equal(kinds({ receiveBytes: 0 }), 'run run apply apply run run apply apply');
   });
 
-  it('leaves the sums to the drain after a step with nothing on its way, and takes all of them in there', () => {
+  it('omits deferred updates from the first step and performs all of them in the drain', () => {
     holds((step) => {
       const { steady, first, drain, baseBytes } = planned(step);
       const takesIn = ({ kind }: Event) => kind === 'await' || kind === 'update' || kind === 'average';

@@ -1,115 +1,129 @@
 import type { Bucket } from '../communication/types.ts';
 import type { Graph, Node, ValueId } from '../graph/graph.ts';
-import { keptGradients, withBucketBuffers } from './bucket-buffers.ts';
+import { type ActionOptions, stepActions } from './actions.ts';
+import { inPlaceGradients, withBucketBuffers } from './bucket-buffers.ts';
 import { consumesReducedGradient, type Event, type Passes, type Schedule } from './event.ts';
-import { makesOf } from './lifetimes.ts';
+import { definedBy, lifetimes } from './lifetimes.ts';
 import { type Carried, carriedBy, type Peak, simulate } from './simulate.ts';
-import { stepEvents } from './step-events.ts';
 
 /*
- * How the memory of a training step is planned, before the first step.
+ * Static memory planning for a training step.
  *
- * The graph of a step is known, so the moment from which each value is needed no more is known too. An engine that frees it right then needs
- * less memory than one that keeps all activations for a garbage collector or a tape. Terms:
+ * The graph is known ahead of time, so the last use of every value is known too. Freeing values at that point needs
+ * less memory than keeping all activations for a garbage collector or a tape.
  *
- *   value    a tensor of the graph; some are aliases, such as the result of a reshape
- *   buffer   the memory of a value and of all its aliases; it lives as long as any of them
- *   event    one thing that the compute thread does: run a node, hand a gradient over, update a variable, free a value
+ * - value: a tensor of the graph, possibly an alias such as the result of a reshape
+ * - buffer: the memory of a value and its aliases, live as long as any of them
+ * - event: one operation of the compute thread, such as running a node, updating a variable or freeing a value
  *
- * Steps:
- *   1. order.ts puts each weight gradient right after the last node that it needs. It leaves early, and frees the activation that it read.
- *   2. actions.ts lists everything that happens in a step: nodes in that order, and uploads, exchange and updates between them.
- *   3. step-events.ts adds a `free` after the last use of each value (liveness analysis, as compilers do it for registers).
- *   4. On a GPU, bucket-buffers.ts decides which gradients are summed in place, and which are packed into one buffer for each bucket.
- *   5. simulate.ts adds up the bytes alive after each event. The largest sum is the peak.
+ * 1. order.ts schedules each weight gradient right after its last dependency.
+ * 2. actions.ts interleaves the nodes with uploads, all-reduces and updates.
+ * 3. stepEvents inserts a `free` after the last use of each value (liveness analysis).
+ * 4. On a GPU, bucket-buffers.ts decides which gradients are reduced in place and which are packed.
+ * 5. simulate.ts computes the live bytes after each event. Their maximum is the peak.
  *
- * The cost is linear in the nodes and their inputs. The plan assigns no addresses: the engine's allocator finds the memory that was freed,
- * and measured-reuse.ts checks on one step of a run how well it does. While a plan runs, ledger.ts compares every sum with the engine.
+ * The cost is linear in the number of nodes and inputs. The plan assigns no addresses: the engine's allocator reuses
+ * freed memory, and measured-reuse.ts checks how well it does on one step of each run. At run time, ledger.ts compares
+ * every prediction with the engine.
  */
 
 export interface PlanRequest {
   graph: Graph;
-  /** Most bytes that an engine takes while it runs a node: outputs and temporaries. */
+  /** Peak bytes that the engine allocates to run a node: outputs and temporaries. */
   nodeBytes: (node: Node) => number;
   buckets: readonly Bucket[];
-  /** Tensors of a variable's size that the optimizer keeps per trained variable. */
+  /** Number of variable-sized state tensors that the optimizer keeps per trainable variable. */
   optimizerSlots: number;
-  /** Passes of an update over a gradient; absent: one. */
+  /** Defaults to a single update pass. */
   passes?: Passes;
-  /** Bytes that a constraint takes while it runs, by variable. */
+  /** Temporary bytes of each weight constraint, by variable index. */
   constraintBytes?: ReadonlyMap<number, number>;
-  /** This rank is the only one: its local gradients go into the variables directly, and there are no buckets. */
-  alone?: boolean;
-  /** Set for a GPU. GPUs exchange gradients among themselves, with receive buffers of `receiveBytes`. Small updates run together. */
+  /** The world size is 1: gradients are applied directly and there are no buckets. */
+  singleRank?: boolean;
+  /** Set on a GPU, which all-reduces in device memory with `receiveBytes` of buffers and batches small updates. */
   gpu?: { receiveBytes: number } | undefined;
   /** False keeps every value until the end of the step, for comparison. */
   recycling: boolean;
 }
 
-interface Streams {
-  /** A step whose predecessor's sums are still on their way. */
+interface Schedules {
+  /** A step that starts with the previous step's all-reduces still in flight. */
   steady: Schedule;
-  /** A step with nothing on its way: the first, and the one after a drain. */
+  /** A step with no all-reduce in flight: the first step, or the one after a drain. */
   first: Schedule;
 }
 
-/** What every step does, when, and how many bytes are alive on the engine after each event. Plain data. */
-export interface Plan extends Streams {
-  /** A step that keeps its gradients for a later one, where gradients of several steps are added up. */
-  accumulating?: Streams;
-  /** Takes in all sums; afterwards the variables are those that a checkpoint holds. */
+/** The serializable schedules of all step variants, with the live bytes after each event. */
+export interface Plan extends Schedules {
+  /** With gradient accumulation, the schedules of the steps that only accumulate. */
+  accumulating?: Schedules;
+  /** Applies all pending reduced gradients, after which the variables can be checkpointed. */
   drain: Schedule;
-  /** Variables, optimizer slots, constants and receive buffers: alive all the time. */
+  /** Resident memory: variables, optimizer slots, constants and receive buffers. */
   baseBytes: number;
-  /** Its `event` is one of `steady`; `bytes` are the most of all steps. */
+  /** Peak memory over all step variants. `event` indexes `steady.events`. */
   peak: Peak;
 }
 
-/** Plans a step; with no buckets, a forward pass alone. The same arguments give the same plan on every rank. */
+/** Plans a step. Without buckets or `singleRank` it plans no updates. Deterministic, so all ranks get the same plan. */
 export function planStep(request: PlanRequest): Plan {
-  const { graph, nodeBytes, buckets, optimizerSlots, passes, constraintBytes, alone = false, gpu, recycling } = request;
+  const {
+    graph,
+    nodeBytes,
+    buckets,
+    optimizerSlots,
+    passes,
+    constraintBytes,
+    singleRank = false,
+    gpu,
+    recycling,
+  } = request;
   const baseBytes = persistentBytes(graph, optimizerSlots) + (gpu?.receiveBytes ?? 0);
-  const options = { alone, together: gpu !== undefined, recycling, passes };
+  const options = { singleRank, coalesce: gpu !== undefined, recycling, passes };
   const done = stepEvents(graph, buckets, options);
-  const kept = gpu === undefined ? undefined : keptGradients(graph, done, buckets);
-  const placed = (events: Event[]) => (kept === undefined ? events : withBucketBuffers(events, buckets, kept));
+  const inPlace = gpu === undefined ? undefined : inPlaceGradients(graph, done, buckets);
+  const placed = (events: Event[]) => (inPlace === undefined ? events : withBucketBuffers(events, buckets, inPlace));
   const events = placed(done);
   const carried = carriedBy(graph, events);
   const simulated = (part: readonly Event[], found?: Carried) =>
     simulate(graph, part, baseBytes, nodeBytes, found, constraintBytes);
-  const streamOf = (part: readonly Event[], found?: Carried): Schedule => {
+  const scheduleOf = (part: readonly Event[], found?: Carried): Schedule => {
     return { events: part, liveBytes: simulated(part, found).liveBytes };
   };
-  const streamsOf = (all: readonly Event[]): Streams => {
-    return { steady: streamOf(all, carried), first: streamOf(divided(graph, all, alone).own) };
+  const schedulesOf = (all: readonly Event[]): Schedules => {
+    return { steady: scheduleOf(all, carried), first: scheduleOf(splitDeferred(graph, all, singleRank).current) };
   };
   const accumulates = graph.variables.some(({ kind }) => kind === 'accumulated');
   const accumulating = accumulates ? placed(stepEvents(graph, buckets, { ...options, accumulates })) : [];
   const { peak } = simulated(events, carried);
   return {
-    ...streamsOf(events),
-    ...(accumulates && { accumulating: streamsOf(accumulating) }),
-    drain: streamOf(divided(graph, events, alone).ofSums, carried),
+    ...schedulesOf(events),
+    ...(accumulates && { accumulating: schedulesOf(accumulating) }),
+    drain: scheduleOf(splitDeferred(graph, events, singleRank).deferred, carried),
     baseBytes,
     peak: { ...peak, bytes: Math.max(peak.bytes, simulated(accumulating, carried).peak.bytes) },
   };
 }
 
-/** Divides events into those that take in the sums of the step before, with the freeing of these sums, and this step's own. */
-function divided(graph: Graph, events: readonly Event[], alone: boolean): { ofSums: Event[]; own: Event[] } {
-  const made = new Set<ValueId>();
-  const [ofSums, own]: [Event[], Event[]] = [[], []];
+/** Separates the previous step's deferred updates, and the frees that follow them, from this step's events. */
+function splitDeferred(
+  graph: Graph,
+  events: readonly Event[],
+  singleRank: boolean,
+): { deferred: Event[]; current: Event[] } {
+  const defined = new Set<ValueId>();
+  const [deferred, current]: [Event[], Event[]] = [[], []];
   for (const event of events) {
-    for (const value of makesOf(graph, event)) made.add(value);
-    const belongsToSums =
+    for (const value of definedBy(graph, event)) defined.add(value);
+    const isDeferred =
       event.kind === 'await' ||
       consumesReducedGradient(event) ||
       event.kind === 'release' ||
-      (event.kind === 'constrain' && !alone) ||
-      (event.kind === 'free' && !made.has(event.value));
-    (belongsToSums ? ofSums : own).push(event);
+      (event.kind === 'constrain' && !singleRank) ||
+      (event.kind === 'free' && !defined.has(event.value));
+    (isDeferred ? deferred : current).push(event);
   }
-  return { ofSums, own };
+  return { deferred, current };
 }
 
 function persistentBytes(graph: Graph, optimizerSlots: number): number {
@@ -119,4 +133,25 @@ function persistentBytes(graph: Graph, optimizerSlots: number): number {
     const constants = constraint?.constants.reduce((more, { data }) => more + data.byteLength, 0) ?? 0;
     return sum + bytesOf(value) * (kind === 'trained' ? 1 + optimizerSlots : 1) + constants;
   }, constants);
+}
+
+interface EventOptions extends ActionOptions {
+  /** If false, all values are freed at the end of the step. */
+  recycling: boolean;
+}
+
+/** All events of a step. Each value is freed right after the last event that reads it. */
+export function stepEvents(graph: Graph, buckets: readonly Bucket[], options: EventOptions): Event[] {
+  const actions = stepActions(graph, buckets, options);
+  const dying = new Map<number, ValueId[]>();
+  for (const [value, { last }] of lifetimes(graph, actions, options.coalesce)) {
+    const at = options.recycling ? last : actions.length - 1;
+    const others = dying.get(at);
+    if (others === undefined) dying.set(at, [value]);
+    else others.push(value);
+  }
+  return actions.flatMap((action, at): Event[] => [
+    action,
+    ...(dying.get(at) ?? []).map((value): Event => ({ kind: 'free', value })),
+  ]);
 }

@@ -1,28 +1,27 @@
 import type { Graph, ValueId } from '../graph/graph.ts';
-import { Buffers } from './buffers.ts';
 import type { Event } from './event.ts';
-import { makesOf } from './lifetimes.ts';
+import { definedBy } from './lifetimes.ts';
+import { RefCounts } from './ref-counts.ts';
 import { carriedBy } from './simulate.ts';
 
-/** How many bytes a step allocates, and how many of them fit into memory that the same step has freed before. */
+/** The bytes that a step allocates, and how many of them could reuse memory freed earlier in the same step. */
 export interface PlannedReuse {
-  /** Of all buffers that the step makes. */
+  /** Total size of all buffers that the step allocates. */
   allocatedBytes: number;
   plannedBytes: number;
-  /** The planned bytes of each buffer that has any, by the value that owns it. */
+  /** Planned reuse in bytes by root value. Omits buffers without any. */
   buffers: ReadonlyMap<ValueId, number>;
 }
 
 /**
- * How much of its memory a step should use again. Freed bytes go into a pool, and each new buffer takes as many bytes
- * from the pool as are there. Only the rest is memory that the step has not had before. So `allocatedBytes -
- * plannedBytes` is what a perfect allocator needs beyond the bytes alive when the step begins. Variables, constants,
- * packed buckets and temporaries of kernels are not counted.
+ * Computes the ideal memory reuse of a step. Freed bytes go into a pool, and each new buffer takes as much as it can
+ * from the pool. `allocatedBytes - plannedBytes` is therefore what a perfect allocator needs on top of the bytes live
+ * at the start of the step. Variables, constants, packed buckets and kernel temporaries are not counted.
  */
 export function plannedReuse(graph: Graph, events: readonly Event[]): PlannedReuse {
-  const alive = new Buffers(graph);
-  for (const { value } of [...graph.variables, ...graph.constants]) alive.made(value);
-  for (const value of carriedBy(graph, events).values) alive.made(value);
+  const live = new RefCounts(graph);
+  for (const { value } of [...graph.variables, ...graph.constants]) live.retain(value);
+  for (const value of carriedBy(graph, events).values) live.retain(value);
   const bytesOf = (root: ValueId | undefined) => (root === undefined ? 0 : (graph.values[root]?.bytes ?? 0));
   const buffers = new Map<ValueId, number>();
   let [allocatedBytes, plannedBytes, pool] = [0, 0, 0];
@@ -34,8 +33,8 @@ export function plannedReuse(graph: Graph, events: readonly Event[]): PlannedReu
     if (root !== undefined && taken > 0) buffers.set(root, taken);
   };
   for (const event of events) {
-    if (event.kind === 'free') pool += bytesOf(alive.freed(event.value));
-    else for (const value of makesOf(graph, event)) make(alive.made(value));
+    if (event.kind === 'free') pool += bytesOf(live.release(event.value));
+    else for (const value of definedBy(graph, event)) make(live.retain(value));
   }
   return { allocatedBytes, plannedBytes, buffers };
 }

@@ -3,30 +3,29 @@ import * as fc from 'fast-check';
 import { type Graph, rootOf, type ValueId } from '../graph/graph.ts';
 import type { Event } from './event.ts';
 import type { Interval } from './intervals.ts';
-import { makesOf } from './lifetimes.ts';
+import { definedBy } from './lifetimes.ts';
 import { measureReuse, type Observation } from './measured-reuse.ts';
 import { planStep } from './plan.ts';
 import { plannedReuse } from './planned-reuse.ts';
 import { type ArbitraryStep, arbitraryStep, choice } from './testing/arbitrary-graph.ts';
 
-/** Gives memory out and takes it back. */
 interface Allocator {
   take(bytes: number): number;
   give(address: number): void;
 }
 
-/** Puts a buffer at the beginning or the end of a gap that is large enough, or after everything: wherever `pick` says. */
-function fitting(pick: (places: number) => number): Allocator {
+/** Places a buffer at either end of a large enough gap, or after all other buffers, as chosen by `pick`. */
+function fitting(pick: (candidates: number) => number): Allocator {
   let taken: Interval[] = [];
   return {
     take(bytes) {
       const ends = [0, ...taken.map(({ end }) => end)];
-      const places = ends.flatMap((start, at) => {
+      const candidates = ends.flatMap((start, at) => {
         const end = taken[at]?.start ?? Number.POSITIVE_INFINITY;
         if (end - start < bytes) return [];
         return Number.isFinite(end) ? [start, end - bytes] : [start];
       });
-      const start = places[pick(places.length)] as number;
+      const start = candidates[pick(candidates.length)] as number;
       taken = [...taken, { start, end: start + bytes }].toSorted((a, b) => a.start - b.start);
       return start;
     },
@@ -40,7 +39,7 @@ const firstFit = () => fitting(() => 0);
 
 function anyFit(choices: readonly number[]): Allocator {
   let turn = 0;
-  return fitting((places) => Math.floor((choices[turn++ % choices.length] as number) * places));
+  return fitting((candidates) => Math.floor((choices[turn++ % choices.length] as number) * candidates));
 }
 
 function neverAgain(): Allocator {
@@ -51,20 +50,20 @@ function neverAgain(): Allocator {
 const bytesOf = (graph: Graph, id: ValueId) => graph.values[id]?.bytes ?? 0;
 const residents = ({ variables, constants }: Graph) => [...variables, ...constants].map(({ value }) => value);
 
-/** What an engine with this allocator does in a step. */
+/** The allocation trace of a step with this allocator. */
 function observe(graph: Graph, events: readonly Event[], allocator: Allocator): Observation[] {
   const addresses = new Map<ValueId, number>();
   const handles = new Map<ValueId, number>();
   const seen: Observation[] = [];
-  const make = (value: ValueId, kind: 'there' | 'made' = 'made') => {
+  const make = (value: ValueId, kind: 'resident' | 'allocated' = 'allocated') => {
     const root = rootOf(graph, value);
     if (!addresses.has(root)) addresses.set(root, allocator.take(bytesOf(graph, root)));
     handles.set(root, (handles.get(root) ?? 0) + 1);
     seen.push({ kind, value, address: addresses.get(root)!, bytes: bytesOf(graph, root) });
   };
-  for (const value of residents(graph)) make(value, 'there');
+  for (const value of residents(graph)) make(value, 'resident');
   for (const event of events) {
-    if (event.kind !== 'free') makesOf(graph, event).forEach((value) => make(value));
+    if (event.kind !== 'free') definedBy(graph, event).forEach((value) => make(value));
     else {
       const root = rootOf(graph, event.value);
       seen.push({ kind: 'freed', value: event.value });
@@ -84,7 +83,7 @@ const holds = (property: (step: ArbitraryStep, choices: number[]) => void) => {
 };
 
 describe('plannedReuse', () => {
-  it('leaves to new memory exactly what the bytes alive rise by', () => {
+  it('needs fresh memory only for the growth in live bytes', () => {
     holds((step) => {
       const { steady, baseBytes } = planStep({ ...step, recycling: true });
       const { allocatedBytes, plannedBytes, buffers } = plannedReuse(step.graph, steady.events);
@@ -97,7 +96,7 @@ describe('plannedReuse', () => {
     });
   });
 
-  it('plans none where nothing is freed before the end', () => {
+  it('plans no reuse without recycling', () => {
     holds((step) => {
       const { plannedBytes, buffers } = plannedReuse(step.graph, eventsOf(step, false));
       assert.deepEqual([plannedBytes, buffers.size], [0, 0]);
@@ -112,7 +111,7 @@ describe('measureReuse', () => {
     return { plan, reuse: measureReuse(step.graph, plan, observe(step.graph, events, allocator)) };
   };
 
-  it('finds every planned byte hit where all buffers have one size and gaps are filled first', () => {
+  it('hits every planned byte with first-fit allocation of equal-sized buffers', () => {
     holds(({ graph, ...step }) => {
       const values = graph.values.map((value) => ({ ...value, bytes: value.aliasOf === undefined ? 4 : 0 }));
       const { plan, reuse } = measured({ ...step, graph: { ...graph, values } }, firstFit());
@@ -120,14 +119,14 @@ describe('measureReuse', () => {
     });
   });
 
-  it('finds no byte hit where memory is never used again', () => {
+  it('hits nothing if the allocator never reuses memory', () => {
     holds((step) => {
       const { plan, reuse } = measured(step, neverAgain());
       assert.deepEqual([reuse.hitBytes, reuse.plannedBytes], [0, plan.plannedBytes]);
     });
   });
 
-  it('counts, whatever the allocator does, as counting byte by byte does, and finds no overlap', () => {
+  it('matches a byte-by-byte count and finds no overlap, for any allocator', () => {
     holds((step, choices) => {
       const events = eventsOf(step);
       const plan = plannedReuse(step.graph, events);
@@ -138,16 +137,16 @@ describe('measureReuse', () => {
     });
   });
 
-  it('reports two buffers that are alive in the same memory', () => {
+  it('reports two live buffers that overlap', () => {
     holds((step, [choice]) => {
       const events = eventsOf(step);
       const plan = plannedReuse(step.graph, events);
       const seen = observe(step.graph, events, firstFit());
-      const made = seen.flatMap((each, at) =>
+      const allocations = seen.flatMap((each, at) =>
         each.kind !== 'freed' && each.value === rootOf(step.graph, each.value) ? at : [],
       );
-      const last = made.at(-1);
-      const victim = made[Math.floor(choice! * (made.length - 1))]!;
+      const last = allocations.at(-1);
+      const victim = allocations[Math.floor(choice! * (allocations.length - 1))]!;
       const [taken, moved] = [seen[victim], seen[last]] as Extract<Observation, { address: number }>[];
       const gone = seen
         .slice(0, last)
@@ -169,37 +168,37 @@ describe('measureReuse', () => {
     nodes: [],
     variables: [],
     constants: [],
-    draws: [],
+    randomInputs: [],
     feeds: [],
     outputs: [],
     layerCount: 1,
   };
   const feed = (value: ValueId): Event => ({ kind: 'feed', feed: 0, value });
-  const seenAs = (kind: 'there' | 'made', value: ValueId, address: number): Observation => {
+  const seenAs = (kind: 'resident' | 'allocated', value: ValueId, address: number): Observation => {
     return { kind, value, address, bytes: values[value]!.bytes };
   };
 
-  it('counts a value that the step before has left, and that the step makes anew, once', () => {
+  it('counts a value only once if it is carried over from the previous step and reallocated', () => {
     const plan = plannedReuse(graph, [{ kind: 'free', value: 0 }, feed(1), feed(0)]);
     assert.deepEqual([plan.allocatedBytes, plan.plannedBytes], [6 * mib, 4 * mib]);
     const seen = [
-      seenAs('there', 0, 0),
+      seenAs('resident', 0, 0),
       { kind: 'freed', value: 0 } as const,
-      seenAs('made', 1, 0),
-      seenAs('made', 0, 2 * mib),
+      seenAs('allocated', 1, 0),
+      seenAs('allocated', 0, 2 * mib),
     ];
     assert.deepEqual(measureReuse(graph, plan, seen), { plannedBytes: 4 * mib, hitBytes: 4 * mib });
   });
 
-  it('names the buffer that missed most', () => {
+  it('names the buffer with the most missed bytes', () => {
     const plan = plannedReuse(graph, [feed(0), { kind: 'free', value: 0 }, feed(1), feed(2), feed(3)]);
     assert.deepEqual([plan.allocatedBytes, plan.plannedBytes], [7 * mib + 8, 3 * mib + 8]);
     const seen = [
-      seenAs('made', 0, 0),
+      seenAs('allocated', 0, 0),
       { kind: 'freed', value: 0 } as const,
-      seenAs('made', 1, 3 * mib),
-      seenAs('made', 2, 8 * mib),
-      seenAs('made', 3, 9 * mib),
+      seenAs('allocated', 1, 3 * mib),
+      seenAs('allocated', 2, 8 * mib),
+      seenAs('allocated', 3, 9 * mib),
     ];
     assert.deepEqual(measureReuse(graph, plan, seen), {
       plannedBytes: 3 * mib + 8,
@@ -211,20 +210,20 @@ describe('measureReuse', () => {
 
 function hitsByByte(graph: Graph, planned: ReadonlyMap<ValueId, number>, seen: readonly Observation[]): number {
   const freed = new Set<number>();
-  const alive = new Map<ValueId, { address: number; bytes: number; handles: number }>();
+  const live = new Map<ValueId, { address: number; bytes: number; handles: number }>();
   let hits = 0;
   for (const each of seen) {
     const root = rootOf(graph, each.value);
-    const buffer = alive.get(root);
+    const buffer = live.get(root);
     if (each.kind !== 'freed' && buffer !== undefined) buffer.handles += 1;
     else if (each.kind !== 'freed') {
       const bytes = Array.from({ length: each.bytes }, (_, at) => each.address + at);
       hits += Math.min(planned.get(root) ?? 0, bytes.filter((byte) => freed.has(byte)).length);
       for (const byte of bytes) freed.delete(byte);
-      alive.set(root, { ...each, handles: 1 });
+      live.set(root, { ...each, handles: 1 });
     } else if (--buffer!.handles === 0) {
       for (let at = 0; at < buffer!.bytes; at++) freed.add(buffer!.address + at);
-      alive.delete(root);
+      live.delete(root);
     }
   }
   return hits;

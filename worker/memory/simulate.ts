@@ -1,39 +1,39 @@
 import type { Graph, Node, ValueId } from '../graph/graph.ts';
-import { Buffers } from './buffers.ts';
 import type { Event } from './event.ts';
-import { makesOf } from './lifetimes.ts';
+import { definedBy } from './lifetimes.ts';
+import { RefCounts } from './ref-counts.ts';
 
-/** Where the most bytes are alive. */
+/** The point of highest memory use. */
 export interface Peak {
   bytes: number;
-  /** Index of an event; -1 when nothing beyond the base is ever alive. */
+  /** Event index, or -1 if memory never rises above its initial level. */
   event: number;
-  /** Bytes alive before that event. */
+  /** Live bytes before that event. */
   liveBytes: number;
 }
 
 export interface Simulation {
-  /** Bytes alive after each event. */
+  /** Live bytes after each event. */
   liveBytes: number[];
   peak: Peak;
 }
 
-/** Gradients of the step before that are being summed on the GPU when a step begins. */
+/** The previous step's gradients that are still being all-reduced on the GPU when a step begins. */
 export interface Carried {
-  /** Those that are summed in place. */
+  /** Gradients that are reduced in place. */
   values: readonly ValueId[];
-  /** Size of the buffers that hold the others. */
+  /** Total size of the packed bucket buffers. */
   packedBytes: number;
 }
 
-/** The sums that a step leaves on the GPU. The next step frees them before it makes its own. */
+/** The gradients that a step leaves on the GPU. The next step frees them before computing its own. */
 export function carriedBy(graph: Graph, events: readonly Event[]): Carried {
-  const made = new Set<ValueId>();
+  const defined = new Set<ValueId>();
   const values: ValueId[] = [];
   let packedBytes = 0;
   for (const event of events) {
-    for (const value of makesOf(graph, event)) made.add(value);
-    if (event.kind === 'free' && !made.has(event.value)) values.push(event.value);
+    for (const value of definedBy(graph, event)) defined.add(value);
+    if (event.kind === 'free' && !defined.has(event.value)) values.push(event.value);
     if (event.kind === 'pack') packedBytes += 4 * event.elements;
   }
   return { values, packedBytes };
@@ -42,10 +42,10 @@ export function carriedBy(graph: Graph, events: readonly Event[]): Carried {
 const nothing: Carried = { values: [], packedBytes: 0 };
 
 /**
- * Adds up the bytes alive on the engine after each event.
- * @param baseBytes alive all the time
- * @param carried alive when the first event begins
- * @param constraintBytes taken while a constraint runs, by variable
+ * Computes the engine's live bytes after each event.
+ * @param baseBytes resident memory
+ * @param carried live before the first event
+ * @param constraintBytes temporary bytes of each weight constraint, by variable index
  */
 export function simulate(
   graph: Graph,
@@ -56,22 +56,22 @@ export function simulate(
   constraintBytes: ReadonlyMap<number, number> = new Map(),
 ): Simulation {
   const persistent = new Set([...graph.variables, ...graph.constants].map(({ value }) => value));
-  const buffers = new Buffers(graph);
-  /** Of a buffer that has just come or gone. */
+  const buffers = new RefCounts(graph);
+  /** Size of a buffer that was just allocated or freed. */
   const bytesOf = (root: ValueId | undefined) =>
     root === undefined || persistent.has(root) ? 0 : (graph.values[root]?.bytes ?? 0);
   let live = baseBytes + carried.packedBytes;
-  for (const value of carried.values) live += bytesOf(buffers.made(value));
+  for (const value of carried.values) live += bytesOf(buffers.retain(value));
   const simulation: Simulation = { liveBytes: [], peak: { bytes: live, event: -1, liveBytes: live } };
-  const happen = (event: Event): void => {
+  const apply = (event: Event): void => {
     if (event.kind === 'free') {
-      live -= bytesOf(buffers.freed(event.value));
+      live -= bytesOf(buffers.release(event.value));
     } else if (event.kind === 'pack') {
       live += 4 * event.elements;
     } else if (event.kind === 'release') {
       live -= 4 * event.elements;
     } else {
-      for (const value of makesOf(graph, event)) live += bytesOf(buffers.made(value));
+      for (const value of definedBy(graph, event)) live += bytesOf(buffers.retain(value));
     }
   };
   const bytesDuring = (event: Event): number => {
@@ -80,7 +80,7 @@ export function simulate(
   };
   events.forEach((event, at) => {
     const before = live;
-    happen(event);
+    apply(event);
     const bytes = Math.max(before + bytesDuring(event), live);
     simulation.liveBytes.push(live);
     if (bytes > simulation.peak.bytes) simulation.peak = { bytes, event: at, liveBytes: before };

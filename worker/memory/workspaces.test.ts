@@ -5,11 +5,14 @@ import { planStep } from './plan.ts';
 import { type ArbitraryStep, arbitraryStep } from './testing/arbitrary-graph.ts';
 import { type Candidate, chooseWorkspaces } from './workspaces.ts';
 
-const way = fc.record({
+const variant = fc.record({
   milliseconds: fc.integer({ min: 1, max: 1000 }),
   workspaceBytes: fc.integer({ min: 0, max: 900 }),
 });
-const subject = fc.record({ step: arbitraryStep, lists: fc.array(fc.array(way, { maxLength: 4 }), { maxLength: 24 }) });
+const subject = fc.record({
+  step: arbitraryStep,
+  lists: fc.array(fc.array(variant, { maxLength: 4 }), { maxLength: 24 }),
+});
 
 const planned = (
   { graph, buckets, nodeBytes, optimizerSlots }: ArbitraryStep,
@@ -23,14 +26,17 @@ const planned = (
     recycling: true,
   });
 
-/** A list for each of the first nodes; some are empty. */
-function waysOf({ graph }: ArbitraryStep, lists: readonly (readonly Candidate[])[]): Map<number, readonly Candidate[]> {
+/** Assigns one candidate list, possibly empty, to each of the first nodes. */
+function algorithmsOf(
+  { graph }: ArbitraryStep,
+  lists: readonly (readonly Candidate[])[],
+): Map<number, readonly Candidate[]> {
   return new Map(lists.slice(0, graph.nodes.length).map((list, node) => [node, list]));
 }
 
 function setUp({ step, lists }: { step: ArbitraryStep; lists: readonly (readonly Candidate[])[] }) {
   const plan = planned(step);
-  const algorithms = waysOf(step, lists);
+  const algorithms = algorithmsOf(step, lists);
   const nodeBytes = (node: number) => step.nodeBytes(step.graph.nodes[node] as Node);
   const heldBytes = (node: number) => {
     const at = plan.steady.events.findIndex((event) => event.kind === 'run' && event.node === node);
@@ -40,7 +46,7 @@ function setUp({ step, lists }: { step: ArbitraryStep; lists: readonly (readonly
   return { plan, algorithms, heldBytes, chosen };
 }
 
-/** Time of all convolutions where each takes the fastest way that fits, or the smallest. */
+/** Total time if each convolution uses the fastest algorithm that fits, or else the smallest. */
 function totalWithin(
   algorithms: ReadonlyMap<number, readonly Candidate[]>,
   heldBytes: (node: number) => number,
@@ -49,14 +55,14 @@ function totalWithin(
   return [...algorithms].reduce((sum, [node, list]) => {
     if (list.length === 0) return sum;
     const least = Math.min(...list.map(({ workspaceBytes }) => workspaceBytes));
-    const room = Math.max(least, peak - heldBytes(node));
-    const fitting = list.filter(({ workspaceBytes }) => workspaceBytes <= room);
+    const budget = Math.max(least, peak - heldBytes(node));
+    const fitting = list.filter(({ workspaceBytes }) => workspaceBytes <= budget);
     return sum + Math.min(...fitting.map(({ milliseconds }) => milliseconds));
   }, 0);
 }
 
 describe('chooseWorkspaces', () => {
-  it('gives a plan that holds, with the workspaces counted, exactly the peak it says, and the same events', () => {
+  it('predicts the exact peak including workspaces, and leaves the events unchanged', () => {
     fc.assert(
       fc.property(subject, ({ step, lists }) => {
         const { plan, chosen } = setUp({ step, lists });
@@ -67,7 +73,7 @@ describe('chooseWorkspaces', () => {
     );
   });
 
-  it('raises the peak by a quarter at most, but for convolutions that cannot do with so little', () => {
+  it('raises the peak by at most 25 %, unless a convolution needs more', () => {
     fc.assert(
       fc.property(subject, (given) => {
         const { plan, algorithms, heldBytes, chosen } = setUp(given);
@@ -79,7 +85,7 @@ describe('chooseWorkspaces', () => {
     );
   });
 
-  it('takes the smallest peak at which all convolutions are within 2 % of the least time there is below the limit', () => {
+  it('picks the smallest peak whose total time is within 2 % of the best below the limit', () => {
     fc.assert(
       fc.property(subject, (given) => {
         const { plan, algorithms, heldBytes, chosen } = setUp(given);
@@ -89,19 +95,19 @@ describe('chooseWorkspaces', () => {
         const lowest = Math.max(plan.peak.bytes, ...needs);
         const limit = Math.max(lowest, Math.floor(1.25 * plan.peak.bytes));
         const total = (peak: number) => totalWithin(algorithms, heldBytes, peak);
-        const most = 1.02 * total(limit);
+        const max = 1.02 * total(limit);
         const peaks = [...algorithms].flatMap(([node, list]) =>
           list.map(({ workspaceBytes }) => heldBytes(node) + workspaceBytes),
         );
         const candidates = [lowest, ...peaks.filter((peak) => peak > lowest && peak <= limit)].sort((a, b) => a - b);
-        const smallest = candidates.find((peak) => total(peak) <= most + 1e-9);
+        const smallest = candidates.find((peak) => total(peak) <= max + 1e-9);
         assert.equal(Math.max(chosen.peakBytes, lowest), smallest);
         assert.equal(chosen.milliseconds, total(smallest!));
       }),
     );
   });
 
-  it('gives each convolution a way of its own that is as fast as any in the same room', () => {
+  it('gives each convolution the fastest algorithm for its workspace', () => {
     fc.assert(
       fc.property(subject, (given) => {
         const { algorithms, chosen } = setUp(given);
@@ -110,16 +116,16 @@ describe('chooseWorkspaces', () => {
           return sum + Math.min(...fitting.map(({ milliseconds }) => milliseconds));
         }, 0);
         assert.equal(total, chosen.milliseconds);
-        const withWays = [...algorithms].flatMap(([node, list]) => (list.length === 0 ? [] : [node]));
+        const withAlgorithms = [...algorithms].flatMap(([node, list]) => (list.length === 0 ? [] : [node]));
         assert.deepEqual(
           [...chosen.workspaceBytes.keys()].sort((a, b) => a - b),
-          withWays,
+          withAlgorithms,
         );
       }),
     );
   });
 
-  describe('of two convolutions', () => {
+  describe('with two convolutions', () => {
     const mib = 2 ** 20;
     const plan = {
       steady: {
@@ -144,7 +150,7 @@ describe('chooseWorkspaces', () => {
         ),
       });
 
-    it('gives room below the peak away for nothing, and says what more would bring', () => {
+    it('uses the headroom below the peak, and reports what more memory would gain', () => {
       const chosen = choose([
         [
           [10, 2000],
@@ -164,7 +170,7 @@ describe('chooseWorkspaces', () => {
       );
     });
 
-    it('gives up 2 % of the time for less memory', () => {
+    it('trades up to 2 % of the time for less memory', () => {
       const chosen = choose([
         [[10, 0]],
         [
@@ -180,7 +186,7 @@ describe('chooseWorkspaces', () => {
       );
     });
 
-    it('lets a convolution that fits nowhere have the smallest workspace it knows, and others that room', () => {
+    it('raises the limit for all convolutions if one cannot fit otherwise', () => {
       const chosen = choose([
         [
           [1, 7500],
@@ -195,7 +201,7 @@ describe('chooseWorkspaces', () => {
       assert.equal(chosen.peakBytes, 10_000 * mib);
     });
 
-    it('has nothing to say of what would need more where nothing would be faster', () => {
+    it('does not mention more memory if it would not help', () => {
       assert.equal(choose([[[10, 0]], []]).reason, 'convolutions take 10.0 ms with workspaces within 4,000 MiB');
     });
   });

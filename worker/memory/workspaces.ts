@@ -1,37 +1,36 @@
 import type { Algorithm } from '../engine/convolutions.ts';
 import type { Plan } from './plan.ts';
 
-/** An algorithm of a convolution. */
 export type Candidate = Omit<Algorithm, 'number'>;
 
 export interface WorkspaceRequest {
   /** Planned without workspaces. */
   plan: Pick<Plan, 'steady' | 'baseBytes' | 'peak'>;
-  /** Most bytes that a node takes while it runs, without a workspace. */
+  /** Peak bytes that a node allocates while it runs, excluding its workspace. */
   nodeBytes: (node: number) => number;
-  /** The algorithms of each convolution, by its node. */
+  /** Candidate algorithms by node id. */
   algorithms: ReadonlyMap<number, readonly Candidate[]>;
 }
 
 export interface Workspaces {
-  /** The workspace chosen for each convolution, by its node. */
+  /** The chosen workspace size by node id. */
   workspaceBytes: ReadonlyMap<number, number>;
-  /** Of all convolutions together. */
+  /** Total time of all convolutions. */
   milliseconds: number;
-  /** The plan's, workspaces included. */
+  /** The plan's peak, including workspaces. */
   peakBytes: number;
   reason: string;
 }
 
-/** Share by which workspaces may raise a plan's peak. */
+/** Fraction by which workspaces may raise the plan's peak. */
 const maxRise = 0.25;
-/** Share of the convolutions' time that is given up for less memory. */
-const slower = 0.02;
+/** Fraction of convolution time that may be traded for less memory. */
+const maxSlowdown = 0.02;
 
 /**
- * Chooses an algorithm for each convolution: fast ones need a workspace, which may raise the peak of the plan by up to
- * a quarter. Of all peaks within this limit it takes the smallest at which the convolutions take at most 2 % longer
- * than at the limit. If a convolution fits into no such peak, the limit is what its smallest workspace needs.
+ * Chooses an algorithm for each convolution. Fast algorithms need workspaces, which may raise the plan's peak by up to
+ * 25 %. Within that limit, the result has the smallest peak whose total time is within 2 % of the best. The limit is
+ * raised if even a convolution's smallest workspace exceeds it.
  */
 export function chooseWorkspaces({ plan, nodeBytes, algorithms }: WorkspaceRequest): Workspaces {
   const convolutions = convolutionsOf(plan, nodeBytes, algorithms);
@@ -39,7 +38,7 @@ export function chooseWorkspaces({ plan, nodeBytes, algorithms }: WorkspaceReque
   const limit = Math.max(lowest, Math.floor((1 + maxRise) * plan.peak.bytes));
   const totals = totalsBelow(convolutions, lowest);
   const best = totals.findLast(({ peakBytes }) => peakBytes <= limit) as Total;
-  const chosen = totals.find(({ milliseconds }) => milliseconds <= (1 + slower) * best.milliseconds) as Total;
+  const chosen = totals.find(({ milliseconds }) => milliseconds <= (1 + maxSlowdown) * best.milliseconds) as Total;
   const taken = convolutions.map(({ node, choices }) => ({ node, choice: bestWithin(choices, chosen.peakBytes) }));
   const milliseconds = taken.reduce((sum, { choice }) => sum + choice.milliseconds, 0);
   const peakBytes = Math.max(plan.peak.bytes, ...taken.map(({ choice }) => choice.peakBytes));
@@ -52,13 +51,13 @@ export function chooseWorkspaces({ plan, nodeBytes, algorithms }: WorkspaceReque
 }
 
 interface Choice extends Candidate {
-  /** Alive while the convolution runs so. */
+  /** Live bytes while this algorithm runs. */
   peakBytes: number;
 }
 
 interface Convolution {
   node: number;
-  /** From little workspace to much, each faster than the one before. */
+  /** The Pareto front: each entry has a larger workspace and is faster than the previous one. */
   choices: readonly Choice[];
 }
 
@@ -76,11 +75,11 @@ function convolutionsOf(
     const possible = event.kind === 'run' ? (algorithms.get(event.node) ?? []) : [];
     if (event.kind !== 'run' || possible.length === 0) return [];
     const heldBytes = (liveBytes[at - 1] ?? baseBytes) + nodeBytes(event.node);
-    return [{ node: event.node, choices: worthwhile(possible, heldBytes) }];
+    return [{ node: event.node, choices: paretoFront(possible, heldBytes) }];
   });
 }
 
-function worthwhile(algorithms: readonly Candidate[], heldBytes: number): Choice[] {
+function paretoFront(algorithms: readonly Candidate[], heldBytes: number): Choice[] {
   const bySize = algorithms.toSorted((a, b) => a.workspaceBytes - b.workspaceBytes || a.milliseconds - b.milliseconds);
   const choices: Choice[] = [];
   for (const algorithm of bySize) {
@@ -91,7 +90,7 @@ function worthwhile(algorithms: readonly Candidate[], heldBytes: number): Choice
   return choices;
 }
 
-/** Time of all convolutions at every peak from `lowest` on at which it falls, in order. */
+/** Total convolution time as a step function of peak memory, in ascending order from `lowest`. */
 function totalsBelow(convolutions: readonly Convolution[], lowest: number): Total[] {
   let milliseconds = 0;
   const gains: { peakBytes: number; saved: number }[] = [];

@@ -1,37 +1,44 @@
-import { poorFit } from '@hayate/crds/worker-config.ts';
+import { weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
-import { ofProgram, ProgramError } from '../program/program-error.ts';
+import { callProgram, ProgramError } from '../program/program-error.ts';
 import { pytorchWeight, withRecurrentKernels } from './pytorch-weights.ts';
 
-/** What a program names as its initial weights. Throws ProgramError. */
-export function sourceOf({ initialWeights: source }: TrainingProgram, parameters: unknown): string | undefined {
-  return ofProgram('initialWeights', () => (typeof source === 'function' ? source(parameters) : source));
+/** Evaluates the program's `initialWeights`. Throws ProgramError if its function throws. */
+export function initialWeightsSource(
+  { initialWeights: source }: TrainingProgram,
+  parameters: unknown,
+): string | undefined {
+  return callProgram('initialWeights', () => (typeof source === 'function' ? source(parameters) : source));
 }
 
-/** How weights of a file fit a model, by their names. */
-export interface Fit {
+/** The result of matching a file's weights to a model by name. */
+export interface WeightMatch {
   state: TrainingState;
   matched: readonly string[];
-  /** Weights of the model that keep their random values. Where the file has another shape, both shapes follow the name. */
+  /** Model weights that keep their random initialization. For a shape mismatch, both shapes follow the name. */
   missing: readonly string[];
-  /** Those of them that training does not change either, since their layer has `trainable: false`. */
-  neverLearn: readonly string[];
-  /** Weights of the file that the model does not have. */
+  /** The subset of `missing` that is frozen (`trainable: false`) and therefore stays random. */
+  missingFrozen: readonly string[];
+  /** Weights in the file that the model does not have. */
   unused: readonly string[];
 }
 
 /**
- * Replaces weights of the state by those of `file` that have the same name and shape. The name may be Hayate's, that of
- * the layer, or PyTorch's. The state of the optimizer is not replaced. Throws ProgramError if no weight fits.
+ * Replaces the state's weights with those in `file` that match by name and shape. Hayate, tf.layers and PyTorch names
+ * are accepted. The optimizer state is unchanged. Throws ProgramError if no weight matches.
  */
-export function withWeights(initial: TrainingState, weights: SavedModel['weights'], file: readonly StateTensor[]): Fit {
+export function matchWeights(
+  initial: TrainingState,
+  weights: SavedModel['weights'],
+  file: readonly StateTensor[],
+): WeightMatch {
   const given = withRecurrentKernels(file);
   const byName = new Map(given.map((tensor) => [tensor.name, tensor]));
   const matched: string[] = [];
   const missing: string[] = [];
-  const neverLearn: string[] = [];
+  const missingFrozen: string[] = [];
   const used = new Set<string>();
   const fitted = new Map<string, StateTensor>();
   const { tensors, frozen = [] } = initial;
@@ -49,12 +56,12 @@ export function withWeights(initial: TrainingState, weights: SavedModel['weights
     const both = found && ` ([${shape.join(', ')}] here, [${found.shape.join(', ')}] in the file)`;
     const label = name + (both ?? '');
     missing.push(label);
-    if (frozenNames.has(name)) neverLearn.push(label);
+    if (frozenNames.has(name)) missingFrozen.push(label);
   }
   const unused = given.filter((tensor) => !used.has(tensor.name)).map(({ name }) => name);
   const fit = (tensor: StateTensor) => fitted.get(tensor.name) ?? tensor;
   const state = { ...initial, tensors: tensors.map(fit), ...(initial.frozen && { frozen: frozen.map(fit) }) };
-  const result = { state, matched, missing, neverLearn, unused };
+  const result = { state, matched, missing, missingFrozen, unused };
   if (matched.length === 0) {
     const theirs = unused.length === 0 ? '' : `, the file ${list(unused)}; give your layers the names in the file`;
     const message = `initialWeights has none of the model's weights: the model has ${list(missing)}${theirs}`;
@@ -63,31 +70,30 @@ export function withWeights(initial: TrainingState, weights: SavedModel['weights
   return result;
 }
 
-/** Whether this is probably a mistake: most weights start anew, or some keep random values for ever. */
-export function isPoor({ matched, missing, neverLearn }: Fit): boolean {
-  return matched.length < missing.length || neverLearn.length > 0;
+/** Whether the match is probably a mistake: most weights are missing, or a frozen weight is. */
+export function isPoorMatch({ matched, missing, missingFrozen }: WeightMatch): boolean {
+  return matched.length < missing.length || missingFrozen.length > 0;
 }
 
-/** What a user must know of the fit, and what to do. The first sentence says how many weights come from `source`. */
-export function fitSentences(fit: Fit, source: string): string[] {
-  const { matched, missing, neverLearn, unused } = fit;
+/** User-facing messages about the match. The first states how many weights were loaded from `source`. */
+export function matchMessages(fit: WeightMatch, source: string): string[] {
+  const { matched, missing, missingFrozen, unused } = fit;
   const total = matched.length + missing.length;
-  const learning = missing.filter((name) => !neverLearn.includes(name));
+  const learning = missing.filter((name) => !missingFrozen.includes(name));
   const share = missing.length === 0 ? `all ${total}` : `${matched.length} of the ${total}`;
   return [
-    `${isPoor(fit) ? `${poorFit}only ` : ''}${share} weights of the model come from ${source}`,
-    ...(learning.length === 0 ? [] : [`start anew: ${list(learning)}`]),
-    ...(neverLearn.length === 0
+    `${isPoorMatch(fit) ? `${weightMismatchPrefix}only ` : ''}${share} weights of the model come from ${source}`,
+    ...(learning.length === 0 ? [] : [`randomly initialized: ${list(learning)}`]),
+    ...(missingFrozen.length === 0
       ? []
-      : [`start anew and never learn, since their layers have trainable: false: ${list(neverLearn)}`]),
+      : [`randomly initialized and never trained, since their layers have trainable: false: ${list(missingFrozen)}`]),
     ...(unused.length === 0 ? [] : [`in the file, but not in the model: ${list(unused)}`]),
     ...(missing.length === 0 || unused.length === 0
       ? []
-      : ['to start a layer with weights of the file, give it the name that they have there']),
+      : ['to load a layer from the file, give it the name that the file uses']),
   ];
 }
 
-/** Most names that are listed. */
 const shownNames = 6;
 
 function list(names: readonly string[]): string {

@@ -2,24 +2,23 @@ import { createHash } from 'node:crypto';
 import type { History } from '../checkpoint/history.ts';
 import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
 
-/** A model to be written: its layers, and the numbers of all their weights. */
+/** A model to export: its topology and all weight values. */
 export interface TrainedModel {
   layers: Pick<SavedModel, 'topology' | 'weights'>;
-  /** By name. */
+  /** Keyed by weight name. */
   tensors: ReadonlyMap<string, StateTensor>;
-  /** Of its training. */
   history?: History | undefined;
 }
 
-/** A file of a model, in chunks that are written one after the other. */
+/** An exported file. Its content is the concatenation of `chunks`. */
 export interface ModelFile {
   name: string;
   chunks: readonly Uint8Array[];
 }
 
 /**
- * A model in TensorFlow.js's layers format, for `tf.loadLayersModel`. The file with the weights has their digest in
- * its name, so that a model.json is never read with the weights of another. `model.json` comes last.
+ * Serializes a model in the TensorFlow.js Layers format. The weights file has its digest in its name, so a model.json
+ * is never paired with another model's weights. `model.json` is listed last so that it is written last.
  */
 export function layersFormat({ layers, tensors }: TrainedModel): ModelFile[] {
   const weights = layers.weights.flatMap(({ name, layersName }) => {

@@ -13,10 +13,10 @@ const weight = (name: string, ...shape: number[]): [string, StateTensor] => [
   { name, shape, data: numbers(...shape) },
 ];
 
-describe('weights of PyTorch', () => {
+describe('PyTorch weights', () => {
   before(() => tf.setBackend('cpu'));
 
-  /** What the layer makes of the numbers, its weights being those of the file. */
+  /** The layer's output after loading its weights from `file`. */
   const outputOf = (layer: LayersModel['layers'][number], input: Tensor, file: Map<string, StateTensor>) => {
     layer.build(input.shape);
     layer.setWeights(
@@ -31,8 +31,8 @@ describe('weights of PyTorch', () => {
   };
   const image = () => tf.transpose(tf.tensor(numbers(1, 2, 3, 3), [1, 2, 3, 3]), [0, 2, 3, 1]);
 
-  // The expected numbers are those of torch.nn.Conv2d, Linear and so on, with these weights and inputs.
-  it('make a convolution compute what it does there', () => {
+  // The expected values come from torch.nn.Conv2d, Linear and so on, with the same weights and inputs.
+  it('reproduce Conv2d', () => {
     const file = new Map([weight('stem.0.weight', 3, 2, 2, 2), weight('stem.0.bias', 3)]);
     const layer = tf.layers.conv2d({ name: 'stem.0', filters: 3, kernelSize: 2 });
     assert.deepEqual(
@@ -41,7 +41,7 @@ describe('weights of PyTorch', () => {
     );
   });
 
-  it('make a depthwise convolution compute what it does there, also with several outputs for a channel', () => {
+  it('reproduce a depthwise Conv2d with a depth multiplier', () => {
     const file = new Map([weight('depth.weight', 4, 1, 2, 2)]);
     const layer = tf.layers.depthwiseConv2d({ name: 'depth', kernelSize: 2, depthMultiplier: 2, useBias: false });
     assert.deepEqual(
@@ -53,7 +53,7 @@ describe('weights of PyTorch', () => {
     );
   });
 
-  it('make a transposed convolution compute what it does there', () => {
+  it('reproduce ConvTranspose2d', () => {
     const file = new Map([weight('up.weight', 2, 3, 2, 2)]);
     const layer = tf.layers.conv2dTranspose({ name: 'up', filters: 3, kernelSize: 2, strides: 2, useBias: false });
     assert.deepEqual(
@@ -62,7 +62,7 @@ describe('weights of PyTorch', () => {
     );
   });
 
-  it('make a convolution of a sequence and a linear layer compute what they do there', () => {
+  it('reproduce Conv1d and Linear', () => {
     const sequence = tf.transpose(tf.tensor(numbers(1, 2, 4), [1, 2, 4]), [0, 2, 1]);
     const conv1d = tf.layers.conv1d({ name: 'c', filters: 3, kernelSize: 2, useBias: false });
     assert.deepEqual(
@@ -74,14 +74,14 @@ describe('weights of PyTorch', () => {
     assert.deepEqual(outputOf(linear, tf.tensor(numbers(1, 3), [1, 3]), file), [0.125, -0.75]);
   });
 
-  it('make a linear layer compute what it does there after a flatten, where channels come first', () => {
+  it('reproduce Linear after a channels-first flatten', () => {
     const channelsFirst = tf.layers.permute({ dims: [3, 1, 2] }).apply(image()) as Tensor;
     const flat = tf.layers.flatten().apply(channelsFirst) as Tensor;
     const linear = tf.layers.dense({ name: 'fc', units: 2, useBias: false });
     assert.deepEqual(outputOf(linear, flat, new Map([weight('fc.weight', 2, 18)])), [4.375, -2.375]);
   });
 
-  it('make a linear layer compute what it does in GPT-2, where its weight has the inputs first, also if that is square', () => {
+  it('reproduce the Conv1D layers of GPT-2, including square ones', () => {
     const file = new Map([
       weight('attn.c_attn.weight', 3, 9),
       weight('attn.c_attn.bias', 9),
@@ -91,14 +91,14 @@ describe('weights of PyTorch', () => {
     const outputs = ['attn.c_attn', 'attn.c_proj'].map((name, at) =>
       outputOf(tf.layers.dense({ name, units: [9, 3][at] as number }), tf.tensor(numbers(1, 3), [1, 3]), file),
     );
-    // Those of transformers.pytorch_utils.Conv1D.
+    // From transformers.pytorch_utils.Conv1D.
     assert.deepEqual(outputs, [
       [-0.125, -0.25, -0.375, -0.0625, -0.1875, 0.5625, 0.4375, -0.125, -0.25],
       [-0.375, -0.0625, -0.1875],
     ]);
   });
 
-  it('make two recurrent layers, there and back, compute what torch.nn.LSTM does', () => {
+  it('reproduce a two-layer bidirectional LSTM', () => {
     const parts = (suffix: string, inputs: number) => [
       weight(`enc.weight_ih${suffix}`, 12, inputs),
       weight(`enc.weight_hh${suffix}`, 12, 3),
@@ -127,17 +127,17 @@ describe('weights of PyTorch', () => {
     expected.forEach((value, at) => assert.ok(Math.abs((output[12 + at] as number) - value) < 1e-5));
   });
 
-  it('stay as they are in GRUs, which TensorFlow.js computes in another way', () => {
+  it('are not converted for GRUs, which TensorFlow.js computes differently', () => {
     const file = [weight('gru.weight_ih_l0', 9, 2), weight('gru.weight_hh_l0', 9, 3)].map(([, tensor]) => tensor);
     assert.deepEqual(withRecurrentKernels(file), file);
   });
 
-  it('keep the order of their axes in files of Flax, which has that of TensorFlow', () => {
+  it('are not transposed in Flax files, which use the TensorFlow axis order', () => {
     const file = new Map([weight('fc.kernel', 2, 2)]);
     assert.deepEqual(pytorchWeight('fc/kernel', [2, 2], file), file.get('fc.kernel'));
   });
 
-  it('of normalizations and embeddings are found by the names that they have there', () => {
+  it('of normalization and embedding layers are found by their PyTorch names', () => {
     const file = new Map(
       ['bn.weight', 'bn.bias', 'bn.running_mean', 'bn.running_var', 'words.weight', 'old.gamma'].map((name) =>
         weight(name, 2),

@@ -1,6 +1,6 @@
 import type { StateTensor } from '../graph/saved-model.ts';
 
-/** What PyTorch calls the weights of linear layers, convolutions, normalizations and embeddings. */
+/** Maps tf.layers weight names to PyTorch parameter names. */
 const pytorchNames: Readonly<Record<string, string>> = {
   kernel: 'weight',
   depthwise_kernel: 'weight',
@@ -13,9 +13,9 @@ const pytorchNames: Readonly<Record<string, string>> = {
 };
 
 /**
- * The weight `name`, such as `layer1.0.conv1/kernel`, in a file of PyTorch, where it is `layer1.0.conv1.weight` and has its axes in another
- * order. Undefined if the file does not have it.
- * @param shape that it has in the model
+ * Looks up a weight in a PyTorch state dict and converts its axis order. For example, `layer1.0.conv1/kernel` is read
+ * from `layer1.0.conv1.weight`. Returns undefined if it is missing.
+ * @param shape the weight's shape in the model
  */
 export function pytorchWeight(
   name: string,
@@ -23,17 +23,17 @@ export function pytorchWeight(
   file: ReadonlyMap<string, StateTensor>,
 ): StateTensor | undefined {
   const slash = name.lastIndexOf('/');
-  const [layer, own] = [name.slice(0, slash), name.slice(slash + 1)];
-  const weight = file.get(`${layer}.${pytorchNames[own]}`);
-  // The first BERTs call the weights of normalizations gamma and beta. Files of Flax have kernels, whose axes are in the order of the model.
-  if (weight === undefined) return file.get(`${layer}.${own}`);
-  return own.endsWith('kernel') && !isConv1D(layer, file) ? inOrder(own, shape, weight) : weight;
+  const [layer, weightName] = [name.slice(0, slash), name.slice(slash + 1)];
+  const weight = file.get(`${layer}.${pytorchNames[weightName]}`);
+  // Early BERT checkpoints use the names gamma and beta. Flax files use `kernel`, already in the model's axis order.
+  if (weight === undefined) return file.get(`${layer}.${weightName}`);
+  return weightName.endsWith('kernel') && !isConv1D(layer, file) ? transposeKernel(weightName, shape, weight) : weight;
 }
 
 /**
- * The weights of a file, with those of PyTorch's RNNs and LSTMs as the model has them: `lstm.weight_ih_l0` becomes `lstm/kernel`. The second
- * layer of a module becomes `lstm_l1/kernel`, and the way back of a bidirectional one `lstm/kernel_2`. GRUs stay as they are, since
- * TensorFlow.js computes others.
+ * Converts PyTorch RNN and LSTM weights: `lstm.weight_ih_l0` becomes `lstm/kernel`, a module's second layer becomes
+ * `lstm_l1/kernel`, and the reverse direction becomes `lstm/kernel_2`. GRU weights are not converted, because
+ * TensorFlow.js implements a different GRU variant.
  */
 export function withRecurrentKernels(file: readonly StateTensor[]): StateTensor[] {
   const byName = new Map(file.map((tensor) => [tensor.name, tensor]));
@@ -42,13 +42,14 @@ export function withRecurrentKernels(file: readonly StateTensor[]): StateTensor[
     const [, module, suffix = '', layer = '0', reverse] = /^(.+)\.weight_hh(_l(\d+)(_reverse)?)?$/.exec(name) ?? [];
     const gates = (shape[0] ?? 0) / (shape[1] ?? 0);
     if (module === undefined || byName.has(`${module}.weight_hr${suffix}`) || (gates !== 1 && gates !== 4)) continue;
-    const found = (own: string) => byName.get(`${module}.${own}${suffix}`);
-    const as = (own: string) => `${module}${layer === '0' ? '' : `_l${layer}`}/${own}${reverse ? '_2' : ''}`;
+    const found = (weightName: string) => byName.get(`${module}.${weightName}${suffix}`);
+    const as = (weightName: string) =>
+      `${module}${layer === '0' ? '' : `_l${layer}`}/${weightName}${reverse ? '_2' : ''}`;
     const kernels = [found('weight_ih'), found('weight_hh')].map(
       (tensor, at) =>
-        tensor && { ...inOrder('kernel', [], tensor), name: as(at === 0 ? 'kernel' : 'recurrent_kernel') },
+        tensor && { ...transposeKernel('kernel', [], tensor), name: as(at === 0 ? 'kernel' : 'recurrent_kernel') },
     );
-    // PyTorch adds two biases, which is as good as their sum.
+    // PyTorch's two biases are equivalent to their sum.
     const [one, other] = [found('bias_ih'), found('bias_hh')];
     const sum = one && { ...one, name: as('bias'), data: one.data.map((value, at) => value + (other?.data[at] ?? 0)) };
     replaced.set(
@@ -61,8 +62,8 @@ export function withRecurrentKernels(file: readonly StateTensor[]): StateTensor[
 }
 
 /**
- * Whether a linear layer is a Conv1D of GPT-2, whose weight is [inputs, outputs], as in the model. The length of its bias says so. A square weight
- * fits both ways, so another layer of the file must be a Conv1D.
+ * Whether a linear layer is a GPT-2 Conv1D, whose weight is already [inputs, outputs]. This is inferred from the bias
+ * length. A square weight is ambiguous and counts only if another layer in the file is clearly a Conv1D.
  */
 function isConv1D(layer: string, file: ReadonlyMap<string, StateTensor>): boolean {
   const sizes = (name: string) => {
@@ -74,25 +75,25 @@ function isConv1D(layer: string, file: ReadonlyMap<string, StateTensor>): boolea
   return sizes(layer).fits && [...file.keys()].some((name) => isCertain(name.replace(/\.weight$/, '')));
 }
 
-/** A kernel of PyTorch with its axes in the order of the model. */
-function inOrder(own: string, shape: readonly number[], found: StateTensor): StateTensor {
+/** Transposes a PyTorch kernel to the TensorFlow axis order. */
+function transposeKernel(weightName: string, shape: readonly number[], found: StateTensor): StateTensor {
   const [outputs = 1, inputs = 1, ...window] = found.shape;
   const data = windowFirst(found.data, outputs, inputs);
-  if (own === 'kernel') return { ...found, data, shape: [...window, inputs, outputs] };
-  // A depthwise kernel has the outputs of each channel beside each other in both.
+  if (weightName === 'kernel') return { ...found, data, shape: [...window, inputs, outputs] };
+  // Both frameworks store the outputs of each depthwise channel contiguously, so a reshape suffices.
   const multiplier = shape.at(-1) ?? 1;
   return { ...found, data, shape: [...window, (inputs * outputs) / multiplier, multiplier] };
 }
 
-/** [outputs, inputs, window] as [window, inputs, outputs]. */
+/** Transposes [outputs, inputs, window] to [window, inputs, outputs]. */
 function windowFirst(data: Float32Array, outputs: number, inputs: number): Float32Array {
   const window = data.length / (outputs * inputs);
   const result = new Float32Array(data.length);
   let to = 0;
-  for (let place = 0; place < window; place++) {
+  for (let tap = 0; tap < window; tap++) {
     for (let input = 0; input < inputs; input++) {
       for (let output = 0; output < outputs; output++)
-        result[to++] = data[(output * inputs + input) * window + place] as number;
+        result[to++] = data[(output * inputs + input) * window + tap] as number;
     }
   }
   return result;

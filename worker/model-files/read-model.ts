@@ -11,21 +11,21 @@ export interface CheckpointModel {
   model: TrainedModel;
 }
 
-/** Reads the model out of a checkpoint, and checks every byte of it. Throws StorageError that says what is wrong with the file. */
+/** Reads the model from a checkpoint and verifies its checksums. Throws StorageError if the file is unusable. */
 export async function readModel(file: string, storage: Storage): Promise<CheckpointModel> {
   const bytes = await withFile(file, storage, async (handle, length) => readBytes(handle, 0, length));
   if (!(bytes instanceof Uint8Array)) throw unusable(file, bytes.reason);
-  return modelIn(file, bytes);
+  return decodeModel(file, bytes);
 }
 
-/** The same for bytes that were read already. `file` is the name in errors. */
-export function modelIn(file: string, bytes: Uint8Array): CheckpointModel {
+/** Like {@link readModel}, for bytes already in memory. `file` is used in error messages. */
+export function decodeModel(file: string, bytes: Uint8Array): CheckpointModel {
   const layout = decodeLayout(bytes);
   if (!layout.ok) throw unusable(file, layout.reason);
   const { jobUid, step, model, history, tensors, frozen } = layout.value;
   if (model === undefined) throw unusable(file, 'it has weights, but no layers');
-  const read = [...tensors, ...frozen].map((place): StateTensor => {
-    const tensor = decodeTensor(bytes, place);
+  const read = [...tensors, ...frozen].map((entry): StateTensor => {
+    const tensor = decodeTensor(bytes, entry);
     if (!tensor.ok) throw unusable(file, tensor.reason);
     return tensor.value;
   });

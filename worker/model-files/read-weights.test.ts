@@ -7,14 +7,14 @@ import path from 'node:path';
 import { disk } from '../checkpoint/directory.ts';
 import { safetensorsHeader } from '../checkpoint/format.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import type { Built } from '../compile/summary.ts';
+import type { BuildSummary } from '../compile/summary.ts';
 import { type Tensor, tf } from '../engine/tf.ts';
 import { weightOrigins } from '../graph/model.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
-import { namesInTraining } from '../graph/weight-names.ts';
+import { canonicalWeightNames } from '../graph/weight-names.ts';
 import type { Context } from '../rank/context.ts';
 import { firstState } from '../rank/initial-weights.ts';
-import { fitSentences, withWeights } from './initial-weights.ts';
+import { matchMessages, matchWeights } from './initial-weights.ts';
 import { readWeights } from './read-weights.ts';
 import { writeModel } from './write-model.ts';
 
@@ -26,7 +26,7 @@ const tensor = (name: string, ...data: number[]): StateTensor => ({
   data: Float32Array.from(data),
 });
 
-/** A model whose layers TensorFlow.js named when others had been there before. */
+/** The model below has a generated layer name, as if the process had built other layers first. */
 const layer = (className: string, name: string) => ({ class_name: className, config: { name } });
 const model = {
   layers: {
@@ -42,7 +42,7 @@ const model = {
   tensors: new Map([tensor('dense1/bias', 1, 2), tensor('head/bias', 0.5)].map((each) => [each.name, each])),
 };
 
-describe('weights that a training starts from', () => {
+describe('initial weights', () => {
   let folder: string;
   before(async () => {
     folder = await mkdtemp(path.join(tmpdir(), 'hayate-weights-'));
@@ -50,18 +50,21 @@ describe('weights that a training starts from', () => {
   });
   after(() => rm(folder, { recursive: true }));
 
-  it('have the same names from both formats, whatever TensorFlow.js called the layers', async () => {
+  it('have the same names in both formats, regardless of generated layer names', async () => {
     const expected = [...model.tensors.values()];
     for (const file of ['model.json', 'model.safetensors'])
       assert.deepEqual(await readWeights(file, folder), expected, file);
   });
 
-  it('have the names of their layers where Keras 3 has put that of the model before them', () => {
+  it('lose the model name prefix that Keras 3 adds', () => {
     const topology = { model_config: { class_name: 'Sequential', config: { layers: [layer('Dense', 'head')] } } };
-    assert.deepEqual(namesInTraining(topology, ['sequential/head/kernel', 'head/bias']), ['head/kernel', 'head/bias']);
+    assert.deepEqual(canonicalWeightNames(topology, ['sequential/head/kernel', 'head/bias']), [
+      'head/kernel',
+      'head/bias',
+    ]);
   });
 
-  it('have a path that counts from the folder of the program, wherever the worker runs', async () => {
+  it('are resolved relative to the program, not the working directory', async () => {
     const tensors = [...model.tensors.values()];
     const initial = {
       step: 0,
@@ -70,11 +73,11 @@ describe('weights that a training starts from', () => {
     const training = { program: { module: path.join(folder, 'train.ts') } };
     const config = { training, checkpoint: { directory: 'checkpoints' } };
     const context = { config, environment: {}, log: { info() {} } } as unknown as Context;
-    const built = { initial, initialWeights: './model.safetensors', model: model.layers } as unknown as Built;
+    const built = { initial, initialWeights: './model.safetensors', model: model.layers } as unknown as BuildSummary;
     assert.deepEqual((await firstState(context, built)).state.tensors, tensors);
   });
 
-  it('are found in layers that hold others, such as the two LSTMs of a bidirectional one', async () => {
+  it('are found in wrapped layers, such as the two LSTMs of a bidirectional layer', async () => {
     await tf.setBackend('cpu');
     const model = tf.sequential({
       layers: [
@@ -102,24 +105,24 @@ describe('weights that a training starts from', () => {
     );
   });
 
-  it('come from a web server, too', async () => {
-    const server = createServer(({ url = '' }, answer) => {
+  it('can be loaded over HTTP', async () => {
+    const server = createServer(({ url = '' }, response) => {
       readFile(path.join(folder, path.basename(url))).then(
-        (content) => answer.writeHead(200).end(content),
-        () => answer.writeHead(404).end(),
+        (content) => response.writeHead(200).end(content),
+        () => response.writeHead(404).end(),
       );
     });
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
     try {
       const base = `http://127.0.0.1:${(server.address() as AddressInfo).port}/models`;
       assert.deepEqual(await readWeights(`${base}/model.json`, '/'), [...model.tensors.values()]);
-      await assert.rejects(readWeights(`${base}/other.json`, '/'), /other\.json: the server answers 404/);
+      await assert.rejects(readWeights(`${base}/other.json`, '/'), /other\.json: the server responded with 404/);
     } finally {
       server.close();
     }
   });
 
-  it('may lie in several files, which an index names', async () => {
+  it('can be sharded across files with an index', async () => {
     const tensors = [...model.tensors.values()];
     for (const [at, tensor] of tensors.entries()) {
       const chunks = [safetensorsHeader([tensor], {}), Buffer.from(tensor.data.buffer)];
@@ -130,7 +133,7 @@ describe('weights that a training starts from', () => {
     assert.deepEqual(await readWeights('whole.index.json', folder), tensors);
   });
 
-  it('may be halves, in both of their formats, or doubles', async () => {
+  it('can be float16, bfloat16 or float64', async () => {
     const words = new Uint16Array([0x3c00, 0xc100, 0x0001, 0x7c00, 0x3f80, 0xc020]);
     const doubles = new Float64Array([0.1, -3]);
     const header = safetensorsHeader([], {}).toString('utf8', 8).trim().slice(0, -1);
@@ -155,55 +158,55 @@ describe('weights that a training starts from', () => {
     );
   });
 
-  it('are named where they cannot be read', async () => {
+  it('produce errors that name the unreadable file', async () => {
     await assert.rejects(readWeights('nothing.safetensors', folder), /nothing\.safetensors: ENOENT/);
     await writeFile(path.join(folder, 'text.json'), '{}');
     await assert.rejects(readWeights('text.json', folder), /it is neither a model\.json nor a safetensors file/);
     await writeFile(path.join(folder, 'short.safetensors'), 'abc');
-    await assert.rejects(readWeights('short.safetensors', folder), /no safetensors file.*save_file/);
+    await assert.rejects(readWeights('short.safetensors', folder), /not a safetensors file.*save_file/);
   });
 
-  it('are taken where name and shape are the same, and what did not match is listed', () => {
+  it('are matched by name and shape, and mismatches are listed', () => {
     const initial = {
       step: 0,
       tensors: [tensor('dense1/bias', 0, 0), tensor('new/bias', 0), tensor('head/bias', 0, 0)],
     };
     const weights = [...model.layers.weights, { name: 'new/bias', layersName: 'new/bias' }];
     const given = [tensor('dense_Dense7/bias', 1, 2), tensor('head/bias', 5), tensor('tail/bias', 9)];
-    const { state, ...fit } = withWeights(initial, weights, given);
+    const { state, ...fit } = matchWeights(initial, weights, given);
     assert.deepEqual(state.tensors, [tensor('dense1/bias', 1, 2), tensor('new/bias', 0), tensor('head/bias', 0, 0)]);
     assert.deepEqual(fit, {
       matched: ['dense1/bias'],
       missing: ['head/bias ([2] here, [1] in the file)', 'new/bias'],
-      neverLearn: [],
+      missingFrozen: [],
       unused: ['tail/bias'],
     });
-    assert.throws(() => withWeights(initial, weights, [tensor('x', 1)]), /none of the model's weights/);
+    assert.throws(() => matchWeights(initial, weights, [tensor('x', 1)]), /none of the model's weights/);
   });
 
-  it('are told of in words: how many come from the file, and which do not', () => {
+  it('are summarized with the number loaded and the names missing', () => {
     const initial = { step: 0, tensors: [tensor('a/bias', 0), tensor('b/bias', 0), tensor('head/bias', 0, 0)] };
     const weights = ['a/bias', 'b/bias', 'head/bias'].map((name) => ({ name, layersName: name }));
     const given = ['a/bias', 'b/bias'].map((name) => tensor(name, 1));
-    const sentencesFor = (state: TrainingState, file: StateTensor[]) =>
-      fitSentences(withWeights(state, weights, file), 'base.safetensors');
-    assert.deepEqual(sentencesFor(initial, [...given, tensor('head/bias', 1, 2)]), [
+    const messagesFor = (state: TrainingState, file: StateTensor[]) =>
+      matchMessages(matchWeights(state, weights, file), 'base.safetensors');
+    assert.deepEqual(messagesFor(initial, [...given, tensor('head/bias', 1, 2)]), [
       'all 3 weights of the model come from base.safetensors',
     ]);
-    assert.deepEqual(sentencesFor(initial, [...given, tensor('fc.bias', 1)]), [
+    assert.deepEqual(messagesFor(initial, [...given, tensor('fc.bias', 1)]), [
       '2 of the 3 weights of the model come from base.safetensors',
-      'start anew: head/bias',
+      'randomly initialized: head/bias',
       'in the file, but not in the model: fc.bias',
-      'to start a layer with weights of the file, give it the name that they have there',
+      'to load a layer from the file, give it the name that the file uses',
     ]);
   });
 
-  it('are warned of where most start anew, or where a layer keeps random values for ever', () => {
+  it('trigger a warning if most are missing or a frozen one is', () => {
     const weights = ['a/bias', 'b/bias', 'c/bias'].map((name) => ({ name, layersName: name }));
     const [a, b, c] = weights.map(({ name }) => tensor(name, 0)) as [StateTensor, StateTensor, StateTensor];
-    const most = fitSentences(withWeights({ step: 0, tensors: [a, b, c] }, weights, [a]), 'base.safetensors');
+    const most = matchMessages(matchWeights({ step: 0, tensors: [a, b, c] }, weights, [a]), 'base.safetensors');
     assert.equal(most[0], 'WARNING: only 1 of the 3 weights of the model come from base.safetensors');
-    const frozen = fitSentences(withWeights({ step: 0, tensors: [a], frozen: [b, c] }, weights, [a, b]), 'f');
-    assert.match(frozen.join(), /^WARNING: .*never learn, since their layers have trainable: false: c\/bias/);
+    const frozen = matchMessages(matchWeights({ step: 0, tensors: [a], frozen: [b, c] }, weights, [a, b]), 'f');
+    assert.match(frozen.join(), /^WARNING: .*never trained, since their layers have trainable: false: c\/bias/);
   });
 });

@@ -4,10 +4,10 @@ import { pathToFileURL } from 'node:url';
 import { z } from 'zod';
 import { readBytes } from '../checkpoint/file.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
-import { namesInTraining } from '../graph/weight-names.ts';
+import { canonicalWeightNames } from '../graph/weight-names.ts';
 import { ProgramError } from '../program/program-error.ts';
 
-/** A model.json of TensorFlow.js's layers format, as far as its weights go. */
+/** The parts of a TensorFlow.js model.json needed to read its weights. */
 const modelJson = z.object({
   modelTopology: z.unknown(),
   weightsManifest: z.array(
@@ -18,8 +18,8 @@ const modelJson = z.object({
   ),
 });
 
-/** The index of a model that PyTorch has split: which file each weight is in. */
-const splitModel = z.object({ weight_map: z.record(z.string(), z.string()) });
+/** The index of a sharded safetensors model, which maps each weight to its file. */
+const shardIndex = z.object({ weight_map: z.record(z.string(), z.string()) });
 
 const safetensorsEntry = z.object({
   dtype: z.string(),
@@ -28,19 +28,19 @@ const safetensorsEntry = z.object({
 });
 
 /**
- * All float weights of a model.json, a safetensors file, or a model.safetensors.index.json with the files that it names. Layers without a
- * name of their own get Hayate's names, as in `dense2/kernel`, since TensorFlow.js numbers them differently in each process.
- * @param source URL, or a path that counts from `directory`
- * @throws ProgramError that says what is wrong
+ * Reads all float weights from a model.json, a safetensors file or a model.safetensors.index.json. Generated layer
+ * names, which differ between processes, are replaced by Hayate's names such as `dense2/kernel`.
+ * @param source a URL, or a path relative to `directory`
+ * @throws ProgramError if the source cannot be read or parsed
  */
 export async function readWeights(source: string, directory: string): Promise<StateTensor[]> {
   const url = /^(https?|file):/.test(source) ? new URL(source) : pathToFileURL(path.resolve(directory, source));
   try {
     const bytes = await contentOf(url);
-    if (!url.pathname.endsWith('.json')) return withoutSlots(ofSafetensors(bytes));
+    if (!url.pathname.endsWith('.json')) return withoutSlots(parseSafetensors(bytes));
     const json = JSON.parse(bytes.toString('utf8'));
-    const split = splitModel.safeParse(json).data;
-    return split === undefined ? await ofLayersModel(url, json) : await ofFiles(url, split.weight_map);
+    const split = shardIndex.safeParse(json).data;
+    return split === undefined ? await readLayersModel(url, json) : await readShards(url, split.weight_map);
   } catch (cause) {
     const why = cause instanceof z.ZodError ? 'it is neither a model.json nor a safetensors file' : messageOf(cause);
     throw new ProgramError('badWeights', `initialWeights cannot be read from ${url.href}: ${why}`, { cause });
@@ -49,7 +49,7 @@ export async function readWeights(source: string, directory: string): Promise<St
 
 async function contentOf(url: URL): Promise<Buffer> {
   if (url.protocol === 'file:') {
-    // Node's readFile refuses files above 2 GiB.
+    // Node's readFile rejects files above 2 GiB.
     const file = await open(url);
     try {
       return await readBytes(file, 0, (await file.stat()).size);
@@ -57,21 +57,22 @@ async function contentOf(url: URL): Promise<Buffer> {
       await file.close();
     }
   }
-  const answer = await fetch(url);
-  if (!answer.ok) throw new Error(`the server answers ${answer.status} ${answer.statusText}`);
-  return Buffer.from(await answer.arrayBuffer());
+  const response = await fetch(url);
+  if (!response.ok) throw new Error(`the server responded with ${response.status} ${response.statusText}`);
+  return Buffer.from(await response.arrayBuffer());
 }
 
-/** The weights of a split model. The files lie beside the index. */
-async function ofFiles(url: URL, files: Readonly<Record<string, string>>): Promise<StateTensor[]> {
+/** Reads a sharded model. Shard paths are relative to the index. */
+async function readShards(url: URL, files: Readonly<Record<string, string>>): Promise<StateTensor[]> {
   const found: StateTensor[] = [];
-  for (const file of new Set(Object.values(files))) found.push(...ofSafetensors(await contentOf(new URL(file, url))));
+  for (const file of new Set(Object.values(files)))
+    found.push(...parseSafetensors(await contentOf(new URL(file, url))));
   return found;
 }
 
-async function ofLayersModel(url: URL, json: unknown): Promise<StateTensor[]> {
+async function readLayersModel(url: URL, json: unknown): Promise<StateTensor[]> {
   const { modelTopology, weightsManifest } = modelJson.parse(json);
-  // TensorFlow.js decodes quantized weights too. It is loaded only here, since that takes a second.
+  // TensorFlow.js also decodes quantized weights. It is imported lazily because loading it takes a second.
   const { tf } = await import('../engine/tf.ts');
   await import('../engine/tfjs/cpu.ts');
   await tf.setBackend('cpu');
@@ -86,19 +87,19 @@ async function ofLayersModel(url: URL, json: unknown): Promise<StateTensor[]> {
       tensor.dispose();
     }
   }
-  const names = namesInTraining(
+  const names = canonicalWeightNames(
     modelTopology,
     found.map(({ name }) => name),
   );
   return found.map((tensor, at) => ({ ...tensor, name: names[at] as string }));
 }
 
-function ofSafetensors(bytes: Buffer): StateTensor[] {
+function parseSafetensors(bytes: Buffer): StateTensor[] {
   const headerEnd = bytes.length < 8 ? Infinity : 8 + Number(bytes.readBigUInt64LE(0));
   if (headerEnd > bytes.length) {
     const advice =
-      'for a model of PyTorch, safetensors.torch.save_file writes one; for one of Keras, tensorflowjs_converter makes a model.json';
-    throw new Error(`it is no safetensors file, or only a part of one; ${advice}`);
+      'export a PyTorch model with safetensors.torch.save_file, or a Keras model with tensorflowjs_converter';
+    throw new Error(`it is truncated or not a safetensors file; ${advice}`);
   }
   const { __metadata__: _, ...entries } = JSON.parse(bytes.toString('utf8', 8, headerEnd));
   return Object.entries(entries).flatMap(([name, entry]): StateTensor[] => {
@@ -108,15 +109,15 @@ function ofSafetensors(bytes: Buffer): StateTensor[] {
   });
 }
 
-/** Leaves out the optimizer's tensors in a checkpoint of Hayate, which are named `<weight>/<slot>`. */
+/** Omits the optimizer slots of a Hayate checkpoint, which are named `<weight>/<slot>`. */
 function withoutSlots(tensors: readonly StateTensor[]): StateTensor[] {
   const names = new Set(tensors.map(({ name }) => name));
   return tensors.filter(({ name }) => !names.has(name.slice(0, Math.max(0, name.lastIndexOf('/')))));
 }
 
-/** Converts to float32; undefined for types that weights do not have. */
+/** Converts to float32. Returns undefined for unsupported dtypes, such as integers. */
 function floatsOf(dtype: string, bytes: Buffer): Float32Array | undefined {
-  // A copy, since numbers in the file need not lie where typed arrays may begin.
+  // Copy, because the data may not be aligned for a typed array.
   const { buffer } = new Uint8Array(bytes);
   switch (dtype) {
     case 'F32':

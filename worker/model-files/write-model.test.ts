@@ -10,7 +10,7 @@ import { defineTraining } from '../program/define.ts';
 import type { TrainedModel } from './layers-format.ts';
 import { trainedModel, writeModel } from './write-model.ts';
 
-/** A convolution that is not trained, in a model inside a model; the rest has names of its own and TensorFlow.js's. */
+/** A nested model with a frozen convolution, and both explicit and generated layer names. */
 const program = defineTraining({
   model: (t) => {
     const inner = t.sequential({
@@ -28,14 +28,14 @@ const program = defineTraining({
   data: () => [],
 });
 
-describe('a trained model that is written', () => {
+describe('an exported model', () => {
   let folder: string;
   beforeEach(async () => {
     folder = await mkdtemp(path.join(tmpdir(), 'hayate-model-'));
   });
   afterEach(() => rm(folder, { recursive: true, force: true }));
 
-  /** Weights that no initializer gives. */
+  /** Weights that differ from the output of any initializer. */
   async function trained(seed: number) {
     const { graph, initial, described } = await captureTraining({ program, parameters: {}, batchSize: 2, seed: 7 });
     const tensors = graph.variables.map(({ name, shape, index }) => {
@@ -60,7 +60,7 @@ describe('a trained model that is written', () => {
     );
   }
 
-  it('predicts the same when tf.loadLayersModel has loaded it, frozen weights included', async () => {
+  it('round-trips through tf.loadLayersModel, including frozen weights', async () => {
     const { model, state } = await trained(1);
     const loaded = await load(trainedModel(model, state));
     const numbers = new Map([...(state.frozen ?? []), ...state.tensors].map((tensor) => [tensor.name, tensor.data]));
@@ -79,7 +79,7 @@ describe('a trained model that is written', () => {
     assert.ok(Math.abs((predicted.sum().dataSync()[0] as number) - 1) < 1e-5);
   });
 
-  it('can be loaded where two models inside have layers of the same name', async () => {
+  it('can be loaded if nested models share layer names', async () => {
     const autoencoder = defineTraining({
       ...program,
       model: (t) => {
@@ -114,7 +114,7 @@ describe('a trained model that is written', () => {
     assert.ok((tf.max(tf.abs(tf.sub(loaded.predict(x) as Tensor, expected))).dataSync()[0] as number) < 1e-5);
   });
 
-  it('takes the place of the one before, whose weights go', async () => {
+  it('replaces the previous export and deletes its weights file', async () => {
     for (const seed of [1, 2]) {
       const { model, state } = await trained(seed);
       await writeModel(folder, trainedModel(model, state), ['tfjs'], 'test', disk);

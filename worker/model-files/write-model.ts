@@ -1,18 +1,18 @@
 import path from 'node:path';
-import { makeFolder, type Storage, storageError } from '../checkpoint/directory.ts';
-import { writeWhole } from '../checkpoint/file.ts';
+import { ensureDirectory, type Storage, storageError } from '../checkpoint/directory.ts';
+import { writeAtomically } from '../checkpoint/file.ts';
+import { safetensorsHeader } from '../checkpoint/format.ts';
 import type { History } from '../checkpoint/history.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { layersFormat, type ModelFile, type TrainedModel } from './layers-format.ts';
-import { pageName, runPage } from './page/page.ts';
-import { safetensorsFile } from './safetensors.ts';
+import { pageName, reportPage } from './page/page.ts';
 
-/** `tfjs`: files for `tf.loadLayersModel`. `page`: a page about the training. */
+/** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
 export type ModelFormat = 'tfjs' | 'safetensors' | 'page';
 export const allFormats: readonly ModelFormat[] = ['tfjs', 'safetensors', 'page'];
 
-/** The model with the weights of `state`; its other weights have not changed since the start. */
+/** Combines the topology with the trained and frozen weights of `state`. */
 export function trainedModel(layers: SavedModel, state: TrainingState, history?: History): TrainedModel {
   return {
     layers,
@@ -30,13 +30,13 @@ export function filesOf(model: TrainedModel, format: ModelFormat): ModelFile[] {
     case 'page':
       return model.history === undefined
         ? []
-        : [{ name: pageName, chunks: [Buffer.from(runPage(model, model.history))] }];
+        : [{ name: pageName, chunks: [Buffer.from(reportPage(model, model.history))] }];
   }
 }
 
 /**
- * Writes a model into `folder`, in the place of an earlier one. A reader finds either the old model or the new one at any time.
- * @param mark unique to this process
+ * Exports a model, replacing any previous export. Readers always see either the old model or the new one.
+ * @param mark makes temporary file names unique to this process
  * @throws StorageError
  */
 export async function writeModel(
@@ -47,9 +47,9 @@ export async function writeModel(
   storage: Storage,
 ): Promise<void> {
   try {
-    await makeFolder(folder, storage);
+    await ensureDirectory(folder, storage);
     const files = formats.flatMap((format) => filesOf(model, format));
-    for (const { name, chunks } of files) await writeWhole(path.join(folder, name), chunks, mark, storage);
+    for (const { name, chunks } of files) await writeAtomically(path.join(folder, name), chunks, mark, storage);
     const written = new Set(files.map(({ name }) => name));
     const isOld = (name: string) => formats.includes('tfjs') && /^weights-[0-9a-f]{12}\.bin$/.test(name);
     for (const name of await storage.readdir(folder)) {
@@ -58,4 +58,13 @@ export async function writeModel(
   } catch (cause) {
     throw storageError(folder, 'write the model', cause);
   }
+}
+
+/** A model's weights as a safetensors file, without optimizer state. */
+export function safetensorsFile({ layers, tensors }: TrainedModel): ModelFile {
+  const weights = layers.weights.flatMap(({ name }) => tensors.get(name) ?? []);
+  const data = weights.map(
+    (tensor) => new Uint8Array(tensor.data.buffer, tensor.data.byteOffset, tensor.data.byteLength),
+  );
+  return { name: 'model.safetensors', chunks: [safetensorsHeader(weights, { format: 'hayate' }), ...data] };
 }

@@ -5,7 +5,7 @@ import { optionProblems } from './options.ts';
 const lossProblems = (loss: unknown) => optionProblems(lossSchema, loss, 'loss');
 
 describe('lossSchema', () => {
-  it('finds none in names, functions, settings, and one loss for each output', () => {
+  it('accepts names, functions, options and per-output losses', () => {
     const losses = [
       'meanSquaredError',
       () => undefined,
@@ -19,16 +19,16 @@ describe('lossSchema', () => {
     for (const loss of losses) assert.deepEqual(lossProblems(loss), []);
   });
 
-  it('says what a loss of tf.losses or PyTorch is called, and what a misspelt one may be', () => {
-    const meant = (loss: string) => /did you mean (\w+)\?$/.exec(lossProblems(loss)[0] ?? '')?.[1];
-    assert.equal(meant('CrossEntropyLoss'), 'sparseSoftmaxCrossEntropy');
-    assert.equal(meant('binaryCrossEntropy'), 'binaryCrossentropy');
-    assert.equal(meant('absoluteDifference'), 'meanAbsoluteError');
-    assert.equal(meant('meanSquareError'), 'meanSquaredError');
+  it('suggests a name for tf.losses names, PyTorch names and typos', () => {
+    const suggestion = (loss: string) => /did you mean (\w+)\?$/.exec(lossProblems(loss)[0] ?? '')?.[1];
+    assert.equal(suggestion('CrossEntropyLoss'), 'sparseSoftmaxCrossEntropy');
+    assert.equal(suggestion('binaryCrossEntropy'), 'binaryCrossentropy');
+    assert.equal(suggestion('absoluteDifference'), 'meanAbsoluteError');
+    assert.equal(suggestion('meanSquareError'), 'meanSquaredError');
     assert.match(lossProblems(undefined)[0] ?? '', /^loss must be one of .*, or a function, not undefined$/);
   });
 
-  it('names everything that is wrong, with its output', () => {
+  it('reports every problem with its output name', () => {
     const problems = lossProblems({
       scores: { fn: 'softmaxCrossEntropy', labelSmoothing: 2, classWeight: { cat: 1 }, smoothing: 1 },
       box: { fn: 'huber', labelSmoothing: 0.1, weight: 'much' },

@@ -7,7 +7,7 @@ const data = () => [];
 const problemsOf = (more: object) => validationProblems({ data, ...more }).join('; ');
 
 describe('validationSchema', () => {
-  it('finds nothing wrong with names, functions, and lists by output', () => {
+  it('accepts metric names, functions and per-output lists', () => {
     const mine = () => undefined;
     assert.equal(
       problemsOf({ metrics: ['accuracy', 'top3Accuracy', 'huber', 'mae', { mine }], everySteps: 2, patience: 3 }),
@@ -17,18 +17,18 @@ describe('validationSchema', () => {
     assert.deepEqual(validationProblems(undefined), []);
   });
 
-  it('says which metrics there are, and which one was meant', () => {
+  it('lists the supported metrics and suggests the closest', () => {
     assert.match(
       problemsOf({ metrics: ['f1', 'accuracy', 'mean_square_error', 'auc'] }),
       /has f1 \(did you mean f1Score\?\), mean_square_error \(did you mean meanSquaredError\?\), auc; there are accuracy, /,
     );
     assert.match(problemsOf({ metrics: ['sparse_categorical_accuracy'] }), /did you mean accuracy\?/);
     assert.match(problemsOf({ metrics: ['acuracy'] }), /did you mean accuracy\?/);
-    assert.match(problemsOf({ metrics: 'accuracy' }), /must be a list, as \['accuracy'\]/);
+    assert.match(problemsOf({ metrics: 'accuracy' }), /must be a list such as \['accuracy'\]/);
     assert.match(problemsOf({ metrics: [{ loss: data }] }), /a name other than loss/);
   });
 
-  it('names everything that is wrong at once', () => {
+  it('reports all problems at once', () => {
     const wrong = {
       data: 3,
       everySteps: 0,
@@ -43,7 +43,7 @@ describe('validationSchema', () => {
     for (const part of [
       /data must be a function/,
       /everySteps must be an integer/,
-      /everySteps and everyEpochs; leave one/,
+      /everySteps and everyEpochs; set only one/,
       /patience must be/,
       /monitor must be/,
       /mode must be min or max/,

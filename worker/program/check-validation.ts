@@ -8,8 +8,8 @@ const isKnown = (name: string) => names.includes(name) || isLossName(name) || /^
 
 function withHint(name: string): string {
   const keras = Object.entries({ top5Accuracy: /top_?k/i, accuracy: /acc(uracy)?$/i, f1Score: /^f1/i });
-  const meant = nearest(name, names) ?? keras.find(([, pattern]) => pattern.test(name))?.[0];
-  return meant === undefined ? name : `${name} (did you mean ${meant}?)`;
+  const suggestion = nearest(name, names) ?? keras.find(([, pattern]) => pattern.test(name))?.[0];
+  return suggestion === undefined ? name : `${name} (did you mean ${suggestion}?)`;
 }
 
 const functions = z.record(z.string().regex(/^(?!loss$)/), z.function()).refine((all) => Object.keys(all).length > 0);
@@ -18,7 +18,7 @@ const metric = matching(
   mustBe('the name of a metric, or { name: a function } with a name other than loss'),
 );
 const list = z
-  .array(metric, "must be a list, as ['accuracy'], or one for each output, as { size: ['meanAbsoluteError'] }")
+  .array(metric, "must be a list such as ['accuracy'], or one list per output such as { size: ['meanAbsoluteError'] }")
   .superRefine((metrics, context) => {
     const unknown = metrics.flatMap((name) => (typeof name === 'string' && !isKnown(name) ? [withHint(name)] : []));
     const message = `has ${unknown.join(', ')}; there are ${names.join(', ')}, and functions by name`;
@@ -38,7 +38,7 @@ export const validationSchema = options({
 })
   .refine(({ everySteps, everyEpochs }) => everySteps === undefined || everyEpochs === undefined, {
     ...always,
-    error: 'has everySteps and everyEpochs; leave one of them out',
+    error: 'has everySteps and everyEpochs; set only one',
   })
   .refine((given) => given.patience === undefined || (given.everySteps ?? given.everyEpochs) !== undefined, {
     ...always,

@@ -19,14 +19,14 @@ describe('loadProgram', () => {
     return name;
   };
   const load = (module: string) => loadProgram({ module }, directory);
-  const refused = async (module: string, code: ProgramError['code'], ...sentences: RegExp[]) => {
+  const assertRejected = async (module: string, code: ProgramError['code'], ...patterns: RegExp[]) => {
     const error = await load(module).then(
       () => assert.fail('it was loaded'),
       (thrown: unknown) => thrown,
     );
     assert.ok(error instanceof ProgramError, String(error));
     assert.equal(error.code, code);
-    for (const sentence of sentences) assert.match(error.message, sentence);
+    for (const pattern of patterns) assert.match(error.message, pattern);
   };
   const program = `{
     parameters: z.object({ learningRate: z.number().positive().default(0.1), deep: z.object({ on: z.boolean() }).optional() }),
@@ -37,13 +37,13 @@ describe('loadProgram', () => {
   }`;
   const imports = `import { defineTraining } from 'hayate';\nimport { z } from 'zod';\n`;
 
-  it('loads what comes with Hayate', async () => {
+  it('loads the built-in programs', async () => {
     for (const builtin of ['mnist', 'alexnet', 'vgg16', 'resnet50'] as const) {
       assert.equal(typeof (await loadProgram({ builtin }, directory)).model, 'function');
     }
   });
 
-  it('loads TypeScript from any folder, which may import hayate and zod', async () => {
+  it('loads TypeScript from any directory and provides hayate and zod', async () => {
     const module = write(
       'typed.ts',
       `${imports}const rate: number = 1;\nvoid rate;\nexport default defineTraining(${program});`,
@@ -52,16 +52,16 @@ describe('loadProgram', () => {
     assert.equal((await load(path.join(directory, module))).loss, 'meanSquaredError');
   });
 
-  it('loads modules from a folder that npm init has marked as CommonJS, and CommonJS', async () => {
+  it('loads both ES modules and CommonJS from a package of type commonjs', async () => {
     const folder = path.join(directory, 'fresh');
     mkdirSync(folder);
     const [data, loss] = [`export const data = () => [];`, `exports.loss = 'hinge';`];
-    const whole = `import { data } from './data.ts';\nimport { loss } from './loss.js';\n${imports}`;
+    const header = `import { data } from './data.ts';\nimport { loss } from './loss.js';\n${imports}`;
     const files = { 'package.json': '{ "type": "commonjs" }', 'data.ts': data, 'loss.js': loss };
     for (const [name, text] of Object.entries(files)) write(`fresh/${name}`, text);
-    const made = `defineTraining({ ...${program}, data, loss })`;
-    assert.equal((await load(write('fresh/typed.ts', `${whole}export default ${made};`))).loss, 'hinge');
-    assert.equal((await load(write('fresh/plain.js', `${whole}export default ${made};`))).loss, 'hinge');
+    const definition = `defineTraining({ ...${program}, data, loss })`;
+    assert.equal((await load(write('fresh/typed.ts', `${header}export default ${definition};`))).loss, 'hinge');
+    assert.equal((await load(write('fresh/plain.js', `${header}export default ${definition};`))).loss, 'hinge');
     const required = `const { defineTraining } = require('hayate');\nconst { z } = require('zod');\n`;
     const common = write('fresh/common.js', `${required}module.exports = defineTraining(${program});`);
     assert.equal((await load(common)).loss, 'meanSquaredError');
@@ -74,20 +74,20 @@ describe('loadProgram', () => {
     );
   });
 
-  it('says where it looked for a module that does not exist', async () => {
-    await refused(
+  it('reports the resolved path of a missing module', async () => {
+    await assertRejected(
       'absent.ts',
       'moduleMissing',
-      /no program at .*absent\.ts; training\.program\.module is absent\.ts, which .* hayate submit .* whole path/,
+      /no program at .*absent\.ts; training\.program\.module is absent\.ts, which .* hayate submit .* absolute path/,
     );
   });
 
-  it('names everything that is wrong with a default export at once', async () => {
+  it('reports all problems with the default export at once', async () => {
     const module = write(
       'wrong.mjs',
       `export default { model: 3, loss: 'L2', data: () => [], epochs: 4, validation: 1, parameters: {} };`,
     );
-    await refused(
+    await assertRejected(
       module,
       'notAProgram',
       /model must be a function/,
@@ -97,31 +97,35 @@ describe('loadProgram', () => {
       /validation must be \{ data, everySteps, everyEpochs, metrics/,
       /parameters must be a zod schema/,
     );
-    await refused(write('none.mjs', 'export const x = 1;'), 'notAProgram', /no default export/);
-    await refused(write('text.mjs', `export default 'x';`), 'notAProgram', /is a string/);
+    await assertRejected(write('none.mjs', 'export const x = 1;'), 'notAProgram', /no default export/);
+    await assertRejected(write('text.mjs', `export default 'x';`), 'notAProgram', /is a string/);
   });
 
-  it('names what a module that cannot be loaded threw, imported or misspelt', async () => {
-    await refused(
+  it('reports exceptions, missing imports and syntax errors during loading', async () => {
+    await assertRejected(
       write('throws.mjs', `throw new Error('no GPU at home');`),
       'moduleFailed',
       /throws\.mjs cannot be loaded: no GPU at home/,
     );
-    await refused(write('imports.mjs', `import 'left-pad-x';`), 'moduleFailed', /left-pad-x/);
-    await refused(write('part.mjs', `import 'zod/no-such-part';`), 'moduleFailed', /no-such-part/);
-    await refused(write('syntax.ts', 'export default {{;'), 'moduleFailed', /syntax\.ts cannot be loaded/);
-    await refused(write('train.py', 'pass'), 'moduleFailed', /a program is a module in TypeScript or JavaScript$/);
-    await refused(
+    await assertRejected(write('imports.mjs', `import 'left-pad-x';`), 'moduleFailed', /left-pad-x/);
+    await assertRejected(write('part.mjs', `import 'zod/no-such-part';`), 'moduleFailed', /no-such-part/);
+    await assertRejected(write('syntax.ts', 'export default {{;'), 'moduleFailed', /syntax\.ts cannot be loaded/);
+    await assertRejected(
+      write('train.py', 'pass'),
+      'moduleFailed',
+      /a program is a module in TypeScript or JavaScript$/,
+    );
+    await assertRejected(
       write('tf.mjs', `import * as tf from '@tensorflow/tfjs';`),
       'moduleFailed',
       /get TensorFlow\.js as their argument tf/,
     );
   });
 
-  it('leaves out what a second copy of TensorFlow.js says about the first, and nothing else', async () => {
-    const said: unknown[] = [];
+  it('suppresses only the warnings caused by a second copy of TensorFlow.js', async () => {
+    const warnings: unknown[] = [];
     const before = console.warn;
-    console.warn = (text: unknown) => said.push(text);
+    console.warn = (text: unknown) => warnings.push(text);
     const kernel = "The kernel 'Add' for backend 'cpu' is already registered";
     write(
       'warns.mjs',
@@ -130,18 +134,18 @@ describe('loadProgram', () => {
     await assert.rejects(loadProgram({ module: 'warns.mjs' }, directory)).finally(() => {
       console.warn = before;
     });
-    assert.deepEqual(said, ['3 rows have no price']);
+    assert.deepEqual(warnings, ['3 rows have no price']);
   });
 
-  it('says how to write imports that lack an extension or an attribute', async () => {
+  it('suggests a fix for imports without an extension or attribute', async () => {
     write('layers.ts', 'export const units = 3;');
     write('sizes.json', '{}');
-    await refused(
+    await assertRejected(
       write('termination.ts', `import './layers';`),
       'moduleFailed',
-      /the extension of the file, too: layers\.ts$/,
+      /add the file extension: layers\.ts$/,
     );
-    await refused(write('json.ts', `import './sizes.json';`), 'moduleFailed', /with \{ type: 'json' \}$/);
+    await assertRejected(write('json.ts', `import './sizes.json';`), 'moduleFailed', /with \{ type: 'json' \}$/);
   });
 });
 
@@ -152,7 +156,7 @@ describe('parseParameters', () => {
     assert.deepEqual(parseParameters(await load(), {}), { learningRate: 0.01 });
   });
 
-  it('names an unknown parameter that is called like something every object has', async () => {
+  it('rejects unknown parameters named after Object.prototype properties', async () => {
     const program = await load();
     for (const name of Object.getOwnPropertyNames(Object.prototype)) {
       const given = Object.fromEntries([[name, 1]]);
@@ -160,7 +164,7 @@ describe('parseParameters', () => {
     }
   });
 
-  it('takes nothing that an object inherits for a parameter that was left out', async () => {
+  it('does not treat inherited properties as parameters', async () => {
     const inner = z.object({ constructor: z.number().optional(), toString: z.string().default('none') });
     const program = { ...(await load()), parameters: z.object({ valueOf: z.number().default(3), inner }) };
     const parsed = parseParameters(program, { inner: {} }) as { valueOf: unknown; inner: object };
@@ -168,7 +172,7 @@ describe('parseParameters', () => {
     assert.deepEqual(Object.entries(parsed.inner), [['toString', 'none']]);
   });
 
-  it('names every wrong and every unknown parameter at once', async () => {
+  it('reports all invalid and unknown parameters at once', async () => {
     const program = await load();
     assert.throws(
       () => parseParameters(program, { learningRate: 'fast', learningrate: 0.1 }),

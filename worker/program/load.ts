@@ -8,30 +8,30 @@ import { validationSchema } from './check-validation.ts';
 import type { TrainingProgram } from './define.ts';
 import { callable, isRecord, matching, optionProblems, options } from './options.ts';
 import { adviceOnPath, ProgramError, textOf } from './program-error.ts';
-import { provideToPrograms } from './resolve.ts';
+import { provideToPrograms } from './provided-packages.ts';
 
-/** Exactly one of the two, as the contract's schema ensures. */
+/** The worker config schema guarantees that exactly one field is set. */
 export interface ProgramSource {
   builtin?: BuiltinName | undefined;
   /** Absolute, or relative to the worker's working directory; .ts, .js or .mjs. */
   module?: string | undefined;
 }
 
-/** Path of the program's own module, if it has one. */
+/** Absolute path of the program's module, or undefined for a built-in program. */
 export function moduleFile({ module }: ProgramSource, workingDirectory: string): string | undefined {
   return module === undefined ? undefined : path.resolve(workingDirectory, module);
 }
 
-/** Loads a training program. Throws {@link ProgramError} that says everything that is wrong with it. */
+/** Loads a training program. Throws a {@link ProgramError} that lists all its problems. */
 export async function loadProgram(source: ProgramSource, workingDirectory: string): Promise<TrainingProgram> {
   if (source.builtin !== undefined) return loadBuiltin(source.builtin);
   const file = moduleFile(source, workingDirectory) ?? '';
-  // A pipe would be read until somebody writes to it.
+  // Require a regular file: reading a FIFO would block until it has a writer.
   if (statSync(file, { throwIfNoEntry: false })?.isFile() !== true) {
     const advice =
       source.module === file
         ? 'give the path of a .ts or .js module'
-        : `training.program.module is ${source.module}, which counts from ${workingDirectory}; hayate submit sends a program from your machine along, or give its whole path in the image, or its path in program.configMap`;
+        : `training.program.module is ${source.module}, which is relative to ${workingDirectory}; use hayate submit to upload a local program, or give its absolute path in the image or its path in program.configMap`;
     throw new ProgramError('moduleMissing', `there is no program at ${file}; ${advice}`);
   }
   provideToPrograms();
@@ -51,7 +51,6 @@ const builtins = {
   resnet50: () => import('./builtin/resnet50.ts'),
 };
 
-/** Programs that come with Hayate. */
 export type BuiltinName = keyof typeof builtins;
 
 export async function loadBuiltin(name: BuiltinName): Promise<TrainingProgram> {
@@ -79,7 +78,7 @@ function importFailure(file: string, error: unknown): ProgramError {
   );
 }
 
-/** What to do about an import that Node refuses but bundlers, CommonJS or older programs allow. */
+/** A hint for imports that Node rejects but that bundlers, CommonJS or existing TensorFlow.js code rely on. */
 function adviceOn(message: string): string {
   const tensorFlow = /Cannot find (?:package|module) '(@tensorflow\/[^']+)'/.exec(message)?.[1];
   if (tensorFlow !== undefined) {
@@ -90,8 +89,10 @@ function adviceOn(message: string): string {
   }
   if (message.startsWith('Unknown file extension')) return '; a program is a module in TypeScript or JavaScript';
   const missing = /Cannot find module '(\/[^']+)'/.exec(message)?.[1];
-  const meant = ['.ts', '.js', '.mjs'].find((extension) => missing !== undefined && existsSync(missing + extension));
-  return meant === undefined ? '' : `; write the extension of the file, too: ${path.basename(missing ?? '')}${meant}`;
+  const suggestion = ['.ts', '.js', '.mjs'].find(
+    (extension) => missing !== undefined && existsSync(missing + extension),
+  );
+  return suggestion === undefined ? '' : `; add the file extension: ${path.basename(missing ?? '')}${suggestion}`;
 }
 
 function problemsOf(program: unknown): string[] {
@@ -122,11 +123,12 @@ const programSchema = options(
   { subject: 'the program', advice: adviceFor },
 );
 
-/** Says where a setting belongs that people often write at the top. */
+/** A hint for options that users often put at the top level by mistake. */
 function adviceFor(name: string): string | undefined {
   if (name === 'classWeights' || name === 'classWeight')
     return "write loss: { fn: 'softmaxCrossEntropy', classWeight: { 0: 1, 1: 5 } }";
-  if (name === 'sampleWeights' || name === 'sampleWeight') return 'batches have them: yield { x, y, sampleWeight }';
+  if (name === 'sampleWeights' || name === 'sampleWeight')
+    return 'put them in the batches: yield { x, y, sampleWeight }';
   if (name === 'epochs' || name === 'steps' || name === 'batchSize')
     return 'the manifest has training.steps, training.epochs and training.globalBatchSize';
   if (name === 'callbacks' || name === 'earlyStopping' || name === 'patience')

@@ -2,7 +2,7 @@ import { nearest } from '@hayate/crds/nearest.ts';
 import { z } from 'zod';
 import { textOf } from './program-error.ts';
 
-/** All issues of `value` as sentences: the option's path from `root`, followed by the schema's message. */
+/** One message per issue of `value`: the option's path from `root`, followed by the schema's message. */
 export function optionProblems(schema: z.ZodType, value: unknown, ...root: string[]): string[] {
   const issues = schema.safeParse(value).error?.issues ?? [];
   return issues.map(({ path, message }) => `${[...root, ...path].join('.')} ${message}`.trim());
@@ -43,8 +43,9 @@ export function options<Shape extends z.ZodRawShape>(
   return z.looseObject(shape, mustBe(`{ ${known.join(', ')} }`)).superRefine((given, context) => {
     for (const [key, value] of Object.entries(given)) {
       if (value === undefined || known.includes(key)) continue;
-      const meant = nearest(key, known);
-      const hint = advice?.(key) ?? (meant === undefined ? `it has ${known.join(', ')}` : `did you mean ${meant}?`);
+      const suggestion = nearest(key, known);
+      const hint =
+        advice?.(key) ?? (suggestion === undefined ? `it has ${known.join(', ')}` : `did you mean ${suggestion}?`);
       context.addIssue({ code: 'custom', message: `${subject} has no option ${key}; ${hint}`.trim() });
     }
   }, always);

@@ -1,6 +1,6 @@
 import { generator } from '../engine/random.ts';
 
-/** The numbers 0 … length − 1 in an order that the seeds decide (Fisher and Yates). */
+/** A seeded Fisher-Yates shuffle of 0 … length − 1. */
 export function permutation(length: number, ...seeds: readonly number[]): Uint32Array<ArrayBuffer> {
   const order = Uint32Array.from({ length }, (_, index) => index);
   const random = generator(...seeds);

@@ -11,7 +11,7 @@ export type ProgramErrorCode =
   | 'badBatch'
   | 'badWeights';
 
-/** The training program is wrong; the sentence says where and what to do. */
+/** An error in the training program. The message describes the problem and the fix. */
 export class ProgramError extends Error {
   override readonly name = 'ProgramError';
   readonly code: ProgramErrorCode;
@@ -22,7 +22,7 @@ export class ProgramError extends Error {
   }
 }
 
-/** training.parameters do not fit the program. All problems at once. */
+/** The training configuration is invalid for this program. Lists all problems at once. */
 export class ConfigurationError extends Error {
   override readonly name = 'ConfigurationError';
   readonly code = 'badParameters';
@@ -34,43 +34,42 @@ export class ConfigurationError extends Error {
   }
 }
 
-/** Runs code of the program; whatever it throws becomes a {@link ProgramError} that names `part`. */
-export function ofProgram<T>(part: string, body: () => T): T {
+/** Runs user code and wraps anything it throws in a {@link ProgramError} that names `part`. */
+export function callProgram<T>(part: string, body: () => T): T {
   try {
     return body();
   } catch (error) {
-    throw threw(part, error);
+    throw asProgramError(part, error);
   }
 }
 
-/** Turns an error that the program's `part` threw into a {@link ProgramError}. */
-export function threw(part: string, error: unknown): ProgramError {
+/** Wraps an error thrown by the program's `part` in a {@link ProgramError}. */
+export function asProgramError(part: string, error: unknown): ProgramError {
   if (error instanceof ProgramError) return error;
   return new ProgramError('threw', `${part} of the training program threw ${textOf(error)}${adviceOnPath(error)}`, {
     cause: error,
   });
 }
 
-/** What to write in place of a relative path at which there is nothing; empty for other errors. */
+/** A hint for ENOENT on a relative path. Empty for other errors. */
 export function adviceOnPath(error: unknown): string {
   if (!isNativeError(error)) return '';
   const { code, path }: NodeJS.ErrnoException = error;
   if (code !== 'ENOENT' || path === undefined || isAbsolute(path)) return '';
-  return `; a relative path counts from the folder in which the worker runs: write new URL('${path}', import.meta.url)`;
+  return `; relative paths are resolved against the worker's working directory: write new URL('${path}', import.meta.url)`;
 }
 
-/** Longest text of an error, and of any other value. */
 const maxCharacters = { error: 4000, value: 200 };
 
-/** Describes any value that a program threw or returned, even null and objects that have no text. */
+/** Formats any value that a program threw or returned, including null and objects without `toString`. */
 export function textOf(value: unknown): string {
   try {
-    // An error of another thread is not a native one here.
+    // An error from another thread is not a native error here.
     const isError = isNativeError(value) || value instanceof Error;
     if (isError) return `${value.name}: ${value.message}`.slice(0, maxCharacters.error);
     const text = inspect(value, { depth: 1, compact: true, breakLength: Number.POSITIVE_INFINITY });
     return text.length > maxCharacters.value ? `${text.slice(0, maxCharacters.value)} …` : text;
   } catch {
-    return 'something that cannot be shown';
+    return 'an unprintable value';
   }
 }

@@ -3,10 +3,10 @@ import path from 'node:path';
 import { parse } from 'es-module-lexer';
 import type { Reference } from './resolution.ts';
 
-/** What one file says that it needs. */
+/** The dependencies found in one source file. */
 export interface References {
   modules: { reference: Reference; specifier: string }[];
-  /** Paths of files that it may read or start, relative to its folder; some may not exist. */
+  /** Files that it may read or run, resolved against its directory. They may not exist. */
   files: string[];
 }
 
@@ -14,13 +14,10 @@ export interface References {
 const data = /['"]([\w@.][\w@./-]*\.(?:wasm|proto|py|cc))['"]/g;
 const commentLine = /^\s*(?:\/\/|\/?\*[\s*]).*$/gm;
 
-/** Python's own modules are no files beside the script. */
+/** Also matches standard library modules, whose paths will not exist next to the script. */
 const pythonImport = /^(?:from|import) (\w+)/gm;
 
-/**
- * Finds the references of a JavaScript, TypeScript or Python file in its text. Imports of types are left out, since
- * nothing is loaded for them.
- */
+/** Scans JavaScript, TypeScript or Python source for references. Type-only imports load nothing and are omitted. */
 export function referencesIn(file: string, source: string): References {
   if (file.endsWith('.py')) {
     const beside = ([, name]: RegExpExecArray) => path.join(path.dirname(file), `${name}.py`);

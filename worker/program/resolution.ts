@@ -1,42 +1,40 @@
 import { createRequire, registerHooks } from 'node:module';
 import { fileURLToPath } from 'node:url';
 
-/** How a module names another one. */
 export type Reference = 'import' | 'require';
 
-/**
- * Path of the file that `specifier` means in `from`. 'builtin' stands for a part of Node. Undefined if there is no such
- * file.
- */
+/** Resolves `specifier` relative to the file `from`. Returns 'builtin' for a Node module and undefined on failure. */
 export type Resolve = (reference: Reference, specifier: string, from: string) => string | undefined;
 
-const question = 'resolved-for:';
-let isAsking = false;
+const scheme = 'resolved-for:';
+let isRegistered = false;
 
-/** Asks Node itself. */
+/** Uses Node's own resolver. */
 export function resolveAsNode(reference: Reference, specifier: string, from: string): string | undefined {
   try {
     const found =
-      reference === 'require' ? createRequire(from).resolve(specifier) : fromUrl(ask({ specifier, from: toUrl(from) }));
+      reference === 'require'
+        ? createRequire(from).resolve(specifier)
+        : fromUrl(resolveFrom({ specifier, from: toUrl(from) }));
     return found.startsWith('/') ? found : 'builtin';
   } catch {
     return undefined;
   }
 }
 
-/** import.meta.resolve answers only for the file that calls it. A hook lets it answer for another one. */
-function ask(asked: { specifier: string; from: string }): string {
-  if (!isAsking) {
-    isAsking = true;
+/** import.meta.resolve always resolves relative to its caller, so a hook substitutes the parent URL. */
+function resolveFrom(request: { specifier: string; from: string }): string {
+  if (!isRegistered) {
+    isRegistered = true;
     registerHooks({
       resolve(specifier, context, next) {
-        if (!specifier.startsWith(question)) return next(specifier, context);
-        const { specifier: wanted, from } = JSON.parse(decodeURIComponent(specifier.slice(question.length)));
-        return next(wanted, { ...context, parentURL: from });
+        if (!specifier.startsWith(scheme)) return next(specifier, context);
+        const { specifier: target, from } = JSON.parse(decodeURIComponent(specifier.slice(scheme.length)));
+        return next(target, { ...context, parentURL: from });
       },
     });
   }
-  return import.meta.resolve(question + encodeURIComponent(JSON.stringify(asked)));
+  return import.meta.resolve(scheme + encodeURIComponent(JSON.stringify(request)));
 }
 
 function toUrl(file: string): string {

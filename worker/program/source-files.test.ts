@@ -20,7 +20,7 @@ describe('source files of a training program', () => {
   };
   const files = (module = './src/main.ts') => sourceFiles({ module }, root);
 
-  it('are the module and what it imports of its own: code, JSON and threads, no packages and no data', () => {
+  it('include the module and its local code, JSON and worker scripts, but no packages or data', () => {
     write({
       'src/main.ts': `import { defineTraining } from '@hayate/worker/program/define.ts';
 import { layers } from './model.ts';
@@ -45,7 +45,7 @@ const late = () => import('../late.mjs');`,
     );
   });
 
-  it('are the same wherever they lie, also behind links as a ConfigMap has them', () => {
+  it('do not depend on their location or on ConfigMap symlinks', () => {
     write({ 'one/main.ts': `import './model.ts'`, 'one/model.ts': '' });
     const before = files('./one/main.ts');
     renameSync(path.join(root, 'one'), path.join(root, '..2026'));
@@ -54,7 +54,7 @@ const late = () => import('../late.mjs');`,
     assert.deepEqual(files('./main.ts'), before);
   });
 
-  it('are the same after a restart that mounts a ConfigMap anew: its folders are links, too, into another folder with a time', () => {
+  it('are unchanged after a ConfigMap is remounted in a new timestamped directory', () => {
     const mount = (time: string) => {
       write({ [`${time}/main.ts`]: `import './lib/model.ts'`, [`${time}/lib/model.ts`]: `import '../main.ts'` });
       rmSync(path.join(root, '..data'), { force: true });
@@ -69,7 +69,7 @@ const late = () => import('../late.mjs');`,
     assert.deepEqual(changesBetween(before, files('main.ts')), []);
   });
 
-  it('say what has changed between two versions', () => {
+  it('can be compared between two versions', () => {
     write({ 'src/main.ts': `import './a.ts'; import './b.ts'`, 'src/a.ts': '1', 'src/b.ts': '1' });
     const before = files();
     assert.deepEqual(changesBetween(before, files()), []);
@@ -82,7 +82,7 @@ const late = () => import('../late.mjs');`,
     ]);
   });
 
-  it('are none for a program that comes with Hayate, and for what is no file', () => {
+  it('are empty for a built-in program and for a path that is not a regular file', () => {
     assert.deepEqual(sourceFiles({ builtin: 'mnist' }, root), []);
     assert.deepEqual(files('./nowhere.ts'), []);
     execFileSync('mkfifo', [path.join(root, 'pipe.ts')]);

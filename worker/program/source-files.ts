@@ -1,15 +1,15 @@
 import { createHash } from 'node:crypto';
 import path from 'node:path';
 import type { ProgramSource } from './load.ts';
-import { ownFiles } from './own-files.ts';
+import { programFiles } from './program-files.ts';
 
 /**
- * Digests of a training program's own files: the module and the files that it imports. Missing files are left out, since loading
- * the program reports them. Empty for a program that comes with Hayate.
+ * Digests of a program's module and the local files that it imports. Missing files are omitted, because loading the
+ * program reports them. Empty for a built-in program.
  */
 export function sourceFiles({ module }: ProgramSource, workingDirectory: string): SourceFile[] {
   if (module === undefined) return [];
-  const [entry, ...others] = ownFiles(path.resolve(workingDirectory, module));
+  const [entry, ...others] = programFiles(path.resolve(workingDirectory, module));
   if (entry === undefined) return [];
   return [entry, ...others]
     .map(({ file, text }) => ({
@@ -19,7 +19,7 @@ export function sourceFiles({ module }: ProgramSource, workingDirectory: string)
     .sort((a, b) => (a.file < b.file ? -1 : 1));
 }
 
-/** What differs between two versions of a program, in words; empty when they are the same. */
+/** Human-readable differences between two versions of a program. Empty if they are identical. */
 export function changesBetween(before: readonly SourceFile[], now: readonly SourceFile[]): string[] {
   const old = new Map(before.map(({ file, sha256 }) => [file, sha256]));
   const present = new Set(now.map(({ file }) => file));

@@ -3,7 +3,7 @@ import type * as tools from '../engine/data-tf.ts';
 
 const require = createRequire(import.meta.url);
 
-/** What a program's `data` is given. TensorFlow.js is loaded when the program looks at it: most read data without. */
+/** Adds `tf` to the context of a program's `data`. It is loaded lazily, because most programs do not use it there. */
 export function withTf<C extends object>(context: C): C & { readonly tf: tools.DataTf } {
   return Object.defineProperty({ ...context } as C & { tf: tools.DataTf }, 'tf', {
     enumerable: true,

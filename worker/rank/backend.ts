@@ -3,30 +3,30 @@ import { defaultChannels, startChannels } from '../communication/channels.ts';
 import { type SentBytes, sentBytes } from '../communication/device/sent-bytes.ts';
 import { type AllReduceInputs, sizes } from '../communication/schedule/plan.ts';
 import type { AllReducePlan, LinkConstants } from '../communication/types.ts';
-import type { Built, DeviceIntroduction } from '../compile/summary.ts';
-import type { Introduction } from '../membership/generated/control.ts';
+import type { BuildSummary, DeviceHandshake } from '../compile/summary.ts';
+import type { PeerInfo } from '../membership/generated/control.ts';
 import type { GradientAllReduce } from './compute/messages.ts';
 import type { ComputeLink } from './compute-link.ts';
 import { type Context, times } from './context.ts';
 import { listenAddress } from './environment.ts';
 import type { Group } from './group.ts';
 
-/** The result of connecting: what this rank has measured, and the facts about its training, which may have changed. */
-interface Reached {
+/** This rank's calibration result, and the build info, which connecting may have changed. */
+interface ConnectResult {
   constants: LinkConstants;
-  built: Built;
+  built: BuildSummary;
 }
 
-/** Carries gradients between the ranks. */
+/** A communication backend, as in torch.distributed. */
 export interface Backend {
-  readonly introduction: Introduction;
-  /** Goes into the plan of the exchange. */
+  readonly peerInfo: PeerInfo;
+  /** Inputs to planAllReduce. */
   readonly sizes: Pick<AllReduceInputs, 'chunkBytes' | 'computeThreadBytes'>;
-  /** Connects to the ranks with these introductions, and measures the links to them. All ranks call it at the same time. */
-  connect: (ranks: readonly Introduction[]) => Promise<Reached>;
-  /** Prepares the exchange by a plan that all ranks have agreed on. */
+  /** Connects to all ranks and calibrates the links. All ranks must call it concurrently. */
+  connect: (ranks: readonly PeerInfo[]) => Promise<ConnectResult>;
+  /** Prepares the all-reduce for the agreed plan. */
   open: (plan: AllReducePlan) => Promise<GradientAllReduce>;
-  /** Bytes that this rank has sent in its first `steps` steps since the start. */
+  /** Bytes sent by this process in its first `steps` steps. */
   sentBytes: (steps: number) => Promise<SentBytes>;
   close: () => Promise<void>;
 }
@@ -34,14 +34,14 @@ export interface Backend {
 export interface BackendOptions {
   group: Group;
   compute: ComputeLink;
-  built: Built;
+  built: BuildSummary;
   onFailure: (error: Error) => void;
 }
 
-/** Uses NCCL if the engine computes on a GPU, else threads of this process. Throws AllReduceError `portInUse`. */
+/** Uses NCCL on a GPU and comm threads otherwise. Throws AllReduceError `portInUse`. */
 export async function openBackend(context: Context, options: BackendOptions): Promise<Backend> {
   const { device } = options.built;
-  return device === undefined ? await openChannels(context, options) : overDevices(context, options, device);
+  return device === undefined ? await openChannels(context, options) : openNccl(context, options, device);
 }
 
 async function openChannels(
@@ -62,7 +62,7 @@ async function openChannels(
   channels.onFailure(onFailure);
   let opened: AllReducePlan | undefined;
   return {
-    introduction: { device: 'cpu', library: '', uniqueId: new Uint8Array(), ...channels.endpoint },
+    peerInfo: { device: 'cpu', library: '', uniqueId: new Uint8Array(), ...channels.endpoint },
     sizes: sizes.cpu,
     connect: async (ranks) => {
       const hosts = await group.hosts();
@@ -70,7 +70,7 @@ async function openChannels(
         ranks.map((peer, rank) => ({ host: hosts[rank]!, port: peer.port, channels: peer.channels })),
       );
       const { name, reason } = channels.transport;
-      const choices = [...built.choices, `gradients travel by ${name === 'tcp' ? 'TCP' : 'gRPC'}: ${reason}`];
+      const choices = [...built.choices, `all-reduce uses ${name === 'tcp' ? 'TCP' : 'gRPC'}: ${reason}`];
       return { constants: await channels.calibrate(), built: { ...built, choices } };
     },
     open: async (plan) => {
@@ -82,20 +82,20 @@ async function openChannels(
   };
 }
 
-function overDevices(
+function openNccl(
   { config, environment, log }: Context,
   { compute, built }: BackendOptions,
-  device: DeviceIntroduction,
+  device: DeviceHandshake,
 ): Backend {
   let opened: AllReducePlan | undefined;
   return {
-    introduction: { ...device, port: 0, channels: 0 },
+    peerInfo: { ...device, port: 0, channels: 0 },
     sizes: sizes.gpu,
     connect: async ([rank0]) => {
       const settings = environment.nccl.length === 0 ? 'no NCCL_ variable is set' : environment.nccl.join(' ');
-      log.info(`${device.device}, ${device.library}: ${settings}; NCCL_DEBUG=INFO says which network is taken`);
+      log.info(`${device.device}, ${device.library}: ${settings}; NCCL_DEBUG=INFO shows which network is used`);
       const { constants, planned } = await compute.connect(
-        (rank0 as Introduction).uniqueId,
+        (rank0 as PeerInfo).uniqueId,
         config.communication.timeoutSeconds * 1000,
       );
       return { constants, built: { ...built, ...planned } };

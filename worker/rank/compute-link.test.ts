@@ -8,19 +8,19 @@ describe('ComputeLink', () => {
     for (const link of links.splice(0)) await link.close();
   });
 
-  const never = () => assert.fail('it does not train');
+  const never = () => assert.fail('unexpected callback');
   const handlers = { onReport: never, onFailure: never };
 
-  /** How a compute thread that runs `code` ends. */
+  /** Runs `code` as the compute thread and returns its failure. */
   const terminationOf = (code: string) =>
     new Promise<WorkerError>((resolve) => {
       const entry = new URL(`data:text/javascript,${encodeURIComponent(`${code}; setTimeout(() => {}, 60_000)`)}`);
       links.push(new ComputeLink(entry, { ...handlers, onFailure: resolve }));
     });
 
-  it('blames the program for whatever it throws where nothing catches it', async () => {
+  it('reports any uncaught exception as a program error', async () => {
     for (const [thrown, words] of [
-      ['null', /program threw null where nothing catches it, as in a timer or a promise/],
+      ['null', /program threw null as an uncaught exception, e.g. in a timer or a promise/],
       ['undefined', /threw undefined/],
       ["'no more data'", /threw 'no more data'/],
       ['Object.create(null)', /threw \{\}/],
@@ -34,7 +34,7 @@ describe('ComputeLink', () => {
     }
   });
 
-  it('ends every wait of its GPU for other ranks before it ends the thread, which could not end otherwise', async () => {
+  it('cancels pending GPU collectives, which would block thread termination', async () => {
     const code = `
       import { parentPort } from 'node:worker_threads';
       parentPort.on('message', ({ watch }) => parentPort.postMessage({ kind: 'snapshot', state: watch.cancelled }));`;
@@ -50,9 +50,9 @@ describe('ComputeLink', () => {
     assert.equal(cancelled[0], 1);
   });
 
-  it('blames it for termination its thread', async () => {
+  it('reports process.exit as a program error', async () => {
     const { termination } = await terminationOf('process.exit(0)');
     assert.equal(termination.class, 'program');
-    assert.match(termination.message, /ended the thread that it runs in, with code 0/);
+    assert.match(termination.message, /exited the compute thread with code 0/);
   });
 });

@@ -2,30 +2,30 @@ import { type MessagePort, Worker } from 'node:worker_threads';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { Convolutions } from '../checkpoint/convolutions.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import type { Built } from '../compile/summary.ts';
+import type { BuildSummary } from '../compile/summary.ts';
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
-import { withPlace } from '../program/place.ts';
+import { withLocation } from '../program/error-location.ts';
 import { textOf } from '../program/program-error.ts';
-import type { Verdict } from '../validation/measure.ts';
+import type { ValidationOutcome } from '../validation/early-stopping.ts';
 import type { Connected, FromCompute, GradientAllReduce, ToCompute } from './compute/messages.ts';
 import { WorkerError } from './termination.ts';
 
 export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 
-/** What the compute thread reports while it trains. */
+/** Events that the compute thread emits during training. */
 export type Report = Exclude<FromCompute, { kind: 'built' | 'connected' | 'finished' | 'failed' }>;
 
 export interface ComputeHandlers {
   onReport: (report: Report) => void;
-  /** The thread has failed, or has ended unexpectedly. */
+  /** Called if the thread fails or exits unexpectedly. */
   onFailure: (error: WorkerError) => void;
 }
 
-/** The main thread's end of the compute thread. */
+/** The main thread's handle to the compute thread. */
 export class ComputeLink {
   readonly #thread: Worker;
   readonly #handlers: ComputeHandlers;
-  readonly #built = Promise.withResolvers<Built>();
+  readonly #built = Promise.withResolvers<BuildSummary>();
   readonly #connected = Promise.withResolvers<Connected>();
   readonly #finished = Promise.withResolvers<Finished>();
   /** See AllReduceWatch. */
@@ -44,20 +44,20 @@ export class ComputeLink {
     process.once('exit', this.#cancel);
   }
 
-  /** @param convolutions how this training computed them before its restart */
+  /** @param convolutions the algorithms that the run used before a restart */
   build(
     config: WorkerConfig,
     engine: EngineName,
     settings: EngineSettings,
     convolutions?: Convolutions,
-  ): Promise<Built> {
+  ): Promise<BuildSummary> {
     this.#post({ kind: 'build', config, engine, settings, convolutions });
     return this.#built.promise;
   }
 
   /**
-   * Connects this rank's GPU to those of all others, which do the same at the same time; see Connected.
-   * @param timeoutMs how long the GPU may wait for others, now and in every step
+   * Connects this rank's GPU to its peers. All ranks must call it concurrently.
+   * @param timeoutMs timeout for connecting and for every later collective
    */
   connect(uniqueId: Uint8Array, timeoutMs: number): Promise<Connected> {
     this.#post({ kind: 'connect', uniqueId, watch: { cancelled: this.#cancelled, timeoutMs } });
@@ -65,22 +65,22 @@ export class ComputeLink {
   }
 
   /** Trains from `state`; resolves when the compute thread has finished or stopped. */
-  train(state: TrainingState, exchange: GradientAllReduce): Promise<Finished> {
-    this.#post({ kind: 'start', state, exchange });
+  train(state: TrainingState, allReduce: GradientAllReduce): Promise<Finished> {
+    this.#post({ kind: 'start', state, allReduce });
     this.#training = true;
     if (this.#stopAfter !== undefined) this.stop(this.#stopAfter);
     return this.#finished.promise;
   }
 
-  /** Ends training when `afterStep` steps are done; may be called before it starts. */
+  /** Stops training after `afterStep` steps. May be called before training starts. */
   stop(afterStep: number): void {
     this.#stopAfter = afterStep;
     if (this.#training) this.#post({ kind: 'stop', afterStep });
   }
 
-  /** Sends the verdict on the measurements of all ranks. */
-  judged(verdict: Verdict): void {
-    this.#post({ kind: 'judged', verdict });
+  /** Forwards the group's validation decision. */
+  sendValidationDecision(decision: ValidationOutcome): void {
+    this.#post({ kind: 'validationDecision', decision });
   }
 
   async close(): Promise<void> {
@@ -89,7 +89,7 @@ export class ComputeLink {
     await this.#thread.terminate();
   }
 
-  /** Ends every wait of the GPU for other ranks. Before that neither the thread nor the process can end. */
+  /** Cancels pending GPU collectives, which would keep the thread and the process from exiting. */
   readonly #cancel = (): void => {
     Atomics.store(this.#cancelled, 0, 1);
   };
@@ -113,16 +113,16 @@ export class ComputeLink {
       this.#fail(new WorkerError({ class: 'outOfMemory', reason: 'HeapOutOfMemory', message }, { cause }));
       return;
     }
-    const placed = withPlace(textOf(cause), cause);
-    // If no line of the program is to blame, the error may be Hayate's, so its stack is kept.
+    const placed = withLocation(textOf(cause), cause);
+    // If the error has no location in the program, it may be a bug in Hayate, so keep the stack trace.
     const thrown = placed === textOf(cause) ? (error?.stack ?? placed) : placed;
-    const message = `the training program threw ${thrown} where nothing catches it, as in a timer or a promise`;
+    const message = `the training program threw ${thrown} as an uncaught exception, e.g. in a timer or a promise`;
     this.#fail(new WorkerError({ class: 'program', reason: 'Uncaught', message }, { cause }));
   }
 
   #exited(code: number): void {
     process.off('exit', this.#cancel);
-    const message = `the training program ended the thread that it runs in, with code ${code}; it must not call process.exit`;
+    const message = `the training program exited the compute thread with code ${code}; it must not call process.exit`;
     this.#fail(new WorkerError({ class: 'program', reason: 'Exited', message }));
   }
 

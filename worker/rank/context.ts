@@ -4,41 +4,41 @@ import type { EngineName, EngineSettings } from '../engine/engine.ts';
 import type { SourceFile } from '../program/source-files.ts';
 import type { Environment } from './environment.ts';
 
-/** Made by main.ts, and used in every phase of a worker. */
+/** Process-wide dependencies, created by main.ts. */
 export interface Context {
   config: WorkerConfig;
   environment: Environment;
   engine: EngineName;
   settings: EngineSettings;
-  /** Source files of the training program, as they were before it was loaded. */
+  /** Source files of the training program, hashed before it is loaded. */
   program: readonly SourceFile[];
   log: Logger;
-  /** Drawn once a process: tells it from another process of the same rank. */
+  /** Random ID that distinguishes this process from others with the same rank. */
   incarnation: string;
   /** Monotonic milliseconds. */
   clock: () => number;
-  /** Wall clock, for people. */
+  /** Wall clock, for user-facing timestamps. */
   now: () => Date;
-  /** Aborted when this worker is asked to end. */
+  /** Aborted on SIGTERM. */
   stopping: AbortSignal;
 }
 
-/** Times of a worker's membership, milliseconds. */
+/** Membership timeouts and intervals. */
 export const times = {
   heartbeatMs: 200,
-  deadMs: 2000,
+  heartbeatTimeoutMs: 2000,
   helloMs: 3000,
   retryMs: 100,
-  /** All ranks have joined before they connect to each other, so that takes seconds if nothing keeps them apart. */
+  /** All ranks have already joined by then, so connecting takes seconds unless the network blocks it. */
   connectMs: 120_000,
-  /** When a rank that cannot reach the others says so in its log. */
-  patienceMs: 30_000,
+  /** Delay before logging that rank 0 is unreachable. */
+  warnAfterMs: 30_000,
   /** How long an older attempt may hold rank 0's address. */
   olderAttemptMs: 60_000,
-  /** How long a failing rank waits for the group's verdict on the first cause. */
-  verdictMs: 700,
+  /** How long a failing rank waits for the group to determine the root cause. */
+  rootCauseTimeoutMs: 700,
   /** How long rank 0 waits at the end, so that its last message reaches all members. */
   flushMs: 500,
-  /** Time for a common last step after SIGTERM; kubelets wait 30 s by default. */
+  /** Timeout for reaching a common stop step after SIGTERM. The default grace period of a pod is 30 s. */
   stopMs: 25_000,
 };

@@ -3,34 +3,31 @@ import { type HostPorts, hostPortsVariable } from '@hayate/crds/host-ports.ts';
 import { configVariable, telemetryPort } from '@hayate/crds/worker-config.ts';
 import type { Address } from '../membership/hosts.ts';
 
-/** Environment variable with the number of a process, in a worker with several ranks. */
+/** Environment variable with the local rank in a multi-process worker. */
 export const processVariable = 'HAYATE_PROCESS';
 
 /** Everything that a worker reads from its environment. */
 export interface Environment {
   /** Text of the configuration document. */
   config: string | undefined;
-  /**
-   * Number of this process, from 0, in a worker with several ranks. Undefined in the process that starts them, and in
-   * a worker with one rank.
-   */
+  /** Zero-based local rank in a multi-process worker. Undefined in the launcher and in single-process workers. */
   process: number | undefined;
-  /** Address of this pod: servers listen there. */
+  /** The address that servers bind to. */
   podIp: string;
   /** Port mapping of a local cluster, whose pods share one IP address. Undefined on Kubernetes. */
   hostPorts: HostPorts | undefined;
-  /** Names of pods on one machine; undefined where DNS knows them. */
+  /** File that resolves pod names in a local cluster. Undefined if DNS is used. */
   hostsFile: string | undefined;
-  /** Where a relative checkpoint.directory counts from: the mounted volume in a cluster, a directory that all jobs share on one machine. */
+  /** Base of a relative checkpoint.directory: the mounted volume on Kubernetes, or a shared directory locally. */
   volume: string | undefined;
   terminationLog: string | undefined;
-  /** HAYATE_ENGINE: which engine computes; see choose-engine.ts. */
+  /** HAYATE_ENGINE. See choose-engine.ts. */
   engine: string | undefined;
-  /** HAYATE_DEVICE: cpu or gpu, for jobs that ask for no GPU. */
+  /** HAYATE_DEVICE: cpu or gpu, for jobs that do not request a GPU. */
   device: string | undefined;
-  /** Variables for NCCL, as 'NCCL_DEBUG=INFO'. */
+  /** NCCL variables, e.g. 'NCCL_DEBUG=INFO'. */
   nccl: readonly string[];
-  /** Standard input is held open by the process that started this worker. When it closes, that process is gone. */
+  /** Whether the parent process holds stdin open, so that EOF signals its death. */
   parentOnStdin: boolean;
 }
 
@@ -63,14 +60,14 @@ export function listenAddress({ podIp, hostPorts }: Environment, containerPort: 
 }
 
 /**
- * Address at which a process serves /metrics, /status and the probes. In a worker with several ranks, each rank takes a
- * free loopback port and reports it to the worker's first process, its only client.
+ * Address for /metrics, /status and the probes. In a multi-process worker, each rank binds a free loopback port and
+ * reports it to the launcher, its only client.
  */
 export function telemetryAddress(environment: Environment): Address {
   return environment.process === undefined ? listenAddress(environment, telemetryPort) : { host: '127.0.0.1', port: 0 };
 }
 
-/** Whether another process holds the other end. That is not so for a file, a terminal or /dev/null. */
+/** True for pipes and sockets. False for files, terminals and /dev/null. */
 function isPipe(descriptor: number): boolean {
   try {
     const stat = fstatSync(descriptor);

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { FirstFailure } from './first-failure.ts';
 
-describe('the first failure of a worker', () => {
-  it('ends whatever waits, and is known at once, so that nothing is saved after it', async () => {
+describe('FirstFailure', () => {
+  it('rejects pending waits and sets its flag synchronously, so that nothing is saved afterwards', async () => {
     const failure = new FirstFailure();
-    const waiting = failure.or(new Promise(() => {}));
-    assert.equal(failure.hasHappened, false);
+    const waiting = failure.race(new Promise(() => {}));
+    assert.equal(failure.hasFailed, false);
     failure.fail(new Error('first'));
-    assert.equal(failure.hasHappened, true);
+    assert.equal(failure.hasFailed, true);
     failure.fail(new Error('second'));
     await assert.rejects(waiting, /first/);
   });

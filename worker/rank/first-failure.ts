@@ -1,7 +1,7 @@
-/** The first failure of a worker. Whatever the worker waits for, it waits for this too. */
+/** Latches a worker's first failure. Every long wait is raced against it. */
 export class FirstFailure {
   readonly #failed = Promise.withResolvers<never>();
-  hasHappened = false;
+  hasFailed = false;
 
   constructor() {
     this.#failed.promise.catch(() => {});
@@ -9,12 +9,12 @@ export class FirstFailure {
 
   /** Only the first call has an effect. */
   readonly fail = (error: unknown): void => {
-    this.hasHappened = true;
+    this.hasFailed = true;
     this.#failed.reject(error);
   };
 
-  /** `promise`, or the first failure if that comes before. */
-  or<T>(promise: Promise<T>): Promise<T> {
+  /** Races `promise` against the first failure. */
+  race<T>(promise: Promise<T>): Promise<T> {
     promise.catch(this.fail);
     return Promise.race([this.#failed.promise, promise]);
   }

@@ -9,27 +9,27 @@ import { type Context, times } from './context.ts';
 import { listenAddress } from './environment.ts';
 
 export interface GroupHandlers {
-  /** The mean over all ranks of a recent step's losses. */
+  /** Called with the global mean loss of a recent step. */
   onLoss: (loss: number) => void;
-  /** Returns a step that no rank will have passed when it hears of it. */
+  /** Returns a step that no rank can pass before a stop message reaches it. */
   stopStep: () => number;
   onStop: (stop: Stop) => void;
-  /** On rank 0: see CoordinatorOptions. */
-  judge: CoordinatorOptions['judge'];
-  onValidationDecision: (judged: ValidationDecision) => void;
+  /** Called on rank 0 only. See CoordinatorOptions. */
+  decide: CoordinatorOptions['decide'];
+  onValidationDecision: (decision: ValidationDecision) => void;
   onEnd: (error: unknown) => void;
 }
 
-/** This worker's place among its peers; rank 0 also coordinates them. */
+/** This rank's handle to the process group. Only rank 0 has a coordinator. */
 export interface Group {
   member: Member;
   coordinator: Coordinator | undefined;
-  /** Address of every rank, or its name where DNS knows it. */
+  /** The IP address or DNS name of each rank. */
   hosts: () => Promise<string[]>;
   close: () => Promise<void>;
 }
 
-/** Opens the control port on rank 0 and makes a member that knows how to reach it. Throws PortInUseError. */
+/** Creates this rank's member and, on rank 0, starts the coordinator. Throws PortInUseError. */
 export async function openGroup(context: Context, handlers: GroupHandlers): Promise<Group> {
   const { config, environment, clock, log } = context;
   const { uid: jobUid, attempt } = config.job;
@@ -45,9 +45,9 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
             jobUid,
             attempt,
             worldSize: config.worldSize,
-            startByMs: clock() + startupMs,
+            startDeadlineMs: clock() + startupMs,
             startupMs,
-            deadMs: times.deadMs,
+            heartbeatTimeoutMs: times.heartbeatTimeoutMs,
             mergeConstants,
           },
           ...listenAddress(environment, config.communication.port),
@@ -55,7 +55,7 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
           helloMs: times.helloMs,
           clock,
           stopStep: handlers.stopStep,
-          judge: handlers.judge,
+          decide: handlers.decide,
         });
   const reach = async (signal: AbortSignal): Promise<OpenLink> => {
     if (coordinator !== undefined) return (owner) => localLink(coordinator, owner);
@@ -66,12 +66,12 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
     hello: { jobUid, attempt, protocolVersion, rank: config.rank, worldSize: config.worldSize },
     reach,
     rank0: config.peers[0] ?? '',
-    // Rank 0 names who is missing; it must have the time to say so.
+    // Let rank 0 time out first, since it can name the missing ranks.
     startupMs: startupMs + (coordinator === undefined ? 1000 : 0),
     ...times,
-    onSlow: (obstacle) =>
+    onSlow: (lastError) =>
       log.warn(
-        `rank 0 at ${config.peers[0]} has not answered yet: ${obstacle}. If all pods of the job run, check that they can look up names of the cluster, and that no NetworkPolicy keeps them from connecting to each other`,
+        `rank 0 at ${config.peers[0]} has not responded yet: ${lastError}. If all pods of the job are running, check that cluster DNS works and that no NetworkPolicy blocks traffic between them`,
       ),
     clock,
     onLoss: handlers.onLoss,
@@ -80,9 +80,9 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
     onEnd: handlers.onEnd,
   });
   const hosts = async () => {
-    const late = AbortSignal.timeout(startupMs);
+    const timeout = AbortSignal.timeout(startupMs);
     const addressOf = async (peer: Address) =>
-      environment.hostsFile === undefined ? peer.host : (await resolve(peer, late)).host;
+      environment.hostsFile === undefined ? peer.host : (await resolve(peer, timeout)).host;
     const workers = await Promise.all(peers.map(addressOf));
     return workers.flatMap((host) => Array.from({ length: config.processesPerWorker }, () => host));
   };

@@ -1,12 +1,12 @@
 import path from 'node:path';
-import { bestOf, writeBest } from '../checkpoint/best.ts';
+import { findBestModel, writeBest } from '../checkpoint/best.ts';
 import { digestState } from '../checkpoint/digest.ts';
 import { storageError } from '../checkpoint/directory.ts';
 import { encodeCheckpoint } from '../checkpoint/format.ts';
 import type { History } from '../checkpoint/history.ts';
-import { attemptFolder, beginAttempt } from '../checkpoint/job-folder.ts';
-import { type Outcome, writeOutcome } from '../checkpoint/outcome.ts';
-import { checkRoom } from '../checkpoint/start.ts';
+import { attemptDirectory, beginAttempt } from '../checkpoint/job-directory.ts';
+import { checkFreeSpace } from '../checkpoint/preflight.ts';
+import { type RunResult, writeResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { type WriteOptions, writeCheckpoint } from '../checkpoint/write.ts';
 import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
@@ -15,7 +15,7 @@ import { allFormats, trainedModel, writeModel } from '../model-files/write-model
 import type { SourceFile } from '../program/source-files.ts';
 
 export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
-  /** Source files of the program that is trained. */
+  /** Source files of the training program. */
   program: readonly SourceFile[];
   onSaved: (step: number, file: string) => void;
   /** Called with the StorageError of a checkpoint that could not be written. */
@@ -32,13 +32,13 @@ interface Progress {
   history: History | undefined;
 }
 
-/** Writes checkpoints in the background, one after the other. If several states wait, it writes only the newest. */
+/** Writes checkpoints sequentially in the background. If several states are queued, only the newest is written. */
 export class Saver {
   readonly #options: SaverOptions;
   #later: ReadonlySet<number> = new Set();
   #unusable = new Set<string>();
   #next: Progress | undefined;
-  /** The best model, if it is not written yet. It is written before the checkpoint that says which model was the best. */
+  /** Pending best model. It is written before the checkpoint that refers to it. */
   #best: Progress | undefined;
   #model: SavedModel | undefined;
   #frozen: readonly StateTensor[] = [];
@@ -49,74 +49,76 @@ export class Saver {
     this.#options = options;
   }
 
-  /** Stops writers of earlier attempts. Call before the first {@link save}; `about` goes into job.json. Throws StorageError. */
-  async begin(about: object): Promise<void> {
+  /**
+   * Fences earlier attempts and writes `jobInfo` to job.json. Call before the first {@link save}. Throws StorageError.
+   */
+  async begin(jobInfo: object): Promise<void> {
     const { incarnation, storage } = this.#options;
-    this.#later = await beginAttempt(this.#options, about, incarnation, storage);
+    this.#later = await beginAttempt(this.#options, jobInfo, incarnation, storage);
   }
 
-  /** Throws a StorageError if there is no room for a checkpoint of `state`. */
-  async checkRoom(state: TrainingState): Promise<void> {
-    await checkRoom(attemptFolder(this.#options), state, this.#options.storage);
+  /** Throws StorageError if there is not enough space for a checkpoint of `state`. */
+  async checkFreeSpace(state: TrainingState): Promise<void> {
+    await checkFreeSpace(attemptDirectory(this.#options), state, this.#options.storage);
   }
 
-  /** Names files that cannot be resumed from: they do not count towards `keep`. */
-  distrust(files: readonly string[]): void {
+  /** Excludes unusable files from the `keep` count. */
+  markUnusable(files: readonly string[]): void {
     this.#unusable = new Set(files);
   }
 
-  /** From now on checkpoints contain the layers and the weights that are not trained, so that a model can be made of each. */
-  describe(model: SavedModel | undefined, frozen: readonly StateTensor[] = []): void {
+  /** Adds the model topology and frozen weights to later checkpoints, so that each can be exported as a model. */
+  setModel(model: SavedModel | undefined, frozen: readonly StateTensor[] = []): void {
     this.#model = model;
     this.#frozen = frozen;
   }
 
-  /** `history`: of the training that came to this state. */
+  /** Queues a checkpoint. */
   save(state: TrainingState, history: History | undefined): void {
     this.#next = { state, history };
     this.#writing ??= this.#run();
   }
 
-  /** Keeps the model of `state` as the best so far, in the place of an earlier one. */
-  keepBest(state: TrainingState, history: History | undefined): void {
+  /** Queues `state` as the best model, replacing the previous one. */
+  saveBest(state: TrainingState, history: History | undefined): void {
     this.#best = { state, history };
     this.#writing ??= this.#run();
   }
 
-  /** Waits until what was given to {@link save} and {@link keepBest} last is written. */
+  /** Waits for all queued writes. */
   async flush(): Promise<void> {
     await this.#writing;
   }
 
   /**
-   * Writes the trained model, the best one in a folder `best` beside it, and a page about the training, into a folder
-   * named after the job. Returns the folder. Throws StorageError.
+   * Exports the trained model, the best model (in `best/`) and the HTML report to a directory named after the job.
+   * Returns that directory. Throws StorageError.
    */
   async writeModel({ namespace, name }: JobName, state: TrainingState, history: History): Promise<string> {
     const { directory, incarnation, storage } = this.#options;
-    const folder = path.join(directory, 'models', namespace, name);
+    const outputPath = path.join(directory, 'models', namespace, name);
     const model = trainedModel(
       this.#model ?? { topology: {}, weights: [] },
       { frozen: this.#frozen, ...state },
       history,
     );
-    await writeModel(folder, model, allFormats, incarnation, storage);
-    const best = await bestOf(this.#options, storage);
+    await writeModel(outputPath, model, allFormats, incarnation, storage);
+    const best = await findBestModel(this.#options, storage);
     if (best !== undefined) {
       const { model: kept } = await readModel(best, storage);
-      await writeModel(path.join(folder, 'best'), kept, ['tfjs', 'safetensors'], incarnation, storage);
+      await writeModel(path.join(outputPath, 'best'), kept, ['tfjs', 'safetensors'], incarnation, storage);
     }
-    return folder;
+    return outputPath;
   }
 
-  /** Writes the outcome of the training, so that a later attempt of the job need not train again. Throws StorageError. */
-  async keep(outcome: Outcome, training: string): Promise<void> {
+  /** Saves the run's result, so that a later attempt does not train again. Throws StorageError. */
+  async saveResult(outcome: RunResult, training: string): Promise<void> {
     const { incarnation, storage } = this.#options;
-    const folder = attemptFolder(this.#options);
+    const outputPath = attemptDirectory(this.#options);
     try {
-      await writeOutcome(folder, outcome, training, incarnation, storage);
+      await writeResult(outputPath, outcome, training, incarnation, storage);
     } catch (cause) {
-      throw storageError(folder, 'keep the result', cause);
+      throw storageError(outputPath, 'write the result', cause);
     }
   }
 
@@ -148,7 +150,7 @@ export class Saver {
     }
   }
 
-  /** The next checkpoint to write. */
+  /** Writes any pending best model, then dequeues the next checkpoint. */
   async #take(): Promise<Progress | undefined> {
     const best = this.#best;
     this.#best = undefined;
@@ -158,7 +160,7 @@ export class Saver {
     return next;
   }
 
-  /** The weights of the model alone: nothing is trained from there. */
+  /** Omits optimizer state, since training never resumes from the best model. */
   async #writeBest({ state, history }: Progress): Promise<void> {
     const weights = new Set(this.#model?.weights.map(({ name }) => name));
     const tensors = state.tensors.filter(({ name }) => weights.has(name));

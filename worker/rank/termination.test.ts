@@ -5,7 +5,7 @@ import { AllReduceError } from '../communication/all-reduce-error.ts';
 import { portInUse } from '../errors/port-in-use.ts';
 import { MembershipError } from '../membership/member.ts';
 import {
-  afterPeer,
+  afterGroupFailure,
   exitCode,
   finished,
   terminated,
@@ -29,7 +29,7 @@ describe('terminationOf', () => {
       [new AllReduceError('corruptFrame', 'm'), 10],
       [portInUse('h', 1, 's', new Error('EADDRINUSE')), 2],
       [storageError('d', 'w', { code: 'ENOSPC' }), 17],
-      [new StorageError('noRoom', 'm'), 19],
+      [new StorageError('noSpace', 'm'), 19],
       [new StorageError('unusable', 'm'), 2],
       [terminated(1, 'now'), 143],
       [new TypeError('bug'), 1],
@@ -39,30 +39,30 @@ describe('terminationOf', () => {
   });
 });
 
-describe('afterPeer', () => {
-  const verdict = terminationOf(
-    new MembershipError('peerLost', 'rank 1 failed first (terminated): it was asked to end', 1),
+describe('afterGroupFailure', () => {
+  const rootCause = terminationOf(
+    new MembershipError('peerLost', 'rank 1 failed first (terminated): it received SIGTERM', 1),
   );
 
-  it('is what the group says, for a rank that nobody asked to end', () => {
-    assert.equal(afterPeer(verdict, 0, false), verdict);
+  it('returns the root cause if this rank received no SIGTERM', () => {
+    assert.equal(afterGroupFailure(rootCause, 0, false), rootCause);
   });
 
-  it('is 143 for a rank that was asked to end too, though its peer was asked earlier', () => {
-    const termination = afterPeer(verdict, 0, true);
+  it('exits 143 if this rank received SIGTERM, even if a peer did first', () => {
+    const termination = afterGroupFailure(rootCause, 0, true);
     assert.equal(exitCode(termination), 143);
     assert.equal(termination.blamedRank, 0);
-    assert.match(termination.message, /^rank 0 was asked to end .*rank 1 failed first/);
+    assert.match(termination.message, /^rank 0 received SIGTERM .*rank 1 failed first/);
   });
 
-  it('is its own failure, asked or not, where the group blames this rank', () => {
+  it('keeps the failure of the blamed rank, regardless of SIGTERM', () => {
     const own = terminationOf(new MembershipError('nonFinite', 'rank 0 had a NaN in its gradients', 0));
-    assert.equal(afterPeer(own, 0, true), own);
+    assert.equal(afterGroupFailure(own, 0, true), own);
   });
 });
 
 describe('terminationText', () => {
-  it('carries the last report whole, after a success and beside the longest message', () => {
+  it('includes the complete last report, on success and with an oversized message', () => {
     const report = { job: { uid: 'u', attempt: 1 }, step: 9, totalSteps: 9, engine: 'wasm', weightsDigest: 'd' };
     for (const termination of [finished, { class: 'program', reason: 'Threw', message: 'x'.repeat(9000) } as const]) {
       const text = terminationText(termination, 0, report);
@@ -71,14 +71,14 @@ describe('terminationText', () => {
     }
   });
 
-  it('leaves out what a program has measured if that is too long', () => {
+  it('omits validation metrics that do not fit', () => {
     const metrics = Object.fromEntries(Array.from({ length: 200 }, (_, at) => [`metric ${at}`, at / 7]));
     const report = { job: { uid: 'u', attempt: 1 }, step: 9, totalSteps: 9, engine: 'wasm', stoppedEarly: 'why' };
     const text = terminationText(finished, 0, { ...report, validation: { step: 9, metrics } });
     assert.deepEqual(terminationMessage.parse(JSON.parse(text)).report, report);
   });
 
-  it('stays valid JSON of at most 4 KiB, however long and strange the message', () => {
+  it('stays valid JSON within 4 KiB for any message', () => {
     for (const unit of ['x', '疾', '"', '\u0000', '\ud83d']) {
       const text = terminationText({ class: 'program', reason: 'Threw', message: unit.repeat(9000), step: 4 }, 2);
       assert.ok(Buffer.byteLength(text) <= 4096);

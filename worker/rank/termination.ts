@@ -6,7 +6,7 @@ import { PortInUseError } from '../errors/port-in-use.ts';
 import type { Termination } from '../errors/termination.ts';
 import { MembershipError } from '../membership/member.ts';
 
-/** Ends the worker as `termination` says. */
+/** A fatal error that carries the worker's exit status. */
 export class WorkerError extends Error {
   override readonly name = 'WorkerError';
   readonly code: string;
@@ -19,25 +19,27 @@ export class WorkerError extends Error {
   }
 }
 
-/** This rank was asked to end (SIGTERM). */
+/** The error for a rank that exits on SIGTERM. */
 export function terminated(rank: number, when: string): WorkerError {
-  const message = `rank ${rank} was asked to end and ended ${when}`;
+  const message = `rank ${rank} received SIGTERM and stopped ${when}`;
   return new WorkerError({ class: 'terminated', reason: 'Terminated', message, blamedRank: rank });
 }
 
 /**
- * How a rank ends when its group has failed. A rank that was asked to end says so, even if another rank ended first:
- * when Kubernetes deletes all pods of a job, none of them reports a lost peer.
- * @param verdict what the group says of the failure
+ * Picks a rank's termination after a group failure. A local SIGTERM takes precedence over a lost peer, so that no rank
+ * reports `peerLost` when Kubernetes deletes all pods of a job.
+ * @param rootCause the failure reported by the group
  */
-export function afterPeer(verdict: Termination, rank: number, wasAsked: boolean): Termination {
-  return wasAsked && isOfPeer(verdict) ? terminated(rank, `with its group: ${verdict.message}`).termination : verdict;
+export function afterGroupFailure(rootCause: Termination, rank: number, receivedSigterm: boolean): Termination {
+  return receivedSigterm && isPeerFailure(rootCause)
+    ? terminated(rank, `with its group: ${rootCause.message}`).termination
+    : rootCause;
 }
 
 const storageTerminations: Readonly<Record<StorageErrorCode, { class: FailureClass; code: string }>> = {
   full: { class: 'storage', code: 'diskFull' },
   failed: { class: 'storage', code: 'storage' },
-  noRoom: { class: 'noRoom', code: 'diskFull' },
+  noSpace: { class: 'noSpace', code: 'diskFull' },
   unusable: { class: 'configuration', code: 'volumeUnusable' },
   fenced: { class: 'fenced', code: 'fenced' },
 };
@@ -56,15 +58,15 @@ export function terminationOf(error: unknown): Termination {
   return { class: 'unknown', reason: 'Unexpected', message };
 }
 
-/** Whether a rank fails in this way because of another one. */
-function isOfPeer({ class: cause }: Termination): boolean {
+/** Whether this failure class is caused by another rank. */
+function isPeerFailure({ class: cause }: Termination): boolean {
   return cause === 'peerLost' || cause === 'allReduceTimeout';
 }
 
-/** Whether the failure may have begun on another rank. Then the group knows the first cause better than this rank. */
-export function isSuffered(termination: Termination, rank: number): boolean {
+/** Whether the failure may have originated on another rank. If so, the group's root cause takes precedence. */
+export function mayBeSecondary(termination: Termination, rank: number): boolean {
   const { class: cause, blamedRank } = termination;
-  if (isOfPeer(termination)) return true;
+  if (isPeerFailure(termination)) return true;
   return blamedRank === undefined ? cause === 'nonFinite' : blamedRank !== rank;
 }
 
@@ -74,12 +76,12 @@ export function exitCode({ class: cause }: Termination): number {
 
 const maxTerminationBytes = 4096;
 
-/** How a worker ends that has done its work. */
+/** Successful termination. */
 export const finished: Termination = { class: 'done', reason: 'Finished', message: 'finished all steps' };
 
-/** The termination message, at most 4 KiB: the end of an overlong sentence goes. `last` is the last report of rank 0. */
+/** Encodes the termination message, truncating its text to fit 4 KiB. `last` is rank 0's last report. */
 export function terminationText(termination: Termination, rank: number, last?: WorkerReport): string {
-  // A program may have more metrics than fit into the message, and weights with long names.
+  // Many metrics or long weight names can exceed the size limit.
   const isLong = Buffer.byteLength(JSON.stringify(last ?? {})) > maxTerminationBytes / 2;
   const report = last && isLong ? { ...last, validation: undefined, best: undefined, initialWeights: undefined } : last;
   const { class: cause, reason, step, blamedRank } = termination;

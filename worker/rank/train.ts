@@ -4,17 +4,16 @@ import { disk } from '../checkpoint/directory.ts';
 import type { ComputeLink, Finished } from './compute-link.ts';
 import type { Context } from './context.ts';
 import type { FirstFailure } from './first-failure.ts';
-import type { Agreed } from './rendezvous.ts';
+import type { RendezvousResult } from './rendezvous.ts';
 import { checkpointDirectory } from './restore.ts';
 import { Saver } from './saver.ts';
 
-/** What training ended with. */
-export interface Trained {
+export interface TrainResult {
   finished: Finished;
   weightsDigest: string;
 }
 
-/** Opens the writer of checkpoints on rank 0; other ranks write none. */
+/** Creates the checkpoint writer. Returns undefined on ranks other than 0. */
 export function openSaver(context: Context, failure: FirstFailure, onSaved: (step: number) => void): Saver | undefined {
   const { config, incarnation, program, log } = context;
   if (config.rank !== 0) return undefined;
@@ -34,16 +33,16 @@ export function openSaver(context: Context, failure: FirstFailure, onSaved: (ste
   });
 }
 
-/** Deletes checkpoints of deleted jobs from the directory that this job uses too. A failure is only logged. */
-export async function cleanUpBeside(context: Context): Promise<void> {
+/** Removes expired checkpoints of deleted jobs from this job's checkpoint directory. Failures are only logged. */
+export async function cleanUpDeletedJobs(context: Context): Promise<void> {
   const { config, incarnation, log } = context;
-  const { neighbours, job, checkpoint } = config;
-  if (neighbours === undefined) return;
-  const mine = { ...neighbours, ...job, resumeFrom: checkpoint.resumeFrom };
+  const { namespaceJobs, job, checkpoint } = config;
+  if (namespaceJobs === undefined) return;
+  const current = { ...namespaceJobs, ...job, resumeFrom: checkpoint.resumeFrom };
   try {
-    for (const { namespace, name, uid } of await cleanUp(checkpointDirectory(context), mine, incarnation, disk)) {
+    for (const { namespace, name, uid } of await cleanUp(checkpointDirectory(context), current, incarnation, disk)) {
       log.info(
-        `deleted the checkpoints of job ${namespace}/${name} (${uid}): the job was deleted longer ago than its checkpoint.ttlSecondsAfterDeleted`,
+        `deleted the checkpoints of job ${namespace}/${name} (${uid}): checkpoint.ttlSecondsAfterDeleted has expired`,
       );
     }
   } catch (error) {
@@ -51,8 +50,8 @@ export async function cleanUpBeside(context: Context): Promise<void> {
   }
 }
 
-/** Trains to the end, or to the step that the group agreed to stop after. Does nothing if an earlier attempt has finished. */
-export async function train(compute: ComputeLink, agreed: Agreed): Promise<Trained> {
+/** Trains to completion or to the agreed stop step. Does nothing if an earlier attempt has finished. */
+export async function train(compute: ComputeLink, agreed: RendezvousResult): Promise<TrainResult> {
   if (agreed.outcome !== undefined) {
     const { loss, weightsDigest, memory } = agreed.outcome.final;
     const { state } = agreed;
@@ -64,7 +63,7 @@ export async function train(compute: ComputeLink, agreed: Agreed): Promise<Train
     const finished = { kind: 'finished', state, loss: undefined, stopped: false, measuredPeakBytes: 0 } as const;
     return { finished, weightsDigest: (await digestState(state)).weights };
   }
-  const finished = await compute.train(agreed.state, agreed.exchange);
+  const finished = await compute.train(agreed.state, agreed.allReduce);
   const { weights } = await digestState(finished.state);
   return { finished, weightsDigest: weights };
 }

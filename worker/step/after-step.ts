@@ -1,27 +1,26 @@
 export interface AfterStepInputs {
-  /** Steps done with this one, and all steps of the training. */
+  /** Completed steps, including this one. */
   step: number;
   steps: number;
-  /** The step keeps its gradients for a later update. */
+  /** This step only accumulates gradients. */
   accumulates: boolean;
   gradientAccumulationSteps: number;
   checkpointEverySteps: number;
-  /** Validation samples are to be measured after this step. */
   isValidationStep: boolean;
-  /** Somebody has asked to stop after that step. */
+  /** The step after which a stop was requested, if any. */
   stopAfter: number | undefined;
 }
 
-/** What follows a step before the next one begins. */
+/** The work to do between two steps. */
 export interface AfterStep {
-  isStopped: boolean;
-  isMeasured: boolean;
-  isSaved: boolean;
-  /** The weights are updated by this step's sums at once, not in the next step. */
-  isDrained: boolean;
+  shouldStop: boolean;
+  shouldValidate: boolean;
+  shouldCheckpoint: boolean;
+  /** Apply this step's reduced gradients now instead of during the next step. */
+  shouldDrain: boolean;
 }
 
-/** Decides what follows a step; the same on all ranks. */
+/** All ranks reach the same decision. */
 export function afterStep(inputs: AfterStepInputs): AfterStep {
   const {
     step,
@@ -32,10 +31,15 @@ export function afterStep(inputs: AfterStepInputs): AfterStep {
     isValidationStep,
     stopAfter = Infinity,
   } = inputs;
-  const isMeasured = !accumulates && isValidationStep;
-  // If the group stops, other ranks may take no part in a measurement any more. The resumed training measures instead.
-  const isStopped = !accumulates && step < steps && (step >= stopAfter || (isMeasured && stopAfter < Infinity));
-  // A state has no accumulated gradients, so it is saved after the next update.
-  const isSaved = !accumulates && step < steps && step % checkpointEverySteps < gradientAccumulationSteps;
-  return { isStopped, isMeasured, isSaved, isDrained: isStopped || isMeasured || isSaved || step === steps };
+  const shouldValidate = !accumulates && isValidationStep;
+  // Once a stop is requested, other ranks may no longer join a validation, so it is left to the resumed run.
+  const shouldStop = !accumulates && step < steps && (step >= stopAfter || (shouldValidate && stopAfter < Infinity));
+  // Checkpoints do not store accumulated gradients, so they are delayed until the next update.
+  const shouldCheckpoint = !accumulates && step < steps && step % checkpointEverySteps < gradientAccumulationSteps;
+  return {
+    shouldStop,
+    shouldValidate,
+    shouldCheckpoint,
+    shouldDrain: shouldStop || shouldValidate || shouldCheckpoint || step === steps,
+  };
 }

@@ -1,15 +1,15 @@
-import { nodeBytes, planConstraint, type Training } from '../compile/build.ts';
+import { type CompiledTraining, nodeBytes, planConstraint } from '../compile/build.ts';
 import type { Schedule } from '../memory/event.ts';
 import type { StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
 import { openLedger, type Weights } from './weights.ts';
 
-/** Applies the constraints of layers to their weights. Each constraint is a small graph with a plan of its own. */
+/** Applies weight constraints. Each constraint is a small graph with its own plan. */
 export class Constraints {
-  readonly #steps = new Map<number, { stream: Schedule; on: StepContext }>();
+  readonly #steps = new Map<number, { schedule: Schedule; context: StepContext }>();
 
-  /** `on` is what the training's own steps work on. */
-  constructor({ graph, request }: Training, weights: Weights, on: Omit<StepContext, 'constrain'>) {
+  /** `context` is that of the training step. */
+  constructor({ graph, request }: CompiledTraining, weights: Weights, context: Omit<StepContext, 'constrain'>) {
     const { engine, recycling } = request;
     for (const { index, constraint } of graph.variables) {
       if (constraint === undefined) continue;
@@ -17,20 +17,25 @@ export class Constraints {
       const apply: StepContext['optimizer']['apply'] = (variable, allowed, step) =>
         weights.assign(variable, allowed, 1, step);
       const ledger = openLedger(engine, constraint, weights);
-      const own = { graph: constraint, ledger, optimizer: { ...on.optimizer, apply }, constrain: () => undefined };
-      this.#steps.set(index, { stream: first, on: { ...on, ...own } });
+      const overrides = {
+        graph: constraint,
+        ledger,
+        optimizer: { ...context.optimizer, apply },
+        constrain: () => undefined,
+      };
+      this.#steps.set(index, { schedule: first, context: { ...context, ...overrides } });
     }
   }
 
-  /** Call after an update of that variable in `step`. */
+  /** Call after updating the variable. */
   apply(variable: number, step: number): void {
     const found = this.#steps.get(variable);
-    if (found !== undefined) trainStep(found.stream, found.on, [], step);
+    if (found !== undefined) trainStep(found.schedule, found.context, [], step);
   }
 
   free(): void {
-    for (const { on } of this.#steps.values()) {
-      for (const { value } of on.graph.constants) on.ledger.release(value);
+    for (const { context } of this.#steps.values()) {
+      for (const { value } of context.graph.constants) context.ledger.release(value);
     }
   }
 }

@@ -12,7 +12,7 @@ const graph: Graph = {
   nodes: [],
   variables: [],
   constants: [],
-  draws: [],
+  randomInputs: [],
   feeds: [{ part: 'x', name: 'x', value: 0 }],
   outputs: [],
   layerCount: 1,
@@ -23,7 +23,7 @@ const quiet = { peakBytes: gib, device: undefined, reuse: undefined };
 describe('Deviations', () => {
   const of = async (bytes: number) => new Deviations(graph, bytes, new Ledger(await openEngine('cpu')));
 
-  it('say nothing while everything is as planned, or a device holds a little more', async () => {
+  it('do not warn if memory matches the plan or the device uses slightly more', async () => {
     const deviations = await of(gib);
     assert.equal(deviations.warning(quiet), undefined);
     assert.equal(deviations.warning({ ...quiet, device: device(gib + 100 * 2 ** 20) }), undefined);
@@ -31,7 +31,7 @@ describe('Deviations', () => {
     assert.equal(small.warning({ ...quiet, peakBytes: 2 ** 20, device: device(60 * 2 ** 20) }), undefined);
   });
 
-  it('say once that a device holds a tenth more than planned, with both figures', async () => {
+  it('warn once, with both figures, if the device exceeds the plan by more than 10 %', async () => {
     const deviations = await of(gib);
     const more = { ...quiet, device: device(1.5 * gib) };
     assert.match(
@@ -41,16 +41,16 @@ describe('Deviations', () => {
     assert.equal(deviations.warning(more), undefined);
   });
 
-  it('say each kind, even where another has been said before', async () => {
+  it('warn about each kind independently', async () => {
     const deviations = await of(gib);
     assert.match(
       deviations.warning({ ...quiet, device: device(2 * gib), peakBytes: gib + 1 }) ?? '',
-      /^memory: a peak of 1073741825 bytes where the plan says 1073741824; memory: the device's allocator/,
+      /^memory: a peak of 1073741825 bytes, but the plan predicts 1073741824; memory: the device's allocator/,
     );
     const reuse: Reuse = { plannedBytes: 0, hitBytes: 0, overlap: { value: 0, other: 1, bytes: 8 } };
     assert.match(
       deviations.warning({ ...quiet, reuse }) ?? '',
-      /^memory: batch tensor x and value 1 shared 8 bytes while both were alive/,
+      /^memory: batch tensor x and value 1 shared 8 bytes while both were live/,
     );
     assert.equal(deviations.warning({ ...quiet, reuse }), undefined);
   });

@@ -4,25 +4,25 @@ import { describeEvent, describeValue } from '../memory/explain.ts';
 import type { Ledger } from '../memory/ledger.ts';
 import type { Overlap, Reuse } from '../memory/measured-reuse.ts';
 
-/** What is known of memory when a step has ended. */
-export interface Findings {
+/** Memory measurements at the end of a step. */
+export interface MemoryStats {
   peakBytes: number;
   device: DeviceMemory | undefined;
   reuse: Reuse | undefined;
 }
 
-/** A device's allocator may hold this much more than the plan without a warning: it rounds sizes up, and small workspaces come and go. */
+/** Tolerated excess of the device allocator over the plan, for size rounding and small temporary workspaces. */
 const slack = { share: 0.1, bytes: 64 * 2 ** 20 };
 
 type Kind = 'ledger' | 'device' | 'overlap';
 
-/** Warns when engine and plan disagree about memory; once for each kind of disagreement. */
+/** Warns once about each kind of mismatch between planned and measured memory. */
 export class Deviations {
   readonly #graph: Graph;
-  /** The peak by the plan. */
+  /** The planned peak. */
   readonly #peakBytes: number;
   readonly #ledger: Ledger;
-  readonly #said = new Set<Kind>();
+  readonly #reported = new Set<Kind>();
 
   constructor(graph: Graph, peakBytes: number, ledger: Ledger) {
     this.#graph = graph;
@@ -30,20 +30,20 @@ export class Deviations {
     this.#ledger = ledger;
   }
 
-  /** A sentence about new findings; undefined if there are none. */
-  warning({ peakBytes, device, reuse }: Findings): string | undefined {
+  /** Returns a warning about deviations not reported yet, or undefined. */
+  warning({ peakBytes, device, reuse }: MemoryStats): string | undefined {
     const found = new Map<Kind, string | undefined>([
       ['ledger', this.#ofLedger(peakBytes)],
       ['device', device && this.#ofDevice(device.peak)],
       ['overlap', reuse?.overlap && this.#ofOverlap(reuse.overlap)],
     ]);
-    const sentences: string[] = [];
-    for (const [kind, sentence] of found) {
-      if (sentence === undefined || this.#said.has(kind)) continue;
-      this.#said.add(kind);
-      sentences.push(`memory: ${sentence}`);
+    const messages: string[] = [];
+    for (const [kind, message] of found) {
+      if (message === undefined || this.#reported.has(kind)) continue;
+      this.#reported.add(kind);
+      messages.push(`memory: ${message}`);
     }
-    return sentences.length === 0 ? undefined : sentences.join('; ');
+    return messages.length === 0 ? undefined : messages.join('; ');
   }
 
   #ofLedger(peakBytes: number): string | undefined {
@@ -51,10 +51,10 @@ export class Deviations {
     if (deviation !== undefined) {
       const { event, predictedBytes, measuredBytes } = deviation;
       const where = describeEvent(this.#graph, event);
-      return `${measuredBytes} bytes alive after ${where} where the plan says ${predictedBytes}`;
+      return `${measuredBytes} bytes live after ${where}, but the plan predicts ${predictedBytes}`;
     }
     const planned = this.#peakBytes;
-    return peakBytes > planned ? `a peak of ${peakBytes} bytes where the plan says ${planned}` : undefined;
+    return peakBytes > planned ? `a peak of ${peakBytes} bytes, but the plan predicts ${planned}` : undefined;
   }
 
   #ofDevice(peakBytes: number): string | undefined {
@@ -63,12 +63,12 @@ export class Deviations {
     if (beyond <= slack.bytes || beyond <= slack.share * planned) return undefined;
     return (
       `the device's allocator held ${peakBytes} bytes at its peak, ${Math.round((100 * beyond) / planned)} % more than ` +
-      `the plan's ${planned}: temporaries of its library, most likely; leave that much room beside the plan`
+      `the plan's ${planned}, most likely for library temporaries; leave that much headroom`
     );
   }
 
   #ofOverlap({ value, other, bytes }: Overlap): string {
     const [first, second] = [value, other].map((id) => describeValue(this.#graph, id));
-    return `${first} and ${second} shared ${bytes} bytes while both were alive: do not trust this run, and report it`;
+    return `${first} and ${second} shared ${bytes} bytes while both were live: do not trust this run, and report it`;
   }
 }

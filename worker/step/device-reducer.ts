@@ -7,24 +7,23 @@ import type { StepClock } from '../timeline/recorder.ts';
 import type { BucketRegion, GradientReducer } from './gradient-reducer.ts';
 
 /**
- * GPUs exchange their gradients among themselves, and each sum replaces this rank's gradient in place. A gradient that
- * fills its buckets alone is sent from where it is. The parts of any other bucket are first packed into one buffer.
- * This thread only enqueues, and never waits.
+ * All-reduces gradients in place, directly between GPUs. A gradient that has its buckets to itself is not copied. The
+ * parts of any other bucket are first packed into one buffer. All calls only enqueue work and never block.
  */
 export class DeviceReducer implements GradientReducer {
   readonly clock: StepClock;
   readonly #engine: Engine;
-  readonly #exchange: DeviceAllReduce;
-  /** Parts that were handed over, by bucket. */
+  readonly #allReduce: DeviceAllReduce;
+  /** The ready parts of each bucket. */
   readonly #parts = new Map<number, SentPart[]>();
-  /** Where the sum of each submitted bucket begins. */
-  readonly #places = new Map<number, { handle: Handle; first: number }>();
-  /** When the timed buckets were exchanged, in marks of {@link clock}. */
+  /** The tensor and offset at which each submitted bucket is reduced. */
+  readonly #storage = new Map<number, { handle: Handle; first: number }>();
+  /** All-reduce times of the timed buckets, as marks of {@link clock}. */
   readonly #transfers = new Map<number, Transfer>();
 
-  constructor(engine: Engine, exchange: DeviceAllReduce) {
+  constructor(engine: Engine, allReduce: DeviceAllReduce) {
     this.#engine = engine;
-    this.#exchange = exchange;
+    this.#allReduce = allReduce;
     this.clock = {
       now: () => engine.mark(),
       between: (from, to) => engine.between(from, to),
@@ -40,21 +39,21 @@ export class DeviceReducer implements GradientReducer {
 
   pack(bucket: number, elements: number): void {
     const buffer = this.#engine.empty(elements);
-    this.#exchange.pack(this.#parts.get(bucket) ?? [], buffer);
+    this.#allReduce.pack(this.#parts.get(bucket) ?? [], buffer);
     this.#parts.set(bucket, [{ handle: buffer, first: 0, offset: 0, length: elements }]);
   }
 
   submit(bucket: number, isTimed = false): void {
-    const [whole, ...more] = this.#parts.get(bucket) ?? [];
-    if (whole === undefined || more.length > 0) throw new Error(`bucket ${bucket} is not packed: the plan is wrong`);
+    const [packed, ...more] = this.#parts.get(bucket) ?? [];
+    if (packed === undefined || more.length > 0) throw new Error(`bucket ${bucket} is not packed: the plan is wrong`);
     this.#parts.delete(bucket);
-    this.#places.set(bucket, whole);
-    const times = this.#exchange.start(bucket, whole.handle, whole.first, isTimed);
+    this.#storage.set(bucket, packed);
+    const times = this.#allReduce.start(bucket, packed.handle, packed.first, isTimed);
     if (times !== undefined) this.#transfers.set(bucket, times);
   }
 
   await(bucket: number): number {
-    this.#exchange.join(bucket);
+    this.#allReduce.join(bucket);
     return 0;
   }
 
@@ -62,26 +61,26 @@ export class DeviceReducer implements GradientReducer {
     return this.#transfers.get(bucket);
   }
 
-  sumOf({ bucket, offset, length }: BucketRegion): TensorPart {
-    const { handle, first } = this.#placeOf(bucket);
+  reducedGradient({ bucket, offset, length }: BucketRegion): TensorPart {
+    const { handle, first } = this.#storageOf(bucket);
     return { handle, offset: first + offset, length };
   }
 
   release(bucket: number): void {
-    this.#engine.free(this.#placeOf(bucket).handle);
+    this.#engine.free(this.#storageOf(bucket).handle);
   }
 
   check(): void {
-    this.#exchange.check();
+    this.#allReduce.check();
   }
 
   waitedSeconds(): number {
-    return this.#exchange.waitedSeconds();
+    return this.#allReduce.waitedSeconds();
   }
 
-  #placeOf(bucket: number): { handle: Handle; first: number } {
-    const place = this.#places.get(bucket);
-    if (place === undefined) throw new Error(`bucket ${bucket} was never submitted: the plan is wrong`);
-    return place;
+  #storageOf(bucket: number): { handle: Handle; first: number } {
+    const storage = this.#storage.get(bucket);
+    if (storage === undefined) throw new Error(`bucket ${bucket} was never submitted: the plan is wrong`);
+    return storage;
   }
 }

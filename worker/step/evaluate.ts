@@ -1,9 +1,9 @@
 import { setImmediate as turn } from 'node:timers/promises';
-import { nodeBytes, type Training } from '../compile/build.ts';
+import { type CompiledTraining, nodeBytes } from '../compile/build.ts';
 import { type EvaluationPlan, planEvaluation } from '../compile/plan-evaluation.ts';
-import { wantedBy } from '../data/batch.ts';
+import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
-import type { Measure } from '../membership/generated/control.ts';
+import type { MetricSum } from '../membership/generated/control.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { readNow } from './readers.ts';
 import type { StepContext } from './step-context.ts';
@@ -11,57 +11,57 @@ import { trainStep } from './train-step.ts';
 import { openLedger, type Weights } from './weights.ts';
 
 export interface EvaluatorOptions {
-  training: Training;
-  /** The plan for batches of the training's size. */
-  measuring: EvaluationPlan;
+  training: CompiledTraining;
+  /** The plan for full batches. */
+  evaluation: EvaluationPlan;
   weights: Weights;
-  /** What the training's own steps work on. */
-  on: StepContext;
+  /** The context of the training step. */
+  context: StepContext;
   worldSize: number;
   /** Monotonic milliseconds. */
   clock: () => number;
   warn: (message: string) => void;
 }
 
-/** After this time a warning says that validation samples still come. */
+/** Warn if a validation pass takes longer than this. */
 const longMs = 60_000;
 
-/** A pass over this rank's part of the validation samples. */
+/** A pass over this rank's shard of the validation data. */
 interface Pass {
   chunks: AsyncIterator<PreparedBatch, unknown>;
   next: IteratorResult<PreparedBatch, unknown>;
 }
 
-/** Measures how good the model is for validation samples, as often as it is asked to. */
+/** Evaluates the model on the validation data. */
 export class Evaluator {
   readonly #options: EvaluatorOptions;
-  /** By samples of a batch. */
+  /** Plans by batch size. */
   readonly #planned: Map<number, EvaluationPlan>;
-  /** A pass whose first samples have been read. */
+  /** The pass opened by `begin`, with its first batch already read. */
   #begun: Pass | undefined;
 
   constructor(options: EvaluatorOptions) {
     this.#options = options;
-    this.#planned = new Map([[options.training.request.batchSize, options.measuring]]);
+    this.#planned = new Map([[options.training.request.batchSize, options.evaluation]]);
   }
 
-  /** Reads the first validation samples, so that an error in them is thrown before the training. */
+  /** Reads the first validation batch, so that data errors surface before training starts. */
   async begin(): Promise<void> {
     this.#begun = await this.#read();
-    if (this.#options.on.rank > 0 || this.#begun.next.done !== true) return;
-    throw new ProgramError('badBatch', 'validation.data has no samples; return some, or leave validation out');
+    if (this.#options.context.rank > 0 || this.#begun.next.done !== true) return;
+    throw new ProgramError('badBatch', 'validation.data has no samples; return some, or remove validation');
   }
 
   /**
-   * Measures this rank's part of the samples with the current weights. Call it when no sums are on their way. It
-   * changes nothing that the training uses. Returns undefined if `isStopped` returns true before the end.
+   * Evaluates this rank's shard with the current weights, without changing any training state. No all-reduce may be in
+   * flight. Returns undefined if `isStopped` cancels it.
    */
-  async measure(isStopped: () => boolean): Promise<Measure[] | undefined> {
+  async evaluate(isStopped: () => boolean): Promise<MetricSum[] | undefined> {
     const { clock, warn } = this.#options;
     const startedMs = clock();
     const pass = this.#begun ?? (await this.#read());
     this.#begun = undefined;
-    const totals = new Map<string, Measure>();
+    const totals = new Map<string, MetricSum>();
     let opened: Opened | undefined;
     let count = 0;
     let isLong = false;
@@ -70,20 +70,20 @@ export class Evaluator {
         const { samples, feeds } = next.value;
         if (opened?.samples !== samples) {
           opened?.close();
-          opened = undefined; // closed only once, also if the next cannot be planned
+          opened = undefined; // avoids a double close if planning throws
           opened = this.#open(samples, await this.#plannedFor(samples));
         }
-        const { planned, on } = opened;
-        const { read } = trainStep(planned.stream, on, feeds, 0);
+        const { planned, context } = opened;
+        const { read } = trainStep(planned.schedule, context, feeds, 0);
         addTo(totals, planned.names, read[0]?.data as Float32Array);
         count += samples;
         if (!isLong && clock() - startedMs > longMs) {
           isLong = true;
           warn(
-            `${count} validation samples were measured in ${longMs / 1000} s, and more follow; validation.data must end`,
+            `validation is still running after ${count} samples and ${longMs / 1000} s; validation.data must be finite`,
           );
         }
-        await turn(); // lets a request to stop come in
+        await turn(); // lets a stop request arrive
         if (isStopped()) return undefined;
       }
     } finally {
@@ -98,10 +98,10 @@ export class Evaluator {
   }
 
   async #read(): Promise<Pass> {
-    const { training, measuring, on, worldSize } = this.#options;
+    const { training, evaluation, context, worldSize } = this.#options;
     const { seed, batchSize } = training.request;
-    const chunks = training.data.validationData(wantedBy(measuring.graph), {
-      rank: on.rank,
+    const chunks = training.data.validationData(feedSpecs(evaluation.graph), {
+      rank: context.rank,
       worldSize,
       batchSize,
       seed,
@@ -109,16 +109,16 @@ export class Evaluator {
     return { chunks, next: await chunks.next() };
   }
 
-  /** The graph uses the weights of the training, also those that are not trained. */
+  /** Binds the evaluation graph to the training weights, including frozen ones. */
   #open(samples: number, planned: EvaluationPlan): Opened {
     const { graph, shared } = planned;
-    const { on, weights } = this.#options;
-    const { engine } = on;
-    const own = graph.constants.filter(({ value }) => !shared.has(value));
-    const ledger = openLedger(engine, { ...graph, constants: own }, weights);
-    for (const [value, other] of shared) ledger.hold(value, on.ledger.handleOf(other));
-    const close = () => own.forEach(({ value }) => ledger.release(value));
-    return { samples, planned, on: { ...on, graph, ledger, reader: readNow(engine) }, close };
+    const { context, weights } = this.#options;
+    const { engine } = context;
+    const unshared = graph.constants.filter(({ value }) => !shared.has(value));
+    const ledger = openLedger(engine, { ...graph, constants: unshared }, weights);
+    for (const [value, other] of shared) ledger.hold(value, context.ledger.handleOf(other));
+    const close = () => unshared.forEach(({ value }) => ledger.release(value));
+    return { samples, planned, context: { ...context, graph, ledger, reader: readNow(engine) }, close };
   }
 
   async #plannedFor(samples: number): Promise<EvaluationPlan> {
@@ -144,14 +144,14 @@ export class Evaluator {
 interface Opened {
   samples: number;
   planned: EvaluationPlan;
-  on: StepContext;
+  context: StepContext;
   close: () => void;
 }
 
-const advice = 'check validation.data for NaN, and a metric of your own for a division by 0';
+const advice = 'check validation.data for NaN, and custom metrics for a division by 0';
 
-/** `numbers` are sum and count of each metric. Throws {@link ProgramError} where one is not finite. */
-function addTo(totals: Map<string, Measure>, names: readonly string[], numbers: Float32Array): void {
+/** `numbers` holds the sum and count of each metric. Throws {@link ProgramError} if a sum is not finite. */
+function addTo(totals: Map<string, MetricSum>, names: readonly string[], numbers: Float32Array): void {
   names.forEach((name, at) => {
     const before = totals.get(name) ?? { sum: 0, count: 0 };
     const [sum, count] = numbers.subarray(2 * at) as unknown as [number, number];

@@ -3,7 +3,7 @@ import type { Handle } from '../engine/tensor.ts';
 import type { Sum } from '../engine/updates.ts';
 import type { StepClock } from '../timeline/recorder.ts';
 
-/** Where `length` elements of a gradient lie in a bucket. */
+/** A range of elements within a bucket. */
 export interface BucketRegion {
   bucket: number;
   offset: number;
@@ -11,29 +11,33 @@ export interface BucketRegion {
 }
 
 /**
- * Adds this rank's gradients to those of the other ranks: {@link HostReducer} on the host, {@link DeviceReducer} from GPU to
- * GPU. For each bucket: `markReady` every part, `submit`, and in the next step `await`, and `sumOf` every part. All
- * ranks submit their buckets in the same order.
+ * All-reduces gradients, like the `Reducer` of PyTorch DDP: {@link HostReducer} in host memory, {@link DeviceReducer}
+ * between GPUs. For each bucket, call `markReady` for every part and then `submit`. In the next step, call `await` and
+ * then `reducedGradient` for every part. All ranks must submit buckets in the same order.
  */
 export interface GradientReducer {
-  /** Times what this thread asks for, and {@link transferOf}. */
+  /** The clock for both compute events and {@link transferOf}. */
   readonly clock: StepClock;
-  /** A part of the bucket is final: elements of `gradient` from `first` on. */
+  /** Marks a part of a bucket as final. Its data is in `gradient`, starting at element `first`. */
   markReady(part: BucketRegion & { first: number }, gradient: Handle): void;
-  /** On a GPU: copies all parts of the bucket into one new buffer of `elements`. The gradients may be freed then. */
+  /** GPU only: copies all parts of the bucket into one new buffer, after which the gradients may be freed. */
   pack(bucket: number, elements: number): void;
-  /** The bucket is complete: its exchange begins, while this thread goes on. */
+  /** Starts the asynchronous all-reduce of a complete bucket. */
   submit(bucket: number, isTimed?: boolean): void;
-  /** From here on kernels find the bucket's sum. Returns the seconds for which this thread waited. Throws AllReduceError. */
+  /**
+   * Makes later kernels see the reduced bucket. Returns the seconds that this thread blocked. Throws AllReduceError.
+   */
   await(bucket: number): number;
-  /** When an awaited bucket was exchanged, if that is known: on a GPU only for those submitted with `isTimed`. */
+  /** Timing of an awaited bucket's all-reduce. On a GPU it is available only if submitted with `isTimed`. */
   transferOf(bucket: number): Transfer | undefined;
-  /** A part of an awaited bucket's sum. */
-  sumOf(part: BucketRegion): Sum;
-  /** Frees the buffer that {@link pack} made. */
+  /** Valid only after `await`. */
+  reducedGradient(part: BucketRegion): Sum;
+  /** Frees the buffer allocated by {@link pack}. */
   release(bucket: number): void;
-  /** Throws AllReduceError if the exchange has failed. Call it after reading numbers from a GPU: they may come from a failed exchange. */
+  /**
+   * Throws AllReduceError if an all-reduce has failed. Call it after reading from a GPU, since the data may be invalid.
+   */
   check(): void;
-  /** Seconds for which the GPU waited for sums, as far as they are known and were not returned before. */
+  /** Exposed communication time on the GPU that has been measured since the previous call. */
   waitedSeconds(): number;
 }

@@ -5,46 +5,46 @@ import type { Handle } from '../engine/tensor.ts';
 import type { StepClock } from '../timeline/recorder.ts';
 import type { BucketRegion, GradientReducer } from './gradient-reducer.ts';
 
-/** Copies gradients to the memory of the exchange on the host. Variables are updated from there. */
+/** Copies gradients into the host all-reduce buffers. Variables are updated directly from those buffers. */
 export class HostReducer implements GradientReducer {
   readonly clock: StepClock = { now: monotonicMs, between: (from, to) => to - from, forget: () => {} };
   readonly #engine: Engine;
-  readonly #exchange: AllReduce;
+  readonly #allReduce: AllReduce;
 
-  constructor(engine: Engine, exchange: AllReduce) {
+  constructor(engine: Engine, allReduce: AllReduce) {
     this.#engine = engine;
-    this.#exchange = exchange;
+    this.#allReduce = allReduce;
   }
 
   markReady({ bucket, first, offset, length }: BucketRegion & { first: number }, gradient: Handle): void {
-    const target = this.#exchange.outgoing(bucket).subarray(offset, offset + length);
+    const target = this.#allReduce.outgoing(bucket).subarray(offset, offset + length);
     const transfer = this.#engine.send(gradient, target, first);
     this.#engine.transfers?.wait(transfer);
   }
 
   pack(): never {
-    throw new Error('buckets are packed on devices alone: the plan is wrong');
+    throw new Error('buckets are packed only on GPUs: the plan is wrong');
   }
 
   submit(bucket: number): void {
-    this.#exchange.submit(bucket);
+    this.#allReduce.submit(bucket);
   }
 
   await(bucket: number): number {
-    return this.#exchange.await(bucket);
+    return this.#allReduce.await(bucket);
   }
 
   transferOf(bucket: number): Transfer | undefined {
-    return this.#exchange.transfer(bucket);
+    return this.#allReduce.transfer(bucket);
   }
 
-  sumOf({ bucket, offset, length }: BucketRegion): Float32Array {
-    return this.#exchange.sum(bucket).subarray(offset, offset + length);
+  reducedGradient({ bucket, offset, length }: BucketRegion): Float32Array {
+    return this.#allReduce.reduced(bucket).subarray(offset, offset + length);
   }
 
   release(): void {}
 
-  check(): void {} // await has thrown
+  check(): void {} // `await` already throws on failure
 
   waitedSeconds(): number {
     return 0;

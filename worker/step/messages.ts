@@ -1,36 +1,36 @@
 import type { TrainingState } from '../checkpoint/state.ts';
-import type { Training } from '../compile/build.ts';
+import type { CompiledTraining } from '../compile/build.ts';
 import type { DeviceMemory } from '../engine/diagnostics.ts';
-import type { Measured } from '../membership/generated/control.ts';
+import type { ValidationReport } from '../membership/generated/control.ts';
 import type { Reuse } from '../memory/measured-reuse.ts';
 import type { RecordedStep } from '../timeline/recorded-step.ts';
-import type { Verdict } from '../validation/measure.ts';
+import type { ValidationOutcome } from '../validation/early-stopping.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
 
 export interface StepDone {
   kind: 'step';
-  /** Steps done so far. */
+  /** Completed steps. */
   step: number;
-  /** This rank's loss of the step. */
+  /** The loss on this rank's batch. */
   loss: number | undefined;
   /** Learning rate of the update that uses the step's gradients. */
   learningRate: number;
   seconds: number;
-  /** The part in which the compute thread waited for the program's data. */
+  /** Time that the compute thread waited for data. */
   dataSeconds: number;
   exposedSeconds: number;
   measuredPeakBytes: number;
-  /** Memory of the device's own allocator at the end of the step. */
+  /** Statistics of the device allocator at the end of the step. */
   deviceMemory?: DeviceMemory;
-  /** Measured in one step of a run, if the engine has addresses. */
+  /** Set for one step per run, if the engine exposes buffer addresses. */
   reuse?: Reuse;
-  /** A warning about memory, for people. */
+  /** A user-facing warning about memory. */
   warning?: string;
 }
 
 export interface RunRequest {
-  training: Training;
-  sums: GradientReducer;
+  training: CompiledTraining;
+  reducer: GradientReducer;
   state: TrainingState;
   rank: number;
   worldSize: number;
@@ -39,13 +39,13 @@ export interface RunRequest {
   /** Monotonic milliseconds. */
   clock: () => number;
   post: (message: TrainingEvent) => void;
-  /** The last step of a training that was asked to stop. */
+  /** The step after which to stop, once a stop has been requested. */
   stopAfter: () => number | undefined;
   /**
-   * Sends this rank's measurement of validation samples to the group. Resolves to what follows from the measurements of
-   * all ranks, or to undefined if the group stops first. Absent: nothing is measured.
+   * Sends this rank's validation metrics to the group. Resolves to the group's decision, or to undefined if the group
+   * stops first. If omitted, validation is skipped.
    */
-  judge?: (measured: Measured) => Promise<Verdict | undefined>;
+  reportValidation?: (measured: ValidationReport) => Promise<ValidationOutcome | undefined>;
 }
 
 /** What the training loop reports while it runs. */
@@ -54,7 +54,7 @@ export type TrainingEvent =
   | { kind: 'warning'; message: string }
   | { kind: 'recorded'; recorded: RecordedStep }
   /** This rank's validation metrics. The loop then waits for the group's decision. */
-  | { kind: 'measured'; measured: Measured }
+  | { kind: 'validationReport'; measured: ValidationReport }
   /** Rank 0 only: the state that was just validated is the best so far. */
   | { kind: 'best'; state: TrainingState }
   /** Rank 0 only: a copy of the state for a periodic checkpoint. The final state is in {@link Finished}. */

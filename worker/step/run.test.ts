@@ -15,7 +15,7 @@ import { HostReducer } from './host-reducer.ts';
 import { loopback } from './loopback.ts';
 import type { RunRequest } from './messages.ts';
 import { everything } from './testing/small-programs.ts';
-import { bits, postedOf, type TrainedAlone, trainAlone } from './testing/train-alone.ts';
+import { bits, postedOf, type SingleRankResult, trainSingleRank } from './testing/train-single-rank.ts';
 
 describe('runTraining', () => {
   let engine: Engine;
@@ -26,7 +26,7 @@ describe('runTraining', () => {
   const build = (
     program: TrainingProgram,
     batchSize: number,
-    changes: { seed?: number; recycling?: boolean; alone?: boolean; bucketSizes?: BucketSizes } = {},
+    changes: { seed?: number; recycling?: boolean; singleRank?: boolean; bucketSizes?: BucketSizes } = {},
   ) =>
     buildTraining({
       program,
@@ -38,11 +38,11 @@ describe('runTraining', () => {
       ...changes,
     });
 
-  it('uses exactly the bytes that the plan predicts, with and without recycling, and gets the same bits', async () => {
+  it('uses exactly the predicted bytes and is bitwise identical with and without recycling', async () => {
     const results: { peak: number; state: TrainingState }[] = [];
     for (const recycling of [true, false]) {
       const training = await build(everything, 8, { recycling });
-      const result = await trainAlone(training);
+      const result = await trainSingleRank(training);
       assert.deepEqual(
         postedOf(result, 'step').flatMap(({ warning }) => warning ?? []),
         [],
@@ -54,8 +54,8 @@ describe('runTraining', () => {
     assert.deepEqual(bits(results[0]!.state), bits(results[1]!.state));
   });
 
-  it('comes to the same bits with divided gradients, and on a GPU that adds them by itself, in exactly the bytes predicted', async () => {
-    const whole = await trainAlone(await build(everything, 8));
+  it('is bitwise identical with split gradients and with a GPU all-reduce, in exactly the predicted bytes', async () => {
+    const whole = await trainSingleRank(await build(everything, 8));
     const group = new EmulatedAllReduce(1);
     const sizes: (BucketSizes & { isOnGpu: boolean })[] = [
       { isOnGpu: false, bucketBytes: 64, maxBytes: 64 },
@@ -67,7 +67,7 @@ describe('runTraining', () => {
       engine = isOnGpu ? group.attach(near, 0) : near;
       const training = await build(everything, 8, { bucketSizes });
       group.buckets = training.buckets;
-      const result = await trainAlone(training);
+      const result = await trainSingleRank(training);
       const [found, expected] = [result, whole].map((each) =>
         postedOf(each, 'step').map(({ loss, warning }) => [loss, warning]),
       );
@@ -78,7 +78,7 @@ describe('runTraining', () => {
     }
   });
 
-  it('posts nothing that was read from a GPU after its exchange had failed: no step, and no snapshot', async () => {
+  it('posts no step or snapshot read from a GPU after a failed all-reduce', async () => {
     const group = new EmulatedAllReduce(1);
     const near = group.attach(engine, 0);
     for (const goodChecks of [4, 5]) {
@@ -91,7 +91,7 @@ describe('runTraining', () => {
       const training = await build(everything, 8);
       group.buckets = training.buckets;
       const posted: FromCompute[] = [];
-      const running = trainAlone(training, { post: (message) => void posted.push(message) });
+      const running = trainSingleRank(training, { post: (message) => void posted.push(message) });
       await assert.rejects(running, { name: 'AllReduceError', code: 'peerLost' });
       assert.deepEqual(
         posted.map((message) => (message.kind === 'step' ? message.step : message.kind)),
@@ -100,17 +100,17 @@ describe('runTraining', () => {
     }
   });
 
-  it('comes to the same bits without an exchange, in exactly the bytes predicted', async () => {
+  it('is bitwise identical without an all-reduce, in exactly the predicted bytes', async () => {
     const states: TrainingState[] = [];
-    for (const [alone, isOnGpu] of [
+    for (const [singleRank, isOnGpu] of [
       [false, false],
       [true, false],
       [true, true],
     ] as const) {
       if (isOnGpu) engine = new EmulatedAllReduce(1).attach(engine, 0);
-      const training = await build(everything, 8, { alone });
-      assert.equal(training.buckets.length === 0, alone);
-      const { finished } = await trainAlone(training);
+      const training = await build(everything, 8, { singleRank });
+      assert.equal(training.buckets.length === 0, singleRank);
+      const { finished } = await trainSingleRank(training);
       assert.equal(finished.measuredPeakBytes, training.plan.peak.bytes);
       states.push(finished.state);
     }
@@ -118,7 +118,7 @@ describe('runTraining', () => {
     assert.deepEqual(states[2], states[0]);
   });
 
-  it('names the variable of a part that is not finite', async () => {
+  it('names the variable if a part of its gradient is not finite', async () => {
     const training = await build(everything, 8, { bucketSizes: { bucketBytes: 64, maxBytes: 64 } });
     const exchange = loopback(training.buckets);
     const [bucket, part] = training.buckets
@@ -128,79 +128,82 @@ describe('runTraining', () => {
       ...exchange,
       submit: (id) => {
         exchange.submit(id);
-        if (id === bucket) exchange.sum(id).fill(Number.NaN);
+        if (id === bucket) exchange.reduced(id).fill(Number.NaN);
       },
     };
-    await assert.rejects(trainAlone(training, { sums: new HostReducer(engine, poisoned) }), (error: unknown) => {
-      const { class: cause, step, message } = failureOf(error, 2);
-      assert.ok(message.includes(training.graph.variables[part.variable]!.name), message);
-      return cause === 'nonFinite' && step === 0;
-    });
+    await assert.rejects(
+      trainSingleRank(training, { reducer: new HostReducer(engine, poisoned) }),
+      (error: unknown) => {
+        const { class: cause, step, message } = failureOf(error, 2);
+        assert.ok(message.includes(training.graph.variables[part.variable]!.name), message);
+        return cause === 'nonFinite' && step === 0;
+      },
+    );
   });
 
-  it('leaves nothing on the engine', async () => {
-    await trainAlone(await build(everything, 8));
+  it('frees all engine memory', async () => {
+    await trainSingleRank(await build(everything, 8));
     assert.equal(engine.liveBytes(), 0);
   });
 
-  it('repeats a run bit for bit from the same seed, and not from another', async () => {
-    const first = await trainAlone(await build(everything, 8));
-    const second = await trainAlone(await build(everything, 8));
-    const other = await trainAlone(await build(everything, 8, { seed: 8 }));
+  it('is bitwise reproducible for the same seed and differs for another', async () => {
+    const first = await trainSingleRank(await build(everything, 8));
+    const second = await trainSingleRank(await build(everything, 8));
+    const other = await trainSingleRank(await build(everything, 8, { seed: 8 }));
     assert.deepEqual(bits(second.finished.state), bits(first.finished.state));
     assert.notDeepEqual(bits(other.finished.state), bits(first.finished.state));
   });
 
-  it('goes on from a snapshot as if nothing had happened, bit for bit', async () => {
-    const undisturbed = await trainAlone(await build(everything, 8));
+  it('resumes from a snapshot with bitwise identical results', async () => {
+    const undisturbed = await trainSingleRank(await build(everything, 8));
     for (const { state } of postedOf(undisturbed, 'snapshot')) {
-      const resumed = await trainAlone(await build(everything, 8), { state });
+      const resumed = await trainSingleRank(await build(everything, 8), { state });
       assert.deepEqual(bits(resumed.finished.state), bits(undisturbed.finished.state));
       assert.equal(postedOf(resumed, 'step')[0]?.step, state.step + 1);
     }
   });
 
-  it('posts a snapshot every everySteps on rank 0 alone, and the last state once, when it has finished', async () => {
+  it('posts periodic snapshots only on rank 0, and returns the final state instead of posting it', async () => {
     const training = await build(everything, 8);
-    const first = await trainAlone(training, { steps: 10 });
+    const first = await trainSingleRank(training, { steps: 10 });
     assert.deepEqual(
       postedOf(first, 'snapshot').map(({ state }) => state.step),
       [5],
     );
     assert.equal(first.finished.state.step, 10);
-    const second = await trainAlone(training, { steps: 10, rank: 1, worldSize: 2 });
+    const second = await trainSingleRank(training, { steps: 10, rank: 1, worldSize: 2 });
     assert.deepEqual(postedOf(second, 'snapshot'), []);
   });
 
-  it('gets the same bits however often it takes all sums in before it goes on', async () => {
-    const often = await trainAlone(await build(everything, 8), { checkpointEverySteps: 1 });
-    const never = await trainAlone(await build(everything, 8), { checkpointEverySteps: 1000 });
+  it('is bitwise identical regardless of how often the pipeline is drained', async () => {
+    const often = await trainSingleRank(await build(everything, 8), { checkpointEverySteps: 1 });
+    const never = await trainSingleRank(await build(everything, 8), { checkpointEverySteps: 1000 });
     assert.deepEqual(bits(often.finished.state), bits(never.finished.state));
   });
 
-  it('stops after the step that it is asked for, drained, so that it can be resumed', async () => {
-    const undisturbed = await trainAlone(await build(everything, 8));
+  it('drains and stops at the requested step, so that it can be resumed', async () => {
+    const undisturbed = await trainSingleRank(await build(everything, 8));
     const training = await build(everything, 8);
-    const stopped = await trainAlone(training, { stopAfter: () => 7 });
+    const stopped = await trainSingleRank(training, { stopAfter: () => 7 });
     assert.equal(stopped.finished.stopped, true);
     assert.equal(stopped.finished.state.step, 7);
-    const resumed = await trainAlone(training, { state: stopped.finished.state });
+    const resumed = await trainSingleRank(training, { state: stopped.finished.state });
     assert.deepEqual(bits(resumed.finished.state), bits(undisturbed.finished.state));
   });
 
-  it('only evaluates when the start state is that of the last step', async () => {
+  it('only validates if it starts from the final state', async () => {
     const training = await build(everything, 8);
-    const done = await trainAlone(training);
-    const again = await trainAlone(training, { state: done.finished.state });
+    const done = await trainSingleRank(training);
+    const again = await trainSingleRank(training, { state: done.finished.state });
     assert.deepEqual([again.posted, again.measured], [[], done.measured]);
   });
 
-  describe('without an exchange', () => {
-    it('goes on from a snapshot, and from where it was stopped, to the bits of a run with one', async () => {
-      const withAllReduce = await trainAlone(await build(everything, 8));
-      const training = await build(everything, 8, { alone: true });
-      const undisturbed = await trainAlone(training);
-      const stopped = await trainAlone(training, { stopAfter: () => 7 });
+  describe('without an all-reduce', () => {
+    it('resumes from a snapshot or a stop, bitwise identical to a run with an all-reduce', async () => {
+      const withAllReduce = await trainSingleRank(await build(everything, 8));
+      const training = await build(everything, 8, { singleRank: true });
+      const undisturbed = await trainSingleRank(training);
+      const stopped = await trainSingleRank(training, { stopAfter: () => 7 });
       assert.deepEqual([stopped.finished.stopped, stopped.finished.state.step], [true, 7]);
       const states = postedOf(undisturbed, 'snapshot').map(({ state }) => state);
       assert.deepEqual(
@@ -208,27 +211,27 @@ describe('runTraining', () => {
         [5, 10],
       );
       for (const state of [...states, stopped.finished.state]) {
-        const resumed = await trainAlone(training, { state });
+        const resumed = await trainSingleRank(training, { state });
         assert.deepEqual(bits(resumed.finished.state), bits(withAllReduce.finished.state));
         assert.deepEqual(resumed.measured, withAllReduce.measured);
       }
     });
 
-    it('posts the losses of a run with one, and never stood still for sums', async () => {
-      const [alone, exchanging] = [
-        await trainAlone(await build(everything, 8, { alone: true })),
-        await trainAlone(await build(everything, 8)),
+    it('posts the same losses and has no exposed communication', async () => {
+      const [singleRank, exchanging] = [
+        await trainSingleRank(await build(everything, 8, { singleRank: true })),
+        await trainSingleRank(await build(everything, 8)),
       ];
-      const losses = (result: TrainedAlone) => postedOf(result, 'step').map(({ loss }) => loss);
-      assert.deepEqual(losses(alone), losses(exchanging));
-      assert.ok(postedOf(alone, 'step').every(({ exposedSeconds }) => exposedSeconds === 0));
+      const losses = (result: SingleRankResult) => postedOf(result, 'step').map(({ loss }) => loss);
+      assert.deepEqual(losses(singleRank), losses(exchanging));
+      assert.ok(postedOf(singleRank, 'step').every(({ exposedSeconds }) => exposedSeconds === 0));
     });
 
-    it('ends in the step whose numbers are no longer finite, as a run with one', async () => {
+    it('fails on non-finite values at the same step', async () => {
       const explosive = { ...everything, optimizer: () => ({ kind: 'sgd', learningRate: 1e38 }) as const };
-      for (const alone of [false, true]) {
-        const training = await build(explosive, 8, { alone });
-        await assert.rejects(trainAlone(training), (error: unknown) => {
+      for (const singleRank of [false, true]) {
+        const training = await build(explosive, 8, { singleRank });
+        await assert.rejects(trainSingleRank(training), (error: unknown) => {
           const { class: cause, step, message } = failureOf(error, 2);
           assert.match(message, /became NaN or infinite in step 2/);
           return cause === 'nonFinite' && step === 1;
@@ -237,28 +240,28 @@ describe('runTraining', () => {
     });
   });
 
-  it('scales the sum by 1 / worldSize', async () => {
+  it('scales the reduced gradient by 1 / worldSize', async () => {
     const training = await build(everything, 8);
     const twice = loopback(training.buckets);
-    const doubled: AllReduce = { ...twice, sum: (bucket) => twice.sum(bucket).map((value) => 2 * value) };
-    const weights = (result: TrainedAlone) => bits(result.finished.state);
-    // In the first step rank 0 of 2 gets the same samples as a rank alone.
+    const doubled: AllReduce = { ...twice, reduced: (bucket) => twice.reduced(bucket).map((value) => 2 * value) };
+    const weights = (result: SingleRankResult) => bits(result.finished.state);
+    // In the first step, rank 0 of 2 gets the same samples as a single rank.
     assert.deepEqual(
-      weights(await trainAlone(training, { steps: 1, sums: new HostReducer(engine, doubled), worldSize: 2 })),
-      weights(await trainAlone(training, { steps: 1 })),
+      weights(await trainSingleRank(training, { steps: 1, reducer: new HostReducer(engine, doubled), worldSize: 2 })),
+      weights(await trainSingleRank(training, { steps: 1 })),
     );
   });
 
   it('learns', async () => {
-    const result = await trainAlone(await build(everything, 16), { steps: 60 });
+    const result = await trainSingleRank(await build(everything, 16), { steps: 60 });
     const losses = postedOf(result, 'step').map(({ loss }) => loss as number);
     assert.ok(mean(losses.slice(-10)) < 0.5 * mean(losses.slice(0, 10)));
     const { accuracy = 0 } = result.measured[0]?.metrics ?? {};
     assert.ok(accuracy > 0.8, `accuracy ${accuracy}`);
   });
 
-  it('trains the built-in mnist program: the loss falls, digits that it has not seen are recognised', async () => {
-    const result = await trainAlone(await build(mnist as unknown as TrainingProgram, 32), {
+  it('trains the built-in mnist program to a low loss and high validation accuracy', async () => {
+    const result = await trainSingleRank(await build(mnist as unknown as TrainingProgram, 32), {
       steps: 50,
       checkpointEverySteps: 1000,
     });
@@ -269,9 +272,9 @@ describe('runTraining', () => {
     assert.equal(result.finished.measuredPeakBytes, postedOf(result, 'step').at(-1)?.measuredPeakBytes);
   });
 
-  describe('names what went wrong', () => {
+  describe('reports', () => {
     const failing = async (changes: Partial<TrainingProgram>, request: Partial<RunRequest> = {}) => {
-      const trained = build({ ...everything, ...changes }, 8).then((training) => trainAlone(training, request));
+      const trained = build({ ...everything, ...changes }, 8).then((training) => trainSingleRank(training, request));
       const error = await trained.then(
         () => assert.fail('it did not fail'),
         (thrown: unknown) => thrown,
@@ -281,13 +284,13 @@ describe('runTraining', () => {
     const batches = (...made: Batch[]): Partial<TrainingProgram> => ({ data: () => made });
     const good = () => ({ x: new Float32Array(8 * 36).fill(0.5), y: new Int32Array(8) });
 
-    it('a loss that is not finite, with its step', async () => {
+    it('a non-finite loss, with its step', async () => {
       const failure = await failing(batches(good(), { ...good(), x: new Float32Array(8 * 36).fill(Number.NaN) }));
       assert.deepEqual([failure.class, failure.step], ['nonFinite', 1]);
       assert.match(failure.message, /loss became NaN or infinite in step 2/);
     });
 
-    it('a sum that is not finite, with the variable and the step that it belongs to', async () => {
+    it('a non-finite reduced gradient, with its variable and step', async () => {
       const training = await build(everything, 8);
       const exchange = loopback(training.buckets);
       let submitted = 0;
@@ -296,30 +299,30 @@ describe('runTraining', () => {
         submit: (bucket) => {
           exchange.submit(bucket);
           submitted += 1;
-          if (submitted > training.buckets.length) exchange.sum(bucket).fill(Number.POSITIVE_INFINITY);
+          if (submitted > training.buckets.length) exchange.reduced(bucket).fill(Number.POSITIVE_INFINITY);
         },
       };
-      const failure = await failing({}, { sums: new HostReducer(engine, poisoned) });
+      const failure = await failing({}, { reducer: new HostReducer(engine, poisoned) });
       assert.deepEqual([failure.class, failure.step], ['nonFinite', 1]);
       assert.match(failure.message, /conv2d1\/kernel.* in step 2/);
     });
 
-    it('every tensor of a batch that does not fit', async () => {
+    it('every invalid tensor of a batch', async () => {
       const failure = await failing(batches({ x: new Float32Array(5), y: new Int32Array([0, 0, 0, 0, 0, 0, 0, 3]) }));
       assert.equal(failure.class, 'program');
       assert.match(
         failure.message,
-        /step 1: x has 5 numbers where shape \[8, 6, 6, 1\] needs 288; y has class 3 where the model knows 0 … 2/,
+        /step 1: x has 5 values, but shape \[8, 6, 6, 1\] needs 288; y has class 3, but the model's classes are 0 … 2/,
       );
     });
 
-    it('validation classes that do not fit the predictions, where accuracy would be wrong', async () => {
+    it('validation labels that do not match the predictions', async () => {
       const failure = await failing({ validation: { data: () => [{ ...good(), y: new Int32Array(24) }] } });
       assert.equal(failure.class, 'program');
-      assert.match(failure.message, /validation batch 1: y has 24 numbers where shape \[8\] needs 8/);
+      assert.match(failure.message, /validation batch 1: y has 24 values, but shape \[8\] needs 8/);
     });
 
-    it('data that ends', async () => {
+    it('data that ends early', async () => {
       const failure = await failing(batches(good(), good()));
       assert.equal(failure.class, 'program');
       assert.match(failure.message, /ended before step 3/);

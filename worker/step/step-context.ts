@@ -6,24 +6,23 @@ import type { Ledger } from '../memory/ledger.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
 import type { Weights } from './weights.ts';
 
-/** Everything that a step works on. */
+/** The state that a step operates on. */
 export interface StepContext {
   graph: Graph;
   engine: Engine;
   ledger: Ledger;
-  /** Takes sums and local gradients into the variables. */
+  /** Applies reduced or local gradients to the variables. */
   optimizer: Pick<Weights, 'update' | 'average' | 'apply' | 'assign'>;
-  /** Holds an updated variable to its constraint. */
+  /** Applies a variable's weight constraint after its update. */
   constrain: (variable: number, step: number) => void;
-  /** Adds gradients over the ranks. */
-  sums: GradientReducer;
-  /** Reads a value for the host. `which` counts the reads of a step. */
+  reducer: GradientReducer;
+  /** Copies a value to the host. `which` is the index of the read within the step. */
   reader: (handle: Handle, which: number) => Reading;
   seed: number;
   rank: number;
 }
 
-/** Numbers on their way from the device: `data` is valid once the engine says that `transfer` has arrived. */
+/** An asynchronous read from the device. `data` is valid once `transfer` has completed. */
 export interface Reading {
   data: HostData;
   transfer: Transfer;

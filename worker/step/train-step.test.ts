@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { planDeviceAllReduce } from '../communication/device/plan.ts';
-import { buildTraining, type Training } from '../compile/build.ts';
-import { feedsOf, wantedBy } from '../data/batch.ts';
+import { buildTraining, type CompiledTraining } from '../compile/build.ts';
+import { feedSpecs, feedsOf } from '../data/batch.ts';
 import { type Engine, EngineError } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { EmulatedAllReduce } from '../engine/testing/emulated-all-reduce.ts';
@@ -18,36 +18,35 @@ import { openLedger, Weights } from './weights.ts';
 const globalBatch = 32;
 const steps = 20;
 
-/** Who adds the gradients. */
-type Adding = 'host' | 'device';
+type ReducerKind = 'host' | 'device';
 
 interface Options {
-  adding?: Adding;
+  reducerKind?: ReducerKind;
   program?: TrainingProgram;
-  /** Larger gradients are divided. */
+  /** Larger gradients are split. */
   bucketBytes?: number;
-  /** All sums are taken in after so many steps. */
+  /** Steps between drains. */
   drainEvery?: number;
 }
 
 interface Rank {
-  training: Training;
+  training: CompiledTraining;
   context: StepContext;
   weights: Weights;
   batches: Iterator<Batch>;
 }
 
-/** Ranks of one group in one thread. */
+/** Emulates all ranks of a group on one thread. */
 async function openGroup(
   worldSize: number,
-  { adding, program = plain, bucketBytes = 4096 }: Options = {},
+  { reducerKind, program = plain, bucketBytes = 4096 }: Options = {},
 ): Promise<Rank[]> {
   const batchSize = globalBatch / worldSize;
   const group = new EmulatedAllReduce(worldSize);
   const ranks: Rank[] = [];
   for (let rank = 0; rank < worldSize; rank++) {
     const own = await openEngine('wasm');
-    const device = adding === 'device' ? group.attach(own, rank) : undefined;
+    const device = reducerKind === 'device' ? group.attach(own, rank) : undefined;
     const engine: Engine = device ?? own;
     const order = 'Priority';
     const training = await buildTraining({
@@ -65,7 +64,7 @@ async function openGroup(
     const scheduled = buckets.map((bucket) => ({ ...bucket, collective: 'two-shot' as const, reason: '' }));
     const plan = { worldSize, ranksPerHost: 1, order, chunkBytes: 0, buckets: scheduled } as const;
     device?.exchange.prepare(planDeviceAllReduce(plan, rank));
-    const sums = device ? new DeviceReducer(engine, device.exchange) : new HostReducer(engine, group.onHost(rank));
+    const reducer = device ? new DeviceReducer(engine, device.exchange) : new HostReducer(engine, group.onHost(rank));
     const weights = new Weights(engine, graph.variables, optimizer, worldSize, initial, 1);
     const ledger = openLedger(engine, graph, weights);
     const made = program.data(
@@ -74,7 +73,7 @@ async function openGroup(
     const context = {
       graph,
       engine,
-      sums,
+      reducer,
       ledger,
       optimizer: weights,
       reader: readNow(engine),
@@ -87,13 +86,13 @@ async function openGroup(
   return ranks;
 }
 
-/** Weights after some steps, by rank. */
+/** Returns the final weights of each rank. */
 async function train(worldSize: number, options: Options = {}): Promise<number[][]> {
   const { drainEvery = 7 } = options;
   const group = await openGroup(worldSize, options);
   for (let step = 0; step < steps; step++) {
     for (const { training, context, batches } of group) {
-      const feeds = feedsOf(wantedBy(context.graph), batches.next().value as Batch, `step ${step}`);
+      const feeds = feedsOf(feedSpecs(context.graph), batches.next().value as Batch, `step ${step}`);
       trainStep(step % drainEvery === 0 ? training.plan.first : training.plan.steady, context, feeds, step);
     }
     if ((step + 1) % drainEvery > 0 && step + 1 < steps) continue;
@@ -104,9 +103,9 @@ async function train(worldSize: number, options: Options = {}): Promise<number[]
 }
 
 describe('trainStep', () => {
-  it('says at which event of the plan an engine failed', async () => {
+  it('names the event at which the engine failed', async () => {
     const [{ training, context, batches }] = (await openGroup(1)) as [Rank];
-    const feeds = feedsOf(wantedBy(context.graph), batches.next().value as Batch, 'step 0');
+    const feeds = feedsOf(feedSpecs(context.graph), batches.next().value as Batch, 'step 0');
     const engine = Object.create(context.engine, {
       run: {
         value: () => {
@@ -121,7 +120,7 @@ describe('trainStep', () => {
     });
   });
 
-  it('brings four ranks to the same bits, and within 1e-5 of one process that trains on the whole batch', async () => {
+  it('keeps four ranks bitwise identical and within 1e-5 of one rank with the global batch', async () => {
     const [first, ...others] = await train(4);
     for (const other of others) assert.deepEqual(other, first);
     const [alone] = await train(1);
@@ -132,12 +131,15 @@ describe('trainStep', () => {
   });
 
   for (const [name, program] of Object.entries({ plain, everything, rectified })) {
-    it(`comes to the same bits, in the bytes planned, where devices add the gradients of ${name}`, async () => {
+    it(`is bitwise identical with a device all-reduce, in the planned bytes: ${name}`, async () => {
       for (const worldSize of [1, 2, 4]) {
         const expected = await train(worldSize, { program });
         for (const bucketBytes of [64, 256, 4096]) {
           const drainEvery = bucketBytes === 256 ? 1 : 7;
-          assert.deepEqual(await train(worldSize, { program, bucketBytes, drainEvery, adding: 'device' }), expected);
+          assert.deepEqual(
+            await train(worldSize, { program, bucketBytes, drainEvery, reducerKind: 'device' }),
+            expected,
+          );
         }
       }
     });

@@ -1,17 +1,17 @@
 import type { TrainingState } from '../checkpoint/state.ts';
 import { peakBytes } from '../compile/build.ts';
-import { wantedBy } from '../data/batch.ts';
+import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
 import type { RecordedStep } from '../timeline/recorded-step.ts';
 import { Recordings } from '../timeline/recordings.ts';
 import { afterStep } from './after-step.ts';
 import { Constraints } from './constraints.ts';
+import { DataStallDetector } from './data-stall.ts';
 import { Deviations } from './deviations.ts';
-import { LateData } from './late-data.ts';
 import type { Finished, RunRequest } from './messages.ts';
 import { StepReader } from './readers.ts';
 import type { StepContext } from './step-context.ts';
-import { type InFlightStep, StepEnd } from './step-end.ts';
+import { type InFlightStep, StepReporter } from './step-reporter.ts';
 import { trainStep } from './train-step.ts';
 import { watchedStep, watchReuse } from './watch-reuse.ts';
 import { openLedger, Weights } from './weights.ts';
@@ -28,9 +28,9 @@ export class Trainer {
   readonly #batches: AsyncIterator<PreparedBatch>;
   readonly #losses: StepReader;
   readonly #constraints: Constraints;
-  readonly #ends: StepEnd;
+  readonly #reporter: StepReporter;
   readonly #recordings: Recordings | undefined;
-  readonly #lateData = new LateData();
+  readonly #dataStalls = new DataStallDetector();
   #completedSteps: number;
   /** The gradients of the last step have not been applied yet. */
   #hasPendingUpdate = false;
@@ -39,7 +39,7 @@ export class Trainer {
   #stop: Pick<Finished, 'stopped' | 'stoppedEarly'> | undefined;
 
   constructor(request: RunRequest) {
-    const { training, sums, state, rank, worldSize, steps, clock, post } = request;
+    const { training, reducer, state, rank, worldSize, steps, clock, post } = request;
     const { graph } = training;
     const { engine, seed, batchSize } = training.request;
     const weights = new Weights(engine, graph.variables, training.optimizer, worldSize, state, steps);
@@ -48,14 +48,14 @@ export class Trainer {
     this.#completedSteps = state.step;
     this.weights = weights;
     this.#losses = new StepReader(engine);
-    const context = { graph, engine, sums, ledger, optimizer: weights, reader: this.#losses.read, seed, rank };
+    const context = { graph, engine, reducer, ledger, optimizer: weights, reader: this.#losses.read, seed, rank };
     this.#constraints = new Constraints(training, weights, context);
     this.context = { ...context, constrain: (variable, step) => this.#constraints.apply(variable, step) };
     const deviations = new Deviations(graph, peakBytes(training), ledger);
-    this.#ends = new StepEnd({ training, sums, weights, on: this.context, deviations, clock, post });
+    this.#reporter = new StepReporter({ training, reducer, weights, context: this.context, deviations, clock, post });
     this.#recordings = openRecordings(request);
     const shard = { rank, worldSize, batchSize, seed, startStep: state.step, steps };
-    this.#batches = training.data.training(wantedBy(graph), shard);
+    this.#batches = training.data.training(feedSpecs(graph), shard);
     engine.trim?.();
     engine.resetPeak();
   }
@@ -88,21 +88,24 @@ export class Trainer {
 
     const isValidationStep = isValidationDue?.(step) === true;
     const position = { step, steps, accumulates, gradientAccumulationSteps, checkpointEverySteps, isValidationStep };
-    const { isStopped, isMeasured, isSaved, isDrained } = afterStep({ ...position, stopAfter: stopAfter() });
-    if (isStopped) this.stop();
-    this.#recordings?.ended(step, isDrained || accumulates);
-    if (isDrained) current.exposedSeconds += trainStep(training.plan.drain, this.context, [], step).exposedSeconds;
-    this.#hasPendingUpdate = !isDrained && !accumulates;
+    const { shouldStop, shouldValidate, shouldCheckpoint, shouldDrain } = afterStep({
+      ...position,
+      stopAfter: stopAfter(),
+    });
+    if (shouldStop) this.stop();
+    this.#recordings?.ended(step, shouldDrain || accumulates);
+    if (shouldDrain) current.exposedSeconds += trainStep(training.plan.drain, this.context, [], step).exposedSeconds;
+    this.#hasPendingUpdate = !shouldDrain && !accumulates;
     const { transfers } = this.context.engine;
-    if (isDrained || (transfers?.arrived(current.loss?.transfer ?? 0) ?? true)) this.#reportInFlight();
-    return { validation: isMeasured && !isStopped, checkpoint: isSaved };
+    if (shouldDrain || (transfers?.arrived(current.loss?.transfer ?? 0) ?? true)) this.#reportInFlight();
+    return { validation: shouldValidate && !shouldStop, checkpoint: shouldCheckpoint };
   }
 
   /** Copies weights and optimizer state to the host. The pipeline must be drained. */
   snapshot(): TrainingState {
     const state = this.weights.save(this.#completedSteps);
     // Checked after the copy: an all-reduce that fails during it leaves invalid weights.
-    this.context.sums.check();
+    this.context.reducer.check();
     this.weights.check(this.#completedSteps - 1);
     const convolutions = this.#request.training.layout?.convolutions;
     return convolutions === undefined ? state : { ...state, convolutions };
@@ -118,7 +121,7 @@ export class Trainer {
     this.#constraints.free();
     this.#losses.close();
     this.weights.free();
-    return { kind: 'finished', state, loss: this.#ends.loss, stopped: false, ...this.#stop, measuredPeakBytes };
+    return { kind: 'finished', state, loss: this.#reporter.loss, stopped: false, ...this.#stop, measuredPeakBytes };
   }
 
   async #nextBatch() {
@@ -126,7 +129,7 @@ export class Trainer {
     const startedMs = clock();
     const { feeds } = (await this.#batches.next()).value as PreparedBatch;
     const readyMs = clock();
-    const warning = this.#lateData.ready(startedMs, readyMs);
+    const warning = this.#dataStalls.ready(startedMs, readyMs);
     if (warning !== undefined) post({ kind: 'warning', message: warning });
     return { feeds, startedMs, dataSeconds: (readyMs - startedMs) / 1000 };
   }
@@ -146,20 +149,20 @@ export class Trainer {
 
   #reportInFlight(): void {
     if (this.#inFlight === undefined) return;
-    this.#ends.end(this.#inFlight, this.#hasPendingUpdate ? this.#completedSteps : undefined);
+    this.#reporter.end(this.#inFlight, this.#hasPendingUpdate ? this.#completedSteps : undefined);
     this.#inFlight = undefined;
   }
 }
 
-/** Rank 0 records some of its steps, unless it trains alone. */
-function openRecordings({ training, sums, state, rank, worldSize, post }: RunRequest): Recordings | undefined {
+/** Rank 0 records timelines of some steps, unless it is the only rank. */
+function openRecordings({ training, reducer, state, rank, worldSize, post }: RunRequest): Recordings | undefined {
   if (rank > 0 || worldSize === 1) return undefined;
   const options = {
     graph: training.graph,
     bucketLayers: training.buckets.map(({ layer }) => layer),
-    transferOf: (bucket: number) => sums.transferOf(bucket),
+    transferOf: (bucket: number) => reducer.transferOf(bucket),
     onRecorded: (recorded: RecordedStep) => post({ kind: 'recorded', recorded }),
-    clock: sums.clock,
+    clock: reducer.clock,
   };
   return new Recordings(options, state.step);
 }

@@ -4,25 +4,25 @@ import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { defineTraining, type TrainingProgram } from '../program/define.ts';
 import { everything } from './testing/small-programs.ts';
-import { bits, postedOf, type TrainedAlone, trainAlone } from './testing/train-alone.ts';
+import { bits, postedOf, type SingleRankResult, trainSingleRank } from './testing/train-single-rank.ts';
 
-describe('a training with validation samples', () => {
+describe('training with validation data', () => {
   let engine: Engine;
   beforeEach(async () => {
     engine = await openEngine('wasm');
   });
 
-  const build = (program: TrainingProgram, batchSize: number, changes: { alone?: boolean } = {}) =>
+  const build = (program: TrainingProgram, batchSize: number, changes: { singleRank?: boolean } = {}) =>
     buildTraining({ program, parameters: {}, batchSize, seed: 7, recycling: true, engine, ...changes });
 
   const everyFour = { ...everything, validation: { ...everything.validation!, everySteps: 4 } };
 
-  it('measures validation samples on the way without a trace in the weights', async () => {
+  it('validates periodically without affecting the weights', async () => {
     const { validation: _, ...unmeasured } = everything;
-    const undisturbed = await trainAlone(await build(unmeasured, 8));
+    const undisturbed = await trainSingleRank(await build(unmeasured, 8));
     const found: unknown[] = [];
-    for (const alone of [false, true]) {
-      const result = await trainAlone(await build(everyFour, 8, { alone }));
+    for (const singleRank of [false, true]) {
+      const result = await trainSingleRank(await build(everyFour, 8, { singleRank }));
       assert.deepEqual(bits(result.finished.state), bits(undisturbed.finished.state));
       assert.deepEqual(
         postedOf(result, 'step').flatMap(({ warning }) => warning ?? []),
@@ -32,13 +32,13 @@ describe('a training with validation samples', () => {
       found.push(result.measured);
     }
     assert.deepEqual(
-      (found[0] as TrainedAlone['measured']).map(({ step }) => step),
+      (found[0] as SingleRankResult['measured']).map(({ step }) => step),
       [4, 8, 12],
     );
     assert.deepEqual(found[0], found[1]);
   });
 
-  it('needs exactly the bytes that are planned for a measurement, where that needs more than a step', async () => {
+  it('uses exactly the planned bytes if validation needs more memory than a step', async () => {
     const wide = defineTraining({
       ...everything,
       model: (tf) =>
@@ -57,23 +57,25 @@ describe('a training with validation samples', () => {
     });
     const training = await build(wide, 8);
     assert.ok(peakBytes(training) > training.plan.peak.bytes);
-    assert.equal(training.validation?.measuring.shared.size, 2);
-    const { finished } = await trainAlone(training);
+    assert.equal(training.validation?.evaluation.shared.size, 2);
+    const { finished } = await trainSingleRank(training);
     assert.equal(finished.measuredPeakBytes, peakBytes(training));
   });
 
-  it('leaves a measurement to the training that is resumed there, if it is asked to stop before', async () => {
-    const undisturbed = await trainAlone(await build(everyFour, 8));
+  it('defers a validation to the resumed run if a stop was requested', async () => {
+    const undisturbed = await trainSingleRank(await build(everyFour, 8));
     const training = await build(everyFour, 8);
-    const stopped = await trainAlone(training, { stopAfter: () => 6 });
+    const stopped = await trainSingleRank(training, { stopAfter: () => 6 });
     assert.deepEqual([stopped.finished.state.step, stopped.measured], [4, []]);
-    const resumed = await trainAlone(training, { state: stopped.finished.state });
+    const resumed = await trainSingleRank(training, { state: stopped.finished.state });
     assert.deepEqual(resumed.measured, undisturbed.measured);
   });
 
-  it('ends where the ranks agree on that, and posts the best model before', async () => {
-    const verdicts = [{ isBest: true }, { isBest: false, stopReason: 'enough' }];
-    const result = await trainAlone(await build(everyFour, 8), { judge: async () => verdicts.shift() });
+  it('stops early if the group decides to, after posting the best model', async () => {
+    const decisions = [{ isBest: true }, { isBest: false, stopReason: 'enough' }];
+    const result = await trainSingleRank(await build(everyFour, 8), {
+      reportValidation: async () => decisions.shift(),
+    });
     const { state, stopped, stoppedEarly } = result.finished;
     assert.deepEqual([state.step, stopped, stoppedEarly], [8, false, 'enough']);
     assert.deepEqual(
@@ -82,14 +84,14 @@ describe('a training with validation samples', () => {
     );
   });
 
-  it('measures a last batch that is smaller, also by a loss of the program', async () => {
+  it('evaluates a smaller last batch with a custom loss', async () => {
     const own = defineTraining({
       ...everything,
       loss: (tf, y, prediction) => tf.losses.softmaxCrossEntropy(tf.oneHot(y, 3), prediction),
       validation: { data: () => ({ numSamples: 11, x: new Float32Array(11 * 36), y: new Int32Array(11) }) },
     });
     const training = await build(own, 8);
-    // As the thread does that reads the data of workers.
+    // Drop x from the example, as the data thread does.
     const { data } = training;
     const source: typeof data = {
       example: data.example && { ...data.example, x: new Float32Array() },
@@ -97,28 +99,31 @@ describe('a training with validation samples', () => {
       training: (...all) => data.training(...all),
       validationData: (...all) => data.validationData(...all),
     };
-    const { measured } = await trainAlone({ ...training, data: source });
+    const { measured } = await trainSingleRank({ ...training, data: source });
     assert.equal(measured.length, 1);
   });
 
-  it('is refused where there are none, before the first step', async () => {
+  it('fails before the first step if the data is empty', async () => {
     const none = { ...everything, validation: { data: () => [] } };
     const posted: unknown[] = [];
     const training = await build(none, 8);
     await assert.rejects(
-      trainAlone(training, { post: (message) => posted.push(message) }),
+      trainSingleRank(training, { post: (message) => posted.push(message) }),
       /validation\.data has no samples/,
     );
     assert.deepEqual(posted, []);
   });
 
-  it('is refused where they make a metric NaN', async () => {
+  it('fails if a metric is NaN', async () => {
     const broken = () => [{ x: new Float32Array(36).fill(Number.NaN), y: new Int32Array(1) }];
     const training = await build({ ...everything, validation: { data: broken, everySteps: 1 } }, 8);
-    await assert.rejects(trainAlone(training), /loss on validation samples is NaN or infinite; check validation\.data/);
+    await assert.rejects(
+      trainSingleRank(training),
+      /loss on validation samples is NaN or infinite; check validation\.data/,
+    );
   });
 
-  it('tells somebody that they do not end', async () => {
+  it('warns if the data seems infinite', async () => {
     const endless = function* () {
       for (;;) yield { x: new Float32Array(36), y: new Int32Array(1) };
     };
@@ -127,14 +132,14 @@ describe('a training with validation samples', () => {
     const post = (message: { kind: string; message?: string }) => {
       if (message.kind === 'warning') warnings.push(message.message ?? '');
     };
-    await trainAlone(await build({ ...everything, validation: { data: endless, everySteps: 4 } }, 8), {
+    await trainSingleRank(await build({ ...everything, validation: { data: endless, everySteps: 4 } }, 8), {
       post,
       clock: () => (nowMs += 1000),
       stopAfter: () => (warnings.length > 0 ? 1 : undefined),
     });
     assert.match(
       warnings.join(),
-      /^\d+ validation samples were measured in 60 s, and more follow; validation\.data must end$/,
+      /^validation is still running after \d+ samples and 60 s; validation\.data must be finite$/,
     );
   });
 });

@@ -1,4 +1,4 @@
-import { validationSchedule } from '../validation/due.ts';
+import { validationSchedule } from '../validation/schedule.ts';
 import { Evaluator } from './evaluate.ts';
 import type { RunRequest } from './messages.ts';
 import type { Trainer } from './trainer.ts';
@@ -15,17 +15,25 @@ export interface Validator {
 
 /** Returns undefined if the program has no validation data or the request disables validation. */
 export function openValidator(
-  { training, rank, worldSize, steps, judge, clock, post, stopAfter }: RunRequest,
+  { training, rank, worldSize, steps, reportValidation, clock, post, stopAfter }: RunRequest,
   trainer: Trainer,
 ): Validator | undefined {
   const { validation, request, data, optimizer } = training;
   const options = request.program.validation;
-  if (validation === undefined || options === undefined || judge === undefined) return undefined;
+  if (validation === undefined || options === undefined || reportValidation === undefined) return undefined;
   const warn = (message: string) => post({ kind: 'warning', message });
   const { gradientAccumulationSteps = 1 } = optimizer;
   const globalBatchSize = request.batchSize * worldSize;
-  const { weights, context: on } = trainer;
-  const evaluator = new Evaluator({ training, measuring: validation.measuring, weights, on, worldSize, clock, warn });
+  const { weights, context } = trainer;
+  const evaluator = new Evaluator({
+    training,
+    evaluation: validation.evaluation,
+    weights,
+    context: context,
+    worldSize,
+    clock,
+    warn,
+  });
   const isDue = validationSchedule(options, {
     steps,
     globalBatchSize,
@@ -38,11 +46,11 @@ export function openValidator(
   const run = async () => {
     const step = trainer.completedSteps;
     // A stop request does not cancel the final validation.
-    const measures = await evaluator.measure(() => step < steps && stopAfter() !== undefined);
-    const verdict = measures && (await judge({ step, measures }));
-    if (verdict === undefined) return trainer.stop();
-    if (verdict.isBest && savesBest) post({ kind: 'best', state: trainer.snapshot() });
-    if (step < steps && verdict.stopReason !== undefined) trainer.stop(verdict.stopReason);
+    const measures = await evaluator.evaluate(() => step < steps && stopAfter() !== undefined);
+    const decision = measures && (await reportValidation({ step, measures }));
+    if (decision === undefined) return trainer.stop();
+    if (decision.isBest && savesBest) post({ kind: 'best', state: trainer.snapshot() });
+    if (step < steps && decision.stopReason !== undefined) trainer.stop(decision.stopReason);
   };
   const begin = async () => {
     await evaluator.begin();

@@ -14,14 +14,14 @@ import { singleRankReducer } from './loopback.ts';
 import type { StepDone } from './messages.ts';
 import { runTraining } from './run.ts';
 
-/** Trains mnist on an engine that says what `placeOf` does of where buffers lie. */
+/** Trains MNIST on an engine whose buffer addresses can be overridden. */
 async function train(engine: Engine, placeOf: Engine['placeOf'] = (handle) => engine.placeOf(handle)) {
-  let asked = 0;
+  let queries = 0;
   const watched = new Proxy(engine, {
     get: (target, name) => {
       if (name === 'placeOf')
         return (handle: Handle) => {
-          asked += 1;
+          queries += 1;
           return placeOf(handle);
         };
       const value: unknown = Reflect.get(target, name);
@@ -34,7 +34,7 @@ async function train(engine: Engine, placeOf: Engine['placeOf'] = (handle) => en
   const steps: StepDone[] = [];
   await runTraining({
     training,
-    sums: singleRankReducer(training),
+    reducer: singleRankReducer(training),
     state: training.initial,
     rank: 1,
     worldSize: 1,
@@ -44,7 +44,7 @@ async function train(engine: Engine, placeOf: Engine['placeOf'] = (handle) => en
     post: (message) => void (message.kind === 'step' && steps.push(message)),
     stopAfter: () => undefined,
   });
-  return { training, steps, asked };
+  return { training, steps, queries };
 }
 
 describe('a watched step', () => {
@@ -52,7 +52,7 @@ describe('a watched step', () => {
     it(`of mnist on the ${name} engine reuses memory as planned, and no two live buffers overlap${name === 'native' ? ' @native' : ''}`, async function () {
       const problem = name === 'native' ? installProblem(env, tested.device) : undefined;
       if (problem !== undefined) {
-        console.log(`      left out: ${problem}`);
+        console.log(`      skipped: ${problem}`);
         this.skip();
       }
       const engine = await openEngine(name, name === 'native' ? tested : undefined);
@@ -66,19 +66,20 @@ describe('a watched step', () => {
       assert.equal(plannedBytes, plannedReuse(training.graph, training.plan.steady.events).plannedBytes);
       assert.ok(hitBytes > 0 && hitBytes <= plannedBytes, `${hitBytes} of ${plannedBytes} bytes`);
       assert.equal(overlap, undefined);
-      for (const { warning } of steps) assert.doesNotMatch(warning ?? '', /alive/); // a GPU may hold more than planned
+      // a GPU may hold more than planned
+      for (const { warning } of steps) assert.doesNotMatch(warning ?? '', /\blive\b/);
       engine.dispose();
     });
   }
 
-  it('asks for the place of each handle of that one step, and of what was alive before', async () => {
-    const { training, asked } = await train(await openEngine('wasm'));
-    const { nodes, feeds, draws, variables, constants } = training.graph;
+  it('queries the address of each resident handle and of each handle allocated in that step', async () => {
+    const { training, queries } = await train(await openEngine('wasm'));
+    const { nodes, feeds, randomInputs, variables, constants } = training.graph;
     const outputs = nodes.reduce((sum, node) => sum + node.outputs.length, 0);
-    assert.equal(asked, outputs + feeds.length + draws.length + variables.length + constants.length);
+    assert.equal(queries, outputs + feeds.length + randomInputs.length + variables.length + constants.length);
   });
 
-  it('is said to be broken, once, where the engine puts two live buffers into the same memory', async () => {
+  it('warns once if two live buffers overlap', async () => {
     const places = new Map<object, Place>();
     const everythingAtOnce = (handle: Handle): Place => {
       const place = places.get(handle.buffer) ?? { address: 4096, bytes: 64 };
@@ -90,13 +91,10 @@ describe('a watched step', () => {
       steps.flatMap(({ step, warning }) => (warning === undefined ? [] : [step])),
       [3],
     );
-    assert.match(
-      steps[2]!.warning!,
-      /^memory: .*kernel.* shared 64 bytes while both were alive: do not trust this run/,
-    );
+    assert.match(steps[2]!.warning!, /^memory: .*kernel.* shared 64 bytes while both were live: do not trust this run/);
   });
 
-  it('says nothing of reuse where the engine has no addresses', async () => {
+  it('reports no reuse if the engine exposes no addresses', async () => {
     const { steps } = await train(await openEngine('wasm'), () => undefined);
     assert.deepEqual(
       steps.flatMap(({ reuse, warning }) => reuse ?? warning ?? []),

@@ -5,7 +5,7 @@ import type { Ledger } from '../memory/ledger.ts';
 import { measureReuse, type Observation, type Reuse } from '../memory/measured-reuse.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
 
-/** The step of a run that is watched, from 0. Engines have chosen their algorithms by then. */
+/** The zero-based step whose allocations are traced. Engines have chosen their algorithms by then. */
 export const watchedStep = 2;
 
 interface Watched {
@@ -15,19 +15,18 @@ interface Watched {
 }
 
 /**
- * Notes the address of every buffer from now on. Call the returned function at the end of the step: it says how much
- * of the planned reuse there was, or undefined if the engine has no addresses. One step is enough, since each buffer
- * costs a call.
+ * Starts tracing buffer addresses. Call the returned function at the end of the step to get the measured reuse, or
+ * undefined if the engine exposes no addresses. Only one step is traced, because each buffer costs an engine call.
  */
 export function watchReuse({ graph, engine, ledger }: Watched, { events }: Schedule): () => Reuse | undefined {
   const observed: Observation[] = [];
   let isPlaced = true;
   let hasBegun = false;
   ledger.watch({
-    made(value, handle) {
-      const place = engine.placeOf(handle);
-      if (place === undefined) isPlaced = false;
-      else observed.push({ kind: hasBegun ? 'made' : 'there', value, ...place });
+    allocated(value, handle) {
+      const range = engine.placeOf(handle);
+      if (range === undefined) isPlaced = false;
+      else observed.push({ kind: hasBegun ? 'allocated' : 'resident', value, ...range });
     },
     freed: (value) => void observed.push({ kind: 'freed', value }),
   });

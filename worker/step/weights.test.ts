@@ -12,8 +12,8 @@ import { runTraining } from './run.ts';
 import { plain } from './testing/small-programs.ts';
 import { Weights } from './weights.ts';
 
-/** `engine` as one that computes while it goes on: an update that is not finite is known only once a read has waited for it. */
-function tellingLate(engine: Engine): Engine {
+/** Emulates an asynchronous device: a non-finite update is reported only after a read has synchronized. */
+function withAsyncErrors(engine: Engine): Engine {
   let met: number | undefined;
   let known: number | undefined;
   const late: Partial<Engine> = {
@@ -36,7 +36,7 @@ function tellingLate(engine: Engine): Engine {
 }
 
 describe('Weights', () => {
-  it('lie on the engine as their variables are stored, slots and sums alike, and are logical in a state', async () => {
+  it('use the storage layout on the engine and the logical layout in a saved state', async () => {
     const engine = await openEngine('wasm');
     const shape = [1, 2, 1, 3]; // height, width, in, out
     const variable: Variable = { index: 0, name: 'w', value: 0, shape, layer: 1, kind: 'trained', localGradient: 1 };
@@ -61,20 +61,20 @@ describe('Weights', () => {
   });
 });
 
-describe('Weights on an engine that tells late of an update that was not finite', () => {
+describe('Weights on an engine that reports non-finite updates asynchronously', () => {
   const build = async () => {
-    const engine = tellingLate(await openEngine('wasm'));
+    const engine = withAsyncErrors(await openEngine('wasm'));
     return buildTraining({ program: plain, parameters: {}, batchSize: 8, seed: 7, recycling: true, engine });
   };
 
-  it('are checked once they have been copied, and the gradient and the step are named', async () => {
+  it('fail the check after they are saved, naming the gradient and step', async () => {
     const { request, graph, optimizer, initial } = await build();
     const weights = new Weights(request.engine, graph.variables, optimizer, 1, initial, 9);
     const { index, name, shape } = graph.variables[1]!;
     const sum = new Float32Array(shape.reduce((product, size) => product * size, 1)).fill(Number.NaN);
     assert.equal(weights.save(4).step, 4);
     weights.update(index, sum, 4);
-    weights.check(4); // nothing is known yet
+    weights.check(4); // the failure is not visible yet
     weights.save(5);
     assert.throws(
       () => weights.check(4),
@@ -84,22 +84,23 @@ describe('Weights on an engine that tells late of an update that was not finite'
     weights.free();
   });
 
-  it('end a run before it posts them as a snapshot', async () => {
+  it('fail the run before a snapshot is posted', async () => {
     const training = await build();
-    const exchange = loopback(training.buckets);
+    const allReduce = loopback(training.buckets);
     let submitted = 0;
     const poisoned: AllReduce = {
-      ...exchange,
+      ...allReduce,
       submit: (bucket) => {
-        exchange.submit(bucket);
+        allReduce.submit(bucket);
         submitted += 1;
-        if (submitted === 3 * training.buckets.length) exchange.sum(bucket).fill(Number.NaN); // last of step 3
+        // last bucket of step 3
+        if (submitted === 3 * training.buckets.length) allReduce.reduced(bucket).fill(Number.NaN);
       },
     };
     const posted: FromCompute[] = [];
     const running = runTraining({
       training,
-      sums: new HostReducer(training.request.engine, poisoned),
+      reducer: new HostReducer(training.request.engine, poisoned),
       state: training.initial,
       rank: 0,
       worldSize: 1,

@@ -4,55 +4,52 @@ import { type AllReducePlan, collectives, type LinkConstants } from '../communic
 /** Milliseconds since the recorded backward pass began. */
 const ms = z.number();
 
-/**
- * What a rank's compute thread does: passes of layers, updates by sums, handing gradients over, waiting for a sum, and
- * everything between two steps.
- */
+/** Activities of the compute thread. `wait` is exposed communication, and `between` is all work between two steps. */
 const activity = z.enum(['forward', 'backward', 'update', 'markReady', 'wait', 'between']);
 export type Activity = z.output<typeof activity>;
 
-const stretch = z.object({
-  does: activity,
-  /** Layer 1 is nearest to the input. 0 stands for no particular layer. */
+const interval = z.object({
+  kind: activity,
+  /** Layer 1 is closest to the input. 0 means no particular layer. */
   layer: z.int().min(0),
   startMs: ms,
   endMs: ms,
 });
-export type Stretch = z.output<typeof stretch>;
+export type Interval = z.output<typeof interval>;
 
 const reducedBucket = z.object({
-  /** When the last of its gradients was ready. */
+  /** When the bucket's last gradient was ready. */
   readyMs: ms,
   startMs: ms,
   endMs: ms,
-  /** Time from `startMs` to `endMs` in which the rank worked on this bucket, and on none that was more urgent. */
+  /** Time spent on this bucket between `startMs` and `endMs`, excluding preemptions. */
   busyMs: z.number(),
-  /** When the compute thread asked for the sum. It then waited for `waitedMs`. */
+  /** When the compute thread requested the result. It then blocked for `waitedMs`. */
   neededMs: ms,
   waitedMs: z.number(),
-  /** The rank for which this one waited longest during the exchange. */
+  /** The peer that this rank waited for longest. */
   latest: z.object({ rank: z.int().min(0), waitedMs: z.number() }).optional(),
 });
 export type ReducedBucket = z.output<typeof reducedBucket>;
 
-/** One step of a rank: its backward pass, and the next forward pass, which needs the sums of its gradients. */
+/** A profiled step: a backward pass and the next forward pass, which consumes its reduced gradients. */
 export const recordedStep = z.object({
-  /** Counted from 1. */
+  /** One-based. */
   step: z.int().min(1),
-  stretches: z.array(stretch),
-  /** In the order of the plan's buckets. */
+  intervals: z.array(interval),
+  /** Indexed by bucket ID. */
   buckets: z.array(reducedBucket),
 });
 export type RecordedStep = z.output<typeof recordedStep>;
 
-/** Recorded steps, with everything that is needed to explain them. */
+/** Recorded steps, with the plan and link constants needed to analyse them. */
 export const timeline = z.object({
   rank: z.int().min(0),
   worldSize: z.int().min(2),
   ranksPerHost: z.int().min(1),
   order: z.enum(['Priority', 'FIFO']) satisfies z.ZodType<AllReducePlan['order']>,
   chunkBytes: z.number(),
-  /** As measured at the start. */
+  /** Calibrated at startup. */
   constants: z.object({
     alphaSeconds: z.number(),
     betaSecondsPerByte: z.number(),
@@ -60,7 +57,7 @@ export const timeline = z.object({
     gammaSecondsPerByte: z.number(),
     overheadSeconds: z.number(),
   }) satisfies z.ZodType<LinkConstants>,
-  /** From layer 1 on. */
+  /** `layers[0]` is layer 1. */
   layers: z.array(z.object({ name: z.string(), gradientBytes: z.number() })),
   buckets: z.array(
     z.object({
@@ -70,7 +67,15 @@ export const timeline = z.object({
       reason: z.string(),
     }),
   ),
-  /** In the order of the training. */
+  /** In chronological order. */
   steps: z.array(recordedStep),
 });
 export type Timeline = z.output<typeof timeline>;
+
+/** Labels a bucket with its layers, e.g. `conv2d1` or `conv2d1 … dense2`. */
+export function bucketLabel({ buckets, layers }: Timeline, bucket: number): string {
+  const first = buckets[bucket]!.layer;
+  const next = buckets.find(({ layer }) => layer > first)?.layer ?? layers.length + 1;
+  const nameOf = (layer: number) => layers[layer - 1]?.name || `layer ${layer}`;
+  return next - first <= 1 ? nameOf(first) : `${nameOf(first)} … ${nameOf(next - 1)}`;
+}

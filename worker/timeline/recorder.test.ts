@@ -4,7 +4,7 @@ import type { Event } from '../memory/event.ts';
 import type { RecordedStep } from './recorded-step.ts';
 import { Recordings } from './recordings.ts';
 
-/** Two layers with a bucket each; a kernel for each pass. */
+/** Two layers, each with one bucket and one kernel per pass. */
 const graph = {
   nodes: [
     { role: 'forward', layer: 1 },
@@ -55,13 +55,13 @@ describe('recorded steps', () => {
     recordings.ended(step, isDrained);
   }
 
-  it('begin with a backward pass and end with the forward pass that needs its sums', () => {
+  it('span a backward pass and the next forward pass', () => {
     for (let step = 101; step <= 111; step++) train(step);
     assert.equal(recorded.length, 1);
-    const [{ step, stretches, buckets }] = recorded as [RecordedStep];
+    const [{ step, intervals, buckets }] = recorded as [RecordedStep];
     assert.equal(step, 110);
     assert.deepEqual(
-      stretches.map(({ does, layer, endMs, startMs }) => [does, layer, endMs - startMs]),
+      intervals.map(({ kind, layer, endMs, startMs }) => [kind, layer, endMs - startMs]),
       [
         ['backward', 2, 1],
         ['markReady', 2, 1],
@@ -84,7 +84,7 @@ describe('recorded steps', () => {
     );
   });
 
-  it('lie at growing distances', () => {
+  it('are spaced exponentially', () => {
     for (let step = 101; step <= 200; step++) train(step);
     assert.deepEqual(
       recorded.map(({ step }) => step),
@@ -92,7 +92,7 @@ describe('recorded steps', () => {
     );
   });
 
-  it('are never those whose sums were taken in at once, as for a checkpoint', () => {
+  it('exclude steps that were drained, e.g. for a checkpoint', () => {
     for (let step = 101; step <= 113; step++) train(step, { isDrained: step % 5 === 0 });
     assert.deepEqual(
       recorded.map(({ step }) => step),

@@ -1,27 +1,27 @@
 import type { RecordedStep } from './recorded-step.ts';
 import { type RecordedTraining, StepRecorder } from './recorder.ts';
 
-/** The first steps are slower than all others. */
+/** Skips the slow warm-up steps. */
 const firstRecorded = 10;
 
 export interface RecordingsOptions extends RecordedTraining {
   onRecorded: (step: RecordedStep) => void;
 }
 
-/** Records a step now and then: the tenth since the start, and each time twice as many steps later. */
+/** Records steps 10, 20, 40, … after the start of the attempt. */
 export class Recordings {
   readonly #options: RecordingsOptions;
   readonly #startStep: number;
   #next = firstRecorded;
   #current: { step: number; recorder: StepRecorder } | undefined;
 
-  /** @param startStep steps that were done before */
+  /** @param startStep steps completed before this attempt */
   constructor(options: RecordingsOptions, startStep: number) {
     this.#options = options;
     this.#startStep = startStep;
   }
 
-  /** The recorder for `step` (from 1), if it is to be recorded, or if the one before is. */
+  /** Returns the active recorder if the one-based `step` or its predecessor is being recorded. */
   recorderOf(step: number): StepRecorder | undefined {
     if (this.#current === undefined && step - this.#startStep >= this.#next) {
       this.#current = { step, recorder: new StepRecorder(this.#options, step) };
@@ -29,7 +29,7 @@ export class Recordings {
     return this.#current?.recorder;
   }
 
-  /** Call this after each step. `isDrained`: the step has taken in its own sums, for example for a checkpoint. */
+  /** Call after each step. `isDrained` means that the step applied its own updates, e.g. for a checkpoint. */
   ended(step: number, isDrained: boolean): void {
     if (this.#current === undefined) return;
     const { step: recorded, recorder } = this.#current;

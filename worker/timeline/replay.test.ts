@@ -4,11 +4,11 @@ import { allReduceSeconds } from '../communication/schedule/cost.ts';
 import { planAllReduce } from '../communication/schedule/plan.ts';
 import { type Layer, predictStep } from '../communication/schedule/predict-step.ts';
 import type { LinkConstants } from '../communication/types.ts';
-import { gapOf } from './gap.ts';
-import type { RecordedStep, Stretch, Timeline } from './recorded-step.ts';
+import { delayBreakdown } from './delay-breakdown.ts';
+import type { Interval, RecordedStep, Timeline } from './recorded-step.ts';
 import { recordedSeconds, replay } from './replay.ts';
 
-/** A slow link, over which large buckets go in small parts. */
+/** A slow link, so that large buckets are split into small slices. */
 const constants: LinkConstants = {
   alphaSeconds: 1e-4,
   betaSecondsPerByte: 1e-8,
@@ -19,11 +19,11 @@ const constants: LinkConstants = {
 const layer = fc.record({
   forwardSeconds: fc.double({ min: 1e-4, max: 0.02, noNaN: true }),
   backwardSeconds: fc.double({ min: 1e-4, max: 0.04, noNaN: true }),
-  /** Too many for the compute thread to exchange by itself. */
+  /** Too large for the compute thread to reduce itself. */
   elements: fc.integer({ min: 100_000, max: 4_000_000 }),
 });
 
-/** What a rank would record if its steps went exactly as predicted; each layer has a bucket. */
+/** Synthesizes a recording that matches the prediction exactly, with one bucket per layer. */
 function recordingOf(layers: readonly (Layer & { elements: number })[], betweenSeconds: number) {
   const buckets = layers.map(({ elements }, at) => {
     return { layer: at + 1, elements, collective: 'two-shot' as const, reason: '' };
@@ -49,20 +49,20 @@ function recordingOf(layers: readonly (Layer & { elements: number })[], betweenS
     algorithm: 'TwoShot',
   });
   const predicted = predictStep(layers, plan, constants, 'scheduled', { betweenSeconds });
-  const stretches: Stretch[] = [];
-  const go = (does: Stretch['does'], of: number, seconds: number) => {
-    const startMs = stretches.at(-1)?.endMs ?? 0;
-    stretches.push({ does, layer: of, startMs, endMs: startMs + 1000 * seconds });
+  const intervals: Interval[] = [];
+  const go = (kind: Interval['kind'], of: number, seconds: number) => {
+    const startMs = intervals.at(-1)?.endMs ?? 0;
+    intervals.push({ kind, layer: of, startMs, endMs: startMs + 1000 * seconds });
     return startMs;
   };
   for (const [at, { backwardSeconds }] of [...layers.entries()].toReversed()) go('backward', at + 1, backwardSeconds);
   go('between', 0, betweenSeconds);
-  const exchanged: RecordedStep['buckets'] = [];
+  const transfers: RecordedStep['buckets'] = [];
   for (const [at, { forwardSeconds }] of layers.entries()) {
     const sent = predicted.buckets.find(({ bucket }) => bucket.id === at)!;
     const neededMs = go('wait', at + 1, sent.waitedSeconds);
     go('forward', at + 1, forwardSeconds);
-    exchanged[at] = {
+    transfers[at] = {
       readyMs: 1000 * sent.readySeconds,
       startMs: 1000 * sent.startSeconds,
       endMs: 1000 * sent.endSeconds,
@@ -71,7 +71,7 @@ function recordingOf(layers: readonly (Layer & { elements: number })[], betweenS
       waitedMs: 1000 * sent.waitedSeconds,
     };
   }
-  return { timeline, step: { step: 10, stretches, buckets: exchanged }, predicted };
+  return { timeline, step: { step: 10, intervals, buckets: transfers }, predicted };
 }
 
 const recordings = fc
@@ -86,7 +86,7 @@ const recordings = fc
 const isNear = (a: number, b: number) => assert.ok(Math.abs(a - b) < 1e-6, `${a} is not ${b}`);
 
 describe('a recorded step', () => {
-  it('takes as long when it is replayed as it was', () => {
+  it('replays with its recorded duration', () => {
     fc.assert(
       fc.property(recordings, ({ timeline, step, predicted }) => {
         isNear(recordedSeconds(step), predicted.seconds);
@@ -95,7 +95,7 @@ describe('a recorded step', () => {
     );
   });
 
-  it('takes no less time over a slower link', () => {
+  it('is no faster on a slower link', () => {
     fc.assert(
       fc.property(recordings, ({ timeline, step, predicted }) => {
         const slower = { ...constants, betaSecondsPerByte: 4 * constants.betaSecondsPerByte };
@@ -104,28 +104,28 @@ describe('a recorded step', () => {
     );
   });
 
-  it('is longer than the shortest possible for reasons that add up', () => {
+  it('has delay causes that sum to its excess over the lower bound', () => {
     fc.assert(
       fc.property(recordings, fc.double({ min: 0.5, max: 3, noNaN: true }), ({ timeline, step }, factor) => {
-        // Some ranks are held up, others faster than predicted.
-        const stretches = step.stretches.map((one, at) => {
-          return at === step.stretches.length - 1
+        // Makes the step slower or faster than predicted.
+        const intervals = step.intervals.map((one, at) => {
+          return at === step.intervals.length - 1
             ? { ...one, endMs: one.startMs + factor * (one.endMs - one.startMs) }
             : one;
         });
-        const { seconds, shortestSeconds, causes } = gapOf(timeline, { ...step, stretches });
+        const { seconds, lowerBoundSeconds, causes } = delayBreakdown(timeline, { ...step, intervals });
         const sum = Object.values(causes).reduce((total, part) => total + part, 0);
-        isNear(sum, seconds - shortestSeconds);
+        isNear(sum, seconds - lowerBoundSeconds);
       }),
     );
   });
 
-  it('blames the rank that was late', () => {
+  it('attributes a late peer to `straggler`', () => {
     const { timeline, step } = recordingOf(
       [{ forwardSeconds: 0.01, backwardSeconds: 0.02, gradientBytes: 400_000, elements: 100_000 }],
       0,
     );
-    const [wait, forward] = step.stretches.slice(-2) as [Stretch, Stretch];
+    const [wait, forward] = step.intervals.slice(-2) as [Interval, Interval];
     const lateMs = 30;
     wait.endMs += lateMs;
     forward.startMs += lateMs;
@@ -135,37 +135,37 @@ describe('a recorded step', () => {
     bucket.busyMs += lateMs;
     bucket.endMs += lateMs;
     bucket.latest = { rank: 3, waitedMs: bucket.busyMs };
-    const { causes } = gapOf(timeline, step);
+    const { causes } = delayBreakdown(timeline, step);
     assert.ok(Math.abs(causes.straggler - lateMs / 1000) < 0.002, `${causes.straggler}`);
-    isNear(causes.held, 0);
+    isNear(causes.other, 0);
   });
 
-  it('blames other programs where sending took longer than in another step', () => {
+  it('attributes unusually slow sends to `other`', () => {
     const { timeline, step } = recordingOf(
       [{ forwardSeconds: 0.01, backwardSeconds: 0.02, gradientBytes: 400_000, elements: 100_000 }],
       0,
     );
     const sentIn = (ms: number): RecordedStep => {
-      const [backward, ...next] = step.stretches as [Stretch, ...Stretch[]];
+      const [backward, ...next] = step.intervals as [Interval, ...Interval[]];
       const later = next.map((one) => ({ ...one, startMs: one.startMs + ms, endMs: one.endMs + ms }));
-      const sending: Stretch = { does: 'markReady', layer: 1, startMs: backward.endMs, endMs: backward.endMs + ms };
-      return { ...step, stretches: [backward, sending, ...later] };
+      const sending: Interval = { kind: 'markReady', layer: 1, startMs: backward.endMs, endMs: backward.endMs + ms };
+      return { ...step, intervals: [backward, sending, ...later] };
     };
-    const { causes } = gapOf({ ...timeline, steps: [sentIn(1)] }, sentIn(6));
+    const { causes } = delayBreakdown({ ...timeline, steps: [sentIn(1)] }, sentIn(6));
     isNear(causes.copies, 0.001);
-    isNear(causes.held, 0.005);
+    isNear(causes.other, 0.005);
   });
 
-  it('blames nothing but late ranks for small buckets, which the link carries in no time', () => {
+  it('never attributes waits on small buckets to `slowLink`', () => {
     const layer = { forwardSeconds: 0.01, backwardSeconds: 0.02, gradientBytes: 4000, elements: 1000 };
     const { timeline, step } = recordingOf([layer], 0);
     timeline.buckets[0]!.collective = 'one-shot';
-    const [wait, forward] = step.stretches.slice(-2) as [Stretch, Stretch];
+    const [wait, forward] = step.intervals.slice(-2) as [Interval, Interval];
     wait.endMs += 5;
     forward.startMs += 5;
     forward.endMs += 5;
     Object.assign(step.buckets[0]!, { waitedMs: step.buckets[0]!.waitedMs + 5, busyMs: 30 });
-    const { causes } = gapOf(timeline, step);
+    const { causes } = delayBreakdown(timeline, step);
     assert.ok(Math.abs(causes.straggler - 0.005) < 0.001, `${causes.straggler}`);
     assert.equal(causes.slowLink, 0);
   });

@@ -1,5 +1,5 @@
-import { policyOf } from '../communication/schedule/causes.ts';
 import { allReduceSeconds } from '../communication/schedule/cost.ts';
+import { policyOf } from '../communication/schedule/delay-causes.ts';
 import {
   type Layer,
   type Policy,
@@ -7,19 +7,19 @@ import {
   predictStep,
   type StepOptions,
 } from '../communication/schedule/predict-step.ts';
-import { planRoutes, unitBytesOver } from '../communication/schedule/routes.ts';
+import { planRoutes, sliceBytesFor } from '../communication/schedule/routes.ts';
 import type { AllReducePlan, LinkConstants, ScheduledBucket } from '../communication/types.ts';
 import type { Activity, RecordedStep, Timeline } from './recorded-step.ts';
 
-/** Changes to a recorded step. */
+/** What-if overrides for a replay. */
 export interface Changes {
   constants?: LinkConstants;
   policy?: Policy;
 }
 
 /**
- * Time that the rank has computed in each layer, with copying its gradients and taking in its sums.
- * @param markReadySeconds time of copying and sending gradients, from layer 1 on; layers that are left out take none
+ * Per-layer compute times, including gradient copies and weight updates.
+ * @param markReadySeconds time to copy and send gradients, starting with layer 1; missing entries count as 0
  */
 export function layersOf(
   { layers }: Pick<Timeline, 'layers'>,
@@ -33,36 +33,36 @@ export function layersOf(
   }));
 }
 
-/** How long the rank did any of `activities` for a layer. */
-export function secondsIn({ stretches }: RecordedStep, layer: number, activities: readonly Activity[]): number {
-  const wanted = stretches.filter((one) => one.layer === layer && activities.includes(one.does));
-  return wanted.reduce((sum, { startMs, endMs }) => sum + (endMs - startMs) / 1000, 0);
+/** Total time that a layer spent in `activities`. */
+export function secondsIn({ intervals }: RecordedStep, layer: number, activities: readonly Activity[]): number {
+  const matching = intervals.filter((one) => one.layer === layer && activities.includes(one.kind));
+  return matching.reduce((sum, { startMs, endMs }) => sum + (endMs - startMs) / 1000, 0);
 }
 
-/** What the rank did between the backward and the next forward pass: it ended the step and fetched a batch. */
-export function betweenSeconds({ stretches }: RecordedStep): number {
-  // Kernels before the first layer have no layer of their own.
-  const others = stretches.filter(({ does, layer }) => does === 'between' || (layer === 0 && does !== 'wait'));
+/** Time between the backward pass and the next forward pass, spent finishing the step and fetching a batch. */
+export function betweenSeconds({ intervals }: RecordedStep): number {
+  // Kernels that run before the first layer are recorded as layer 0.
+  const others = intervals.filter(({ kind, layer }) => kind === 'between' || (layer === 0 && kind !== 'wait'));
   return others.reduce((sum, { startMs, endMs }) => sum + (endMs - startMs) / 1000, 0);
 }
 
 /** From the beginning of the backward pass to the end of the next forward pass. */
-export function recordedSeconds({ stretches }: RecordedStep): number {
-  return (stretches.at(-1)?.endMs ?? 0) / 1000;
+export function recordedSeconds({ intervals }: RecordedStep): number {
+  return (intervals.at(-1)?.endMs ?? 0) / 1000;
 }
 
-/** The recorded plan. Over another link, large buckets go in parts of another size; the collectives stay as they were. */
+/** Reconstructs the recorded plan. A different `link` changes the slice size but not the collectives. */
 export function planOf(
   { worldSize, ranksPerHost, order, chunkBytes, buckets, constants }: Timeline,
   link = constants,
 ): AllReducePlan {
   const numbered = buckets.map((bucket, id) => ({ ...bucket, id, parts: [] }));
-  return { worldSize, ranksPerHost, order, chunkBytes, unitBytes: unitBytesOver(link), buckets: numbered };
+  return { worldSize, ranksPerHost, order, chunkBytes, sliceBytes: sliceBytesFor(link), buckets: numbered };
 }
 
 /**
- * Predicts the recorded step again, with the same computing. Buckets occupy the link as long as they did. Over another
- * link, they take as long as the formulas of cost.ts say.
+ * Simulates a recorded step with its measured compute times. Link times are the measured ones, or come from cost.ts if
+ * the link constants are overridden.
  */
 export function replay(timeline: Timeline, step: RecordedStep, changes: Changes = {}): PredictedStep {
   const { constants = timeline.constants } = changes;
@@ -79,7 +79,7 @@ function measuredSeconds({ constants }: Timeline, plan: AllReducePlan, { buckets
   return ({ id, collective, elements }: ScheduledBucket): number => {
     const { readyMs, endMs, busyMs, neededMs, waitedMs } = buckets[id]!;
     if (routes[id]?.by === 'channels') return busyMs / 1000;
-    // The compute thread looks for small buckets only when it needs them. If it had to wait, others had sent theirs late.
+    // The compute thread reads small buckets only when it needs them. Any wait means that a peer sent late.
     const formula = allReduceSeconds(collective, 4 * elements, plan, constants);
     if (waitedMs / 1000 <= formula) return formula;
     const sentMs = Math.max(readyMs, ...buckets.map((other) => (other.endMs <= neededMs ? other.endMs : 0)));

@@ -1,18 +1,18 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { type EarlyStoppingState, judge } from './early-stopping.ts';
+import { type EarlyStoppingState, updateEarlyStopping } from './early-stopping.ts';
 
 const monitor = { metric: 'loss', mode: 'min', patience: 2, minDelta: 0 } as const;
 
-/** Judges values one after the other, until the training ends. */
-function follow(values: readonly number[], asked: Parameters<typeof judge>[2] = monitor) {
+/** Feeds the values to the early-stopping rule until it stops. */
+function follow(values: readonly number[], args: Parameters<typeof updateEarlyStopping>[2] = monitor) {
   let earlyStopping: EarlyStoppingState | undefined;
   const best: number[] = [];
   for (const [step, value] of values.entries()) {
-    const judged = judge(earlyStopping, { step, value }, asked);
-    earlyStopping = judged.earlyStopping;
-    if (judged.isBest) best.push(step);
-    if (judged.stopReason !== undefined) return { best, end: step, stopReason: judged.stopReason };
+    const update = updateEarlyStopping(earlyStopping, { step, value }, args);
+    earlyStopping = update.earlyStopping;
+    if (update.isBest) best.push(step);
+    if (update.stopReason !== undefined) return { best, end: step, stopReason: update.stopReason };
   }
   return { best, end: undefined };
 }
@@ -28,8 +28,8 @@ function kerasEnd(values: readonly number[], patience: number, minDelta: number)
   return undefined;
 }
 
-describe('judge', () => {
-  it('ends after so many measurements without a better one, and says since when', () => {
+describe('updateEarlyStopping', () => {
+  it('stops once patience runs out, and reports the last improvement', () => {
     const { best, end, stopReason } = follow([5, 3, 4, 3, 2]);
     assert.deepEqual([best, end], [[0, 1], 3]);
     assert.match(stopReason ?? '', /^loss on validation samples has not improved since step 1, when it was 3$/);
@@ -37,7 +37,7 @@ describe('judge', () => {
     assert.equal(follow([1, 2, 3, 4], { ...monitor, patience: undefined }).end, undefined);
   });
 
-  it('ends where EarlyStopping of Keras does', () => {
+  it('stops at the same point as EarlyStopping in Keras', () => {
     const values = fc.array(fc.integer({ min: -4, max: 4 }), { maxLength: 30 });
     fc.assert(
       fc.property(values, fc.integer({ min: 1, max: 4 }), fc.integer({ min: 0, max: 2 }), (all, patience, minDelta) => {
@@ -46,7 +46,7 @@ describe('judge', () => {
     );
   });
 
-  it('keeps a model that is better by less than minDelta, though patience does not count it', () => {
+  it('treats an improvement below minDelta as the best model without resetting patience', () => {
     assert.deepEqual(follow([3, 2.9, 2.8], { ...monitor, minDelta: 1 }), {
       best: [0, 1, 2],
       end: 2,
@@ -54,11 +54,15 @@ describe('judge', () => {
     });
   });
 
-  it('says the same of a step that is measured once more, and begins anew with another metric', () => {
-    const first = judge(undefined, { step: 1, value: 3 }, monitor);
-    const second = judge(first.earlyStopping, { step: 2, value: 4 }, monitor);
-    assert.deepEqual(judge(second.earlyStopping, { step: 2, value: 4.01 }, monitor), second);
-    const other = judge(second.earlyStopping, { step: 2, value: 0.1 }, { ...monitor, metric: 'accuracy', mode: 'max' });
+  it('ignores a repeated step, and resets if the metric changes', () => {
+    const first = updateEarlyStopping(undefined, { step: 1, value: 3 }, monitor);
+    const second = updateEarlyStopping(first.earlyStopping, { step: 2, value: 4 }, monitor);
+    assert.deepEqual(updateEarlyStopping(second.earlyStopping, { step: 2, value: 4.01 }, monitor), second);
+    const other = updateEarlyStopping(
+      second.earlyStopping,
+      { step: 2, value: 0.1 },
+      { ...monitor, metric: 'accuracy', mode: 'max' },
+    );
     assert.deepEqual([other.isBest, other.earlyStopping.waited], [true, 0]);
   });
 });

@@ -1,35 +1,36 @@
 import { z } from 'zod';
+import type { ValidationDecision } from '../membership/generated/control.ts';
 import type { Monitor } from './monitor.ts';
 
-const reached = z.object({ step: z.int(), value: z.number() });
+const observation = z.object({ step: z.int(), value: z.number() });
 
-/** How good the models of a training were so far. Checkpoints contain it, so that a resumed training stops early after the same step. */
+/** Early-stopping state. It is stored in checkpoints, so that a resumed run stops at the same step. */
 export const earlyStopping = z.object({
-  /** Name of the metric that the values belong to. */
+  /** The monitored metric. */
   metric: z.string(),
-  /** Step of the newest measurement. */
+  /** Step of the latest validation. */
   step: z.int(),
-  best: reached,
-  /** The last value that was better by more than `minDelta`. `patience` counts from there. */
-  advance: reached,
-  /** Measurements since then. */
+  best: observation,
+  /** The last improvement by more than `minDelta`. */
+  lastImprovement: observation,
+  /** Validations since that improvement. */
   waited: z.int(),
 });
 export type EarlyStoppingState = z.output<typeof earlyStopping>;
 
-export interface Judgement {
+export interface EarlyStoppingUpdate {
   earlyStopping: EarlyStoppingState;
   isBest: boolean;
-  /** Why the training ends now, as words after `stopped early after step 20: `; undefined: it goes on. */
+  /** Set if training should stop. It completes the message `stopped early after step 20: `. */
   stopReason: string | undefined;
 }
 
-/** Updates the early-stopping state with a new measurement. A resumed training may measure a step again; that changes nothing. */
-export function judge(
+/** Applies a validation result. A step that a resumed run validates again leaves the state unchanged. */
+export function updateEarlyStopping(
   before: EarlyStoppingState | undefined,
-  found: z.output<typeof reached>,
+  found: z.output<typeof observation>,
   monitor: Monitor,
-): Judgement {
+): EarlyStoppingUpdate {
   const known = before?.metric === monitor.metric ? before : undefined;
   const earlyStopping = known !== undefined && found.step <= known.step ? known : after(known, found, monitor);
   return {
@@ -41,24 +42,30 @@ export function judge(
 
 function after(
   before: EarlyStoppingState | undefined,
-  found: z.output<typeof reached>,
+  found: z.output<typeof observation>,
   { metric, mode, minDelta }: Monitor,
 ): EarlyStoppingState {
   const { step, value } = found;
-  if (before === undefined) return { metric, step, best: found, advance: found, waited: 0 };
+  if (before === undefined) return { metric, step, best: found, lastImprovement: found, waited: 0 };
   const gain = (than: number) => (mode === 'max' ? value - than : than - value);
-  const isAdvance = gain(before.advance.value) > minDelta;
+  const isImprovement = gain(before.lastImprovement.value) > minDelta;
   return {
     metric,
     step,
     best: gain(before.best.value) > 0 ? found : before.best,
-    advance: isAdvance ? found : before.advance,
-    waited: isAdvance ? 0 : before.waited + 1,
+    lastImprovement: isImprovement ? found : before.lastImprovement,
+    waited: isImprovement ? 0 : before.waited + 1,
   };
 }
 
-function stopReasonOf({ metric, advance, waited }: EarlyStoppingState, { patience }: Monitor): string | undefined {
+function stopReasonOf(
+  { metric, lastImprovement, waited }: EarlyStoppingState,
+  { patience }: Monitor,
+): string | undefined {
   if (patience === undefined || waited < patience) return undefined;
-  const value = Number(advance.value.toPrecision(4));
-  return `${metric} on validation samples has not improved since step ${advance.step}, when it was ${value}`;
+  const value = Number(lastImprovement.value.toPrecision(4));
+  return `${metric} on validation samples has not improved since step ${lastImprovement.step}, when it was ${value}`;
 }
+
+/** The group's decision after a validation. */
+export type ValidationOutcome = Pick<ValidationDecision, 'isBest' | 'stopReason'>;

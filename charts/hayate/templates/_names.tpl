@@ -1,4 +1,4 @@
-{{/* Labels of all objects in this chart; argument: the root. */}}
+{{/* Labels of all objects in this chart. Argument: the root context. */}}
 {{- define "hayate.labels" -}}
 app.kubernetes.io/name: hayate
 app.kubernetes.io/instance: {{ .Release.Name }}
@@ -19,7 +19,7 @@ app.kubernetes.io/name: hayate
 app.kubernetes.io/component: worker
 {{- end }}
 
-{{/* Reference of one of our images; argument: list of the root and the image's name. */}}
+{{/* Full reference of a Hayate image. Argument: list of the root context and the image name. */}}
 {{- define "hayate.image" -}}
 {{- $root := index . 0 }}
 {{- $root.Values.images.registry }}/{{ index . 1 }}:{{ $root.Values.images.tag | default $root.Chart.AppVersion }}
@@ -40,10 +40,10 @@ seccompProfile:
   type: RuntimeDefault
 {{- end }}
 
-{{/* "true" if a kind of the Prometheus Operator is to be created; argument: list of the root and the kind. */}}
+{{/* "true" if a Prometheus Operator resource should be created. Argument: list of the root context and the kind. */}}
 {{- define "hayate.monitoringHas" -}}
 {{- $root := index . 0 }}
 {{- $create := $root.Values.monitoring.create }}
 {{- $served := $root.Capabilities.APIVersions.Has (printf "monitoring.coreos.com/v1/%s" (index . 1)) }}
-{{- if and (ne $root.Values.scope "definition") (or (eq $create "always") (and (eq $create "auto") $served)) }}true{{ end }}
+{{- if and (ne $root.Values.scope "crd") (or (eq $create "always") (and (eq $create "auto") $served)) }}true{{ end }}
 {{- end }}

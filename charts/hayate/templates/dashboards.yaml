@@ -1,4 +1,4 @@
-{{- if and .Values.dashboards.enabled (ne .Values.scope "definition") }}
+{{- if and .Values.dashboards.enabled (ne .Values.scope "crd") }}
 {{- range $file, $_ := .Files.Glob "dashboards/*.json" }}
 ---
 apiVersion: v1

@@ -1,4 +1,4 @@
-{{- if ne .Values.scope "definition" }}
+{{- if ne .Values.scope "crd" }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:

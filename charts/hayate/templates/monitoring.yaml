@@ -1,5 +1,5 @@
 {{- $labels := merge (dict) .Values.monitoring.labels (include "hayate.labels" . | fromYaml) }}
-{{- if ne .Values.scope "definition" }}
+{{- if ne .Values.scope "crd" }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -33,7 +33,7 @@ spec:
   endpoints:
     - port: metrics
       interval: 15s
-      # Metrics of jobs carry the job's namespace, not the operator's.
+      # Job metrics carry the job's namespace, not the operator's.
       honorLabels: true
 {{- end }}
 {{- if include "hayate.monitoringHas" (list . "PodMonitor") }}

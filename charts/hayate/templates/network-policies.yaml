@@ -1,4 +1,4 @@
-{{- if and .Values.networkPolicies.enabled (ne .Values.scope "definition") }}
+{{- if and .Values.networkPolicies.enabled (ne .Values.scope "crd") }}
 {{- $monitoring := .Values.monitoring.namespace }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -13,7 +13,7 @@ spec:
       {{- include "hayate.operatorSelector" . | nindent 6 }}
   policyTypes: [Ingress, Egress]
   ingress:
-    # Prometheus, and the pod of `helm test`.
+    # Prometheus and the `helm test` pod.
     - from:
         - namespaceSelector:
             matchLabels:
@@ -30,13 +30,13 @@ spec:
         {{- range .Values.networkPolicies.apiServerPorts }}
         - port: {{ . }}
         {{- end }}
-    # DNS, also from a cache on the node.
+    # DNS, including a node-local cache.
     - ports:
         - port: 53
           protocol: UDP
         - port: 53
           protocol: TCP
-    # Progress of the jobs, from their first worker.
+    # The operator polls rank 0 of each job for progress.
     - to:
         - namespaceSelector: {}
           podSelector:
@@ -46,7 +46,7 @@ spec:
         - port: 9464
 {{- range append .Values.networkPolicies.jobNamespaces .Release.Namespace | uniq }}
 ---
-# Only who connects to workers is restricted. They reach storage, data and DNS as before.
+# Restricts ingress only. Workers can still reach storage, data and DNS.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -60,7 +60,7 @@ spec:
       {{- include "hayate.workerSelector" $ | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    # Workers of the same namespace, on all ports: a job chooses its own, and between GPUs NCCL takes any that are free.
+    # Workers in the same namespace, on all ports: each job configures its own, and NCCL uses ephemeral ports.
     - from:
         - podSelector:
             matchLabels:

@@ -1,4 +1,4 @@
-{{- if ne .Values.scope "definition" }}
+{{- if ne .Values.scope "crd" }}
 {{- $forCluster := eq .Values.scope "cluster" }}
 apiVersion: v1
 kind: ServiceAccount

@@ -1,4 +1,4 @@
-{{- /* Kubernetes adds these rules to its own roles view, edit and admin. */}}
+{{- /* These roles are aggregated into the built-in view, edit and admin ClusterRoles. */}}
 {{- if ne .Values.scope "namespace" }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -32,7 +32,7 @@ metadata:
     {{- include "hayate.labels" . | nindent 4 }}
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
-  # Kubernetes lets users grant only permissions that they have themselves, and an operator in their namespace needs these.
+  # RBAC lets users grant only permissions that they hold, and a namespaced operator needs these.
   - apiGroups: [hayate.dev]
     resources: [trainingjobs/status]
     verbs: [patch]

@@ -1,8 +1,8 @@
 # ResNet-50 on four machines with 8 GPUs each: one pod per machine, one process per GPU, 32 ranks.
 #
-# A pod asks for as many GPUs as it has processes, so each pod gets a whole machine. To try the manifest on one machine with
-# 2 GPUs, set replicas to 1 and processesPerWorker to 2. To try it without a GPU, also set resourceName to '' and precision
-# to Float32, and use smaller images:
+# Each pod requests one GPU per process, so it occupies a whole machine. To try the manifest on one machine with 2 GPUs,
+# set replicas to 1 and processesPerWorker to 2. To try it without a GPU, also set resourceName to '' and precision to
+# Float32, and use smaller images:
 #   parameters: { imageSize: 32, classes: 10 }
 apiVersion: hayate.dev/v1alpha1
 kind: TrainingJob
@@ -11,12 +11,12 @@ metadata:
 spec:
   workers:
     replicas: 4 # machines
-    processesPerWorker: 8 # GPUs of each
+    processesPerWorker: 8 # GPUs per machine
     resourceName: nvidia.com/gpu
   training:
     program:
       builtin: resnet50
-    globalBatchSize: 2048 # 64 for each GPU
+    globalBatchSize: 2048 # 64 per GPU
     steps: 5000
     precision: TF32
   checkpoint:

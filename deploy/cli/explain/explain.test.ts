@@ -9,7 +9,7 @@ import type { Terminal } from '../output.ts';
 import { explain } from './explain.ts';
 import { replayStep } from './replay.ts';
 
-/** Two layers of 4 MB each. The second layer's gradients are ready first. Those of the first layer come late from rank 3. */
+/** Two layers of 4 MB each. Layer 2's gradients are ready first; rank 3 is a straggler for layer 1. */
 const timeline: Timeline = {
   rank: 0,
   worldSize: 4,
@@ -28,12 +28,12 @@ const timeline: Timeline = {
   steps: [
     {
       step: 10,
-      stretches: [
-        { does: 'backward', layer: 2, startMs: 0, endMs: 10 },
-        { does: 'backward', layer: 1, startMs: 10, endMs: 12 },
-        { does: 'wait', layer: 1, startMs: 12, endMs: 42 },
-        { does: 'forward', layer: 1, startMs: 42, endMs: 50 },
-        { does: 'forward', layer: 2, startMs: 50, endMs: 60 },
+      intervals: [
+        { kind: 'backward', layer: 2, startMs: 0, endMs: 10 },
+        { kind: 'backward', layer: 1, startMs: 10, endMs: 12 },
+        { kind: 'wait', layer: 1, startMs: 12, endMs: 42 },
+        { kind: 'forward', layer: 1, startMs: 42, endMs: 50 },
+        { kind: 'forward', layer: 2, startMs: 50, endMs: 60 },
       ],
       buckets: [
         {
@@ -85,29 +85,29 @@ describe('hayate explain and replay', () => {
   });
   afterEach(() => rmSync(root, { recursive: true, force: true }));
 
-  it('say how long a step took, and what made it longer', async () => {
+  it('report the step time and the causes of delays', async () => {
     await explain({ ...options, source: checkpoint }, terminal, {});
     const text = written.join('');
-    assert.match(text, /took 60\.0 ms, 1\.\d\d times the shortest possible/);
-    assert.match(text, /\n +\d\d\.\d ms {2}another rank was late\n/);
+    assert.match(text, /took 60\.0 ms, 1\.\d\d times the lower bound/);
+    assert.match(text, /\n +\d\d\.\d ms {2}straggler rank\n/);
   });
 
-  it('say of a bucket what it waited for, and who was last', async () => {
+  it("report a bucket's delays and its slowest rank", async () => {
     await explain({ ...options, source: checkpoint, bucket: 0 }, terminal, {});
     const text = written.join('');
     assert.match(text, /gradients of conv2d1, 3\.81 MiB/);
-    assert.match(text, /sent +4\.00 ms later, behind bucket 1\n/);
+    assert.match(text, /started +4\.00 ms later, behind bucket 1\n/);
     assert.match(text, /two-shot: it is large/);
-    assert.match(text, /rank 3, for whose part this rank waited 22\.0 ms/);
+    assert.match(text, /rank 3, for which this rank waited 22\.0 ms/);
     assert.match(text, /the forward pass waited for 30\.0 ms/);
   });
 
-  it('write a trace in which each bucket begins and ends', async () => {
+  it('write a trace with begin and end events for each bucket', async () => {
     await explain({ ...options, source: checkpoint, trace: 'step.json' }, terminal, {});
     const { traceEvents } = JSON.parse(readFileSync(join(root, 'step.json'), 'utf8')) as {
       traceEvents: { ph: string; name: string; ts: number; dur?: number; id?: number }[];
     };
-    const wait = traceEvents.find(({ name }) => name === 'wait for the sum conv2d1');
+    const wait = traceEvents.find(({ name }) => name === 'wait for all-reduce conv2d1');
     assert.deepEqual([wait?.ph, wait?.ts, wait?.dur], ['X', 12_000, 30_000]);
     for (const id of [0, 1]) {
       const ofBucket = traceEvents.filter((event) => event.id === id).map(({ ph }) => ph);
@@ -118,19 +118,23 @@ describe('hayate explain and replay', () => {
   it('replay a step over another link', async () => {
     const link = { bandwidth: 8e8 };
     await replayStep({ ...options, source: checkpoint, json: true, ...link }, terminal, {});
-    const { recordedSeconds, replayedSeconds, changed, shortestSeconds } = JSON.parse(written.join(''));
+    const { recordedSeconds, replayedSeconds, changed, lowerBoundSeconds } = JSON.parse(written.join(''));
     assert.equal(recordedSeconds, 0.06);
     assert.ok(Math.abs(replayedSeconds - recordedSeconds) < 0.001);
-    // 3/4 of 4 MB go out and come back at 100 MB/s for each layer: 60 ms. The second layer's leave from 10 ms on, in four parts over so slow a link. The first
-    // layer's go between these, and are there when 15 + 60 ms have passed; the last parts are there at 130 ms, before the second layer's forward pass of 10 ms.
+    // Each layer sends 2 × 3/4 × 4 MB at 100 MB/s, which takes 60 ms. Layer 2 starts at 10 ms and is split into four
+    // slices on this slow link. Layer 1 preempts it after the first slice and finishes 15 + 60 ms later. The remaining
+    // slices finish at 130 ms, followed by layer 2's forward pass of 10 ms.
     assert.ok(Math.abs(changed.scheduled.seconds - 0.14) < 0.001, changed.scheduled.seconds);
-    assert.ok(Math.abs(shortestSeconds - 0.14) < 0.001, shortestSeconds);
+    assert.ok(Math.abs(lowerBoundSeconds - 0.14) < 0.001, lowerBoundSeconds);
     assert.ok(changed.serial.seconds > changed.scheduled.seconds);
   });
 
-  it('say what there is where the step or the bucket was not recorded', async () => {
+  it('list the available steps or buckets if the requested one was not recorded', async () => {
     const all = { ...options, source: checkpoint };
-    await assert.rejects(explain({ ...all, step: 7 }, terminal, {}), /step 7 of .* was not recorded, but 10/);
+    await assert.rejects(
+      explain({ ...all, step: 7 }, terminal, {}),
+      /step 7 of .* was not recorded; recorded steps: 10/,
+    );
     await assert.rejects(explain({ ...all, bucket: 2 }, terminal, {}), /no bucket 2; its buckets are 0 to 1/);
     await write(undefined);
     await assert.rejects(explain(all, terminal, {}), /no recorded steps: steps are recorded from the tenth on/);

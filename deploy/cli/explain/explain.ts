@@ -1,20 +1,20 @@
 import { resolve } from 'node:path';
 import { analyzeRecording, type Recording, writeTrace } from '@hayate/worker/inspect/recording.ts';
 import type { CommandOf } from '../command.ts';
+import { CommandError } from '../command-error.ts';
 import { modelsOf } from '../export/export.ts';
 import type { Terminal } from '../output.ts';
-import { CommandProblem } from '../problem.ts';
 import { bucketLines, stepLines } from './report.ts';
 
 type Env = Readonly<Record<string, string | undefined>>;
 
-/** Says why a recorded step took as long as it did. @returns the exit status */
+/** Prints the time breakdown of a recorded step. @returns the exit status */
 export async function explain(options: CommandOf<'explain'>, terminal: Terminal, env: Env): Promise<number> {
   const { bucket, trace, json } = options;
   for await (const { job, timeline, step } of recordedSteps(options, terminal, env)) {
     const last = timeline.buckets.length - 1;
     if (bucket !== undefined && bucket > last) {
-      throw new CommandProblem('BadInput', `${job} has no bucket ${bucket}; its buckets are 0 to ${last}`);
+      throw new CommandError('BadInput', `${job} has no bucket ${bucket}; its buckets are 0 to ${last}`);
     }
     const analysis = analyzeRecording({ timeline, step });
     if (trace !== undefined) {
@@ -31,22 +31,22 @@ export async function explain(options: CommandOf<'explain'>, terminal: Terminal,
   return 0;
 }
 
-/** The wanted step of each job that is found. Throws a CommandProblem where there is none. */
+/** Yields the requested step of each matching job. @throws CommandError if the step was not recorded */
 export async function* recordedSteps(
-  { step: wanted, ...from }: Pick<CommandOf<'explain'>, 'source' | 'step' | 'context' | 'namespace'>,
+  { step: requested, ...from }: Pick<CommandOf<'explain'>, 'source' | 'step' | 'context' | 'namespace'>,
   terminal: Terminal,
   env: Env,
 ): AsyncGenerator<Recording & { job: string }> {
   for await (const { job, model } of modelsOf(from, undefined, terminal, env)) {
     const timeline = model.history?.timeline;
     if (timeline === undefined) {
-      const why = 'steps are recorded from the tenth on, where several workers exchange gradients';
-      throw new CommandProblem('BadInput', `${job} has no recorded steps: ${why}`);
+      const why = 'steps are recorded from the tenth on, and only if the world size is at least 2';
+      throw new CommandError('BadInput', `${job} has no recorded steps: ${why}`);
     }
-    const step = wanted === undefined ? timeline.steps.at(-1) : timeline.steps.find((one) => one.step === wanted);
+    const step = requested === undefined ? timeline.steps.at(-1) : timeline.steps.find((one) => one.step === requested);
     if (step === undefined) {
       const steps = timeline.steps.map((one) => one.step).join(', ');
-      throw new CommandProblem('BadInput', `step ${wanted} of ${job} was not recorded, but ${steps}`);
+      throw new CommandError('BadInput', `step ${requested} of ${job} was not recorded; recorded steps: ${steps}`);
     }
     yield { job, timeline, step };
   }

@@ -7,7 +7,7 @@ import { recordedSteps } from './explain.ts';
 
 type Env = Readonly<Record<string, string | undefined>>;
 
-/** Says how long a recorded step would have taken over another link or in another order. @returns the exit status */
+/** Simulates a recorded step with another link or all-reduce order. @returns the exit status */
 export async function replayStep(options: CommandOf<'replay'>, terminal: Terminal, env: Env): Promise<number> {
   for await (const recorded of recordedSteps(options, terminal, env)) {
     const replayed = replayRecording(recorded, { bitsPerSecond: options.bandwidth, latencySeconds: options.latency });
@@ -20,9 +20,9 @@ export async function replayStep(options: CommandOf<'replay'>, terminal: Termina
 }
 
 const orders: readonly (readonly [keyof StepReplay['changed'], string])[] = [
-  ['scheduled', 'what the next forward pass needs first (Priority)'],
-  ['fifo', 'what is ready first (FIFO)'],
-  ['serial', 'everything between the backward and the next forward pass'],
+  ['scheduled', 'Priority (order of the next forward pass)'],
+  ['fifo', 'FIFO (order of the backward pass)'],
+  ['serial', 'no overlap with compute'],
 ];
 
 function linesOf({ timeline, step }: Recording, replayed: StepReplay, options: CommandOf<'replay'>): string[] {
@@ -31,19 +31,19 @@ function linesOf({ timeline, step }: Recording, replayed: StepReplay, options: C
   const latency = latencySeconds === undefined ? [] : `${formatSeconds(latencySeconds)} latency`;
   const changes = [rate, latency].flat();
   return [
-    `  step ${step.step} of rank ${timeline.rank} took ${formatSeconds(replayed.recordedSeconds)}; replayed as it was, ${formatSeconds(replayed.replayedSeconds)}`,
+    `  step ${step.step} of rank ${timeline.rank} took ${formatSeconds(replayed.recordedSeconds)}; simulated with the recorded settings: ${formatSeconds(replayed.replayedSeconds)}`,
     '',
     changes.length === 0
-      ? '  Over the same link, with the same computing:'
-      : `  Over a link of ${changes.join(' and ')}, with the same computing and collectives, and no rank late:`,
+      ? '  With the recorded link and compute times:'
+      : `  With a link of ${changes.join(' and ')}, the recorded compute times and collectives, and no stragglers:`,
     '',
     ...table([
-      ['step', 'of it waiting', 'gradients leave in this order'],
+      ['step', 'exposed comm', 'all-reduce order'],
       ...orders.map(([policy, text]) => {
         const { seconds, waitedSeconds } = replayed.changed[policy];
         return [formatSeconds(seconds), formatSeconds(waitedSeconds), text];
       }),
-      [formatSeconds(replayed.shortestSeconds), '', 'the shortest possible, in whatever order'],
+      [formatSeconds(replayed.lowerBoundSeconds), '', 'lower bound for any order'],
     ]),
   ];
 }

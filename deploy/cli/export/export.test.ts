@@ -9,10 +9,10 @@ import { digestState } from '@hayate/worker/checkpoint/digest.ts';
 import { encodeCheckpoint } from '@hayate/worker/checkpoint/format.ts';
 import type { Terminal } from '../output.ts';
 import { exportModels } from './export.ts';
-import { findCheckpoints, newestRunOf } from './find.ts';
-import { newest, readerPod, workerAgain } from './from-cluster.ts';
+import { findCheckpoints, latestRunOf } from './find.ts';
+import { readerPod, reconstructWorker, selectCheckpoint } from './from-cluster.ts';
 
-describe('checkpoints that are exported', () => {
+describe('hayate export', () => {
   let root: string;
   beforeEach(() => {
     root = mkdtempSync(join(tmpdir(), 'hayate-export-'));
@@ -27,7 +27,7 @@ describe('checkpoints that are exported', () => {
     return file;
   }
 
-  it('are the newest of each job of a run, though runs share a volume', () => {
+  it('finds the latest checkpoint of each job of a run on a shared volume', () => {
     put('volume/checkpoints/uid-a/1/step-5.safetensors');
     const ofA = put('volume/checkpoints/uid-a/2/step-20.safetensors');
     const ofB = put('volume/checkpoints/uid-b/1/step-9.safetensors');
@@ -40,10 +40,10 @@ describe('checkpoints that are exported', () => {
       { job: 'a', file: ofA },
       { job: 'b', file: ofB },
     ]);
-    assert.throws(() => findCheckpoints(root, 7), /none of step 7, but of 5, 9, 20/);
+    assert.throws(() => findCheckpoints(root, 7), /no checkpoint of step 7; available steps: 5, 9, 20/);
   });
 
-  it('are those of the newest run where only the job is named', () => {
+  it('resolves a job name to its latest run', () => {
     for (const [run, seconds] of [
       ['runs/run-1', 100],
       ['runs/run-2', 300],
@@ -54,11 +54,11 @@ describe('checkpoints that are exported', () => {
       symlinkSync('../.uid/u', link);
       lutimesSync(link, seconds, seconds);
     }
-    assert.equal(newestRunOf('vgg', root), join(root, 'runs/run-2'));
-    assert.equal(newestRunOf('other', root), undefined);
+    assert.equal(latestRunOf('vgg', root), join(root, 'runs/run-2'));
+    assert.equal(latestRunOf('other', root), undefined);
   });
 
-  it('can be exported again beside what was exported before, whose folder has the name of the job', async () => {
+  it("does not mistake a previous export's directory for the source", async () => {
     const data = Float32Array.of(1, 2);
     const state = { step: 7, tensors: [{ name: 'dense1/bias', shape: [2], data }] };
     const weights = [{ name: 'dense1/bias', layersName: 'dense_Dense1/bias' }];
@@ -82,39 +82,42 @@ describe('checkpoints that are exported', () => {
       process.chdir(before);
     }
     assert.deepEqual(written, Array(2).fill('vgg: 1 weight after 7 steps, in vgg\n'));
-    await assert.rejects(exportModels({ ...request, source: './other' }, terminal, {}), /no file or folder \.\/other/);
+    await assert.rejects(
+      exportModels({ ...request, source: './other' }, terminal, {}),
+      /no such file or directory: \.\/other/,
+    );
   });
 
-  it('are found in a folder of checkpoints, the last written first among equals', () => {
+  it('searches a checkpoint directory and breaks ties by modification time', () => {
     put('x/1/step-5.safetensors', 100);
     const later = put('x/2/step-5.safetensors', 200);
     assert.equal(findCheckpoints(join(root, 'x'), undefined)[0]?.file, later);
     assert.deepEqual(findCheckpoints(later, undefined), [{ job: 'step-5', file: later }]);
-    assert.throws(() => findCheckpoints(root, 6), /none of step 6/);
+    assert.throws(() => findCheckpoints(root, 6), /no checkpoint of step 6/);
   });
 
-  it('are the best of the last attempt that has one, if that is asked for', () => {
+  it('selects the best checkpoint of the latest attempt that has one with --best', () => {
     put('x/1/best.safetensors', 100);
     const best = put('x/2/best.safetensors', 200);
     const step = put('x/2/step-5.safetensors', 300);
     assert.equal(findCheckpoints(join(root, 'x'), 'best')[0]?.file, best);
     assert.equal(findCheckpoints(join(root, 'x'), undefined)[0]?.file, step);
-    assert.equal(newest(['/c/u/2/step-9.safetensors', '/c/u/1/best.safetensors'], 'best'), '/c/u/1/best.safetensors');
-    put('y/1/step-5.safetensors');
-    assert.throws(
-      () => findCheckpoints(join(root, 'y'), 'best'),
-      /no best model: programs keep one that have validation/,
+    assert.equal(
+      selectCheckpoint(['/c/u/2/step-9.safetensors', '/c/u/1/best.safetensors'], 'best'),
+      '/c/u/1/best.safetensors',
     );
+    put('y/1/step-5.safetensors');
+    assert.throws(() => findCheckpoints(join(root, 'y'), 'best'), /no best model: it is saved only if validation/);
   });
 
-  it('are those of the highest step on a cluster, and of the last attempt', () => {
+  it('selects the highest step and then the latest attempt on a cluster', () => {
     const files = ['/c/u/1/step-9.safetensors', '/c/u/2/step-10.safetensors', '/c/u/3/step-10.safetensors', ''];
-    assert.equal(newest(files, undefined), '/c/u/3/step-10.safetensors');
-    assert.equal(newest(files, 9), '/c/u/1/step-9.safetensors');
-    assert.equal(newest(files, 8), undefined);
+    assert.equal(selectCheckpoint(files, undefined), '/c/u/3/step-10.safetensors');
+    assert.equal(selectCheckpoint(files, 9), '/c/u/1/step-9.safetensors');
+    assert.equal(selectCheckpoint(files, 8), undefined);
   });
 
-  it('are read by a pod that has the volumes of worker 0, but neither its GPUs nor its program', () => {
+  it('uses a reader pod with the volumes of worker 0, but without its GPUs or command', () => {
     const worker = {
       metadata: { name: 'vgg-w0-a1' },
       spec: {
@@ -141,7 +144,7 @@ describe('checkpoints that are exported', () => {
     assert.notDeepEqual(container?.['command'], ['train']);
   });
 
-  it('are read from the claim that the job names, where its pods are gone', () => {
+  it("mounts the job's PVC if its pods are gone", () => {
     const checked = validateTrainingJob({
       apiVersion: 'hayate.dev/v1alpha1',
       kind: 'TrainingJob',
@@ -154,7 +157,7 @@ describe('checkpoints that are exported', () => {
     });
     assert.ok(checked.ok);
     const job = { ...checked.job, metadata: { name: 'vgg', namespace: 'vision', uid: 'u' } } as TrainingJob;
-    const { spec } = readerPod(job, workerAgain(job), 'x1');
+    const { spec } = readerPod(job, reconstructWorker(job), 'x1');
     const mount = spec.containers[0]?.volumeMounts?.find(({ mountPath }) => mountPath === '/volume');
     const volume = spec.volumes?.find(({ name }) => name === mount?.name);
     assert.deepEqual(volume?.persistentVolumeClaim, { claimName: 'data' });

@@ -5,41 +5,41 @@ import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { ExecError } from '@hayate/operator/kube/exec.ts';
 import { exportModel, loadModel } from '@hayate/worker/inspect/model.ts';
 import { type CommandOf, defaultDirectory } from '../command.ts';
-import { count, shownPath } from '../format.ts';
+import { CommandError } from '../command-error.ts';
+import { count, displayPath } from '../format.ts';
 import type { Terminal } from '../output.ts';
-import { CommandProblem } from '../problem.ts';
 import { accessOf } from '../submit/access.ts';
-import { findCheckpoints, newestRunOf, type WantedCheckpoint } from './find.ts';
+import { type CheckpointSelector, findCheckpoints, latestRunOf } from './find.ts';
 import { downloadCheckpoint } from './from-cluster.ts';
 
-/** Whose models; a run, a folder of checkpoints or a checkpoint on this machine, or a job. */
+/** A local run, checkpoint directory or checkpoint file, or a job name. */
 type Source = Pick<CommandOf<'export'>, 'source' | 'context' | 'namespace'>;
 
 type Env = Readonly<Record<string, string | undefined>>;
 
-/** Writes the trained models of a run on this machine, or of a job of a cluster. @returns the exit status */
+/** Exports the trained models of a local run or of a job on a cluster. @returns the exit status */
 export async function exportModels(request: CommandOf<'export'>, terminal: Terminal, env: Env): Promise<number> {
-  const wanted = request.best ? 'best' : request.step;
-  for await (const { job, step, model } of modelsOf(request, wanted, terminal, env)) {
-    const folder = join(resolve(terminal.cwd, request.output), job);
-    await exportModel(folder, model, request.format);
+  const selector = request.best ? 'best' : request.step;
+  for await (const { job, step, model } of modelsOf(request, selector, terminal, env)) {
+    const directory = join(resolve(terminal.cwd, request.output), job);
+    await exportModel(directory, model, request.format);
     const weights = count(model.layers.weights.length, 'weight');
-    terminal.write(`${job}: ${weights} after ${count(step, 'step')}, in ${shownPath(folder, terminal.cwd)}\n`);
+    terminal.write(`${job}: ${weights} after ${count(step, 'step')}, in ${displayPath(directory, terminal.cwd)}\n`);
   }
   return 0;
 }
 
-/** The models of a run on this machine, or of a job of a cluster. */
-export async function* modelsOf(request: Source, step: WantedCheckpoint, terminal: Terminal, env: Env) {
+/** Loads the models of a local run or of a job on a cluster. */
+export async function* modelsOf(request: Source, step: CheckpointSelector, terminal: Terminal, env: Env) {
   const { source, context, namespace } = request;
-  const isNamed = !/[./]/.test(source); // else it is a path: names of jobs have neither
+  const isNamed = !/[./]/.test(source); // Job names contain neither character, so anything else is a path.
   const isOnCluster = context !== undefined || namespace !== undefined;
-  const place = isNamed && !isOnCluster ? newestRunOf(source, join(terminal.cwd, defaultDirectory)) : source;
-  if (isNamed && (isOnCluster || place === undefined)) {
+  const localPath = isNamed && !isOnCluster ? latestRunOf(source, join(terminal.cwd, defaultDirectory)) : source;
+  if (isNamed && (isOnCluster || localPath === undefined)) {
     yield { job: source, ...(await fromCluster(request, step, terminal, env)) };
     return;
   }
-  for (const { job, file } of findCheckpoints(place ?? source, step)) {
+  for (const { job, file } of findCheckpoints(localPath ?? source, step)) {
     if (!isNamed || job === source) yield { job, ...(await loadModel(file)) };
   }
 }
@@ -48,12 +48,12 @@ function clusterFor(source: string, env: Env, context: string | undefined) {
   try {
     return accessOf(env, context);
   } catch (error) {
-    const message = `no run here has trained a job "${source}", and ${(error as Error).message}`;
-    throw new CommandProblem('BadInput', message, error);
+    const message = `no local run has a job "${source}", and ${(error as Error).message}`;
+    throw new CommandError('BadInput', message, error);
   }
 }
 
-async function fromCluster({ source, ...request }: Source, step: WantedCheckpoint, terminal: Terminal, env: Env) {
+async function fromCluster({ source, ...request }: Source, step: CheckpointSelector, terminal: Terminal, env: Env) {
   const access = clusterFor(source, env, request.context);
   const { kubeconfig } = access;
   const namespace = request.namespace ?? access.namespace ?? 'default';
@@ -68,12 +68,12 @@ async function fromCluster({ source, ...request }: Source, step: WantedCheckpoin
     return await loadModel(name, bytes);
   } catch (error) {
     if (error instanceof ApiError) {
-      const also = error.code === 404 ? `nothing here is called ${source}, and on ` : '';
-      throw new CommandProblem('BadInput', `${also}cluster ${access.context}: ${error.answer}`, error);
+      const also = error.code === 404 ? `no local run has a job ${source}, and on ` : '';
+      throw new CommandError('BadInput', `${also}cluster ${access.context}: ${error.serverMessage}`, error);
     }
     if (!(error instanceof ExecError)) throw error;
-    const advice = "for a cluster of hayate up, name its folder instead, as in 'hayate export .hayate'";
-    throw new CommandProblem('BadInput', `${error.message}; ${advice}`, error);
+    const advice = "for a cluster of hayate up, pass its directory instead, as in 'hayate export .hayate'";
+    throw new CommandError('BadInput', `${error.message}; ${advice}`, error);
   } finally {
     await client.close();
   }

@@ -3,67 +3,72 @@ import { basename, join } from 'node:path';
 import { runDirectory } from '@hayate/local/kubelet/pod-process.ts';
 import { stepOf } from '@hayate/worker/inspect/model.ts';
 
-import { CommandProblem } from '../problem.ts';
+import { CommandError } from '../command-error.ts';
 
-/** Of a step, the one that did best on validation samples, or the newest. */
-export type WantedCheckpoint = number | 'best' | undefined;
+/** A step number, the checkpoint with the best validation metric, or (if undefined) the latest. */
+export type CheckpointSelector = number | 'best' | undefined;
 
-/** A checkpoint, and the job's name for people. */
+/** A checkpoint file and the display name of its job. */
 export interface FoundCheckpoint {
   job: string;
   file: string;
 }
 
 /**
- * Finds the newest checkpoint of each job of a run, or the `wanted` one. `place` is a run (a folder of `hayate run` or `hayate up`), a
- * folder of checkpoints, or a checkpoint.
- * @throws CommandProblem if there is none
+ * Finds the selected checkpoint of each job. `source` is a run directory (of `hayate run` or `hayate up`), a checkpoint
+ * directory or a checkpoint file.
+ * @throws CommandError if none matches
  */
-export function findCheckpoints(place: string, wanted: WantedCheckpoint): FoundCheckpoint[] {
-  const there = statSync(place, { throwIfNoEntry: false });
-  if (there === undefined) throw new CommandProblem('BadInput', `there is no file or folder ${place}`);
-  if (there.isFile()) return [{ job: basename(place, '.safetensors'), file: place }];
-  const { work, volume } = runDirectory(place);
+export function findCheckpoints(source: string, selector: CheckpointSelector): FoundCheckpoint[] {
+  const stats = statSync(source, { throwIfNoEntry: false });
+  if (stats === undefined) throw new CommandError('BadInput', `no such file or directory: ${source}`);
+  if (stats.isFile()) return [{ job: basename(source, '.safetensors'), file: source }];
+  const { work, volume } = runDirectory(source);
   const jobs = namesIn(work).flatMap((namespace) =>
     namesIn(join(work, namespace)).flatMap((job) => {
       const uid = targetOf(join(work, namespace, job));
       return uid === undefined ? [] : [{ job, checkpoints: checkpointsBelow(volume, uid) }];
     }),
   );
-  const all = jobs.length > 0 ? jobs : [{ job: basename(place), checkpoints: checkpointsBelow(place) }];
+  const all = jobs.length > 0 ? jobs : [{ job: basename(source), checkpoints: checkpointsBelow(source) }];
   const found = all.flatMap(({ job, checkpoints }) => {
-    const matching = checkpoints.filter(({ step }) => isWanted(step, wanted));
+    const matching = checkpoints.filter(({ step }) => matchesSelector(step, selector));
     const newest = matching.toSorted((a, b) => Number(b.step) - Number(a.step) || b.writtenMs - a.writtenMs)[0];
     return newest === undefined ? [] : [{ job, file: newest.file }];
   });
   if (found.length > 0) return found;
-  if (wanted === 'best') throw new CommandProblem('BadInput', `${place} has ${noBest}`);
+  if (selector === 'best') throw new CommandError('BadInput', `${source} has ${noBest}`);
   const steps = all
     .flatMap(({ checkpoints }) => checkpoints.flatMap(({ step }) => (step === 'best' ? [] : [step])))
     .toSorted((a, b) => a - b);
   const which =
-    wanted === undefined || steps.length === 0 ? 'no checkpoint' : `none of step ${wanted}, but of ${steps.join(', ')}`;
-  throw new CommandProblem('BadInput', `${place} has ${which}; name a run, a folder of checkpoints, or one of them`);
+    selector === undefined || steps.length === 0
+      ? 'no checkpoint'
+      : `no checkpoint of step ${selector}; available steps: ${steps.join(', ')}`;
+  throw new CommandError(
+    'BadInput',
+    `${source} has ${which}; specify a run directory, checkpoint directory or checkpoint file`,
+  );
 }
 
 export const noBest =
-  'no best model: programs keep one that have validation with everySteps or everyEpochs; leave --best out for the newest';
+  'no best model: it is saved only if validation sets everySteps or everyEpochs; omit --best to export the latest';
 
-type CheckpointStep = Exclude<WantedCheckpoint, undefined>;
+type CheckpointStep = Exclude<CheckpointSelector, undefined>;
 
-export function isWanted(step: CheckpointStep, wanted: WantedCheckpoint): boolean {
-  return wanted === undefined ? step !== 'best' : step === wanted;
+export function matchesSelector(step: CheckpointStep, selector: CheckpointSelector): boolean {
+  return selector === undefined ? step !== 'best' : step === selector;
 }
 
-/** The newest run below `directory` (of run, start or up) that trained a job of this name; undefined if there is none. */
-export function newestRunOf(job: string, directory: string): string | undefined {
+/** Returns the latest run under `directory` that trained a job with this name, if any. */
+export function latestRunOf(job: string, directory: string): string | undefined {
   const runs = [directory, ...namesIn(join(directory, 'runs')).map((name) => join(directory, 'runs', name))];
   const found = runs.flatMap((run) => {
     const { work } = runDirectory(run);
     const links = namesIn(work).map((namespace) => lstatSync(join(work, namespace, job), { throwIfNoEntry: false }));
-    return links.flatMap((link) => (link === undefined ? [] : [{ run, madeMs: link.mtimeMs }]));
+    return links.flatMap((link) => (link === undefined ? [] : [{ run, createdMs: link.mtimeMs }]));
   });
-  return found.toSorted((a, b) => b.madeMs - a.madeMs)[0]?.run;
+  return found.toSorted((a, b) => b.createdMs - a.createdMs)[0]?.run;
 }
 
 interface Checkpoint {
@@ -72,25 +77,25 @@ interface Checkpoint {
   writtenMs: number;
 }
 
-/** Checkpoints below a folder; with `uid` those of that job. */
-function checkpointsBelow(folder: string, uid?: string): Checkpoint[] {
-  return readdirSync(folder, { recursive: true, encoding: 'utf8' }).flatMap((name) => {
+/** Lists checkpoints recursively, optionally only those of the job with `uid`. */
+function checkpointsBelow(directory: string, uid?: string): Checkpoint[] {
+  return readdirSync(directory, { recursive: true, encoding: 'utf8' }).flatMap((name) => {
     const step = stepOf(name);
     if (step === undefined || (uid !== undefined && !name.split('/').includes(uid))) return [];
-    const file = join(folder, name);
+    const file = join(directory, name);
     return [{ step, file, writtenMs: statSync(file).mtimeMs }];
   });
 }
 
-function namesIn(folder: string): string[] {
+function namesIn(directory: string): string[] {
   try {
-    return readdirSync(folder).filter((name) => !name.startsWith('.'));
+    return readdirSync(directory).filter((name) => !name.startsWith('.'));
   } catch {
     return [];
   }
 }
 
-/** The name of what a link leads to. */
+/** Base name of a symlink's target. */
 function targetOf(link: string): string | undefined {
   try {
     return basename(readlinkSync(link));

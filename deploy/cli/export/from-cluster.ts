@@ -11,10 +11,9 @@ import { withCheckpointVolume } from '@hayate/operator/trainingjob/desired/check
 import { desiredPod } from '@hayate/operator/trainingjob/desired/pod.ts';
 import { stepOf } from '@hayate/worker/inspect/model.ts';
 
-import { CommandProblem } from '../problem.ts';
-import { isWanted, noBest, type WantedCheckpoint } from './find.ts';
+import { CommandError } from '../command-error.ts';
+import { type CheckpointSelector, matchesSelector, noBest } from './find.ts';
 
-/** Where a job is. */
 export interface ClusterJob {
   namespace: string;
   name: string;
@@ -27,43 +26,43 @@ export interface DownloadedCheckpoint {
 }
 
 const startSeconds = 120;
-const livesSeconds = 1800;
-/** Reads checkpoints where the job names no image and its pods are gone: only the operator knows the usual one. */
+const readerLifetimeSeconds = 1800;
+/** Fallback image if the job sets none and its pods are gone. Only the operator knows the default worker image. */
 const imageWithShell = 'busybox:stable';
-/** Where a quota counts CPUs or memory, a pod that names none is refused. */
+/** A CPU or memory quota rejects pods without requests and limits. */
 const readerResources = { requests: { cpu: '100m', memory: '64Mi' }, limits: { cpu: '1', memory: '256Mi' } };
 
 /**
- * Downloads a job's newest checkpoint, or the `wanted` one. Only worker 0 mounts the volume with the checkpoints. If it has ended, a
+ * Downloads the selected checkpoint of a job. Only worker 0 mounts the checkpoint volume; if it has terminated, a
  * temporary pod mounts the volume instead.
- * @param client of the cluster that `kubeconfig` gives access to
- * @throws CommandProblem that says what to do, ExecError
+ * @param client client for the same cluster as `kubeconfig`
+ * @throws CommandError or ExecError
  */
 export async function downloadCheckpoint(
   client: KubeClient,
   kubeconfig: string,
   { namespace, name }: ClusterJob,
-  wanted: WantedCheckpoint,
+  selector: CheckpointSelector,
 ): Promise<DownloadedCheckpoint> {
   const job = await client.get<TrainingJob>(resource, namespace, name);
   const worker = await workerOf(client, job);
   const isRunning = worker.status?.phase === 'Running';
-  if (!isRunning && keepsNothing(worker)) {
-    const advice = 'give jobs a volume with checkpoint.volumeClaimName (docs/jobs.md)';
-    throw new CommandProblem('BadInput', `the checkpoints of job ${name} went with its pod; ${advice}`);
+  if (!isRunning && hasEphemeralVolume(worker)) {
+    const advice = 'set checkpoint.volumeClaimName to persist checkpoints (docs/jobs.md)';
+    throw new CommandError('BadInput', `the checkpoints of job ${name} were lost with its pod; ${advice}`);
   }
   const reader = isRunning ? worker : await startReader(client, job, worker);
   const container = reader.spec.containers[0]?.name ?? 'worker';
   const run = (command: readonly string[]) =>
     execInPod(kubeconfig, { namespace, name: reader.metadata.name, container }, command);
   try {
-    const folder = posix.resolve(volumePath, job.spec.checkpoint.directory, job.metadata.uid);
-    const listed = await run(['find', folder, '-name', '*.safetensors']);
-    const file = newest(listed.toString('utf8').split('\n'), wanted);
+    const directory = posix.resolve(volumePath, job.spec.checkpoint.directory, job.metadata.uid);
+    const listed = await run(['find', directory, '-name', '*.safetensors']);
+    const file = selectCheckpoint(listed.toString('utf8').split('\n'), selector);
     if (file === undefined) {
-      if (wanted === 'best') throw new CommandProblem('BadInput', `job ${name} has ${noBest}`);
-      const which = wanted === undefined ? 'no checkpoint' : `no checkpoint of step ${wanted}`;
-      throw new CommandProblem('BadInput', `job ${name} has ${which} in ${folder}`);
+      if (selector === 'best') throw new CommandError('BadInput', `job ${name} has ${noBest}`);
+      const which = selector === undefined ? 'no checkpoint' : `no checkpoint of step ${selector}`;
+      throw new CommandError('BadInput', `job ${name} has ${which} in ${directory}`);
     }
     return { name: file, bytes: await run(['cat', file]) };
   } finally {
@@ -72,19 +71,19 @@ export async function downloadCheckpoint(
   }
 }
 
-/** The file of the highest step; of several attempts, that of the last one. Undefined if there is none. */
-export function newest(files: readonly string[], wanted: WantedCheckpoint): string | undefined {
+/** Returns the matching file with the highest step, preferring later attempts, or undefined. */
+export function selectCheckpoint(files: readonly string[], selector: CheckpointSelector): string | undefined {
   const found = files.flatMap((file) => {
     const attempt = /\/(\d+)\/[^/]+$/.exec(file)?.[1];
     const step = stepOf(file);
-    if (attempt === undefined || step === undefined || !isWanted(step, wanted)) return [];
+    if (attempt === undefined || step === undefined || !matchesSelector(step, selector)) return [];
     return [{ file, attempt: Number(attempt), step }];
   });
   return found.toSorted((a, b) => Number(b.step) - Number(a.step) || b.attempt - a.attempt)[0]?.file;
 }
 
 /** True if the worker writes its checkpoints to a volume that is deleted with the pod. */
-function keepsNothing({ spec }: Pod): boolean {
+function hasEphemeralVolume({ spec }: Pod): boolean {
   const mounts = spec.containers[0]?.volumeMounts;
   const mount = mounts?.find(({ mountPath }) => posix.resolve(mountPath) === volumePath);
   return spec.volumes?.find(({ name }) => name === mount?.name)?.emptyDir !== undefined;
@@ -95,18 +94,18 @@ async function workerOf(client: KubeClient, job: TrainingJob): Promise<Pod> {
   const labelSelector = `${labels.job}=${name},${labels.workerIndex}=0`;
   const { items } = await client.list<Pod>(podResource, { namespace, labelSelector });
   const attemptOf = ({ metadata }: Pod) => Number(metadata.labels?.[labels.attempt] ?? 0);
-  return items.toSorted((a, b) => attemptOf(b) - attemptOf(a))[0] ?? workerAgain(job);
+  return items.toSorted((a, b) => attemptOf(b) - attemptOf(a))[0] ?? reconstructWorker(job);
 }
 
-/** Worker 0 as the operator would make it, for its volumes: the pods of a finished job go when their node is removed. */
-export function workerAgain({ metadata: { name, namespace, uid }, spec }: TrainingJob): Pod {
+/** Reconstructs worker 0 to find its volumes: a finished job's pods are deleted when their node is removed. */
+export function reconstructWorker({ metadata: { name, namespace, uid }, spec }: TrainingJob): Pod {
   const pod = desiredPod({ name, namespace, uid, generation: 1, spec }, 0, 1, imageWithShell);
   const { securityContext, ...rest } = pod.spec;
   const asWorker = { ...pod, spec: { ...rest, securityContext: { runAsUser: 1000, ...securityContext } } };
   return withCheckpointVolume(asWorker, 0, spec.checkpoint);
 }
 
-/** A pod with the image and the volumes of `worker` that only sleeps. It ends after half an hour, and is deleted with the job. */
+/** An idle pod with the image and volumes of `worker`. It exits after 30 minutes and is owned by the job. */
 export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
   const { name, namespace, uid } = job.metadata;
   const { image, volumeMounts, securityContext } = worker.spec.containers[0] as Container;
@@ -118,7 +117,7 @@ export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
     metadata: { name: `${name}-export-${suffix}`, namespace, ownerReferences: [owner] },
     spec: {
       restartPolicy: 'Never',
-      activeDeadlineSeconds: livesSeconds,
+      activeDeadlineSeconds: readerLifetimeSeconds,
       terminationGracePeriodSeconds: 0,
       containers: [
         {
@@ -127,7 +126,7 @@ export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
           volumeMounts,
           securityContext,
           resources: readerResources,
-          command: ['sleep', String(livesSeconds)],
+          command: ['sleep', String(readerLifetimeSeconds)],
         },
       ],
       volumes,
@@ -141,16 +140,16 @@ export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
 
 async function startReader(client: KubeClient, job: TrainingJob, worker: Pod): Promise<Pod> {
   const { namespace } = job.metadata;
-  const made = await client.create<Pod>(podResource, readerPod(job, worker, randomBytes(3).toString('hex')));
+  const created = await client.create<Pod>(podResource, readerPod(job, worker, randomBytes(3).toString('hex')));
   for (let seconds = 0; seconds < startSeconds; seconds++) {
-    const pod = await client.get<Pod>(podResource, namespace, made.metadata.name);
+    const pod = await client.get<Pod>(podResource, namespace, created.metadata.name);
     if (pod.status?.phase === 'Running') return pod;
     if (pod.status?.phase === 'Failed') break;
     await sleep(1000);
   }
-  await client.delete(podResource, namespace, made.metadata.name, { uid: made.metadata.uid as string });
-  throw new CommandProblem(
+  await client.delete(podResource, namespace, created.metadata.name, { uid: created.metadata.uid as string });
+  throw new CommandError(
     'BadInput',
-    `pod ${made.metadata.name}, which reads the checkpoints, did not start within ${startSeconds} s; kubectl get events says why`,
+    `checkpoint reader pod ${created.metadata.name} did not start within ${startSeconds} s; see kubectl get events`,
   );
 }

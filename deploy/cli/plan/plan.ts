@@ -1,11 +1,15 @@
 import type { CommandOf } from '../command.ts';
+import { CommandError } from '../command-error.ts';
 import { dryRunJob } from '../dry-run.ts';
 import type { Manifests } from '../manifest.ts';
 import type { Terminal } from '../output.ts';
-import { CommandProblem } from '../problem.ts';
 import { predictionEvent, predictionLines } from './report.ts';
 
-/** Predicts the memory of jobs and prints it. @returns the exit status; throws CommandProblem where a job cannot be planned */
+/**
+ * Prints the predicted memory and step time of each job.
+ * @returns the exit status
+ * @throws CommandError if a job cannot be planned
+ */
 export async function plan(
   command: CommandOf<'plan'> & Manifests,
   terminal: Terminal,
@@ -20,7 +24,7 @@ export async function plan(
       scaling: worldSizes && { worldSizes, bitsPerSecond, latencySeconds, stepSeconds },
     };
     const result = await dryRunJob(job, command.configuration, options, signal);
-    if (!result.ok) throw new CommandProblem('BadInput', result.problem);
+    if (!result.ok) throw new CommandError('BadInput', result.problem);
     const { prediction } = result;
     const lines = command.json ? [JSON.stringify(predictionEvent(prediction))] : [...predictionLines(prediction), ''];
     terminal.write(lines.map((line) => `${line}\n`).join(''));

@@ -30,55 +30,58 @@ const onGpu: Prediction = { ...onCpu, engine: 'native', settings: { device: 'gpu
 const text = (prediction: Prediction) => predictionLines(prediction).join('\n');
 
 describe('predictionLines', () => {
-  it('say where and how precisely a job computes, and what a worker holds', () => {
+  it('shows device, precision and memory per worker', () => {
     assert.deepEqual(predictionLines(onCpu), [
-      'vgg: 2 workers, each 64 of 128 samples a step',
-      '  network   1000 parameters in 3 layers',
-      '  computes  on the CPU, products in float32, engine wasm',
-      '  memory    100 MiB predicted at the peak of a worker',
+      'vgg: 2 workers, each 64 of 128 samples per step',
+      '  model     1000 parameters in 3 layers',
+      '  device    CPU, matmul precision float32, engine wasm',
+      '  memory    100 MiB predicted peak per worker',
       '            · at Conv2D → [64, 8] (layer 1, forward)',
-      '            · 10.0 MiB of it weights, optimizer state and constants',
-      '            · 160 MiB made in a step, 80.0 MiB (50.0 %) of it in memory that the step has freed',
+      '            · 10.0 MiB for weights, optimizer state and constants',
+      '            · 160 MiB allocated per step, 80.0 MiB (50.0 %) of it reusing freed memory',
       '            stock TensorFlow.js would need 400 MiB: 75.0 % saved',
     ]);
-    assert.match(text(onGpu), /computes {2}on a GPU, products in TF32 \(factors rounded to 10 bits/);
+    assert.match(text(onGpu), /device {4}GPU, matmul precision TF32 \(10-bit mantissa/);
   });
 
-  it('do not hide what is not counted: workspaces unless given, and kernels where the engine is not here', () => {
+  it('lists excluded memory: workspaces unless given, and kernel scratch if the engine is unavailable', () => {
     assert.match(
       text(onGpu),
-      /without {3}workspaces and layout of convolutions, chosen on the GPU; --workspace-mib N adds the largest/,
+      /excludes {2}workspaces and layout of convolutions, chosen on the GPU; --workspace-mib N adds the largest/,
     );
     assert.doesNotMatch(text(onGpu), /from shapes alone/);
     const given = text({ ...onGpu, workspaceBytes: 256 * mib });
-    assert.match(given, /356 MiB predicted at the peak of a worker, 256 MiB of it the largest workspace/);
+    assert.match(given, /356 MiB predicted peak per worker, 256 MiB of it for the largest workspace/);
     assert.doesNotMatch(given, /layout of convolutions/);
-    const chosen = text({ ...onGpu, choices: ['images lie in NHWC'] });
-    assert.match(chosen, /computes.*\n +· images lie in NHWC\n/);
+    const chosen = text({ ...onGpu, choices: ['layout NHWC'] });
+    assert.match(chosen, /device.*\n +· layout NHWC\n/);
     assert.doesNotMatch(chosen, /layout of convolutions/);
-    assert.match(text({ ...onGpu, engine: undefined }), /counted from shapes alone, without the engine/);
+    assert.match(text({ ...onGpu, engine: undefined }), /estimated from shapes alone, without the engine/);
   });
 
-  it('say how many ranks there are where a worker has several', () => {
+  it('shows the world size if workers have several ranks', () => {
     const nodes = text({ ...onGpu, ranks: 16, batchSize: 8 });
-    assert.match(nodes, /^vgg: 2 workers with 16 ranks, each 8 of 128 samples a step\n[^]* at the peak of a rank\n/);
-  });
-
-  it('say what batches that are read ahead hold, where that is much', () => {
-    assert.doesNotMatch(text(onCpu), /read ahead/);
     assert.match(
-      text({ ...onCpu, readAheadBytes: 110 * mib }),
-      /without +110 MiB of main memory for batches that are read/,
+      nodes,
+      /^vgg: 2 workers with 16 ranks, each 8 of 128 samples per step\n[^]* predicted peak per rank\n/,
     );
   });
 
-  it('leave out the comparison where TensorFlow.js cannot train the program', () => {
+  it('shows the memory of prefetched batches if it is large', () => {
+    assert.doesNotMatch(text(onCpu), /prefetched/);
+    assert.match(
+      text({ ...onCpu, readAheadBytes: 110 * mib }),
+      /excludes +110 MiB of host memory for prefetched batches/,
+    );
+  });
+
+  it('omits the comparison if stock TensorFlow.js cannot train the program', () => {
     assert.doesNotMatch(text({ ...onCpu, stockPeakBytes: 0 }), /stock/);
   });
 });
 
 describe('predictionEvent', () => {
-  it('has the whole peak, and null for an engine that is not here', () => {
+  it('includes the workspace in the peak, and has null for an unavailable engine', () => {
     assert.deepEqual(predictionEvent({ ...onGpu, engine: undefined, workspaceBytes: mib }), {
       event: 'planned',
       job: 'vgg',

@@ -40,33 +40,33 @@ function scaling(worlds: number[], more: Partial<Scaling> = {}): Scaling {
 }
 
 describe('scalingLines', () => {
-  it('have a row for each number of workers', () => {
+  it('has one row per world size', () => {
     const lines = scalingLines(scaling([1, 2]), 32, 'worker');
     assert.match(lines.join('\n'), /Each worker computes 32 samples in 1\.00 s,\n {2}measured on this machine/);
     const rows = lines.filter((line) => /^ +\d/.test(line)).map((line) => line.trim().split(/ {2,}/));
     assert.deepEqual(rows, [
       ['1', '1.00 s', '0 s', '1.00 s', '1.00', '32'],
-      // 9 MiB take 1.125 s, and can begin after the last layer's 0.25 s; its forward pass follows them.
+      // The all-reduce of 9 MiB takes 1.125 s, between the last layer's backward and forward passes of 0.25 s each.
       ['2', '1.63 s', '625 ms', '1.63 s', '1.00', '39'],
     ]);
   });
 
-  it('say for one number of workers what is exchanged when, and why so', () => {
+  it('shows the all-reduce schedule and algorithms for a single world size', () => {
     const text = scalingLines(scaling([2]), 32, 'worker').join('\n');
     assert.match(text, /layer 2 +8\.00 MiB +250 ms +250 ms to 1\.38 s +\d+ ms +two-shot: communication\.algorithm/);
-    assert.match(text, /A step would take .* in which they are ready,\n.*exchanged between the backward/);
+    assert.match(text, /A step would take .* in FIFO order,\n.*without overlap of compute/);
   });
 
-  it('count steps that exchange nothing where gradients are accumulated', () => {
+  it('includes steps without an all-reduce under gradient accumulation', () => {
     const lines = scalingLines(scaling([2], { gradientAccumulationSteps: 4 }), 32, 'rank');
-    assert.match(lines.join('\n'), /One of 4 steps exchanges gradients[^]*Ranks of one worker share its link/);
+    assert.match(lines.join('\n'), /Gradients are all-reduced every 4 steps[^]*Ranks of one worker share its link/);
     // 4 steps of 2 ranks in 1.625 + 3 s.
     assert.match(lines.find((line) => /^ +2 /.test(line)) ?? '', / 55$/);
   });
 });
 
 describe('scalingEvents', () => {
-  it('have seconds and bytes', () => {
+  it('reports seconds and bytes', () => {
     const [world] = scalingEvents(scaling([2])) as [Record<string, unknown>];
     assert.deepEqual([world['worldSize'], world['seconds'], world['ratio']], [2, 1.625, 1]);
     assert.equal(Array.isArray(world['buckets']) && world['buckets'].length, 2);

@@ -1,48 +1,48 @@
 import { formatBytes, formatSeconds } from '@hayate/worker/format.ts';
 import type { Scaling } from '@hayate/worker/inspect/prediction.ts';
-import { causes } from '../delay-causes.ts';
+import { delayCauseLabels } from '../delay-causes.ts';
 import { count, table } from '../format.ts';
 
 type PredictedWorld = Scaling['worlds'][number];
 type PredictedBucket = PredictedWorld['buckets'][number];
 
 /**
- * A prediction for people: a row for each number of workers; and where there is only one, what is exchanged when.
- * @param one what exchanges gradients: a worker, or a rank where workers have several
+ * Formats a scaling prediction: one row per world size, and the all-reduce schedule if there is only one row.
+ * @param noun `rank` if workers have several processes, otherwise `worker`
  */
-export function scalingLines(scaling: Scaling, batchSize: number, one: 'worker' | 'rank'): string[] {
+export function scalingLines(scaling: Scaling, batchSize: number, noun: 'worker' | 'rank'): string[] {
   const { options, computeSeconds, gradientBytes, gradientAccumulationSteps, worlds } = scaling;
   const { bitsPerSecond, latencySeconds, stepSeconds } = options;
-  const source = stepSeconds === undefined ? 'measured on this machine' : 'as --step-ms says';
+  const source = stepSeconds === undefined ? 'measured on this machine' : 'as given by --step-ms';
   const rate = `${Number((bitsPerSecond / 1e9).toPrecision(3))} Gbit/s`;
   const [only, ...others] = worlds;
   return [
-    `  How long a step would take with other numbers of ${one}s. Each ${one} computes ${count(batchSize, 'sample')} in ${formatSeconds(computeSeconds)},`,
-    `  ${source}, and exchanges ${formatBytes(gradientBytes)} of gradients over a link of ${rate} and ${formatSeconds(latencySeconds)} latency.`,
+    `  Predicted step time by world size. Each ${noun} computes ${count(batchSize, 'sample')} in ${formatSeconds(computeSeconds)},`,
+    `  ${source}, and all-reduces ${formatBytes(gradientBytes)} of gradients over a link of ${rate} and ${formatSeconds(latencySeconds)} latency.`,
     ...(gradientAccumulationSteps === 1
       ? []
-      : [`  One of ${gradientAccumulationSteps} steps exchanges gradients; times are those of that step.`]),
-    ...(one === 'worker' ? [] : ['  Ranks of one worker share its link.']),
+      : [`  Gradients are all-reduced every ${gradientAccumulationSteps} steps; times refer to those steps.`]),
+    ...(noun === 'worker' ? [] : ['  Ranks of one worker share its link.']),
     '',
     ...table([
-      [`${one}s`, 'step', 'of it waiting', 'shortest possible', 'ratio', 'samples/s', 'most of the difference'],
+      [`${noun}s`, 'step', 'exposed comm', 'lower bound', 'ratio', 'samples/s', 'main cause of the gap'],
       ...worlds.map((world) => [
         world.worldSize.toLocaleString('en'),
         formatSeconds(world.seconds),
         formatSeconds(world.waitedSeconds),
-        formatSeconds(world.shortestSeconds),
-        (world.seconds / world.shortestSeconds).toFixed(2),
+        formatSeconds(world.lowerBoundSeconds),
+        (world.seconds / world.lowerBoundSeconds).toFixed(2),
         Math.round(samplesPerSecond(scaling, world, batchSize)).toLocaleString('en'),
-        world.cause === undefined ? '' : causes[world.cause],
+        world.cause === undefined ? '' : delayCauseLabels[world.cause],
       ]),
     ]),
     '',
-    '  Over this link no step can be shorter than the shortest possible, whatever is exchanged first.',
+    '  The lower bound holds for any all-reduce order on this link.',
     ...(only === undefined || only.worldSize === 1 || others.length > 0 ? [] : ['', ...allReduceLines(scaling, only)]),
   ];
 }
 
-/** On average over steps that exchange gradients and steps that do not. */
+/** Mean throughput over steps with and without an all-reduce. */
 function samplesPerSecond(scaling: Scaling, { worldSize, seconds }: PredictedWorld, batchSize: number): number {
   const { gradientAccumulationSteps, computeSeconds } = scaling;
   return (
@@ -50,14 +50,14 @@ function samplesPerSecond(scaling: Scaling, { worldSize, seconds }: PredictedWor
   );
 }
 
-/** When each bucket is exchanged, and how. */
+/** Formats the timing and algorithm of each bucket's all-reduce. */
 function allReduceLines({ layerOf }: Scaling, world: PredictedWorld): string[] {
   const { buckets, fifoSeconds, serialSeconds } = world;
   return [
-    '  What is exchanged in a step, in this order; times count from the beginning of the backward pass:',
+    '  All-reduce schedule, relative to the start of the backward pass:',
     '',
     ...table([
-      ['gradients of', 'size', 'ready at', 'exchanged', 'waited for', 'how'],
+      ['layers', 'size', 'ready', 'all-reduce', 'exposed', 'algorithm'],
       ...buckets.map((sent) => [
         layersOf(sent, layerOf),
         formatBytes(4 * sent.bucket.elements),
@@ -68,12 +68,12 @@ function allReduceLines({ layerOf }: Scaling, world: PredictedWorld): string[] {
       ]),
     ]),
     '',
-    `  A step would take ${formatSeconds(fifoSeconds)} if gradients left in the order in which they are ready,`,
-    `  and ${formatSeconds(serialSeconds)} if they were exchanged between the backward and the next forward pass.`,
+    `  A step would take ${formatSeconds(fifoSeconds)} in FIFO order,`,
+    `  and ${formatSeconds(serialSeconds)} without overlap of compute and communication.`,
   ];
 }
 
-/** The size has a column of its own. */
+/** The size is shown in a separate column. */
 function withoutSize(reason: string): string {
   return reason.replace(/^.* ranks: /, '');
 }
@@ -83,13 +83,13 @@ function layersOf({ bucket }: PredictedBucket, layerOf: readonly number[]): stri
   return last === bucket.layer ? `layer ${last}` : `layers ${bucket.layer}–${last}`;
 }
 
-/** A prediction for programs. */
+/** Formats a scaling prediction for --json. */
 export function scalingEvents({ worlds }: Scaling): object[] {
   return worlds.map(({ buckets, worldSize, ...times }) => {
     return {
       worldSize,
       ...times,
-      ratio: times.seconds / times.shortestSeconds,
+      ratio: times.seconds / times.lowerBoundSeconds,
       buckets: buckets.map(({ bucket, ...when }) => {
         const { id, layer, elements, collective, reason } = bucket;
         return { id, layer, bytes: 4 * elements, collective, reason, ...when };

@@ -4,7 +4,7 @@ import { telemetryPort, type WorkerReport, workerReport } from '@hayate/crds/wor
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { type Pod, podResource } from '@hayate/operator/kube/core.ts';
 
-/** Returns a function that reads a worker's report from the pod's own address, which works for pods on this machine only. */
+/** Returns a function that fetches a worker's report directly from its pod IP. Works only for local pods. */
 export function directReports(
   client: KubeClient,
 ): (job: TrainingJob, pod: string) => Promise<WorkerReport | undefined> {
@@ -27,11 +27,11 @@ async function addressOf(client: KubeClient, namespace: string, name: string): P
   }
 }
 
-/** Undefined if the worker does not answer, as while it starts or ends; the caller asks again later. */
+/** Returns undefined if the worker does not respond, as during startup or shutdown. The caller polls again. */
 async function readStatus(address: string): Promise<WorkerReport | undefined> {
   try {
-    const answer = await fetch(`http://${address}/status`, { signal: AbortSignal.timeout(2000) });
-    return workerReport.parse(await answer.json());
+    const response = await fetch(`http://${address}/status`, { signal: AbortSignal.timeout(2000) });
+    return workerReport.parse(await response.json());
   } catch {
     return undefined;
   }

@@ -5,9 +5,9 @@ import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { Reflector } from '@hayate/operator/kube/reflector.ts';
 import type { Change } from '@hayate/operator/kube/store.ts';
-import { initialState, isOver, type JobEvent, type JobState, observeJob, observeReport } from './job-state.ts';
+import { initialState, isFinished, type JobEvent, type JobState, observeJob, observeReport } from './job-state.ts';
 
-/** A job that is being watched; `gone`: somebody deleted it. */
+/** A watched job. `gone` is true if it was deleted. */
 export interface FollowedJob {
   job: TrainingJob;
   state: JobState;
@@ -16,45 +16,45 @@ export interface FollowedJob {
 
 export interface FollowOptions {
   client: KubeClient;
-  /** As the API returned them at creation. */
+  /** The jobs as returned by the API server on creation. */
   jobs: readonly TrainingJob[];
   signal: AbortSignal;
-  /** Reads the newest report of rank 0 from the pod of this name; undefined if there is none. */
+  /** Reads rank 0's latest report from the given pod, if available. */
   readReport(job: TrainingJob, pod: string): Promise<WorkerReport | undefined>;
   /** Whether to stop waiting for a job although the operator keeps trying. */
-  isHopeless(state: JobState): boolean;
+  isUnrecoverable(state: JobState): boolean;
   now: () => number;
   random: () => number;
   onEvent(event: JobEvent, state: JobState): void;
   /** Called once for each job, when it has succeeded, failed, been deleted or cannot run on this machine. */
   onEnd(followed: FollowedJob): void;
-  /** Called a few times a second. */
+  /** Called a few times per second. */
   onTick(states: readonly JobState[]): void;
 }
 
 const pollMs = 500;
 
-/** Watches jobs, and their rank 0 directly for fresh figures, until all are over or `signal` aborts. */
+/** Watches jobs and polls their rank 0 for progress, until all have finished or `signal` aborts. */
 export async function followJobs(options: FollowOptions): Promise<FollowedJob[]> {
   const followed = options.jobs.map((job) => ({ job, state: initialState(job), gone: false }));
   const changed = new AbortController();
-  const hasEnded = ({ state, gone }: FollowedJob) => gone || isOver(state.phase) || options.isHopeless(state);
-  const take = (mine: FollowedJob, seen: { state: JobState; events: JobEvent[] }) => {
-    mine.state = seen.state;
+  const hasEnded = ({ state, gone }: FollowedJob) => gone || isFinished(state.phase) || options.isUnrecoverable(state);
+  const take = (entry: FollowedJob, seen: { state: JobState; events: JobEvent[] }) => {
+    entry.state = seen.state;
     for (const event of seen.events) options.onEvent(event, seen.state);
   };
-  const askRankZero = async (mine: FollowedJob) => {
-    const report = await options.readReport(mine.job, `${mine.job.metadata.name}-w0-a${mine.state.attempt}`);
-    if (report !== undefined && !hasEnded(mine))
-      take(mine, observeReport(mine.state, mine.job.metadata.uid, report, options.now()));
+  const pollRankZero = async (entry: FollowedJob) => {
+    const report = await options.readReport(entry.job, `${entry.job.metadata.name}-w0-a${entry.state.attempt}`);
+    if (report !== undefined && !hasEnded(entry))
+      take(entry, observeReport(entry.state, entry.job.metadata.uid, report, options.now()));
   };
   const onChange = (change: Change<TrainingJob>) => {
-    const mine = followed.find(({ job }) => job.metadata.uid === change.object.metadata.uid);
-    if (mine === undefined || hasEnded(mine)) return;
-    mine.job = change.object;
-    mine.gone = change.kind === 'delete';
-    take(mine, observeJob(mine.state, change.object));
-    if (hasEnded(mine)) options.onEnd(mine);
+    const entry = followed.find(({ job }) => job.metadata.uid === change.object.metadata.uid);
+    if (entry === undefined || hasEnded(entry)) return;
+    entry.job = change.object;
+    entry.gone = change.kind === 'delete';
+    take(entry, observeJob(entry.state, change.object));
+    if (hasEnded(entry)) options.onEnd(entry);
     if (followed.every(hasEnded)) changed.abort();
   };
   // One watch for each namespace: the user may not be allowed to list jobs in others.
@@ -63,7 +63,7 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
   try {
     const stop = AbortSignal.any([options.signal, changed.signal]);
     while (!stop.aborted) {
-      await Promise.all(followed.filter((mine) => !hasEnded(mine) && isTraining(mine.state)).map(askRankZero));
+      await Promise.all(followed.filter((entry) => !hasEnded(entry) && isTraining(entry.state)).map(pollRankZero));
       options.onTick(followed.map(({ state }) => state));
       await sleep(pollMs, undefined, { signal: stop }).catch(() => {});
     }

@@ -1,7 +1,7 @@
 import type { Failure, Phase, TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { ReportedValidation, WorkerReport } from '@hayate/crds/worker-config.ts';
 
-/** What is known of one job while it runs. */
+/** The observed state of a running job. */
 export interface JobState {
   name: string;
   namespace: string;
@@ -14,29 +14,29 @@ export interface JobState {
   attempt: number;
   ready: number;
   restarts: number;
-  /** Newest report of rank 0 in this attempt. */
+  /** Latest report of rank 0 in this attempt. */
   report?: WorkerReport;
-  /** How the weights that the program starts with fit the model, once that was told. */
+  /** Messages about the initial weights, once they have been printed. */
   initialWeights?: readonly string[];
-  /** Step of the newest validation that was told of. */
+  /** Step of the last printed validation. */
   validatedStep?: number;
   /** When the current attempt was first seen training, and at which step, to estimate the remaining time. */
   baseline?: { sinceMs: number; fromStep: number };
   failures: Failure[];
-  /** What keeps the workers from starting, in the operator's words; absent while nothing does. */
-  waitsFor?: string;
-  /** Whether checkpoints and the trained model outlast the pod of rank 0; absent on one machine, where they always do. */
-  keepsModel?: boolean;
+  /** The operator's message on why the workers cannot start, if they are blocked. */
+  blockedBy?: string;
+  /** Whether checkpoints and the model outlive rank 0's pod. Unset on a local cluster, where they always do. */
+  isModelPersistent?: boolean;
 }
 
-/** Something worth a line of its own. `job` is the job's name. */
+/** A change that is reported to the user. `job` is the job's name. */
 export type JobEvent =
   | { event: 'phase'; job: string; phase: Phase; attempt: number; message: string }
   | { event: 'waiting'; job: string; message: string }
-  | { event: 'losesModel'; job: string; message: string }
+  | { event: 'ephemeralModel'; job: string; message: string }
   | { event: 'ready'; job: string; ready: number; workers: number }
   | ({ event: 'failure'; job: string } & Omit<Failure, 'time'>)
-  | { event: 'initialWeights'; job: string; sentences: readonly string[] }
+  | { event: 'initialWeights'; job: string; messages: readonly string[] }
   | ({ event: 'validation'; job: string; isBest: boolean } & ReportedValidation)
   | {
       event: 'progress';
@@ -71,7 +71,7 @@ export function initialState(job: TrainingJob): JobState {
   };
 }
 
-/** Takes in a newer version of the job object. */
+/** Updates the state from a newer version of the job object. */
 export function observeJob(before: JobState, job: TrainingJob): Observation {
   const status = job.status ?? {};
   const attempt = status.attempt ?? before.attempt;
@@ -91,25 +91,25 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   }
   const events: JobEvent[] = [];
   for (const failure of newFailures(before.failures, state.failures)) {
-    const { time: _, ...told } = failure;
-    events.push({ event: 'failure', job: state.name, ...told });
+    const { time: _, ...details } = failure;
+    events.push({ event: 'failure', job: state.name, ...details });
   }
-  // A restart can be over before the next look at the job: then only the number of the attempt has changed.
+  // A restart can complete between two observations, in which case only the attempt number changes.
   const restartedUnseen = attempt !== before.attempt && before.attempt > 0 && state.phase === 'Running';
   if (state.phase !== before.phase || restartedUnseen) {
     events.push({ event: 'phase', job: state.name, phase: state.phase, attempt, message: phaseMessage(job) });
   }
-  const waitsFor = obstacleOf(job);
-  delete state.waitsFor;
-  if (waitsFor !== undefined) {
-    state.waitsFor = waitsFor;
-    if (waitsFor !== before.waitsFor) events.push({ event: 'waiting', job: state.name, message: waitsFor });
+  const blockedBy = blockedReason(job);
+  delete state.blockedBy;
+  if (blockedBy !== undefined) {
+    state.blockedBy = blockedBy;
+    if (blockedBy !== before.blockedBy) events.push({ event: 'waiting', job: state.name, message: blockedBy });
   }
-  const kept = status.conditions?.find(({ type }) => type === 'CheckpointsKept');
+  const kept = status.conditions?.find(({ type }) => type === 'CheckpointsPersistent');
   if (kept !== undefined) {
-    state.keepsModel = kept.status === 'True';
-    if (!state.keepsModel && before.keepsModel !== false) {
-      events.push({ event: 'losesModel', job: state.name, message: kept.message });
+    state.isModelPersistent = kept.status === 'True';
+    if (!state.isModelPersistent && before.isModelPersistent !== false) {
+      events.push({ event: 'ephemeralModel', job: state.name, message: kept.message });
     }
   }
   if (state.phase === 'Starting' && state.ready !== before.ready) {
@@ -118,30 +118,30 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   return { state, events };
 }
 
-/** Adds a report of rank 0. Reports of another attempt or another job are ignored. */
+/** Updates the state from a report of rank 0. Reports of another attempt or job are ignored. */
 export function observeReport(before: JobState, jobUid: string, report: WorkerReport, nowMs: number): Observation {
   const stale = report.job.uid !== jobUid || report.job.attempt !== before.attempt;
   if (stale || (before.report !== undefined && report.step < before.report.step)) {
     return { state: before, events: [] };
   }
   const state: JobState = { ...before, report, totalSteps: report.totalSteps };
-  // A restarted training reports the step of its checkpoint long before it does the next one.
+  // A restarted job reports its checkpoint's step long before it completes the next one.
   const isWaiting = before.baseline === undefined || before.baseline.fromStep === report.step;
   if (report.step > 0 && isWaiting) state.baseline = { sinceMs: nowMs, fromStep: report.step };
   const events: JobEvent[] = [];
   const { initialWeights } = report;
   if (initialWeights !== undefined && before.initialWeights === undefined) {
     state.initialWeights = initialWeights;
-    events.push({ event: 'initialWeights', job: state.name, sentences: initialWeights });
+    events.push({ event: 'initialWeights', job: state.name, messages: initialWeights });
   }
   const { step, totalSteps, loss, samplesPerSecond, stepSeconds, exposedCommunicationSeconds } = report;
   if (step > (before.report?.step ?? 0)) {
-    const figures = { loss, samplesPerSecond, stepSeconds, exposedCommunicationSeconds };
-    const known = Object.fromEntries(Object.entries(figures).filter(([, value]) => value !== undefined));
+    const fields = { loss, samplesPerSecond, stepSeconds, exposedCommunicationSeconds };
+    const known = Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined));
     events.push({ event: 'progress', job: state.name, step, totalSteps, ...known });
   }
   const { validation, best } = report;
-  // After a restart an older one is the newest again.
+  // After a restart, rank 0 may report an older validation again.
   if (validation !== undefined && validation.step > (before.validatedStep ?? -1)) {
     state.validatedStep = validation.step;
     events.push({ event: 'validation', job: state.name, isBest: best?.step === validation.step, ...validation });
@@ -157,12 +157,12 @@ export function remainingSeconds(state: JobState, nowMs: number): number | undef
   return Math.max(0, (state.totalSteps - report.step) * secondsPerStep);
 }
 
-export function isOver(phase: Phase): phase is 'Succeeded' | 'Failed' {
+export function isFinished(phase: Phase): phase is 'Succeeded' | 'Failed' {
   return phase === 'Succeeded' || phase === 'Failed';
 }
 
-/** The first failure of the newest failed attempt that was not caused by another worker's failure. */
-export function lastCause(failures: readonly Failure[]): Failure | undefined {
+/** Root cause of the latest failed attempt: its first failure that was not caused by a peer. */
+export function lastRootCause(failures: readonly Failure[]): Failure | undefined {
   const attempt = Math.max(...failures.map((failure) => failure.attempt));
   const ofAttempt = failures.filter((failure) => failure.attempt === attempt);
   ofAttempt.sort((a, b) => Date.parse(a.time) - Date.parse(b.time));
@@ -170,23 +170,23 @@ export function lastCause(failures: readonly Failure[]): Failure | undefined {
 }
 
 /**
- * A failure that a restart on this machine cannot solve: the kubelet could not start a worker, or the disk is full. The operator would
- * retry for ever, as it should in a cluster, but here somebody is waiting.
+ * Finds a failure that a local restart cannot fix: the kubelet could not start a worker, or the disk is full. The
+ * operator would keep retrying, which suits a cluster but not an interactive command.
  */
-export function hopelessFailure(state: JobState): Failure | undefined {
+export function unrecoverableFailure(state: JobState): Failure | undefined {
   return state.failures.find((failure) => failure.reason === 'StartError' || failure.class === 'storage');
 }
 
-/** Why a job does not start: its spec was refused, or its workers wait for something. Undefined if nothing is wrong. */
-function obstacleOf({ status }: TrainingJob): string | undefined {
+/** Why a job does not start: its spec was rejected, or its workers are blocked. Otherwise undefined. */
+function blockedReason({ status }: TrainingJob): string | undefined {
   const { phase = 'Pending', conditions = [] } = status ?? {};
   if (phase !== 'Pending' && phase !== 'Starting') return undefined;
-  const refused = conditions.find((c) => c.type === 'Accepted' && c.status === 'False');
+  const rejected = conditions.find((c) => c.type === 'Accepted' && c.status === 'False');
   const waiting = conditions.find((c) => c.type === 'Running' && c.status === 'False' && c.reason !== 'Starting');
-  return (refused ?? waiting)?.message;
+  return (rejected ?? waiting)?.message;
 }
 
-/** The message of the condition that the phase stands for. */
+/** Message of the condition that corresponds to the phase. */
 function phaseMessage(job: TrainingJob): string {
   const phase = job.status?.phase;
   const condition = job.status?.conditions?.find((c) => c.type === phase && c.status === 'True');

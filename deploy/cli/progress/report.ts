@@ -1,15 +1,15 @@
 import { join } from 'node:path';
-import { classSentences, type FailureClass } from '@hayate/crds/exit-codes.ts';
+import { type FailureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
 import type { FinalReport } from '@hayate/crds/worker-config.ts';
 import { formatBytes, formatMetrics, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
 import { reportUrl } from '@hayate/worker/inspect/model.ts';
 import { count } from '../format.ts';
 import { sharedVolume } from '../run-directory.ts';
 import type { FollowedJob } from './follow.ts';
-import { hopelessFailure, isOver, type JobState, lastCause } from './job-state.ts';
+import { isFinished, type JobState, lastRootCause, unrecoverableFailure } from './job-state.ts';
 import { slowdownOf, slowdownText } from './slowdown.ts';
 
-/** The result of a job. `seconds` count from its creation; `ranks` are in order of rank. */
+/** The result of a job. `seconds` is the time since its creation; `ranks` is sorted by rank. */
 export interface JobResult {
   state: JobState;
   seconds: number;
@@ -17,12 +17,12 @@ export interface JobResult {
   ranks: FinalReport[];
 }
 
-/** The result of a job that has ended or was deleted; `ranks` are the final reports of its workers. */
+/** Builds the result of a finished or deleted job. `ranks` are the final reports of its workers. */
 export function resultOf({ job, state, gone }: FollowedJob, seconds: number, ranks: FinalReport[]): JobResult {
   const failed = job.status?.conditions?.find((c) => c.type === 'Failed' && c.status === 'True');
-  const hopeless = hopelessFailure(state);
-  const message = gone ? 'somebody deleted the job' : (failed?.message ?? hopeless?.message ?? '');
-  const ended = isOver(state.phase) ? state : { ...state, phase: 'Failed' as const };
+  const unrecoverable = unrecoverableFailure(state);
+  const message = gone ? 'the job was deleted' : (failed?.message ?? unrecoverable?.message ?? '');
+  const ended = isFinished(state.phase) ? state : { ...state, phase: 'Failed' as const };
   return { state: ended, seconds, message, ranks };
 }
 
@@ -31,7 +31,7 @@ export function exitStatus(results: readonly JobResult[]): number {
   return results.every(({ state }) => state.phase === 'Succeeded') ? 0 : 1;
 }
 
-/** The report of one job for people. */
+/** Formats the final report of a job. */
 export function reportLines(result: JobResult, shown: (path: string) => string = (path) => path): string[] {
   const { state, seconds, ranks } = result;
   const first = ranks[0];
@@ -64,36 +64,36 @@ function accuracyOf({ validation }: FinalReport): number | undefined {
 
 function headline({ state, seconds }: JobResult, first: FinalReport): string {
   const accuracy = accuracyOf(first);
-  const right = accuracy === undefined ? '' : `: ${formatPercent(accuracy)} accuracy on validation data`;
-  return `${state.name} finished in ${formatSeconds(seconds)}${right}`;
+  const suffix = accuracy === undefined ? '' : `: ${formatPercent(accuracy)} accuracy on validation data`;
+  return `${state.name} finished in ${formatSeconds(seconds)}${suffix}`;
 }
 
 function trainingText(state: JobState, first: FinalReport): string {
   const loss = first.loss === undefined ? '' : `, last loss ${first.loss.toFixed(4)}`;
   const { steps, seconds } = first.trained;
-  const rate = seconds > 0 ? `, ${formatSeconds(seconds / Math.max(1, steps))} a step` : '';
+  const rate = seconds > 0 ? `, ${formatSeconds(seconds / Math.max(1, steps))} per step` : '';
   return `${count(first.steps, 'step')} of ${count(state.globalBatchSize, 'sample')}${rate}${loss} (${engineText(first)})`;
 }
 
-/** Below this share of the time nobody needs to know. */
+/** Data stalls below this fraction of the training time are not reported. */
 const minDataShare = 0.1;
 
-/** Of the rank that waits longest for the program's data: the others then wait for its gradients. */
+/** Reports the rank with the longest data stall, since all others wait for it in the all-reduce. */
 function dataRows(ranks: readonly FinalReport[]): string[] {
   const waits = ranks.flatMap(({ rank, trained: { steps, seconds, dataSeconds } }) =>
     dataSeconds > minDataShare * seconds ? [{ rank, mean: dataSeconds / steps, share: dataSeconds / seconds }] : [],
   );
-  const [most] = waits.toSorted((a, b) => b.mean - a.mean);
-  if (most === undefined) return [];
-  const { rank, mean, share } = most;
-  const time = `${formatSeconds(mean)} a step for the program's data (${formatPercent(share)} of the time)`;
+  const [slowest] = waits.toSorted((a, b) => b.mean - a.mean);
+  if (slowest === undefined) return [];
+  const { rank, mean, share } = slowest;
+  const time = `${formatSeconds(mean)} per step for data loading (${formatPercent(share)} of the time)`;
   return [row('data', `rank ${rank} waited ${time}`)];
 }
 
-/** The first sentence says whether something is wrong. The others follow only if nobody could read them while the job ran. */
+/** The first message is the summary. The others are included only if they were not printed during the run. */
 function startRows(state: JobState, { initialWeights = [] }: FinalReport): string[] {
-  const sentences = state.initialWeights === undefined ? initialWeights : initialWeights.slice(0, 1);
-  return sentences.map((sentence, at) => row(at === 0 ? 'start' : '', sentence));
+  const messages = state.initialWeights === undefined ? initialWeights : initialWeights.slice(0, 1);
+  return messages.map((message, at) => row(at === 0 ? 'start' : '', message));
 }
 
 function validationRows({ totalSteps }: JobState, { steps, validation, best, stoppedEarly }: FinalReport): string[] {
@@ -111,22 +111,23 @@ function validationRows({ totalSteps }: JobState, { steps, validation, best, sto
 }
 
 function modelRows(
-  { keepsModel }: JobState,
+  { isModelPersistent }: JobState,
   { model, validation, best }: FinalReport,
   shown: (path: string) => string,
 ): string[] {
   if (model === undefined) return [];
-  if (keepsModel === false) return [row('model', 'lost with its pod; set checkpoint.volumeClaimName to keep it')];
+  if (isModelPersistent === false)
+    return [row('model', 'lost with its pod; set checkpoint.volumeClaimName to keep it')];
   const isLast = best === undefined || best.step === validation?.step;
   return [
     row('model', shown(model)),
-    ...(isLast ? [] : [row('', `the best one, of step ${best.step}, is in the folder best there`)]),
+    ...(isLast ? [] : [row('', `the best model (step ${best.step}) is in the subdirectory best`)]),
   ];
 }
 
 function engineText({ engine, device, precision }: FinalReport): string {
-  const products = precision === 'tf32' ? ', products in TF32' : '';
-  return `engine ${engine}${device === 'gpu' ? ' on a GPU' : ''}${products}`;
+  const matmuls = precision === 'tf32' ? ', matmul precision TF32' : '';
+  return `engine ${engine}${device === 'gpu' ? ' on a GPU' : ''}${matmuls}`;
 }
 
 function weightsText({ worldSize }: FinalReport, ranks: readonly FinalReport[]): string {
@@ -148,15 +149,15 @@ function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): s
     const buckets = bucketsByCollective[collective];
     return `${collective} ${formatBytes(bytes)}${buckets === undefined ? '' : ` in ${count(buckets, 'bucket')}`}`;
   });
-  if (sent.length === 0) return [row('sent', 'nothing: one worker has nobody to share with')];
+  if (sent.length === 0) return [row('all-reduce', 'none (single rank)')];
   const exposed = Math.max(...ranks.map((r) => r.communication.exposedSeconds));
   const { steps, seconds } = first.trained;
   const share = seconds > 0 ? ` (${formatPercent(exposed / seconds)} of the time)` : '';
   const perStep = formatSeconds(exposed / Math.max(1, steps));
   const slowdown = slowdownOf(ranks);
   return [
-    row('sent', `${sent.join(', ')} (rank 0)`),
-    row('waiting', `${perStep} a step for gradients of others${share}, slowest rank`),
+    row('all-reduce', `${sent.join(', ')} (rank 0)`),
+    row('', `${perStep} exposed communication per step${share}, slowest rank`),
     ...(slowdown === undefined ? [] : [row('', slowdownText(slowdown))]),
   ];
 }
@@ -164,23 +165,24 @@ function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): s
 function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[] {
   const { predictedPeakBytes, stockPeakBytes } = first.memory;
   const measured = Math.max(...ranks.map((r) => r.memory.measuredPeakBytes));
-  const verdict = measured === predictedPeakBytes ? 'exactly as planned' : `planned ${formatBytes(predictedPeakBytes)}`;
+  const comparison =
+    measured === predictedPeakBytes ? 'exactly as planned' : `planned ${formatBytes(predictedPeakBytes)}`;
   const saved = formatPercent(1 - measured / stockPeakBytes);
   const stock =
     stockPeakBytes > 0 ? `would need ${formatBytes(stockPeakBytes)}: ${saved} saved` : 'cannot train this model';
   return [
-    row('memory', `${formatBytes(measured)} at the peak, ${verdict}`),
+    row('memory', `${formatBytes(measured)} peak, ${comparison}`),
     ...deviceRow(ranks, predictedPeakBytes),
     row('', `stock TensorFlow.js ${stock}`),
   ];
 }
 
-/** Memory that a GPU's allocator held. It is more than the planned tensors: alignment and workspaces of convolutions come on top. */
+/** Peak of the GPU allocator. It exceeds the plan because of alignment and convolution workspaces. */
 function deviceRow(ranks: readonly FinalReport[], predictedBytes: number): string[] {
   const bytes = devicePeakBytes(ranks);
   if (bytes === undefined) return [];
-  const beyond = `${formatPercent(bytes / predictedBytes - 1)} beyond the plan`;
-  return [row('', `${formatBytes(bytes)} in the GPU's allocator, workspaces of kernels included: ${beyond}`)];
+  const beyond = `${formatPercent(bytes / predictedBytes - 1)} above the plan`;
+  return [row('', `${formatBytes(bytes)} in the GPU allocator, including workspaces: ${beyond}`)];
 }
 
 function devicePeakBytes(ranks: readonly FinalReport[]): number | undefined {
@@ -189,22 +191,22 @@ function devicePeakBytes(ranks: readonly FinalReport[]): number | undefined {
 }
 
 function restartsText(state: JobState): string {
-  const last = lastCause(state.failures);
+  const last = lastRootCause(state.failures);
   if (last === undefined) return String(state.restarts);
   const who = last.rank === undefined ? (last.pod ?? 'a worker') : `rank ${last.rank}`;
-  const why = classSentences[last.class as FailureClass] ?? last.message;
-  return `${state.restarts}; the last one since ${who} ${why}`;
+  const why = failureMessages[last.class as FailureClass] ?? last.message;
+  return `${state.restarts}; last cause: ${who} ${why}`;
 }
 
 function row(name: string, text: string): string {
   return `  ${name.padEnd(12)}${text}`;
 }
 
-/** Where to look next, after everything. Terminals open the address of a page, so the pages come last. */
+/** Closing hints. The report URLs come last, because terminals make them clickable. */
 export function nextSteps(kind: 'start' | 'run', directory: string, results: readonly JobResult[]): string[] {
   const pages = results.flatMap(({ ranks }) => {
-    const folder = ranks[0]?.model;
-    return folder === undefined ? [] : [`  ${reportUrl(folder)}`];
+    const model = ranks[0]?.model;
+    return model === undefined ? [] : [`  ${reportUrl(model)}`];
   });
   const isExplained = results.some(({ ranks }) => ranks[0]?.communication.limits?.causes !== undefined);
   const volume = kind === 'run' ? sharedVolume : 'volume';
@@ -212,16 +214,16 @@ export function nextSteps(kind: 'start' | 'run', directory: string, results: rea
     'Where to look next',
     `  logs, reports and checkpoints of this run   ${directory}`,
     `  curves in TensorBoard                       tensorboard --logdir ${join(directory, volume, 'checkpoints')}`,
-    ...(isExplained ? [`  why a step took as long as it did           npx hayate explain ${directory}`] : []),
-    '  a cluster that stays, for kubectl           npx hayate up',
-    '  your own network                            npx hayate help run',
-    ...(pages.length === 0 ? [] : ['', invitations[kind], ...pages]),
+    ...(isExplained ? [`  step time breakdown                         npx hayate explain ${directory}`] : []),
+    '  a local cluster for kubectl                 npx hayate up',
+    '  train your own model                        npx hayate help run',
+    ...(pages.length === 0 ? [] : ['', reportPrompts[kind], ...pages]),
   ];
 }
 
-const invitations = {
-  start: 'Open this in a browser and draw a digit: the network that you have just trained recognizes it',
-  run: 'Open this in a browser to see how it went',
+const reportPrompts = {
+  start: 'Open this in a browser and draw a digit: the model that you just trained will classify it',
+  run: 'Open this in a browser to see the training report',
 };
 
 /** The last event of a job in --json. */

@@ -1,13 +1,13 @@
-/** Where progress is shown: lines that stay, and a few at the bottom that are redrawn. */
+/** Progress display: permanent lines, followed by live lines that are redrawn. */
 export interface Screen {
   print(lines: readonly string[]): void;
-  /** Replaces the redrawn lines; on a plain output they are printed now and then instead. */
+  /** Replaces the live lines. If the output is not a TTY, prints `plain` periodically instead. */
   redraw(live: readonly string[], plain: readonly string[]): void;
-  /** Ends redrawing; what is there is wiped. */
+  /** Clears the live lines. */
   finish(): void;
 }
 
-/** A terminal: live lines are drawn over themselves. */
+/** Screen for a TTY: live lines are redrawn in place. */
 export function terminalScreen(write: (text: string) => void): Screen {
   let drawn = 0;
   let live: readonly string[] = [];
@@ -39,7 +39,7 @@ export function terminalScreen(write: (text: string) => void): Screen {
   };
 }
 
-/** A pipe or a log file: live lines at most every `everyMs`, and only when they say something new. */
+/** Screen for a pipe or log file: prints live lines when they change, at most every `everyMs`. */
 export function plainScreen(write: (text: string) => void, now: () => number, everyMs: number): Screen {
   let lastMs = Number.NEGATIVE_INFINITY;
   let last = '';

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import type { TrainingJob, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { FinalReport, WorkerReport } from '@hayate/crds/worker-config.ts';
 import { formatBytes, formatSeconds } from '@hayate/worker/format.ts';
-import { shownPath } from '../format.ts';
-import { peopleOutput } from '../output.ts';
-import { initialState, type JobState, lastCause, observeJob, observeReport } from './job-state.ts';
+import { displayPath } from '../format.ts';
+import { textOutput } from '../output.ts';
+import { initialState, type JobState, lastRootCause, observeJob, observeReport } from './job-state.ts';
 import { finishedEvent, type JobResult, nextSteps, reportLines } from './report.ts';
 import { bar, eventLines, plainProgress, progressLine } from './view.ts';
 
@@ -28,30 +28,30 @@ const running = observeJob(initialState(job()), job({ phase: 'Running', attempt:
 /** At step 100 since 0 s, at step 200 after 10 s. */
 function halfway(): JobState {
   const first = observeReport(running, 'u1', report(100), 0).state;
-  const figures = { loss: 0.2134, samplesPerSecond: 2567.4, stepSeconds: 0.1, exposedCommunicationSeconds: 0.0312 };
-  return observeReport(first, 'u1', report(200, figures), 10_000).state;
+  const fields = { loss: 0.2134, samplesPerSecond: 2567.4, stepSeconds: 0.1, exposedCommunicationSeconds: 0.0312 };
+  return observeReport(first, 'u1', report(200, fields), 10_000).state;
 }
 
 describe('progressLine', () => {
-  it('shows bar, step, loss, rate, remaining time and waiting', () => {
+  it('shows bar, step, loss, throughput, remaining time and exposed communication', () => {
     assert.equal(
       progressLine(halfway(), 120, 10_000),
-      'mnist  ██████████░░░░░░░░░░  50 %  step 200/400  loss 0.213  2567 samples/s  20 s left  waits 31.2 ms a step (31 %)',
+      'mnist  ██████████░░░░░░░░░░  50 %  step 200/400  loss 0.213  2567 samples/s  20 s left  exposed comm 31.2 ms (31 %)',
     );
   });
 
-  it('leaves out whole figures where the terminal is narrow', () => {
+  it('drops entire fields in a narrow terminal', () => {
     assert.equal(progressLine(halfway(), 60, 10_000), 'mnist  ██████████░░░░░░░░░░  50 %  step 200/400  loss 0.213');
     assert.equal(progressLine(halfway(), 10, 10_000), 'mnist  ██…');
   });
 
-  it('says what is waited for before the first step', () => {
+  it('shows the startup status before the first step', () => {
     const starting = observeJob(initialState(job()), job({ phase: 'Starting', attempt: 1 })).state;
     assert.equal(progressLine({ ...starting, ready: 3 }, 80, 0), 'mnist  starting 4 workers, 3 ready');
     assert.equal(progressLine(running, 80, 0), 'mnist  training begins');
   });
 
-  it('says what keeps the workers from starting, once, and for as long as it does', () => {
+  it('logs once why workers are blocked, and shows it until they start', () => {
     const condition = {
       type: 'Running',
       status: 'False',
@@ -64,15 +64,15 @@ describe('progressLine', () => {
     assert.ok(events.some((event) => eventLines(event, state).includes('mnist: w0 waits: no node')));
     assert.equal(progressLine(state, 80, 0), 'mnist  w0 waits: no node');
     assert.deepEqual(observeJob(state, waiting).events, []);
-    assert.equal(observeJob(state, job({ phase: 'Running', attempt: 1 })).state.waitsFor, undefined);
+    assert.equal(observeJob(state, job({ phase: 'Running', attempt: 1 })).state.blockedBy, undefined);
   });
 
-  it('prints no figures of a job into a log before its line that the job trains', () => {
+  it('logs no progress before the phase is Running', () => {
     let written = '';
     const write = (text: string) => {
       written += text;
     };
-    const output = peopleOutput({ isTerminal: false, write, columns: () => 80, now: () => 0, cwd: '/' } as never);
+    const output = textOutput({ isTerminal: false, write, columns: () => 80, now: () => 0, cwd: '/' } as never);
     const early = { ...running, report: report(12) };
     output.tick([{ ...early, phase: 'Starting' }]);
     assert.equal(written, '');
@@ -87,16 +87,16 @@ describe('progressLine', () => {
     assert.equal(bar(7), '█'.repeat(20));
   });
 
-  it('says the same in words for a log', () => {
+  it('has a plain-text form for logs', () => {
     assert.equal(
       plainProgress(halfway(), 10_000),
-      'mnist: step 200/400, loss 0.213, 2567 samples/s, 20 s left, waits 31.2 ms a step (31 %)',
+      'mnist: step 200/400, loss 0.213, 2567 samples/s, 20 s left, exposed comm 31.2 ms (31 %)',
     );
   });
 });
 
 describe('observeReport', () => {
-  it('does not believe another attempt, another job or an older step', () => {
+  it('ignores reports of another attempt, another job or an older step', () => {
     const state = halfway();
     for (const stale of [
       report(300, { job: { uid: 'u1', attempt: 2 } }),
@@ -107,46 +107,49 @@ describe('observeReport', () => {
     }
   });
 
-  it('tells a step once', () => {
+  it('emits each step once', () => {
     const once = observeReport(running, 'u1', report(5, { loss: 1 }), 0);
     assert.deepEqual(once.events, [{ event: 'progress', job: 'mnist', step: 5, totalSteps: 400, loss: 1 }]);
     assert.deepEqual(observeReport(once.state, 'u1', report(5, { loss: 1 }), 1).events, []);
   });
 });
 
-describe('weights of a file that a training starts with', () => {
-  const sentences = ['WARNING: only 1 of the 3 weights of the model come from base.json', 'start anew: a/bias, b/bias'];
+describe('initial weights', () => {
+  const messages = [
+    'WARNING: only 1 of the 3 weights of the model come from base.json',
+    'randomly initialized: a/bias, b/bias',
+  ];
 
-  it('are told of once, before the first step', () => {
-    const first = report(0, { initialWeights: sentences });
+  it('are reported once, before the first step', () => {
+    const first = report(0, { initialWeights: messages });
     const { state, events } = observeReport(running, 'u1', first, 0);
-    assert.deepEqual(eventLines(events[0]!, state), [`mnist: ${sentences[0]}`, `  ${sentences[1]}`]);
+    assert.deepEqual(eventLines(events[0]!, state), [`mnist: ${messages[0]}`, `  ${messages[1]}`]);
     assert.deepEqual(observeReport(state, 'u1', first, 500).events, []);
   });
 
-  it('are in the report at the end, in full if the job was too short to tell of them before', () => {
-    const ranks = [rank(0, { initialWeights: sentences })];
-    const told = { ...succeeded, initialWeights: sentences };
-    assert.match(reportLines(result({ ranks })).join('\n'), /start +WARNING: only 1 .*\n +start anew/);
-    assert.match(reportLines(result({ ranks, state: told })).join('\n'), /start +WARNING: only 1 .*\n +validation/);
+  it('appear in the final report, in full if they were not printed earlier', () => {
+    const ranks = [rank(0, { initialWeights: messages })];
+    const printed = { ...succeeded, initialWeights: messages };
+    assert.match(reportLines(result({ ranks })).join('\n'), /start +WARNING: only 1 .*\n +randomly initialized/);
+    assert.match(reportLines(result({ ranks, state: printed })).join('\n'), /start +WARNING: only 1 .*\n +validation/);
   });
 });
 
 describe('a validation', () => {
-  it('has a line of its own, once, also after a restart', () => {
+  it('is printed once, even after a restart', () => {
     const [first, second] = [100, 200].map((step) => ({ step, metrics: { loss: 20 / step, accuracy: 0.9 } }));
     const lines: string[] = [];
     let state = running;
-    const hear = (step: number, more: Partial<WorkerReport>) => {
+    const receive = (step: number, more: Partial<WorkerReport>) => {
       const seen = observeReport(state, 'u1', report(step, more), 0);
       lines.push(...seen.events.flatMap((each) => eventLines(each, seen.state)));
       state = seen.state;
     };
-    hear(100, {});
-    hear(100, { validation: first, best: first });
-    hear(200, { validation: second, best: first });
+    receive(100, {});
+    receive(100, { validation: first, best: first });
+    receive(200, { validation: second, best: first });
     state = observeJob(state, job({ phase: 'Running', attempt: 2 })).state;
-    hear(110, { job: { uid: 'u1', attempt: 2 }, validation: first, best: first });
+    receive(110, { job: { uid: 'u1', attempt: 2 }, validation: first, best: first });
     assert.deepEqual(lines, [
       'mnist: validation after step 100: loss 0.2, accuracy 90.0 %, the best so far',
       'mnist: validation after step 200: loss 0.1, accuracy 90.0 %',
@@ -167,7 +170,7 @@ describe('observeJob', () => {
     time: '2026-01-01T00:00:00Z',
   };
 
-  it('tells a failure once, in words that say what to do, and then the restart', () => {
+  it('reports a failure once, with advice, followed by the restart', () => {
     const { state, events } = observeJob(
       halfway(),
       job({ phase: 'Restarting', attempt: 1, failures: [failure], restarts: { counted: 1 } }),
@@ -188,10 +191,10 @@ describe('observeJob', () => {
     assert.equal(later.state.report, undefined);
   });
 
-  it('blames the first cause, not those who lost a peer', () => {
+  it('blames the root cause, not ranks that lost a peer', () => {
     const lost = { ...failure, class: 'peerLost', rank: 0, time: '2025-12-31T23:59:59Z' };
-    assert.equal(lastCause([lost, failure, { ...failure, attempt: 0, rank: 3 }])?.rank, 2);
-    assert.equal(lastCause([]), undefined);
+    assert.equal(lastRootCause([lost, failure, { ...failure, attempt: 0, rank: 3 }])?.rank, 2);
+    assert.equal(lastRootCause([]), undefined);
   });
 });
 
@@ -226,40 +229,37 @@ const result = (more: Partial<JobResult> = {}): JobResult => ({
 });
 
 describe('reportLines', () => {
-  it('tells accuracy, weights, what was sent how, waiting, memory and restarts', () => {
+  it('shows accuracy, weights, all-reduce traffic, exposed communication, memory and restarts', () => {
     assert.deepEqual(reportLines(result()), [
       'mnist finished in 44.3 s: 97.9 % accuracy on validation data',
       '',
-      '  training    400 steps of 256 samples, 100 ms a step, last loss 0.0719 (engine wasm)',
+      '  training    400 steps of 256 samples, 100 ms per step, last loss 0.0719 (engine wasm)',
       '  validation  loss 0.0812, accuracy 97.9 %',
       '  weights     13703473a104a46f, identical on all 4 ranks',
-      '  sent        one-shot 36.2 MiB in 2 buckets (rank 0)',
-      '  waiting     17.5 ms a step for gradients of others (17.5 % of the time), slowest rank',
-      '  memory      6.64 MiB at the peak, exactly as planned',
+      '  all-reduce  one-shot 36.2 MiB in 2 buckets (rank 0)',
+      '              17.5 ms exposed communication per step (17.5 % of the time), slowest rank',
+      '  memory      6.64 MiB peak, exactly as planned',
       '              stock TensorFlow.js would need 17.8 MiB: 62.7 % saved',
       '  restarts    none',
     ]);
   });
 
-  it('does not hide weights that differ, ranks without a report, or memory that was not as planned', () => {
+  it('flags diverged weights, missing reports and unplanned memory', () => {
     const differ = reportLines(result({ ranks: [rank(0), rank(1, { weightsDigest: 'ffff' })] })).join('\n');
     assert.match(differ, /weights {5}DIFFER between ranks: rank 0 13703473a104, rank 1 ffff/);
     const missing = reportLines(result({ ranks: [rank(0)] })).join('\n');
     assert.match(missing, /the same on 1 of 4 ranks; the others left no report/);
     const memory = { predictedPeakBytes: 1024, measuredPeakBytes: 2048, stockPeakBytes: 4096 };
-    assert.match(
-      reportLines(result({ ranks: [rank(0, { memory })] })).join('\n'),
-      /2\.00 KiB at the peak, planned 1\.00 KiB/,
-    );
+    assert.match(reportLines(result({ ranks: [rank(0, { memory })] })).join('\n'), /2\.00 KiB peak, planned 1\.00 KiB/);
   });
 
-  it('says what a GPU held, and how precisely it computed', () => {
+  it('shows GPU memory and precision', () => {
     const memory = { predictedPeakBytes: 1000, measuredPeakBytes: 1000, stockPeakBytes: 4096 };
     const onGpu = (number: number, devicePeakBytes: number) =>
       rank(number, { engine: 'native', device: 'gpu', precision: 'tf32', memory: { ...memory, devicePeakBytes } });
-    const told = reportLines(result({ ranks: [onGpu(0, 1050), onGpu(1, 1100)] })).join('\n');
-    assert.match(told, /\(engine native on a GPU, products in TF32\)/);
-    assert.match(told, /1\.07 KiB in the GPU's allocator, workspaces of kernels included: 10\.0 % beyond the plan/);
+    const printed = reportLines(result({ ranks: [onGpu(0, 1050), onGpu(1, 1100)] })).join('\n');
+    assert.match(printed, /\(engine native on a GPU, matmul precision TF32\)/);
+    assert.match(printed, /1\.07 KiB in the GPU allocator, including workspaces: 10\.0 % above the plan/);
     const { device, memory: largest } = finishedEvent(result({ ranks: [onGpu(0, 1050), onGpu(1, 1100)] })) as {
       device: string;
       memory: { devicePeakBytes: number };
@@ -267,19 +267,19 @@ describe('reportLines', () => {
     assert.deepEqual([device, largest.devicePeakBytes], ['gpu', 1100]);
   });
 
-  it('counts the time of steps without that of starting, and after a restart only the steps since then', () => {
+  it('computes the step time from the last attempt, excluding startup', () => {
     const ranks = [0, 1, 2, 3].map((r) => rank(r, { trained: { steps: 100, seconds: 20, dataSeconds: 0 } }));
-    const told = reportLines(result({ ranks })).join('\n');
-    assert.match(told, /400 steps of 256 samples, 200 ms a step/);
-    assert.match(told, /waiting {5}70\.0 ms a step for gradients of others \(35\.0 % of the time\)/);
+    const printed = reportLines(result({ ranks })).join('\n');
+    assert.match(printed, /400 steps of 256 samples, 200 ms per step/);
+    assert.match(printed, / {14}70\.0 ms exposed communication per step \(35\.0 % of the time\)/);
   });
 
-  it('says which step was the best, and why a training has stopped early', () => {
+  it('shows the best step and the reason for early stopping', () => {
     const best = { step: 300, metrics: { loss: 0.0712, accuracy: 0.9791 } };
     const stoppedEarly = 'no lower loss on validation data since step 300';
     const state = { ...succeeded, totalSteps: 1000 };
-    const told = reportLines(result({ state, ranks: [rank(0, { best, stoppedEarly })] }));
-    assert.deepEqual(told.slice(3, 6), [
+    const printed = reportLines(result({ state, ranks: [rank(0, { best, stoppedEarly })] }));
+    assert.deepEqual(printed.slice(3, 6), [
       '  validation  loss 0.0812, accuracy 97.9 %',
       '              best after step 300: loss 0.0712, accuracy 97.9 %',
       '  stopped     early, after 400 of 1000 steps: no lower loss on validation data since step 300',
@@ -296,10 +296,7 @@ describe('reportLines', () => {
       time: '2026-01-01T00:00:00Z',
     };
     const state = { ...succeeded, restarts: 1, failures: [failure] };
-    assert.equal(
-      reportLines(result({ state })).at(-1),
-      '  restarts    1; the last one since rank 2 was killed by a signal',
-    );
+    assert.equal(reportLines(result({ state })).at(-1), '  restarts    1; last cause: rank 2 was killed by a signal');
   });
 
   it('says why a job failed', () => {
@@ -309,8 +306,8 @@ describe('reportLines', () => {
     ]);
   });
 
-  it('compares steps with the shortest possible, where all ranks know it', () => {
-    const limits = { shortestStepSeconds: 0.1, predictedStepSeconds: 0.101 };
+  it('compares the step time with the lower bound if all ranks report it', () => {
+    const limits = { stepLowerBoundSeconds: 0.1, predictedStepSeconds: 0.101 };
     const communication = { ...rank(0).communication, limits };
     const ranks = [rank(0, { trained: { steps: 100, seconds: 12, dataSeconds: 0 }, communication })];
     assert.match(reportLines(result({ ranks })).join('\n'), /slowest rank\n +steps took 1\.20 times/);
@@ -318,13 +315,13 @@ describe('reportLines', () => {
 });
 
 describe('nextSteps', () => {
-  it('shows where TensorBoard finds the curves: those of all runs, or of the example alone', () => {
-    const told = (kind: 'start' | 'run') => nextSteps(kind, `.hayate/runs/${kind}-1`, []).join('\n');
-    assert.match(told('run'), /tensorboard --logdir \.hayate\/volume\/checkpoints\n/);
-    assert.match(told('start'), /tensorboard --logdir \.hayate\/runs\/start-1\/volume\/checkpoints\n/);
+  it("points TensorBoard at the shared volume for run and at the run's volume for start", () => {
+    const printed = (kind: 'start' | 'run') => nextSteps(kind, `.hayate/runs/${kind}-1`, []).join('\n');
+    assert.match(printed('run'), /tensorboard --logdir \.hayate\/volume\/checkpoints\n/);
+    assert.match(printed('start'), /tensorboard --logdir \.hayate\/runs\/start-1\/volume\/checkpoints\n/);
   });
 
-  it('ends with the address of the page that a training has left, for a click', () => {
+  it('ends with the URL of the training report', () => {
     const left = result({ ranks: [rank(0, { model: '/runs/a b/models/default/mnist' }), rank(1)] });
     assert.equal(nextSteps('run', 'runs/a b', [left]).at(-1), '  file:///runs/a%20b/models/default/mnist/index.html');
     assert.ok(!nextSteps('run', 'runs/a b', [result()]).join('\n').includes('file:'));
@@ -332,7 +329,7 @@ describe('nextSteps', () => {
 });
 
 describe('finishedEvent', () => {
-  it('has what the benchmarks read, of the slowest and largest rank', () => {
+  it('has the fields that benchmarks read, with maxima over ranks', () => {
     assert.deepEqual(finishedEvent(result()), {
       event: 'finished',
       job: 'mnist',
@@ -371,7 +368,7 @@ describe('finishedEvent', () => {
   });
 });
 
-describe('numbers for people', () => {
+describe('human-readable numbers', () => {
   it('have about three digits and a unit', () => {
     assert.deepEqual([0, 999, 1024, 1_048_575, 5e9].map(formatBytes), [
       '0 B',
@@ -392,7 +389,7 @@ describe('numbers for people', () => {
 
   it('paths are relative below the current directory and absolute elsewhere', () => {
     assert.deepEqual(
-      ['/a/b/c', '/a', '/a/b'].map((path) => shownPath(path, '/a/b')),
+      ['/a/b/c', '/a', '/a/b'].map((path) => displayPath(path, '/a/b')),
       ['c', '/a', '.'],
     );
   });

@@ -1,7 +1,7 @@
-import { classSentences, type FailureClass } from '@hayate/crds/exit-codes.ts';
+import { type FailureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
 import { digits, formatMetric, formatSeconds, formatValidation } from '@hayate/worker/format.ts';
-import { count, formatWholeSeconds } from '../format.ts';
-import { isOver, type JobEvent, type JobState, remainingSeconds } from './job-state.ts';
+import { count, formatRoundedSeconds } from '../format.ts';
+import { isFinished, type JobEvent, type JobState, remainingSeconds } from './job-state.ts';
 
 const barCells = 20;
 
@@ -12,15 +12,15 @@ export function bar(share: number): string {
   return ('█'.repeat(Math.floor(eighths / 8)) + partial).padEnd(barCells, '░');
 }
 
-/** The line of a job that is redrawn while it runs: as many figures as fit into `columns`. */
+/** The live progress line of a job, with as many fields as fit in `columns`. */
 export function progressLine(state: JobState, columns: number, nowMs: number): string {
   const { report } = state;
   if (report === undefined || state.phase !== 'Running') return cut(`${state.name}  ${waitingText(state)}`, columns);
   const percent = Math.floor((100 * report.step) / state.totalSteps);
   let line = `${state.name}  ${bar(report.step / state.totalSteps)} ${String(percent).padStart(3)} %`;
-  for (const figure of figures(state, nowMs)) {
-    if (line.length + 2 + figure.length > columns) break;
-    line += `  ${figure}`;
+  for (const field of fields(state, nowMs)) {
+    if (line.length + 2 + field.length > columns) break;
+    line += `  ${field}`;
   }
   return cut(line, columns);
 }
@@ -29,13 +29,13 @@ function cut(line: string, columns: number): string {
   return line.length <= columns ? line : `${line.slice(0, Math.max(0, columns - 1))}…`;
 }
 
-/** The same in words, for a log or a pipe. */
+/** The progress line without a bar, for logs and pipes. */
 export function plainProgress(state: JobState, nowMs: number): string {
-  return `${state.name}: ${figures(state, nowMs).join(', ')}`;
+  return `${state.name}: ${fields(state, nowMs).join(', ')}`;
 }
 
-/** Most important first: the end of the line is what a narrow terminal cuts. */
-function figures(state: JobState, nowMs: number): string[] {
+/** Progress fields, most important first, because narrow terminals drop the last ones. */
+function fields(state: JobState, nowMs: number): string[] {
   const { report } = state;
   if (report === undefined) return [];
   const parts = [`step ${report.step}/${state.totalSteps}`];
@@ -44,17 +44,17 @@ function figures(state: JobState, nowMs: number): string[] {
   if (report.loss !== undefined) parts.push(`loss ${formatMetric('loss', report.loss)}`);
   if (report.samplesPerSecond !== undefined) parts.push(`${digits(report.samplesPerSecond)} samples/s`);
   const left = remainingSeconds(state, nowMs);
-  if (left !== undefined && left > 0) parts.push(`${formatWholeSeconds(left)} left`);
+  if (left !== undefined && left > 0) parts.push(`${formatRoundedSeconds(left)} left`);
   const { exposedCommunicationSeconds: waited, stepSeconds } = report;
   if (waited !== undefined) {
     const share = stepSeconds ? ` (${Math.round((100 * waited) / stepSeconds)} %)` : '';
-    parts.push(`waits ${formatSeconds(waited)} a step${share}`);
+    parts.push(`exposed comm ${formatSeconds(waited)}${share}`);
   }
   return parts;
 }
 
 function waitingText(state: JobState): string {
-  if (state.waitsFor !== undefined) return state.waitsFor;
+  if (state.blockedBy !== undefined) return state.blockedBy;
   switch (state.phase) {
     case 'Pending':
       return 'waiting for the operator';
@@ -65,7 +65,7 @@ function waitingText(state: JobState): string {
     case 'Restarting':
       return 'waiting to restart';
     case 'Suspended':
-      return 'suspended; set spec.suspend to false to go on';
+      return 'suspended; set spec.suspend to false to resume';
     case 'Succeeded':
       return 'finished';
     case 'Failed':
@@ -73,7 +73,7 @@ function waitingText(state: JobState): string {
   }
 }
 
-/** Lines that stay: one for each event that a person wants to know later, none for the rest. */
+/** Formats an event as permanent lines. Transient events produce none. */
 export function eventLines(event: JobEvent, state: JobState): string[] {
   switch (event.event) {
     case 'phase':
@@ -81,11 +81,11 @@ export function eventLines(event: JobEvent, state: JobState): string[] {
     case 'failure':
       return failureLines(event);
     case 'initialWeights':
-      return event.sentences.map((sentence, at) => (at === 0 ? `${event.job}: ${sentence}` : `  ${sentence}`));
+      return event.messages.map((message, at) => (at === 0 ? `${event.job}: ${message}` : `  ${message}`));
     case 'validation':
       return [`${event.job}: ${formatValidation(event)}`];
     case 'waiting':
-    case 'losesModel':
+    case 'ephemeralModel':
       return [`${event.job}: ${event.message}`];
     case 'ready':
     case 'progress':
@@ -95,7 +95,7 @@ export function eventLines(event: JobEvent, state: JobState): string[] {
 
 function phaseLines(event: Extract<JobEvent, { event: 'phase' }>, state: JobState): string[] {
   const { job, phase, attempt, message } = event;
-  if (isOver(phase) || phase === 'Pending') return [];
+  if (isFinished(phase) || phase === 'Pending') return [];
   const again = attempt > 1 ? ` (attempt ${attempt})` : '';
   switch (phase) {
     case 'Starting':
@@ -109,13 +109,13 @@ function phaseLines(event: Extract<JobEvent, { event: 'phase' }>, state: JobStat
   }
 }
 
-/** Who failed, why, and what that means: `mnist: rank 2 failed in attempt 1 at step 40: lost its peer …`. */
+/** Formats a failure: `mnist: rank 2 failed in attempt 1 at step 40 (peerLost, exit code 10): lost a peer …`. */
 export function failureLines(failure: Extract<JobEvent, { event: 'failure' }>): string[] {
   const who = failure.rank === undefined ? (failure.pod ?? 'a worker') : `rank ${failure.rank}`;
   const code = failure.exitCode === undefined ? '' : `, exit code ${failure.exitCode}`;
   const step = failure.step === undefined ? '' : ` at step ${failure.step}`;
-  // Where the class says nothing, the message is all there is.
-  const known = failure.class === 'unknown' ? undefined : classSentences[failure.class as FailureClass];
+  // The class `unknown` is uninformative, so fall back to the message.
+  const known = failure.class === 'unknown' ? undefined : failureMessages[failure.class as FailureClass];
   const what = known ?? (failure.message || failure.reason);
   const more = failure.message === '' || failure.message === what ? '' : `\n${failure.message}`;
   const detail = more.replaceAll('\n', '\n  ');

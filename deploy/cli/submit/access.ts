@@ -1,7 +1,10 @@
 import { type ClusterAccess, clusterAccess, KubeconfigError } from '@hayate/operator/kube/kubeconfig.ts';
-import { CommandProblem } from '../problem.ts';
+import { CommandError } from '../command-error.ts';
 
-/** The cluster that kubectl would use. `context` undefined: the current one. Throws CommandProblem that says what is missing. */
+/**
+ * Resolves the cluster like kubectl does. `context` defaults to the current context.
+ * @throws CommandError if the kubeconfig is missing or incomplete
+ */
 export function accessOf(
   env: Readonly<Record<string, string | undefined>>,
   context: string | undefined,
@@ -9,6 +12,6 @@ export function accessOf(
   try {
     return clusterAccess(env, context);
   } catch (error) {
-    throw error instanceof KubeconfigError ? new CommandProblem('BadInput', error.message, error) : error;
+    throw error instanceof KubeconfigError ? new CommandError('BadInput', error.message, error) : error;
   }
 }

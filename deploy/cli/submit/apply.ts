@@ -6,17 +6,17 @@ import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
 import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
 import type { Configuration } from '../manifest.ts';
 import { ownedBy, type Submission } from './prepare.ts';
-import { clusterProblem, isFixedField } from './problems.ts';
+import { clusterProblem, isImmutableFieldError } from './problems.ts';
 
 /** Field manager for server-side apply. */
 const manager = 'hayate';
 const configMaps = configurationResource('ConfigMap');
 
 /**
- * Applies the jobs with everything that they need. The server checks all jobs before anything is written. A program's ConfigMap is
- * created before its job, since pods need it, and then gets the job as its owner. Applying the same again changes nothing.
- * @returns the jobs as the server has them
- * @throws CommandProblem that says what to do
+ * Applies jobs and their dependencies, idempotently. All jobs pass a server-side dry run before anything is written. A
+ * program's ConfigMap is created before its job, since pods need it, and then gets the job as its owner.
+ * @returns the jobs as stored by the server
+ * @throws CommandError if the server rejects an object
  */
 export async function applyAll(
   client: KubeClient,
@@ -30,7 +30,7 @@ export async function applyAll(
       return await client.apply(to, object, manager, dryRun);
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
-      const phase = isFixedField(error) ? await phaseOf(client, namespace, name) : undefined;
+      const phase = isImmutableFieldError(error) ? await phaseOf(client, namespace, name) : undefined;
       throw clusterProblem(error, access, { kind: object.kind ?? '', name, namespace, phase });
     }
   };
@@ -40,9 +40,9 @@ export async function applyAll(
   for (const { job, program } of submissions) {
     // First without an owner: an existing ConfigMap may still belong to a deleted job, and would be deleted with it.
     if (program !== undefined) await apply(configMaps, program);
-    const made = await apply(resource, job);
-    if (program !== undefined) await apply(configMaps, ownedBy(program, made));
-    applied.push(made);
+    const created = await apply(resource, job);
+    if (program !== undefined) await apply(configMaps, ownedBy(program, created));
+    applied.push(created);
   }
   return applied;
 }

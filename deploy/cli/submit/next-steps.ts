@@ -2,15 +2,15 @@ import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
 import type { JobResult } from '../progress/report.ts';
 
-/** Options with which kubectl and hayate find a job from anywhere. */
-export const options = (
+/** Flags that let kubectl and hayate find the job regardless of the current context. */
+export const contextFlags = (
   { metadata: { namespace } }: Pick<TrainingJob, 'metadata'>,
   { context }: Pick<ClusterAccess, 'context'>,
 ): string => `--context ${context} --namespace ${namespace}`;
 
 /**
- * What `hayate submit` says at its end: how to download the models that have been trained, and how to follow and to stop the jobs that go on.
- * @param results of the jobs that have ended
+ * Closing hints of `hayate submit`: how to download trained models, and how to follow or stop running jobs.
+ * @param results results of the finished jobs
  */
 export function nextSteps(
   jobs: readonly Pick<TrainingJob, 'metadata'>[],
@@ -21,10 +21,10 @@ export function nextSteps(
     results.find(({ state }) => state.name === name && state.namespace === namespace)?.state;
   const kept = jobs.filter((job) => {
     const state = stateOf(job);
-    return state?.phase === 'Succeeded' && state.keepsModel === true;
+    return state?.phase === 'Succeeded' && state.isModelPersistent === true;
   });
-  const commands = kept.map((job) => `  npx hayate export ${job.metadata.name} ${options(job, access)}`);
-  const heading = 'To download the model, and a page that shows how it was trained:';
+  const commands = kept.map((job) => `  npx hayate export ${job.metadata.name} ${contextFlags(job, access)}`);
+  const heading = 'To download the model and its training report:';
   return [
     ...(commands.length === 0 ? [] : [heading, ...commands]),
     ...jobs.filter((job) => stateOf(job) === undefined).flatMap((job) => detachHints(job, access)),
@@ -33,9 +33,9 @@ export function nextSteps(
 
 function detachHints(job: Pick<TrainingJob, 'metadata'>, access: Pick<ClusterAccess, 'context'>): string[] {
   const { name } = job.metadata;
-  const kubectl = `kubectl ${options(job, access)}`;
+  const kubectl = `kubectl ${contextFlags(job, access)}`;
   return [
-    `${name} goes on without this terminal.`,
+    `${name} keeps running on the cluster.`,
     '  follow it     run the same command again, or',
     `                ${kubectl} get trainingjob ${name} --watch`,
     `  stop it       ${kubectl} delete trainingjob ${name}`,

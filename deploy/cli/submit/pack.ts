@@ -1,20 +1,20 @@
 import { createHash } from 'node:crypto';
 import path from 'node:path';
 import type { ProgramSpec } from '@hayate/crds/program.ts';
-import type { OwnFile } from '@hayate/worker/program/own-files.ts';
+import type { ProgramFile } from '@hayate/worker/program/program-files.ts';
 
-/** A program in the form of a ConfigMap. */
+/** A program packed for a ConfigMap. */
 export interface Packed {
   /** Changes whenever a file changes. */
   digest: string;
-  /** The files by their keys. */
+  /** File contents by ConfigMap key. */
   data: Record<string, string>;
-  /** Path of the module among the files. */
+  /** Path of the entry module. */
   module: string;
-  /** Where each key is mounted; undefined if every key is the name of its file. */
+  /** Mount path of each key. Undefined if every key equals its file name. */
   items: NonNullable<ProgramSpec['configMap']>['items'];
   /** Files that the program may read but that are not packed. */
-  leftOut: string[];
+  omitted: string[];
 }
 
 export type Packing =
@@ -23,13 +23,13 @@ export type Packing =
   | { ok: false; packages: string[] }
   | { ok: false; problems: string[] };
 
-/** Largest total size of a ConfigMap's values, bytes. */
+/** Size limit of a ConfigMap's values. */
 const maxBytes = 2 ** 20;
 
-/** Packs a program's files, the module first, into a ConfigMap's data; or returns every reason why that is impossible. */
-export function pack([entry, ...others]: readonly [OwnFile, ...OwnFile[]]): Packing {
+/** Packs a program's files (entry module first) into ConfigMap data, or returns all problems that prevent it. */
+export function pack([entry, ...others]: readonly [ProgramFile, ...ProgramFile[]]): Packing {
   const files = [entry, ...others];
-  const root = commonFolder(files.map(({ file }) => path.dirname(file)));
+  const root = commonDirectory(files.map(({ file }) => path.dirname(file)));
   const shown = (file: string) => path.relative(root, file);
   const problems = files.flatMap((file) => importProblems(file, shown(file.file)));
   if (problems.length > 0) return { ok: false, problems };
@@ -47,7 +47,7 @@ export function pack([entry, ...others]: readonly [OwnFile, ...OwnFile[]]): Pack
       data: Object.fromEntries([...keys].map(([name, key]) => [key, texts.get(name) ?? ''])),
       module: shown(entry.file),
       items: isFlat ? undefined : [...keys].map(([name, key]) => ({ key, path: name })),
-      leftOut: [...new Set(files.flatMap(({ data }) => data).map(shown))].sort(),
+      omitted: [...new Set(files.flatMap(({ data }) => data).map(shown))].sort(),
     },
   };
 }
@@ -58,20 +58,20 @@ function digestOf(keys: ReadonlyMap<string, string>, texts: ReadonlyMap<string, 
   return hash.digest('hex').slice(0, 10);
 }
 
-/** The deepest folder that holds all of `folders`. */
-function commonFolder([first = '/', ...folders]: readonly string[]): string {
+/** Deepest common ancestor of the directories. */
+function commonDirectory([first = '/', ...directories]: readonly string[]): string {
   let common = first;
-  while (!folders.every((folder) => `${folder}/`.startsWith(common === '/' ? '/' : `${common}/`))) {
+  while (!directories.every((directory) => `${directory}/`.startsWith(common === '/' ? '/' : `${common}/`))) {
     common = path.dirname(common);
   }
   return common;
 }
 
-function importProblems({ file, imports }: OwnFile, name: string): string[] {
+function importProblems({ file, imports }: ProgramFile, name: string): string[] {
   return imports.flatMap(({ specifier, target }) => {
     if (!/^\.\.?\//.test(specifier)) {
       return [
-        `${name} imports ${specifier}; use a relative path, such as ./model.ts: only files imported that way are sent`,
+        `${name} imports ${specifier}; use a relative path, such as ./model.ts: only relative imports are uploaded`,
       ];
     }
     if (target === undefined) {
@@ -85,11 +85,11 @@ function importProblems({ file, imports }: OwnFile, name: string): string[] {
   });
 }
 
-function sizeProblem(files: readonly OwnFile[], bytes: number, shown: (file: string) => string): string {
+function sizeProblem(files: readonly ProgramFile[], bytes: number, shown: (file: string) => string): string {
   const [largest] = [...files].sort((a, b) => b.text.length - a.text.length);
   const mib = (size: number) => `${(size / 2 ** 20).toFixed(1)} MiB`;
-  const most = largest === undefined ? '' : `; the largest is ${shown(largest.file)} (${mib(largest.text.length)})`;
-  return `the program's files have ${mib(bytes)}, and a ConfigMap holds 1 MiB${most}. Put data on a volume, or the program into an image`;
+  const detail = largest === undefined ? '' : `; the largest is ${shown(largest.file)} (${mib(largest.text.length)})`;
+  return `the program's files have ${mib(bytes)}, and a ConfigMap holds 1 MiB${detail}. Put data on a volume, or the program into an image`;
 }
 
 /** A ConfigMap key for each path. Keys may contain only letters, digits, dashes, underscores and dots. */

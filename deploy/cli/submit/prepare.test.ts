@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { ownFiles } from '@hayate/worker/program/own-files.ts';
+import { programFiles } from '@hayate/worker/program/program-files.ts';
 import { readManifests } from '../manifest.ts';
 import { type Prepared, prepare, type Submission } from './prepare.ts';
 import { typeProblems } from './strip-types.ts';
 
-describe('what a cluster is given of a job', () => {
+describe('prepare', () => {
   let root: string;
   beforeEach(() => {
     root = realpathSync(mkdtempSync(path.join(tmpdir(), 'hayate-submit-')));
@@ -20,7 +20,7 @@ describe('what a cluster is given of a job', () => {
       writeFileSync(path.join(root, name), text);
     }
   };
-  function prepared(program = 'module: ./train.ts', image = '', metadata = 'name: moons', letters = ''): Prepared {
+  function prepared(program = 'module: ./train.ts', image = '', metadata = 'name: moons', suffix = ''): Prepared {
     const template = image === '' ? '{}' : `{spec: {containers: [{name: w, image: '${image}'}]}}`;
     const text = `{apiVersion: hayate.dev/v1alpha1, kind: TrainingJob, metadata: {${metadata}}, spec: {
       workers: {replicas: 1, template: ${template}}, training: {program: {${program}}, globalBatchSize: 1, steps: 1}}}`;
@@ -28,21 +28,21 @@ describe('what a cluster is given of a job', () => {
     assert.deepEqual(problems, []);
     const [job] = jobs;
     assert.ok(job !== undefined);
-    const files = job.relativeModule === undefined ? [] : ownFiles(job.object.spec.training.program.module ?? '');
-    return prepare(job, files, { namespace: 'team', letters });
+    const files = job.relativeModule === undefined ? [] : programFiles(job.object.spec.training.program.module ?? '');
+    return prepare(job, files, { namespace: 'team', suffix });
   }
   function submission(...how: Parameters<typeof prepared>): Submission {
-    const answer = prepared(...how);
-    assert.ok(answer.ok, JSON.stringify(answer));
-    return answer.submission;
+    const result = prepared(...how);
+    assert.ok(result.ok, JSON.stringify(result));
+    return result.submission;
   }
   function problems(...how: Parameters<typeof prepared>): string {
-    const answer = prepared(...how);
-    return answer.ok ? '' : answer.problems.join('\n');
+    const result = prepared(...how);
+    return result.ok ? '' : result.problems.join('\n');
   }
   const programOf = ({ job }: Submission) => job.spec.training.program;
 
-  it('is a ConfigMap with its program, under a name that changes with the program', () => {
+  it('packs the program into a ConfigMap whose name depends on the content', () => {
     write({ 'train.ts': `import { defineTraining } from 'hayate'; import { z } from 'zod';` });
     const first = submission();
     const name = first.program?.metadata.name ?? '';
@@ -60,17 +60,17 @@ describe('what a cluster is given of a job', () => {
     assert.deepEqual(Object.keys(submission().program?.data ?? {}), ['model.ts', 'train.ts']);
   });
 
-  it('is a ConfigMap for each job of a manifest with generateName, since it is deleted with its job', () => {
+  it('creates one ConfigMap per job with generateName, since it is deleted with its job', () => {
     write({ 'train.ts': '' });
-    const [one, two] = ['aaaaa', 'bbbbb'].map((letters) =>
-      submission('module: ./train.ts', '', 'generateName: moons-', letters),
+    const [one, two] = ['aaaaa', 'bbbbb'].map((suffix) =>
+      submission('module: ./train.ts', '', 'generateName: moons-', suffix),
     );
     assert.deepEqual([one?.job.metadata.name, two?.job.metadata.name], ['moons-aaaaa', 'moons-bbbbb']);
     assert.match(one?.program?.metadata.name ?? '', /^moons-aaaaa-/);
     assert.match(two?.program?.metadata.name ?? '', /^moons-bbbbb-/);
   });
 
-  it('keeps the folders of files that the module imports, and names the data that it leaves out', () => {
+  it('preserves directories and lists omitted data files', () => {
     write({
       'src/train.ts': `import '../lib/model.ts'; import sizes from './my sizes.json' with { type: 'json' };
 new URL('./images.bin', import.meta.url);
@@ -87,17 +87,17 @@ new URL('./images.bin', import.meta.url);
       { key: 'src_train.ts', path: 'src/train.ts' },
     ]);
     assert.equal(program?.data['lib_model.ts'], 'export const layers = 1;');
-    assert.match(notices.join(), /src\/images\.bin is not sent/);
+    assert.match(notices.join(), /src\/images\.bin is not uploaded/);
   });
 
-  it('is the manifest as it stands where the program is not its own', () => {
+  it('leaves the manifest unchanged if the program is not a local file', () => {
     for (const program of ['builtin: mnist', 'module: /app/train.ts', 'module: a.ts, configMap: {name: mine}']) {
       assert.equal(submission(program).program, undefined);
     }
     assert.equal(programOf(submission('module: /app/train.ts')).module, '/app/train.ts');
   });
 
-  it('is a program of an image where packages are needed, and three lines of a Dockerfile where no image is named', () => {
+  it("uses the job's image if the program imports packages, or suggests a Dockerfile", () => {
     write({ 'train.ts': `import _ from 'lodash'; import 'node:fs';` });
     assert.match(
       problems(),
@@ -106,11 +106,11 @@ new URL('./images.bin', import.meta.url);
     const { program, job, notices } = submission('module: ./train.ts', 'mine:1');
     assert.equal(program, undefined);
     assert.deepEqual(job.spec.training.program, { module: './train.ts' });
-    assert.match(notices.join(), /imports lodash, so the workers take it from their image mine:1/);
+    assert.match(notices.join(), /imports lodash, so the workers load it from their image mine:1/);
     assert.equal(programOf(submission('module: ./absent.ts', 'mine:1')).module, './absent.ts');
   });
 
-  it('says everything that keeps a program from being packed', () => {
+  it('reports all problems that prevent packing', () => {
     assert.match(problems(), /\.\/train\.ts does not exist/);
     write({ 'train.ts': `import './model'; import '/x/y.ts'; import './link.ts';`, 'real.ts': '' });
     symlinkSync('real.ts', path.join(root, 'link.ts'));
@@ -121,7 +121,7 @@ new URL('./images.bin', import.meta.url);
     assert.match(problems(), /have 1\.0 MiB, and a ConfigMap holds 1 MiB; the largest is train\.ts /);
   });
 
-  it('is no TypeScript that Node would have to translate', () => {
+  it('rejects TypeScript syntax that Node cannot strip', () => {
     write({ 'good.ts': 'const a: number = 1;', 'bad.ts': '\nenum Kind { A }', 'plain.js': 'enum' });
     const found = typeProblems(['good.ts', 'bad.ts', 'plain.js'].map((name) => path.join(root, name)));
     assert.equal(found.length, 1);

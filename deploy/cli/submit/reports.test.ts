@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { readFinalReports, reportsThroughApi } from './reports.ts';
 
-describe('final reports in the logs of pods', () => {
+describe('final reports in pod logs', () => {
   const reportOf = (rank: number) => ({
     rank,
     worldSize: 4,
@@ -17,7 +17,7 @@ describe('final reports in the logs of pods', () => {
     memory: { predictedPeakBytes: 1, measuredPeakBytes: 1, stockPeakBytes: 1 },
   });
 
-  it('are found for every rank of workers that have several, in whatever order they ended', async () => {
+  it('are found for every rank of multi-process workers, in any order', async () => {
     const logs: Record<string, string[]> = {
       'moons-w0-a2': [reportOf(1), reportOf(0)].map((report) => JSON.stringify({ report })),
       'moons-w1-a2': [
@@ -40,17 +40,17 @@ describe('final reports in the logs of pods', () => {
 });
 
 describe('the progress of a submitted job', () => {
-  it('comes from its status once the API server cannot reach the pod, and nobody waits for that twice', async () => {
-    let asked = 0;
-    const askPod = (_namespace: string, _pod: string, _port: number, _path: string, signal?: AbortSignal) => {
-      asked += 1;
-      return new Promise((_, refuse) => signal?.addEventListener('abort', () => refuse(new Error('late'))));
+  it('falls back to the job status permanently after a pod proxy timeout', async () => {
+    let requests = 0;
+    const proxyGet = (_namespace: string, _pod: string, _port: number, _path: string, signal?: AbortSignal) => {
+      requests += 1;
+      return new Promise((_, reject) => signal?.addEventListener('abort', () => reject(new Error('late'))));
     };
-    const read = reportsThroughApi({ askPod }, 1);
+    const read = reportsThroughApi({ proxyGet }, 1);
     const progress = { step: 7, totalSteps: 9, time: '' };
     const job = { metadata: { uid: 'u', namespace: 'team' }, status: { attempt: 1, progress } } as TrainingJob;
     assert.equal((await read(job, 'moons-w0-a1'))?.step, 7);
     assert.equal((await read(job, 'moons-w0-a1'))?.step, 7);
-    assert.equal(asked, 1);
+    assert.equal(requests, 1);
   });
 });

@@ -4,8 +4,8 @@ import { stripTypeScriptTypes } from 'node:module';
 import { fileURLToPath } from 'node:url';
 
 /**
- * Returns a sentence for each TypeScript file that Node cannot run: Node strips types, but does not compile syntax such as enums.
- * The check runs in a process of its own, to suppress Node's warning that the function is experimental.
+ * Returns a message for each TypeScript file that Node cannot run: Node strips types but does not compile syntax such
+ * as enums. The check runs in a child process to suppress Node's ExperimentalWarning.
  */
 export function typeProblems(files: readonly string[]): string[] {
   const typed = files.filter((file) => /\.[cm]?tsx?$/.test(file));
@@ -21,10 +21,10 @@ function problemOf(file: string): string[] {
     return [];
   } catch (error) {
     const { message, stack = '', code } = error as NodeJS.ErrnoException;
-    const place = stack.startsWith(file) ? stack.slice(0, stack.indexOf('\n')) : file;
+    const location = stack.startsWith(file) ? stack.slice(0, stack.indexOf('\n')) : file;
     const isUntranslated = code === 'ERR_UNSUPPORTED_TYPESCRIPT_SYNTAX';
     const advice = isUntranslated ? '; write it in plain JavaScript, since Node only strips types' : '';
-    return [`${place}: ${message.replace(/ in strip-only mode$/, '')}${advice}`];
+    return [`${location}: ${message.replace(/ in strip-only mode$/, '')}${advice}`];
   }
 }
 

@@ -4,20 +4,20 @@ import { nameSuffix } from '@hayate/local/api/backend.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
-import { ownFiles } from '@hayate/worker/program/own-files.ts';
+import { programFiles } from '@hayate/worker/program/program-files.ts';
 import type { CommandOf } from '../command.ts';
+import { CommandError } from '../command-error.ts';
 import { logTail } from '../format.ts';
 import type { Manifest, Manifests } from '../manifest.ts';
-import { jsonOutput, type Output, peopleOutput, type Terminal } from '../output.ts';
-import { CommandProblem } from '../problem.ts';
+import { jsonOutput, type Output, type Terminal, textOutput } from '../output.ts';
 import { type FollowedJob, followJobs } from '../progress/follow.ts';
-import { isOver, type JobState, lastCause } from '../progress/job-state.ts';
+import { isFinished, type JobState, lastRootCause } from '../progress/job-state.ts';
 import { exitStatus, type JobResult, resultOf } from '../progress/report.ts';
 import { accessOf } from './access.ts';
 import { applyAll } from './apply.ts';
-import { nextSteps, options } from './next-steps.ts';
+import { contextFlags, nextSteps } from './next-steps.ts';
 import { prepare, type Submission } from './prepare.ts';
-import { endOfPodLog, readFinalReports, reportsThroughApi } from './reports.ts';
+import { readFinalReports, readPodLogTail, reportsThroughApi } from './reports.ts';
 import { typeProblems } from './strip-types.ts';
 
 /** `configuration`: ConfigMaps and Secrets from the same files. */
@@ -26,13 +26,13 @@ type SubmitRequest = Omit<CommandOf<'submit'>, 'files'> & Manifests;
 type Env = Readonly<Record<string, string | undefined>>;
 
 const tailLines = 12;
-/** A running operator notices a new job at once. After this time the user is told that none has. */
-const takenUpWithinMs = 20_000;
+/** An operator picks up a new job immediately. The user is warned if none has after this time. */
+const pickupTimeoutMs = 20_000;
 
 /**
- * Trains jobs on a cluster: applies them with their programs, and follows them to their end.
- * @returns the exit status: 0 all succeeded, 1 not all, 130 interrupted, which leaves the jobs running
- * @throws CommandProblem that says what to do
+ * Applies jobs and their programs to a cluster and follows them until they finish.
+ * @returns the exit status: 0 if all succeeded, 1 if any failed, 130 if interrupted (the jobs keep running)
+ * @throws CommandError if a job cannot be submitted
  */
 export async function submit(
   request: SubmitRequest,
@@ -43,7 +43,7 @@ export async function submit(
   const access = accessOf(env, request.context);
   const namespace = request.namespace ?? access.namespace ?? 'default';
   const submissions = prepareAll(request.jobs, namespace);
-  const output = request.json ? jsonOutput(terminal) : peopleOutput(terminal);
+  const output = request.json ? jsonOutput(terminal) : textOutput(terminal);
   for (const { notices } of submissions) for (const notice of notices) output.notice(notice);
   const { kubeconfig } = access;
   const client = new KubeClient({ kubeconfig, clock: systemClock, random: Math.random, userAgent: 'hayate-submit' });
@@ -53,7 +53,7 @@ export async function submit(
       metadata: { ...object.metadata, namespace: object.metadata.namespace ?? namespace },
     }));
     const jobs = await applyAll(client, access, submissions, configuration);
-    for (const job of jobs) output.notice(whereabouts(job, access));
+    for (const job of jobs) output.notice(submissionNotice(job, access));
     const results = await follow(client, jobs, output, terminal, signal);
     output.end(nextSteps(jobs, results, access), signal.aborted);
     return signal.aborted ? 130 : exitStatus(results);
@@ -62,20 +62,20 @@ export async function submit(
   }
 }
 
-/** Throws a CommandProblem that names everything that is wrong with any of the programs. */
+/** @throws CommandError that lists the problems of all programs */
 function prepareAll(jobs: readonly Manifest[], namespace: string): Submission[] {
   const problems: string[] = [];
   const submissions = jobs.flatMap((job) => {
     const { module } = job.object.spec.training.program;
-    const files = job.relativeModule === undefined || module === undefined ? [] : ownFiles(module);
-    const prepared = prepare(job, files, { namespace, letters: nameSuffix(randomBytes) });
+    const files = job.relativeModule === undefined || module === undefined ? [] : programFiles(module);
+    const prepared = prepare(job, files, { namespace, suffix: nameSuffix(randomBytes) });
     const program = prepared.ok ? prepared.submission.program : undefined;
-    const wrong = prepared.ok ? [] : prepared.problems;
-    if (program !== undefined) wrong.push(...typeProblems(files.map(({ file }) => file)));
-    problems.push(...wrong.map((problem) => `${job.file}: ${problem}`));
+    const errors = prepared.ok ? [] : prepared.problems;
+    if (program !== undefined) errors.push(...typeProblems(files.map(({ file }) => file)));
+    problems.push(...errors.map((problem) => `${job.file}: ${problem}`));
     return prepared.ok ? [prepared.submission] : [];
   });
-  if (problems.length > 0) throw new CommandProblem('BadInput', problems.join('\n'));
+  if (problems.length > 0) throw new CommandError('BadInput', problems.join('\n'));
   return submissions;
 }
 
@@ -94,14 +94,14 @@ async function follow(
     return result;
   };
   const results: Promise<JobResult>[] = [];
-  let isTold = false;
+  let hasWarned = false;
   const onTick = (states: readonly JobState[]) => {
     output.tick(states);
-    const ignored = states.find(({ phase, waitsFor }) => phase === 'Pending' && waitsFor === undefined);
-    if (isTold || ignored === undefined || terminal.now() - startedMs < takenUpWithinMs) return;
-    isTold = true;
+    const ignored = states.find(({ phase, blockedBy }) => phase === 'Pending' && blockedBy === undefined);
+    if (hasWarned || ignored === undefined || terminal.now() - startedMs < pickupTimeoutMs) return;
+    hasWarned = true;
     output.notice(
-      `${ignored.name}: no operator has noticed the job yet; check that one runs for this namespace: kubectl get pods --all-namespaces --selector app.kubernetes.io/name=hayate`,
+      `${ignored.name}: no operator has picked up the job yet; check that one runs for this namespace: kubectl get pods --all-namespaces --selector app.kubernetes.io/name=hayate`,
     );
   };
   await followJobs({
@@ -109,8 +109,8 @@ async function follow(
     jobs,
     signal,
     readReport: reportsThroughApi(client),
-    // The problem may be solved in the cluster, and the operator keeps trying.
-    isHopeless: () => false,
+    // On a cluster the problem may get fixed while the operator retries.
+    isUnrecoverable: () => false,
     now: () => terminal.now(),
     random: () => terminal.random(),
     onEvent: (event, state) => output.event(event, state),
@@ -120,24 +120,24 @@ async function follow(
   return Promise.all(results);
 }
 
-/** How long a job took, by the cluster's clock: the job may have begun before this command. */
+/** Job duration according to its status, since the job may have started before this command. */
 function secondsOf({ status }: TrainingJob): number | undefined {
   const seconds = (Date.parse(status?.completionTime ?? '') - Date.parse(status?.startTime ?? '')) / 1000;
   return Number.isNaN(seconds) ? undefined : seconds;
 }
 
-/** The end of the log of the worker that failed first. */
+/** Log tail of the worker that failed first. */
 async function failureTail(client: KubeClient, job: TrainingJob, { state }: JobResult): Promise<string[]> {
-  const pod = state.phase === 'Failed' ? lastCause(state.failures)?.pod : undefined;
-  const lines = pod === undefined ? [] : await endOfPodLog(client, job, pod, tailLines);
+  const pod = state.phase === 'Failed' ? lastRootCause(state.failures)?.pod : undefined;
+  const lines = pod === undefined ? [] : await readPodLogTail(client, job, pod, tailLines);
   return logTail(pod ?? '', lines);
 }
 
-function whereabouts(job: TrainingJob, access: ClusterAccess): string {
+function submissionNotice(job: TrainingJob, access: ClusterAccess): string {
   const { name, namespace } = job.metadata;
   const { phase } = job.status ?? {};
-  if (phase !== undefined && isOver(phase)) {
-    return `${name} has already ended, and its manifest has not changed. To train it again, delete it first: kubectl ${options(job, access)} delete trainingjob ${name}`;
+  if (phase !== undefined && isFinished(phase)) {
+    return `${name} has already finished, and its manifest has not changed. To train it again, delete it first: kubectl ${contextFlags(job, access)} delete trainingjob ${name}`;
   }
   return `${name} is in namespace ${namespace} of context ${access.context}`;
 }

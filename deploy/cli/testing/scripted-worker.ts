@@ -1,7 +1,7 @@
 /**
- * For tests: a program that behaves towards operator, kubelet and command line like a worker, without training.
- * `SCRIPT` in its environment: `steps` at 20 ms each by default; `fail-once` makes rank 1 of attempt 1 fail;
- * `hang` never ends and ignores SIGTERM.
+ * A fake worker that follows the worker protocol without training. The `SCRIPT` environment variable selects its
+ * behavior: `steps` (default) runs 20 ms steps, `fail-once` fails rank 1 in attempt 1, and `hang` never exits and
+ * ignores SIGTERM.
  */
 export const scriptedWorker = `
 const fs = require('node:fs');
@@ -23,7 +23,7 @@ const timer = setInterval(() => {
   if (how === 'fail-once' && job.attempt === 1 && rank === 1 && step === 3) {
     console.error('about to fail');
     fs.writeFileSync(process.env.HAYATE_TERMINATION_LOG, JSON.stringify({ class: 'outOfMemory', reason: 'OutOfMemory',
-      rank, step, message: 'no room for 3 GiB' }));
+      rank, step, message: 'cannot allocate 3 GiB' }));
     process.exit(12);
   }
   if (step < training.steps) return;

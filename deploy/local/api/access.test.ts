@@ -13,7 +13,7 @@ describe('access to the embedded API', () => {
   });
   after(() => server.api.close());
 
-  /** A request with headers that fetch does not let through. */
+  /** Sends headers that fetch() forbids. */
   const raw = async (path: string, headers: Record<string, string>): Promise<{ code: number; body: string }> => {
     const sent = request({ host: '127.0.0.1', port: server.api.port, path, headers }).end();
     const [response] = (await once(sent, 'response')) as [IncomingMessage];
@@ -30,7 +30,7 @@ describe('access to the embedded API', () => {
     assert.equal((await fetch(`${server.api.url}/version`)).status, 200);
   });
 
-  it('refuses pages of a browser: a foreign Host, any Origin', async () => {
+  it('rejects browser requests: a foreign Host or any Origin', async () => {
     const path = `${secret()}/version`;
     const own = `127.0.0.1:${server.api.port}`;
     assert.equal((await raw(path, { host: own })).code, 200);
@@ -39,7 +39,7 @@ describe('access to the embedded API', () => {
     assert.equal((await raw(path, { host: own, origin: 'null' })).code, 403);
   });
 
-  it('refuses bodies of unknown types, broken ones and huge ones', async () => {
+  it('rejects bodies of unknown types, broken ones and huge ones', async () => {
     const post = (body: string, type: string) => server.call('POST', widgetsPath, body, { 'Content-Type': type });
     const plain = await post('{}', 'text/plain');
     assert.equal(plain.code, 415);
@@ -77,7 +77,7 @@ describe('access to the embedded API', () => {
     assert.equal((await server.call('DELETE', widgetsPath)).code, 405);
   });
 
-  it('refuses exec, attach and port-forward in a sentence, upgraded or not', async () => {
+  it('rejects exec, attach and port-forward, with or without an upgrade', async () => {
     const path = '/api/v1/namespaces/default/pods/p/exec?command=ls';
     const posted = await server.call('POST', path);
     assert.equal(posted.code, 501);
@@ -97,7 +97,7 @@ describe('access to the embedded API', () => {
     assert.equal(strange.code, 401);
   });
 
-  it('allows everything to whoever asks what they may do, in JSON and in protobuf', async () => {
+  it('allows every self-subject access review, in JSON and protobuf', async () => {
     const review = '/apis/authorization.k8s.io/v1/selfsubjectaccessreviews';
     const json = await server.call('POST', review, { spec: { resourceAttributes: { verb: 'get', resource: 'pods' } } });
     assert.equal(json.code, 201);
@@ -108,7 +108,7 @@ describe('access to the embedded API', () => {
     assert.equal(self.body.status.userInfo.username, 'hayate:local');
   });
 
-  it('says in one sentence that its port is taken', async () => {
+  it('reports a port in use', async () => {
     const again = startEmbeddedApi({ port: server.api.port, crds: [], now: () => new Date(), randomBytes });
     await assert.rejects(again, (error: Error & { code?: string }) => {
       assert.equal(error.code, 'EADDRINUSE');

@@ -3,9 +3,8 @@ import type { IncomingHttpHeaders } from 'node:http';
 import { forbidden, StatusError } from './errors.ts';
 
 /**
- * Checks that a request may come in, and returns its path without the secret at the start. The secret keeps out other users of this
- * machine. Web pages in a browser can reach loopback too: the checks of Host and Origin keep them out, also after DNS rebinding. Throws
- * 401 and 403.
+ * Authenticates a request and returns its path without the secret prefix. The secret keeps out other local users. The
+ * Host and Origin checks keep out web pages, including DNS rebinding attacks. Throws 401 or 403.
  */
 export function admittedPath(path: string, headers: IncomingHttpHeaders, secret: string, port: number): string {
   if (headers.origin !== undefined) throw forbidden('requests of web pages (with an Origin header) are not served');

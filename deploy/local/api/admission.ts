@@ -11,12 +11,12 @@ import { applyDefaults } from './schema/defaults.ts';
 import { prune } from './schema/resource.ts';
 import { validate } from './schema/validate.ts';
 
-/** Unknown fields that an answer names. */
+/** Maximum number of unknown fields listed in a response. */
 const maxUnknownNamed = 100;
 
 /**
- * Reads the body as an object of the request's kind. Unknown fields are removed from custom resources; they fail the request (Strict) or
- * cause a warning (Warn). Throws 400 for a body of another kind or shape.
+ * Decodes the body as the request's kind. Unknown fields are pruned from custom resources, and cause an error or a
+ * warning depending on `fieldValidation`. Throws 400 if the body has another kind or shape.
  */
 export function readObject(body: Json, request: WriteRequest): KubeObject {
   const { type } = request;
@@ -62,13 +62,12 @@ function unknownInPod({ spec }: JsonObject, kind: string): string[] {
   return kind === 'Pod' ? unknownPodFields(spec).map(({ field }) => field) : [];
 }
 
-/** The object with the defaults of its kind. */
 export function withDefaults(type: ResourceType, object: KubeObject): KubeObject {
   if (type.schema === undefined) return coreDefaults(object);
   return applyDefaults(type.schema, object);
 }
 
-/** Throws 422 with every problem of the object at once. */
+/** Throws 422 listing all validation errors. */
 export function checkValid(type: ResourceType, object: KubeObject, old?: KubeObject): void {
   const causes = [
     ...firstCauses(metadataCauses(object)),

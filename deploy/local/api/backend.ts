@@ -3,13 +3,13 @@ import type { KubeObject } from './kinds/object.ts';
 import type { ResourceType } from './kinds/resources.ts';
 import type { Store } from './store.ts';
 
-/** What every request works on. */
+/** State shared by all request handlers. */
 export interface Backend {
   store: Store;
   types: readonly ResourceType[];
   now: () => Date;
   randomBytes: (count: number) => Uint8Array;
-  /** Sentences for whoever creates an object; kubectl prints them. */
+  /** Admission warnings for a newly created object. kubectl prints them. */
   warningsOf: (object: KubeObject) => readonly string[];
 }
 
@@ -20,7 +20,7 @@ export function storeKey(type: Pick<ResourceType, 'group' | 'plural' | 'kind'>):
 
 const nameAlphabet = 'bcdfghjklmnpqrstvwxz2456789';
 
-/** Five characters for generateName, without vowels, so that no words come out. */
+/** Returns a five-character suffix for generateName. The alphabet has no vowels, to avoid forming words. */
 export function nameSuffix(randomBytes: (count: number) => Uint8Array): string {
   return [...randomBytes(5)].map((byte) => nameAlphabet[byte % nameAlphabet.length]).join('');
 }
@@ -34,7 +34,7 @@ export function newUid(randomBytes: (count: number) => Uint8Array): string {
   return [hex.slice(0, 8), hex.slice(8, 12), hex.slice(12, 16), hex.slice(16, 20), hex.slice(20)].join('-');
 }
 
-/** The type of a stored object's resource. */
+/** Inverse of {@link storeKey}. */
 export function typeOfKey(backend: Backend, key: string): ResourceType | undefined {
   return backend.types.find((type) => storeKey(type) === key);
 }

@@ -5,7 +5,7 @@ import type { ResourceTarget } from './http/request.ts';
 import type { LogSource } from './logs.ts';
 import type { LastList } from './watch/last-list.ts';
 
-/** One request on a resource, as far as every verb needs it. */
+/** The context of a resource request, common to all verbs. */
 export interface Call {
   backend: Backend;
   target: ResourceTarget;
@@ -14,10 +14,10 @@ export interface Call {
   response: ServerResponse;
   readBody: BodyReader;
   bookmarkMs: number;
-  /** Longest work on this thread for one request. */
+  /** Limit on synchronous work per request. */
   workMs: number;
   logSource: LogSource | undefined;
   lastList: LastList;
-  /** Warnings for the client. Each is sent as a header, also with an error. */
+  /** Sent as Warning headers, on errors too. */
   warnings: string[];
 }

@@ -1,11 +1,11 @@
 import type { StatusCause as Cause } from './errors.ts';
 
-/** Limits for the problems listed in one answer, since an object can have a million of them, each as long as the object. */
+/** Bounds the causes in one response: an object can have a million errors, each as long as the object. */
 const maxCauses = 100;
 const maxCharacters = 1_000_000;
 const maxPrinted = 10_000;
 
-/** The first problems, and a last entry that says if there are more. Checking stops there. */
+/** Takes causes up to the limits, which stops validation early. Appends a marker if the list was truncated. */
 export function firstCauses(causes: Iterable<Cause>): Cause[] {
   const first: Cause[] = [];
   let characters = 0;
@@ -20,7 +20,7 @@ export function firstCauses(causes: Iterable<Cause>): Cause[] {
 }
 
 /**
- * Value of a cause as the server prints it: texts quoted, null bare. A very long one is cut.
+ * Formats a value as kube-apiserver does, truncating very long ones.
  * Source: ErrorBody in apimachinery's util/validation/field.
  */
 function printed(value: unknown): string {
@@ -28,23 +28,21 @@ function printed(value: unknown): string {
   return text.length > maxPrinted ? `${text.slice(0, maxPrinted)}…` : text;
 }
 
-/** A value that breaks a rule; `detail` says which. */
 export function invalidValue(field: string, value: unknown, detail: string): Cause {
   return { reason: 'FieldValueInvalid', message: `Invalid value: ${printed(value)}: ${detail}`, field };
 }
 
-/** The same, for values too large to print. */
+/** Like {@link invalidValue}, for values too large to print. */
 export function invalidWithoutValue(field: string, detail: string): Cause {
   return { reason: 'FieldValueInvalid', message: `Invalid value: ${detail}`, field };
 }
 
-/** A value of another type: `actual` is what the server calls it. */
+/** `actual` is the OpenAPI name of the value's type. */
 export function wrongType(field: string, wanted: string, actual: string): Cause {
   const detail = `${field} in body must be of type ${wanted}: ${printed(actual)}`;
   return { reason: 'FieldValueTypeInvalid', message: `Invalid value: ${printed(actual)}: ${detail}`, field };
 }
 
-/** A field that is missing. */
 export function requiredValue(field: string, detail = ''): Cause {
   return { reason: 'FieldValueRequired', message: `Required value${detail === '' ? '' : `: ${detail}`}`, field };
 }
@@ -59,7 +57,7 @@ export function unsupportedValue(field: string, value: unknown, supported: reado
   };
 }
 
-/** A text that is too long; the server says bytes and counts characters. */
+/** Like kube-apiserver, the message says bytes although the limit counts characters. */
 export function tooLong(field: string, max: number): Cause {
   return {
     reason: 'FieldValueTooLong',
@@ -74,12 +72,10 @@ export function tooMany(field: string, actual: number, max: number): Cause {
   return { reason: 'FieldValueTooMany', message, field };
 }
 
-/** Two items of a set or a map that are the same. */
 export function duplicateValue(field: string, value: unknown): Cause {
   return { reason: 'FieldValueDuplicate', message: `Duplicate value: ${printed(value)}`, field };
 }
 
-/** A value that is not allowed in these circumstances. */
 export function forbiddenValue(field: string, detail: string): Cause {
   return { reason: 'FieldValueForbidden', message: `Forbidden: ${detail}`, field };
 }
@@ -92,7 +88,7 @@ const blocking = new Set([
   'FieldValueTypeInvalid',
 ]);
 
-/** A cause that says that CEL rules were not checked, since other causes may have made them fail. Undefined if they can be checked. */
+/** Returns the "rules were not checked" cause if schema errors block CEL validation, otherwise undefined. */
 export function rulesNotChecked(causes: readonly Cause[]): Cause | undefined {
   if (!causes.some((cause) => blocking.has(cause.reason))) return undefined;
   const detail =

@@ -13,8 +13,8 @@ const background = {
 } as const;
 
 /**
- * The garbage collector. Deletes objects whose owners are all gone, completes foreground deletions, and empties namespaces that are being
- * deleted. It runs after the write that it reacts to, never within it. Returns a function that stops it.
+ * Starts the garbage collector, which deletes objects whose owners are gone, completes foreground deletions and empties
+ * terminating namespaces. It runs asynchronously after each write. Returns a function that stops it.
  */
 export function startCollector(backend: Backend): () => void {
   const events: StoreEvent[] = [];
@@ -67,7 +67,7 @@ function handle(backend: Backend, event: StoreEvent): string | undefined {
   return event.resource === 'namespaces' && live.metadata.deletionTimestamp !== undefined ? name : undefined;
 }
 
-/** Deletes an object whose owners are all gone. If some are left, removes only the references to the others. */
+/** Deletes the object if all its owners are gone. Otherwise removes only its dangling owner references. */
 function collect(backend: Backend, key: string, object: KubeObject): void {
   const gone = (ref: OwnerReference): boolean => !lives(backend, object, ref);
   const owners = object.metadata.ownerReferences ?? [];
@@ -92,7 +92,7 @@ function remove(backend: Backend, key: string, object: KubeObject): void {
   deleteObject(backend, { type, namespace, name }, background);
 }
 
-/** Takes the foreground finalizer off once no dependent blocks the owner. */
+/** Removes the foreground finalizer once no dependent blocks the owner's deletion. */
 function endForeground(backend: Backend, key: string, owner: KubeObject): void {
   const { finalizers = [], deletionTimestamp, uid } = owner.metadata;
   if (deletionTimestamp === undefined || !finalizers.includes(foregroundFinalizer)) return;

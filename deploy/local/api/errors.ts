@@ -1,11 +1,11 @@
-/** One cause in the details of a Status. `field` is a path such as `spec.a[0].b`; reason and message are those of a real API server. */
+/** metav1.StatusCause. `field` is a path such as `spec.a[0].b`. */
 export interface StatusCause {
   reason: string;
   message: string;
   field: string;
 }
 
-/** The resource that an error is about. `kind` is for messages in which a real server names the kind and not the plural. */
+/** The resource that an error refers to. kube-apiserver uses the plural in some messages and the kind in others. */
 export interface ResourceName {
   group: string;
   plural: string;
@@ -21,7 +21,7 @@ interface StatusDetails {
   retryAfterSeconds?: number;
 }
 
-/** An error that the client gets as `kind: Status`, with the message of a real API server. */
+/** An error that is sent as a metav1.Status, worded as kube-apiserver words it. */
 export class StatusError extends Error {
   /** HTTP status code. */
   readonly code: number;
@@ -30,7 +30,7 @@ export class StatusError extends Error {
   readonly details: StatusDetails | undefined;
   /** True if the same request may succeed later. */
   readonly retryable: boolean;
-  /** Set if a continue token has expired: with this one the client can go on, but later pages may show newer objects. */
+  /** Replaces an expired continue token. The client can continue with it, but later pages may show newer objects. */
   readonly continueToken: string | undefined;
 
   constructor(code: number, reason: string, message: string, details?: StatusDetails, continueToken?: string) {
@@ -43,7 +43,7 @@ export class StatusError extends Error {
     this.continueToken = continueToken;
   }
 
-  /** The body of the answer. */
+  /** Returns the response body. */
   toStatus(): object {
     return {
       kind: 'Status',
@@ -85,14 +85,14 @@ export function alreadyExists(resource: ResourceName, name: string): StatusError
   return new StatusError(409, 'AlreadyExists', message, details(resource, name));
 }
 
-/** 409: the object is not the one the client has seen. */
+/** 409: the object has changed since the client read it. */
 export function conflict(resource: ResourceName, name: string, why?: string): StatusError {
   const because = why ?? 'the object has been modified; please apply your changes to the latest version and try again';
   const message = `Operation cannot be fulfilled on ${qualifiedResource(resource)} "${name}": ${because}`;
   return new StatusError(409, 'Conflict', message, details(resource, name));
 }
 
-/** 409 of a server-side apply that would change fields of other managers. `owner` is the name of the manager, in quotes. */
+/** 409: a server-side apply would change fields of other managers. `owner` is the quoted manager name. */
 export function applyConflict(conflicts: readonly { owner: string; field: string }[]): StatusError {
   const byOwner = Map.groupBy(conflicts, (conflict) => conflict.owner);
   const owners = [...byOwner].sort(([a], [b]) => (a < b ? -1 : 1));
@@ -111,7 +111,7 @@ export function applyConflict(conflicts: readonly { owner: string; field: string
   return new StatusError(409, 'Conflict', message, { causes });
 }
 
-/** 422: the object is invalid. `causes` has all problems at once. */
+/** 422: validation failed. */
 export function invalid(resource: ResourceName, name: string, causes: readonly StatusCause[]): StatusError {
   const kind = resource.group === '' ? resource.kind : `${resource.kind}.${resource.group}`;
   const texts = causes.map((cause) => `${cause.field}: ${cause.message}`);
@@ -124,19 +124,17 @@ export function invalid(resource: ResourceName, name: string, causes: readonly S
   });
 }
 
-/** 400: the request makes no sense as it is. */
 export const badRequest = (message: string) => new StatusError(400, 'BadRequest', message);
 
-/** 403: understood and refused. */
 export const forbidden = (message: string, about?: StatusDetails) => new StatusError(403, 'Forbidden', message, about);
 
-/** 405: the resource exists, the verb does not. */
+/** 405: the resource does not support the verb. */
 export function methodNotAllowed(): StatusError {
   const message = 'the server does not allow this method on the requested resource';
   return new StatusError(405, 'MethodNotAllowed', message, {});
 }
 
-/** 410: the event log no longer reaches back to this version. */
+/** 410: the resource version is older than the watch history. */
 export function expired(version: number, oldest: number): StatusError {
   return new StatusError(410, 'Expired', `too old resource version: ${version} (${oldest})`);
 }
@@ -150,17 +148,16 @@ export function tooManyRequests(): StatusError {
   return new StatusError(429, 'TooManyRequests', message, { retryAfterSeconds: 1 });
 }
 
-/** 504: the request took too much computing time. */
+/** 504: the request exceeded its limit on synchronous work. */
 export function timedOut(limitMs: number): StatusError {
   const message = `Timeout: the request was given up after ${limitMs} ms of work; ask for less at once`;
   return new StatusError(504, 'Timeout', message);
 }
 
-/** 415: a body that this server does not read here. */
 export function unsupportedMediaType(accepted: readonly string[]): StatusError {
   const message = `the body of the request was in an unknown format - accepted media types include: ${accepted.join(', ')}`;
   return new StatusError(415, 'UnsupportedMediaType', message);
 }
 
-/** 501: a part of Kubernetes that this server leaves out. */
+/** 501: a Kubernetes feature that this server does not implement. */
 export const notImplemented = (message: string) => new StatusError(501, 'NotImplemented', message);

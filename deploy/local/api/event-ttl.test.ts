@@ -10,7 +10,7 @@ describe('events of the embedded API', () => {
     message: 'so',
   });
 
-  it('are forgotten at their age', async () => {
+  it('expire after their TTL', async () => {
     const server = await startTestServer({ eventTtlMs: 1000 });
     try {
       await server.call('POST', events, event('old', 'default'));
@@ -32,7 +32,7 @@ describe('events of the embedded API', () => {
     }
   });
 
-  it('belong to the namespace of what they are about', async () => {
+  it('must be in the namespace of their involved object', async () => {
     const server = await startTestServer();
     try {
       const { code, body } = await server.call('POST', events, event('strange', 'kube-system'));

@@ -1,11 +1,11 @@
 import { type Backend, storeKey, typeOfKey } from './backend.ts';
 
-/** Events kept at most; the oldest go first. */
+/** Beyond this count, the oldest events are deleted. */
 const maxEvents = 5000;
 const sweepMs = 30_000;
 
-/** Deletes events that are older than `ttlMs`, or too many, until the returned function stops it. */
-export function forgetOldEvents(backend: Backend, ttlMs: number): () => void {
+/** Periodically deletes expired and excess events. Returns a function that stops the timer. */
+export function expireEvents(backend: Backend, ttlMs: number): () => void {
   const type = typeOfKey(backend, 'events');
   if (type === undefined) return () => {};
   const sweep = (): void => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { objectTypes, parseBody } from './http/body.ts';
-import { withinTime } from './http/time-limit.ts';
+import { withTimeout } from './http/timeout.ts';
 import type { JsonObject, KubeObject } from './kinds/object.ts';
 import { applyConfiguration } from './patch/apply.ts';
 import { trackUpdate, type Writer } from './patch/managed-fields.ts';
@@ -28,7 +28,7 @@ const schema = {
   },
 };
 
-/** Each takes well below a second; compared pair by pair, this many items take minutes. */
+/** Each case takes well under a second. A quadratic algorithm would take minutes. */
 const works: Record<string, () => unknown> = {
   'a YAML body of many keys': () =>
     parseBody(Buffer.from(numbers.map((n) => `k${n}: v`).join('\n')), 'application/yaml', objectTypes),
@@ -49,12 +49,12 @@ const works: Record<string, () => unknown> = {
   'a selector of nothing but commas': () => labelSelector(','.repeat(count)),
 };
 
-describe('The work of the embedded API grows with what a request holds, and no faster:', () => {
-  for (const [name, work] of Object.entries(works)) it(name, () => void withinTime(20_000, work));
+describe('the embedded API scales linearly with request size:', () => {
+  for (const [name, work] of Object.entries(works)) it(name, () => void withTimeout(20_000, work));
 
   it('a million problems, of which the first are named', () => {
     const list = Array.from({ length: 1_000_000 }, () => 1);
-    const causes = withinTime(20_000, () => validate(schema, { list }));
+    const causes = withTimeout(20_000, () => validate(schema, { list }));
     assert.ok(causes.length < 200);
     assert.ok(causes.some((cause) => cause.message.includes('more problems than are named')));
   });

@@ -31,7 +31,7 @@ describe('the node of an embedded API', () => {
     assert.deepEqual(status.allocatable, status.capacity);
   });
 
-  it('has no devices where the machine has none', async () => {
+  it('has no devices if the machine has none', async () => {
     assert.deepEqual(Object.keys((await nodeWith()).status.capacity), ['cpu', 'memory']);
   });
 });

@@ -1,18 +1,15 @@
 import { availableParallelism, totalmem } from 'node:os';
 import { timestamp } from '@hayate/crds/object-meta.ts';
-import type { CustomResourceDefinition } from '@hayate/crds/schema/definition.ts';
+import type { CustomResourceDefinition } from '@hayate/crds/schema/apiextensions.ts';
 import { type Backend, newUid } from './backend.ts';
 import { coreDefaults } from './kinds/core-kinds.ts';
 import type { KubeObject } from './kinds/object.ts';
 import { permanentNamespaces } from './write/delete.ts';
 
-/** Name of the one node, which the process kubelet binds pods to. */
+/** The cluster's only node. */
 const nodeName = 'local';
 
-/**
- * Creates the objects that a cluster has from the start: its namespaces, its node with `devices` of each extended resource, and its custom
- * resource definitions.
- */
+/** Creates the default namespaces, the CRDs, and the node. `devices` is the node's capacity by extended resource. */
 export function createInitialObjects(
   backend: Backend,
   crds: readonly CustomResourceDefinition[],
@@ -40,7 +37,6 @@ export function createInitialObjects(
   }
 }
 
-/** The one node that pods run on: this machine. */
 function localNode(
   metadata: KubeObject['metadata'],
   time: string,

@@ -16,7 +16,7 @@ describe('The kubeconfig, which holds the secret of the API,', () => {
 
   const mode = (): string => (lstatSync(path).mode & 0o777).toString(8);
 
-  it('can be read by its owner alone, also where a file that everybody could read was before', () => {
+  it('is readable only by its owner, even if it replaces a world-readable file', () => {
     writeKubeconfig(path, 'new');
     assert.equal(mode(), '600');
     rmSync(path);
@@ -27,7 +27,7 @@ describe('The kubeconfig, which holds the secret of the API,', () => {
     assert.deepEqual(readdirSync(directory), ['kubeconfig']);
   });
 
-  it('takes the place of a symbolic link, and what the link leads to stays as it is', () => {
+  it('replaces a symlink without touching its target', () => {
     const other = join(directory, 'other');
     writeFileSync(other, 'of somebody else');
     symlinkSync(other, path);

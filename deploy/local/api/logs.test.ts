@@ -68,13 +68,13 @@ describe('logs of the embedded API', () => {
     });
   });
 
-  it('hands the sentence of a source that refuses to the reader', async () => {
+  it('passes the error message of the source to the client', async () => {
     server.api.setLogSource({ open: () => Promise.reject(new Error('the log of p was removed')) });
     const { code, body } = await server.call('GET', `${log}?container=a`);
     assert.deepEqual([code, body.message], [400, 'the log of p was removed']);
   });
 
-  it('warns of a log that breaks off, and ends the answer', async () => {
+  it('warns and closes the response if the log stream fails', async () => {
     server.api.setLogSource({
       async *open() {
         yield 'first\n';
@@ -87,7 +87,7 @@ describe('logs of the embedded API', () => {
     assert.equal(warning.message, 'the disk is gone');
   });
 
-  it('tells the source of a followed log when the reader has gone', async () => {
+  it('aborts a followed log when the client disconnects', async () => {
     let left: Promise<unknown> | undefined;
     server.api.setLogSource({
       async *open(_pod, { signal }) {

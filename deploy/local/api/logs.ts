@@ -1,39 +1,39 @@
 import { badRequest, StatusError } from './errors.ts';
-import { truth, wholeNumber } from './http/request.ts';
+import { booleanParameter, integerParameter } from './http/request.ts';
 import { isObject, type JsonObject, type KubeObject } from './kinds/object.ts';
 
-/** Which part of a container's log is wanted. */
+/** Mirrors Kubernetes' PodLogOptions. */
 export interface LogOptions {
   container: string;
-  /** Go on until the container ends or the reader leaves. */
+  /** Stream until the container exits or the client disconnects. */
   follow: boolean;
   /** The log of the container's previous run. */
   previous: boolean;
-  /** Each line begins with its time. */
+  /** Prefix each line with its timestamp. */
   timestamps: boolean;
   /** Only this many lines from the end. */
   tailLines?: number;
-  /** Only lines from this time on, in milliseconds since 1970. */
+  /** Only lines from this Unix time on. */
   sinceMs?: number;
   /** At most this many bytes. */
   limitBytes?: number;
-  /** Aborts when the reader has gone. */
+  /** Aborts when the client disconnects. */
   signal: AbortSignal;
 }
 
-/** Whoever runs the pods and keeps their logs. */
+/** Implemented by the kubelet. */
 export interface LogSource {
-  /** The log in chunks; the reader gets the message of an error. */
+  /** Streams the log. If it throws, the client receives the error message. */
   open(pod: { namespace: string; name: string; uid: string }, options: LogOptions): LogChunks | Promise<LogChunks>;
 }
 
 export type LogChunks = AsyncIterable<string | Uint8Array>;
 
-/** Options of a log request; the container is chosen, and refused with 400 if there is no log of it. */
+/** Parses a log request and selects the container. Throws 400 if that container has no log. */
 export function logOptions(pod: KubeObject, query: URLSearchParams, now: Date, signal: AbortSignal): LogOptions {
   const container = chosenContainer(pod, query.get('container') ?? '');
-  const tailLines = wholeNumber(query, 'tailLines');
-  const sinceSeconds = wholeNumber(query, 'sinceSeconds', 1);
+  const tailLines = integerParameter(query, 'tailLines');
+  const sinceSeconds = integerParameter(query, 'sinceSeconds', 1);
   const sinceTime = query.get('sinceTime');
   const sinceMs =
     sinceTime !== null
@@ -42,14 +42,14 @@ export function logOptions(pod: KubeObject, query: URLSearchParams, now: Date, s
         ? undefined
         : now.getTime() - sinceSeconds * 1000;
   if (sinceMs !== undefined && Number.isNaN(sinceMs)) throw badRequest(`sinceTime is not a time: ${sinceTime}`);
-  const limitBytes = wholeNumber(query, 'limitBytes', 1);
-  const previous = truth(query, 'previous');
+  const limitBytes = integerParameter(query, 'limitBytes', 1);
+  const previous = booleanParameter(query, 'previous');
   refuseWithoutLog(pod, container, previous);
   return {
     container,
-    follow: truth(query, 'follow'),
+    follow: booleanParameter(query, 'follow'),
     previous,
-    timestamps: truth(query, 'timestamps'),
+    timestamps: booleanParameter(query, 'timestamps'),
     ...(tailLines === undefined ? {} : { tailLines }),
     ...(sinceMs === undefined ? {} : { sinceMs }),
     ...(limitBytes === undefined ? {} : { limitBytes }),
@@ -103,7 +103,7 @@ function statusOf(pod: KubeObject, container: string): JsonObject | undefined {
     .find((entry) => entry['name'] === container);
 }
 
-/** Opens the log. Throws 400 with the message of the source if that refuses, and 503 if no kubelet runs. */
+/** Throws 400 if the source rejects the request, or 503 if no kubelet is running. */
 export async function openLog(source: LogSource | undefined, pod: KubeObject, options: LogOptions): Promise<LogChunks> {
   if (source === undefined) {
     throw new StatusError(503, 'ServiceUnavailable', 'no kubelet runs beside this API server, so there are no logs');

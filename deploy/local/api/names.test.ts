@@ -1,23 +1,23 @@
 import assert from 'node:assert/strict';
 import type { JsonObject } from './kinds/object.ts';
-import { type Answer, startTestServer, type TestServer, widget, widgetsPath } from './testing/test-server.ts';
+import { type ApiResponse, startTestServer, type TestServer, widget, widgetsPath } from './testing/test-server.ts';
 
 const maps = '/api/v1/namespaces/default/configmaps';
-/** What `name in {}` finds in every object of JavaScript. */
+/** Properties of Object.prototype. */
 const names = ['constructor', 'valueOf', 'toString', 'hasOwnProperty', '__proto__'];
 
-/** An object with one field of any name, as JSON has it. */
+/** Uses JSON.parse, so that even `__proto__` becomes an own property. */
 const one = (name: string, value: unknown): JsonObject =>
   JSON.parse(`{${JSON.stringify(name)}:${JSON.stringify(value)}}`);
 const fields = (value: object | undefined): [string, unknown][] => Object.entries(value ?? {});
 
-describe('A name that every object of JavaScript answers to', () => {
+describe('a property name of Object.prototype', () => {
   let server: TestServer;
   before(async () => {
     server = await startTestServer();
   });
   after(() => server.api.close());
-  const patch = (path: string, type: string, body: unknown): Promise<Answer> =>
+  const patch = (path: string, type: string, body: unknown): Promise<ApiResponse> =>
     server.call('PATCH', path, JSON.stringify(body), { 'Content-Type': `application/${type}` });
 
   for (const name of names) {
@@ -25,7 +25,7 @@ describe('A name that every object of JavaScript answers to', () => {
 
     it(`${name} is a key of data like any other, by every way of writing`, async () => {
       const path = `${maps}/${id}`;
-      const data = async (answer: Promise<Answer>): Promise<unknown> => {
+      const data = async (answer: Promise<ApiResponse>): Promise<unknown> => {
         const { code, body } = await answer;
         assert.ok(code < 300, body.message);
         return fields(body.data);

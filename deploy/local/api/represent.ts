@@ -5,7 +5,7 @@ import { apiVersionOf, type ResourceType } from './kinds/resources.ts';
 import type { Page } from './watch/list.ts';
 import type { WatchLine } from './watch/watch.ts';
 
-/** One object in the form asked for. */
+/** Renders an object in the requested representation. */
 export function objectDocument(view: View, object: KubeObject): object {
   switch (view.form) {
     case 'plain':
@@ -17,7 +17,7 @@ export function objectDocument(view: View, object: KubeObject): object {
   }
 }
 
-/** One page of a list in the form asked for. */
+/** Renders a list page in the requested representation. */
 export function listDocument(view: View, { items, metadata }: Page): object {
   const { type, form } = view;
   switch (form) {
@@ -35,7 +35,7 @@ export function listDocument(view: View, { items, metadata }: Page): object {
   }
 }
 
-/** One line of a watch in the form asked for; of tables only the `first` has the columns. */
+/** Renders a watch event in the requested representation. Only the first Table event has column definitions. */
 export function watchDocument(view: View, line: WatchLine, first: boolean): object {
   if (line.type === 'ERROR') return { type: 'ERROR', object: line.status };
   const isBookmark = line.type === 'BOOKMARK';

@@ -1,11 +1,11 @@
 import { pipeline } from 'node:stream/promises';
 import type { Call } from './call.ts';
 import { details, methodNotAllowed, noSuchPath, notImplemented } from './errors.ts';
-import { sendJson } from './http/answer.ts';
 import { contentType, objectTypes, parseBody } from './http/body.ts';
 import { notInteractive } from './http/listener.ts';
-import { type ResourceTarget, truth, type WriteRequest, writeOptions } from './http/request.ts';
-import { withinTime } from './http/time-limit.ts';
+import { booleanParameter, type ResourceTarget, type WriteRequest, writeOptions } from './http/request.ts';
+import { sendJson } from './http/response.ts';
+import { withTimeout } from './http/timeout.ts';
 import { acceptedForm, type View } from './kinds/negotiation.ts';
 import { isObject, type Json, type KubeObject } from './kinds/object.ts';
 import { logBytes, logOptions, openLog } from './logs.ts';
@@ -19,7 +19,6 @@ import { applyObject, patchObject, patchTypes } from './write/patch.ts';
 import { scaleObject, scaleOf } from './write/scale.ts';
 import { liveObject, replaceObject } from './write/update.ts';
 
-/** What a write is answered with. */
 interface Reply {
   code: number;
   body: object;
@@ -27,7 +26,7 @@ interface Reply {
 
 const interactive = ['exec', 'attach', 'portforward', 'proxy'];
 
-/** Answers a request on a resource. Throws the refusals of a real server. */
+/** Handles a resource request. Throws the same StatusErrors as kube-apiserver. */
 export async function serveResource(call: Call): Promise<void> {
   const { target, query, request } = call;
   const { type, subresource } = target;
@@ -35,14 +34,15 @@ export async function serveResource(call: Call): Promise<void> {
   if (type.plural === 'pods' && subresource !== undefined && interactive.includes(subresource)) {
     throw notInteractive(subresource);
   }
-  if (method === 'GET' && subresource === undefined && truth(query, 'watch')) return serveWatch(call, viewOf(call));
+  if (method === 'GET' && subresource === undefined && booleanParameter(query, 'watch'))
+    return serveWatch(call, viewOf(call));
   if (method === 'GET') return target.name === undefined ? serveList(call) : serveGet(call);
   if (!type.verbs.includes('create')) throw methodNotAllowed();
   const mediaType = contentType(request);
   const body = await call.readBody(request);
-  // Nothing is written before the work is done, so it can be interrupted anywhere.
+  // Writes are committed only after the work completes, so a timeout may interrupt it safely.
   const work = (): Reply => writeReply(call, method, mediaType, body);
-  const reply = withinTime(call.workMs, work, (run) => {
+  const reply = withTimeout(call.workMs, work, (run) => {
     call.warnings.length = 0;
     return call.backend.store.atomically(run);
   });
@@ -70,7 +70,7 @@ function writeRequest(call: Call): WriteRequest {
   return { ...call.target, ...options, warnings: call.warnings };
 }
 
-/** How the client wants to see the objects of its request. Throws 406. */
+/** Negotiates the response representation. Throws 406. */
 function viewOf({ target, request, query, backend }: Call): View {
   const form = acceptedForm(request.headers.accept);
   return { type: target.type, form, includeObject: query.get('includeObject'), now: backend.now() };
@@ -86,7 +86,7 @@ function serveList(call: Call): void {
   const seconds = Math.floor(view.now.getTime() / 1000);
   const key = [request.url, request.headers.accept, backend.store.version, seconds].join(' ');
   const work = (): object => listDocument(view, listPage(backend, target, query));
-  const bytes = call.lastList.bytes(key, () => withinTime(call.workMs, work));
+  const bytes = call.lastList.bytes(key, () => withTimeout(call.workMs, work));
   sendJson(response, 200, bytes);
 }
 
@@ -155,8 +155,8 @@ function checkSubresource({ type, subresource }: ResourceTarget): void {
   if (subresource !== undefined && !(subresource === 'status' && type.status)) throw noSuchPath();
 }
 
-/** Kinds whose DELETE answers the object itself, whatever becomes of it. */
-const answersObject = ['pods', 'services', 'namespaces'];
+/** For these kinds, DELETE always responds with the object instead of a Status. */
+const returnsObject = ['pods', 'services', 'namespaces'];
 
 function deleteReply(call: Call, body: Json | undefined): Reply {
   const { target, backend, query } = call;
@@ -165,7 +165,7 @@ function deleteReply(call: Call, body: Json | undefined): Reply {
   if (target.name === undefined) throw methodNotAllowed();
   const { object, gone } = deleteObject(backend, target, options);
   const { type } = target;
-  if (!gone || (type.group === '' && answersObject.includes(type.plural))) return objectReply(call, 200, object);
+  if (!gone || (type.group === '' && returnsObject.includes(type.plural))) return objectReply(call, 200, object);
   const about = { ...details(type, object.metadata.name), uid: object.metadata.uid };
   return { code: 200, body: { kind: 'Status', apiVersion: 'v1', metadata: {}, status: 'Success', details: about } };
 }

@@ -1,17 +1,17 @@
 import { isObject, type Json, type JsonObject } from './kinds/object.ts';
 
-/** User name in access reviews. Everybody who knows the secret may do everything. */
+/** The user in access reviews. There is no RBAC: the secret grants full access. */
 const user = { username: 'hayate:local', groups: ['system:masters', 'system:authenticated'] };
 
-/** True if a POST to this path asks what one may do oneself. */
+/** Whether the path is a self-subject review, as sent by `kubectl auth`. */
 export function isReviewPath(path: string): boolean {
   return /^\/apis\/(?:authorization\.k8s\.io\/v1\/selfsubject(?:access|rules)reviews|authentication\.k8s\.io\/v1\/selfsubjectreviews)$/.test(
     path,
   );
 }
 
-/** The answer to a review: everything is allowed. */
-export function answerReview(path: string, body: Json): JsonObject {
+/** Allows everything. */
+export function reviewResponse(path: string, body: Json): JsonObject {
   const given = isObject(body) ? body : {};
   const spec = isObject(given['spec']) ? given['spec'] : {};
   if (path.endsWith('/selfsubjectreviews')) {

@@ -1,23 +1,23 @@
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { Duplex } from 'node:stream';
-import type { CustomResourceDefinition } from '@hayate/crds/schema/definition.ts';
+import type { CustomResourceDefinition } from '@hayate/crds/schema/apiextensions.ts';
 import { admittedPath } from './access.ts';
 import type { Backend } from './backend.ts';
 import { startCollector } from './collector.ts';
 import { noSuchPath } from './errors.ts';
-import { forgetOldEvents } from './event-ttl.ts';
-import { sendError, sendJson, sendText } from './http/answer.ts';
+import { expireEvents } from './event-ttl.ts';
 import { bodyReader, contentType, objectTypes, parseBody } from './http/body.ts';
 import { boundConnections, type ConnectionLimits } from './http/connections.ts';
 import { describeServer } from './http/documents.ts';
-import { listen, refuseUpgrade } from './http/listener.ts';
+import { listen, rejectUpgrade } from './http/listener.ts';
 import { resourceTarget } from './http/request.ts';
-import { withinTime } from './http/time-limit.ts';
+import { sendError, sendJson, sendText } from './http/response.ts';
+import { withTimeout } from './http/timeout.ts';
 import { createInitialObjects } from './initial-objects.ts';
 import { resourceTypes } from './kinds/resources.ts';
 import type { LogSource } from './logs.ts';
 import { serveResource } from './resource-routes.ts';
-import { answerReview, isReviewPath } from './reviews.ts';
+import { isReviewPath, reviewResponse } from './reviews.ts';
 import { Store, type StoreLimits } from './store.ts';
 import { LastList } from './watch/last-list.ts';
 
@@ -28,15 +28,15 @@ export interface EmbeddedApi {
   /** Base address for clients, secret included: http://127.0.0.1:PORT/SECRET. */
   readonly url: string;
   readonly port: number;
-  /** From now on pod logs come from here. */
+  /** Sets the source of pod logs. */
   setLogSource(source: LogSource): void;
-  /** Ends every watch and connection at once, and frees the port. All objects are gone. */
+  /** Closes all watches and connections, frees the port, and discards all objects. */
   close(): Promise<void>;
 }
 
 /** Limits and intervals; the defaults suit one machine. */
 export interface ApiLimits extends StoreLimits, ConnectionLimits {
-  /** Longest work for one request, which blocks the operator and the kubelet of this process meanwhile. */
+  /** Limit on synchronous work per request, which blocks the in-process operator and kubelet. */
   workMs: number;
   /** Time between the bookmarks of a watch. */
   bookmarkMs: number;
@@ -48,7 +48,7 @@ const defaultLimits: ApiLimits = {
   logEvents: 5000,
   logBytes: 64 * 1024 * 1024,
   storedBytes: 256 * 1024 * 1024,
-  strangers: 500,
+  unauthenticated: 500,
   clients: 1000,
   unreadBytes: 256 * 1024 * 1024,
   workMs: 2000,
@@ -57,9 +57,8 @@ const defaultLimits: ApiLimits = {
 };
 
 /**
- * Starts a Kubernetes API server for this machine: plain HTTP on loopback, everything in memory, guarded by a random
- * secret in the path. `port` 0 or none takes a free one. Rejects with one sentence if it cannot listen; `code` is
- * EADDRINUSE if the port is taken.
+ * Starts an in-memory Kubernetes API server over HTTP on loopback, protected by a random secret in the path. It picks a
+ * free port by default. Rejects with EmbeddedApiError if it cannot listen.
  */
 export async function startEmbeddedApi(options: {
   port?: number;
@@ -67,9 +66,9 @@ export async function startEmbeddedApi(options: {
   now: () => Date;
   randomBytes: (n: number) => Uint8Array;
   limits?: Partial<ApiLimits>;
-  /** How many the node has of each extended resource. */
+  /** The node's capacity by extended resource. */
   devices?: Readonly<Record<string, number>>;
-  /** Sentences for whoever creates an object; kubectl prints them. */
+  /** Admission warnings for a newly created object. kubectl prints them. */
   warningsOf?: Backend['warningsOf'];
 }): Promise<EmbeddedApi> {
   const { crds, now, randomBytes, devices = {}, warningsOf = () => [] } = options;
@@ -105,8 +104,8 @@ export async function startEmbeddedApi(options: {
     }
     if (request.method === 'POST' && isReviewPath(path)) {
       const body = await readBody(request);
-      const review = withinTime(limits.workMs, () => parseBody(body, contentType(request), objectTypes));
-      return sendJson(response, 201, answerReview(path, review));
+      const review = withTimeout(limits.workMs, () => parseBody(body, contentType(request), objectTypes));
+      return sendJson(response, 201, reviewResponse(path, review));
     }
     const target = resourceTarget(path, backend.types);
     if (target === undefined) throw noSuchPath();
@@ -128,15 +127,15 @@ export async function startEmbeddedApi(options: {
   const server = createServer({ keepAliveTimeout: 120_000, headersTimeout: 10_000, requestTimeout: 60_000 });
   const admitted = boundConnections(server, limits);
   const port = await listen(server, options.port ?? 0);
-  // A bug in this server: the client gets its message, and it is printed here too.
+  // Internal errors are bugs, so print them in addition to responding with 500.
   const report = (error: unknown): void => process.emitWarning(error instanceof Error ? error : String(error));
   server.on('request', (request: IncomingMessage, response: ServerResponse) => {
     const warnings: string[] = [];
     serve(request, response, port, warnings).catch((error: unknown) => sendError(response, error, warnings, report));
   });
-  server.on('upgrade', (request: IncomingMessage, socket: Duplex) => refuseUpgrade(request, socket, secret, port));
+  server.on('upgrade', (request: IncomingMessage, socket: Duplex) => rejectUpgrade(request, socket, secret, port));
   const stopCollector = startCollector(backend);
-  const stopForgetting = forgetOldEvents(backend, limits.eventTtlMs);
+  const stopForgetting = expireEvents(backend, limits.eventTtlMs);
 
   return {
     url: `http://127.0.0.1:${port}/${secret}`,

@@ -1,28 +1,30 @@
 import { expired, StatusError, tooLarge } from './errors.ts';
 import { type Extent, extentOf, type KubeObject, maxDepth } from './kinds/object.ts';
 
-/** Largest object, as JSON: what etcd takes by default. */
+/** etcd's default request size limit. */
 const maxObjectBytes = 1.5 * 1024 * 1024;
-/** Memory that a value takes beside its bytes, on average. */
-const bytesBesideValue = 64;
+/** Average heap overhead per JSON value. */
+const valueOverheadBytes = 64;
 
-/** One change. It has the object before the change too: a watch with a selector needs both to see an object enter or leave the selection. */
+/**
+ * One change. It includes the previous object, so that a watch can tell when an object enters or leaves its selector.
+ */
 export interface StoreEvent {
   type: 'ADDED' | 'MODIFIED' | 'DELETED';
   /** Key of the resource, for example `pods` or `trainingjobs.hayate.dev`. */
   resource: string;
   version: number;
-  /** After the change; for DELETED the last state, under the version of the deletion. */
+  /** The new state. For DELETED, the final state with the deletion's resource version. */
   object: KubeObject;
   old?: KubeObject;
 }
 
-/** How much a store may hold. Bytes are an estimate of the memory taken. */
+/** Byte limits refer to estimated heap usage. */
 export interface StoreLimits {
-  /** Changes kept in the log. A watch can start at any of them. */
+  /** Length of the watch history. */
   logEvents: number;
   logBytes: number;
-  /** All objects together. */
+  /** Total for all stored objects. */
   storedBytes: number;
 }
 
@@ -30,14 +32,13 @@ export interface StoreLimits {
 export type StoreListener = (event: StoreEvent) => void;
 
 /**
- * All objects, in memory. One version counter counts the changes of all resources. A log of the newest changes lets a watch continue after
- * a lost connection, and lets all pages of a list show the same version. Invariant: a stored object never changes; its
- * metadata.resourceVersion is the version of its last change.
+ * The in-memory object store. All resources share one resource version counter. A bounded history of changes supports
+ * resuming watches and consistent pagination. Stored objects are immutable.
  */
 export class Store {
   readonly #objects = new Map<string, Map<string, KubeObject>>();
   readonly #byUid = new Map<string, { resource: string; object: KubeObject }>();
-  /** Uids of the objects that name an owner, by the owner's uid. */
+  /** Maps an owner's UID to the UIDs of its dependents. */
   readonly #dependents = new Map<string, Set<string>>();
   readonly #bytes = new WeakMap<KubeObject, number>();
   readonly #listeners = new Set<StoreListener>();
@@ -47,10 +48,13 @@ export class Store {
   #logBytes = 0;
   #version: number;
   #floor: number;
-  /** Writes of {@link atomically} that have not taken effect yet. */
+  /** Uncommitted writes of {@link atomically}. */
   #pending: StoreEvent[] | undefined;
 
-  /** `firstVersion` should be the time in ms. After a restart, the versions that clients remember are then too old, not in the future. */
+  /**
+   * @param firstVersion should be the current Unix time in ms, so that resource versions from before a restart are
+   *   expired rather than in the future
+   */
   constructor(firstVersion: number, limits: StoreLimits) {
     this.#version = firstVersion;
     this.#floor = firstVersion;
@@ -62,7 +66,7 @@ export class Store {
     return this.#version;
   }
 
-  /** Changes up to this version are forgotten. */
+  /** History up to this version has been compacted. */
   get floor(): number {
     return this.#floor;
   }
@@ -76,22 +80,21 @@ export class Store {
     return this.#byUid.get(uid);
   }
 
-  /** Objects of a resource, of all namespaces if none is given, in order of namespace and name. */
+  /** Lists objects sorted by namespace and name. Without `namespace`, lists all namespaces. */
   list(resource: string, namespace?: string): KubeObject[] {
     return sorted(this.#objects.get(resource) ?? [], namespace);
   }
 
-  /** Objects that name the one with this uid as an owner, each with the key of its resource. */
+  /** Returns the objects that have an owner reference to `uid`. */
   dependentsOf(uid: string | undefined): { resource: string; object: KubeObject }[] {
     return [...(this.#dependents.get(uid ?? '') ?? [])].flatMap((dependent) => this.#byUid.get(dependent) ?? []);
   }
 
-  /** Objects of every resource, with its key. */
   *everything(): Generator<[resource: string, object: KubeObject]> {
     for (const [resource, objects] of this.#objects) for (const object of objects.values()) yield [resource, object];
   }
 
-  /** The list as it was at an earlier version: events are undone from the newest back. Throws 410 if the log is too short. */
+  /** Lists objects as of an earlier version by undoing newer changes. Throws 410 if that version was compacted. */
   listAt(resource: string, version: number, namespace?: string): KubeObject[] {
     const state = new Map(this.#objects.get(resource) ?? []);
     for (const event of this.since(version).toReversed()) {
@@ -103,7 +106,7 @@ export class Store {
     return sorted(state, namespace);
   }
 
-  /** Changes after a version, oldest first. Throws 410 if the log does not reach back, or the version is none of ours. */
+  /** Returns the changes after `version`, oldest first. Throws 410 if it was compacted or is in the future. */
   since(version: number): StoreEvent[] {
     if (version < this.#floor || version > this.#version) throw expired(version, this.#floor);
     let low = 0;
@@ -116,10 +119,7 @@ export class Store {
     return this.#log.slice(low);
   }
 
-  /**
-   * Runs `work` and applies its writes when it has returned, or none if it throws. Until then `work` itself reads the old
-   * objects too.
-   */
+  /** Runs `work` as a transaction: its writes are committed only if it returns. It does not read its own writes. */
   atomically<T>(work: () => T): T {
     const version = this.#version;
     const pending: StoreEvent[] = [];
@@ -138,8 +138,8 @@ export class Store {
   }
 
   /**
-   * Puts an object that a client has written, new or changed. Throws 413 for one that is too large, and 500 if the store is
-   * full, as a real server with a full etcd does.
+   * Like {@link put}, with limits for client writes. Throws 413 if the object is too large, or 500 if the store is
+   * full, as with a full etcd.
    */
   putBounded(resource: string, object: KubeObject): KubeObject {
     const extent = extentOf(object, { bytes: maxObjectBytes, depth: maxDepth });
@@ -155,7 +155,7 @@ export class Store {
     return this.#put(resource, object, extent);
   }
 
-  /** Puts an object, new or changed, under the next version; returns what is stored. */
+  /** Creates or replaces an object with the next resource version. Returns the stored object. */
   put(resource: string, object: KubeObject): KubeObject {
     return this.#put(resource, object, extentOf(object, { bytes: Number.POSITIVE_INFINITY, depth: maxDepth }));
   }
@@ -179,7 +179,7 @@ export class Store {
     return last;
   }
 
-  /** Listens to all changes until the returned function is called. */
+  /** Subscribes to all changes. Returns a function that unsubscribes. */
   listen(listener: StoreListener): () => void {
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
@@ -258,10 +258,10 @@ export class Store {
 
 /** Estimate of the memory that a value takes, in bytes. */
 function memoryOf({ bytes, values }: Extent): number {
-  return bytes + values * bytesBesideValue;
+  return bytes + values * valueOverheadBytes;
 }
 
-/** Sorts as the object's key in a real server's storage does. */
+/** Sorts in the same order as etcd keys. */
 export function keyOf(namespace: string | undefined, name: string): string {
   return `${namespace ?? ''}/${name}`;
 }

@@ -10,7 +10,7 @@ const lines = {
   DELETED: new WeakMap<object, Buffer>(),
 };
 
-/** Answers a watch: headers at once, then one JSON object a line until either side ends it. */
+/** Flushes the headers, then streams newline-delimited JSON events until either side closes. */
 export function serveWatch(call: Call, view: View): void {
   const { backend, target, query, response } = call;
   const plan = planWatch(target, query);
@@ -29,11 +29,11 @@ export function serveWatch(call: Call, view: View): void {
       if (line.type !== 'ERROR' && line.type !== 'BOOKMARK') first = false;
       return response.write(`${JSON.stringify(document)}\n`);
     },
-    // One that does not read would never see the end.
+    // A client that is not reading would never see a graceful end.
     end: () => void (response.writableNeedDrain ? response.destroy() : response.end()),
   };
   const watch = startWatch(backend, target, plan, sink, call.bookmarkMs);
-  response.on('drain', watch.goOn);
+  response.on('drain', watch.resume);
   response.once('close', watch.stop);
 }
 

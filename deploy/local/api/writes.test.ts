@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { type Answer, startTestServer, type TestServer, widget, widgetsPath } from './testing/test-server.ts';
+import { type ApiResponse, startTestServer, type TestServer, widget, widgetsPath } from './testing/test-server.ts';
 
 const pods = '/api/v1/namespaces/default/pods';
 const maps = '/api/v1/namespaces/default/configmaps';
@@ -15,15 +15,15 @@ describe('writes of the embedded API', () => {
     server = await startTestServer();
   });
   after(() => server.api.close());
-  const post = (path: string, body: unknown, headers?: Record<string, string>): Promise<Answer> =>
+  const post = (path: string, body: unknown, headers?: Record<string, string>): Promise<ApiResponse> =>
     server.call('POST', path, body, headers);
-  const managers = (answer: Answer): string[] =>
+  const managers = (answer: ApiResponse): string[] =>
     answer.body.metadata.managedFields.map((entry: { manager: string; operation: string; subresource?: string }) =>
       [entry.manager, entry.operation, entry.subresource].filter((part) => part !== undefined).join(' '),
     );
 
   describe('creation', () => {
-    it('replaces what only the server may say, fills in defaults and starts at generation 1', async () => {
+    it('overwrites server-set fields, applies defaults and starts at generation 1', async () => {
       const body = {
         ...widget('made', {}, { uid: 'mine', generation: 7, creationTimestamp: '1999-01-01T00:00:00Z' }),
         status: { count: 3 },
@@ -37,7 +37,7 @@ describe('writes of the embedded API', () => {
       assert.deepEqual(made.spec, { color: 'red' });
     });
 
-    it('refuses, in this order, another kind, a foreign namespace, a missing one and a name that breaks the rules', async () => {
+    it('rejects, in this order, another kind, a foreign namespace, a missing one and a name that breaks the rules', async () => {
       assert.match((await post(widgetsPath, { spec: {} })).body.message, /^Object 'Kind' is missing in /);
       assert.equal((await post(widgetsPath, { ...widget('a'), kind: 'Gadget' })).code, 400);
       assert.equal((await post(widgetsPath, widget('a', {}, { namespace: 'other' }))).code, 400);
@@ -118,7 +118,7 @@ describe('writes of the embedded API', () => {
       assert.equal(cut.code, 400);
     });
 
-    it('refuses values of another type in a core kind, in the words of a real server', async () => {
+    it('rejects values of another type in a core kind, in the words of a real server', async () => {
       const service = { metadata: { name: 's' }, spec: { selector: { app: true }, ports: [{ port: 1 }] } };
       const refused = await post(maps.replace('configmaps', 'services'), service);
       const problem = 'json: cannot unmarshal bool into Go struct field Service.spec.selector of type string';
@@ -134,7 +134,7 @@ describe('writes of the embedded API', () => {
       assert.equal((await post(maps, { metadata: { name: 'typed' }, data: { value: 'x', port: '1' } })).code, 201);
     });
 
-    it('takes null for absent in a core kind', async () => {
+    it('treats null as absent in a core kind', async () => {
       const { body } = await post(maps, {
         metadata: { name: 'nulls', labels: null },
         data: { a: 'b' },
@@ -207,7 +207,7 @@ describe('writes of the embedded API', () => {
   });
 
   describe('server-side apply', () => {
-    it('creates with 201, merges lists by key, refuses the fields of others and gives up its own', async () => {
+    it('creates with 201, merges lists by key, rejects the fields of others and gives up its own', async () => {
       const path = `${widgetsPath}/applied`;
       const first = await server.apply(path, widget('applied', { count: 1, parts: [{ name: 'a', size: 1 }] }), 'one');
       assert.equal(first.code, 201);
@@ -265,7 +265,7 @@ describe('writes of the embedded API', () => {
 
     it('lets a client rewrite managedFields, and reset it', async () => {
       const path = `${widgetsPath}/mixed`;
-      const patch = (value: unknown): Promise<Answer> =>
+      const patch = (value: unknown): Promise<ApiResponse> =>
         server.call('PATCH', path, [{ op: 'replace', path: '/metadata/managedFields', value }], {
           'Content-Type': 'application/json-patch+json',
         });
@@ -280,7 +280,7 @@ describe('writes of the embedded API', () => {
       assert.equal((await patch([{}])).body.metadata.managedFields, undefined);
     });
 
-    it('changes nothing when the same is applied again, not even the version', async () => {
+    it('keeps the resource version on a no-op apply', async () => {
       const path = `${widgetsPath}/again`;
       const body = widget('again', { count: 1, parts: [{ name: 'a' }] });
       const first = await server.apply(path, body);
@@ -326,13 +326,14 @@ describe('writes of the embedded API', () => {
 
     it('binds a pod once', async () => {
       await post(pods, pod('loose'));
-      const bind = (name: string): Promise<Answer> => post(`${pods}/loose/binding`, { target: { kind: 'Node', name } });
+      const bind = (name: string): Promise<ApiResponse> =>
+        post(`${pods}/loose/binding`, { target: { kind: 'Node', name } });
       assert.equal((await bind('local')).code, 201);
       assert.equal((await server.call('GET', `${pods}/loose`)).body.spec.nodeName, 'local');
       assert.equal((await bind('other')).code, 409);
     });
 
-    const owned = (name: string, owner: Answer, extra: object = {}): object => ({
+    const owned = (name: string, owner: ApiResponse, extra: object = {}): object => ({
       metadata: {
         name,
         ownerReferences: [
@@ -368,7 +369,7 @@ describe('writes of the embedded API', () => {
       assert.equal((await server.call('DELETE', `${maps}/kept`, { propagationPolicy: 'Sometimes' })).code, 400);
     });
 
-    it('collects what is created under an owner that is gone already', async () => {
+    it('garbage-collects an object whose owner is already gone', async () => {
       const owner = await post(widgetsPath, widget('brief'));
       await server.call('DELETE', `${widgetsPath}/brief`);
       const { body: late } = await post(maps, owned('late', owner));
@@ -385,7 +386,7 @@ describe('writes of the embedded API', () => {
       assert.equal((await server.call('GET', `${maps}/foreign`)).code, 200, 'an owner of an unknown kind is believed');
     });
 
-    it('keeps the namespaces that it comes with', async () => {
+    it('protects the built-in namespaces', async () => {
       const { code, body } = await server.call('DELETE', '/api/v1/namespaces/kube-system');
       assert.equal(code, 403);
       assert.equal(body.message, 'namespaces "kube-system" is forbidden: this namespace may not be deleted');

@@ -10,25 +10,25 @@ const asking = (uid: string, limits: Record<string, string | number> = {}): Pod 
 const held = (...entries: [string, string[]][]) => new Map(entries);
 
 describe('grantGpus', () => {
-  it('gives a pod the first GPU that nobody has, and again the one that it has', () => {
+  it('allocates the first free GPU, and keeps an existing allocation', () => {
     const one = asking('b', { 'nvidia.com/gpu': '1' });
     assert.deepEqual(grantGpus(one, ['x', 'y'], held(['a', ['x']])), { ok: true, gpus: ['y'] });
     assert.deepEqual(grantGpus(one, ['x', 'y'], held(['b', ['y']])), { ok: true, gpus: ['y'] });
   });
 
-  it('gives a GPU as often as it is there', () => {
+  it('allocates a GPU as often as it is listed', () => {
     const both = asking('b', { 'nvidia.com/gpu': 2 });
     assert.deepEqual(grantGpus(both, ['x', 'x', 'x'], held(['a', ['x']])), { ok: true, gpus: ['x', 'x'] });
     assert.equal(grantGpus(both, ['x', 'x'], held(['a', ['x']])).ok, false);
   });
 
-  it('gives none to a pod that asks for none, not even where it asks for other things', () => {
+  it('allocates nothing to a pod that requests no GPU', () => {
     const plain = asking('a', { cpu: '2', memory: '1Gi', 'nvidia.com/gpu': 0, 'scheduling.kubernetes.io/foo': 1 });
     assert.deepEqual(grantGpus(plain, ['x'], held()), { ok: true, gpus: [] });
     assert.deepEqual(grantGpus({ ...plain, spec: { containers: [] } }, ['x'], held()), { ok: true, gpus: [] });
   });
 
-  it('says like a scheduler what is missing, and how many there are', () => {
+  it('reports insufficient GPUs like the scheduler', () => {
     const grant = grantGpus(asking('c', { 'nvidia.com/gpu': 2 }), ['x', 'y'], held(['a', ['x']]));
     assert.deepEqual(grant, {
       ok: false,
@@ -37,7 +37,7 @@ describe('grantGpus', () => {
     });
   });
 
-  it('has nothing of other resources that plugins bring, and says so', () => {
+  it('reports other extended resources as unavailable', () => {
     const grant = grantGpus(asking('c', { 'amd.com/gpu': 1, 'nvidia.com/gpu': 1 }), ['x'], held());
     assert.match(grant.ok ? '' : grant.message, /^0\/1 nodes are available: 1 Insufficient amd\.com\/gpu\. The pod/);
   });

@@ -1,17 +1,17 @@
 import { gpuResource } from '@hayate/crds/accelerator.ts';
 import type { Pod } from './pod.ts';
 
-/** GPUs that pods have, by uid of the pod. */
-export type HeldGpus = ReadonlyMap<string, readonly string[]>;
+/** Allocated GPUs by pod UID. */
+export type GpuAllocations = ReadonlyMap<string, readonly string[]>;
 
-/** What a pod gets: GPUs of its own (none where it asks for none), or why it has to wait. */
+/** The GPUs allocated to a pod, possibly none, or the reason why it is unschedulable. */
 export type Grant = { ok: true; gpus: readonly string[] } | { ok: false; message: string };
 
 /**
- * Decides which GPUs a pod gets, as scheduler and device plugin do together. A pod gets as many as it requests, and keeps them. Each entry
- * of `gpus` goes to one pod; a GPU that pods share has several entries. This machine has no other extended resources.
+ * Allocates GPUs to a pod, in place of the scheduler and the device plugin. Each entry of `gpus` goes to one pod at a
+ * time, so a shared GPU is listed several times. No other extended resource is available.
  */
-export function grantGpus(pod: Pod, gpus: readonly string[], held: HeldGpus): Grant {
+export function grantGpus(pod: Pod, gpus: readonly string[], held: GpuAllocations): Grant {
   const own = held.get(pod.metadata.uid);
   if (own !== undefined) return { ok: true, gpus: own };
   const asked = extendedResources(pod);
@@ -27,7 +27,7 @@ export function grantGpus(pod: Pod, gpus: readonly string[], held: HeldGpus): Gr
   return { ok: false, message: [`0/1 nodes are available: ${insufficient}.`, ...facts].join(' ') };
 }
 
-/** Extended resources (GPUs and other devices) that the pod's first container asks for; only that container is run. */
+/** Returns the extended resource limits of the first container, the only one that runs. */
 function extendedResources(pod: Pod): Map<string, number> {
   const limits = Object.entries(pod.spec.containers[0]?.resources?.limits ?? {});
   return new Map(

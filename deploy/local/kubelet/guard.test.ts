@@ -5,12 +5,12 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { endLeftovers } from './guard.ts';
+import { killOrphans } from './guard.ts';
 import { signalGroup } from './process.ts';
 
 const guardModule = fileURLToPath(new URL('./guard.ts', import.meta.url));
 
-/** A process that never ends by itself, in a group of its own. */
+/** Spawns an endless process in a new process group. */
 function endless(env: Record<string, string>): ChildProcess {
   return spawn('/bin/sh', ['-c', 'while :; do sleep 60; done'], { detached: true, stdio: 'ignore', env });
 }
@@ -45,15 +45,15 @@ describe('ProcessGuard', () => {
   });
 });
 
-describe('endLeftovers', () => {
-  it('ends what names this hosts file and nothing else that has the same number @linux', async () => {
+describe('killOrphans', () => {
+  it('kills only processes with this hosts file, not reused PIDs @linux', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'hayate-leftovers-'));
     const ours = endless({ HAYATE_HOSTS_FILE: '/run/a/hosts.json' });
     const other = endless({ HAYATE_HOSTS_FILE: '/run/b/hosts.json' });
     const oursEnd = once(ours, 'exit');
     try {
       for (const child of [ours, other]) writeFileSync(join(directory, String(child.pid)), 'x');
-      assert.equal(endLeftovers(directory, '/run/a/hosts.json'), 1);
+      assert.equal(killOrphans(directory, '/run/a/hosts.json'), 1);
       assert.deepEqual(await oursEnd, [null, 'SIGKILL']);
       assert.equal(other.exitCode ?? other.signalCode, null);
       assert.ok(!existsSync(join(directory, String(ours.pid))));
@@ -64,6 +64,6 @@ describe('endLeftovers', () => {
   });
 
   it('finds nothing in a directory that is not there', () => {
-    assert.equal(endLeftovers('/does/not/exist', '/x'), 0);
+    assert.equal(killOrphans('/does/not/exist', '/x'), 0);
   });
 });

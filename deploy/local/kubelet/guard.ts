@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { signalGroup } from './process.ts';
 
 /**
- * Waits for the end of its standard input, which means that the kubelet has ended or was killed. Then kills every process group that has a
- * file in the directory. A shell script, because it needs little memory and outlives the kubelet.
+ * Waits for EOF on stdin, which means that the kubelet has exited, then kills every process group with a file in the
+ * directory. A shell script keeps this watchdog's memory small.
  */
 const script = `
 while read -r line; do :; done
@@ -16,7 +16,9 @@ for file in "$1"/*; do
   rm -f "$file"
 done`;
 
-/** Kills all process groups of this kubelet if the kubelet itself is killed. Each group has a file `<directory>/<pid>`. */
+/**
+ * Kills all process groups of this kubelet if the kubelet itself is killed. Each group has a file `<directory>/<pid>`.
+ */
 export class ProcessGuard {
   readonly #directory: string;
   readonly #shell: ChildProcess;
@@ -51,11 +53,11 @@ export class ProcessGuard {
 }
 
 /**
- * Kills processes that an earlier kubelet of the same directory left behind. Only those with `hostsFile` in their environment belong to
- * it: the system may have given the id to another process since.
+ * Kills processes left over from an earlier kubelet in the same directory. PIDs may have been reused, so only processes
+ * with `hostsFile` in their environment are killed.
  * @returns the number of killed processes
  */
-export function endLeftovers(directory: string, hostsFile: string): number {
+export function killOrphans(directory: string, hostsFile: string): number {
   let ended = 0;
   for (const name of listOf(directory)) {
     if (/^\d+$/.test(name) && environmentOf(name).includes(`HAYATE_HOSTS_FILE=${hostsFile}`)) {

@@ -3,17 +3,17 @@ import { type HostPorts, localPodIp } from '@hayate/crds/host-ports.ts';
 import { controllerOf } from '@hayate/operator/kube/object.ts';
 import type { Pod } from './pod.ts';
 
-/** For each port of a pod, its DNS name on Kubernetes with the container port, and its address on this machine. */
+/** Maps each `DNS name:container port` of a pod to its local address. */
 function entriesOf({ metadata, spec: { hostname, subdomain } }: Pod, hostPorts: HostPorts): [string, string][] {
   if (hostname === undefined || subdomain === undefined) return [];
   const name = `${hostname}.${subdomain}.${metadata.namespace}.svc`;
   return Object.entries(hostPorts).map(([from, to]) => [`${name}:${from}`, `${localPodIp}:${to}`]);
 }
 
-/** The host names of a cluster, in a JSON file that is replaced at every change. Processes read it again to find newer pods, as with DNS. */
+/** Stands in for cluster DNS: a JSON file that is replaced on every change and that workers reread. */
 export class HostsFile {
   readonly #path: string;
-  /** Addresses of each name; the last one counts. */
+  /** The addresses of each name. The last one is published. */
   readonly #names = new Map<string, string[]>();
 
   constructor(path: string) {
@@ -22,8 +22,8 @@ export class HostsFile {
   }
 
   /**
-   * Adds a pod's address to a name. The newest pod gets the name, since a new attempt may start before the old pod is gone.
-   * A pod without a controller never takes the name from another pod.
+   * Adds a pod's address to a name. The newest pod gets the name, since a new attempt may start before the old pod is
+   * gone. A pod without a controller never takes the name from another pod.
    */
   add(pod: Pod, hostPorts: HostPorts): void {
     const isOwned = controllerOf(pod) !== undefined;

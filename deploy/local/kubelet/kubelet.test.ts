@@ -12,7 +12,7 @@ import { logPath, type PodHost, runDirectory } from './pod-process.ts';
 import { PortAllocator } from './port-allocator.ts';
 import type { PodStatus } from './status.ts';
 
-/** The least of an API: pods in memory, deletion with grace, removal by uid. */
+/** A minimal in-memory API with graceful deletion. */
 class MemoryPods implements PodApi {
   readonly pods = new Map<string, Pod & { status?: PodStatus }>();
   readonly statuses: PodStatus[] = [];
@@ -63,7 +63,7 @@ class MemoryPods implements PodApi {
 }
 
 const script = (text: string): string[] => [process.execPath, '-e', text];
-/** Says so when it runs, ends politely on SIGTERM. */
+/** Prints a line at startup and exits on SIGTERM. */
 const patient = "process.on('SIGTERM', () => process.exit(143)); setInterval(() => {}, 1000); console.log('up')";
 const stubborn = "process.on('SIGTERM', () => console.log('no')); setInterval(() => {}, 1000); console.log('up')";
 
@@ -112,7 +112,7 @@ describe('startKubelet @integration', () => {
       nodePath: process.execPath,
       now: Date.now,
       steadyMs: () => performance.now(),
-      onProblem: (sentence) => problems.push(sentence),
+      onProblem: (message) => problems.push(message),
     };
     kubelet = await startKubelet(api, new PortAllocator(process.pid), host);
   });
@@ -196,7 +196,7 @@ describe('startKubelet @integration', () => {
     assert.equal(seen['NODE_OPTIONS'], undefined);
   });
 
-  it('gives pods a GPU each, lets the next wait with a reason, and gives it the one that comes back', async () => {
+  it('allocates one GPU per pod, and starts a pending pod when one is freed', async () => {
     const show = `console.log('sees ' + process.env.CUDA_VISIBLE_DEVICES); ${patient}`;
     const asking = (name: string) =>
       pod(name, { command: script(show), resources: { limits: { 'nvidia.com/gpu': '1' } } });
@@ -220,7 +220,7 @@ describe('startKubelet @integration', () => {
     assert.equal(api.get('uid-c').status?.conditions.find(({ type }) => type === 'PodScheduled')?.status, 'True');
   });
 
-  it('lets go of a waiting pod that is deleted, and takes a GPU back from one that could not start', async () => {
+  it('drops a deleted pending pod, and frees the GPU of a pod that failed to start', async () => {
     const resources = { limits: { 'nvidia.com/gpu': '2' } };
     api.put(pod('a', { command: script(patient), resources }));
     await until('the start', () => log('uid-a').includes('up'));
@@ -254,7 +254,7 @@ describe('startKubelet @integration', () => {
     assert.equal(ended('uid-a')?.exitCode, 137);
   });
 
-  it('ends a pod whose command does not exist with a sentence that says what to correct', async () => {
+  it('fails a pod whose command does not exist, with advice', async () => {
     api.put(pod('a', { command: ['/does/not/exist'] }));
     await until('the end', () => ended('uid-a') !== undefined);
     assert.deepEqual([ended('uid-a')?.exitCode, ended('uid-a')?.reason], [128, 'StartError']);
@@ -290,7 +290,7 @@ describe('startKubelet @integration', () => {
     await until('its end', () => !lives(pid));
   });
 
-  it('takes what a worker started with it when the worker ends', async () => {
+  it('kills the child processes of a worker that exits', async () => {
     const parent = `const c = require('child_process').spawn(process.execPath, ['-e', 'setInterval(() => {}, 1000)'],
       {stdio: 'inherit'}); console.log('child ' + c.pid); setTimeout(() => process.exit(0), 100)`;
     api.put(pod('a', { command: script(parent) }));
@@ -310,7 +310,7 @@ describe('startKubelet @integration', () => {
     assert.equal(api.get('uid-a').status?.conditions.find((c) => c.type === 'Ready')?.status, 'True');
   });
 
-  it('kills a process that was stopped for good, whatever it had begun, and not one that goes on @linux', async () => {
+  it('kills a process that stays stopped, but not one that continues @linux', async () => {
     for (const name of ['a', 'b']) api.put(pod(name, { command: script('setInterval(() => {}, 1000)') }));
     await until('both', () => ['uid-a', 'uid-b'].every((uid) => pidOf(uid) > 1));
     process.kill(pidOf('uid-a'), 'SIGSTOP');
@@ -363,7 +363,7 @@ describe('startKubelet @integration', () => {
     assert.deepEqual(readdirSync(host.directory.work).sort(), ['.uid', 'default']);
   });
 
-  it('gives a name to the youngest pod of a job, and to none that nobody owns while another has it', async () => {
+  it('gives a host name to the newest pod of a job, and never lets an unowned pod take it', async () => {
     const names = { hostname: 'j-w0', subdomain: 'j' };
     const waiting = (made: Pod): Pod => {
       made.spec = { ...made.spec, ...names, containers: [{ name: 'c', ports, command: script(patient) }] };

@@ -1,7 +1,7 @@
 import { mkdirSync } from 'node:fs';
 import { type HostPorts, hostPortAnnotation } from '@hayate/crds/host-ports.ts';
 import { grantGpus } from './gpus.ts';
-import { endLeftovers, ProcessGuard } from './guard.ts';
+import { killOrphans, ProcessGuard } from './guard.ts';
 import { HostsFile } from './hosts.ts';
 import type { ConfigurationSource } from './inputs/configuration.ts';
 import { type PodInputs, readInputs } from './inputs/pod-inputs.ts';
@@ -9,13 +9,13 @@ import { type Pod, podKey } from './pod.ts';
 import { type PodHost, removePodDirectory, startPod, terminationMessage, unwritable } from './pod-process.ts';
 import type { PortAllocator } from './port-allocator.ts';
 import { watchLiveness, watchReadiness, watchStopped } from './probes.ts';
-import type { Ended, RunningChild } from './process.ts';
+import type { ExitStatus, RunningChild } from './process.ts';
 import { type PodStatus, podStatus, unscheduledStatus } from './status.ts';
 import { type Action, type ProcessState, planSync } from './sync.ts';
 
-/** What the kubelet asks of the Kubernetes API. Calls about a pod that is gone do nothing. */
+/** The kubelet's view of the Kubernetes API. Calls for a deleted pod are no-ops. */
 export interface PodApi {
-  /** Reports every pod of every namespace, now and at each change, until stopped. */
+  /** Lists and watches pods in all namespaces. */
   watch(onPod: (pod: Pod) => void, onGone: (pod: Pod) => void): Promise<{ stop(): Promise<void> }>;
   bind(pod: Pod, nodeName: string): Promise<void>;
   annotate(pod: Pod, annotations: Record<string, string>): Promise<void>;
@@ -27,14 +27,14 @@ export interface PodApi {
 }
 
 export interface Kubelet {
-  /** Whether the process of the pod with this uid runs: its log may still grow. */
+  /** Whether the pod's process is running, so that its log may still grow. */
   isRunning(uid: string): boolean;
-  /** Ends every process (SIGTERM, then SIGKILL after `graceMs`) and stops; the API is not written to any more. */
+  /** Terminates all processes (SIGTERM, then SIGKILL after `graceMs`) without further API writes. */
   close(graceMs: number): Promise<void>;
 }
 
 interface PodRecord {
-  /** As the API had it last. */
+  /** The latest version from the API. */
   pod: Pod;
   gone: boolean;
   process: ProcessState;
@@ -44,7 +44,7 @@ interface PodRecord {
   status?: PodStatus;
   written: string;
   probe: AbortController;
-  /** Why the kubelet killed the process although nobody deleted the pod. */
+  /** Why the process was killed as hung. */
   hung?: string;
   timer?: NodeJS.Timeout;
   busy: boolean;
@@ -52,12 +52,12 @@ interface PodRecord {
 }
 
 const maxTimerMs = 2 ** 31 - 1;
-/** A refused or failed API call is tried again after this time. */
+/** Delay before retrying a failed API call. */
 const retryMs = 1000;
 
-/** Runs the pods of one cluster as processes of this machine; see {@link planSync} for what it decides. */
+/** Runs a cluster's pods as local processes. {@link planSync} makes the decisions. */
 export async function startKubelet(api: PodApi, ports: PortAllocator, host: PodHost): Promise<Kubelet> {
-  endLeftovers(host.directory.pids, host.directory.hostsFile);
+  killOrphans(host.directory.pids, host.directory.hostsFile);
   mkdirSync(host.directory.logs, { recursive: true });
   const kubelet = new PodRunner(api, ports, host);
   const watch = await api.watch(
@@ -79,9 +79,9 @@ class PodRunner {
   readonly #host: PodHost;
   readonly #hosts: HostsFile;
   readonly #guard: ProcessGuard;
-  /** By uid: a pod made anew under the same name is another one. */
+  /** Keyed by UID, because a recreated pod has the same name. */
   readonly #records = new Map<string, PodRecord>();
-  /** By uid of the pod, from its start until its process has ended. */
+  /** GPUs allocated to running processes, by pod UID. */
   readonly #gpus = new Map<string, readonly string[]>();
   #closing = false;
 
@@ -138,7 +138,7 @@ class PodRunner {
     this.#ports.close();
   }
 
-  /** Syncs one pod at a time. A change during a sync causes another one. */
+  /** Serializes the syncs of one pod. A change during a sync triggers another. */
   #poke(record: PodRecord): void {
     record.dirty = true;
     if (record.busy) return;
@@ -216,7 +216,7 @@ class PodRunner {
     }
     record.child = started;
     record.process = { kind: 'running', pid: started.pid, startedMs, ready: false };
-    // If close() was called while the process was being started, it did not know this process.
+    // close() misses a process that was still starting.
     if (this.#closing) started.signal('SIGKILL');
     void started.ended.then((ended) => {
       this.#guard.remove(started.pid);
@@ -246,13 +246,13 @@ class PodRunner {
     if (annotations.length > 0) await this.#api.annotate(pod, Object.fromEntries(annotations));
   }
 
-  /** Enters the pod into the hosts file and starts its process. The process ends with the kubelet. If anything fails, returns an ended process. */
+  /** Registers the pod in the hosts file and starts its process. On failure, returns a StartError exit status. */
   async #launch(
     pod: Pod,
     hostPorts: HostPorts,
     gpus: readonly string[],
     inputs: PodInputs,
-  ): Promise<RunningChild | Ended> {
+  ): Promise<RunningChild | ExitStatus> {
     let child: RunningChild | undefined;
     try {
       this.#hosts.add(pod, hostPorts);
@@ -268,7 +268,7 @@ class PodRunner {
     }
   }
 
-  #finish(record: PodRecord, startedMs: number, ended: Ended): void {
+  #finish(record: PodRecord, startedMs: number, ended: ExitStatus): void {
     record.probe.abort();
     delete record.child;
     record.process = {
@@ -283,7 +283,7 @@ class PodRunner {
     this.#poke(record);
   }
 
-  /** Lets the pods that wait for GPUs try again, oldest first. */
+  /** Frees the pod's GPUs and retries pending pods, oldest first. */
   #releaseGpus({ pod }: PodRecord): void {
     if (!this.#gpus.delete(pod.metadata.uid)) return;
     for (const record of this.#records.values()) if (record.process.kind === 'none') this.#poke(record);

@@ -8,8 +8,11 @@ import { configurationResource, decodeData } from './inputs/configuration.ts';
 import type { PodApi } from './kubelet.ts';
 import type { Pod } from './pod.ts';
 
-/** The kubelet's requests to a Kubernetes API server. Writes contain the pod's uid, so they never change a newer pod of the same name. */
-export function podApi(client: KubeClient, random: () => number, onProblem: (sentence: string) => void): PodApi {
+/**
+ * The kubelet's requests to a Kubernetes API server. Writes contain the pod's uid, so they never change a newer pod of
+ * the same name.
+ */
+export function podApi(client: KubeClient, random: () => number, onProblem: (message: string) => void): PodApi {
   return {
     async watch(onPod, onGone) {
       const reflector = new Reflector<Pod>({
@@ -59,7 +62,7 @@ export function podApi(client: KubeClient, random: () => number, onProblem: (sen
   };
 }
 
-/** Ignores that the pod is gone or replaced by another one of the same name: the watch reports that. */
+/** Ignores errors caused by a deleted or recreated pod. The watch reports those changes. */
 async function unlessGone(write: Promise<unknown>): Promise<void> {
   try {
     await write;

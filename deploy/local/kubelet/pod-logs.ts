@@ -2,7 +2,7 @@ import type { LogSource } from '../api/logs.ts';
 import { readLog } from './logs/read-log.ts';
 import { logPath, type RunDirectory } from './pod-process.ts';
 
-/** Serves the logs of a kubelet's pods; a followed one ends when `isRunning` says that its process has. */
+/** Serves pod logs. Following stops once `isRunning` returns false. */
 export function podLogs(directory: RunDirectory, isRunning: (uid: string) => boolean): LogSource {
   return {
     open({ namespace, name, uid }, options) {

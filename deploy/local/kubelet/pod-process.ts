@@ -9,7 +9,7 @@ import { writeProgram } from './inputs/program-files.ts';
 import { diskProblem, LogWriter } from './logs/logs.ts';
 import { lastLines } from './logs/read-log.ts';
 import { type Pod, podKey } from './pod.ts';
-import { type Ended, type RunningChild, startProcess } from './process.ts';
+import { type ExitStatus, type RunningChild, startProcess } from './process.ts';
 
 /** Paths of everything that a kubelet writes. */
 export interface RunDirectory {
@@ -34,28 +34,28 @@ export function runDirectory(root: string): RunDirectory {
   };
 }
 
-/** What differs between kubelets but not between pods. */
+/** Node-level configuration, shared by all pods. */
 export interface PodHost {
   directory: RunDirectory;
   nodeName: string;
-  /** GPUs that pods may have, by their names for CUDA_VISIBLE_DEVICES. */
+  /** Allocatable GPUs, as CUDA_VISIBLE_DEVICES ids. */
   gpus: readonly string[];
-  /** What pods may use, by resource: `cpu` in cores, `memory` in bytes. */
+  /** Node capacity: `cpu` in cores, `memory` in bytes. */
   capacity: Readonly<Record<string, number>>;
-  /** Run for a container without a command: file, then arguments. */
+  /** The executable and arguments for a container without a command. */
   defaultCommand: readonly [string, ...string[]];
   environment: NodeJS.ProcessEnv;
   nodePath: string;
-  /** Milliseconds since 1970, for times that are stored. */
+  /** Unix time in milliseconds, for timestamps. */
   now: () => number;
-  /** Milliseconds by a clock that nobody can set, for delays. */
+  /** Monotonic clock, for delays. */
   steadyMs: () => number;
-  onProblem: (sentence: string) => void;
+  onProblem: (message: string) => void;
 }
 
-/** Longest termination message a kubelet keeps, in bytes. */
+/** Kubernetes' size limit for termination messages. */
 const messageBytes = 4096;
-/** Of the log's end, when it stands in for a missing message. */
+/** Limits on the log tail for FallbackToLogsOnError. */
 const fallbackLines = 80;
 const fallbackCharacters = 2048;
 
@@ -64,19 +64,21 @@ export function logPath(directory: RunDirectory, pod: Pod): string {
 }
 
 /**
- * The working directory of a job, the same for all its attempts. Its name is the job's uid, so that a later job of the same name gets
- * another one.
+ * Returns the working directory shared by a job's attempts. It is named by UID, so a recreated job starts with an empty
+ * one.
  */
 export function workDirectory(directory: RunDirectory, ownerUid: string): string {
   return join(directory.work, '.uid', ownerUid);
 }
 
-/** Names that are safe as part of a path. The API server checks the names of objects, but not those in owner references. */
+/**
+ * Names that are safe as part of a path. The API server checks the names of objects, but not those in owner references.
+ */
 const pathSegment = /^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$/i;
 
 /**
- * Creates a pod's working directory: that of its job, or one of its own if no job controls it. For people, the link
- * `<work>/<namespace>/<job>` leads to the directory of the newest job with this name.
+ * Creates the working directory of the pod's job, or of the pod itself if it has no controller. For convenience, the
+ * symlink `<work>/<namespace>/<job>` points to the newest job of that name.
  */
 function makeWorkDirectory(directory: RunDirectory, pod: Pod): string {
   const controller = controllerOf(pod);
@@ -89,7 +91,7 @@ function makeWorkDirectory(directory: RunDirectory, pod: Pod): string {
   return path;
 }
 
-/** Atomically makes `path` a link to `target`. A folder in its place is renamed to `<path>.1`, `.2`, … */
+/** Atomically replaces `path` with a symlink. An existing directory is renamed to `<path>.1`, `<path>.2` and so on. */
 function link(path: string, target: string): void {
   mkdirSync(dirname(path), { recursive: true });
   if (lstatSync(path, { throwIfNoEntry: false })?.isDirectory() === true) {
@@ -103,14 +105,14 @@ function link(path: string, target: string): void {
   renameSync(made, path);
 }
 
-/** Starts the first container of a pod. If that fails, returns an ended process whose `problem` says what to do. */
+/** Starts the pod's first container. On failure, returns a StartError exit status. */
 export async function startPod(
   pod: Pod,
   hostPorts: HostPorts,
   gpus: readonly string[],
   { configuration, program }: PodInputs,
   host: PodHost,
-): Promise<RunningChild | Ended> {
+): Promise<RunningChild | ExitStatus> {
   const container = pod.spec.containers[0];
   if (container === undefined) return startError('the pod has no container');
   const programFolder = join(host.directory.pods, pod.metadata.uid, 'program');
@@ -137,8 +139,8 @@ export async function startPod(
     return unwritable(host.directory.work, error);
   }
   const [file, args] = commandOf(container, env, host.defaultCommand);
-  const log = new LogWriter(logPath(host.directory, pod), host.now, (sentence) => {
-    host.onProblem(`log of pod ${podKey(pod)}: ${sentence}`);
+  const log = new LogWriter(logPath(host.directory, pod), host.now, (message) => {
+    host.onProblem(`log of pod ${podKey(pod)}: ${message}`);
   });
   return startProcess({ file, args, cwd, env }, log);
 }
@@ -153,13 +155,12 @@ function commandOf(
   return [expand(file ?? '', env), [...rest, ...(container.args ?? [])].map((argument) => expand(argument, env))];
 }
 
-/** The end of a pod that could not be started. `problem` says what to do. */
-function startError(problem: string): Ended {
+function startError(problem: string): ExitStatus {
   return { exitCode: 128, reason: 'StartError', problem };
 }
 
-/** The end of a pod that could not be started because a file could not be written. Throws any other error again. */
-export function unwritable(path: string, error: unknown): Ended {
+/** Converts a file system error into a StartError exit status. Rethrows other errors. */
+export function unwritable(path: string, error: unknown): ExitStatus {
   const cause = error as NodeJS.ErrnoException;
   if (cause.code === undefined) throw error;
   return startError(diskProblem(cause.path ?? path, cause));
@@ -169,8 +170,8 @@ function terminationLog(directory: RunDirectory, pod: Pod): string {
   return join(directory.pods, pod.metadata.uid, 'termination-log');
 }
 
-/** Termination message of a process: its termination log, or the end of its output if its container asks for that. */
-export function terminationMessage(directory: RunDirectory, pod: Pod, ended: Ended): string {
+/** Reads the termination log, falling back to the log tail if terminationMessagePolicy says so. */
+export function terminationMessage(directory: RunDirectory, pod: Pod, ended: ExitStatus): string {
   if (ended.problem !== '') return ended.problem;
   const message = contentOf(terminationLog(directory, pod)).subarray(0, messageBytes).toString('utf8');
   const fallback = pod.spec.containers[0]?.terminationMessagePolicy === 'FallbackToLogsOnError';
@@ -187,7 +188,7 @@ function contentOf(path: string): Buffer {
   }
 }
 
-/** Removes what only a living pod needs; its log stays. */
+/** Removes the pod's runtime files but keeps its log. */
 export function removePodDirectory(directory: RunDirectory, pod: Pod): void {
   rmSync(join(directory.pods, pod.metadata.uid), { recursive: true, force: true });
 }

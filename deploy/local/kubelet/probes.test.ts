@@ -9,7 +9,7 @@ describe('watchLiveness', () => {
     for (const close of closing.splice(0)) close();
   });
 
-  /** Why a container that answers like this counts as hung; `starts` says how often its startupProbe may fail. */
+  /** Returns the reason for which the probes fail. `starts` is the startupProbe's failureThreshold. */
   async function reasonFor(answer: RequestListener, starts: number): Promise<string> {
     const server = createServer(answer).listen(0, '127.0.0.1');
     await new Promise((resolve) => server.once('listening', resolve));
@@ -29,7 +29,7 @@ describe('watchLiveness', () => {
     return new Promise((resolve) => void watchLiveness(container, {}, over.signal, resolve));
   }
 
-  /** Answers from the `first`th request on, and no longer from the `last`th on. */
+  /** Responds only to requests numbered from `first` up to, but excluding, `last`. */
   const between = (first: number, last: number): RequestListener => {
     let asked = 0;
     return (_, response) => {
@@ -38,11 +38,11 @@ describe('watchLiveness', () => {
     };
   };
 
-  it('lets a container be slow before its first answer, and not silent after it', async () => {
+  it('tolerates a slow start, but not failures afterwards', async () => {
     assert.equal(await reasonFor(between(20, 25), 1000), 'it did not answer its livenessProbe 2 times in a row');
   });
 
-  it('ends the wait for the first answer too', async () => {
+  it('fails when the startup probe never succeeds', async () => {
     assert.equal(await reasonFor(between(20, 25), 5), 'it did not answer its startupProbe 5 times in a row');
   });
 });

@@ -4,12 +4,12 @@ import { type HostPorts, localPodIp } from '@hayate/crds/host-ports.ts';
 import type { Container } from '@hayate/operator/kube/core.ts';
 import type { Probe } from './pod.ts';
 
-/** A pod that is not ready is probed at least this often, whatever its periodSeconds, so that nobody waits longer than needed. */
+/** Caps periodSeconds while a pod is unready, to speed up startup. */
 const unreadyPeriodMs = 500;
 
 /**
- * Performs a container's readinessProbe until `signal` aborts, and calls `onChange` whenever the result changes. Without an
- * httpGet probe a running container is ready.
+ * Performs a container's readinessProbe until `signal` aborts, and calls `onChange` whenever the result changes.
+ * Without an httpGet probe a running container is ready.
  */
 export async function watchReadiness(
   container: Container,
@@ -37,8 +37,8 @@ export async function watchReadiness(
 }
 
 /**
- * Performs a container's startupProbe until it succeeds, then its livenessProbe until `signal` aborts. Calls `onHung` once,
- * with the reason, when either has failed failureThreshold times in a row.
+ * Performs a container's startupProbe until it succeeds, then its livenessProbe until `signal` aborts. Calls `onHung`
+ * once, with the reason, when either has failed failureThreshold times in a row.
  */
 export async function watchLiveness(
   container: Container,
@@ -64,12 +64,12 @@ export async function watchLiveness(
 }
 
 const stoppedPollMs = 1000;
-/** A process counts as hung after it was found stopped this many times in a row. */
+/** A process counts as hung after this many consecutive polls find it stopped. */
 const maxStoppedPolls = 3;
 
 /**
- * Calls `onHung` when a process was stopped (SIGSTOP) and does not continue. A probe cannot tell a process that was stopped
- * early from one that starts slowly, so this asks the kernel. Does nothing on systems without /proc.
+ * Calls `onHung` when a process was stopped (SIGSTOP) and does not continue. A probe cannot tell a process that was
+ * stopped early from one that starts slowly, so this asks the kernel. Does nothing on systems without /proc.
  */
 export async function watchStopped(pid: number, signal: AbortSignal, onHung: (reason: string) => void): Promise<void> {
   for (let polls = 0; polls < maxStoppedPolls; polls = isStopped(pid) ? polls + 1 : 0) {

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { constants } from 'node:os';
 import type { LogWriter } from './logs/logs.ts';
 
-/** What to run for a pod: nothing of it is interpreted by a shell. */
+/** Executed directly, without a shell. */
 export interface Command {
   file: string;
   args: string[];
@@ -11,11 +11,11 @@ export interface Command {
   env: Record<string, string>;
 }
 
-export interface Ended {
-  /** 128 + signal for a process that a signal ended, as a container runtime reports it. */
+export interface ExitStatus {
+  /** 128 + the signal number if the process was killed, as in container runtimes. */
   exitCode: number;
   reason: 'Completed' | 'Error' | 'StartError';
-  /** Why it could not be started; empty for a process that ran. */
+  /** Why the process failed to start. Empty if it started. */
   problem: string;
 }
 
@@ -23,18 +23,18 @@ export interface RunningChild {
   pid: number;
   /** Sends a signal to the process and everything it started. */
   signal(name: 'SIGTERM' | 'SIGKILL'): void;
-  /** After the process and its whole group are gone and its output is written. */
-  ended: Promise<Ended>;
+  /** Resolves once the whole process group has exited and its output is written. */
+  ended: Promise<ExitStatus>;
 }
 
-/** How long output of an ended process may still arrive. */
+/** How long to wait for remaining output after the process exits. */
 const drainMs = 1000;
 
 /**
- * Starts a command in a process group of its own. Its standard input is a pipe that stays open as long as this
- * process lives: a child that reads it sees the end when its kubelet is gone.
+ * Starts a command in a new process group. Its stdin is a pipe from this process, so the child sees EOF if the kubelet
+ * exits.
  */
-export async function startProcess(command: Command, log: LogWriter): Promise<RunningChild | Ended> {
+export async function startProcess(command: Command, log: LogWriter): Promise<RunningChild | ExitStatus> {
   let child: ChildProcess;
   try {
     child = spawn(command.file, command.args, {
@@ -60,10 +60,10 @@ export async function startProcess(command: Command, log: LogWriter): Promise<Ru
   return { pid, signal: (name) => signalGroup(pid, name), ended: whenEnded(child, pid, log) };
 }
 
-async function whenEnded(child: ChildProcess, pid: number, log: LogWriter): Promise<Ended> {
+async function whenEnded(child: ChildProcess, pid: number, log: LogWriter): Promise<ExitStatus> {
   const closed = once(child, 'close').catch(() => {});
   const [code, signal] = (await once(child, 'exit')) as [number | null, NodeJS.Signals | null];
-  // The first process of a container takes the rest with it.
+  // As in a container, all other processes die with the main one.
   signalGroup(pid, 'SIGKILL');
   let timer: NodeJS.Timeout | undefined;
   const patience = new Promise<void>((resolve) => {
@@ -78,7 +78,7 @@ async function whenEnded(child: ChildProcess, pid: number, log: LogWriter): Prom
   return { exitCode, reason: exitCode === 0 ? 'Completed' : 'Error', problem: '' };
 }
 
-/** Signals a process group; one that is gone already is fine. */
+/** Signals a process group, unless it has already exited. */
 export function signalGroup(pid: number, name: 'SIGTERM' | 'SIGKILL'): void {
   if (pid <= 1) return;
   try {

@@ -4,14 +4,13 @@ import type { ContainerStatus } from '@hayate/operator/kube/core.ts';
 import type { Pod } from './pod.ts';
 import type { ProcessState } from './sync.ts';
 
-/** What a kubelet writes into a pod's status subresource. */
 export type PodStatus = Status & Required<Pick<Status, 'conditions' | 'containerStatuses'>>;
 type Status = NonNullable<Pod['status']>;
 type ConditionType = 'PodScheduled' | 'Initialized' | 'ContainersReady' | 'Ready';
 
 /**
- * Status of a pod from the state of its process: only the first container is run and reported.
- * Conditions of `previous` that still hold keep their lastTransitionTime.
+ * Derives the pod status from its process, which represents the first container. Unchanged conditions keep their
+ * lastTransitionTime.
  */
 export function podStatus(pod: Pod, process: ProcessState, previous: PodStatus | undefined, nowMs: number): PodStatus {
   const now = timestamp(nowMs);
@@ -53,7 +52,7 @@ export function podStatus(pod: Pod, process: ProcessState, previous: PodStatus |
   };
 }
 
-/** Status of a pod that no node has room for; `message` says what is missing. */
+/** Returns the status of an unschedulable pod. */
 export function unscheduledStatus(message: string, previous: PodStatus | undefined, nowMs: number): PodStatus {
   const old = previous?.conditions.find(({ type, status }) => type === 'PodScheduled' && status === 'False');
   const lastTransitionTime = old?.lastTransitionTime ?? timestamp(nowMs);

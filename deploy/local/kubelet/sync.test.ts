@@ -30,7 +30,7 @@ describe('planSync', () => {
     assert.deepEqual(kinds(pod({}, { status: { phase: 'Failed' } }), { kind: 'none' }), []);
   });
 
-  it('lets a pod wait for which nothing is free, but not one that was deleted', () => {
+  it('keeps a pod pending without free devices, unless it was deleted', () => {
     const none: Grant = { ok: false, message: 'nothing is free' };
     const plan = (p: Pod) => planSync(p, { kind: 'none' }, 'local', nowMs, none);
     assert.deepEqual(plan(pod()), { actions: [{ kind: 'wait', message: 'nothing is free' }] });
@@ -87,7 +87,7 @@ describe('planSync', () => {
     assert.deepEqual(kinds(deleted(30), { kind: 'none' }), ['finalize']);
   });
 
-  it('kills what runs for a pod that is gone and forgets it when it has ended', () => {
+  it('kills the process of a removed pod, then drops its record', () => {
     assert.deepEqual(kinds(undefined, running), ['kill']);
     assert.deepEqual(kinds(undefined, ended), ['forget']);
   });

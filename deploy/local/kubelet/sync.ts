@@ -1,7 +1,7 @@
 import type { Grant } from './gpus.ts';
 import type { Pod } from './pod.ts';
 
-/** State of a pod's process. Times are milliseconds since 1970, except `killAtMs`. */
+/** Times are Unix milliseconds, except `killAtMs`. */
 export type ProcessState =
   /** Not started. `missing` names a ConfigMap, Secret or key that its environment needs; the pod waits for it. */
   | { kind: 'none'; missing?: string }
@@ -20,38 +20,37 @@ export interface RunningProcess {
   pid: number;
   startedMs: number;
   ready: boolean;
-  /** `killAtMs` by the clock of {@link planSync}. */
+  /** `killAtMs` uses the monotonic clock of {@link planSync}. */
   stopping?: { graceSeconds: number; killAtMs: number };
   killed?: boolean;
 }
 
-/** What the kubelet does next for one pod, in order. */
 export type Action =
   | { kind: 'start' }
-  /** The devices that the pod asks for are not free: it waits, and its status says why. */
+  /** The requested devices are unavailable: report the pod as unschedulable. */
   | { kind: 'wait'; message: string }
-  /** SIGTERM to the process group, unless it had one; SIGKILL is due at `killAtMs`. */
+  /** Send SIGTERM to the process group once, and schedule SIGKILL for `killAtMs`. */
   | { kind: 'terminate'; graceSeconds: number; killAtMs: number }
   /** SIGKILL to the process group. */
   | { kind: 'kill' }
   | { kind: 'report' }
-  /** DELETE with grace 0: the API may forget the pod. */
+  /** Remove the pod from the API with a grace period of 0. */
   | { kind: 'finalize' }
-  /** The API has forgotten the pod: so do we. */
+  /** Drop the local record of a pod that is gone from the API. */
   | { kind: 'forget' };
 
 export interface SyncPlan {
   actions: Action[];
-  /** Look again after this time even if nothing happens. */
+  /** Sync again after this delay, even without an event. */
   wakeInMs?: number;
 }
 
 const defaultGraceSeconds = 30;
 
 /**
- * Decides what to do for one pod. `pod` is its newest version in the API, undefined if it was deleted there; `process` is its process on
- * this machine. Pods of other nodes are ignored.
- * @param nowMs by a monotonic clock
+ * Plans the next actions for one pod. Pods of other nodes are ignored.
+ * @param pod undefined if the pod is gone from the API
+ * @param nowMs monotonic time
  * @param grant the devices that the pod would get if it started now
  */
 export function planSync(

@@ -7,7 +7,7 @@ import { ManualClock } from '../testing/manual-clock.ts';
 import { LeaderElection } from './leader-election.ts';
 import type { Lease } from './lease.ts';
 
-/** A fault that hits a replica at some moment. `freeze`: the process stops, as after SIGSTOP, while time goes on. */
+/** A fault injected into a replica. `freeze` pauses the process like SIGSTOP while time continues. */
 const fault = fc.record({
   atMs: fc.integer({ min: 0, max: 60_000 }),
   replica: fc.nat(2),
@@ -15,10 +15,13 @@ const fault = fc.record({
   forMs: fc.integer({ min: 100, max: 30_000 }),
 });
 
-/** From then on, no fault goes on, and every message arrives in time. Nobody can promise a leader before. */
-const calmAfterMs = 90_000;
+/** After this time all faults have ended and messages arrive promptly. Liveness is only guaranteed from then on. */
+const faultsEndMs = 90_000;
 
-/** Test double of an API server with one lease. Until all is calm, it may answer late, or carry out a write without answering. */
+/**
+ * Fake API server with one lease. While faults are active, it may delay responses, or apply a write and drop the
+ * response.
+ */
 class LeaseServer {
   readonly #time: ManualClock;
   readonly #random: () => number;
@@ -29,18 +32,18 @@ class LeaseServer {
   constructor(time: ManualClock, random: () => number) {
     this.#time = time;
     this.#random = random;
-    this.#calmMs = time.nowMs() + calmAfterMs;
+    this.#calmMs = time.nowMs() + faultsEndMs;
   }
 
   clientFor(isCutOff: () => boolean) {
-    const request = async (carryOut: () => Lease): Promise<never> => {
+    const request = async (apply: () => Lease): Promise<never> => {
       await this.#travel();
       if (isCutOff()) throw new ApiError(0, 'Unreachable', 'the request was lost');
-      const answer = carryOut();
+      const response = apply();
       await this.#travel();
       if (isCutOff() || (!this.#isCalm && this.#random() < 0.05))
-        throw new ApiError(0, 'Timeout', 'the answer was lost');
-      return answer as never;
+        throw new ApiError(0, 'Timeout', 'the response was lost');
+      return response as never;
     };
     return {
       get: () =>
@@ -89,12 +92,12 @@ class Replica {
   jumpMs = 0;
   isDead = false;
 
-  /** `rate`: how fast its steady clock runs. */
+  /** `rate` is the speed of the replica's monotonic clock. */
   constructor(time: ManualClock, server: LeaseServer, name: string, rate: number, random: () => number) {
     this.#time = time;
     const clock: Clock = {
       nowMs: () => time.nowMs() + this.jumpMs,
-      steadyMs: () => time.steadyMs() * rate,
+      monotonicMs: () => time.monotonicMs() * rate,
       after: (delayMs, run) => this.#whenAwake(delayMs / rate, run),
     };
     const client = server.clientFor(() => this.isDead || time.nowMs() < this.cutOffUntilMs);
@@ -126,7 +129,7 @@ class Replica {
 }
 
 describe('LeaderElection', () => {
-  it('never has two leaders, and soon has one again, whatever happens to replicas, clocks and messages', async () => {
+  it('never has two leaders and eventually has one, despite process, clock and network faults', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(fault, { maxLength: 8 }), fc.nat(), async (faults, seed) => {
         const time = new ManualClock();
@@ -145,20 +148,20 @@ describe('LeaderElection', () => {
           });
         }
         const countLeaders = () => replicas.filter((replica) => replica.leads).length;
-        while (time.nowMs() < startMs + calmAfterMs + 45_000 && time.waitingMs.length > 0) {
+        while (time.nowMs() < startMs + faultsEndMs + 45_000 && time.waitingMs.length > 0) {
           time.advance(time.waitingMs[0]!);
           await setImmediate();
           assert.ok(countLeaders() <= 1, `${countLeaders()} leaders after ${time.nowMs() - startMs} ms`);
         }
         const spared = replicas.some((_, i) => !faults.some(({ replica }) => replica === i));
-        if (spared) assert.equal(countLeaders(), 1, 'nobody leads, though all has been calm for 45 s');
+        if (spared) assert.equal(countLeaders(), 1, 'no leader 45 s after the last fault');
       }),
       { numRuns: 60 },
     );
   });
 });
 
-/** Numbers in 0 … 1 that follow from the seed (mulberry32). */
+/** Seeded generator of numbers in [0, 1) (mulberry32). */
 function randomFrom(seed: number): () => number {
   let state = seed;
   return () => {

@@ -1,13 +1,16 @@
 import type { KubeClient } from '../client.ts';
 import { type Clock, sleep } from '../clock.ts';
 import { isAlreadyExists, isConflict, isNotFound } from '../errors.ts';
-import { decide, type Lease, leaseResource, microTime, type Sighting } from './lease.ts';
+import { decide, type Lease, leaseResource, microTime, type ObservedLease } from './lease.ts';
 
 export interface LeaderElectionOptions {
-  /** Needs a client of its own: renewals must not wait behind other requests, and the usual client writes only while this replica leads. */
+  /**
+   * A dedicated client: renewals must not queue behind other requests, and the main client can write only while this
+   * replica is the leader.
+   */
   client: Pick<KubeClient, 'get' | 'create' | 'mergePatch'>;
   clock: Clock;
-  /** 0 … 1, for the jitter of the waits. */
+  /** Returns a number in [0, 1) for polling jitter. */
   random: () => number;
   namespace: string;
   name: string;
@@ -15,41 +18,44 @@ export interface LeaderElectionOptions {
   identity: string;
   /** Labels and annotations of the lease. */
   metadata?: Pick<Lease['metadata'], 'labels' | 'annotations'>;
-  /** Called each time the lease was read and showed who leads. */
-  onLook?: () => void;
-  /** Called each time the lease could not be read or written. The election retries by itself. */
+  /** Called after each poll that determined the leader. */
+  onPoll?: () => void;
+  /** Called if the lease could not be read or written. The election retries automatically. */
   onError: (error: unknown) => void;
 }
 
-/** Another replica may take a lease that was not renewed for this time. This and the next two are client-go's defaults. */
+/**
+ * Another replica may acquire a lease that was not renewed for this long. This and the next two values are client-go's
+ * defaults.
+ */
 const durationSeconds = 15;
-/** A leader that could not renew for this time stops, well before another replica may lead. */
+/** A leader that fails to renew for this long steps down, well before the lease expires. */
 const renewDeadlineMs = 10_000;
-const renewEveryMs = 2000;
-/** How often a standby replica reads the lease. After a clean stop of the leader, nobody leads for at most about this time. */
-const lookEveryMs = 500;
+const renewIntervalMs = 2000;
+/** Polling interval of standby replicas. It roughly bounds the failover time after a graceful shutdown. */
+const pollIntervalMs = 500;
 
-/** One replica's part in the election of a leader by a Lease. */
+/** Lease-based leader election for one replica. */
 export class LeaderElection {
   readonly #options: LeaderElectionOptions;
   readonly #stop = new AbortController();
   readonly #lost = Promise.withResolvers<void>();
-  #seen: Sighting | undefined;
+  #seen: ObservedLease | undefined;
   #leadsUntilMs = Number.NEGATIVE_INFINITY;
   #renewing: Promise<void> | undefined;
-  /** Stays true once this replica has stopped leading, so that a late answer cannot make it the leader again. */
-  #isOver = false;
+  /** Set permanently when this replica steps down, so that a late response cannot make it the leader again. */
+  #hasSteppedDown = false;
 
   constructor(options: LeaderElectionOptions) {
     this.#options = options;
   }
 
-  /** Milliseconds for which this replica still leads without a renewal; 0 = it does not lead. */
+  /** Time until leadership expires without a renewal. 0 if this replica is not the leader. */
   leadsForMs(): number {
-    return Math.max(0, this.#leadsUntilMs - this.#options.clock.steadyMs());
+    return Math.max(0, this.#leadsUntilMs - this.#options.clock.monotonicMs());
   }
 
-  /** Who leads, as far as this replica knows; empty = nobody. */
+  /** Identity of the last observed leader. Empty if there is none. */
   get leader(): string {
     return this.#seen?.lease.spec?.holderIdentity ?? '';
   }
@@ -59,26 +65,29 @@ export class LeaderElection {
     return this.#lost.promise;
   }
 
-  /** Waits until this replica leads, then resolves with true and keeps renewing the lease. Resolves with false if `signal` aborts, or after {@link release}. */
+  /**
+   * Resolves with true once this replica is the leader, and keeps renewing the lease. Resolves with false if `signal`
+   * aborts or after {@link release}.
+   */
   async acquire(signal: AbortSignal): Promise<boolean> {
     const { clock, random } = this.#options;
-    while (!signal.aborted && !this.#isOver) {
-      if ((await this.#look()) === 'leads' && !this.#isOver) {
+    while (!signal.aborted && !this.#hasSteppedDown) {
+      if ((await this.#tryAcquireOrRenew()) === 'leader' && !this.#hasSteppedDown) {
         this.#renewing = this.#renew();
         return true;
       }
-      await sleep(clock, lookEveryMs * (0.75 + random() / 2), signal);
+      await sleep(clock, pollIntervalMs * (0.75 + random() / 2), signal);
     }
     return false;
   }
 
-  /** Stops leading and gives the lease back, so that another replica leads at once. */
+  /** Steps down and releases the lease, so that another replica can take over immediately. */
   async release(): Promise<void> {
     this.#stop.abort();
     await this.#renewing;
     const { client, clock, namespace, name } = this.#options;
     const led = this.leadsForMs() > 0;
-    this.#end();
+    this.#stepDown();
     if (!led || this.#seen === undefined) return;
     const { resourceVersion } = this.#seen.lease.metadata;
     const spec = { holderIdentity: '', leaseDurationSeconds: 1, renewTime: microTime(clock.nowMs()) };
@@ -90,38 +99,38 @@ export class LeaderElection {
   async #renew(): Promise<void> {
     const { clock } = this.#options;
     while (this.leadsForMs() > 0) {
-      await sleep(clock, Math.min(renewEveryMs, this.leadsForMs()), this.#stop.signal);
+      await sleep(clock, Math.min(renewIntervalMs, this.leadsForMs()), this.#stop.signal);
       if (this.#stop.signal.aborted) return;
       const tooLate = new AbortController();
-      const deadline = sleep(clock, this.leadsForMs(), tooLate.signal).then(() => 'late' as const);
-      const outcome = await Promise.race([this.#look(), deadline]);
+      const deadline = sleep(clock, this.leadsForMs(), tooLate.signal).then(() => 'timedOut' as const);
+      const outcome = await Promise.race([this.#tryAcquireOrRenew(), deadline]);
       tooLate.abort();
-      if (outcome === 'waits' || outcome === 'late') break;
+      if (outcome === 'standby' || outcome === 'timedOut') break;
     }
-    this.#end();
+    this.#stepDown();
     if (!this.#stop.signal.aborted) this.#lost.resolve();
   }
 
-  #end(): void {
-    this.#isOver = true;
+  #stepDown(): void {
+    this.#hasSteppedDown = true;
     this.#leadsUntilMs = Number.NEGATIVE_INFINITY;
   }
 
-  /** Reads the lease and writes it if this replica may lead. */
-  async #look(): Promise<'leads' | 'waits' | 'failed'> {
-    const { client, clock, namespace, name, identity, metadata, onLook, onError } = this.#options;
+  /** Reads the lease, and acquires or renews it if possible. */
+  async #tryAcquireOrRenew(): Promise<'leader' | 'standby' | 'failed'> {
+    const { client, clock, namespace, name, identity, metadata, onPoll, onError } = this.#options;
     try {
       const lease = await client.get<Lease>(leaseResource, namespace, name).catch((error: unknown) => {
         if (isNotFound(error)) return undefined;
         throw error;
       });
-      const startedMs = clock.steadyMs();
-      const candidate = { identity, durationSeconds, nowMs: clock.nowMs(), steadyMs: startedMs };
+      const startedMs = clock.monotonicMs();
+      const candidate = { identity, durationSeconds, nowMs: clock.nowMs(), monotonicMs: startedMs };
       const { seen, spec } = decide(lease, this.#seen, candidate);
       this.#seen = seen;
       if (spec === undefined) {
-        onLook?.();
-        return 'waits';
+        onPoll?.();
+        return 'standby';
       }
       const written =
         lease === undefined
@@ -130,12 +139,12 @@ export class LeaderElection {
               metadata: { ...metadata, resourceVersion: lease.metadata.resourceVersion },
               spec,
             });
-      this.#seen = { lease: written, steadyMs: startedMs };
-      if (!this.#isOver) this.#leadsUntilMs = startedMs + renewDeadlineMs;
-      onLook?.();
-      return 'leads';
+      this.#seen = { lease: written, monotonicMs: startedMs };
+      if (!this.#hasSteppedDown) this.#leadsUntilMs = startedMs + renewDeadlineMs;
+      onPoll?.();
+      return 'leader';
     } catch (error) {
-      // Another replica was faster; the next look says who leads.
+      // A conflict means that another replica won the race. The next poll finds the leader.
       if (!isConflict(error) && !isAlreadyExists(error)) onError(error);
       return 'failed';
     }

@@ -5,10 +5,10 @@ const held = (spec: NonNullable<Lease['spec']>, resourceVersion = '1'): Lease =>
   metadata: { name: 'l', resourceVersion },
   spec,
 });
-const at = (steadyMs: number) => ({ identity: 'me', durationSeconds: 15, nowMs: 0, steadyMs });
+const at = (monotonicMs: number) => ({ identity: 'me', durationSeconds: 15, nowMs: 0, monotonicMs });
 
 describe('decide', () => {
-  it('takes a lease that does not exist, was given back, or was not renewed for its duration', () => {
+  it('acquires a lease that is missing, released or expired', () => {
     assert.equal(decide(undefined, undefined, at(0)).spec?.leaseTransitions, 0);
     assert.equal(decide(held({ holderIdentity: '', leaseTransitions: 4 }), undefined, at(0)).spec?.leaseTransitions, 5);
     const lease = held({ holderIdentity: 'other', leaseDurationSeconds: 15 });
@@ -18,7 +18,7 @@ describe('decide', () => {
     assert.equal(decide(lease, first.seen, at(16_000)).spec?.holderIdentity, 'me');
   });
 
-  it('counts from the last renewal that it saw, whatever times the lease contains', () => {
+  it("measures expiry from the last observed renewal and ignores the lease's timestamps", () => {
     const lease = (version: string) =>
       held({ holderIdentity: 'other', leaseDurationSeconds: 15, renewTime: microTime(0) }, version);
     const first = decide(lease('1'), undefined, at(0));
@@ -26,14 +26,14 @@ describe('decide', () => {
     assert.equal(decide(lease('2'), renewed.seen, at(28_000)).spec, undefined);
   });
 
-  it('keeps the time since which it leads when it renews', () => {
+  it('preserves acquireTime on renewal', () => {
     const lease = held({ holderIdentity: 'me', acquireTime: 'then', leaseTransitions: 3 });
     const { spec } = decide(lease, undefined, { ...at(0), nowMs: Date.UTC(2026, 0, 1) });
     assert.deepEqual([spec?.acquireTime, spec?.renewTime], ['then', '2026-01-01T00:00:00.000000Z']);
     assert.equal(spec?.leaseTransitions, 3);
   });
 
-  it('does not lead because somebody deleted the lease of another replica', () => {
+  it("waits for expiry if another replica's lease is deleted", () => {
     const { seen } = decide(held({ holderIdentity: 'other', leaseDurationSeconds: 15 }), undefined, at(0));
     assert.equal(decide(undefined, seen, at(5000)).spec, undefined);
     assert.equal(decide(undefined, seen, at(15_000)).spec?.holderIdentity, 'me');

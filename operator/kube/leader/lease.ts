@@ -2,10 +2,10 @@ import type { KubeObject, Resource } from '../object.ts';
 
 export const leaseResource: Resource = { group: 'coordination.k8s.io', version: 'v1', plural: 'leases' };
 
-/** coordination.k8s.io/v1 Lease: says which replica leads. */
+/** coordination.k8s.io/v1 Lease. */
 export interface Lease extends KubeObject {
   spec?: {
-    /** Empty = given back. */
+    /** Empty if the lease was released. */
     holderIdentity?: string;
     leaseDurationSeconds?: number;
     acquireTime?: string;
@@ -14,39 +14,38 @@ export interface Lease extends KubeObject {
   };
 }
 
-/** The newest version of a lease that a replica has seen, and when it first saw that version. */
-export interface Sighting {
+/** The latest lease version that a replica has observed, and when it first observed it. */
+export interface ObservedLease {
   lease: Lease;
   /** On the replica's own monotonic clock: clocks of different machines are never compared. */
-  steadyMs: number;
+  monotonicMs: number;
 }
 
 export interface Candidate {
   identity: string;
   durationSeconds: number;
   nowMs: number;
-  steadyMs: number;
+  monotonicMs: number;
 }
 
 export interface Decision {
-  seen: Sighting | undefined;
-  /** The spec to write in order to lead, or to go on leading; undefined = another replica leads. */
+  seen: ObservedLease | undefined;
+  /** The spec to write to acquire or renew the lease. Undefined if another replica is the leader. */
   spec: Required<NonNullable<Lease['spec']>> | undefined;
 }
 
 /**
- * Decides what a replica does about the lease that it has just read; pure. It takes over the lease only if the holder has
- * given it back, or has not renewed it for its whole duration. If somebody deletes the lease, replicas that have seen it
- * still wait for that duration.
+ * Pure function that decides whether to acquire or renew a lease. Another holder's lease is acquired only if it was
+ * released or has expired. If the lease is deleted, replicas that have observed it still wait for its expiry.
  */
-export function decide(lease: Lease | undefined, before: Sighting | undefined, candidate: Candidate): Decision {
-  const { identity, durationSeconds, nowMs, steadyMs } = candidate;
-  const isNews = lease !== undefined && lease.metadata.resourceVersion !== before?.lease.metadata.resourceVersion;
-  const seen = isNews ? { lease, steadyMs } : before;
+export function decide(lease: Lease | undefined, before: ObservedLease | undefined, candidate: Candidate): Decision {
+  const { identity, durationSeconds, nowMs, monotonicMs } = candidate;
+  const hasChanged = lease !== undefined && lease.metadata.resourceVersion !== before?.lease.metadata.resourceVersion;
+  const seen = hasChanged ? { lease, monotonicMs } : before;
   const last = seen?.lease.spec ?? {};
   const isMine = last.holderIdentity === identity;
   const isFree = (last.holderIdentity ?? '') === '';
-  const ageMs = steadyMs - (seen?.steadyMs ?? steadyMs);
+  const ageMs = monotonicMs - (seen?.monotonicMs ?? monotonicMs);
   const isExpired = ageMs >= (last.leaseDurationSeconds ?? durationSeconds) * 1000;
   if (!isMine && !isFree && !isExpired) return { seen, spec: undefined };
   const time = microTime(nowMs);

@@ -1,6 +1,6 @@
 import type { Clock } from '../clock.ts';
 
-/** Test double: time that moves only when told to. */
+/** A fake clock that advances only on request. */
 export class ManualClock implements Clock {
   #nowMs = 1_000_000;
   #timers: { dueMs: number; run: () => void }[] = [];
@@ -9,7 +9,7 @@ export class ManualClock implements Clock {
     return this.#nowMs;
   }
 
-  steadyMs(): number {
+  monotonicMs(): number {
     return this.#nowMs;
   }
 
@@ -26,7 +26,7 @@ export class ManualClock implements Clock {
     return this.#timers.map((timer) => timer.dueMs - this.#nowMs).sort((a, b) => a - b);
   }
 
-  /** Moves on and fires what became due, in order. */
+  /** Advances the time and fires due timers in order. */
   advance(ms: number): void {
     const untilMs = this.#nowMs + ms;
     for (;;) {

@@ -5,17 +5,16 @@ import type { KubeObject } from '../object.ts';
 
 type Stored = KubeObject & { status?: unknown };
 
-/** One request as a fault script sees it; return true when the script answered it. */
+/** Fault injection hook. Returns true if it handled the request. */
 export type Fault = (request: { method: string; url: URL; body: unknown }, response: ServerResponse) => boolean;
 
 /**
- * Test double: the smallest part of a Kubernetes API that tests need, over real HTTP, below a path prefix, with faults
- * on demand. A collection exists as soon as it is used. Watches send what happens after they began, and bookmarks if
- * they ask for them.
+ * A minimal fake Kubernetes API over HTTP, served under a path prefix, with fault injection. Collections are created on
+ * first use. Watches receive only events that occur after they start, and bookmarks on demand.
  */
 export class TestApi {
   readonly requests: string[] = [];
-  /** Asked before every request. */
+  /** Called before every request. */
   fault: Fault | undefined;
   readonly #objects = new Map<string, Stored>();
   readonly #watches = new Set<{ path: string; response: ServerResponse }>();
@@ -23,7 +22,7 @@ export class TestApi {
   #version = 1000;
 
   constructor() {
-    this.#server = createServer((request, response) => void this.#answer(request, response));
+    this.#server = createServer((request, response) => void this.#handle(request, response));
   }
 
   async listen(): Promise<string> {
@@ -61,7 +60,7 @@ export class TestApi {
     return [...this.#objects].filter(([path]) => path.includes(part)).map(([, object]) => object);
   }
 
-  /** Creates or replaces an object and tells the watches. */
+  /** Creates or replaces an object and notifies watches. */
   put(path: string, object: Omit<Stored, 'metadata'> & { metadata: Partial<KubeObject['metadata']> }): Stored {
     const before = this.#objects.get(path);
     this.#version += 1;
@@ -76,7 +75,7 @@ export class TestApi {
     const namespace = /\/namespaces\/([^/]+)\//.exec(path)?.[1];
     const stored: Stored = { ...object, metadata: namespace === undefined ? metadata : { ...metadata, namespace } };
     this.#objects.set(path, stored);
-    this.#tell(path, { type: before === undefined ? 'ADDED' : 'MODIFIED', object: stored });
+    this.#notify(path, { type: before === undefined ? 'ADDED' : 'MODIFIED', object: stored });
     return stored;
   }
 
@@ -86,21 +85,21 @@ export class TestApi {
     this.#objects.delete(path);
     this.#version += 1;
     const object = { ...stored, metadata: { ...stored.metadata, resourceVersion: String(this.#version) } };
-    this.#tell(path, { type: 'DELETED', object });
+    this.#notify(path, { type: 'DELETED', object });
   }
 
   /** Sends a line to every watch whose path ends with `plural`. */
-  say(plural: string, line: string): void {
+  sendLine(plural: string, line: string): void {
     for (const { path, response } of this.#watches) if (path.endsWith(plural)) response.write(line);
   }
 
   bookmark(plural: string): void {
     this.#version += 1;
     const object = { metadata: { name: '', resourceVersion: String(this.#version) } };
-    this.say(plural, `${JSON.stringify({ type: 'BOOKMARK', object })}\n`);
+    this.sendLine(plural, `${JSON.stringify({ type: 'BOOKMARK', object })}\n`);
   }
 
-  /** Ends every watch: cleanly, or by cutting its connection. */
+  /** Closes all watches, either cleanly or with a connection reset. */
   endWatches(how: 'clean' | 'reset'): void {
     for (const { response } of this.#watches) {
       if (how === 'clean') response.end();
@@ -108,11 +107,11 @@ export class TestApi {
     }
   }
 
-  #tell(path: string, event: object): void {
+  #notify(path: string, event: object): void {
     for (const watch of this.#watches) if (isIn(path, watch.path)) watch.response.write(`${JSON.stringify(event)}\n`);
   }
 
-  async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async #handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const url = new URL(request.url ?? '/', 'http://test');
     let text = '';
     for await (const chunk of request) text += String(chunk);
@@ -121,7 +120,7 @@ export class TestApi {
     const path = url.pathname.replace(/^\/secret/, '');
     const isWatch = url.searchParams.has('watch');
     this.requests.push(`${isWatch ? 'WATCH' : method} ${path}`);
-    if (!url.pathname.startsWith('/secret/')) return refuse(response, 401, 'Unauthorized', 'wrong prefix');
+    if (!url.pathname.startsWith('/secret/')) return sendError(response, 401, 'Unauthorized', 'wrong prefix');
     if (this.fault?.({ method: isWatch ? 'WATCH' : method, url, body }, response)) return;
     if (isWatch) {
       const watch = { path, response };
@@ -138,7 +137,7 @@ export class TestApi {
     const target = method === 'POST' ? `${path}/${body?.metadata.name}` : path.replace(/\/status$/, '');
     const stored = this.#objects.get(target);
     if (method === 'POST' && body !== undefined) {
-      if (stored !== undefined) return refuse(response, 409, 'AlreadyExists', `${target} already exists`);
+      if (stored !== undefined) return sendError(response, 409, 'AlreadyExists', `${target} already exists`);
       return send(response, 201, this.put(target, body));
     }
     if (
@@ -154,7 +153,7 @@ export class TestApi {
         items,
       });
     }
-    if (stored === undefined) return refuse(response, 404, 'NotFound', `${target} not found`);
+    if (stored === undefined) return sendError(response, 404, 'NotFound', `${target} not found`);
     if (method === 'GET') return send(response, 200, stored);
     if (method === 'DELETE') {
       this.remove(target);
@@ -162,7 +161,7 @@ export class TestApi {
     }
     const version = body?.metadata?.resourceVersion;
     if (version !== undefined && version !== stored.metadata.resourceVersion) {
-      return refuse(response, 409, 'Conflict', 'the object has been modified');
+      return sendError(response, 409, 'Conflict', 'the object has been modified');
     }
     const merged = merge(stored, path.endsWith('/status') ? { status: body?.status } : body) as Stored;
     send(response, 200, this.put(target, merged));
@@ -190,7 +189,7 @@ function send(response: ServerResponse, code: number, object: unknown): void {
   response.end(JSON.stringify(object));
 }
 
-/** Answers with a Status, as an API server refuses. */
-export function refuse(response: ServerResponse, code: number, reason: string, message: string): void {
+/** Responds with a failure Status, like an API server. */
+export function sendError(response: ServerResponse, code: number, reason: string, message: string): void {
   send(response, code, { kind: 'Status', status: 'Failure', reason, message, code });
 }

@@ -1,43 +1,43 @@
 import assert from 'node:assert/strict';
 import type { Pod } from '../../kube/core.ts';
-import { SimulatedWorld, specOf } from '../testing/simulated-world.ts';
+import { SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
 
-/** The job's world once its workers' pods are there. */
-function worldOf(checkpoint: object, podSpec: object = {}): SimulatedWorld {
-  const world = new SimulatedWorld(specOf({ workers: { replicas: 2, template: { spec: podSpec } }, checkpoint }));
-  world.reconcile();
-  return world;
+/** A simulated cluster in which the job's pods have been created. */
+function clusterOf(checkpoint: object, podSpec: object = {}): SimulatedCluster {
+  const cluster = new SimulatedCluster(specOf({ workers: { replicas: 2, template: { spec: podSpec } }, checkpoint }));
+  cluster.reconcile();
+  return cluster;
 }
 
-/** Mounts of the worker and volumes of the pod, but for the scratch places that every worker has. */
-const placesOf = ({ spec }: Pod) =>
-  [spec.containers[0]?.['volumeMounts'], spec['volumes']].map((places) =>
-    (places as { name: string }[]).filter(({ name }) => !['worker-tmp', 'worker-shm'].includes(name)),
+/** The worker's mounts and the pod's volumes, excluding the default scratch volumes. */
+const volumesOf = ({ spec }: Pod) =>
+  [spec.containers[0]?.['volumeMounts'], spec['volumes']].map((entries) =>
+    (entries as { name: string }[]).filter(({ name }) => !['worker-tmp', 'worker-shm'].includes(name)),
   );
 const volumeVariable = ({ spec }: Pod) => spec.containers[0]?.env?.find(({ name }) => name === 'HAYATE_VOLUME')?.value;
-const keptIn = (world: SimulatedWorld) => {
-  const found = world.status.conditions?.find(({ type }) => type === 'CheckpointsKept');
+const keptIn = (cluster: SimulatedCluster) => {
+  const found = cluster.status.conditions?.find(({ type }) => type === 'CheckpointsPersistent');
   return `${found?.status}: ${found?.message}`;
 };
 
-describe('the volume for checkpoints', () => {
-  it('is the claim that the job names, mounted by rank 0 alone, and writable for a worker that is not root', () => {
-    const world = worldOf({ volumeClaimName: 'data' });
-    const [zero, one] = [world.pod('vgg-w0-a1'), world.pod('vgg-w1-a1')];
-    assert.deepEqual(placesOf(zero), [
+describe('the checkpoint volume', () => {
+  it("is the job's PVC, mounted only by rank 0 and writable by a non-root user", () => {
+    const cluster = clusterOf({ volumeClaimName: 'data' });
+    const [zero, one] = [cluster.pod('vgg-w0-a1'), cluster.pod('vgg-w1-a1')];
+    assert.deepEqual(volumesOf(zero), [
       [{ name: 'worker-volume', mountPath: '/volume' }],
       [{ name: 'worker-volume', persistentVolumeClaim: { claimName: 'data' } }],
     ]);
     assert.partialDeepStrictEqual(zero.spec, { securityContext: { fsGroup: 1000 } });
-    assert.deepEqual(placesOf(one), [[], []]);
+    assert.deepEqual(volumesOf(one), [[], []]);
     assert.deepEqual([volumeVariable(zero), volumeVariable(one)], ['/volume', '/volume']);
-    assert.match(keptIn(world), /^True: .* in \/volume\/checkpoints, on PersistentVolumeClaim data$/);
+    assert.match(keptIn(cluster), /^True: .* in \/volume\/checkpoints, on PersistentVolumeClaim data$/);
   });
 
-  it('goes with the pod where the job names none, and the job says what that means', () => {
-    const world = worldOf({});
-    assert.deepEqual(placesOf(world.pod('vgg-w0-a1'))[1], [{ name: 'worker-volume', emptyDir: {} }]);
-    assert.match(keptIn(world), /^False: .* a restart begins at step 0.*checkpoint\.volumeClaimName$/);
+  it('is an emptyDir without a PVC, and a condition warns about it', () => {
+    const cluster = clusterOf({});
+    assert.deepEqual(volumesOf(cluster.pod('vgg-w0-a1'))[1], [{ name: 'worker-volume', emptyDir: {} }]);
+    assert.match(keptIn(cluster), /^False: .* a restart begins at step 0.*checkpoint\.volumeClaimName$/);
   });
 
   const ofTemplate = (mountPath: string, volume: object) => ({
@@ -47,51 +47,54 @@ describe('the volume for checkpoints', () => {
   });
   const nfs = { nfs: { server: 'files', path: '/' } };
 
-  it('is what the template mounts there, unless the job names a claim', () => {
-    const own = worldOf({}, ofTemplate('/volume/', nfs));
-    assert.deepEqual(placesOf(own.pod('vgg-w0-a1')), placesOf(own.pod('vgg-w1-a1')));
+  it("is the template's mount at /volume, unless the job sets a PVC", () => {
+    const own = clusterOf({}, ofTemplate('/volume/', nfs));
+    assert.deepEqual(volumesOf(own.pod('vgg-w0-a1')), volumesOf(own.pod('vgg-w1-a1')));
     assert.match(keptIn(own), /^True: .* on volume mine$/);
-    const claimed = worldOf({ volumeClaimName: 'data' }, ofTemplate('/volume/', nfs)).pod('vgg-w0-a1');
-    assert.deepEqual(placesOf(claimed)[0], [{ name: 'worker-volume', mountPath: '/volume' }]);
+    const claimed = clusterOf({ volumeClaimName: 'data' }, ofTemplate('/volume/', nfs)).pod('vgg-w0-a1');
+    assert.deepEqual(volumesOf(claimed)[0], [{ name: 'worker-volume', mountPath: '/volume' }]);
     assert.partialDeepStrictEqual(claimed.spec, { securityContext: { fsGroup: 7 } });
   });
 
-  it('is the volume of its name in the template, unless the job names a claim', () => {
+  it("is the template's worker-volume, unless the job sets a PVC", () => {
     const podSpec = { containers: [{ name: 'worker' }], volumes: [{ name: 'worker-volume', ...nfs }] };
-    const own = worldOf({}, podSpec);
-    assert.deepEqual(placesOf(own.pod('vgg-w0-a1')), [
+    const own = clusterOf({}, podSpec);
+    assert.deepEqual(volumesOf(own.pod('vgg-w0-a1')), [
       [{ name: 'worker-volume', mountPath: '/volume' }],
       [{ name: 'worker-volume', ...nfs }],
     ]);
     assert.match(keptIn(own), /^True: .* on volume worker-volume$/);
-    const claimed = worldOf({ volumeClaimName: 'data' }, podSpec).pod('vgg-w0-a1');
-    assert.deepEqual(placesOf(claimed)[1], [{ name: 'worker-volume', persistentVolumeClaim: { claimName: 'data' } }]);
+    const claimed = clusterOf({ volumeClaimName: 'data' }, podSpec).pod('vgg-w0-a1');
+    assert.deepEqual(volumesOf(claimed)[1], [{ name: 'worker-volume', persistentVolumeClaim: { claimName: 'data' } }]);
   });
 
-  it('may be held by another job on another node, which the job says while it waits', () => {
-    const world = worldOf({ volumeClaimName: 'data' });
-    const other = structuredClone(world.pod('vgg-w0-a1'));
+  it('is reported as in use if another job mounts it on another node', () => {
+    const cluster = clusterOf({ volumeClaimName: 'data' });
+    const other = structuredClone(cluster.pod('vgg-w0-a1'));
     const [owner] = other.metadata.ownerReferences ?? [];
     const metadata = { ...other.metadata, name: 'other-w0-a1', ownerReferences: [{ ...owner!, uid: 'other' }] };
     const messageWhere = (nodeName: string) => {
       const resourceVersion = `on ${nodeName}`;
-      world.pods.put({ ...other, metadata: { ...metadata, resourceVersion }, spec: { ...other.spec, nodeName } });
-      world.reconcile();
-      return world.status.conditions?.find(({ type }) => type === 'Running')?.message ?? '';
+      cluster.pods.put({ ...other, metadata: { ...metadata, resourceVersion }, spec: { ...other.spec, nodeName } });
+      cluster.reconcile();
+      return cluster.status.conditions?.find(({ type }) => type === 'Running')?.message ?? '';
     };
     for (const name of ['vgg-w0-a1', 'vgg-w1-a1']) {
-      const pod = world.pod(name);
-      world.pods.put({
+      const pod = cluster.pod(name);
+      cluster.pods.put({
         ...pod,
         metadata: { ...pod.metadata, resourceVersion: 'bound' },
         spec: { ...pod.spec, nodeName: 'a' },
       });
     }
-    assert.match(messageWhere('b'), /vgg-w0-a1 waits: PersistentVolumeClaim data is in use by other-w0-a1 on node b,/);
+    assert.match(
+      messageWhere('b'),
+      /vgg-w0-a1 is waiting: PersistentVolumeClaim data is in use by other-w0-a1 on node b,/,
+    );
     assert.match(messageWhere('a'), /starts with 2 workers$/);
   });
 
-  it('counts as lasting wherever a mounted volume that outlasts the pod holds the directory', () => {
+  it('is persistent if the directory is on any persistent mount', () => {
     for (const [directory, mountPath, volume, isKept] of [
       ['/data/runs', '/data', nfs, true],
       ['/data', '/data/', nfs, true],
@@ -102,8 +105,8 @@ describe('the volume for checkpoints', () => {
       ['runs', '/volume/runs', nfs, true],
       ['../data', '/data', nfs, true],
     ] as const) {
-      const said = keptIn(worldOf({ directory }, ofTemplate(mountPath, volume)));
-      assert.equal(said.startsWith('True'), isKept, `${directory} on ${mountPath}: ${said}`);
+      const condition = keptIn(clusterOf({ directory }, ofTemplate(mountPath, volume)));
+      assert.equal(condition.startsWith('True'), isKept, `${directory} on ${mountPath}: ${condition}`);
     }
   });
 });

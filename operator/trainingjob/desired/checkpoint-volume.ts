@@ -2,7 +2,7 @@ import path from 'node:path/posix';
 import { volumePath } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '../../kube/core.ts';
-import type { Wanted } from '../conditions.ts';
+import type { DesiredCondition } from '../conditions.ts';
 import { volumeAccess } from './pod-defaults.ts';
 
 type Checkpoint = TrainingJobSpec['checkpoint'];
@@ -11,8 +11,9 @@ type Checkpoint = TrainingJobSpec['checkpoint'];
 const volumeName = 'worker-volume';
 
 /**
- * Mounts the volume for checkpoints. It is the claim that the job names, else the volume that the template mounts there or calls
- * `worker-volume`, else an emptyDir. Only the pod of rank 0 mounts it, since most volumes can be on one node only; other ranks get their state from rank 0.
+ * Mounts the checkpoint volume. In order of precedence, it is the job's PVC, a template volume that is mounted at the
+ * same path or named `worker-volume`, or an emptyDir. Only rank 0 mounts it, since most volumes are ReadWriteOnce.
+ * Other ranks receive their state from rank 0.
  */
 export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: claimName }: Checkpoint): Pod {
   const [worker, ...others] = pod.spec.containers;
@@ -25,7 +26,7 @@ export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: 
   if (rank > 0 || hasOwn) return { ...pod, spec: { ...pod.spec, containers: [{ ...worker, env }, ...others] } };
   const given = claimName === undefined ? volumes.find(({ name }) => name === volumeName) : undefined;
   const source = claimName === undefined ? { emptyDir: {} } : { persistentVolumeClaim: { claimName } };
-  // A pod with two volumes of one name would be refused.
+  // Duplicate volume names would make the pod invalid.
   const otherVolumes = volumes.filter(({ name }) => name !== volumeName);
   const volumeMounts = [...elsewhere, { name: volumeName, mountPath: volumePath }];
   return {
@@ -40,40 +41,40 @@ export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: 
 }
 
 /**
- * Says if a scheduled pod cannot start because a pod of another job uses the same claim on another node; undefined otherwise.
- * The kubelet reports this only in events, which the operator may not read.
+ * Returns a message if a scheduled pod is blocked because another job uses its PVC on a different node. The kubelet
+ * reports this only in events, which the operator has no permission to read.
  */
 export function claimProblem(pod: Pod, others: () => readonly Pod[]): string | undefined {
   const { nodeName } = pod.spec;
   const claimName = claimOf(pod);
   if (claimName === undefined || nodeName === undefined) return undefined;
   const user = others().find((other) => {
-    const isOver = other.status?.phase === 'Succeeded' || other.status?.phase === 'Failed';
+    const isTerminated = other.status?.phase === 'Succeeded' || other.status?.phase === 'Failed';
     const isElsewhere = other.spec.nodeName !== undefined && other.spec.nodeName !== nodeName;
-    return !isOver && isElsewhere && claimOf(other) === claimName;
+    return !isTerminated && isElsewhere && claimOf(other) === claimName;
   });
   if (user === undefined) return undefined;
-  return `PersistentVolumeClaim ${claimName} is in use by ${user.metadata.name} on node ${user.spec.nodeName}, and most volumes can be on one node only`;
+  return `PersistentVolumeClaim ${claimName} is in use by ${user.metadata.name} on node ${user.spec.nodeName}, and most volumes can be attached to only one node`;
 }
 
 function claimOf(pod: Pod): string | undefined {
   return pod.spec.volumes?.find(({ name }) => name === volumeName)?.persistentVolumeClaim?.claimName;
 }
 
-/** Says whether checkpoints outlast the pod of rank 0, and what to do if they do not. */
-export function checkpointsKept(pod: Pod, { directory }: Pick<Checkpoint, 'directory'>): Wanted {
-  const place = path.resolve(volumePath, directory);
+/** The condition that reports whether checkpoints outlive the pod of rank 0. */
+export function checkpointsPersistent(pod: Pod, { directory }: Pick<Checkpoint, 'directory'>): DesiredCondition {
+  const checkpointPath = path.resolve(volumePath, directory);
   const mounts = pod.spec.containers[0]?.volumeMounts ?? [];
   const [nearest] = mounts
-    .filter(({ mountPath }) => `${place}/`.startsWith(`${path.resolve('/', mountPath)}/`.replace('//', '/')))
+    .filter(({ mountPath }) => `${checkpointPath}/`.startsWith(`${path.resolve('/', mountPath)}/`.replace('//', '/')))
     .sort((a, b) => path.resolve('/', b.mountPath).length - path.resolve('/', a.mountPath).length);
   const volume = pod.spec.volumes?.find(({ name }) => name === nearest?.name);
   if (volume === undefined || volume.emptyDir !== undefined || volume.ephemeral !== undefined) {
-    const message = `checkpoints and trained weights are lost with the pod of rank 0, and a restart begins at step 0: ${place} is not on a persistent volume; name a PersistentVolumeClaim in checkpoint.volumeClaimName`;
-    return { type: 'CheckpointsKept', status: false, reason: 'NoVolume', message };
+    const message = `checkpoints and trained weights are lost with the pod of rank 0, and a restart begins at step 0: ${checkpointPath} is not on a persistent volume; set checkpoint.volumeClaimName`;
+    return { type: 'CheckpointsPersistent', status: false, reason: 'NoVolume', message };
   }
   const claimName = volume.persistentVolumeClaim?.claimName;
   const where = claimName === undefined ? `volume ${volume.name}` : `PersistentVolumeClaim ${claimName}`;
-  const message = `checkpoints and trained weights are in ${place}, on ${where}`;
-  return { type: 'CheckpointsKept', status: true, reason: 'OnVolume', message };
+  const message = `checkpoints and trained weights are in ${checkpointPath}, on ${where}`;
+  return { type: 'CheckpointsPersistent', status: true, reason: 'OnVolume', message };
 }

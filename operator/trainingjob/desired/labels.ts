@@ -3,7 +3,7 @@ import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { apiVersion, resource } from '@hayate/crds/trainingjob.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
 
-/** A job that may be acted on: its identity and its spec with defaults. */
+/** A validated job: its identity and its spec with defaults applied. */
 export interface Job {
   name: string;
   namespace: string;
@@ -16,7 +16,7 @@ export interface Job {
 
 export const managedBy = { label: 'app.kubernetes.io/managed-by', value: 'hayate' } as const;
 
-/** Labels of everything that is made for a job. */
+/** Labels of all objects created for a job. */
 export function labelsOf(job: Pick<Job, 'name'>, component: 'worker' | 'rendezvous'): Record<string, string> {
   return {
     'app.kubernetes.io/name': 'hayate',
@@ -32,7 +32,7 @@ export function selectorOf(job: Pick<Job, 'name'>): string {
   return `${labels.job}=${job.name}`;
 }
 
-/** What makes the garbage collector delete a child with its job. */
+/** Owner reference that lets the garbage collector delete an object with its job. */
 export function ownerOf(job: Pick<Job, 'name' | 'uid'>): OwnerReference {
   return {
     apiVersion,

@@ -6,7 +6,7 @@ const specWith = (worker: Partial<Container>, pod: object = {}) =>
   withPodDefaults({ ...pod, containers: [{ name: 'worker', ...worker }, { name: 'proxy' }] });
 
 describe('withPodDefaults', () => {
-  it('makes a pod that the restricted standard admits, with the places that a worker writes to', () => {
+  it('meets the restricted Pod Security Standard and adds scratch volumes', () => {
     const secure = { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } };
     assert.deepEqual(specWith({}), {
       securityContext: { runAsNonRoot: true, seccompProfile: { type: 'RuntimeDefault' } },
@@ -28,14 +28,14 @@ describe('withPodDefaults', () => {
     });
   });
 
-  it('lets a worker on the network of its node find the others by name, unless the template says how', () => {
+  it('defaults to cluster DNS with hostNetwork', () => {
     const policyOf = (pod: object) => specWith({}, pod).dnsPolicy;
     assert.equal(policyOf({ hostNetwork: true }), 'ClusterFirstWithHostNet');
     assert.equal(policyOf({ hostNetwork: true, dnsPolicy: 'None' }), 'None');
     assert.equal(policyOf({}), undefined);
   });
 
-  it('completes a security context of the template and changes nothing in it', () => {
+  it("adds defaults to the template's security context without overriding it", () => {
     const { securityContext, containers } = specWith(
       { securityContext: { readOnlyRootFilesystem: false, capabilities: { add: ['IPC_LOCK'] } } },
       { securityContext: { runAsUser: 2000, seccompProfile: { type: 'Localhost', localhostProfile: 'a.json' } } },
@@ -52,7 +52,7 @@ describe('withPodDefaults', () => {
     });
   });
 
-  it('adds nothing that contradicts a container which asks to be root or privileged', () => {
+  it('omits defaults that conflict with a root or privileged container', () => {
     const initContainers = [
       { name: 'chown', securityContext: { runAsUser: 0 } },
       { name: 'sysctl', securityContext: { privileged: true } },
@@ -73,7 +73,7 @@ describe('withPodDefaults', () => {
     assert.deepEqual(root['securityContext'], { runAsUser: 0, seccompProfile: { type: 'RuntimeDefault' } });
   });
 
-  it('leaves mounts of the template alone, and uses its volume of the same name', () => {
+  it("keeps the template's mounts and reuses its volume of the same name", () => {
     const volumes = [
       { name: 'worker-shm', emptyDir: { medium: 'Memory', sizeLimit: '8Gi' } },
       { name: 'scratch', hostPath: { path: '/fast' } },
@@ -86,7 +86,7 @@ describe('withPodDefaults', () => {
     ]);
   });
 
-  it('lets the user of the worker images write to a claimed volume', () => {
+  it("makes a PVC writable by the worker's user", () => {
     const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'data' } }];
     assert.partialDeepStrictEqual(specWith({}, { volumes })['securityContext'], {
       fsGroup: 1000,

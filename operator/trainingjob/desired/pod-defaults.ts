@@ -1,25 +1,27 @@
 import type { Container, Pod } from '../../kube/core.ts';
 
-/** Lets the worker images' user write to volumes: new ones belong to root, and the kubelet gives them to this group. */
+/**
+ * Makes volumes writable by the worker's user. New volumes are owned by root; the kubelet assigns them to this group.
+ */
 export const volumeAccess = {
   fsGroup: 1000,
-  // Or the kubelet would change the group of every checkpoint at each start.
+  // Otherwise the kubelet would chown every checkpoint on each start.
   fsGroupChangePolicy: 'OnRootMismatch',
 } as const;
 
 /** Writable directories of a worker, whose root file system is read-only. */
 const scratch = [
   { name: 'worker-tmp', mountPath: '/tmp', emptyDir: {} },
-  // PyTorch's data loaders and NCCL pass tensors between processes here, and fail with the 64 MiB that a container has by
-  // default. This one has no size of its own: the kubelet bounds it by the pod's memory limit, or else by the node's memory.
-  // What is written counts as memory of the container.
+  // PyTorch data loaders and NCCL share tensors through /dev/shm and fail with the default of 64 MiB. Without a
+  // sizeLimit, the kubelet caps the volume at the pod's memory limit or the node's memory. Its contents count toward
+  // the container's memory.
   { name: 'worker-shm', mountPath: '/dev/shm', emptyDir: { medium: 'Memory' } },
 ] as const;
 
 /**
- * Completes the spec of a worker's pod so that a namespace with the restricted pod security standard admits it. Every field
- * that the template sets stays. Mounts are told apart by path, volumes by name: a template that has a volume `worker-shm`
- * decides its size. The worker is the first container; only it gets a read-only root and the scratch volumes.
+ * Adds defaults so that a worker pod meets the restricted Pod Security Standard. Fields set in the template take
+ * precedence. Mounts are merged by path and volumes by name, so a template can define `worker-shm` to set its size.
+ * Only the worker (the first container) gets a read-only root file system and the scratch volumes.
  */
 export function withPodDefaults(spec: Pod['spec']): Pod['spec'] {
   const [worker, ...sidecars] = spec.containers;
@@ -30,7 +32,7 @@ export function withPodDefaults(spec: Pod['spec']): Pod['spec'] {
   const ours = missing.filter(({ name }) => !volumes.some((volume) => volume.name === name));
   const { initContainers } = spec;
   return {
-    // Workers find each other by names of the cluster, which a pod on its node's network does not resolve by default.
+    // Workers find each other through cluster DNS, which hostNetwork pods do not use by default.
     ...(spec.hostNetwork === true && { dnsPolicy: 'ClusterFirstWithHostNet' }),
     ...spec,
     securityContext: podSecurity(spec),
@@ -56,7 +58,7 @@ function podSecurity({ securityContext: given, volumes }: Pod['spec']): NonNulla
   };
 }
 
-/** Adds the standard's security context. If a container asks to run as root or for more privileges, defaults that contradict this are left out. */
+/** Adds the restricted security context, omitting defaults that conflict with a root or privileged container. */
 function secured(container: Container, more: Container['securityContext'] = {}): Container {
   const given = container.securityContext;
   const added = given?.capabilities?.add ?? [];

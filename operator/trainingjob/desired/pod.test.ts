@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { configVariable, parseWorkerConfig } from '@hayate/crds/worker-config.ts';
-import { specOf } from '../testing/simulated-world.ts';
+import { specOf } from '../testing/simulated-cluster.ts';
 import { desiredPod } from './pod.ts';
 
 const jobWith = (workers: object) => ({
@@ -30,7 +30,7 @@ describe('desiredPod', () => {
     });
   });
 
-  it('makes the workers of each attempt a group of Kueue, in the queue that the job names', () => {
+  it("puts each attempt in a Kueue pod group in the job's queue", () => {
     const job = { ...jobWith({}), labels: { 'kueue.x-k8s.io/queue-name': 'gpus', team: 'a' } };
     const podOf = (index: number, attempt: number, uid = '6f1c0e5a-3b7d') =>
       desiredPod({ ...job, uid }, index, attempt, 'w:1').metadata;
@@ -40,14 +40,14 @@ describe('desiredPod', () => {
     assert.equal(first.labels?.['team'], undefined);
     assert.deepEqual(first.annotations, {
       'kueue.x-k8s.io/pod-group-total-count': '2',
-      'kueue.x-k8s.io/retriable-in-group': 'false', // else Kueue keeps the quota of a deleted job
+      'kueue.x-k8s.io/retriable-in-group': 'false', // Otherwise Kueue keeps the quota of a deleted job.
     });
     assert.equal(groupOf(podOf(1, 1)), groupOf(first));
     assert.notEqual(groupOf(podOf(0, 2)), groupOf(first), 'a group cannot start again');
     assert.notEqual(groupOf(podOf(0, 1, 'd02b7f14-88aa')), groupOf(first), 'the job was deleted and applied again');
   });
 
-  it('keeps what the template says and lets its own keys win', () => {
+  it("keeps the template's fields but overrides reserved ones", () => {
     const template = {
       metadata: { labels: { team: 'a', 'hayate.dev/job': 'mine' }, annotations: { note: 'x' } },
       spec: {
@@ -74,7 +74,7 @@ describe('desiredPod', () => {
     assert.deepEqual([sidecar?.name, sidecar?.image, sidecar?.env], ['sidecar', 's:1', undefined]);
   });
 
-  it('has its kubelet end a worker that hangs, and waits for its first answer as long as the job may take to start', () => {
+  it('adds a liveness probe, and a startup probe that covers the startup timeout', () => {
     const probed = (containers: object[] = []) => {
       const template = { spec: { containers } };
       const job = jobWith(containers.length === 0 ? {} : { template });
@@ -93,7 +93,7 @@ describe('desiredPod', () => {
     assert.deepEqual(probed([{ name: 'worker', livenessProbe }])?.livenessProbe, livenessProbe);
   });
 
-  it('has a worker of the default image when the template names none', () => {
+  it('uses the default image if the template has none', () => {
     const [worker] = desiredPod(jobWith({}), 0, 1, 'w:1').spec.containers;
     assert.deepEqual([worker?.name, worker?.image, worker?.resources], ['worker', 'w:1', undefined]);
     assert.deepEqual(
@@ -102,12 +102,12 @@ describe('desiredPod', () => {
     );
   });
 
-  it('asks for one of the accelerator that the job names', () => {
+  it('requests one unit of resourceName', () => {
     const [worker] = desiredPod(jobWith({ resourceName: 'nvidia.com/gpu' }), 0, 1, 'w:1').spec.containers;
     assert.deepEqual(worker?.resources?.limits, { 'nvidia.com/gpu': '1' });
   });
 
-  it('asks for a GPU for each process, and tells the worker which ranks it has', () => {
+  it('requests one GPU per process and passes the ranks to the worker', () => {
     const template = { spec: { containers: [{ name: 'w', resources: { limits: { 'nvidia.com/gpu': 3, cpu: 96 } } }] } };
     for (const workers of [{ resourceName: 'nvidia.com/gpu' }, { template }]) {
       const job = jobWith({ processesPerWorker: 3, ...workers });
@@ -121,8 +121,8 @@ describe('desiredPod', () => {
     }
   });
 
-  it('tells a worker whether its pod has asked for a GPU, and how precisely to compute', () => {
-    const toldOf = (workers: object, precision?: string) => {
+  it('passes device and precision to the worker', () => {
+    const configOf = (workers: object, precision?: string) => {
       const job = jobWith(workers);
       const spec = trainingJobSpec.parse({ ...job.spec, training: { ...job.spec.training, precision } });
       const [worker] = desiredPod({ ...job, spec }, 0, 1, 'w:1').spec.containers;
@@ -130,10 +130,10 @@ describe('desiredPod', () => {
       assert.ok(parsed.ok, parsed.ok ? '' : parsed.problems.join());
       return [parsed.config.device, parsed.config.training.precision];
     };
-    assert.deepEqual(toldOf({}), ['cpu', 'Float32']);
-    assert.deepEqual(toldOf({ resourceName: 'nvidia.com/gpu' }), ['gpu', 'Float32']);
-    assert.deepEqual(toldOf({ resourceName: 'nvidia.com/gpu' }, 'TF32'), ['gpu', 'TF32']);
+    assert.deepEqual(configOf({}), ['cpu', 'Float32']);
+    assert.deepEqual(configOf({ resourceName: 'nvidia.com/gpu' }), ['gpu', 'Float32']);
+    assert.deepEqual(configOf({ resourceName: 'nvidia.com/gpu' }, 'TF32'), ['gpu', 'TF32']);
     const template = { spec: { containers: [{ name: 'w', resources: { limits: { 'nvidia.com/gpu': 1 } } }] } };
-    assert.deepEqual(toldOf({ template }, 'TF32'), ['gpu', 'TF32']);
+    assert.deepEqual(configOf({ template }, 'TF32'), ['gpu', 'TF32']);
   });
 });

@@ -1,33 +1,33 @@
 import { acceleratorOf } from '@hayate/crds/accelerator.ts';
-import { ranksOf } from '@hayate/crds/ranks.ts';
 import {
   configVariable,
   encodeWorkerConfig,
   labels,
-  type Neighbours,
+  type NamespaceJobs,
   telemetryPort,
 } from '@hayate/crds/worker-config.ts';
+import { worldSizeOf } from '@hayate/crds/world-size.ts';
 import type { Container, Pod } from '../../kube/core.ts';
+import { queueGroupOf } from './kueue.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
 import { withPodDefaults } from './pod-defaults.ts';
 import { withoutMount, withProgram } from './program-volume.ts';
-import { queueGroupOf } from './queue-group.ts';
 
-/** Name of the worker's container where the template gives none. */
+/** Name of the worker container if the template defines none. */
 export const defaultWorkerName = 'worker';
 
-/** Pod names carry the attempt, so that creating one twice is harmless and two attempts never share a name. */
+/** Pod names include the attempt, so creation is idempotent and attempts never share a name. */
 export function podName(job: Pick<Job, 'name'>, index: number, attempt: number): string {
   return `${job.name}-w${index}-a${attempt}`;
 }
 
-/** One worker of one attempt: the template, overridden by the operator's own fields. Only rank 0 needs `neighbours`. */
+/** Builds a worker pod from the template and the operator's overrides. Only rank 0 needs `namespaceJobs`. */
 export function desiredPod(
   job: Job,
   index: number,
   attempt: number,
   workerImage: string,
-  neighbours?: Neighbours,
+  namespaceJobs?: NamespaceJobs,
 ): Pod {
   const { metadata, spec } = job.spec.workers.template;
   const group = queueGroupOf(job, attempt);
@@ -49,7 +49,7 @@ export function desiredPod(
       ownerReferences: [ownerOf(job)],
     },
     spec: withPodDefaults({
-      // Workers never speak to the API server.
+      // Workers never call the API server.
       automountServiceAccountToken: false,
       enableServiceLinks: false,
       ...spec,
@@ -57,7 +57,7 @@ export function desiredPod(
       hostname: `${job.name}-w${index}`,
       subdomain: job.name,
       containers: [
-        workerContainer(job, configOf(job, index, attempt, neighbours), workerImage, first ?? {}),
+        workerContainer(job, configOf(job, index, attempt, namespaceJobs), workerImage, first ?? {}),
         ...(others as Container[]),
       ],
     }),
@@ -83,16 +83,17 @@ function workerContainer(job: Job, config: string, workerImage: string, template
     env: [...(template.env ?? []), { name: configVariable, value: config }],
     ports: [...kept, ...ports],
     ...(resourceName === '' ? {} : { resources: { ...template.resources, limits } }),
-    // Where the worker leaves its last report.
+    // The worker writes its last report here.
     terminationMessagePath: '/dev/termination-log',
     readinessProbe: { ...probe('/readyz'), failureThreshold: 3 },
-    // A worker answers long before it has joined its group, whatever its program does, and never stops: one that is silent for 30 s hangs, and does not merely wait for its turn on a busy machine.
+    // A worker serves /healthz before the rendezvous and independently of its program. No response for 30 s therefore
+    // indicates a hang, not just a busy node.
     livenessProbe: template.livenessProbe ?? {
       ...probe('/healthz'),
       failureThreshold: 15,
       terminationGracePeriodSeconds: 1,
     },
-    // The first answer may take long: the container may run other commands first, or load its files over a network.
+    // The first response may be slow: the container may run other commands first or load files over the network.
     startupProbe: template.startupProbe ?? {
       ...probe('/healthz'),
       failureThreshold: Math.ceil(job.spec.limits.startupSeconds / probeSeconds),
@@ -110,13 +111,13 @@ function probe(path: string) {
   };
 }
 
-function configOf(job: Job, index: number, attempt: number, neighbours?: Neighbours): string {
+function configOf(job: Job, index: number, attempt: number, namespaceJobs?: NamespaceJobs): string {
   const { workers, training, communication, memory, checkpoint, limits } = job.spec;
   const { processesPerWorker } = workers;
   return encodeWorkerConfig({
     job: { uid: job.uid, namespace: job.namespace, name: job.name, attempt },
     rank: index * processesPerWorker,
-    worldSize: ranksOf(workers),
+    worldSize: worldSizeOf(workers),
     processesPerWorker,
     peers: `${job.name}-w{worker}.${job.name}.${job.namespace}.svc:${communication.port}`,
     device: acceleratorOf(workers) === '' ? 'cpu' : 'gpu',
@@ -124,8 +125,8 @@ function configOf(job: Job, index: number, attempt: number, neighbours?: Neighbo
     communication,
     memory,
     checkpoint,
-    // The first worker to run waits for the last one to get a node, and then for its start.
+    // The first worker may wait one timeout for the last one to be scheduled, and another for it to start.
     startupSeconds: 2 * limits.startupSeconds,
-    ...(index > 0 || neighbours === undefined ? {} : { neighbours }),
+    ...(index > 0 || namespaceJobs === undefined ? {} : { namespaceJobs }),
   });
 }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { configVariable, parseWorkerConfig } from '@hayate/crds/worker-config.ts';
-import { specOf } from '../testing/simulated-world.ts';
+import { specOf } from '../testing/simulated-cluster.ts';
 import { desiredPod } from './pod.ts';
 
 const configMap = { name: 'moons', items: [{ key: 'lib_model.ts', path: 'lib/model.ts' }] };
@@ -19,10 +19,10 @@ function podWith(program: object, workers: object = {}) {
 }
 
 describe('a program in a ConfigMap', () => {
-  it('is mounted for the worker beside the volumes of the template, and for no sidecar', () => {
+  it("is mounted in the worker alongside the template's volumes, but not in sidecars", () => {
     const { volumes, containers } = podWith({ module: 'main.ts', configMap }, { template }).spec;
-    const named = (places: unknown, ...names: string[]) =>
-      (places as { name: string }[]).filter(({ name }) => names.includes(name));
+    const named = (entries: unknown, ...names: string[]) =>
+      (entries as { name: string }[]).filter(({ name }) => names.includes(name));
     assert.deepEqual(named(volumes, 'data', 'hayate-program'), [
       { name: 'data', emptyDir: {} },
       { name: 'hayate-program', configMap },
@@ -36,14 +36,14 @@ describe('a program in a ConfigMap', () => {
     assert.equal(sidecar?.['volumeMounts'], undefined);
   });
 
-  it('leaves the configuration of a worker as it is for a program of its image', () => {
+  it('yields the same worker config as a program in the image', () => {
     const configOf = (program: object) =>
       podWith(program).spec.containers[0]?.env?.find(({ name }) => name === configVariable)?.value;
     assert.equal(configOf({ module: 'main.ts', configMap }), configOf({ module: 'main.ts' }));
     assert.ok(parseWorkerConfig(configOf({ module: 'main.ts' })).ok);
   });
 
-  it('changes no pod of a program without a ConfigMap', () => {
+  it('adds no volume if there is no ConfigMap', () => {
     assert.doesNotMatch(JSON.stringify(podWith({ builtin: 'mnist' })), /hayate-program/);
   });
 });

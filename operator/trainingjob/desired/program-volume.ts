@@ -15,7 +15,7 @@ export function withProgram({ configMap }: ProgramSpec, pod: Pod): Pod {
   return { ...pod, spec: { ...pod.spec, volumes, containers: [mounted, ...others] } };
 }
 
-/** The program without its ConfigMap, as workers see it: the same files under a new ConfigMap name are the same program. */
+/** Strips the ConfigMap reference, so that workers do not treat a renamed ConfigMap as a changed program. */
 export function withoutMount({ builtin, module }: ProgramSpec): ProgramSpec {
   return { builtin, module };
 }

@@ -2,7 +2,7 @@ import { labels, telemetryPort } from '@hayate/crds/worker-config.ts';
 import type { Service } from '../../kube/core.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
 
-/** The headless service that gives workers their names; it publishes them before they are ready, since they meet first. */
+/** The headless Service for worker DNS names. It publishes unready pods, because the rendezvous precedes readiness. */
 export function desiredService(job: Job): Service {
   const port = job.spec.communication.port;
   return {
@@ -26,7 +26,7 @@ export function desiredService(job: Job): Service {
   };
 }
 
-/** The merge patch that repairs a service, or undefined when it serves its purpose. Fields of others stay. */
+/** Returns a merge patch that corrects drift in the Service, or undefined. Fields set by others are preserved. */
 export function serviceRepair(actual: Service, job: Job): object | undefined {
   const { publishNotReadyAddresses, selector, ports = [] } = desiredService(job).spec;
   const has = actual.spec;

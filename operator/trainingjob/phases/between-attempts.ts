@@ -4,26 +4,26 @@ import { accepted, conditionOf, normal, startMessage } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import type { Observed } from '../observe.ts';
-import { isOver, removePods } from '../removal.ts';
+import { isTerminated, removePods } from '../removal.ts';
 import { delaySeconds } from '../restart.ts';
-import { nextTryMs } from '../startup.ts';
+import { rescheduleDelayMs } from '../startup.ts';
 import { completeStatus, countWorkers, noWorkers } from '../status/status.ts';
 
-/** Between two attempts: every worker must have ended and the delay be over before the next attempt gets its number. */
+/** Starts the next attempt once all previous workers have terminated and the backoff has elapsed. */
 export function prepareAttempt(observed: Observed, job: Job): Plan {
   const { status, nowMs } = observed;
-  const pods = observed.pods.filter((pod) => !isOver(pod));
-  const gaveBack = conditionOf(status, 'Restarting')?.reason === 'PartlyScheduled';
-  const delayMs = gaveBack
-    ? nextTryMs(job, status.attempt ?? 0)
+  const pods = observed.pods.filter((pod) => !isTerminated(pod));
+  const releasedNodes = conditionOf(status, 'Restarting')?.reason === 'PartiallyScheduled';
+  const delayMs = releasedNodes
+    ? rescheduleDelayMs(job, status.attempt ?? 0)
     : delaySeconds(status.failures ?? [], job.spec.failurePolicy.backoff) * 1000;
   const { nextTime } = status.restarts ?? {};
   const nextMs = nextTime === undefined ? nowMs : Date.parse(nextTime);
   const waitMs = observed.timeLeft('next attempt', delayMs, nextMs - delayMs);
   if (pods.length > 0) {
     const { overdue, ...removal } = removePods(observed, job, pods);
-    const wanted = overdue === undefined ? [accepted] : [accepted, overdue];
-    const next = completeStatus(observed, { ...status, workers: countWorkers(observed, job) }, wanted);
+    const conditions = overdue === undefined ? [accepted] : [accepted, overdue];
+    const next = completeStatus(observed, { ...status, workers: countWorkers(observed, job) }, conditions);
     return { ...removal, status: next, events: [] };
   }
   if (waitMs > 0) {

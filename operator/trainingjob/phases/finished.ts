@@ -5,23 +5,25 @@ import type { Job } from '../desired/labels.ts';
 import type { Observed } from '../observe.ts';
 import { removePods } from '../removal.ts';
 import { workerState } from '../restart.ts';
-import { unheededChange } from '../spec-change.ts';
+import { specChangeEvents } from '../spec-change.ts';
 import { withProgress, withReady } from '../status/status.ts';
 
-/** A finished job: deletes the pods that `cleanup.pods` names, and after `cleanup.ttlSecondsAfterFinished` the job. */
+/**
+ * Cleans up a finished job: its pods per `cleanup.pods`, and the job itself after `cleanup.ttlSecondsAfterFinished`.
+ */
 export function cleanUp(observed: Observed, job: Job): Plan {
   const { pods, cleanup, status, nowMs } = { ...observed, cleanup: job.spec.cleanup };
-  const doomed = pods.filter((pod) => {
+  const toDelete = pods.filter((pod) => {
     if (cleanup.pods === 'None') return false;
     return cleanup.pods === 'All' || isUnfinished(pod, nowMs);
   });
-  const { overdue: _, ...removal } = removePods(observed, job, doomed);
+  const { overdue: _, ...removal } = removePods(observed, job, toDelete);
   const conditions = (status.conditions ?? []).map((c) => ({ ...c, observedGeneration: job.generation }));
   const settled = { ...status, observedGeneration: job.generation, conditions };
   const plan = {
     ...removal,
     status: withReady(withProgress(settled, observed), observed, job),
-    events: unheededChange(observed, job),
+    events: specChangeEvents(observed, job),
   };
   const ttl = cleanup.ttlSecondsAfterFinished;
   if (ttl === undefined) return plan;

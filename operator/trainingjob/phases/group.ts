@@ -12,9 +12,9 @@ export interface Group {
   members: readonly Member[];
   /** Indices of workers without a pod. */
   missing: readonly number[];
-  /** All pods have existed at the same time, so that each one missing now is a worker lost. */
+  /** True once all pods have existed at the same time. After that, a missing pod is a lost worker. */
   wasComplete: boolean;
-  /** Of the workers that failed or were lost, in no particular order. */
+  /** Failed or lost workers, in no particular order. */
   terminations: readonly Termination[];
 }
 
@@ -44,14 +44,14 @@ function withClaimProblem(state: WorkerState, pod: Pod, { otherPods }: Observed)
 }
 
 /**
- * How a worker ended whose pod is gone before the operator saw its exit code. `mayHaveFinished`: all other workers have
- * succeeded, and since workers finish together, this one probably did too.
+ * Termination of a worker whose pod was deleted before its exit code was observed. `mayHaveFinished` is true if all
+ * other workers succeeded; workers finish together, so this one probably did too.
  */
 function terminationOfLost(pod: string, rank: number, mayHaveFinished: boolean, timeMs: number): Termination {
   if (!mayHaveFinished) {
     return { class: 'podDeleted', rank, pod, reason: 'PodDeleted', message: 'the pod is gone', timeMs };
   }
   const message =
-    'the pod was removed before its exit code was read; if the training had finished, the next attempt finds its result';
+    'the pod was removed before its exit code was read; if training had finished, the next attempt recovers its result';
   return { class: 'exitCodeUnknown', rank, pod, reason: 'ExitCodeUnknown', message, timeMs };
 }

@@ -5,7 +5,7 @@ import type { Observed } from '../observe.ts';
 import { type Removal, removePods } from '../removal.ts';
 import { completeStatus, countWorkers } from '../status/status.ts';
 
-/** `spec.suspend` is true: deletes all pods. */
+/** Deletes all pods of a suspended job. */
 export function suspend(observed: Observed, job: Job): Plan {
   const { status, pods } = observed;
   const { startTime: _start, ...stopped } = status;

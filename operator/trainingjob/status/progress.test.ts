@@ -5,7 +5,7 @@ import { type AddressInfo } from 'node:net';
 import { type WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../../kube/core.ts';
 import { ManualClock } from '../../kube/testing/manual-clock.ts';
-import { believe, ReportReader } from './progress.ts';
+import { parseReport, ReportReader } from './progress.ts';
 
 const report: WorkerReport = { job: { uid: 'u', attempt: 2 }, step: 5, totalSteps: 10, engine: 'wasm' };
 const source = { uid: 'u', attempt: 2, address: '127.0.0.1', port: 0 };
@@ -33,40 +33,40 @@ describe('ReportReader', () => {
     return () => requests;
   };
 
-  const ask = async (clock: ManualClock, reports: string[]) => {
+  const poll = async (clock: ManualClock, reports: string[]) => {
     reader = new ReportReader({ clock, onReport: (key) => reports.push(key) });
     reader.follow('n/vgg', source);
     clock.advance(0);
-    // The next question is timed once the answer is in.
+    // The next poll is scheduled after the response arrives.
     const deadline = performance.now() + 4000;
     while (clock.waitingMs.length === 0) {
-      assert.ok(performance.now() < deadline, 'no answer was taken');
+      assert.ok(performance.now() < deadline, 'the poll did not complete');
       await new Promise((resolve) => setTimeout(resolve, 2));
     }
   };
 
-  it('asks every 5 s and keeps the newest report after the worker is gone', async () => {
+  it('polls every 5 s and keeps the latest report after the worker is gone', async () => {
     const requests = await serve(JSON.stringify(report));
     const clock = new ManualClock();
     const reports: string[] = [];
-    await ask(clock, reports);
+    await poll(clock, reports);
     assert.deepEqual(reports, ['n/vgg']);
     assert.deepEqual(clock.waitingMs, [5000]);
     reader?.follow('n/vgg', source);
-    assert.deepEqual(clock.waitingMs, [5000], 'the same source is not asked anew');
+    assert.deepEqual(clock.waitingMs, [5000], 'an unchanged source does not trigger a poll');
     reader?.follow('n/vgg', undefined);
     assert.deepEqual(clock.waitingMs, []);
-    assert.deepEqual(reader?.newest('n/vgg'), report);
+    assert.deepEqual(reader?.latest('n/vgg'), report);
     reader?.forget('n/vgg');
-    assert.equal(reader?.newest('n/vgg'), undefined);
+    assert.equal(reader?.latest('n/vgg'), undefined);
     assert.equal(requests(), 1);
   });
 
-  it('takes nothing from a worker that sends garbage or far too much', async () => {
+  it('ignores invalid and oversized responses', async () => {
     for (const body of ['<html>', '{}', `"${'x'.repeat(100_000)}"`]) {
       await serve(body);
       const reports: string[] = [];
-      await ask(new ManualClock(), reports);
+      await poll(new ManualClock(), reports);
       assert.deepEqual(reports, []);
       reader?.close();
       server?.closeAllConnections();
@@ -75,15 +75,15 @@ describe('ReportReader', () => {
     }
   });
 
-  it('goes on asking when nobody answers yet', async () => {
+  it('keeps polling an unreachable worker', async () => {
     const clock = new ManualClock();
-    await ask(clock, []);
+    await poll(clock, []);
     assert.deepEqual(clock.waitingMs, [5000]);
   });
 });
 
-describe('ReportReader, when a pod has ended', () => {
-  const pod = (said: unknown, { uid = 'u', attempt = 2, index = 0 } = {}): Pod => ({
+describe('ReportReader with a terminated pod', () => {
+  const pod = (finalReport: unknown, { uid = 'u', attempt = 2, index = 0 } = {}): Pod => ({
     apiVersion: 'v1',
     kind: 'Pod',
     metadata: {
@@ -99,7 +99,7 @@ describe('ReportReader, when a pod has ended', () => {
           state: {
             terminated: {
               exitCode: 0,
-              message: JSON.stringify({ class: 'done', reason: 'R', rank: index, message: 'm', report: said }),
+              message: JSON.stringify({ class: 'done', reason: 'R', rank: index, message: 'm', report: finalReport }),
             },
           },
         },
@@ -108,39 +108,39 @@ describe('ReportReader, when a pod has ended', () => {
   });
   const last = { ...report, step: 10, weightsDigest: 'd' };
 
-  it('takes the last report from its termination message, and asks nobody any more', () => {
+  it('reads the last report from the termination message and stops polling', () => {
     const clock = new ManualClock();
     const reader = new ReportReader({ clock, onReport: () => {} });
     reader.follow('n/vgg', source);
-    reader.hear('n/vgg', pod(last));
+    reader.observePod('n/vgg', pod(last));
     reader.follow('n/vgg', source);
-    assert.deepEqual(reader.newest('n/vgg'), last);
+    assert.deepEqual(reader.latest('n/vgg'), last);
     assert.deepEqual(clock.waitingMs, []);
   });
 
-  it('believes rank 0 alone, and only of the job and attempt that its pod belongs to', () => {
+  it("accepts only rank 0's report for its pod's job and attempt", () => {
     const reader = new ReportReader({ clock: new ManualClock(), onReport: () => {} });
-    const nobody = [pod(last, { index: 1 }), pod(last, { uid: 'other' }), pod(last, { attempt: 1 }), pod(undefined)];
-    for (const ended of nobody) reader.hear('n/vgg', ended);
-    assert.equal(reader.newest('n/vgg'), undefined);
-    reader.hear('n/vgg', pod(last));
-    reader.hear('n/vgg', pod({ ...last, job: { uid: 'u', attempt: 1 } }, { attempt: 1 }));
-    assert.deepEqual(reader.newest('n/vgg'), last, 'an older attempt says nothing new');
+    const ignored = [pod(last, { index: 1 }), pod(last, { uid: 'other' }), pod(last, { attempt: 1 }), pod(undefined)];
+    for (const ended of ignored) reader.observePod('n/vgg', ended);
+    assert.equal(reader.latest('n/vgg'), undefined);
+    reader.observePod('n/vgg', pod(last));
+    reader.observePod('n/vgg', pod({ ...last, job: { uid: 'u', attempt: 1 } }, { attempt: 1 }));
+    assert.deepEqual(reader.latest('n/vgg'), last, 'an older attempt is ignored');
     const again = { ...last, job: { uid: 'again', attempt: 1 } };
-    reader.hear('n/vgg', pod(again, again.job));
-    assert.deepEqual(reader.newest('n/vgg'), again, 'a new job of the same name begins with attempt 1');
+    reader.observePod('n/vgg', pod(again, again.job));
+    assert.deepEqual(reader.latest('n/vgg'), again, 'a new job of the same name begins with attempt 1');
   });
 });
 
-describe('believe', () => {
-  it('takes a report of the job and the attempt that was asked for, and no other', () => {
-    assert.deepEqual(believe(report, source), report);
-    assert.equal(believe({ ...report, job: { uid: 'other', attempt: 2 } }, source), undefined);
-    assert.equal(believe({ ...report, job: { uid: 'u', attempt: 1 } }, source), undefined);
+describe('parseReport', () => {
+  it('accepts only the expected job and attempt', () => {
+    assert.deepEqual(parseReport(report, source), report);
+    assert.equal(parseReport({ ...report, job: { uid: 'other', attempt: 2 } }, source), undefined);
+    assert.equal(parseReport({ ...report, job: { uid: 'u', attempt: 1 } }, source), undefined);
   });
 
-  it('takes no step outside the training', () => {
-    assert.equal(believe({ ...report, step: -1 }, source), undefined);
-    assert.equal(believe({ ...report, step: 11 }, source), undefined);
+  it('rejects an out-of-range step', () => {
+    assert.equal(parseReport({ ...report, step: -1 }, source), undefined);
+    assert.equal(parseReport({ ...report, step: 11 }, source), undefined);
   });
 });

@@ -14,21 +14,21 @@ export interface ReportReaderOptions {
 
 interface Followed {
   source: ReportSource | undefined;
-  newest: WorkerReport | undefined;
+  latest: WorkerReport | undefined;
   cancel: () => void;
 }
 
-const everyMs = 5000;
-/** With many jobs each is asked less often: at most 200 requests a second, and every 15 s at the latest. */
-const spreadMs = 5;
-const slowestMs = 15_000;
+const minPollMs = 5000;
+/** With many jobs, the polling interval grows to stay within 200 requests per second, up to 15 s. */
+const pollMsPerJob = 5;
+const maxPollMs = 15_000;
 const timeoutMs = 2000;
 const maxBytes = 64 * 1024;
 
 /**
- * Has the newest report of rank 0 of every job: from `GET /status` while it runs, and from its termination message when it has ended.
- * Reports of another job or attempt are ignored. The newest one is kept until the job is forgotten, since a finished worker no longer
- * answers.
+ * Tracks the latest report of each job's rank 0: from `GET /status` while it runs, and then from its termination
+ * message. Reports of another job or attempt are ignored. The latest report is kept until `forget`, since a finished
+ * worker no longer responds.
  */
 export class ReportReader {
   readonly #options: ReportReaderOptions;
@@ -38,34 +38,34 @@ export class ReportReader {
     this.#options = options;
   }
 
-  newest(key: string): WorkerReport | undefined {
-    return this.#followed.get(key)?.newest;
+  latest(key: string): WorkerReport | undefined {
+    return this.#followed.get(key)?.latest;
   }
 
-  /** Reads reports from `source` from now on. Undefined = there is none now, but the newest report is kept. */
+  /** Starts polling `source`. If it is undefined, stops polling but keeps the latest report. */
   follow(key: string, source: ReportSource | undefined): void {
     const known = this.#followed.get(key);
     if (isSame(known?.source, source)) return;
     known?.cancel();
-    const followed: Followed = { source, newest: known?.newest, cancel: () => undefined };
+    const followed: Followed = { source, latest: known?.latest, cancel: () => undefined };
     this.#followed.set(key, followed);
     if (source !== undefined)
-      followed.cancel = this.#options.clock.after(0, () => void this.#ask(key, followed, source));
+      followed.cancel = this.#options.clock.after(0, () => void this.#poll(key, followed, source));
   }
 
   /**
-   * Takes the last report out of a pod that has ended. Call it for every change of a pod, its deletion too: the pod of
-   * a suspended job is gone before a reconcile looks for it.
+   * Records the last report of a terminated pod. Call it on every pod event, including deletion: the pod of a suspended
+   * job may be gone before the next reconcile.
    */
-  hear(key: string, pod: Pod): void {
+  observePod(key: string, pod: Pod): void {
     const source = { uid: controllerOf(pod)?.uid ?? '', attempt: attemptOf(pod) };
-    const report = indexOf(pod) === 0 ? believe(terminationMessageOf(pod)?.report, source) : undefined;
+    const report = indexOf(pod) === 0 ? parseReport(terminationMessageOf(pod)?.report, source) : undefined;
     const known = this.#followed.get(key);
-    const newest = known?.newest?.job;
-    if (report === undefined || (newest?.uid === source.uid && newest.attempt > source.attempt)) return;
-    // The worker has ended. A /status answer that is still on its way is older than this report.
+    const latest = known?.latest?.job;
+    if (report === undefined || (latest?.uid === source.uid && latest.attempt > source.attempt)) return;
+    // The worker has exited, so any /status response in flight is older than this report.
     known?.cancel();
-    this.#followed.set(key, { source: known?.source, newest: report, cancel: () => undefined });
+    this.#followed.set(key, { source: known?.source, latest: report, cancel: () => undefined });
   }
 
   forget(key: string): void {
@@ -77,13 +77,13 @@ export class ReportReader {
     for (const key of this.#followed.keys()) this.forget(key);
   }
 
-  async #ask(key: string, followed: Followed, source: ReportSource): Promise<void> {
+  async #poll(key: string, followed: Followed, source: ReportSource): Promise<void> {
     const report = await readReport(source);
     if (this.#followed.get(key) !== followed) return;
-    const delayMs = Math.min(slowestMs, Math.max(everyMs, this.#followed.size * spreadMs));
-    followed.cancel = this.#options.clock.after(delayMs, () => void this.#ask(key, followed, source));
+    const delayMs = Math.min(maxPollMs, Math.max(minPollMs, this.#followed.size * pollMsPerJob));
+    followed.cancel = this.#options.clock.after(delayMs, () => void this.#poll(key, followed, source));
     if (report === undefined) return;
-    followed.newest = report;
+    followed.latest = report;
     this.#options.onReport(key);
   }
 }
@@ -97,34 +97,34 @@ function isSame(left: ReportSource | undefined, right: ReportSource | undefined)
   );
 }
 
-/** One report, or undefined when nobody answers, or the answer is not a report of this job's attempt. */
+/** Fetches a report. Returns undefined if the request fails or the report is not from this job and attempt. */
 async function readReport(source: ReportSource): Promise<WorkerReport | undefined> {
   const host = isIPv6(source.address) ? `[${source.address}]` : source.address;
   try {
-    const answer = await fetch(`http://${host}:${source.port}/status`, {
+    const response = await fetch(`http://${host}:${source.port}/status`, {
       signal: AbortSignal.timeout(timeoutMs),
       redirect: 'error',
     });
-    const text = await readBounded(answer);
-    return answer.ok && text !== undefined ? believe(JSON.parse(text), source) : undefined;
+    const text = await readBounded(response);
+    return response.ok && text !== undefined ? parseReport(JSON.parse(text), source) : undefined;
   } catch {
-    // A worker that starts or ends does not answer; its pod tells the rest.
+    // Workers do not respond during startup and shutdown. Failures show up in the pod status.
     return undefined;
   }
 }
 
-async function readBounded(answer: Response): Promise<string | undefined> {
+async function readBounded(response: Response): Promise<string | undefined> {
   const decoder = new TextDecoder();
   let text = '';
-  for await (const chunk of answer.body ?? []) {
+  for await (const chunk of response.body ?? []) {
     text += decoder.decode(chunk, { stream: true });
     if (text.length > maxBytes) return undefined;
   }
   return text;
 }
 
-/** Parses a report; undefined if it is of another job or another attempt, or names an impossible step. */
-export function believe(raw: unknown, source: Pick<ReportSource, 'uid' | 'attempt'>): WorkerReport | undefined {
+/** Parses a report. Returns undefined if it belongs to another job or attempt, or its step is out of range. */
+export function parseReport(raw: unknown, source: Pick<ReportSource, 'uid' | 'attempt'>): WorkerReport | undefined {
   const { data } = workerReport.safeParse(raw);
   if (data === undefined || data.job.uid !== source.uid || data.job.attempt !== source.attempt) return undefined;
   return data.step >= 0 && data.step <= data.totalSteps ? data : undefined;

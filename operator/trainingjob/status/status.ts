@@ -1,39 +1,41 @@
 import { isDeepStrictEqual } from 'node:util';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { poorFit } from '@hayate/crds/worker-config.ts';
+import { weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../../kube/core.ts';
-import { isTrue, type Wanted, withConditions } from '../conditions.ts';
+import { type DesiredCondition, isTrue, withConditions } from '../conditions.ts';
 import { type Job, selectorOf } from '../desired/labels.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, indexOf, type WorkerState, workerState } from '../restart.ts';
 
-/** Shortest time between two writes of progress alone. */
+/** Minimum interval between progress-only status updates. */
 const progressEveryMs = 15_000;
 
 /** Completes a status before it is written: conditions, progress, and the fields that every status carries. */
 export function completeStatus(
   observed: Observed,
   status: TrainingJobStatus,
-  wanted: readonly Wanted[],
+  desired: readonly DesiredCondition[],
 ): TrainingJobStatus {
   const { identity, nowMs } = observed;
   const kept = { ...status, observedGeneration: identity.generation, selector: selectorOf(identity) };
   if (status.workers !== undefined) kept.replicas = status.workers.created;
-  const conditions = [...wanted, ...weightsCondition(observed)];
+  const conditions = [...desired, ...weightsCondition(observed)];
   return withProgress(withConditions(kept, identity.generation, nowMs, conditions), observed);
 }
 
-/** Says whether the program's `initialWeights` are those of its model. A restart from a checkpoint leaves the condition as it is. */
-function weightsCondition({ report }: Observed): Wanted[] {
+/** Condition on whether `initialWeights` match the model. Resuming from a checkpoint leaves it unchanged. */
+function weightsCondition({ report }: Observed): DesiredCondition[] {
   const [first, ...more] = report?.initialWeights ?? [];
   if (first === undefined) return [];
-  const isPoor = first.startsWith(poorFit);
-  const message = [isPoor ? first.slice(poorFit.length) : first, ...more].join('; ');
-  return [{ type: 'InitialWeightsFit', status: !isPoor, reason: isPoor ? 'FewInitialWeights' : 'Loaded', message }];
+  const isPoor = first.startsWith(weightMismatchPrefix);
+  const message = [isPoor ? first.slice(weightMismatchPrefix.length) : first, ...more].join('; ');
+  return [
+    { type: 'InitialWeightsMatched', status: !isPoor, reason: isPoor ? 'InitialWeightsMismatch' : 'Loaded', message },
+  ];
 }
 
-/** Counts of a group of which no pod exists yet. */
+/** Worker counts before any pod exists. */
 export const noWorkers = { desired: 0, created: 0, ready: 0, succeeded: 0, failed: 0 };
 
 /** Counts the pods of the current attempt by their state. */
@@ -55,23 +57,23 @@ export function countWorkers(observed: Observed, job: Job): NonNullable<Training
   };
 }
 
-/** Updates how many workers of a finished job are ready, since its pods may be deleted. All other counts stay as they were. */
+/** Updates the ready count of a finished job as its pods are deleted. The other counts are frozen. */
 export function withReady(status: TrainingJobStatus, observed: Observed, job: Job): TrainingJobStatus {
   if (status.workers === undefined) return status;
   const { ready } = countWorkers(observed, job);
   return { ...status, workers: { ...status.workers, ready, summary: `${ready}/${status.workers.desired}` } };
 }
 
-/** Copies rank 0's newest report into the status: every 15 s while the job runs, and at once when it does not. */
+/** Copies rank 0's latest report into the status: every 15 s while the job is running, otherwise immediately. */
 export function withProgress(status: TrainingJobStatus, observed: Observed): TrainingJobStatus {
   const { report, nowMs } = observed;
   if (report === undefined || report.attempt !== status.attempt) return status;
   const { time, ...known } = status.progress ?? { time: '' };
   const ageMs = nowMs - Date.parse(time);
-  // A time in the future was written before somebody set the clock back.
+  // A negative age means that the clock was set back.
   if (isTrue(status, 'Running') && ageMs >= 0 && ageMs < progressEveryMs) return status;
   const { step: reportedStep, totalSteps, stoppedEarly } = report.progress;
-  // The newest report may be older than the last steps, but exit code 0 proves that the worker did them all.
+  // The latest report may be stale, but exit code 0 proves that all steps completed.
   const step = isTrue(status, 'Succeeded') && stoppedEarly === undefined ? totalSteps : reportedStep;
   const progress = { ...report.progress, step };
   const checkpoint = report.checkpoint ?? status.checkpoint;
@@ -80,7 +82,7 @@ export function withProgress(status: TrainingJobStatus, observed: Observed): Tra
   return checkpoint === undefined ? next : { ...next, checkpoint };
 }
 
-/** True for a pod of this attempt whose index is one of the group's. */
+/** True if the pod belongs to this attempt and its index is in range. */
 export function isMember(pod: Pod, attempt: number, size: number): boolean {
   const index = indexOf(pod);
   return attemptOf(pod) === attempt && index >= 0 && index < size;

@@ -1,5 +1,5 @@
 /**
- * Our transports and the Gloo of PyTorch take turns on one machine, so that other programs disturb all of them alike.
+ * Compares Hayate's transports with PyTorch's Gloo. Runs are interleaved so that background load affects all equally.
  */
 import { execFile } from 'node:child_process';
 import { loadavg } from 'node:os';
@@ -12,7 +12,7 @@ import { calibrate, planOf, type Settings, warmUp } from './allreduce.ts';
 
 interface Contender {
   name: string;
-  /** Median seconds of an exchange, for each size in the settings. */
+  /** Returns the median all-reduce time in seconds for each configured size. */
   measure: () => Promise<number[]>;
   end: () => Promise<unknown>;
 }
@@ -27,7 +27,7 @@ interface Result {
 const glooDocument = z.object({ results: z.array(z.object({ seconds: z.number() })) });
 const script = fileURLToPath(new URL('../pytorch/allreduce.py', import.meta.url));
 
-/** Prints milliseconds by size and contender, or one JSON document. */
+/** Prints a table of milliseconds by size and backend, or a JSON document. */
 export async function contest(settings: Settings): Promise<void> {
   const { world, bytes, repeats, rounds, transports, gloo, json } = settings;
   const contenders = await Promise.all(transports.map((transport) => ours(settings, transport)));
@@ -91,7 +91,7 @@ function ofGloo({ world, bytes, repeats }: Settings, python: string): Contender 
   const measure = async () => {
     const { stdout } = await promisify(execFile)(python, [script, ...options]).catch(({ message }: Error) => {
       const why = message.trim().split('\n').at(-1);
-      throw new RangeError(`--gloo ${python} must be a Python that has PyTorch: ${why}`);
+      throw new RangeError(`--gloo ${python} must be a Python interpreter with PyTorch installed: ${why}`);
     });
     const document = glooDocument.parse(JSON.parse(stdout.trim().split('\n').at(-1) ?? ''));
     return document.results.map(({ seconds }) => seconds);

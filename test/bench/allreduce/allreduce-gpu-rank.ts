@@ -1,4 +1,4 @@
-/** One rank of an exchange between GPUs in a process of its own. */
+/** Process entry point for one rank of the GPU all-reduce benchmark. */
 import { createHash } from 'node:crypto';
 import { planDeviceAllReduce } from '../../../worker/communication/device/plan.ts';
 import type { AllReducePlan } from '../../../worker/communication/types.ts';
@@ -15,7 +15,7 @@ let engine: Engine | undefined;
 await runRank(async (order, _, { rank, worldSize }) => {
   engine ??= openNativeEngine({ device: 'gpu', precision: 'float32' });
   const { exchange } = engine;
-  if (exchange === undefined) throw new Error('this GPU exchanges nothing by itself');
+  if (exchange === undefined) throw new Error('this engine does not support device all-reduce');
   switch (order.kind) {
     case 'invite':
       return { kind: 'invited', uniqueId: exchange.invite() };
@@ -31,11 +31,11 @@ await runRank(async (order, _, { rank, worldSize }) => {
     case 'build':
     case 'train':
     default:
-      throw new Error(`a GPU that only exchanges does not ${order.kind}`);
+      throw new Error(`the GPU all-reduce benchmark does not support the ${order.kind} command`);
   }
 });
 
-/** Bucket 0 is a barrier. The others take turns, and are timed by the GPU's clock. */
+/** Bucket 0 is a barrier. The other buckets are interleaved and timed with CUDA events. */
 function time(engine: Engine, exchange: DeviceAllReduce, plan: AllReducePlan, repeats: number, rank: number): FromRank {
   exchange.prepare(planDeviceAllReduce(plan, rank));
   const tensors = plan.buckets.map(({ elements }) => {

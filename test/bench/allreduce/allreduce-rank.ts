@@ -1,4 +1,4 @@
-/** One rank of an exchange in a process of its own. */
+/** Process entry point for one rank of the host all-reduce benchmark. */
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { runRank } from '../rank-main.ts';
@@ -9,7 +9,8 @@ const thread = new Worker(new URL('./allreduce-thread.ts', import.meta.url));
 process.once('disconnect', () => void thread.terminate());
 
 await runRank(async (order, channels) => {
-  if (order.kind !== 'steps' && order.kind !== 'time') throw new Error(`a rank of an exchange does not ${order.kind}`);
+  if (order.kind !== 'steps' && order.kind !== 'time')
+    throw new Error(`the all-reduce benchmark does not support the ${order.kind} command`);
   thread.postMessage({ order, shared: await channels.open(order.plan) } satisfies ToThread);
   const [answer] = (await once(thread, 'message')) as [FromRank];
   return answer;

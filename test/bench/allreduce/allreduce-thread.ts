@@ -1,4 +1,4 @@
-/** A compute thread that exchanges gradients and computes none. */
+/** A compute thread that all-reduces synthetic gradients. */
 import { createHash } from 'node:crypto';
 import { parentPort } from 'node:worker_threads';
 import type { AllReduce, SharedAllReduce } from '../../../worker/communication/all-reduce.ts';
@@ -26,8 +26,8 @@ parentPort!.on('message', ({ order, shared }: ToThread) => {
 });
 
 /**
- * Exchanges as a training does: reads the sums from the lowest bucket on, then submits local gradients from the highest
- * on, without a barrier between steps.
+ * Follows the access pattern of training: reads reduced gradients in ascending bucket order, then submits local
+ * gradients in descending order, with no barrier between steps.
  */
 function steps(exchange: AllReduce, plan: AllReducePlan, count: number, rank: number): FromRank {
   const digest = createHash('sha256');
@@ -35,7 +35,7 @@ function steps(exchange: AllReduce, plan: AllReducePlan, count: number, rank: nu
     for (const { id } of plan.buckets) {
       if (step === 0) break;
       exchange.await(id);
-      digest.update(exchange.sum(id));
+      digest.update(exchange.reduced(id));
     }
     for (const { id } of plan.buckets.toReversed()) {
       if (step === count) break;
@@ -46,22 +46,22 @@ function steps(exchange: AllReduce, plan: AllReducePlan, count: number, rank: nu
   return { kind: 'summed', digest: digest.digest('hex') };
 }
 
-/** Exchanges that do not count, until V8 has compiled the code: many small ones, or a few large ones. */
+/** Limits on the untimed all-reduces that warm up the JIT: many small ones or a few large ones. */
 const maxWarmUps = 30;
 const warmUpBytes = 16 << 20;
 
-/** Bucket 0 is a barrier. The others take turns, so that other programs disturb all of them alike. */
+/** Bucket 0 is a barrier. The other buckets are interleaved so that background load affects them equally. */
 function time(exchange: AllReduce, { buckets }: AllReducePlan, repeats: number, rank: number): FromRank {
   const sum = (bucket: number) => {
     exchange.submit(bucket);
     exchange.await(bucket);
   };
   const timed = buckets.slice(1).map(({ id, elements }) => {
-    // All buckets get the same numbers, so that their sums are the same.
+    // All buckets get the same input, so their results must match.
     contribute(exchange.outgoing(id), rank, 0, 1);
     sum(id);
-    const digest = createHash('sha256').update(exchange.sum(id)).digest('hex');
-    // From now on each sum is the next local gradient. Zeros stay zeros.
+    const digest = createHash('sha256').update(exchange.reduced(id)).digest('hex');
+    // Each result is the next iteration's input, so use zeros to avoid overflow.
     exchange.outgoing(id).fill(0);
     const warmUps = Math.min(maxWarmUps, Math.ceil(warmUpBytes / (1 + 4 * elements)));
     for (let i = 0; i < warmUps; i++) sum(id);

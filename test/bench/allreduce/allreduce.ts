@@ -1,6 +1,6 @@
 /**
- * `npm run bench -- allreduce`: how long an exchange takes, by size and collective, between processes on this machine.
- * For `--transport tcp,grpc` and `--gloo PYTHON` see allreduce-contest.ts.
+ * `npm run bench -- allreduce`: measures all-reduce time between local processes by message size and collective. For
+ * `--transport tcp,grpc` and `--gloo PYTHON`, see compare-backends.ts.
  */
 import { createHash } from 'node:crypto';
 import { availableParallelism } from 'node:os';
@@ -33,7 +33,7 @@ export interface Settings {
   repeats: number;
   channels: number;
   transports: readonly TransportSetting[];
-  /** A Python with PyTorch. */
+  /** Path of a Python interpreter with PyTorch installed. */
   gloo: string | undefined;
   rounds: number;
   json: boolean;
@@ -45,19 +45,19 @@ interface Result {
   transport: Lowercase<TransportSetting> | 'nccl';
   channels: number;
   collective: Collective;
-  /** Whether this is what `communication.algorithm: Auto` takes. */
+  /** Whether `communication.algorithm: Auto` selects this collective. */
   isChosen: boolean;
-  /** By the cost formula. */
+  /** Prediction of the cost model. */
   predictedSeconds: number;
-  /** Median over the repeats; of each repeat, the slowest rank. */
+  /** Median over repeats of the slowest rank's time. */
   seconds: number;
-  /** The bytes that a rank's link must carry at least, 2(P−1)/P of the bucket, divided by the seconds. */
+  /** Bus bandwidth: the minimum traffic per link, 2(P−1)/P of the bucket size, divided by the time. */
   busBytesPerSecond: number;
-  /** CPU seconds that a rank needs for a bucket of 1 GB. */
+  /** CPU seconds per rank per GB of gradients. */
   cpuSecondsPerGigabyte: number;
 }
 
-/** Runs the benchmark with command-line arguments (without the name) and prints the table, or one JSON document with --json. */
+/** Runs the benchmark and prints a table, or a JSON document with --json. `argv` excludes the benchmark name. */
 export async function run(argv: string[]): Promise<void> {
   const settings = parse(argv);
   if (settings.transports.length > 1 || settings.gloo !== undefined) await contest(settings);
@@ -116,7 +116,7 @@ function parse(argv: string[]): Settings {
   const whole = (name: string, text: string, least: number, most: number): number => {
     const value = Number(text);
     if (!Number.isInteger(value) || value < least || value > most)
-      problems.push(`--${name} ${text}: a whole number from ${least} to ${most} is needed`);
+      problems.push(`--${name} ${text}: expected an integer from ${least} to ${most}`);
     return value;
   };
   const settings = {
@@ -128,22 +128,21 @@ function parse(argv: string[]): Settings {
     channels: whole('channels', values.channels, 1, 4),
     transports: values.transport.split(',').flatMap((name) => {
       const known = transport.unwrap().options.find((option) => option.toLowerCase() === name);
-      if (known === undefined) problems.push(`--transport ${name}: auto, tcp or grpc is needed`);
+      if (known === undefined) problems.push(`--transport ${name}: expected auto, tcp or grpc`);
       return known ?? [];
     }),
     gloo: values.gloo,
     rounds: whole('rounds', values.rounds, 1, 100),
     json: values.json,
   };
-  for (const bytes of settings.bytes) if (bytes % 4 !== 0) problems.push(`--bytes ${bytes}: a multiple of 4 is needed`);
+  for (const bytes of settings.bytes) if (bytes % 4 !== 0) problems.push(`--bytes ${bytes}: expected a multiple of 4`);
   if (settings.isGpuShared && settings.device === 'cpu') problems.push('--share-gpu needs --device gpu');
   if (problems.length > 0) throw new RangeError(problems.join('\n'));
   return settings;
 }
 
 /**
- * A plan with a barrier, and a bucket of `bytes` for each collective. By default there is only the collective that Auto
- * takes.
+ * Builds a plan with a barrier and one bucket of `bytes` per collective. Defaults to the collective that Auto selects.
  */
 export function planOf(
   settings: Settings,
@@ -168,7 +167,7 @@ export function planOf(
   return { ...plan, buckets: buckets.map((bucket, id) => ({ ...bucket, id, layer: id })) };
 }
 
-/** Exchanges until V8 has compiled the code, as in the first steps of a training. */
+/** Warms up the JIT, as the first steps of a training run would. */
 export async function warmUp(
   ranks: readonly RankProcess[],
   settings: Settings,
@@ -196,7 +195,7 @@ async function measure(
   return collectives.map((collective, at) => {
     const timed = answers.map(({ buckets }) => buckets[at]!);
     for (const [rank, { digest }] of timed.entries())
-      if (digest !== sum) throw new Error(`rank ${rank} got a wrong sum with ${collective}`);
+      if (digest !== sum) throw new Error(`rank ${rank} got an incorrect result with ${collective}`);
     const slowest = Array.from({ length: repeats }, (_, i) => Math.max(...timed.map((one) => one.seconds[i]!)));
     const seconds = median(slowest);
     const cpuSeconds = timed.reduce((total, one) => total + one.cpuSeconds, 0) / world;
@@ -234,7 +233,7 @@ async function print(
   }
   const on = settings.device === 'gpu' ? (machine.gpu ?? 'a GPU') : `${machine.cores} cores of ${machine.cpu}`;
   console.log(`${settings.world} ranks, ${settings.channels} channel(s) each, on ${on}`);
-  console.log(`medians of ${settings.repeats}, slowest rank; * is what Auto takes\n`);
+  console.log(`medians of ${settings.repeats}, slowest rank; * selected by Auto\n`);
   const row = (...cells: string[]) =>
     console.log(cells.map((cell, i) => (i === 1 ? cell.padEnd(20) : cell.padStart(12))).join('  '));
   row('bytes', 'collective', 'ms', 'predicted', 'bus GB/s', 'CPU s/GB');

@@ -1,6 +1,6 @@
 /**
- * Fills in what a rank contributes to a bucket in a step. The numbers differ much in size, so that another order of
- * adding gives other bits.
+ * Generates a rank's local gradient for a bucket and step. The magnitudes vary widely, so a different reduction order
+ * changes the result.
  */
 export function contribute(into: Float32Array, rank: number, step: number, bucket: number): void {
   let state = (rank * 0x9e3779b1 + step * 0x85ebca6b + bucket * 0xc2b2ae35 + 1) >>> 0;

@@ -2,8 +2,8 @@ import { type SumTree, sumTree } from '../../../worker/communication/schedule/tr
 import { contribute } from './local-gradient.ts';
 
 /**
- * The sum that all ranks must get, bit for bit: local gradients added in the order of schedule/tree.ts, and rounded to
- * float32 after each addition.
+ * The result that every rank must match bitwise: the local gradients summed in the order of schedule/tree.ts, rounded
+ * to float32 after each addition.
  */
 export function referenceSum(worldSize: number, step: number, bucket: number, elements: number): Float32Array {
   const parts = Array.from({ length: worldSize }, (_, rank) => {

@@ -4,7 +4,7 @@ const size = 64;
 const classes = 10;
 const pixels = size * size * 3;
 
-/** VGG-16 (Simonyan and Zisserman, 2014), an eighth as wide, on images of 64 × 64. */
+/** VGG-16 (Simonyan and Zisserman, 2014) at 1/8 width, for 64 × 64 images. */
 export default defineTraining({
   model: (tf) => {
     const convolution = (filters: number, first = false) =>
@@ -48,7 +48,7 @@ export default defineTraining({
   },
 });
 
-/** One image for each class, repeated so that a batch can begin at any of them. So making a batch takes no time. */
+/** One image per class, repeated so that every batch is a zero-copy slice. */
 function ring(batchSize: number): { x: Float32Array; y: Int32Array } {
   const y = Int32Array.from({ length: classes + batchSize - 1 }, (_, i) => i % classes);
   const x = new Float32Array(y.length * pixels);

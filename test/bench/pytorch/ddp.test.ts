@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 
-/** Stands for PyTorch on a machine with one GPU; ranks are not started, but told. */
+/** A fake PyTorch with one GPU. It prints the launch settings instead of spawning ranks. */
 const torch = `
 import os, sys
 from unittest.mock import MagicMock
@@ -34,12 +34,12 @@ describe('pytorch/ddp.py @e2e', () => {
     });
   };
 
-  it('lets ranks share a GPU with the NCCL that is named', () => {
+  it('lets ranks share a GPU using the given NCCL library', () => {
     const { stdout, stderr } = run('--world-size', '3', '--share-gpu', '--nccl', '/cuda/libnccl.so.2');
     assert.match(stdout, /^3 1 8 \/cuda\/libnccl\.so\.2$/m, stderr);
   });
 
-  it('refuses ranks without a GPU of their own, and a single one', () => {
+  it('rejects more ranks than GPUs, and a world size of 1', () => {
     assert.match(
       run('--world-size', '2').stderr,
       /--world-size 2 takes one GPU a rank, and there are 1; add --share-gpu$/m,

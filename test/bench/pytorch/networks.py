@@ -10,7 +10,7 @@ import torch
 from torch import nn
 from torch.nn import functional
 
-# Trained parameters at 224 px and 1000 classes; the tests of the built-in programs hold the same numbers.
+# Trainable parameters at 224 px and 1000 classes. The tests of the built-in programs assert the same counts.
 PARAMETERS = {"alexnet": 61_100_840, "vgg16": 138_357_544, "resnet50": 25_557_032}
 LEARNING_RATE = {"alexnet": 0.001, "vgg16": 0.001, "resnet50": 0.01}
 

@@ -1,4 +1,4 @@
-/** A compute thread that does not compute, but waits as long as the passes of each layer take. */
+/** A compute thread that emulates each layer's forward and backward pass by sleeping. */
 import { parentPort } from 'node:worker_threads';
 import type { AllReduce, SharedAllReduce } from '../../../worker/communication/all-reduce.ts';
 import { openAllReduce } from '../../../worker/communication/open.ts';
@@ -8,7 +8,7 @@ import type { FromRank } from '../rank-messages.ts';
 import type { Policy } from './policies.ts';
 
 export interface EmulatedStep extends Pick<Policy, 'leaves' | 'awaits'> {
-  /** Layers from the input on. Buckets count them from 1. */
+  /** Layers in forward order. Buckets number them from 1. */
   layers: readonly { forwardSeconds: number; backwardSeconds: number }[];
 }
 
@@ -27,8 +27,9 @@ parentPort?.on('message', ({ step, steps, shared }: ToThread) => {
     const sum = (worldSize * (worldSize + 1)) / 2;
     for (const { id } of buckets) {
       exchange.await(id);
-      if (exchange.sum(id).some((value) => value !== sum)) throw new Error('the exchange gave wrong sums');
-      // From now on each sum is the next local gradient. Zeros stay zeros.
+      if (exchange.reduced(id).some((value) => value !== sum))
+        throw new Error('the all-reduce returned an incorrect result');
+      // Each result is the next step's input, so use zeros to avoid overflow.
       exchange.outgoing(id).fill(0);
     }
     const device = new Device();
@@ -66,13 +67,13 @@ function emulate(
   }
 }
 
-/** If waiting for a sum takes less than this, the sum was there already. */
+/** A shorter wait means that the all-reduce had already finished. */
 const instantSeconds = 50e-6;
 
-/** Takes exactly as long as it is told. If the thread wakes late, the next computation is shorter. */
+/** An emulated device with exact compute times. If the thread oversleeps, the next sleep is shortened. */
 class Device {
   readonly #never = new Int32Array(new SharedArrayBuffer(4));
-  /** When everything that was asked for is computed. */
+  /** Time at which all queued work finishes. */
   freeMs = monotonicMs();
 
   compute(seconds: number): void {
@@ -81,7 +82,7 @@ class Device {
     if (leftMs > 0) Atomics.wait(this.#never, 0, 0, leftMs);
   }
 
-  /** The device has waited for `seconds`, until now. */
+  /** Records a stall of `seconds` that has just ended. */
   waited(seconds: number): void {
     if (seconds > instantSeconds) this.freeMs = Math.max(this.freeMs, monotonicMs());
   }

@@ -1,4 +1,4 @@
-/** An emulated training in a network of its own; see network.ts. */
+/** Runs the emulated job in an isolated network namespace; see network.ts. */
 import { startRanks } from '../ranks.ts';
 import type { Settings } from './main.ts';
 import { measureSteps } from './measure.ts';

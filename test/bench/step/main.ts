@@ -1,7 +1,4 @@
-/**
- * `npm run bench -- step`: how long a training step takes, for several ways of sharing gradients, over links of a
- * chosen speed.
- */
+/** `npm run bench -- step`: measures step time under several communication policies over rate-limited links. */
 import { parseArgs } from 'node:util';
 import { type BenchDocument, thisMachine } from '../document.ts';
 import type { MeasuredPolicy, MeasuredSteps } from './measure.ts';
@@ -12,7 +9,7 @@ import { profiles } from './profiles.ts';
 export interface Settings {
   profile: string;
   world: number;
-  /** See StepsAsked in measure.ts. */
+  /** See MeasureStepsOptions in measure.ts. */
   ratios: number[];
   policies: PolicyName[];
   steps: number;
@@ -23,15 +20,16 @@ export interface Settings {
   json: boolean;
 }
 
-/** Runs the benchmark with command-line arguments (without the name) and prints a table, or one JSON document with --json. */
+/** Runs the benchmark and prints a table, or a JSON document with --json. `argv` excludes the benchmark name. */
 export async function run(argv: string[]): Promise<void> {
   const settings = parse(argv);
   const missing = missingForNetwork();
-  if (missing.length > 0) throw new RangeError(`links of a chosen speed cannot be made here:\n${missing.join('\n')}`);
+  if (missing.length > 0)
+    throw new RangeError(`cannot create rate-limited links on this machine:\n${missing.join('\n')}`);
   print(settings, await runIsolated<MeasuredSteps>(new URL('./isolated.ts', import.meta.url), settings));
 }
 
-/** Throws RangeError that names everything that is wrong. */
+/** Throws a RangeError that lists all invalid options. */
 export function parse(argv: string[]): Settings {
   const { values } = parseArgs({
     args: argv,
@@ -94,19 +92,19 @@ function print({ json, ...settings }: Settings, { results, ...measured }: Measur
     `${profile}, ${Number((100 * scale).toPrecision(3))} % of its bytes; ${world} ranks on ${machine.cores} cores of ${machine.cpu}`,
   );
   console.log(
-    `links of ${megabits} Mbit/s (measured at the start: ${(1e-6 / constants.betaSecondsPerByte).toFixed(0)} MB/s); one-shot of everything takes ${(1000 * serialSeconds).toFixed(0)} ms`,
+    `${megabits} Mbit/s links (calibrated: ${(1e-6 / constants.betaSecondsPerByte).toFixed(0)} MB/s); a one-shot all-reduce of all gradients takes ${(1000 * serialSeconds).toFixed(0)} ms`,
   );
-  console.log(`medians of ${steps} steps, slowest rank; D: by the shortest possible step\n`);
+  console.log(`medians of ${steps} steps, slowest rank; D: step time / lower bound; speedup: over serial\n`);
   const row = (...cells: string[]) =>
     console.log(cells.map((cell, i) => (i === 1 ? cell.padEnd(12) : cell.padStart(9))).join('  '));
   row('r', 'policy', 'ms', 'D', 'serial by');
-  for (const { ratio, policy, seconds, shortestSeconds } of results) {
+  for (const { ratio, policy, seconds, lowerBoundSeconds } of results) {
     const serial = results.find((one) => one.ratio === ratio && one.policy === 'serial');
     row(
       String(ratio),
       policy,
       (1000 * seconds).toFixed(0),
-      (seconds / shortestSeconds).toFixed(3),
+      (seconds / lowerBoundSeconds).toFixed(3),
       serial === undefined ? '' : (serial.seconds / seconds).toFixed(2),
     );
   }
@@ -118,13 +116,13 @@ function print({ json, ...settings }: Settings, { results, ...measured }: Measur
   for (const name of settings.policies) console.log(`${name}: ${policies[name].description}`);
 }
 
-/** How many times as fast a step becomes by each thing that Hayate does. */
+/** The speedup from each optimization. */
 function gains(results: readonly MeasuredPolicy[]): string[] {
   const secondsOf = (name: PolicyName) => results.find(({ policy }) => policy === name)?.seconds;
   const changes: readonly [string, PolicyName, PolicyName][] = [
-    ['the collective that suits the size', 'serial', 'serial-auto'],
-    ['sharing during both passes', 'serial-auto', 'fifo'],
-    ['what is needed first goes first', 'fifo', 'scheduled'],
+    ['collective selection', 'serial', 'serial-auto'],
+    ['overlap with compute', 'serial-auto', 'fifo'],
+    ['priority scheduling', 'fifo', 'scheduled'],
   ];
   return changes.flatMap(([change, without, including]) => {
     const [before, after] = [secondsOf(without), secondsOf(including)];

@@ -1,6 +1,6 @@
 import { mergeConstants } from '../../../worker/communication/calibrate.ts';
 import type { TrainedVariable } from '../../../worker/communication/schedule/buckets.ts';
-import { type Layer, shortestOver } from '../../../worker/communication/schedule/predict-step.ts';
+import { type Layer, lowerBoundForLink } from '../../../worker/communication/schedule/predict-step.ts';
 import type { LinkConstants } from '../../../worker/communication/types.ts';
 import { median } from '../document.ts';
 import type { RankProcess } from '../ranks.ts';
@@ -9,13 +9,13 @@ import type { ProfiledLayer } from './profiles.ts';
 
 export interface StepsAsked {
   layers: readonly ProfiledLayer[];
-  /** Factor for the number of elements of each variable. */
+  /** Scales the element count of every variable. */
   scale: number;
-  /** Each is the time of a one-shot of everything, divided by the time of computing. */
+  /** Communication-to-compute ratios: the one-shot all-reduce time of all gradients divided by the compute time. */
   ratios: readonly number[];
   policies: readonly PolicyName[];
   steps: number;
-  /** Speed of a rank's link, if it is known better than a short measurement can tell. */
+  /** Link bandwidth per rank, if known. Overrides the less accurate calibrated value. */
   bytesPerSecond?: number;
 }
 
@@ -24,23 +24,23 @@ export interface MeasuredPolicy {
   policy: PolicyName;
   /** Median over the steps. A step ends when the slowest rank has finished it. */
   seconds: number;
-  /** Time of all passes of all layers. */
+  /** Total forward and backward time. */
   computeSeconds: number;
-  /** See shortestOver. */
-  shortestSeconds: number;
+  /** See lowerBoundForLink. */
+  lowerBoundSeconds: number;
 }
 
 export interface MeasuredSteps {
   constants: LinkConstants;
-  /** Time of a one-shot of everything, without computing. */
+  /** One-shot all-reduce time of all gradients, with no compute. */
   serialSeconds: number;
   results: readonly MeasuredPolicy[];
 }
 
-/** Steps that do not count, until channels and sockets are warm. */
+/** Untimed steps that warm up channels and sockets. */
 const warmupSteps = 3;
 
-/** Emulates trainings on `ranks`, one after another. */
+/** Emulates one run on `ranks` for each ratio and policy, sequentially. */
 export async function measureSteps(ranks: readonly RankProcess[], asked: StepsAsked): Promise<MeasuredSteps> {
   const { scale, steps } = asked;
   const measured = await Promise.all(ranks.map((rank) => rank.ask({ kind: 'calibrate' }, 'constants')));
@@ -61,7 +61,7 @@ export async function measureSteps(ranks: readonly RankProcess[], asked: StepsAs
   for (const ratio of asked.ratios) {
     const computeSeconds = serialSeconds / ratio;
     const layers = timed(asked.layers, variables, computeSeconds);
-    const shortestSeconds = shortestOver(
+    const lowerBoundSeconds = lowerBoundForLink(
       layers,
       { worldSize, ranksPerHost: 1 },
       { ...constants, betaSecondsPerByte: 1 / bytesPerSecond },
@@ -72,7 +72,7 @@ export async function measureSteps(ranks: readonly RankProcess[], asked: StepsAs
         policy,
         seconds: await secondsOf(policies[policy], layers),
         computeSeconds,
-        shortestSeconds,
+        lowerBoundSeconds,
       });
   }
   return { constants, serialSeconds, results };
@@ -86,7 +86,7 @@ export function variablesOf(layers: readonly ProfiledLayer[], scale: number): Tr
     .map((variable, index) => ({ ...variable, index }));
 }
 
-/** The layers, with times that add up to `computeSeconds`. */
+/** Scales the layer times to a total of `computeSeconds`. */
 function timed(
   layers: readonly ProfiledLayer[],
   variables: readonly TrainedVariable[],

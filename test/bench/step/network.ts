@@ -1,4 +1,4 @@
-/** A network on this machine with links of any speed: a network namespace for each rank, joined by a bridge. */
+/** An emulated network with rate-limited links: one network namespace per rank, joined by a bridge. */
 import { execFileSync, fork, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import type { Place } from '../ranks.ts';
@@ -9,20 +9,20 @@ const requirements: readonly { command: readonly [string, ...string[]]; sentence
   {
     command: ['unshare', '--net', '--mount', 'true'],
     sentence:
-      'this user may not make network namespaces: be root (in a container, with CAP_SYS_ADMIN and CAP_NET_ADMIN)',
+      'no permission to create network namespaces: run as root (in a container, with CAP_SYS_ADMIN and CAP_NET_ADMIN)',
   },
 ];
 
-/** Sentences that say why this machine cannot have such a network; none if it can. */
+/** Returns one message per unmet requirement for network emulation. */
 export function missingForNetwork(): string[] {
   const succeeds = ([program, ...args]: readonly [string, ...string[]]) => spawnSync(program, args).status === 0;
   return requirements.filter(({ command }) => !succeeds(command)).map(({ sentence }) => sentence);
 }
 
 /**
- * Runs a module in a process with namespaces of its own. Resolves to the message that the module sends, and rejects if
- * the process ends without one. With the process go its network and all processes that the module has started. The
- * kernel also ends it when the calling process ends, even by SIGKILL.
+ * Runs a module in new network, mount and PID namespaces. Resolves to the message the module sends, or rejects if it
+ * exits without one. Its network and child processes are destroyed when it exits. It also exits if the caller dies,
+ * even from SIGKILL.
  */
 export async function runIsolated<Result>(script: URL, argument: unknown): Promise<Result> {
   const child = fork(script, [JSON.stringify(argument)], {
@@ -31,7 +31,7 @@ export async function runIsolated<Result>(script: URL, argument: unknown): Promi
     serialization: 'advanced',
   });
   const ended = once(child, 'exit').then(([code]) => {
-    throw new Error(`the emulated training ended with ${code} and without a result`);
+    throw new Error(`the emulated run exited with code ${code} before reporting a result`);
   });
   const [result] = (await Promise.race([once(child, 'message'), ended])) as [Result];
   child.disconnect();
@@ -43,15 +43,15 @@ export interface LinkShape {
 }
 
 /**
- * Makes the network, and says where each rank runs. Rank r has the address 10.0.0.(r + 1). Only for modules that {@link
- * runIsolated} runs.
+ * Creates the network and returns each rank's placement. Rank r gets the address 10.0.0.(r + 1). Call this only from a
+ * module started by {@link runIsolated}.
  */
 export function buildNetwork(world: number, { bitsPerSecond }: LinkShape): Place[] {
   const run = (command: string) => {
     const [program, ...args] = command.split(' ') as [string, ...string[]];
     execFileSync(program, args);
   };
-  // `ip netns` keeps its names in /run. This /run is visible only here.
+  // `ip netns` stores its names in /run, so mount a private one.
   run('mount -t tmpfs none /run');
   run('ip link add switch type bridge');
   run('ip link set switch up');
@@ -65,20 +65,20 @@ export function buildNetwork(world: number, { bitsPerSecond }: LinkShape): Place
     run(`ip -netns ${name} address add ${host}/24 dev eth0`);
     run(`ip -netns ${name} link set eth0 up`);
     run(`ip -netns ${name} link set lo up`);
-    // Limits what the rank sends, and what it receives.
+    // Limit both egress and ingress.
     run(`tc -netns ${name} qdisc add dev eth0 ${shape}`);
     run(`tc qdisc add dev ${name} ${shape}`);
     return { host, enter: ['ip', 'netns', 'exec', name] };
   });
 }
 
-/** A link may send so much at once after a pause, so that it loses no time if the kernel looks after it late. */
+/** Token bucket size, large enough that late kernel scheduling does not cost bandwidth. */
 const burstBytes = 128 << 10;
 
-/** A queue has room for everything that all ranks have on their way, so no packet is lost. */
+/** Large enough for all in-flight data, so that no packets are dropped. */
 const queueBytes = 64 << 20;
 
-/** Speed for gradients alone: a packet of 1514 bytes carries 1448 bytes of them. */
+/** Goodput: a 1514-byte frame carries 1448 bytes of payload. */
 export function payloadBytesPerSecond({ bitsPerSecond }: LinkShape): number {
   return ((bitsPerSecond / 8) * 1448) / 1514;
 }

@@ -7,14 +7,14 @@ const constants = { alphaSeconds: 3e-5, betaSecondsPerByte: 2e-8, gammaSecondsPe
 const variables = variablesOf(profiles['alexnet']!(), 1);
 const plan = (name: PolicyName) => planPolicy(policies[name], variables, { worldSize: 4, constants, scale: 1 });
 
-describe('a profile of a network', () => {
+describe('model profiles', () => {
   for (const [name, parameters] of [
     ['alexnet', 61_100_840],
     ['vgg16', 138_357_544],
     ['resnet50', 25_557_032],
     ['transformer', 63_082_496],
   ] as const)
-    it(`has the parameters of ${name}`, () => {
+    it(`match the parameter count of ${name}`, () => {
       const all = profiles[name]!().flatMap((layer) => layer.variables);
       assert.equal(
         all.reduce((sum, elements) => sum + elements, 0),
@@ -23,9 +23,9 @@ describe('a profile of a network', () => {
     });
 });
 
-describe('a policy', () => {
+describe('planPolicy', () => {
   for (const name of policyNames)
-    it(`exchanges every layer's gradients: ${name}`, () => {
+    it(`all-reduces every layer's gradients: ${name}`, () => {
       const { buckets } = plan(name);
       const elements = variables.reduce((sum, variable) => sum + variable.elements, 0);
       assert.ok(buckets.reduce((sum, bucket) => sum + bucket.elements, 0) >= elements);
@@ -35,13 +35,13 @@ describe('a policy', () => {
       );
     });
 
-  it('gathers everything in the serial way, and large buckets are split in all others', () => {
+  it('uses one-shot throughout for serial, and two-shot for large buckets otherwise', () => {
     const largest = (name: PolicyName) => plan(name).buckets.toSorted((a, b) => b.elements - a.elements)[0]!.collective;
     assert.ok(plan('serial').buckets.every(({ collective }) => collective === 'one-shot'));
     for (const name of policyNames.slice(1)) assert.equal(largest(name), 'two-shot');
   });
 
-  it("fills DDP's buckets from the last variable on: one that reaches 1 MiB, then those that reach 25 MiB", () => {
+  it('fills DDP buckets in reverse order, with a 1 MiB cap first and 25 MiB after that', () => {
     const mebibytes = plan('ddp').buckets.map(({ layer, elements }) => [layer, Math.round((4 * elements) / 2 ** 20)]);
     assert.deepEqual(mebibytes, [
       [1, 9],

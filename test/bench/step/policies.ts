@@ -3,25 +3,24 @@ import type { AlgorithmSetting } from '../../../worker/communication/schedule/ch
 import { planAllReduce, sizes } from '../../../worker/communication/schedule/plan.ts';
 import type { AllReducePlan, Bucket, LinkConstants } from '../../../worker/communication/types.ts';
 
-/** Ways to share gradients in a step, from the simplest to that of Hayate. */
+/** Communication policies, from the simplest to Hayate's. */
 export const policyNames = ['serial', 'serial-auto', 'ddp', 'fifo', 'scheduled'] as const;
 export type PolicyName = (typeof policyNames)[number];
 
 export interface Policy {
-  /** One sentence for people. */
   description: string;
   buckets: 'ours' | 'ddp';
   algorithm: AlgorithmSetting;
   order: AllReducePlan['order'];
-  /** Whether each bucket leaves when it is complete, or all leave after the backward pass. */
+  /** Whether each bucket is submitted as soon as it is ready, or all are submitted after the backward pass. */
   leaves: 'when ready' | 'after backward';
-  /** Whether each layer of the next forward pass waits for its own sum, or the pass begins when all sums are there. */
+  /** Whether each layer of the next forward pass waits only for its own buckets, or the pass waits for all. */
   awaits: 'each' | 'all';
 }
 
 export const policies: Readonly<Record<PolicyName, Policy>> = {
   serial: {
-    description: 'one-shot of everything between the backward pass and the next forward pass',
+    description: 'one-shot all-reduce of all gradients between the backward pass and the next forward pass',
     buckets: 'ours',
     algorithm: 'OneShot',
     order: 'FIFO',
@@ -29,7 +28,7 @@ export const policies: Readonly<Record<PolicyName, Policy>> = {
     awaits: 'all',
   },
   'serial-auto': {
-    description: 'the same, but each bucket by the collective that suits its size',
+    description: 'like serial, with the collective selected by bucket size',
     buckets: 'ours',
     algorithm: 'Auto',
     order: 'FIFO',
@@ -37,7 +36,7 @@ export const policies: Readonly<Record<PolicyName, Policy>> = {
     awaits: 'all',
   },
   ddp: {
-    description: 'as PyTorch DDP: two-shot of buckets of 1 and 25 MiB during the backward pass, all awaited after it',
+    description: 'like PyTorch DDP: two-shot on 1 and 25 MiB buckets during the backward pass, all awaited after it',
     buckets: 'ddp',
     algorithm: 'TwoShot',
     order: 'FIFO',
@@ -45,7 +44,7 @@ export const policies: Readonly<Record<PolicyName, Policy>> = {
     awaits: 'all',
   },
   fifo: {
-    description: 'in the order in which gradients are ready; each layer of the next forward pass waits for its own',
+    description: 'buckets are sent as they become ready; each layer of the next forward pass waits only for its own',
     buckets: 'ours',
     algorithm: 'Auto',
     order: 'FIFO',
@@ -53,7 +52,7 @@ export const policies: Readonly<Record<PolicyName, Policy>> = {
     awaits: 'each',
   },
   scheduled: {
-    description: 'as Hayate trains: what the next forward pass needs first goes first',
+    description: "Hayate's default: buckets are prioritized by when the next forward pass needs them",
     buckets: 'ours',
     algorithm: 'Auto',
     order: 'Priority',
@@ -63,8 +62,8 @@ export const policies: Readonly<Record<PolicyName, Policy>> = {
 };
 
 /**
- * Plans the exchange for a policy.
- * @param scale factor by which the variables were made smaller; DDP's buckets shrink with them
+ * Plans the all-reduce for a policy.
+ * @param scale the factor applied to the variable sizes, which also scales DDP's bucket caps
  */
 export function planPolicy(
   { buckets, algorithm, order }: Policy,

@@ -1,10 +1,10 @@
-/** Times and variables of a layer. `layers[0]` of a network is nearest to the input. */
+/** Timings and variable sizes of a layer. Layers are listed in forward order. */
 export interface ProfiledLayer {
   name: string;
   /** Time of each pass, in any unit that is the same for the whole network. */
   forward: number;
   backward: number;
-  /** Elements of each trained variable. */
+  /** Element count of each trainable variable. */
   variables: readonly number[];
 }
 
@@ -26,12 +26,12 @@ function alexnet(): ProfiledLayer[] {
   ];
 }
 
-/** A layer without measured times: they are proportional to its multiplications, and backward takes twice as long. */
+/** Estimates a layer's time from its multiplication count. The backward pass takes twice as long as the forward. */
 function counted(name: string, multiplications: number, variables: readonly number[]): ProfiledLayer {
   return { name, forward: multiplications, backward: 2 * multiplications, variables };
 }
 
-/** A convolution with square filters. Its result is `size` pixels wide. It has `extra` variables besides the filter. */
+/** A convolution with square filters, an output `size` pixels wide, and `extra` per-channel variables. */
 function convolution(name: string, size: number, filter: number, from: number, to: number, extra: number) {
   const weights = filter * filter * from * to;
   return counted(name, size * size * weights, [weights, ...Array.from({ length: extra }, () => to)]);
@@ -61,7 +61,7 @@ function vgg16(): ProfiledLayer[] {
   return [...convolutions, dense('fc6', 25_088, 4096), dense('fc7', 4096, 4096), dense('fc8', 4096, 1000)];
 }
 
-/** ResNet-50 at 224 px, 25,557,032 parameters. Each convolution has a scale and an offset of its batch normalization. */
+/** ResNet-50 at 224 px, 25,557,032 parameters. Each convolution includes its batch norm scale and offset. */
 function resnet50(): ProfiledLayer[] {
   const stages = [
     { size: 56, width: 64, blocks: 3 },
@@ -86,7 +86,9 @@ function resnet50(): ProfiledLayer[] {
   return [convolution('conv1', 112, 7, 3, 64, 2), ...blocks, dense('fc', 2048, 1000)];
 }
 
-/** The base model of "Attention Is All You Need", 63,082,496 parameters. One table is the embedding of both sides and the output layer. */
+/**
+ * The base model of "Attention Is All You Need", 63,082,496 parameters. Both embeddings and the output layer are tied.
+ */
 function transformer(): ProfiledLayer[] {
   const [words, width, inner] = [37_000, 512, 2048];
   const square = [width * width, width];

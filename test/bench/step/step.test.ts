@@ -10,19 +10,19 @@ import { profiles } from './profiles.ts';
 
 const bench = (...options: string[]) => ['test/bench/main.ts', 'step', ...options];
 
-describe('the benchmark of a training step @e2e', function () {
+describe('bench step @e2e', function () {
   this.timeout(300_000);
 
-  it('names everything that is wrong with its arguments', () => {
+  it('reports all invalid arguments', () => {
     const wrong = ['--profile', 'lenet', '--ratio', '1,x', '--policy', 'scheduled,fast', '--world-size', '1'];
     assert.throws(() => parse(wrong), /lenet[^]*--world-size 1[^]*--ratio x[^]*--policy fast/);
   });
 
-  describe('on this machine', () => {
+  describe('over loopback', () => {
     let ranks: RankProcess[] = [];
     afterEach(() => Promise.all(ranks.map((rank) => rank.end())));
 
-    it('emulates steps that are as long as their passes at least, and sums all gradients', async () => {
+    it('emulates steps that take at least their compute time and reduce all gradients', async () => {
       ranks = await startRanks({ world: 3, channels: 1, script: new URL('./rank.ts', import.meta.url) });
       const layers = profiles['resnet50']!();
       const asked = { layers, scale: 0.01, ratios: [1], policies: policyNames, steps: 2 };
@@ -35,12 +35,12 @@ describe('the benchmark of a training step @e2e', function () {
     });
   });
 
-  describe('in a network of its own', () => {
+  describe('in network namespaces', () => {
     before(function () {
       if (missingForNetwork().length > 0) this.skip();
     });
 
-    it('measures over links that are as slow as asked for, and prints one document', () => {
+    it('respects the link rate and prints one JSON document', () => {
       const options = [
         '--scale',
         '0.01',
@@ -75,7 +75,7 @@ describe('the benchmark of a training step @e2e', function () {
   });
 });
 
-/** The process of `unshare`, with which everything else ends. */
+/** Waits for the `unshare` child and returns its PID. All other processes die with it. */
 async function childOf({ pid }: ChildProcess): Promise<number> {
   for (;;) {
     try {

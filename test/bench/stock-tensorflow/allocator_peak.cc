@@ -1,4 +1,4 @@
-// An op that tells what the allocator of its device holds and has held at most: TensorFlow.js has no way to ask.
+// An op that reports the current and peak usage of the device allocator, which TensorFlow.js does not expose.
 #include "tensorflow/core/framework/allocator.h"
 #include "tensorflow/core/framework/common_shape_fns.h"
 #include "tensorflow/core/framework/op.h"
@@ -6,10 +6,10 @@
 
 namespace {
 
-// The allocator hands out multiples of so many bytes; counted in them, sizes fit into the int32 of TensorFlow.js.
+// Allocation granularity in bytes. Sizes in this unit fit in a TensorFlow.js int32.
 constexpr int64_t kUnit = 256;
 
-// Returns [bytes in use, bytes at the peak] / kUnit, -1 where the allocator does not count; then forgets the peak.
+// Returns [bytes in use, peak bytes] / kUnit, or -1 if the allocator has no statistics. Resets the peak.
 class AllocatorPeak : public tensorflow::OpKernel {
  public:
   explicit AllocatorPeak(tensorflow::OpKernelConstruction* context) : OpKernel(context) {}

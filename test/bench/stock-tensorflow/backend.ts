@@ -9,7 +9,7 @@ import { type StockPaths, stockPaths } from './paths.ts';
 
 export interface StockBackend {
   name: string;
-  /** Most bytes that the device's allocator has held since the last call; undefined if it does not count. */
+  /** Peak allocator usage since the last call; undefined if statistics are unavailable. */
   takePeakBytes: () => number | undefined;
 }
 
@@ -19,29 +19,27 @@ type NodeBackend = ReturnType<Tf['findBackend']> & {
   executeSingleOutput(op: string, attributes: object[], inputs: Tensor[]): Tensor;
 };
 
-/** The backend needs `core`. It imports that itself, or by way of `whole`. */
+/** The backend imports tfjs-core either directly or through the union package. */
 const core = '@tensorflow/tfjs-core';
 const whole = '@tensorflow/tfjs';
 
-const unitBytes = 256; // allocator_peak.cc
+const sliceBytes = 256; // kUnit in allocator_peak.cc
 
 /**
- * Opens TensorFlow.js's own Node backend, and registers it with the TensorFlow.js of this checkout, since two copies of
- * its core do not work together. A process has one such backend, for the first device and precision. Throws RangeError
- * if the backend is not set up, or if it finds no GPU but should use one.
+ * Opens the stock Node backend and registers it with this checkout's TensorFlow.js, because two copies of tfjs-core
+ * cannot interoperate. The backend is a per-process singleton, so the first call fixes the device and precision.
+ * @throws RangeError if the backend is not installed, or if a GPU is requested and none is found.
  */
 export function openStockBackend({ device, precision }: EngineSettings): StockBackend {
   const paths = stockPaths(process.env, device);
   if (!existsSync(paths.folder)) {
-    throw new RangeError(
-      `--engine stock-node: it is not set up here; run npm run bench -- stock-setup --device ${device}`,
-    );
+    throw new RangeError(`--engine stock-node is not installed; run npm run bench -- stock-setup --device ${device}`);
   }
   configure(precision);
   const opened = tf.findBackend(name) as NodeBackend | null;
   const backend = opened ?? load(paths);
   if (device === 'gpu' && !backend.isUsingGpuDevice) {
-    throw new RangeError('--device gpu: TensorFlow finds no GPU; npx hayate native doctor says why');
+    throw new RangeError('--device gpu: TensorFlow found no GPU; run npx hayate native doctor for details');
   }
   if (opened === null) tf.registerBackend(name, () => backend);
   return { name, takePeakBytes: () => (device === 'gpu' ? takePeakBytes(backend) : undefined) };
@@ -80,5 +78,5 @@ function takePeakBytes(backend: NodeBackend): number | undefined {
   const told = backend.executeSingleOutput('HayateBenchAllocatorPeak', [], []);
   const [, peakUnits] = told.dataSync();
   told.dispose();
-  return peakUnits === undefined || peakUnits <= 0 ? undefined : peakUnits * unitBytes;
+  return peakUnits === undefined || peakUnits <= 0 ? undefined : peakUnits * sliceBytes;
 }

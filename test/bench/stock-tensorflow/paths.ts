@@ -2,23 +2,23 @@ import path from 'node:path';
 import { cachePaths } from '../../../worker/engine/install/cache.ts';
 import { type Release, releaseOf } from '../../../worker/engine/install/release.ts';
 
-/** Version of TensorFlow.js's Node package, and of the core with which it runs here. */
+/** Version of both tfjs-node and tfjs-core. */
 export const stockVersion = '4.22.0';
 
-/** Where TensorFlow.js's Node package is, prepared for the library that the native engine uses. */
+/** Paths of a tfjs-node installation built against the native engine's TensorFlow library. */
 export interface StockPaths {
-  /** If it exists, it is complete. */
+  /** Created atomically when the installation is complete. */
   folder: string;
-  /** TensorFlow.js's Node package, and google-protobuf, which it loads. */
+  /** Contains tfjs-node and its dependency google-protobuf. */
   modules: string;
-  /** Its C++ part, compiled against `library`. */
+  /** The tfjs-node addon, compiled against `library`. */
   binding: string;
   /** Libraries and headers that `hayate native` has installed. */
   library: string;
   release: Release;
 }
 
-/** `env` says where caches are, as for the native engine. */
+/** `env` determines the cache directory, as it does for the native engine. */
 export function stockPaths(env: Readonly<Record<string, string | undefined>>, device: Release['device']): StockPaths {
   const release = releaseOf(device);
   const { root, library } = cachePaths(env, release);

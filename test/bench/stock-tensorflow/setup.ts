@@ -1,4 +1,4 @@
-/** `npm run bench -- stock-setup [--device cpu|gpu]`: installs TensorFlow.js's Node package, to compare with. */
+/** `npm run bench -- stock-setup [--device cpu|gpu]`: installs tfjs-node as a baseline. */
 import { existsSync } from 'node:fs';
 import { mkdir, rename, rm } from 'node:fs/promises';
 import path from 'node:path';
@@ -8,10 +8,10 @@ import { inspectMachine } from '../../../worker/engine/install/machine.ts';
 import { deviceOption } from '../engine-options.ts';
 import { type StockPaths, stockPaths, stockPathsIn, stockVersion } from './paths.ts';
 
-/** The package, and what it needs besides TensorFlow.js, which this checkout has. */
+/** tfjs-node and the one dependency that this checkout does not provide. */
 const packages = ['@tensorflow/tfjs-node', 'google-protobuf'];
 
-/** Runs the command with its arguments (without the name). What is there already stays. */
+/** Does nothing if the package is already installed. `argv` excludes the command name. */
 export async function run(argv: string[]): Promise<void> {
   const { values } = parseArgs({ args: argv, options: { device: { type: 'string', default: 'cpu' } } });
   const paths = stockPaths(process.env, deviceOption(values.device));
@@ -19,10 +19,7 @@ export async function run(argv: string[]): Promise<void> {
   console.log(`stock TensorFlow.js ${stockVersion} is ready in ${paths.folder}; choose it with --engine stock-node`);
 }
 
-/**
- * Installs and compiles the package. The folder appears only if everything has succeeded. Throws RangeError that names
- * everything that is missing.
- */
+/** Installs and compiles the package atomically. Throws a RangeError that lists all missing prerequisites. */
 async function setUp(paths: StockPaths): Promise<void> {
   const { nodeHeaders, compiler } = await inspectMachine(path.dirname(paths.folder), process.env);
   const problems = missingHeaders(paths);
@@ -32,12 +29,12 @@ async function setUp(paths: StockPaths): Promise<void> {
   const partial = stockPathsIn(`${paths.folder}.partial`, paths.library, paths.release);
   await rm(partial.folder, { recursive: true, force: true });
   await install(partial);
-  console.log('compiling its binding');
+  console.log('compiling the binding');
   await compile(partial, nodeHeaders, path.relative(paths.folder, paths.library));
   await rename(partial.folder, paths.folder);
 }
 
-/** A sentence for each header that the installed library lacks. */
+/** Returns one message per missing TensorFlow header. */
 function missingHeaders({ library, release }: StockPaths): string[] {
   const stage = `run npx hayate native ${release.device}`;
   if (!existsSync(library)) return [`TensorFlow's library for the ${release.device} is not installed here; ${stage}.`];
@@ -48,7 +45,7 @@ function missingHeaders({ library, release }: StockPaths): string[] {
     .map((name) => `tensorflow/${name} is missing; remove ${library} and ${stage}.`);
 }
 
-/** Installs the packages without their install scripts, which would download a TensorFlow of 2022. */
+/** Skips the packages' install scripts, which would download a 2022 release of TensorFlow. */
 async function install({ folder, modules }: StockPaths): Promise<void> {
   const everything = path.join(folder, 'npm');
   await mkdir(everything, { recursive: true });
@@ -62,7 +59,7 @@ async function install({ folder, modules }: StockPaths): Promise<void> {
   await rm(everything, { recursive: true });
 }
 
-/** Compiles the package's C++ files. For a GPU also the op that asks its allocator, allocator_peak.cc. */
+/** Compiles the package's C++ sources, plus allocator_peak.cc for GPUs. */
 async function compile({ modules, binding, library, release }: StockPaths, nodeHeaders: string, libraryFrom: string) {
   const sources = ['tfjs_backend.cc', 'tfjs_binding.cc'].map((name) =>
     path.join(modules, '@tensorflow/tfjs-node', 'binding', name),

@@ -10,7 +10,7 @@ import { trainAlone } from './train-alone.ts';
 
 const parameters = { learningRate: 0.01 };
 
-/** `engine`, and the lengths of all that was uploaded to it. */
+/** Wraps `engine` to record the length of every upload. */
 function watched(engine: Engine): { engine: Engine; uploaded: number[] } {
   const uploaded: number[] = [];
   const upload: Engine['upload'] = (data: HostData, shape, dtype) => {
@@ -28,7 +28,7 @@ function watched(engine: Engine): { engine: Engine; uploaded: number[] } {
 }
 
 describe('a resident batch', () => {
-  it('is uploaded once, and the ledger still equals the plan after every event', async () => {
+  it('is uploaded once, and live bytes still match the plan after every event', async () => {
     const { engine, uploaded } = watched(await openEngine('wasm'));
     const resident = withResidentBatch({ program: mnist as unknown as TrainingProgram, engine });
     const training = await buildTraining({ ...resident, parameters, batchSize: 16, seed: 1, recycling: true });

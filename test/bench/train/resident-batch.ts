@@ -10,8 +10,8 @@ export interface Resident {
 }
 
 /**
- * Uses the first batch of `program` in all steps, and copies it to the device only once, as benchmarks of other
- * frameworks do. For the ledger it comes and goes as always. The device's own allocator counts it all the time.
+ * Uploads the program's first batch once and reuses it in every step, as other frameworks' benchmarks do. The engine's
+ * byte counters still see the batch allocated and freed each step, while the device allocator holds it throughout.
  */
 export function withResidentBatch({ program, engine }: Resident): Resident {
   let batch: Batch | undefined;
@@ -21,7 +21,7 @@ export function withResidentBatch({ program, engine }: Resident): Resident {
       while (true) yield first;
     }
   };
-  // Object.values of a tensor would make a list of all its numbers.
+  // Object.values on a typed array would copy all its elements.
   const tensorsOf = (part: Batch['x']): readonly HostData[] =>
     ArrayBuffer.isView(part) ? [part] : Object.values(part);
   const isOfBatch = (numbers: HostData) =>
@@ -32,18 +32,16 @@ export function withResidentBatch({ program, engine }: Resident): Resident {
 interface Kept {
   handle: Handle;
   bytes: number;
-  /** Handles of the buffer that the user of the engine has not freed. At 0 the buffer is parked. */
+  /** Number of handles that the caller has not freed. At 0 the buffer is parked: allocated, but not counted. */
   held: number;
 }
 
-/**
- * The engine, except for data that is kept: uploaded once, counted only while it is held, and freed with the engine.
- */
+/** Wraps an engine so that matching data is uploaded once, counted only while referenced, and freed on dispose. */
 function keeping(engine: Engine, isKept: (data: HostData) => boolean): Engine {
   const byData = new Map<HostData, Kept>();
   const byBuffer = new Map<object, Kept>();
   let parkedBytes = 0;
-  /** The peak until something was last parked or taken up again. */
+  /** The peak up to the last time a buffer was parked or unparked. */
   let peakBytes = 0;
   let devicePeak = 0;
   const peakNow = () => Math.max(peakBytes, engine.peakBytes() - parkedBytes);

@@ -1,16 +1,13 @@
-import type { Training } from '../../../worker/compile/build.ts';
+import type { CompiledTraining } from '../../../worker/compile/build.ts';
 import type { DeviceMemory } from '../../../worker/engine/diagnostics.ts';
 import type { Reuse } from '../../../worker/memory/measured-reuse.ts';
 import { singleRankReducer } from '../../../worker/step/loopback.ts';
 import { runTraining } from '../../../worker/step/run.ts';
 
-/**
- * Steps that do not count. In the first one, and in the first that updates weights, engines choose algorithms and
- * compile.
- */
+/** Engines autotune and compile during the first step and the first weight update, so those are not timed. */
 const defaultWarmUpSteps = 2;
 
-/** Observes further steps, after those that count. */
+/** Observes extra steps after the timed ones. */
 interface Observer {
   steps: number;
   start(): void;
@@ -18,11 +15,11 @@ interface Observer {
 }
 
 /**
- * Trains in this process alone, and measures `steps` steps in the middle of the training. A device may get a
- * step while the last step is under way. So the time of a step is that from the end of the last step to its own end.
+ * Trains on a single rank and times `steps` steady-state steps. Steps may overlap on the device, so each is timed from
+ * the end of the previous step to its own end.
  */
 export async function trainAlone(
-  training: Training,
+  training: CompiledTraining,
   steps: number,
   warmupSteps: number = defaultWarmUpSteps,
   observer?: Observer,
@@ -39,7 +36,7 @@ export async function trainAlone(
   let exact = true;
   const { measuredPeakBytes } = await runTraining({
     training,
-    sums: singleRankReducer(training),
+    reducer: singleRankReducer(training),
     state: training.initial,
     rank: 0,
     worldSize: 1,
@@ -50,7 +47,7 @@ export async function trainAlone(
       if (message.kind !== 'step') return;
       endedMs.push(performance.now());
       if (message.step === warmupSteps) {
-        engine.resetPeak(); // forgets what choosing algorithms took
+        engine.resetPeak(); // exclude autotuning
       }
       if (message.step === counted) {
         held = engine.deviceMemory();
@@ -66,28 +63,26 @@ export async function trainAlone(
         console.error(message.warning);
       }
     },
-    // The last step also takes in its own sums. A training that stops before its end evaluates and saves nothing.
+    // Run one extra step, because the last one also applies its own update. Stopping early skips the final validation
+    // and checkpoint.
     stopAfter: () => observed + 1,
   });
   const [first, last] = [endedMs[warmupSteps - 1], endedMs[counted - 1]] as [number, number];
   return {
     peakBytes: measuredPeakBytes,
-    /** Most bytes that the device's own allocator held in the counted steps; undefined if there is none. */
+    /** Peak device allocator usage during the timed steps; undefined without an allocator. */
     allocatorPeakBytes: held?.peak,
-    /** Bytes that the allocator had taken from the device. */
+    /** Bytes that the allocator has reserved on the device. */
     allocatorReservedBytes: held?.reserved,
-    /** How much of the planned reuse of memory there was in one step; undefined if the engine has no addresses. */
+    /** Planned and actual buffer reuse in one step; undefined if the engine does not expose addresses. */
     reuse,
     seconds: seconds.slice(warmupSteps, counted),
     exposedSeconds: exposedSeconds.slice(warmupSteps, counted),
-    /**
-     * Time from the end of the last step before the counted ones to the end of the last counted one, divided by their
-     * number.
-     */
+    /** Wall time of the timed steps divided by their number. */
     windowSeconds: (last - first) / 1000 / steps,
-    /** Losses of all steps, also of those that do not count. */
+    /** Losses of all steps, including untimed ones. */
     losses,
-    /** Whether the engine held as many bytes as planned after every event. */
+    /** Whether live bytes matched the plan after every event. */
     exact,
   };
 }

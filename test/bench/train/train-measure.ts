@@ -13,8 +13,8 @@ import { withResidentBatch } from './resident-batch.ts';
 import { trainAlone } from './train-alone.ts';
 
 /**
- * `wasm` and `native` are our engines. The others are TensorFlow.js's own tape and optimizer: `stock` on the kernels of
- * our WASM engine, `stock-node` on its Node backend.
+ * `wasm` and `native` are Hayate's engines. The others use TensorFlow.js's gradient tape and optimizer: `stock` on
+ * Hayate's WASM kernels, `stock-node` on tfjs-node.
  */
 export type EngineChoice = 'wasm' | 'native' | 'stock' | 'stock-node';
 
@@ -24,35 +24,35 @@ export interface Asked extends Awaited<ReturnType<typeof trainingOf>>, EngineSet
   warmupSteps: number;
   /** All steps use the same batch, which stays on the device. */
   isBatchResident: boolean;
-  /** Also measures further steps kernel by kernel. Only for our engines. */
+  /** Runs extra steps with per-kernel timing. Not supported by the stock engines. */
   isProfiling: boolean;
 }
 
-/** Few, since every call is remembered. */
+/** Kept small because every call is recorded. */
 const profiledSteps = 10;
 
 export interface Measured {
   seconds: readonly number[];
   exposedSeconds: readonly number[];
-  /** Time of all counted steps together, divided by their number. */
+  /** Wall time of the timed steps divided by their number. */
   windowSeconds: number;
-  /** Peak of distinct live buffers in a step, by the plan; for TensorFlow.js by shapes. */
+  /** Peak live bytes per step, predicted by the memory plan or, for stock engines, from shapes. */
   predictedPeakBytes: number;
-  /** The same peak, as the engine counted it; null if nobody counts. */
+  /** Peak live bytes counted by the engine; null if it has no counter. */
   measuredPeakBytes: number | null;
-  /** Most bytes that the device's allocator held; null if unknown. */
+  /** Peak device allocator usage; null if unknown. */
   allocatorPeakBytes: number | null;
-  /** Bytes that the allocator had taken from the device; null if unknown. */
+  /** Bytes that the allocator has reserved on the device; null if unknown. */
   allocatorReservedBytes: number | null;
-  /** How much of the planned reuse of memory there was in one step; null if unknown. */
+  /** Planned and actual buffer reuse in one step; null if unknown. */
   reuse: Reuse | null;
-  /** Absent if convolutions have no layout of their own. */
+  /** Absent if the engine does not select convolution layouts. */
   layout?: Layout;
-  /** Absent unless it was asked for. */
+  /** Present only with `isProfiling`. */
   profile?: Profile;
 }
 
-/** Trains and measures. Throws RangeError if this machine cannot do what is asked for. */
+/** Runs and times the steps. Throws RangeError if this machine does not support the options. */
 export function measure(asked: Asked): Promise<Measured> {
   switch (asked.engine) {
     case 'wasm':
@@ -72,7 +72,7 @@ async function ours(asked: Asked, name: 'wasm' | 'native'): Promise<Measured> {
   const profiler = asked.isProfiling ? new Profiler(real) : undefined;
   const opened = { program: asked.program, engine: profiler?.engine ?? real };
   const { program, engine } = asked.isBatchResident ? withResidentBatch(opened) : opened;
-  const training = await buildTraining({ ...asked, program, engine, recycling: true, alone: true });
+  const training = await buildTraining({ ...asked, program, engine, recycling: true, singleRank: true });
   const { bytes } = training.plan.peak;
   if (name === 'wasm') refuseTooLarge(bytes);
   const {
@@ -128,7 +128,7 @@ function refuseTooLarge(bytes: number): void {
   if (bytes <= maxWasmBytes) return;
   const gib = (size: number) => (size / 2 ** 30).toFixed(1);
   throw new RangeError(
-    `a step would hold ${gib(bytes)} GiB, and the wasm engine has room for ${gib(maxWasmBytes)}; give a smaller --batch or --image-size`,
+    `a step needs ${gib(bytes)} GiB, but the wasm engine is limited to ${gib(maxWasmBytes)} GiB; use a smaller --batch or --image-size`,
   );
 }
 

@@ -3,6 +3,6 @@ import { serveCompute } from '../../../worker/rank/compute/serve.ts';
 import { withResidentBatch } from './resident-batch.ts';
 import { withoutEvaluation } from './without-evaluation.ts';
 
-/** Entry of the compute thread of a rank whose batch stays on the device. */
-if (parentPort === null) throw new Error('this module is the entry of a worker thread');
+/** Compute thread entry point for a rank with a device-resident batch. */
+if (parentPort === null) throw new Error('this module must run in a worker thread');
 serveCompute(parentPort, (opened) => withResidentBatch(withoutEvaluation(opened)));

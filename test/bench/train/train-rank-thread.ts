@@ -2,6 +2,6 @@ import { parentPort } from 'node:worker_threads';
 import { serveCompute } from '../../../worker/rank/compute/serve.ts';
 import { withoutEvaluation } from './without-evaluation.ts';
 
-/** Entry of a rank's compute thread: a worker's, but for what is not measured. */
-if (parentPort === null) throw new Error('this module is the entry of a worker thread');
+/** Compute thread entry point: the same as a worker's, but without validation. */
+if (parentPort === null) throw new Error('this module must run in a worker thread');
 serveCompute(parentPort, withoutEvaluation);

@@ -1,7 +1,7 @@
-/** One rank of a training, in a process of its own. It has a worker's channels and compute thread, but joins no group. */
+/** Process entry point for one training rank. It uses a worker's channels and compute thread, but no rendezvous. */
 import { digestState } from '../../../worker/checkpoint/digest.ts';
 import type { Channels } from '../../../worker/communication/channels.ts';
-import type { Built } from '../../../worker/compile/summary.ts';
+import type { BuildSummary } from '../../../worker/compile/summary.ts';
 import { ComputeLink } from '../../../worker/rank/compute-link.ts';
 import { FirstFailure } from '../../../worker/rank/first-failure.ts';
 import type { StepDone } from '../../../worker/step/messages.ts';
@@ -13,25 +13,25 @@ type Order<K extends RankOrder['kind']> = Extract<RankOrder, { kind: K }>;
 const failure = new FirstFailure();
 const done: { step: StepDone; endedMs: number }[] = [];
 let compute: ComputeLink | undefined;
-let built: Built | undefined;
+let built: BuildSummary | undefined;
 
-// Not before all ranks have finished: when a GPU leaves, the exchange ends for the others.
+// Close only after all ranks have finished: closing an NCCL communicator aborts the peers' all-reduces.
 process.once('disconnect', () => void compute?.close());
 
 await runRank(async (order, channels) => {
   switch (order.kind) {
     case 'build':
-      return failure.or(build(order));
+      return failure.race(build(order));
     case 'connect-gpus':
-      return failure.or(connectGpus(order));
+      return failure.race(connectGpus(order));
     case 'train':
-      return failure.or(train(order, channels));
+      return failure.race(train(order, channels));
     case 'steps':
     case 'emulate':
     case 'time':
     case 'invite':
     default:
-      throw new Error(`a rank of a training does not ${order.kind}`);
+      throw new Error(`the training benchmark does not support the ${order.kind} command`);
   }
 });
 
@@ -55,13 +55,13 @@ async function build({ config, engine, settings, isBatchResident }: Order<'build
 }
 
 async function connectGpus({ uniqueId, timeoutMs }: Order<'connect-gpus'>): Promise<FromRank> {
-  if (compute === undefined) throw new Error('GPUs are connected after build');
+  if (compute === undefined) throw new Error('connect-gpus must follow build');
   const { constants, planned } = await compute.connect(uniqueId, timeoutMs);
   return { kind: 'constants', constants, planned };
 }
 
 async function train({ plan }: Order<'train'>, channels: Channels): Promise<FromRank> {
-  if (compute === undefined || built === undefined) throw new Error('train comes after build');
+  if (compute === undefined || built === undefined) throw new Error('train must follow build');
   channels.onFailure(failure.fail);
   const { state, loss, measuredPeakBytes } = await compute.train(
     built.initial,

@@ -9,9 +9,9 @@ import { compareWorld, summaryOfWorld } from './train-world-summary.ts';
 type Summary = ReturnType<typeof summaryOfWorld> & { alone: ReturnType<typeof compareWorld> };
 
 /**
- * Trains with several ranks, and before that without an exchange. If each rank has a GPU of its own, one process does
- * that, otherwise as many as there are ranks, since they share the hardware. Prints the times of both. The process ends
- * with 1 if the ranks end with different weights.
+ * Times a baseline without communication, then a distributed run, and prints both. The baseline uses one process if
+ * each rank has its own GPU, and otherwise one per rank to reproduce hardware contention. Sets exit code 1 if the ranks
+ * finish with different weights.
  */
 export async function runWorld(
   model: Model,
@@ -20,9 +20,9 @@ export async function runWorld(
 ): Promise<void> {
   const { engine } = asked;
   if (engine === 'stock' || engine === 'stock-node') {
-    throw new RangeError(`--engine ${engine} has no exchange between ranks; leave --world-size out`);
+    throw new RangeError(`--engine ${engine} does not support distributed training; omit --world-size`);
   }
-  if (asked.isProfiling) throw new RangeError('--profile looks at one process; leave --world-size out');
+  if (asked.isProfiling) throw new RangeError('--profile supports only one process; omit --world-size');
   const request: WorldAsked = { ...asked, engine, source: sourceOf(model), world, channels, isGpuShared };
   const summary = await (isGpuShared
     ? onSharedGpu(world, process.env, (env) => measure(request, env))
@@ -30,7 +30,7 @@ export async function runWorld(
   if (json) console.log(JSON.stringify(await documentOf(model, request, summary)));
   else printSummary(model, request, summary);
   if (summary.identical) return;
-  console.error('the ranks ended with different weights: the exchange or an engine is wrong');
+  console.error('the ranks finished with different weights, which indicates a bug in the all-reduce or the engine');
   process.exitCode = 1;
 }
 

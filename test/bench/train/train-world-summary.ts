@@ -2,7 +2,7 @@ import { median } from '../document.ts';
 import type { TrainedRank } from '../rank-messages.ts';
 import type { WorldAsked, WorldMeasured } from './train-world.ts';
 
-/** Summary over the ranks: of each step the slowest rank, of each peak the highest. */
+/** Aggregates over ranks, taking the slowest rank for each step and the highest memory peak. */
 export function summaryOfWorld(
   { ranks, plan, predictedPeakBytes }: WorldMeasured,
   asked: Pick<WorldAsked, 'steps' | 'warmupSteps' | 'world' | 'batchSize'>,
@@ -32,15 +32,15 @@ export function summaryOfWorld(
     allReducedBytes: 4 * plan.buckets.reduce((sum, { elements }) => sum + elements, 0),
     predictedPeakBytes,
     measuredPeakBytes: Math.max(...ranks.map((rank) => rank.measuredPeakBytes)),
-    /** Whether all ranks ended with the same weights, bit for bit. */
+    /** Whether all ranks finished with bitwise identical weights. */
     identical: new Set(ranks.map(({ weightsDigest }) => weightsDigest)).size === 1,
     ranks: details,
   };
 }
 
 /**
- * Compares ranks that exchange gradients with processes that trained at the same time and exchanged nothing: the mean
- * time of all steps, since the median over steps of the slower rank is above that of either rank.
+ * Compares a distributed run with concurrent independent processes. Step times are compared by mean, because the median
+ * of per-step maxima would be biased against the distributed run.
  */
 export function compareWorld(
   { windowSeconds, samplesPerSecond }: ReturnType<typeof summaryOfWorld>,
@@ -51,9 +51,9 @@ export function compareWorld(
   return {
     processes: apart.length,
     stepSeconds: slowest,
-    /** Ratio of the times of a step. */
+    /** Distributed step time / baseline step time. */
     stepRatio: windowSeconds / slowest,
-    /** Ratio of the samples in a second. */
+    /** Distributed throughput / baseline throughput. */
     speedRatio: samplesPerSecond / alone,
   };
 }

@@ -25,7 +25,7 @@ async function bench(...args: string[]): Promise<Result> {
 describe('bench train --world-size @e2e', function () {
   this.timeout(120_000);
 
-  it('trains ranks as processes of their own, to the very weights of a group of workers', async () => {
+  it('runs one process per rank and reaches the same weights as real workers', async () => {
     const result = await bench('--world-size', '2', '--batch', '16', '--warm-up', '2', '--steps', '3');
     assert.deepEqual([result.world, result.identical, result.ranks.length], [2, true, 2]);
     assert.ok(result.stepSeconds > 0 && result.windowSeconds > 0 && result.allReducedBytes > 0);
@@ -49,7 +49,7 @@ describe('bench train --world-size @e2e', function () {
     }
   });
 
-  it('takes one batch a rank for all steps where it is resident, another on every rank', async () => {
+  it('gives each rank its own resident batch', async () => {
     const args = ['--world-size', '2', '--batch', '16', '--steps', '3'];
     const [fresh, resident] = [await bench(...args), await bench(...args, '--resident-batch')];
     assert.deepEqual([resident.residentBatch, resident.identical], [true, true]);
@@ -58,7 +58,7 @@ describe('bench train --world-size @e2e', function () {
     assert.equal(resident.measuredPeakBytes, resident.predictedPeakBytes);
   });
 
-  it('says in one sentence what it cannot do', async () => {
+  it('rejects unsupported options with a one-line error', async () => {
     const refused = (args: string[], sentence: RegExp) =>
       assert.rejects(run(...args), (error: unknown) => {
         const { code, stderr } = error as { code: number; stderr: string };
@@ -78,19 +78,19 @@ describe('rankEnvironment', () => {
   const gpu = { device: 'gpu', world: 2, isGpuShared: false } as const;
   const visible = (env: NodeJS.ProcessEnv, rank: number) => rankEnvironment(gpu, rank, env, 8)['CUDA_VISIBLE_DEVICES'];
 
-  it('shows every rank one GPU: its number, or its share of those that are visible', () => {
+  it('assigns each rank one of the visible GPUs', () => {
     assert.deepEqual([visible({}, 0), visible({}, 1)], ['0', '1']);
     const given = { CUDA_VISIBLE_DEVICES: '3,GPU-7' };
     assert.deepEqual([visible(given, 0), visible(given, 1), visible(given, 2)], ['3', 'GPU-7', '']);
   });
 
-  it('shows all ranks the same GPU where they share it', () => {
+  it('assigns all ranks the same GPU if it is shared', () => {
     const shared = (rank: number, env: NodeJS.ProcessEnv) =>
       rankEnvironment({ ...gpu, isGpuShared: true }, rank, env, 8)['CUDA_VISIBLE_DEVICES'];
     assert.deepEqual([shared(1, {}), shared(1, { CUDA_VISIBLE_DEVICES: '3,4' })], ['0', '3']);
   });
 
-  it('leaves GPUs alone for ranks on the CPU, and shares the cores among them', () => {
+  it('divides the cores among CPU ranks and keeps CUDA_VISIBLE_DEVICES', () => {
     const env = rankEnvironment(
       { device: 'cpu', world: 3, isGpuShared: false },
       1,
@@ -117,7 +117,7 @@ describe('summaryOfWorld', () => {
   const plan = { worldSize: 2, ranksPerHost: 1, order: 'Priority', chunkBytes: 64, buckets: [] } as const;
   const summary = (...ranks: TrainedRank[]) => summaryOfWorld({ ranks, plan, predictedPeakBytes: 8 }, asked);
 
-  it('takes of every step that counts the slowest rank, and the middle of those', () => {
+  it('takes the median over timed steps of the slowest rank', () => {
     const { stepSeconds, windowSeconds, samplesPerSecond, ranks } = summary(
       rank([99, 1, 2, 3, 99], 'a'),
       rank([99, 5, 1, 1, 99], 'a'),
@@ -129,7 +129,7 @@ describe('summaryOfWorld', () => {
     );
   });
 
-  it('compares with the slowest of the processes that exchanged nothing, and with all their samples', () => {
+  it("compares with the baseline's slowest process and total throughput", () => {
     const alone = (seconds: number) =>
       summaryOfWorld(
         { ranks: [rank([1, seconds, seconds, seconds, 1], 'a')], plan, predictedPeakBytes: 8 },
@@ -144,7 +144,7 @@ describe('summaryOfWorld', () => {
     });
   });
 
-  it('sees weights that differ', () => {
+  it('detects diverged weights', () => {
     const steps = [1, 1, 1, 1, 1];
     assert.equal(summary(rank(steps, 'a'), rank(steps, 'a')).identical, true);
     assert.equal(summary(rank(steps, 'a'), rank(steps, 'b')).identical, false);

@@ -1,12 +1,10 @@
-/**
- * `npm run bench -- train --world-size N`: trains with N ranks, each in a process, with a worker's exchange or without any.
- */
+/** `npm run bench -- train --world-size N`: trains with N processes, with or without all-reduce. */
 import { availableParallelism } from 'node:os';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { mergeConstants } from '../../../worker/communication/calibrate.ts';
 import { planAllReduce, sizes } from '../../../worker/communication/schedule/plan.ts';
 import type { AllReducePlan } from '../../../worker/communication/types.ts';
-import type { Planned } from '../../../worker/compile/summary.ts';
+import type { PlanSummary } from '../../../worker/compile/summary.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import type { ProgramSource } from '../../../worker/program/load.ts';
 import { gpuOf } from '../../../worker/rank/processes/gpu.ts';
@@ -37,15 +35,13 @@ export interface WorldMeasured {
 
 const timeoutSeconds = 120;
 
-/** Trains with every rank in a process of its own. Throws RangeError if a rank has no engine or no GPU. */
+/** Trains with one process per rank. Throws RangeError if a rank has no engine or no GPU. */
 export async function trainWorld(asked: WorldAsked, env: NodeJS.ProcessEnv): Promise<WorldMeasured> {
   const [measured] = await trainGroups(asked, [asked.world], env);
   return measured as WorldMeasured;
 }
 
-/**
- * Trains in `count` processes at the same time, which exchange nothing with each other. Throws as {@link trainWorld}.
- */
+/** Trains in `count` concurrent processes without communication. Throws like {@link trainWorld}. */
 export function trainApart(asked: WorldAsked, count: number, env: NodeJS.ProcessEnv): Promise<WorldMeasured[]> {
   return trainGroups(
     asked,
@@ -54,7 +50,7 @@ export function trainApart(asked: WorldAsked, count: number, env: NodeJS.Process
   );
 }
 
-/** Trains a group for each number of ranks in `sizes`. They begin together, when all are built. */
+/** Trains one process group per entry of `sizes`. The groups start together once all have compiled. */
 async function trainGroups(
   asked: WorldAsked,
   sizes: readonly number[],
@@ -82,7 +78,7 @@ async function trainGroups(
   } catch (error) {
     if (!(error instanceof RankError) || error.code !== 'EngineMissing') throw error;
     const each =
-      asked.device === 'gpu' && !asked.isGpuShared ? '; --world-size takes one GPU a rank, or add --share-gpu' : '';
+      asked.device === 'gpu' && !asked.isGpuShared ? '; --world-size needs one GPU per rank, or add --share-gpu' : '';
     throw new RangeError(`--engine ${asked.engine}: ${error.message}${each}`, { cause: error });
   } finally {
     await Promise.all(groups.flatMap(({ ranks }) => ranks.map((rank) => rank.end())));
@@ -106,11 +102,11 @@ async function build(ranks: readonly RankProcess[], asked: WorldAsked): Promise<
       : { kind: 'connect-gpus', uniqueId, timeoutMs: 1000 * timeoutSeconds };
   const connected = await Promise.all(ranks.map((rank) => rank.ask(connect, 'constants')));
   const [first, ...others] = built.map((each, rank) => connected[rank]?.planned ?? each.planned) as [
-    Planned,
-    ...Planned[],
+    PlanSummary,
+    ...PlanSummary[],
   ];
   if (others.some(({ planHash }) => planHash !== first.planHash)) {
-    throw new Error('the ranks have planned different steps');
+    throw new Error('the ranks compiled different step plans');
   }
   const constants = mergeConstants(connected.map((answer) => answer.constants));
   const { order, algorithm } = communication;
@@ -126,8 +122,8 @@ async function trainOn(ranks: readonly RankProcess[], built: BuiltGroup): Promis
 }
 
 /**
- * Environment of a rank. Of the GPUs that this process sees, each rank sees the one with its own number, or all ranks
- * see the first if they share a GPU. On the CPU the ranks share the cores.
+ * Returns a rank's environment. Rank r gets the r-th visible GPU, or the first if the GPU is shared. CPU cores are
+ * divided evenly among the ranks.
  */
 export function rankEnvironment(
   { device, world, isGpuShared }: Pick<WorldAsked, 'device' | 'world' | 'isGpuShared'>,
@@ -151,7 +147,7 @@ const communication = {
   timeoutSeconds,
 } as const;
 
-/** A worker's configuration, as far as its compute thread reads it. */
+/** A worker configuration. Only the fields that the compute thread reads are meaningful. */
 function configOf(asked: WorldAsked, rank: number): WorkerConfig {
   const { source, parameters, batchSize, seed, world, device, precision, steps, warmupSteps } = asked;
   return {
@@ -165,8 +161,8 @@ function configOf(asked: WorldAsked, rank: number): WorkerConfig {
       program: source,
       parameters: parameters as WorkerConfig['training']['parameters'],
       globalBatchSize: world * batchSize,
-      // The last step also takes in its own sums. Ranks that do not wait for each other go on until all have finished
-      // their counted steps.
+      // The last step is untimed because it also applies its own update. Independent processes run extra steps to keep
+      // the hardware loaded until all have finished their timed steps.
       steps: warmupSteps + steps + 1 + (world === 1 ? warmupSteps : 0),
       seed,
       precision: precision === 'tf32' ? 'TF32' : 'Float32',

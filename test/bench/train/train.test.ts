@@ -26,7 +26,7 @@ const refused = (args: string[], sentence: RegExp) =>
 
 describe('bench train @e2e', () => {
   for (const engine of ['wasm', 'stock']) {
-    it(`times steps of a small ResNet-50 on ${engine}, which hold what was predicted`, async () => {
+    it(`times a small ResNet-50 on ${engine}, with peak memory as predicted`, async () => {
       const { bench: name, repeats, results } = await bench('train', ...small, '--steps', '3', '--engine', engine);
       const [result] = results as [Row];
       assert.deepEqual([name, repeats, results.length], ['train', 3, 1]);
@@ -61,7 +61,7 @@ describe('bench train @e2e', () => {
     });
   }
 
-  it('says where the time of a step goes, when asked for a profile', async () => {
+  it('breaks down the step time with --profile', async () => {
     const [result] = (await bench('train', ...small, '--steps', '3', '--profile')).results as [Row];
     const { steps, stepMilliseconds, betweenCallsMilliseconds, kernels, longest } = result['profile'] as Profile;
     assert.equal(steps, 10);
@@ -69,7 +69,7 @@ describe('bench train @e2e', () => {
     assert.ok(Math.abs(sum + betweenCallsMilliseconds - stepMilliseconds) < 1e-6);
     assert.ok(sum > 0 && betweenCallsMilliseconds > 0);
     const calls = new Map(kernels.map(({ name, callsPerStep }) => [name, callsPerStep]));
-    // 53 convolutions; the first one's image needs no gradient
+    // There are 53 convolutions, and the first needs no input gradient.
     assert.deepEqual(
       ['FusedConv2D', 'Conv2DBackpropFilter', 'Conv2DBackpropInput', 'upload', 'update by momentum'].map((name) =>
         calls.get(name),
@@ -83,12 +83,12 @@ describe('bench train @e2e', () => {
     );
   });
 
-  it('goes on where the data of a model begins again', async () => {
+  it('continues across an epoch boundary', async () => {
     const { results } = await bench('train', '--model', 'mnist', '--batch', '2900', '--warm-up', '1', '--steps', '1');
     assert.ok((results[0] as Row).stepSeconds > 0);
   });
 
-  it('refuses in one sentence what it cannot do', async function () {
+  it('rejects unsupported options with a one-line error', async function () {
     this.timeout(30_000);
     await refused(['train'], /--model: one of mnist, .*resnet50 is needed/);
     await refused(['train', '--model', 'lenet'], /--model lenet/);
@@ -104,7 +104,7 @@ describe('bench train @e2e', () => {
 });
 
 describe('bench memory --plan-only @e2e', () => {
-  it('plans a step and runs nothing', async () => {
+  it('plans a step without running it', async () => {
     const { results } = await bench('memory', '--model', 'alexnet', '--width', '0.125', '--plan-only');
     const [result] = results as [Row];
     assert.ok((result['stockPeakBytes'] as number) > (result['plannedPeakBytes'] as number));

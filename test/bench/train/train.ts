@@ -1,11 +1,8 @@
-/**
- * `npm run bench -- train`: how long a training step takes, in one process or in several, here and in TensorFlow.js
- * itself.
- */
+/** `npm run bench -- train`: measures step time in one or more processes, in Hayate or in stock TensorFlow.js. */
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { defaultChannels } from '../../../worker/communication/channels.ts';
-import { reuseSentence } from '../../../worker/memory/measured-reuse.ts';
+import { reuseMessage } from '../../../worker/memory/measured-reuse.ts';
 import { type BenchDocument, wholeNumber } from '../document.ts';
 import { engineOptions, engineSettings } from '../engine-options.ts';
 import { machineWith } from '../gpu-machine.ts';
@@ -19,7 +16,7 @@ const engines: readonly EngineChoice[] = ['wasm', 'native', 'stock', 'stock-node
 interface Result extends ReturnType<typeof summaryOf> {
   model: string;
   batch: number;
-  /** Height and width of images; null if the model has one size only. */
+  /** Image height and width; null if the model has a fixed input size. */
   imageSize: number | null;
   world: number;
   engine: EngineChoice;
@@ -27,11 +24,11 @@ interface Result extends ReturnType<typeof summaryOf> {
   precision: Asked['precision'];
   residentBatch: boolean;
   optimizer: string;
-  /** Peak of the process's memory on the host, by the system's count. */
+  /** Peak resident set size. */
   processPeakBytes: number;
 }
 
-/** Runs the benchmark with command-line arguments (without the name). */
+/** `argv` excludes the benchmark name. */
 export async function run(argv: string[]): Promise<void> {
   const { values } = parseArgs({
     args: argv,
@@ -60,13 +57,11 @@ export async function run(argv: string[]): Promise<void> {
   }
   if (engine === 'stock' && (values['resident-batch'] || values['warm-up'] !== undefined)) {
     throw new RangeError(
-      '--engine stock takes a new batch every step and warms up for one; leave --resident-batch and --warm-up out',
+      '--engine stock loads a new batch every step and warms up for one step; omit --resident-batch and --warm-up',
     );
   }
   if (values.profile && (engine === 'stock' || engine === 'stock-node')) {
-    throw new RangeError(
-      `--engine ${engine} is TensorFlow.js's own step, kernels of which nobody marks; leave --profile out`,
-    );
+    throw new RangeError(`--engine ${engine} does not support profiling; omit --profile`);
   }
   const defaultWarmUp = engine === 'stock' ? '1' : settings.device === 'gpu' ? '10' : '2';
   const asked: Asked = {
@@ -125,7 +120,7 @@ function printResult(result: Result, steps: number): void {
   const mib = (bytes: number | null) => (bytes === null ? 'not' : `${(bytes / 2 ** 20).toFixed(1)} MiB`);
   const ms = (seconds: number) => `${(1000 * seconds).toPrecision(4)} ms`;
   const { allocatorReservedBytes: reserved } = result;
-  const taken = reserved === null ? '' : `, which has taken ${mib(reserved)}`;
+  const taken = reserved === null ? '' : ` (${mib(reserved)} reserved)`;
   console.log(`
 ${model}, batch ${batch}, ${optimizer}, engine ${engine} on the ${device} in ${precision}, median of ${steps} steps in one process
   step     ${ms(stepSeconds)}, of which ${ms(result.exposedCommunicationSeconds)} waiting for sums; ${ms(windowSeconds)} a step over all
@@ -139,5 +134,5 @@ function choicesText(choices: Result['choices']): string {
 }
 
 function reuseText(reuse: Result['reuse']): string {
-  return reuse === null ? '' : `\n  reuse    ${reuseSentence(reuse)}`;
+  return reuse === null ? '' : `\n  reuse    ${reuseMessage(reuse)}`;
 }

@@ -1,7 +1,6 @@
-import type { Opened } from '../../../worker/rank/compute/serve.ts';
+import type { ProgramAndEngine } from '../../../worker/rank/compute/serve.ts';
 
-/** The same training without validation. */
-export function withoutEvaluation({ program: loaded, engine }: Opened): Opened {
+export function withoutEvaluation({ program: loaded, engine }: ProgramAndEngine): ProgramAndEngine {
   const { validation: _, ...program } = loaded;
   return { program, engine };
 }

@@ -1,7 +1,7 @@
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
-# Only the node's own network reaches this kubelet.
+# This kubelet is reachable only from the node's network namespace.
 authentication: { anonymous: { enabled: true }, webhook: { enabled: false } }
 authorization: { mode: AlwaysAllow }
 cgroupDriver: cgroupfs
@@ -9,8 +9,8 @@ failCgroupV1: false
 failSwapOn: false
 clusterDomain: cluster.local
 clusterDNS: [10.96.0.10]
-# The machine's own name servers are out of reach.
+# The host's name servers are unreachable.
 resolvConf: ""
-# A fuller disk is no reason to end pods, or to delete images that nobody can pull again.
+# Disk pressure must not evict pods or delete images, which cannot be pulled again.
 evictionHard: { memory.available: 100Mi, nodefs.available: 1%, imagefs.available: 1% }
 imageGCHighThresholdPercent: 100

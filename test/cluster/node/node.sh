@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# The first process of the node, started by run.sh.
+# The node's init process, started by run.sh.
 # usage: node.sh BINARIES IMAGES FILES CGROUP
 set -euo pipefail
 read -r pid _ </proc/self/stat # the process id on the host: /proc is still the host's
 conf=$(dirname "$(readlink -f "$0")")
 trap exit TERM
-{ cat >/dev/null; kill $$; } <&0 & # at the end of standard input
+{ cat >/dev/null; kill $$; } <&0 & # exit when stdin closes
 
-# The node has a /proc, /run and /var of its own. The host's files that it needs are in /mnt.
+# The node has a private /proc, /run and /var. Host files are mounted under /mnt.
 mount -t proc proc /proc
 mount -t tmpfs tmpfs /mnt
 mkdir /mnt/{bin,images,conf}
@@ -19,7 +19,7 @@ mount -t tmpfs tmpfs /run
 mkdir -p /var/{log,tmp}
 export PATH=/mnt/bin:$PATH KUBECONFIG=/var/kubeconfig
 
-# The node's network has no way out. The addresses of the API server's Service and of DNS belong to the node itself.
+# The network is isolated. The Service IPs of the API server and DNS are assigned directly to the node.
 ip=10.99.0.1
 ip link set lo up
 ip link add node0 type bridge
@@ -27,7 +27,7 @@ ip link set node0 up
 for address in $ip/24 10.96.0.1/32 10.96.0.10/32; do ip address add $address dev node0; done
 echo 1 >/proc/sys/net/ipv4/ip_forward
 
-keep() { # COMMAND...: starts it again whenever it ends
+keep() { # COMMAND...: restarts the command whenever it exits
   while :; do
     "$@" &
     echo $! >"/run/$1.pid"
@@ -36,7 +36,7 @@ keep() { # COMMAND...: starts it again whenever it ends
   done </dev/null >>"/var/log/$1.log" 2>&1 &
 }
 
-await() { # COMMAND...: until it succeeds; after two minutes the node gives up and shows its logs
+await() { # COMMAND...: retries until success; after two minutes, prints the logs and exits
   local end=$((SECONDS + 120))
   until "$@" >/dev/null 2>&1; do
     if ((SECONDS > end)); then

@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
-# Runs a Kubernetes node with its control plane. When pods can run, it prints the id of the node's first process
-# and the folder with the node's files. When standard input closes, the node ends and its files are removed.
+# Runs a single-node Kubernetes cluster. Once it is ready, prints the PID of the node's init process and its data
+# directory. When stdin closes, the node stops and its files are removed.
 # usage: run.sh BINARIES IMAGES
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 files=$(mktemp -d --tmpdir hayate-node.XXXXXX)
 cgroup=/hayate-test-$$
 hierarchies=(/sys/fs/cgroup)
-[ -e /sys/fs/cgroup/cgroup.procs ] || hierarchies=(/sys/fs/cgroup/*/) # version 1: one for each controller
+[ -e /sys/fs/cgroup/cgroup.procs ] || hierarchies=(/sys/fs/cgroup/*/) # cgroup v1: one hierarchy per controller
 
 for hierarchy in "${hierarchies[@]}"; do mkdir -p "$hierarchy$cgroup"; done
-# When the first process ends, the kernel ends all others in its namespaces and takes their mounts and networks away.
+# When init exits, the kernel kills all processes in the PID namespace and removes the mounts and the network.
 unshare --pid --fork --kill-child --mount --net "$here/node.sh" "$1" "$2" "$files" "$cgroup" || status=$?
 for hierarchy in "${hierarchies[@]}"; do
-  for _ in {1..50}; do # a process that was killed may take a moment to leave
+  for _ in {1..50}; do # killed processes take a moment to exit
     [ -e "$hierarchy$cgroup" ] || break
     find "$hierarchy$cgroup" -depth -type d -exec rmdir {} + 2>/dev/null || sleep 0.1
   done

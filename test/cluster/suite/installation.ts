@@ -12,17 +12,17 @@ import {
   run,
 } from '../kubernetes.ts';
 
-describe('An installation with Helm', () => {
-  it('has a test that passes', () => run('helm', ['test', 'hayate', '--namespace', operatorNamespace, '--logs']));
+describe('A Helm installation', () => {
+  it('passes helm test', () => run('helm', ['test', 'hayate', '--namespace', operatorNamespace, '--logs']));
 
-  it('can serve a single namespace, in which the API server warns of nothing', async () => {
+  it('can be namespace-scoped without API warnings', async () => {
     await apply(restrictedNamespace('team-a'));
     const values = 'images.registry=localhost,scope=namespace,networkPolicies.enabled=true';
     const objects = await run('helm', ['template', 'hayate', chart, '--namespace=team-a', '--set', values]);
     await run('kubectl', ['apply', '--dry-run=server', '--warnings-as-errors', '--filename=-'], objects);
   });
 
-  it('can be changed, removed and made again while a job trains, and touches none of its pods', async () => {
+  it('can be upgraded, uninstalled and reinstalled without affecting a running job', async () => {
     const training = { program: { builtin: 'mnist' }, globalBatchSize: 64, steps: 1_000_000 };
     await createJob({ client }, mnistJob('untouched', { workers: { replicas: 2 }, training }));
     const { progress: before } = await jobUntil('untouched', ({ progress }) => (progress?.step ?? 0) > 0);
@@ -35,7 +35,7 @@ describe('An installation with Helm', () => {
     await run('helm', ['uninstall', 'hayate', '--namespace', operatorNamespace, '--wait']);
     assert.equal(await pods(), uids);
     await install();
-    // The new operator reads how far they are.
+    // The new operator resumes progress updates.
     await jobUntil('untouched', ({ progress }) => (progress?.time ?? '') > (before?.time ?? ''));
     assert.equal(await pods(), uids);
   });

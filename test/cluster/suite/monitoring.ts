@@ -7,15 +7,15 @@ import { discover } from '../../dashboards/discovery.ts';
 import { dashboards } from '../../dashboards/expressions.ts';
 import { startDocumentedPrometheus } from '../../dashboards/monitored-cluster.ts';
 import { emptyPanels } from '../../dashboards/panels.ts';
-import { findPrometheus, missing } from '../../dashboards/prometheus.ts';
+import { findPrometheus, prometheusMissing } from '../../dashboards/prometheus.ts';
 import { createJob, mnistJob } from '../../e2e/local-cluster.ts';
-import { chart, client, jobUntil, killContainer, success } from '../kubernetes.ts';
+import { chart, client, jobUntil, killContainer, waitForSuccess } from '../kubernetes.ts';
 
 describe('Prometheus on a real cluster', () => {
-  it('has numbers for every panel of the dashboards, and no alert, after a training that lost a worker', async function () {
+  it('has data for every panel, and no alert, after a job that lost a worker', async function () {
     const program = findPrometheus('prometheus');
     if (program === undefined) {
-      console.error(`left out: ${missing}`);
+      console.error(`skipped: ${prometheusMissing}`);
       this.skip();
     }
     const directory = await mkdtemp(path.join(tmpdir(), 'hayate-monitoring-'));
@@ -28,7 +28,7 @@ describe('Prometheus on a real cluster', () => {
       await createJob({ client }, mnistJob('watched', { workers: { replicas: 2 }, training }));
       await jobUntil('watched', ({ phase }) => phase === 'Running');
       await killContainer('watched-w1-a1');
-      await success('watched');
+      await waitForSuccess('watched');
       // The last scrape may be older than the end of the job.
       const ended = 'hayate_job_phase{job_name="watched", phase="Succeeded"} == 1';
       while ((await prometheus.query(ended)).length === 0) await sleep(200);

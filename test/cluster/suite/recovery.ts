@@ -15,15 +15,15 @@ import {
   onNode,
   operatorNamespace,
   run,
-  success,
+  waitForSuccess,
 } from '../kubernetes.ts';
 
 const programs = path.resolve(import.meta.dirname, '../../e2e/programs');
-/** 20 seconds at the program's pace: enough time for each disturbance, on any machine. */
+/** About 20 s of training, which leaves time to inject each fault on any machine. */
 const steps = 200;
 const parameters = { batchMs: 100 };
 
-describe('A training with checkpoints on a volume', () => {
+describe('A job with persistent checkpoints', () => {
   let undisturbed: string | undefined;
 
   const start = (name: string): Promise<void> => {
@@ -36,25 +36,25 @@ describe('A training with checkpoints on a volume', () => {
     return createJob({ client }, mnistJob(name, spec));
   };
 
-  /** Disturbs a job after its first checkpoint, and checks that it ends with the same weights as an undisturbed one. */
-  const survives = async (name: string, disturb: () => Promise<unknown>): Promise<TrainingJobStatus> => {
+  /** Injects a fault after the first checkpoint, and checks that the final weights match a fault-free run. */
+  const survives = async (name: string, injectFault: () => Promise<unknown>): Promise<TrainingJobStatus> => {
     await start(name);
     await jobUntil(name, ({ checkpoint }) => (checkpoint?.step ?? 0) > 0);
-    await disturb();
-    const status = await success(name);
+    await injectFault();
+    const status = await waitForSuccess(name);
     assert.equal(status.progress?.weightsDigest, undisturbed);
     return status;
   };
 
-  const restarts = async (name: string, disturb: () => Promise<unknown>): Promise<void> => {
-    const { attempt = 1 } = await survives(name, disturb);
-    assert.ok(attempt > 1, 'it has not started again');
+  const restarts = async (name: string, injectFault: () => Promise<unknown>): Promise<void> => {
+    const { attempt = 1 } = await survives(name, injectFault);
+    assert.ok(attempt > 1, 'the job did not restart');
     assert.match(await kubectl('logs', `${name}-w0-a${attempt}`), new RegExp(`from step [1-9][0-9]* to ${steps}`));
   };
 
-  const goesOn = async (name: string, disturb: () => Promise<unknown>): Promise<void> => {
-    const { failures = [] } = await survives(name, disturb);
-    // On a busy machine a rank may get no CPU time for seconds, so that the others take it for lost.
+  const continues = async (name: string, injectFault: () => Promise<unknown>): Promise<void> => {
+    const { failures = [] } = await survives(name, injectFault);
+    // On a busy machine, a rank may be starved of CPU for seconds and get fenced by its peers.
     const others = failures.filter(({ reason }) => reason !== 'Fenced');
     assert.deepEqual(others, []);
   };
@@ -84,29 +84,29 @@ describe('A training with checkpoints on a volume', () => {
       },
     );
     await start('undisturbed');
-    undisturbed = (await success('undisturbed')).progress?.weightsDigest;
+    undisturbed = (await waitForSuccess('undisturbed')).progress?.weightsDigest;
     assert.ok(undisturbed);
   });
 
-  it('gives its model to whoever exports the job after its end', async () => {
-    const folder = await mkdtemp(path.join(tmpdir(), 'hayate-exported-'));
+  it('can be exported after it has finished', async () => {
+    const directory = await mkdtemp(path.join(tmpdir(), 'hayate-exported-'));
     try {
-      const printed = await run('npx', ['hayate', 'export', 'undisturbed', '--output', folder]);
+      const printed = await run('npx', ['hayate', 'export', 'undisturbed', '--output', directory]);
       assert.match(printed, new RegExp(`after ${steps} steps`));
-      const { format } = JSON.parse(readFileSync(path.join(folder, 'undisturbed', 'model.json'), 'utf8'));
+      const { format } = JSON.parse(readFileSync(path.join(directory, 'undisturbed', 'model.json'), 'utf8'));
       assert.equal(format, 'layers-model');
     } finally {
-      await rm(folder, { recursive: true });
+      await rm(directory, { recursive: true });
     }
   });
 
-  it('starts again from the last checkpoint when a worker is killed', () =>
+  it('resumes from the latest checkpoint after a worker is killed', () =>
     restarts('killed', () => killContainer('killed-w1-a1')));
 
-  it('starts again from the last checkpoint when a pod is deleted', () =>
+  it('resumes from the latest checkpoint after a pod is deleted', () =>
     restarts('deleted', () => kubectl('delete', 'pod', 'deleted-w1-a1')));
 
-  it('starts again from the last checkpoint when it was suspended', () =>
+  it('resumes from the latest checkpoint after a suspension', () =>
     restarts('suspended', async () => {
       const suspend = (value: boolean) =>
         kubectl('patch', 'trainingjob', 'suspended', '--type=merge', `--patch={"spec":{"suspend":${value}}}`);
@@ -116,18 +116,17 @@ describe('A training with checkpoints on a volume', () => {
       await suspend(false);
     }));
 
-  it('does not notice that the kubelet of its node starts again', () =>
-    goesOn('kubelet', () => onNode('kill $(cat /run/kubelet.pid)')));
+  it('is unaffected by a kubelet restart', () => continues('kubelet', () => onNode('kill $(cat /run/kubelet.pid)')));
 
-  it('does not notice that the leading operator is killed and another one takes over', () =>
-    goesOn('led', async () => {
+  it('is unaffected by an operator failover', () =>
+    continues('led', async () => {
       const before = await leader();
       await killContainer(before.split('_')[0] ?? '', operatorNamespace);
       while ((await leader()) === before) await sleep(1000);
     }));
 });
 
-/** Identity of the operator's replica that holds the lease: the name of its pod and a random suffix. */
+/** Identity of the lease holder: its pod name and a random suffix. */
 const leader = (): Promise<string> =>
   kubectl(
     'get',

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Fills the folder TARGET with the programs of a node: Kubernetes, etcd, CoreDNS and Helm from Go modules, the others from
-# packages of Debian, which are unpacked and not installed.
+# Writes the node binaries to TARGET. Kubernetes, etcd, CoreDNS and Helm are built from Go modules; the others are
+# extracted from Debian packages.
 # usage: build.sh TARGET
 set -euo pipefail
 target=$(readlink -f "$1")
@@ -13,7 +13,7 @@ for package in "$packages"/*.deb; do dpkg -x "$package" "$packages"; done
 cp "$packages"/usr/bin/{containerd,containerd-shim-runc-v2,ctr} "$packages/usr/sbin/runc" "$target"
 cp -r "$packages/usr/lib/cni" "$target"
 
-# The image of the process that holds a pod's network: it sleeps.
+# The pause image, which holds a pod's network namespace.
 image=$packages/image
 mkdir "$image"
 tar -C "$packages/bin" -cf "$image/layer.tar" busybox
@@ -25,9 +25,9 @@ echo '[{"Config": "config.json", "RepoTags": ["localhost/pause:1"], "Layers": ["
 tar -C "$image" -cf "$target/pause.tar" .
 
 export CGO_ENABLED=0
-compile() { # FOLDER PACKAGE [LINKER FLAG...]; `tool` stands for the tools that the folder's go.mod names
+compile() { # DIRECTORY PACKAGE [LINKER FLAG...]; the package `tool` means all tools in go.mod
   go build -C "$1" -mod=readonly -buildvcs=false -trimpath -ldflags "-s -w ${*:3}" -o "$target/" "$2" &
-  wait $! # and not in the foreground, so that the end of this script ends the compiler
+  wait $! # runs in the background so that the EXIT trap can kill the compiler
 }
 version=$(go list -C kubernetes -m -f '{{.Version}}' k8s.io/kubernetes)
 IFS=v. read -r _ major minor _ <<<"$version"

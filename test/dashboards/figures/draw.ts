@@ -1,11 +1,14 @@
-/** Draws what record.ts has recorded: `npx node test/dashboards/figures/draw.ts run.json` writes docs/pictures/dashboard-*.svg. */
+/**
+ * Renders the output of record.ts: `npx node test/dashboards/figures/draw.ts run.json` writes
+ * docs/figures/dashboard-*.svg.
+ */
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { bars, numbers } from './now.ts';
-import { overTime, type Size } from './over-time.ts';
 import { colors, text } from './paint.ts';
 import type { Recording } from './recording.ts';
+import { bars, numbers } from './stat.ts';
 import { table } from './table.ts';
+import { overTime, type Size } from './time-series.ts';
 
 /** Size of one column (of 24) and one row of a dashboard, and the gap between panels, in pixels. */
 const cell = { width: 50, height: 34, gap: 8 };
@@ -13,30 +16,30 @@ const head = 52;
 const foot = 34;
 const titleHeight = 30;
 
-function content(answered: Recording['panels'][number], recording: Recording, size: Size): string {
-  const { type } = answered.panel;
+function content(panelData: Recording['panels'][number], recording: Recording, size: Size): string {
+  const { type } = panelData.panel;
   switch (type) {
     case 'stat':
-      return numbers(answered, size);
+      return numbers(panelData, size);
     case 'timeseries':
-      return overTime(answered, recording, size);
+      return overTime(panelData, recording, size);
     case 'bargauge':
-      return bars(answered, size);
+      return bars(panelData, size);
     case 'table':
-      return table(answered, size);
+      return table(panelData, size);
     default:
-      throw new Error(`nobody can draw a panel of type ${type}`);
+      throw new Error(`unsupported panel type ${type}`);
   }
 }
 
 function svg(recording: Recording): string {
-  const { title, chosen, panels, from, to } = recording;
+  const { title, variables, panels, from, to } = recording;
   const width = 24 * cell.width + cell.gap;
   const rows = Math.max(...panels.map(({ panel: { gridPos } }) => gridPos.y + gridPos.h));
   const height = head + rows * cell.height + foot;
   const minutes = Math.round((to - from) / 60);
-  const drawn = panels.map((answered) => {
-    const { panel } = answered;
+  const drawn = panels.map((panelData) => {
+    const { panel } = panelData;
     const { x, y, w, h } = panel.gridPos;
     const size = { width: w * cell.width - cell.gap, height: h * cell.height - cell.gap };
     return [
@@ -44,7 +47,7 @@ function svg(recording: Recording): string {
       `<rect width="${size.width}" height="${size.height}" rx="6" fill="${colors.panel}" stroke="${colors.border}"/>`,
       text(12, 21, panel.title, 13, colors.text, ' font-weight="600"'),
       `<g transform="translate(0 ${titleHeight})">`,
-      content(answered, recording, { width: size.width, height: size.height - titleHeight }),
+      content(panelData, recording, { width: size.width, height: size.height - titleHeight }),
       '</g></g>',
     ].join('\n');
   });
@@ -53,7 +56,7 @@ function svg(recording: Recording): string {
     `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}" font-family="Inter, system-ui, 'Segoe UI', 'DejaVu Sans', sans-serif">`,
     `<rect width="${width}" height="${height}" rx="10" fill="${colors.page}"/>`,
     text(16, 33, title, 18, colors.text, ' font-weight="600"'),
-    text(width - 16, 33, chosen, 13, colors.dim, ' text-anchor="end"'),
+    text(width - 16, 33, variables, 13, colors.dim, ' text-anchor="end"'),
     ...drawn,
     text(16, height - 13, note, 12, colors.dim),
     '</svg>',
@@ -63,5 +66,5 @@ function svg(recording: Recording): string {
 
 const recordings = JSON.parse(readFileSync(process.argv[2] ?? 'run.json', 'utf8')) as Record<string, Recording>;
 for (const [name, recording] of Object.entries(recordings)) {
-  writeFileSync(path.resolve(import.meta.dirname, `../../../docs/pictures/dashboard-${name}.svg`), svg(recording));
+  writeFileSync(path.resolve(import.meta.dirname, `../../../docs/figures/dashboard-${name}.svg`), svg(recording));
 }

@@ -1,7 +1,7 @@
 import type { Panel } from '../expressions.ts';
 import type { Series } from '../prometheus.ts';
 
-/** Colours of the figure, and those that the dashboards call by name. */
+/** Theme colors, and the named colors that dashboards use. */
 export const colors = {
   page: '#101318',
   panel: '#181c23',
@@ -17,28 +17,28 @@ export const colors = {
   purple: '#b48ede',
 } as const;
 
-/** For series without a colour of their own, in this order. */
+/** Default series colors. */
 const palette = [colors.green, colors.blue, colors.yellow, colors.purple, colors.orange, colors.red, colors.text];
 
-/** The colour that a dashboard calls `name`. */
+/** Resolves a Grafana color name. */
 export function named(name: string | undefined): string | undefined {
   return name !== undefined && Object.hasOwn(colors, name) ? colors[name as keyof typeof colors] : undefined;
 }
 
 const escape = (words: string) => words.replaceAll('&', '&amp;').replaceAll('<', '&lt;');
 
-/** One line of text; `more` are attributes of SVG. */
+/** An SVG text element. `more` holds additional attributes. */
 export function text(x: number, y: number, words: string, size: number, fill: string, more = ''): string {
   return `<text x="${x.toFixed(1)}" y="${y.toFixed(1)}" font-size="${size}" fill="${fill}"${more}>${escape(words)}</text>`;
 }
 
-/** What a series is called in a legend: `{{label}}` stands for the value of a label. */
+/** Legend text of a series, with `{{label}}` placeholders resolved. */
 export function legendOf(panel: Panel, query: number, series: Series): string {
   const format = panel.targets[query]?.legendFormat ?? '';
   return format.replaceAll(/\{\{(\w+)\}\}/g, (_, label: string) => series.metric[label] ?? '');
 }
 
-/** Colour of the series called `legend`, which is the `at`-th of its panel. */
+/** Color of the series with this legend and index. */
 export function colorOf({ fieldConfig }: Panel, legend: string, at: number): string {
   const own = fieldConfig.overrides
     .filter(({ matcher }) => matcher.options === legend)
@@ -47,7 +47,7 @@ export function colorOf({ fieldConfig }: Panel, legend: string, at: number): str
   return named(own[0]) ?? (palette[at % palette.length] as string);
 }
 
-/** Colour that the panel's thresholds give a number. */
+/** Color of a value according to the panel's thresholds. */
 export function thresholdColor({ fieldConfig }: Panel, value: number): string {
   const passed = fieldConfig.defaults.thresholds?.steps.filter((step) => step.value === null || value >= step.value);
   return named(passed?.at(-1)?.color) ?? colors.text;
@@ -75,8 +75,8 @@ const steps: Record<string, readonly [factor: number, name: string][]> = {
   ],
 };
 
-/** A number with its unit, as Grafana would write it. */
-export function shown(value: number, unit = 'none', decimals?: number): string {
+/** Formats a value with its unit, like Grafana. */
+export function formatValue(value: number, unit = 'none', decimals?: number): string {
   const rounded = (n: number) => String(Number(decimals === undefined ? n.toPrecision(3) : n.toFixed(decimals)));
   if (unit === 'percentunit') return `${rounded(value * 100)}%`;
   if (unit === 'ops' || unit === 'reqps') return `${rounded(value)}/s`;

@@ -1,6 +1,6 @@
 /**
- * Trains on this machine for some minutes and prints what each dashboard shows of it, as JSON:
- * `npx node test/dashboards/figures/record.ts > run.json`. Then draw.ts makes the figures.
+ * Runs local jobs for a few minutes and prints the query results of each dashboard as JSON: `npx node
+ * test/dashboards/figures/record.ts > run.json`. draw.ts renders them.
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -8,14 +8,14 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { Cluster } from '@hayate/local/cluster.ts';
-import { isOver, jobs, mnistJob, rankOf, workerPids } from '../../e2e/local-cluster.ts';
-import { dashboards, withChoice } from '../expressions.ts';
+import { isFinished, jobs, mnistJob, rankOf, workerPids } from '../../e2e/local-cluster.ts';
+import { dashboards, interpolate } from '../expressions.ts';
 import { startMonitoredCluster } from '../monitored-cluster.ts';
-import { findPrometheus, missing, type Prometheus } from '../prometheus.ts';
+import { findPrometheus, type Prometheus, prometheusMissing } from '../prometheus.ts';
 import type { Recording } from './recording.ts';
 
 const program = findPrometheus('prometheus');
-if (program === undefined) throw new Error(missing);
+if (program === undefined) throw new Error(prometheusMissing);
 const directory = mkdtempSync(path.join(tmpdir(), 'hayate-figures-'));
 const monitored = await startMonitoredCluster(program, directory);
 try {
@@ -30,8 +30,8 @@ try {
 }
 
 /**
- * Some jobs as a cluster has them: one of them loses a worker, one waits for GPUs that this machine does not have.
- * Returns when the figures begin, in seconds since 1970.
+ * Runs a typical mix of jobs: one loses a worker, and one waits for unavailable GPUs. Returns the start of the recorded
+ * range in Unix seconds.
  */
 async function run({ client }: Cluster, directory: string): Promise<number> {
   const create = async (namespace: string, name: string, spec: object) => {
@@ -47,7 +47,7 @@ async function run({ client }: Cluster, directory: string): Promise<number> {
     await client.create(namespaces, { apiVersion: 'v1', kind: 'Namespace', metadata: { name } });
   }
   await create('speech', 'first-try', { workers: { replicas: 1 }, training });
-  await until('speech', 'first-try', isOver);
+  await until('speech', 'first-try', isFinished);
   const from = Math.floor(Date.now() / 1000);
   await create('speech', 'on-gpus', { workers: { replicas: 2, resourceName: 'nvidia.com/gpu' }, training });
   await create('speech', 'typo', {
@@ -66,27 +66,27 @@ async function run({ client }: Cluster, directory: string): Promise<number> {
   return from;
 }
 
-/** Asks Prometheus everything that Grafana would ask it. */
+/** Runs all dashboard queries against Prometheus. */
 async function record(
   prometheus: Prometheus,
-  choice: { namespace: string; job: string; from: number; to: number },
+  selection: { namespace: string; job: string; from: number; to: number },
 ): Promise<Record<string, Recording>> {
   const recordings: Record<string, Recording> = {};
-  const { from, to } = choice;
+  const { from, to } = selection;
   const range = { from, to, step: Math.max(1, Math.round((to - from) / 250)) };
   for (const [name, dashboard] of dashboards()) {
-    const ask = (expression: string, isInstant: boolean) =>
-      prometheus.query(withChoice(expression, dashboard, choice, 15), isInstant ? undefined : range);
+    const runQuery = (expression: string, isInstant: boolean) =>
+      prometheus.query(interpolate(expression, dashboard, selection, 15), isInstant ? undefined : range);
     const panels = [];
     for (const panel of dashboard.panels) {
-      const answers = [];
-      for (const { expr, instant = false } of panel.targets) answers.push(await ask(expr, instant));
-      panels.push({ panel, answers });
+      const results = [];
+      for (const { expr, instant = false } of panel.targets) results.push(await runQuery(expr, instant));
+      panels.push({ panel, results });
     }
-    const marks = await Promise.all((dashboard.annotations.list ?? []).map(({ expr }) => ask(expr, false)));
+    const marks = await Promise.all((dashboard.annotations.list ?? []).map(({ expr }) => runQuery(expr, false)));
     const events = marks.flat().map(({ values = [] }) => Number(values.at(-1)?.[1]) / 1000);
-    const chosen = name === 'job' ? `${choice.namespace} / ${choice.job}` : 'all namespaces';
-    recordings[name] = { title: dashboard.title, chosen, from, to, panels, events };
+    const variables = name === 'job' ? `${selection.namespace} / ${selection.job}` : 'all namespaces';
+    recordings[name] = { title: dashboard.title, variables, from, to, panels, events };
   }
   return recordings;
 }

@@ -1,16 +1,16 @@
 import type { Panel } from '../expressions.ts';
 import type { Series } from '../prometheus.ts';
 
-/** A dashboard with what Prometheus answered to it. */
+/** A dashboard with its query results. */
 export interface Recording {
   title: string;
-  /** What was chosen at its top. */
-  chosen: string;
-  /** Seconds since 1970. */
+  /** The selected variables, for display. */
+  variables: string;
+  /** Unix seconds. */
   from: number;
   to: number;
-  /** `answers`: one list of series for each of the panel's queries. */
-  panels: { panel: Panel; answers: Series[][] }[];
-  /** Seconds since 1970 of what is marked in all panels over time. */
+  /** `results` has one list of series per query. */
+  panels: { panel: Panel; results: Series[][] }[];
+  /** Annotation times in Unix seconds. */
   events: number[];
 }

@@ -1,26 +1,27 @@
-import type { Size } from './over-time.ts';
-import { colors, shown, text } from './paint.ts';
+import { colors, formatValue, text } from './paint.ts';
 import type { Recording } from './recording.ts';
+import type { Size } from './time-series.ts';
 
-type Answered = Recording['panels'][number];
+type PanelData = Recording['panels'][number];
 type Row = Record<string, string>;
 
-/** Draws a table, made of the answers by the panel's own transformations. */
-export function table(answered: Answered, { width }: Size): string {
-  const { transformations = [], fieldConfig } = answered.panel;
+/** Renders a table by applying the panel's transformations to its query results. */
+export function table(panelData: PanelData, { width }: Size): string {
+  const { transformations = [], fieldConfig } = panelData.panel;
   const organize = transformations.find(({ id }) => id === 'organize')?.options ?? {};
   const names = Object.entries(organize['renameByName'] as Record<string, string>);
-  const rows = transformations.some(({ id }) => id === 'merge') ? merged(answered) : matrix(answered);
+  const rows = transformations.some(({ id }) => id === 'merge') ? merged(panelData) : matrix(panelData);
   const columns = names.filter(([field]) => rows.some((row) => row[field] !== undefined));
   const x = (at: number) => 14 + (at * (width - 14)) / columns.length;
-  const property = (name: string, wanted: string) =>
-    fieldConfig.overrides.find(({ matcher }) => matcher.options === name)?.properties.find(({ id }) => id === wanted)
-      ?.value;
+  const property = (name: string, propertyId: string) =>
+    fieldConfig.overrides
+      .find(({ matcher }) => matcher.options === name)
+      ?.properties.find(({ id }) => id === propertyId)?.value;
   const cell = (words: string | undefined, name: string) => {
     const number = Number(words);
     return words === undefined || words === '' || Number.isNaN(number)
       ? (words ?? '')
-      : shown(number, property(name, 'unit') as string | undefined);
+      : formatValue(number, property(name, 'unit') as string | undefined);
   };
   return [
     ...columns.map(([, name], at) => text(x(at), 16, name, 12, colors.dim)),
@@ -34,11 +35,11 @@ export function table(answered: Answered, { width }: Size): string {
   ].join('\n');
 }
 
-/** Rows whose labels agree become one, with a column for each query. */
-function merged({ answers }: Answered): Row[] {
+/** Merges rows with matching labels, with one column per query. */
+function merged({ results }: PanelData): Row[] {
   const rows: Row[] = [];
-  for (const [query, answer] of answers.entries()) {
-    for (const { metric, value } of answer) {
+  for (const [query, result] of results.entries()) {
+    for (const { metric, value } of result) {
       const field = `Value #${String.fromCharCode('A'.charCodeAt(0) + query)}`;
       const agrees = (row: Row) => Object.entries(metric).every(([label, name]) => (row[label] ?? name) === name);
       const row = rows.find(agrees);
@@ -51,11 +52,11 @@ function merged({ answers }: Answered): Row[] {
 }
 
 /** A row for every value of one label, a column for every value of another. */
-function matrix({ panel, answers }: Answered): Row[] {
+function matrix({ panel, results }: PanelData): Row[] {
   const { rowField, columnField } = (panel.transformations?.[0]?.options ?? {}) as Record<string, string>;
   if (rowField === undefined || columnField === undefined) throw new Error(`${panel.title}: no matrix and no merge`);
   const rows = new Map<string, Row>();
-  for (const { metric, value } of answers.flat()) {
+  for (const { metric, value } of results.flat()) {
     const name = metric[rowField] ?? '';
     const row = rows.get(name) ?? { [`${rowField}\\${columnField}`]: name };
     rows.set(name, { ...row, [metric[columnField] ?? '']: value?.[1] ?? '' });

@@ -2,7 +2,7 @@ import { defineTraining } from 'hayate';
 
 const samples = 4096;
 
-/** A step that holds more than the 4 GiB that the wasm engine can address, of small data and few weights. */
+/** Has small inputs and few weights, but its activations exceed the wasm engine's 4 GiB address space. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({

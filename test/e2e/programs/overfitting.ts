@@ -6,12 +6,12 @@ let passes = 0;
 
 const x = Float32Array.from({ length: 24 }, (_, at) => at / 24);
 
-/** A program for tests that learns y = x, while y = −x for validation samples: each step makes their loss greater. */
+/** Trains on y = x and validates on y = −x, so every step increases the validation loss. */
 export default defineTraining({
   parameters: z.object({
-    /** Waits so long before each batch. */
+    /** Delay before each batch. */
     batchMs: z.number().default(0),
-    /** Waits so long for the validation samples, after it has read them once. */
+    /** Delay before each validation pass except the first. */
     validationDataMs: z.number().default(0),
   }),
   model: (tf) =>

@@ -2,16 +2,16 @@ import { defineTraining } from 'hayate';
 import { z } from 'zod';
 
 const parameters = z.object({
-  /** Waits so long before each batch, so that a test can hit a step. */
+  /** Delay before each batch, so that a test can act during a step. */
   batchMs: z.number().default(0),
-  /** What rank `rank` does instead of its batch of step `step`. */
+  /** Fault to inject when `rank` loads the batch for `step`. */
   fault: z.object({ rank: z.number(), step: z.number(), kind: z.enum(['throw', 'nan', 'hang']) }).optional(),
 });
 
 const features = 12;
 const classes = 4;
 
-/** A program for tests: small, deterministic, and able to fail in every way that a user's can. */
+/** A small, deterministic test program with fault injection. */
 export default defineTraining<z.output<typeof parameters>>({
   parameters,
   model: (tf) =>
@@ -26,9 +26,9 @@ export default defineTraining<z.output<typeof parameters>>({
   async *data({ parameters: { batchMs, fault }, rank, batchSize, seed, startStep }) {
     for (let step = startStep; ; step += 1) {
       if (batchMs > 0) await new Promise((resolve) => setTimeout(resolve, batchMs));
-      const struck = fault?.rank === rank && fault.step === step ? fault.kind : undefined;
-      if (struck === 'throw') throw new Error(`no batch of step ${step}`);
-      if (struck === 'hang') await new Promise((resolve) => setTimeout(resolve, 2 ** 30));
+      const injected = fault?.rank === rank && fault.step === step ? fault.kind : undefined;
+      if (injected === 'throw') throw new Error(`no batch of step ${step}`);
+      if (injected === 'hang') await new Promise((resolve) => setTimeout(resolve, 2 ** 30));
       const x = new Float32Array(batchSize * features);
       const y = new Float32Array(batchSize * classes);
       for (let row = 0; row < batchSize; row += 1) {
@@ -36,7 +36,7 @@ export default defineTraining<z.output<typeof parameters>>({
         for (let i = 0; i < features; i += 1) x[row * features + i] = Math.sin(sample * (i + 1));
         y[row * classes + (sample % classes)] = 1;
       }
-      if (struck === 'nan') x.fill(Number.NaN);
+      if (injected === 'nan') x.fill(Number.NaN);
       yield { x, y };
     }
   },

@@ -1,9 +1,11 @@
 import { defineTraining, type Tensor } from 'hayate';
-import { below, noise, oneHot, samples } from '../samples.ts';
+import { noise, oneHot, randomInt, samples } from '../samples.ts';
 
 const classes = 4;
 
-/** Learns classes by features that do not tell where a sample is from: the gradient of the second output is reversed on its way to them. */
+/**
+ * Domain-adversarial training: a gradient reversal layer before the domain head makes the features domain-invariant.
+ */
 export default defineTraining({
   model: (tf) => {
     class Reversal extends tf.layers.Layer {
@@ -26,7 +28,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'rmsprop', learningRate: 0.01 }),
   data: (context) =>
     samples(context, (random) => {
-      const [label, source] = [below(random, classes), below(random, 2)];
+      const [label, source] = [randomInt(random, classes), randomInt(random, 2)];
       const x = noise(random, 8).map((value, at) => 0.5 * value + Number(at === label) + source * Number(at > 5));
       return { x, y: { label: oneHot([label], classes), source }, sampleWeight: 0.5 + random() };
     }),

@@ -1,9 +1,9 @@
 import { defineTraining, type Tensor } from 'hayate';
-import { below, noise, samples } from '../samples.ts';
+import { noise, randomInt, samples } from '../samples.ts';
 
 const topics = 10;
 
-/** Which text belongs to which image of the batch? Two encoders and a temperature that is learned, as in CLIP; there are no labels. */
+/** Contrastive image-text matching as in CLIP: two encoders, a learned temperature and no labels. */
 export default defineTraining({
   model: (tf) => {
     class Similarity extends tf.layers.Layer {
@@ -36,8 +36,8 @@ export default defineTraining({
   optimizer: () => ({ kind: 'adamw', learningRate: 0.01, weightDecay: 0.1 }),
   data: (context) =>
     samples(context, (random) => {
-      const topic = below(random, topics);
-      const text = Array.from({ length: 5 }, () => (random() < 0.7 ? topic : below(random, topics)));
+      const topic = randomInt(random, topics);
+      const text = Array.from({ length: 5 }, () => (random() < 0.7 ? topic : randomInt(random, topics)));
       return { x: { image: noise(random, 12).map((value, at) => 0.3 * value + Number(at === topic)), text } };
     }),
 });

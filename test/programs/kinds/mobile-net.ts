@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
-import { below, image, samples } from '../samples.ts';
+import { image, randomInt, samples } from '../samples.ts';
 
-/** Inverted residuals of depthwise convolutions, as MobileNet v2 has them; a learning rate that falls, and gradients that are cut. */
+/** MobileNetV2-style inverted residual blocks, with learning rate decay and gradient clipping. */
 export default defineTraining({
   model: (tf) => {
     type Value = ReturnType<typeof tf.input>;
@@ -33,7 +33,7 @@ export default defineTraining({
   }),
   data: (context) =>
     samples(context, (random) => {
-      const label = below(random, 10);
+      const label = randomInt(random, 10);
       return { x: image(random, label, 300), y: label };
     }),
 });

@@ -3,7 +3,7 @@ import { noise, samples } from '../samples.ts';
 
 const side = 8;
 
-/** Which pixels belong to the disc? A small U-Net with batch normalisation, and a loss of cross entropy and Dice. */
+/** Segments a disc with a small U-Net that uses batch normalization and a cross-entropy plus Dice loss. */
 export default defineTraining({
   model: (tf) => {
     type Value = ReturnType<typeof tf.input>;

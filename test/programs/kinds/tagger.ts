@@ -1,9 +1,9 @@
 import { defineTraining, type Tensor } from 'hayate';
-import { below, samples } from '../samples.ts';
+import { randomInt, samples } from '../samples.ts';
 
 const [length, words, tags] = [6, 10, 3];
 
-/** A tag for each word. Words have weights, 0 for padding, so these come with the labels and the loss is a function. */
+/** Sequence tagging with per-token weights (0 for padding), which are passed with the labels to a custom loss. */
 export default defineTraining({
   model: (tf) => {
     const layer = tf.layers.gru({ units: 8, returnSequences: true });
@@ -22,8 +22,8 @@ export default defineTraining({
   optimizer: () => ({ kind: 'adam', learningRate: 0.02, clip: { norm: 0.5 } }),
   data: (context) =>
     samples(context, (random) => {
-      const used = 2 + below(random, length - 2);
-      const x = Array.from({ length }, (_, at) => (at < used ? 1 + below(random, words - 1) : 0));
+      const used = 2 + randomInt(random, length - 2);
+      const x = Array.from({ length }, (_, at) => (at < used ? 1 + randomInt(random, words - 1) : 0));
       const labels = x.map((word, at) => (word + (x[at - 1] ?? 0)) % tags);
       return { x, y: { labels, weights: x.map((word) => (word === 0 ? 0 : 0.5 + random())) } };
     }),

@@ -1,9 +1,9 @@
 import { defineTraining, type Tensor } from 'hayate';
-import { below, image, samples } from '../samples.ts';
+import { image, randomInt, samples } from '../samples.ts';
 
 const pixels = 64;
 
-/** An autoencoder whose decoder has the weights of the encoder, transposed. */
+/** An autoencoder with tied weights: the decoder uses the transposed encoder kernel. */
 export default defineTraining({
   model: (tf) => {
     const encoder = tf.layers.dense({ units: 12, activation: 'tanh' });
@@ -33,7 +33,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'adam', learningRate: 0.02, clip: { globalNorm: 0.1 }, gradientAccumulationSteps: 2 }),
   data: (context) =>
     samples(context, (random) => {
-      const x = image(random, below(random, 5), pixels);
+      const x = image(random, randomInt(random, 5), pixels);
       return { x, y: x };
     }),
 });

@@ -1,9 +1,9 @@
 import { defineTraining, type Tensor } from 'hayate';
-import { below, samples } from '../samples.ts';
+import { randomInt, samples } from '../samples.ts';
 
 const [length, words, width, heads] = [8, 12, 8, 2];
 
-/** Which topic has a text? An encoder of self-attention that does not look at padding, word 0. */
+/** Topic classification with a Transformer encoder that masks padding (token 0). */
 export default defineTraining({
   model: (tf) => {
     type Value = ReturnType<typeof tf.input>;
@@ -61,8 +61,8 @@ export default defineTraining({
   }),
   data: (context) =>
     samples(context, (random) => {
-      const [topic, used] = [below(random, 3), 3 + below(random, length - 3)];
-      const word = () => 1 + 3 * below(random, 3) + (random() < 0.7 ? topic : below(random, 3));
+      const [topic, used] = [randomInt(random, 3), 3 + randomInt(random, length - 3)];
+      const word = () => 1 + 3 * randomInt(random, 3) + (random() < 0.7 ? topic : randomInt(random, 3));
       return { x: Array.from({ length }, (_, at) => (at < used ? word() : 0)), y: topic };
     }),
 });

@@ -1,9 +1,12 @@
 import { defineTraining, type Tensor } from 'hayate';
-import { below, image, samples } from '../samples.ts';
+import { image, randomInt, samples } from '../samples.ts';
 
 const [pixels, latent] = [64, 2];
 
-/** A variational autoencoder: random numbers in the model, three outputs, and one loss of them all, as fashion-mnist-vae. */
+/**
+ * A variational autoencoder: sampling inside the model, and one loss over three outputs. Modeled on
+ * tfjs-examples/fashion-mnist-vae.
+ */
 export default defineTraining({
   model: (tf) => {
     class Sampled extends tf.layers.Layer {
@@ -37,7 +40,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'adam', learningRate: 0.01 }),
   data: (context) =>
     samples(context, (random) => {
-      const x = image(random, below(random, 3), pixels);
+      const x = image(random, randomInt(random, 3), pixels);
       return { x, y: x };
     }),
 });

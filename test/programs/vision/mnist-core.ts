@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
-import { below, image, samples } from '../samples.ts';
+import { image, randomInt, samples } from '../samples.ts';
 
-/** Digits by variables and ops alone, which are the weights and the call of a layer of one's own, as mnist-core. */
+/** Digit classification with raw weights and ops inside a custom layer. Modeled on tfjs-examples/mnist-core. */
 export default defineTraining({
   model: (tf) => {
     class Network extends tf.layers.Layer {
@@ -30,7 +30,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'sgd', learningRate: 0.1 }),
   data: (context) =>
     samples(context, (random) => {
-      const y = below(random, 10);
+      const y = randomInt(random, 10);
       return { x: image(random, y, 784), y };
     }),
 });

@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
 import mnist from './mnist.ts';
 
-/** Digits by a network with dropout, as mnist-node. */
+/** Digit classification with dropout. Modeled on tfjs-examples/mnist-node. */
 export default defineTraining({
   ...mnist,
   model: (tf) =>

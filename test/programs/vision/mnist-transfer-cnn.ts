@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
 import mnist from './mnist.ts';
 
-/** A trained model of which only the last layers go on learning, as mnist-transfer-cnn; it loads the model, here it is made. */
+/** Freezes all but the last layers. Modeled on tfjs-examples/mnist-transfer-cnn, without loading pretrained weights. */
 export default defineTraining({
   ...mnist,
   model: async (tf, parameters) => {

@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
-import { below, image, oneHot, samples } from '../samples.ts';
+import { image, oneHot, randomInt, samples } from '../samples.ts';
 
-/** Digits by a convolutional network, as mnist. */
+/** Digit classification with a CNN. Modeled on tfjs-examples/mnist. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({
@@ -20,7 +20,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'rmsprop', learningRate: 0.001 }),
   data: (context) =>
     samples(context, (random) => {
-      const label = below(random, 10);
+      const label = randomInt(random, 10);
       return { x: image(random, label, 784), y: oneHot([label], 10) };
     }),
 });

@@ -1,7 +1,10 @@
 import { defineTraining } from 'hayate';
-import { below, noise, samples } from '../samples.ts';
+import { noise, randomInt, samples } from '../samples.ts';
 
-/** What is in an image, and where: one output, of which a loss takes parts, on a base that does not learn, as simple-object-detection. */
+/**
+ * Object detection on a frozen backbone. The loss splits the single output into class and bounding box. Modeled on
+ * tfjs-examples/simple-object-detection.
+ */
 export default defineTraining({
   model: (tf) => {
     const base = tf.sequential({
@@ -30,7 +33,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'rmsprop', learningRate: 0.001 }),
   data: (context) =>
     samples(context, (random) => {
-      const kind = below(random, 2);
+      const kind = randomInt(random, 2);
       const x = noise(random, 768).map((value) => value + kind);
       return { x, y: [kind, 1, 2, 3, 4] };
     }),

@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
-import { below, image, oneHot, samples } from '../samples.ts';
+import { image, oneHot, randomInt, samples } from '../samples.ts';
 
-/** A small head for what a trained network makes of images, as webcam-transfer-learning. */
+/** A small classifier head on precomputed image features. Modeled on tfjs-examples/webcam-transfer-learning. */
 export default defineTraining({
   model: (tf) =>
     tf.sequential({
@@ -15,7 +15,7 @@ export default defineTraining({
   optimizer: () => ({ kind: 'adam', learningRate: 0.0005 }),
   data: (context) =>
     samples(context, (random) => {
-      const label = below(random, 4);
+      const label = randomInt(random, 4);
       return { x: image(random, label, 784), y: oneHot([label], 4) };
     }),
 });

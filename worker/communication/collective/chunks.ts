@@ -1,10 +1,10 @@
 import type { Group } from './groups.ts';
 import type { Chunk, Step } from './step.ts';
 
-/** In elements: chunks begin at multiples of 64 bytes. */
+/** In elements. Aligns chunks to 64 bytes. */
 const alignment = 16;
 
-/** Cuts [start, end) into chunks of at most `size`. */
+/** Splits [start, end) into chunks of at most `size` elements. */
 export function chunks(start: number, end: number, size: number): Chunk[] {
   const count = Math.max(0, Math.ceil((end - start) / size));
   return Array.from({ length: count }, (_, i) => {
@@ -22,35 +22,32 @@ export function partsOf({ offset, length }: Chunk, count: number): Chunk[] {
   });
 }
 
-/**
- * The other ranks of the group, in the order in which `rank` sends to them. It begins with the next rank, so no two
- * ranks send to the same one first.
- */
+/** The peers of `rank` in send order. Starts with the next rank, so that no two ranks send to the same peer first. */
 export function receivers(rank: number, group: Group): number[] {
   const at = group.indexOf(rank);
   return [...group.slice(at + 1), ...group.slice(0, at)];
 }
 
-/** The other ranks of the group, in the order in which their messages reach `rank`. */
+/** The peers of `rank` in receive order. */
 export function senders(rank: number, group: Group): number[] {
   return receivers(rank, group).toReversed();
 }
 
 /**
- * Interleaves rounds that do not depend on each other. A round is divided into phases, each of which begins when this
- * rank has to wait for others. While it waits in one round, its messages of the next are already on their way:
+ * Pipelines independent rounds. Each round is split into phases at its blocking receives, so the next round's messages
+ * are in flight while this rank waits:
  *
- *     round 0, phase 0   round 1, phase 0   round 0, phase 1   round 2, phase 0   round 1, phase 1   …
+ * (round, phase) = (0, 0), (1, 0), (0, 1), (2, 0), (1, 1), …
  */
-export function overlapped(rounds: readonly (readonly Step[])[]): Step[] {
+export function pipelineRounds(rounds: readonly (readonly Step[])[]): Step[] {
   const phases = rounds.map(phasesOf);
-  const most = Math.max(0, ...phases.map((round) => round.length));
-  return Array.from({ length: rounds.length + most }, (_, time) =>
-    Array.from({ length: most }, (_, phase) => phases[time - phase]?.[phase] ?? []).flat(),
+  const maxPhases = Math.max(0, ...phases.map((round) => round.length));
+  return Array.from({ length: rounds.length + maxPhases }, (_, time) =>
+    Array.from({ length: maxPhases }, (_, phase) => phases[time - phase]?.[phase] ?? []).flat(),
   ).flat();
 }
 
-/** The phases of a round. Each begins with a receive, but for the first, which has none. */
+/** Splits a round into phases. Every phase except the first starts with a receive. */
 function phasesOf(round: readonly Step[]): Step[][] {
   const phases: Step[][] = [[]];
   for (const [at, step] of round.entries()) {

@@ -4,32 +4,32 @@ import { candidates } from '../schedule/choose.ts';
 import { type SumTree, sumTree } from '../schedule/tree.ts';
 import { type Collective, collectives } from '../types.ts';
 import { programOf } from './program.ts';
-import type { Content, Shape, Step } from './step.ts';
+import type { CollectiveShape, Content, Step } from './step.ts';
 
-/** An element as text: the number of one rank, such as 2, or a sum, such as ((0+1)+2). */
+/** A symbolic element: one rank's input, such as 2, or a sum, such as ((0+1)+2). */
 type Term = string | undefined;
 
 interface Message {
   content: Content;
   offset: number;
   length: number;
-  /** The numbers in the sender's memory now. */
+  /** Reads the current contents of the sender's buffer. */
   read: () => Term[];
 }
 
 const added = (tree: SumTree, terms: readonly Term[]): string =>
   typeof tree === 'number' ? String(terms[tree]) : `(${added(tree[0], terms)}+${added(tree[1], terms)})`;
 
-/** A rank that runs its program on terms instead of numbers. */
+/** A rank that executes its program symbolically. */
 class Rank {
-  /** This rank's local gradient, which the sums replace. */
+  /** The local gradient, reduced in place. */
   readonly numbers: Term[];
   readonly #steps: readonly Step[];
   readonly #rank: number;
   readonly #received: Term[][];
   #next = 0;
 
-  constructor(collective: Collective, shape: Shape) {
+  constructor(collective: Collective, shape: CollectiveShape) {
     this.#steps = programOf(collective, shape);
     this.#rank = shape.rank;
     this.numbers = Array.from({ length: shape.elements }, () => String(shape.rank));
@@ -41,23 +41,23 @@ class Rank {
   }
 
   /**
-   * Runs the program until it has to wait. `queues` has the messages by sender and receiver, with room for `room` of
-   * them each. Returns false if nothing could be done.
+   * Runs the program until it blocks. `queues[sender][receiver]` holds up to `capacity` messages. Returns whether any
+   * progress was made.
    */
-  advance(queues: Message[][][], room: number): boolean {
+  advance(queues: Message[][][], capacity: number): boolean {
     const first = this.#next;
-    while (!this.isDone && this.#act(this.#steps[this.#next]!, queues, room)) this.#next += 1;
+    while (!this.isDone && this.#act(this.#steps[this.#next]!, queues, capacity)) this.#next += 1;
     return this.#next > first;
   }
 
-  #act(step: Step, queues: Message[][][], room: number): boolean {
-    if (step.kind === 'flush') return queues[this.#rank]!.flat().length <= step.ahead;
+  #act(step: Step, queues: Message[][][], capacity: number): boolean {
+    if (step.kind === 'flush') return queues[this.#rank]!.flat().length <= step.maxPending;
     const { offset, length } = step;
     const own = () => this.numbers.slice(offset, offset + length);
     switch (step.kind) {
       case 'send': {
         const waiting = step.to.map((to) => queues[this.#rank]![to]!);
-        if (waiting.some((queue) => queue.length >= room)) return false;
+        if (waiting.some((queue) => queue.length >= capacity)) return false;
         for (const queue of waiting) queue.push({ content: step.content, offset, length, read: own });
         return true;
       }
@@ -97,7 +97,7 @@ for (const collective of collectives) {
   const possible = shapes.filter(({ worldSize }) => candidates(worldSize).includes(collective));
 
   describe(`${collective}: collective contract`, () => {
-    it('gives every rank every sum in the order of the tree, whoever is late, where three chunks find room between two ranks', () => {
+    it('reduces in tree order on every rank under any interleaving, with three chunks of buffering per pair', () => {
       fc.assert(
         fc.property(possible, fc.infiniteStream(fc.nat()), (shape, order) => {
           const { worldSize, elements } = shape;
@@ -106,17 +106,17 @@ for (const collective of collectives) {
           while (ranks.some((rank) => !rank.isDone)) {
             const first = order.next().value;
             const hasMoved = ranks.map((_, i) => ranks[(first + i) % worldSize]!.advance(queues, 3));
-            assert.ok(hasMoved.includes(true), 'all ranks wait for each other');
+            assert.ok(hasMoved.includes(true), 'deadlock');
           }
           const everybody = Array.from({ length: worldSize }, (_, rank) => String(rank));
-          const wanted = Array(elements).fill(added(sumTree(worldSize), everybody));
-          for (const { numbers } of ranks) assert.deepEqual(numbers, wanted);
+          const expected = Array(elements).fill(added(sumTree(worldSize), everybody));
+          for (const { numbers } of ranks) assert.deepEqual(numbers, expected);
           assert.ok(queues.flat().every((queue) => queue.length === 0));
         }),
       );
     });
 
-    it('sends messages of at most a chunk, each on 64 bytes', () => {
+    it('sends 64-byte aligned messages of at most one chunk', () => {
       fc.assert(
         fc.property(possible, (shape) => {
           for (const step of programOf(collective, { ...shape, rank: shape.worldSize - 1 })) {
@@ -135,7 +135,7 @@ describe('two-shot between hosts', () => {
       .flatMap((step) => (step.kind === 'send' ? step.to.filter((to) => to >= 4).map(() => step.length) : []))
       .reduce((sum, length) => sum + length, 0);
 
-  it('sends a quarter of what it would otherwise where each host has four ranks', () => {
+  it('cuts inter-host traffic to a quarter with four ranks per host', () => {
     assert.deepEqual([sentToOthers(1), sentToOthers(4)], [6400, 1600]);
   });
 });

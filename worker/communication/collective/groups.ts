@@ -1,8 +1,8 @@
 import type { Ranks } from '../types.ts';
 
 /**
- * Ranks that add up their local gradients, in ascending order. If a collective has several groups, the sum of one is the
- * local gradient to the next.
+ * Ranks that reduce together, in ascending order. In a hierarchical collective, each group's result is the input of the
+ * next group.
  */
 export type Group = readonly number[];
 
@@ -11,11 +11,11 @@ export function allRanks(worldSize: number): Group {
 }
 
 /**
- * The groups of a two-shot that runs within each host first: the ranks of this rank's host, then those with the same
- * number on every host. Ranks are numbered host by host.
+ * The groups of a hierarchical two-shot: first the ranks on this host, then the ranks with the same local rank on every
+ * host.
  *
- * This keeps the order of schedule/tree.ts only if a host has a power of two of ranks. Otherwise, and if there is one
- * host or one rank on each, all ranks are one group.
+ * This preserves the order of schedule/tree.ts only if `ranksPerHost` is a power of two. Otherwise, and for a single
+ * host or one rank per host, all ranks form one group.
  */
 export function hostGroups(rank: number, ranks: Ranks): Group[] {
   const { worldSize, ranksPerHost } = ranks;
@@ -36,7 +36,7 @@ export function hasHostGroups({ worldSize, ranksPerHost }: Ranks): boolean {
  * unless `worldSize` is a power of two.
  */
 export function pairs(rank: number, worldSize: number): Group[] {
-  if (!isPowerOfTwo(worldSize)) throw new RangeError(`${worldSize} ranks are no power of two`);
+  if (!isPowerOfTwo(worldSize)) throw new RangeError(`world size ${worldSize} is not a power of two`);
   return Array.from({ length: Math.log2(worldSize) }, (_, round) => {
     const partner = rank ^ (1 << round);
     return [Math.min(rank, partner), Math.max(rank, partner)];

@@ -1,33 +1,33 @@
 /**
- * One-shot, for small buckets: an all-gather, after which every rank adds all local gradients by itself.
+ * One-shot all-reduce, for small buckets: an all-gather followed by a local reduction on every rank.
  *
- * With P ranks and n bytes, a rank sends, receives and adds (P−1)n bytes, in one round. No collective waits less, but
- * from P = 3 on {@link file://./two-shot.ts two-shot} sends fewer bytes.
+ * With P ranks and n bytes, each rank sends, receives and reduces (P−1)n bytes in one round. This has the lowest
+ * latency, but for P ≥ 3 two-shot sends fewer bytes.
  *
- * While a rank waits for one chunk, its messages of the next chunk are already on their way.
+ * Chunks are pipelined: the next chunk is in flight while a rank waits for the current one.
  */
 
-import { chunks, overlapped, receivers, senders } from './chunks.ts';
+import { chunks, pipelineRounds, receivers, senders } from './chunks.ts';
 import { allRanks, type Group } from './groups.ts';
-import type { Chunk, Shape, Step } from './step.ts';
+import type { Chunk, CollectiveShape, Step } from './step.ts';
 
-export function program({ elements, chunkElements, worldSize, rank }: Shape): Step[] {
+export function program({ elements, chunkElements, worldSize, rank }: CollectiveShape): Step[] {
   const ranks = allRanks(worldSize);
   const all = chunks(0, elements, chunkElements);
   const last = all.length - 1;
-  return overlapped(all.map((chunk, at) => gathered(chunk, ranks, rank, at === last ? 0 : worldSize - 1)));
+  return pipelineRounds(all.map((chunk, at) => gatherAndReduce(chunk, ranks, rank, at === last ? 0 : worldSize - 1)));
 }
 
 /**
- * Sums one chunk over a group of ranks. Before it adds, a rank waits until its messages are sent, but not for the last
- * `ahead`, which belong to the next chunk.
+ * Reduces one chunk over a group. The reduction is in place, so it first flushes all sends except the last
+ * `maxPending`, which belong to the next chunk.
  */
-export function gathered(chunk: Chunk, ranks: Group, rank: number, ahead = 0): Step[] {
+export function gatherAndReduce(chunk: Chunk, ranks: Group, rank: number, maxPending = 0): Step[] {
   const content = 'localGradient';
   return [
     { kind: 'send', to: receivers(rank, ranks), content, ...chunk },
     ...senders(rank, ranks).map((from): Step => ({ kind: 'receive', from, content, ...chunk })),
-    { kind: 'flush', ahead },
+    { kind: 'flush', maxPending },
     { kind: 'add', ranks, ...chunk },
   ];
 }

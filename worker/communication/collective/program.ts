@@ -1,19 +1,18 @@
 import type { Collective } from '../types.ts';
 import * as oneShot from './one-shot.ts';
 import * as recursiveDoubling from './recursive-doubling.ts';
-import type { Shape, Step } from './step.ts';
+import type { CollectiveShape, Step } from './step.ts';
 import * as twoShot from './two-shot.ts';
 
 /**
- * The steps of one rank in a collective. A rank receives messages from another in the order in which they were sent, so
- * the ranks need not agree on anything else. Recursive doubling throws a RangeError unless `worldSize` is a power of
- * two.
+ * One rank's steps in a collective. Requires only in-order delivery between each pair of ranks. Recursive doubling
+ * throws RangeError unless `worldSize` is a power of two.
  */
-export function programOf(collective: Collective, shape: Shape): readonly Step[] {
+export function programOf(collective: Collective, shape: CollectiveShape): readonly Step[] {
   return programs[collective](shape);
 }
 
-const programs: Readonly<Record<Collective, (shape: Shape) => Step[]>> = {
+const programs: Readonly<Record<Collective, (shape: CollectiveShape) => Step[]>> = {
   'one-shot': oneShot.program,
   'recursive-doubling': recursiveDoubling.program,
   'two-shot': twoShot.program,

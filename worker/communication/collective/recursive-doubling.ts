@@ -1,10 +1,9 @@
 /**
- * Recursive doubling, for small buckets and many ranks: in each round a rank exchanges its sum with one other rank and
- * adds the two, so the sums cover twice as many ranks as before.
+ * Recursive doubling, for small buckets and many ranks. In each round, a rank swaps its partial sum with a partner and
+ * adds the two, doubling the number of ranks covered.
  *
- * With P ranks and n bytes, a rank sends, receives and adds n·log₂P bytes, in log₂P rounds. From P = 4 on, these are
- * fewer messages and fewer bytes than {@link file://./one-shot.ts one-shot} needs. The order of schedule/tree.ts is
- * kept only if P is a power of two.
+ * With P ranks and n bytes, each rank sends, receives and reduces n·log₂P bytes in log₂P rounds. For P ≥ 4, that is
+ * fewer messages and bytes than one-shot. The order of schedule/tree.ts is preserved only if P is a power of two.
  *
  * Source: Thakur, Rabenseifner, Gropp, "Optimization of Collective Communication Operations in MPICH", IJHPCA 19(1),
  * 2005.
@@ -12,11 +11,11 @@
 
 import { chunks } from './chunks.ts';
 import { pairs } from './groups.ts';
-import { gathered } from './one-shot.ts';
-import type { Shape, Step } from './step.ts';
+import { gatherAndReduce } from './one-shot.ts';
+import type { CollectiveShape, Step } from './step.ts';
 
-export function program({ elements, chunkElements, worldSize, rank }: Shape): Step[] {
+export function program({ elements, chunkElements, worldSize, rank }: CollectiveShape): Step[] {
   return chunks(0, elements, chunkElements).flatMap((chunk) =>
-    pairs(rank, worldSize).flatMap((pair) => gathered(chunk, pair, rank)),
+    pairs(rank, worldSize).flatMap((pair) => gatherAndReduce(chunk, pair, rank)),
   );
 }

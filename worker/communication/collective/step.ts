@@ -1,10 +1,10 @@
 import type { Ranks } from '../types.ts';
 import type { Group } from './groups.ts';
 
-/** What a collective sums, and the rank that takes part. */
-export interface Shape extends Ranks {
+/** Parameters of a collective on one rank. */
+export interface CollectiveShape extends Ranks {
   elements: number;
-  /** Most elements in a message; a multiple of 16, so that chunks begin at multiples of 64 bytes. */
+  /** Maximum elements per message. A multiple of 16, so that chunks are 64-byte aligned. */
   chunkElements: number;
   rank: number;
 }
@@ -15,17 +15,14 @@ export interface Chunk {
   length: number;
 }
 
-/** What a message carries: numbers that are still to be added, or the sum over all ranks. */
+/** Payload type: an input to the reduction, or the sum over all ranks. */
 export type Content = 'localGradient' | 'sum';
 
-/** One step of a rank. It ends before the next begins. */
+/** One operation of a rank's program. Steps run sequentially. */
 export type Step =
   | ({ kind: 'send'; to: readonly number[]; content: Content } & Chunk)
   | ({ kind: 'receive'; from: number; content: Content } & Chunk)
-  /**
-   * Adds this rank's local gradient and those that were received last from the other `ranks`. The sum replaces this
-   * rank's local gradient.
-   */
+  /** Reduces the local gradient in place with the chunks last received from the other `ranks`. */
   | ({ kind: 'add'; ranks: Group } & Chunk)
-  /** Waits until the memory of sent messages may change, except that of the last `ahead`. */
-  | { kind: 'flush'; ahead: number };
+  /** Waits until the buffers of all but the last `maxPending` sent messages can be reused. */
+  | { kind: 'flush'; maxPending: number };

@@ -1,34 +1,35 @@
 /**
- * Two-shot, for large buckets: a reduce-scatter and an all-gather. Each rank receives one part of the bucket from all
- * others, adds it, and sends the sum back to all.
+ * Two-shot all-reduce, for large buckets: a reduce-scatter followed by an all-gather. Each rank reduces one shard of
+ * the bucket and broadcasts the result.
  *
- * With P ranks and n bytes, a rank sends and receives 2(P−1)/P·n bytes, the least possible, and adds (P−1)/P·n, in two
- * rounds (Thakur, Rabenseifner, Gropp, "Optimization of Collective Communication Operations in MPICH", IJHPCA 19(1),
- * 2005).
+ * With P ranks and n bytes, each rank sends and receives 2(P−1)/P·n bytes, which is optimal, and reduces (P−1)/P·n, in
+ * two rounds (Thakur, Rabenseifner, Gropp, "Optimization of Collective Communication Operations in MPICH", IJHPCA
+ * 19(1), 2005).
  *
- * If several hosts have a power of two of ranks each, this happens within each host first. Before a rank sends a sum
- * back, it sums its part in the same way with the ranks of the same number on the other hosts. So only 1/ranksPerHost
- * of a local gradient leaves the host.
+ * With several hosts and a power-of-two `ranksPerHost`, the algorithm is hierarchical: an intra-host reduce-scatter, an
+ * inter-host two-shot among equal local ranks, then an intra-host all-gather. Only 1/ranksPerHost of each rank's data
+ * leaves the host.
  *
- * Parts are cut into chunks. While a rank waits for the sums of one chunk, it already sends its local gradients to the
- * next. So it sends at most three chunks to a rank that has not begun to read them.
+ * Shards are split into pipelined chunks. At most three unread chunks are in flight to any rank.
  */
 
-import { chunks, overlapped, partsOf, receivers, senders } from './chunks.ts';
+import { chunks, partsOf, pipelineRounds, receivers, senders } from './chunks.ts';
 import { type Group, hostGroups } from './groups.ts';
-import type { Chunk, Shape, Step } from './step.ts';
+import type { Chunk, CollectiveShape, Step } from './step.ts';
 
-export function program(shape: Shape): Step[] {
+export function program(shape: CollectiveShape): Step[] {
   const { elements, chunkElements, rank } = shape;
   const groups = hostGroups(rank, shape);
-  const ofOwners = partsOf({ offset: 0, length: elements }, groups[0]!.length).map(({ offset, length }) =>
+  const chunksByOwner = partsOf({ offset: 0, length: elements }, groups[0]!.length).map(({ offset, length }) =>
     chunks(offset, offset + length, chunkElements),
   );
-  const rounds = ofOwners[0]!.map((_, round) => ofOwners.map((all) => all[round] ?? { offset: 0, length: 0 }));
-  return overlapped(rounds.map((parts) => sum(parts, groups, rank))).filter(isReal);
+  const rounds = chunksByOwner[0]!.map((_, round) =>
+    chunksByOwner.map((all) => all[round] ?? { offset: 0, length: 0 }),
+  );
+  return pipelineRounds(rounds.map((parts) => sum(parts, groups, rank))).filter(isNonEmpty);
 }
 
-/** Sums `parts` over all ranks. Each rank of the first group adds up one of them. */
+/** All-reduces `parts`. Each rank of the first group owns one part. */
 function sum(parts: readonly Chunk[], [group, ...further]: readonly Group[], rank: number): Step[] {
   const ranks = group!;
   const content = 'localGradient';
@@ -47,10 +48,7 @@ function sum(parts: readonly Chunk[], [group, ...further]: readonly Group[], ran
   ];
 }
 
-/**
- * Whether a step sends, receives or adds anything. Empty steps are left out only after the rounds were interleaved, so
- * that all ranks interleave them in the same way.
- */
-function isReal(step: Step): boolean {
+/** Empty steps are dropped only after pipelining, so that all ranks interleave their rounds identically. */
+function isNonEmpty(step: Step): boolean {
   return step.kind === 'flush' || step.length > 0;
 }

@@ -11,8 +11,8 @@ function planOf(worldSize: number, order: AllReducePlan['order'] = 'Priority'): 
   return { worldSize, ranksPerHost: worldSize, order, chunkBytes: 0, buckets: scheduled };
 }
 
-describe('the exchange between devices', () => {
-  it('sends the first layers beside the bulk, and everything in one order where the job asks for that', () => {
+describe('planDeviceAllReduce', () => {
+  it('puts the first layers on the urgent stream, and uses one stream for FIFO', () => {
     const streams = (order: AllReducePlan['order']) =>
       new Set(planDeviceAllReduce(planOf(4, order), 0).buckets.map(({ stream }) => stream));
     const { buckets: planned } = planDeviceAllReduce(planOf(4), 0);
@@ -21,7 +21,7 @@ describe('the exchange between devices', () => {
     assert.deepEqual(streams('FIFO'), new Set(['bulk']));
   });
 
-  it('needs receive buffers of the size of a bucket, however many ranks there are', () => {
+  it('sizes receive buffers by the largest bucket, independent of world size', () => {
     for (const worldSize of [2, 3, 8, 64, 256]) {
       const { urgent, bulk } = receiveBuffers(buckets, worldSize, 'Priority');
       assert.ok(bulk >= 300_000 && bulk < 300_000 + 16 * worldSize, `${bulk} elements for ${worldSize} ranks`);

@@ -2,27 +2,27 @@ import type { AllReducePlan, Bucket } from '../types.ts';
 import { type DeviceStep, deviceSteps } from './steps.ts';
 
 /**
- * The streams that exchange gradients, beside the one that computes. Each has an NCCL communicator of its own. The
- * gradients of the first layers are ready last and needed first, so they overtake the others on the urgent stream.
+ * Communication streams, separate from the compute stream. Each has its own NCCL communicator. Gradients of the first
+ * layers are ready last but needed first, so they bypass the others on the urgent stream.
  */
 export type AllReduceStream = 'urgent' | 'bulk';
 
-/** What the GPU of one rank does for each bucket. */
+/** The all-reduce steps of one rank's GPU, per bucket. */
 export interface DevicePlan {
   /** Size of each stream's receive buffer, in elements; 0 if no bucket uses the stream. */
   receiveElements: Readonly<Record<AllReduceStream, number>>;
-  /** All ranks are on one host. If their GPUs reach each other's memory, they add gradients there, and need no steps. */
+  /** Whether all ranks share a host. With peer-to-peer access, their GPUs then reduce directly and ignore `steps`. */
   isOneHost: boolean;
   buckets: readonly { stream: AllReduceStream; elements: number; steps: readonly DeviceStep[] }[];
 }
 
-/** Largest share of all bytes on the urgent stream. With more, urgent buckets would wait for each other. */
+/** Maximum fraction of bytes on the urgent stream. With more, urgent buckets would delay each other. */
 const urgentShare = 1 / 8;
 
-/** In elements: the part of each rank begins at a multiple of 64 bytes. */
+/** In elements. Aligns each rank's shard to 64 bytes. */
 const alignment = 16;
 
-/** Plans the exchange of one rank. Plans fit each other if all ranks use the same arguments, except `rank`. */
+/** Plans one rank's all-reduce. All ranks must pass the same arguments, except for `rank`. */
 export function planDeviceAllReduce(
   { worldSize, ranksPerHost, order, buckets }: AllReducePlan,
   rank: number,
@@ -40,10 +40,7 @@ export function planDeviceAllReduce(
   };
 }
 
-/**
- * Sizes of the receive buffers, in elements. Each holds as much as the largest bucket of its stream, however many ranks
- * there are.
- */
+/** Receive buffer sizes in elements. Each buffer fits the largest bucket of its stream, independent of world size. */
 export function receiveBuffers(
   buckets: readonly Bucket[],
   worldSize: number,

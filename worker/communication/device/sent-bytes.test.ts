@@ -3,7 +3,7 @@ import { planBuckets } from '../schedule/buckets.ts';
 import { sentBytes } from './sent-bytes.ts';
 
 describe('sentBytes', () => {
-  it('is what the formulas say: a one-shot sends all to everybody, a two-shot each part twice', () => {
+  it('matches the formulas for one-shot and two-shot', () => {
     const variables = [64, 6400].map((elements, index) => ({ index, layer: index, elements }));
     const [small, large] = planBuckets(variables, { bucketBytes: 1 });
     assert.ok(small !== undefined && large !== undefined);

@@ -28,17 +28,17 @@ function run(shapeOf: (rank: number) => DeviceShape, localGradients: readonly Fl
     if (!hasSent[rank]) for (const sent of messages('send')) queue(rank, sent.peer).push(viewOf(sent).slice());
     hasSent[rank] = true;
     if (messages('receive').some(({ peer }) => queue(peer, rank).length === 0)) return false;
-    for (const wanted of messages('receive')) {
-      const arrived = queue(wanted.peer, rank).shift();
-      assert.equal(arrived?.length, wanted.length);
-      viewOf(wanted).set(arrived);
+    for (const expected of messages('receive')) {
+      const arrived = queue(expected.peer, rank).shift();
+      assert.equal(arrived?.length, expected.length);
+      viewOf(expected).set(arrived);
     }
     hasSent[rank] = false;
     return true;
   };
   while (waiting.some((steps) => steps.length > 0)) {
     const moved = waiting.map((steps, rank) => steps[0] !== undefined && advance(rank, steps[0]) && steps.shift());
-    assert.ok(moved.some((step) => step !== false) || hasSent.some(Boolean), 'nobody can go on');
+    assert.ok(moved.some((step) => step !== false) || hasSent.some(Boolean), 'deadlock');
   }
   return buckets;
 }
@@ -52,8 +52,8 @@ function add(step: Extract<DeviceStep, { kind: 'add' }>, bucket: Float32Array, b
   own.set(treeSum(parts));
 }
 
-describe('steps of a device', () => {
-  it('leave the sum in the order of the tree on every rank, for any collective, size and number of hosts', () => {
+describe('deviceSteps', () => {
+  it('reduces in tree order on every rank, for any collective, size and host count', () => {
     const worlds = fc.record({
       choice: fc.nat(2),
       hosts: fc.integer({ min: 1, max: 5 }),
@@ -79,7 +79,7 @@ describe('steps of a device', () => {
     );
   });
 
-  it('send between hosts only a part of what they would without adding within hosts first', () => {
+  it('cuts inter-host traffic by reducing within hosts first', () => {
     const sentBetweenHosts = (ranksPerHost: number) => {
       const shape = {
         collective: 'two-shot',
@@ -97,11 +97,11 @@ describe('steps of a device', () => {
     assert.equal(sentBetweenHosts(4), 1600);
   });
 
-  it('need a receive buffer of 16 elements for each rank', () => {
+  it('requires a receive buffer of 16 elements per rank', () => {
     const shape = { collective: 'two-shot', elements: 1, rank: 0, worldSize: 4, ranksPerHost: 1 } as const;
     assert.throws(
       () => deviceSteps({ ...shape, receiveElements: 63 }),
-      /63 elements are no receive buffer for 4 ranks/,
+      /63 elements are too small a receive buffer for 4 ranks/,
     );
   });
 });

@@ -7,38 +7,37 @@ import type { Collective, Ranks } from '../types.ts';
 export interface Message {
   kind: 'send' | 'receive';
   peer: number;
-  /** Where its numbers are on this GPU: in the bucket, or in the receive buffer. */
+  /** The local buffer that holds the payload: the bucket or the receive buffer. */
   place: 'bucket' | 'received';
   offset: number;
   length: number;
 }
 
-/** One step of a GPU for a bucket. It ends before the next begins. */
+/** One GPU operation on a bucket. Steps run sequentially. */
 export type DeviceStep =
-  /** Sends and receives messages at the same time, as one group of NCCL. */
+  /** Concurrent sends and receives, issued as one NCCL group. */
   | { kind: 'transfer'; messages: readonly Message[] }
   /**
-   * Adds the local gradients of several ranks to `length` elements of the bucket, in the order of schedule/tree.ts. This
-   * rank's local gradient is in the bucket, and the sum replaces it. Those of the `others` are in the receive buffer, in
-   * the order of their ranks and `stride` elements apart. `before` of them belong to ranks before this one.
+   * Reduces `length` elements of the bucket in place, in the order of schedule/tree.ts. The receive buffer holds
+   * `others` inputs in rank order, `stride` elements apart. The first `before` of them come from lower ranks.
    */
   | { kind: 'add'; offset: number; length: number; others: number; before: number; stride: number };
 
-/** A bucket, and the rank whose GPU exchanges it. */
+/** Parameters of a bucket's all-reduce on one GPU. */
 export interface DeviceShape extends Ranks {
   collective: Collective;
   elements: number;
-  /** Size of the receive buffer in elements, a multiple of 16 for each rank. Larger buckets take several rounds. */
+  /** Receive buffer size in elements, a multiple of 16 × `worldSize`. Larger buckets take several rounds. */
   receiveElements: number;
   rank: number;
 }
 
-/** In elements: regions begin at multiples of 64 bytes, so that kernels can load several numbers at once. */
+/** In elements. Aligns regions to 64 bytes for vectorized loads. */
 const alignment = 16;
 
 /**
- * The steps by which the GPU of one rank sums a bucket over all ranks, in place. They follow the same programs as
- * threads on CPUs do, with as few transfers as possible.
+ * One GPU's steps for an in-place all-reduce of a bucket. Uses the same programs as CPUs, batched into as few transfers
+ * as possible.
  */
 export function deviceSteps(shape: DeviceShape): DeviceStep[] {
   const { collective, elements, rank, worldSize } = shape;
@@ -49,20 +48,20 @@ export function deviceSteps(shape: DeviceShape): DeviceStep[] {
 }
 
 /**
- * Elements that are exchanged in one round. In a one-shot the receive buffer holds the local gradients of all other
- * ranks at once, otherwise only as much as one local gradient.
+ * Elements per round. For one-shot, the receive buffer must hold the inputs of all peers at once. Other collectives
+ * need space for one input.
  */
 function roundElements({ collective, receiveElements, worldSize }: DeviceShape): number {
   const localGradients = collective === 'one-shot' ? worldSize - 1 : 1;
   const unit = localGradients === 1 ? alignment * worldSize : alignment;
-  const most = Math.floor(receiveElements / localGradients / unit) * unit;
-  if (most > 0) return most;
-  throw new RangeError(`${receiveElements} elements are no receive buffer for ${worldSize} ranks`);
+  const maxElements = Math.floor(receiveElements / localGradients / unit) * unit;
+  if (maxElements > 0) return maxElements;
+  throw new RangeError(`${receiveElements} elements are too small a receive buffer for ${worldSize} ranks`);
 }
 
 /**
- * Turns a program into steps. Sends and the receives after them become one transfer, unless one carries local gradients
- * and the other sums: between these, something has to be added.
+ * Converts a program to device steps. Sends and the receives that follow are merged into one transfer, unless their
+ * content types differ, since a reduction must then run in between.
  */
 function withTransfers(program: readonly Step[], first: number, rank: number): DeviceStep[] {
   const steps: DeviceStep[] = [];

@@ -4,13 +4,13 @@ import { contribute } from '../../../test/bench/allreduce/local-gradient.ts';
 import { treeSum } from '../../../test/bench/allreduce/reference.ts';
 import { createKernel, scratchBytes, sharedMemory } from './kernel.ts';
 
-/** Sums of `count` inputs by the kernel, each input at an address of its own that is a multiple of 4 only. */
+/** Sums `parts` with the kernel. `shift` misaligns the inputs by multiples of 4 bytes. */
 function kernelSum(parts: readonly Float32Array[], shift: number): Float32Array {
-  return sumAndVerdict(parts, shift).sum;
+  return sumAndCheck(parts, shift).sum;
 }
 
-/** The same, and whether the kernel calls all sums finite. */
-function sumAndVerdict(parts: readonly Float32Array[], shift: number): { sum: Float32Array; isFinite: boolean } {
+/** Like kernelSum, but also returns the kernel's finiteness flag. */
+function sumAndCheck(parts: readonly Float32Array[], shift: number): { sum: Float32Array; isFinite: boolean } {
   const stride = Math.ceil(parts[0]!.byteLength / 64) * 64 + 64 + 4 * shift;
   const scratch = (parts.length + 1) * stride;
   const aligned = Math.ceil(scratch / 64) * 64;
@@ -26,7 +26,7 @@ function sumAndVerdict(parts: readonly Float32Array[], shift: number): { sum: Fl
 const bits = (values: Float32Array) => new Uint32Array(values.buffer, values.byteOffset, values.length);
 
 describe('tree sum kernel', () => {
-  it('gives the bits of one float32 addition after the other in tree order, for any count, length and alignment', () => {
+  it('is bitwise identical to scalar float32 addition in tree order, for any count, length and alignment', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 19 }),
@@ -45,7 +45,7 @@ describe('tree sum kernel', () => {
     );
   });
 
-  it('tells whether all sums are finite, wherever one is not', () => {
+  it('detects a non-finite sum at any position', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 2, max: 19 }),
@@ -56,13 +56,13 @@ describe('tree sum kernel', () => {
         (count, length, rank, element, number) => {
           const parts = Array.from({ length: count }, () => new Float32Array(length).fill(-1e37 / count));
           parts[rank % count]![element % length] = number;
-          assert.equal(sumAndVerdict(parts, 0).isFinite, treeSum(parts).every(Number.isFinite));
+          assert.equal(sumAndCheck(parts, 0).isFinite, treeSum(parts).every(Number.isFinite));
         },
       ),
     );
   });
 
-  it('carries on over blocks', () => {
+  it('handles inputs that span several blocks', () => {
     const parts = Array.from({ length: 7 }, (_, rank) => {
       const part = new Float32Array(20_001);
       contribute(part, rank, 0, 0);
@@ -76,7 +76,7 @@ describe('tree sum kernel', () => {
     assert.deepEqual(bits(kernelSum(parts, 0)), bits(treeSum(parts)));
   });
 
-  it('puts the sum in the place of any source, and leaves that as it was from where a sum is not finite', () => {
+  it('reduces in place into any source, and stops writing at a non-finite block', () => {
     const length = 5000;
     for (const count of [2, 3, 4, 5, 8, 11])
       for (let own = 0; own < count; own++) {
@@ -87,10 +87,10 @@ describe('tree sum kernel', () => {
           return part;
         });
         const sum = createKernel(memory, 4 * length * count).sum;
-        const [wanted, before] = [treeSum(parts), parts[own]!.slice()];
+        const [expected, before] = [treeSum(parts), parts[own]!.slice()];
         const sources = parts.map(({ byteOffset }) => byteOffset);
         assert.ok(sum(sources[own]!, sources, 4 * length));
-        assert.deepEqual(bits(parts[own]!), bits(wanted));
+        assert.deepEqual(bits(parts[own]!), bits(expected));
 
         parts[own]!.set(before);
         parts[own]![length - 1] = Number.NaN;

@@ -1,13 +1,13 @@
 import { treeSumWasm } from './generated/tree-sum.ts';
 
 /**
- * Adds local gradients in the order of schedule/tree.ts. Addresses are in bytes, and `bytes` is a multiple of 4. The
- * destination may be one of the sources. Returns false if a sum is NaN or infinite. Then that block of 8 KiB, and all
- * after it, are left as they were.
+ * Sums the sources in the order of schedule/tree.ts. Addresses are in bytes, and `bytes` is a multiple of 4. The
+ * destination may alias a source. Returns false if a sum is NaN or infinite, leaving that 8 KiB block and all later
+ * ones unchanged.
  */
 export type TreeSum = (destination: number, sources: readonly number[], bytes: number) => boolean;
 
-/** Memory of WebAssembly that several threads share. It can be posted to them. */
+/** Shared WebAssembly memory, which can be posted to other threads. */
 export interface KernelMemory {
   readonly buffer: SharedArrayBuffer;
 }
@@ -35,7 +35,7 @@ const pageBytes = 65_536;
 /** A block of 8 KiB for each level of the tree. */
 const blocksBytes = 16 * 8192;
 
-/** Bytes of working memory that the kernels of one thread need. */
+/** Scratch memory required per thread. */
 export function scratchBytes(worldSize: number): number {
   return blocksBytes + 4 * worldSize;
 }
@@ -46,7 +46,9 @@ export function sharedMemory(bytes: number): KernelMemory {
   return new wasm.Memory({ initial: pages, maximum: pages, shared: true });
 }
 
-/** The SIMD kernels for one thread. Its {@link scratchBytes} of working memory begin at the address `scratch`. */
+/**
+ * Instantiates the SIMD kernels for one thread. `scratch` is the address of its {@link scratchBytes} of scratch memory.
+ */
 export function createKernel(memory: KernelMemory, scratch: number): Kernel {
   const module = new wasm.Module(Buffer.from(treeSumWasm, 'base64'));
   const wasmKernel = new wasm.Instance(module, { env: { memory } }).exports as Exports;

@@ -1,18 +1,18 @@
-// AssemblyScript. Sums the contributions of all ranks in the tree of schedule/tree.ts: the left half of n ranks is the
-// largest power of two below n. A block goes through the whole tree while it lies in the first-level cache.
+// AssemblyScript. Sums the gradients of all ranks in the order of schedule/tree.ts: the left subtree of n ranks has the
+// largest power of two below n. Each block passes through the whole tree while it is in the L1 cache.
 
 const blockBytes: u32 = 8192;
 
 /** Exponent bits of a float32: all set in NaN and infinities, and in no other number. */
 const exponent: i32 = 0x7f800000;
-/** The largest magnitudes that were stored, as bits, which are ordered as the numbers are: NaN is above infinity. */
+/** Running maximum of the stored magnitudes, as bit patterns. These sort like the floats, with NaN above infinity. */
 let largest: v128 = i32x4.splat(0);
 let largestOfRest: i32 = 0;
 
 /**
- * destination[i] = tree sum over sources of source[i], float32, `bytes` a multiple of 4.
- * `sources` points to `count` addresses; the destination may be one of them. `scratch` has room for one block a level: 16 x 8 KiB.
- * Returns false at the first block of two sources or more in which a sum is NaN or infinite. That block and all after it are left as they were.
+ * destination[i] = float32 tree sum of source[i] over all sources. `bytes` is a multiple of 4. `sources` points to
+ * `count` addresses, and the destination may alias one. `scratch` holds one block per level: 16 x 8 KiB. With two or
+ * more sources, returns false at the first block with a non-finite sum, leaving it and all later blocks unchanged.
  */
 export function treeSum(destination: usize, sources: usize, count: u32, bytes: u32, scratch: usize): bool {
   for (let offset: u32 = 0; offset < bytes; offset += blockBytes) {
@@ -27,8 +27,9 @@ export function treeSum(destination: usize, sources: usize, count: u32, bytes: u
 }
 
 /**
- * Writes a checksum of `bytes` at `from` to the 8 bytes at `into`; `bytes` is a multiple of 4. Fletcher's two sums (IEEE Trans. Comm. 30(1), 1982)
- * over 32-bit words, 16 side by side: the first word differs whenever a single bit does, the second also tells words in another order.
+ * Writes a checksum of `bytes` (a multiple of 4) at `from` to the 8 bytes at `into`. Uses Fletcher's checksum (IEEE
+ * Trans. Comm. 30(1), 1982) on 32-bit words in 16 SIMD lanes. The first word detects any single-bit error, and the
+ * second also detects reordered words.
  */
 export function checksum(from: usize, bytes: u32, into: usize): void {
   const whole = bytes & ~63;
@@ -65,7 +66,7 @@ export function checksum(from: usize, bytes: u32, into: usize): void {
   store<u32>(into, second, 4);
 }
 
-/** The two words of a checksum that is being computed. */
+/** Checksum accumulators. */
 let first: u32 = 0;
 let second: u32 = 0;
 

@@ -12,7 +12,7 @@ const limits = fc.record({
 });
 
 describe('planBuckets', () => {
-  it('places every element of every variable once, in parts on 64-byte boundaries that overlap no other', () => {
+  it('places every element exactly once, in 64-byte aligned parts that do not overlap', () => {
     fc.assert(
       fc.property(variables, limits, (list, options) => {
         const buckets = planBuckets(list, options);
@@ -38,7 +38,7 @@ describe('planBuckets', () => {
     );
   });
 
-  it('keeps to the size unless one tensor alone reaches it', () => {
+  it('respects bucketBytes unless a single tensor exceeds it', () => {
     fc.assert(
       fc.property(variables, sizes, (list, bucketBytes) => {
         for (const bucket of planBuckets(list, { bucketBytes }))
@@ -47,7 +47,7 @@ describe('planBuckets', () => {
     );
   });
 
-  it('divides what is larger than a bucket may be, and nothing else, into buckets one after the other', () => {
+  it('splits only tensors above maxBytes, into consecutive buckets', () => {
     fc.assert(
       fc.property(variables, limits, (list, options) => {
         const buckets = planBuckets(list, options);
@@ -64,7 +64,7 @@ describe('planBuckets', () => {
     );
   });
 
-  it('divides a tensor above 32 MiB', () => {
+  it('splits a tensor above 32 MiB', () => {
     const mebi = 1 << 18;
     const list = [33, 32].map((mebibytes, index) => ({ index, layer: index, elements: mebibytes * mebi }));
     const buckets = planBuckets(list, { bucketBytes: 4 << 20 });
@@ -78,20 +78,20 @@ describe('planBuckets', () => {
     );
   });
 
-  it('makes the first buckets small, each at most twice as large as the one before', () => {
+  it('starts with small buckets and at most doubles their size', () => {
     const list = Array.from({ length: 64 }, (_, index) => ({ index, layer: index, elements: 32 << 10 }));
     const kibibytes = planBuckets(list, { bucketBytes: 2 << 20 }).map(({ elements }) => elements / 256);
     assert.deepEqual(kibibytes, [256, 512, 1024, 2048, 2048, 2048, 256]);
   });
 
-  it('keeps the first bucket small also where larger tensors lie between its own', () => {
+  it('keeps the first bucket small if its tensors are interleaved with larger ones', () => {
     const elements = [1, 80, 1, 200, 1, 400, 1, 800, 1].map((kibi) => kibi << 10);
     const list = elements.map((each, index) => ({ index, layer: index, elements: each }));
     const [first] = planBuckets(list, { bucketBytes: 4 << 20 });
     assert.ok(4 * first!.elements <= 256 << 10, `${first!.elements} elements`);
   });
 
-  it('orders buckets by their lowest layer, which is what they are awaited for', () => {
+  it('orders buckets by their lowest layer', () => {
     fc.assert(
       fc.property(variables, sizes, (list, bucketBytes) => {
         const buckets = planBuckets(list, { bucketBytes });

@@ -1,39 +1,33 @@
 import type { Bucket, BucketPart } from '../types.ts';
 
-/**
- * A trained variable. `layer` counts in the order in which the forward pass first uses the layers, `elements` counts
- * float32 numbers.
- */
+/** A trainable variable with `elements` float32 values. Layers are numbered by first use in the forward pass. */
 export interface TrainedVariable {
   index: number;
   layer: number;
   elements: number;
 }
 
-/** In elements: parts begin at multiples of 64 bytes. */
+/** In elements. Aligns parts to 64 bytes. */
 const alignment = 16;
 
 /**
- * Size of the first bucket. It is complete last, and the next step waits for it. Below this size a message costs more
- * than it saves.
+ * Size of the first bucket, which is ready last and blocks the next step. Below this size, per-message overhead
+ * outweighs the gain.
  */
 const firstBytes = 256 << 10;
 
-/**
- * Larger gradients are divided into parts of this size, so that the sum of the first part returns before the last part
- * has left.
- */
+/** Larger gradients are split, so that the first part's result can return before the last part is sent. */
 const defaultMaxBytes = 32 << 20;
 
 export interface BucketSizes {
   bucketBytes: number;
-  /** No bucket is larger than this; a multiple of 64. */
+  /** Maximum bucket size. Must be a multiple of 64. */
   maxBytes?: number;
 }
 
 /**
- * An eighth of all gradients, from 4 KiB to 4 MiB. With larger buckets, the first would leave late in the backward
- * pass, and the last, which nothing hides, would take longer. With smaller ones, there would be more messages.
+ * One eighth of the total gradient size, clamped to 4 KiB–4 MiB. Larger buckets would start communication later and
+ * lengthen its exposed tail. Smaller ones would need more messages.
  */
 function defaultBucketBytes(variables: readonly TrainedVariable[]): number {
   const total = variables.reduce((sum, { elements }) => sum + 4 * elements, 0);
@@ -46,9 +40,9 @@ interface Chunk extends TrainedVariable {
 }
 
 /**
- * Divides gradients into buckets. Gradients of neighbouring layers share a bucket of at most `bucketBytes`. The first
- * buckets are smaller: each may hold twice as much as the one before. A gradient that alone reaches the limit has a
- * bucket of its own, and one above `maxBytes` has several. Buckets are ordered by layer and numbered in this order.
+ * Assigns gradients to buckets. Adjacent layers share a bucket of at most `bucketBytes`. The limit starts lower and
+ * doubles with each bucket. A gradient that reaches the limit gets its own bucket, and one above `maxBytes` is split.
+ * Bucket IDs follow layer order.
  */
 export function planBuckets(
   variables: readonly TrainedVariable[],

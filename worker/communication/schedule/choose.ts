@@ -8,12 +8,12 @@ export type AlgorithmSetting = 'Auto' | 'OneShot' | 'TwoShot';
 
 export interface Choice {
   collective: Collective;
-  /** One sentence for people. */
+  /** Human-readable explanation. */
   reason: string;
 }
 
-/** Chooses the collective that sums a bucket of `bytes`, and says why. */
-export function choose(
+/** Chooses the all-reduce algorithm for a bucket of `bytes`. */
+export function chooseCollective(
   bytes: number,
   ranks: RanksAndChunks,
   constants: LinkConstants,
@@ -21,7 +21,7 @@ export function choose(
 ): Choice {
   if (algorithm !== 'Auto')
     return { collective: settings[algorithm], reason: `communication.algorithm is ${algorithm}` };
-  if (ranks.worldSize === 1) return { collective: 'one-shot', reason: 'one rank has nothing to exchange' };
+  if (ranks.worldSize === 1) return { collective: 'one-shot', reason: 'a single rank needs no all-reduce' };
   const [best, ...others] = candidates(ranks.worldSize)
     .map((collective) => ({ collective, seconds: allReduceSeconds(collective, bytes, ranks, constants) }))
     .toSorted((a, b) => a.seconds - b.seconds);
@@ -34,8 +34,8 @@ export function choose(
 const settings = { OneShot: 'one-shot', TwoShot: 'two-shot' } as const;
 
 /**
- * The collectives that add in the order of tree.ts, one-shot first. With two ranks, recursive doubling is the same as
- * one-shot and left out.
+ * The collectives that preserve the order of tree.ts, with one-shot first. Recursive doubling is omitted for two ranks,
+ * because it equals one-shot.
  */
 export function candidates(worldSize: number): readonly Collective[] {
   return collectives.filter((one) => one !== 'recursive-doubling' || (worldSize > 2 && isPowerOfTwo(worldSize)));

@@ -14,7 +14,7 @@ function documented(collective: Collective, heading: string): string[] {
   return [...row.matchAll(/`([^`]+)`/g)].map(([, formula = '']) => formula);
 }
 
-/** Value of a formula as the documentation writes it, where factors stand side by side. */
+/** Evaluates a formula in the documentation's notation, with implicit multiplication. */
 function valueOf(formula: string, names: Readonly<Record<string, number>>): number {
   const product = formula
     .replaceAll('−', '-')
@@ -28,15 +28,15 @@ function valueOf(formula: string, names: Readonly<Record<string, number>>): numb
 
 const nothing = { alphaSeconds: 0, overheadSeconds: 0, betaSecondsPerByte: 0, gammaSecondsPerByte: 0 };
 
-function assertNear(actual: readonly number[], wanted: readonly number[]): void {
-  assert.equal(actual.length, wanted.length);
+function assertNear(actual: readonly number[], expected: readonly number[]): void {
+  assert.equal(actual.length, expected.length);
   for (const [i, value] of actual.entries())
-    assert.ok(Math.abs(value - wanted[i]!) <= 1e-12 * value, `${actual.join()}; ${wanted.join()}`);
+    assert.ok(Math.abs(value - expected[i]!) <= 1e-12 * value, `${actual.join()}; ${expected.join()}`);
 }
 
 describe('allReduceSeconds', () => {
   for (const collective of collectives) {
-    it(`is what docs/algorithms.md says of ${collective}`, () => {
+    it(`matches docs/algorithms.md for ${collective}`, () => {
       for (const [P, n] of [
         [2, 1000],
         [7, 64],
@@ -62,7 +62,7 @@ describe('allReduceSeconds', () => {
       }
     });
 
-    it(`is what docs/algorithms.md says of ${collective} where ranks share hosts`, () => {
+    it(`matches docs/algorithms.md for ${collective} with several ranks per host`, () => {
       for (const [P, g, n] of [
         [8, 4, 1000],
         [32, 2, 64],
@@ -83,8 +83,8 @@ describe('allReduceSeconds', () => {
   }
 });
 
-describe('allReduceSeconds of a two-shot within and between hosts', () => {
-  it('has four rounds, in which a rank exchanges messages with its host and one rank of each other', () => {
+describe('allReduceSeconds for hierarchical two-shot', () => {
+  it('has four rounds, with messages to all local ranks and one rank per remote host', () => {
     const ranks = { worldSize: 32, ranksPerHost: 4 };
     assert.equal(allReduceSeconds('two-shot', 0, ranks, { ...nothing, alphaSeconds: 1 }), 4);
     assert.equal(allReduceSeconds('two-shot', 0, ranks, { ...nothing, overheadSeconds: 1 }), 4 * (3 + 7));
@@ -92,7 +92,7 @@ describe('allReduceSeconds of a two-shot within and between hosts', () => {
 });
 
 describe('minSeconds', () => {
-  it('is never more than any collective takes', () => {
+  it('is a lower bound for every collective', () => {
     const shapes = fc.record({ hosts: fc.integer({ min: 1, max: 64 }), ranksPerHost: fc.integer({ min: 1, max: 8 }) });
     const rate = fc.double({ min: 1e-12, max: 1, noNaN: true });
     fc.assert(

@@ -2,10 +2,10 @@ import { hasHostGroups } from '../collective/groups.ts';
 import type { Collective, LinkConstants, Ranks, RanksAndChunks } from '../types.ts';
 
 /**
- * Seconds that an exchange of `bytes` takes if nothing else is on the links. For the formulas see docs/algorithms.md.
+ * Duration of an all-reduce of `bytes` on idle links. See docs/algorithms.md for the formulas.
  *
  * They follow Thakur, Rabenseifner, Gropp, "Optimization of Collective Communication Operations in MPICH", IJHPCA
- * 19(1), 2005, with the overhead o of each message from LogGP (Alexandrov et al., SPAA 1995).
+ * 19(1), 2005, with the per-message overhead o from LogGP (Alexandrov et al., SPAA 1995).
  */
 export function allReduceSeconds(
   collective: Collective,
@@ -27,24 +27,21 @@ export function allReduceSeconds(
     case 'recursive-doubling': {
       const [rounds, localRounds] = [Math.log2(worldSize), Math.log2(local)];
       const sending = (rounds - localRounds) * beta + localRounds * localBeta;
-      // Each chunk takes all rounds before the next one begins. The other collectives send chunks without a pause.
+      // Unlike the other collectives, chunks are not pipelined: each completes all rounds before the next starts.
       const chunks = Math.max(1, Math.ceil(bytes / (ranks.chunkBytes ?? Infinity)));
       return chunks * rounds * (alpha + 2 * o) + bytes * (sending + rounds * gamma);
     }
     case 'two-shot': {
-      const adding = (peers / worldSize) * gamma;
-      if (!hasHostGroups(ranks)) return 2 * alpha + 4 * peers * o + bytes * ((2 / worldSize) * toAll + adding);
+      const reduction = (peers / worldSize) * gamma;
+      if (!hasHostGroups(ranks)) return 2 * alpha + 4 * peers * o + bytes * ((2 / worldSize) * toAll + reduction);
       const hosts = worldSize / local;
       const sending = (2 / local) * ((local - 1) * localBeta + ((hosts - 1) / hosts) * beta);
-      return 4 * alpha + 4 * (local + hosts - 2) * o + bytes * (sending + adding);
+      return 4 * alpha + 4 * (local + hosts - 2) * o + bytes * (sending + reduction);
     }
   }
 }
 
-/**
- * The fewest seconds for which any collective keeps the links busy. If ranks share hosts, the link between hosts
- * decides.
- */
+/** Lower bound on the link time of any collective. With several hosts, only the inter-host link counts. */
 export function minSeconds(bytes: number, { worldSize, ranksPerHost }: Ranks, constants: LinkConstants): number {
   const { betaSecondsPerByte, localBetaSecondsPerByte = betaSecondsPerByte } = constants;
   const hosts = worldSize / ranksPerHost;

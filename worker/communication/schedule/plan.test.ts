@@ -15,20 +15,20 @@ describe('planAllReduce', () => {
     planAllReduce({ buckets, worldSize, constants, order: 'Priority', algorithm: 'Auto', computeThreadBytes })
       .buckets[0]?.collective;
 
-  it('lets the compute thread gather a small bucket, unless there are so many ranks that a thread is worth waking', () => {
+  it('reduces a small bucket on the compute thread, unless the world size justifies waking a comm thread', () => {
     assert.equal(collectiveOf(4, 80 << 10), 'one-shot');
     assert.equal(collectiveOf(4, 0), 'two-shot');
     assert.equal(collectiveOf(256, 80 << 10), 'recursive-doubling');
   });
 
-  it('divides large buckets so that a slow link soon carries what is more urgent', () => {
-    const unitsOver = (betaSecondsPerByte: number) => {
+  it('uses smaller slices on slower links, so that preemption stays fast', () => {
+    const sliceCount = (betaSecondsPerByte: number) => {
       const large = [{ id: 0, layer: 0, elements: 4 << 20, parts: [] }];
       const inputs = { buckets: large, worldSize: 4, order: 'Priority', algorithm: 'TwoShot' } as const;
       const [route] = planRoutes(planAllReduce({ ...inputs, constants: { ...constants, betaSecondsPerByte } }), 1);
-      return route?.by === 'channels' ? route.units.length : 0;
+      return route?.by === 'channels' ? route.slices.length : 0;
     };
     // 10 Gbit/s, 1 Gbit/s and 100 Mbit/s.
-    assert.deepEqual([0.8e-9, 8e-9, 80e-9].map(unitsOver), [4, 14, 16]);
+    assert.deepEqual([0.8e-9, 8e-9, 80e-9].map(sliceCount), [4, 14, 16]);
   });
 });

@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import { planBuckets } from './buckets.ts';
 import { allReduceSeconds } from './cost.ts';
 import { planAllReduce } from './plan.ts';
-import { type Layer, predictStep, shortestOver } from './predict-step.ts';
+import { type Layer, lowerBoundForLink, predictStep } from './predict-step.ts';
 import { predictWorld } from './predict-world.ts';
 
 const mib = 2 ** 20;
@@ -31,42 +31,42 @@ function trainingOf(layers: readonly Layer[], bucketBytes = 4 * mib) {
 }
 
 describe('predictStep', () => {
-  it('is never faster than the shortest possible step, whatever the order', () => {
+  it('never beats the lower bound under any policy', () => {
     const policies = fc.constantFrom('scheduled', 'fifo', 'serial');
     fc.assert(
       fc.property(layersOf, fc.integer({ min: 2, max: 1024 }), policies, (layers, worldSize, policy) => {
         const plan = planAllReduce({ ...trainingOf(layers), worldSize });
         const step = predictStep(layers, plan, constants, policy);
-        assert.ok(step.seconds >= shortestOver(layers, plan, constants) * (1 - 1e-9));
+        assert.ok(step.seconds >= lowerBoundForLink(layers, plan, constants) * (1 - 1e-9));
       }),
     );
   });
 
-  it('takes as long as computing and exchanging together where neither goes on during the other', () => {
+  it('equals compute plus communication time without overlap', () => {
     fc.assert(
       fc.property(layersOf, fc.integer({ min: 2, max: 1024 }), (layers, worldSize) => {
         const plan = planAllReduce({ ...trainingOf(layers), worldSize });
         const computing = layers.reduce((sum, layer) => sum + layer.forwardSeconds + layer.backwardSeconds, 0);
-        const exchanging = plan.buckets.reduce(
+        const communicating = plan.buckets.reduce(
           (sum, { collective, elements }) => sum + allReduceSeconds(collective, 4 * elements, plan, constants),
           0,
         );
         const step = predictStep(layers, plan, constants, 'serial');
-        assert.ok(Math.abs(step.seconds - computing - exchanging) < 1e-9 * (computing + exchanging));
-        assert.ok(Math.abs(step.waitedSeconds - exchanging) < 1e-9 * (computing + exchanging));
+        assert.ok(Math.abs(step.seconds - computing - communicating) < 1e-9 * (computing + communicating));
+        assert.ok(Math.abs(step.waitedSeconds - communicating) < 1e-9 * (computing + communicating));
       }),
     );
   });
 
-  it('carries what the next forward pass needs first before what was ready first', () => {
-    // Two ranks over a link of 1 MiB a second; the last layer's gradients keep it busy for 8 s.
+  it('prioritizes the buckets that the next forward pass needs first', () => {
+    // Two ranks on a 1 MiB/s link. The last layer's gradients occupy it for 8 s.
     const layers = [
       { forwardSeconds: 5, backwardSeconds: 2, gradientBytes: mib },
       { forwardSeconds: 1, backwardSeconds: 1, gradientBytes: 8 * mib },
     ];
     const plan = planAllReduce({ ...trainingOf(layers), worldSize: 2 });
     const slow = { ...wire, betaSecondsPerByte: 1 / mib };
-    // Units of 4 MiB cannot be interrupted: the first layer's begin at 5 s, when the first of two has left.
+    // A 4 MiB slice cannot be preempted, so layer 1 starts at 5 s, after the first of layer 2's two slices.
     const scheduled = predictStep(layers, plan, slow, 'scheduled');
     assert.deepEqual(
       scheduled.buckets.map(({ bucket, readySeconds, startSeconds, endSeconds }) => [
@@ -83,24 +83,24 @@ describe('predictStep', () => {
     assert.deepEqual([scheduled.seconds, scheduled.waitedSeconds], [12, 3]);
     assert.equal(predictStep(layers, plan, slow, 'fifo').seconds, 16);
     assert.equal(predictStep(layers, plan, slow, 'serial').seconds, 18);
-    assert.equal(shortestOver(layers, plan, slow), 11);
+    assert.equal(lowerBoundForLink(layers, plan, slow), 11);
   });
 });
 
 describe('predictWorld', () => {
-  it('says that one rank computes and waits for nobody', () => {
+  it('predicts no exposed communication for a single rank', () => {
     const layers = [{ forwardSeconds: 1, backwardSeconds: 2, gradientBytes: mib }];
-    const { seconds, waitedSeconds, shortestSeconds, cause } = predictWorld(trainingOf(layers), 1);
-    assert.deepEqual([seconds, waitedSeconds, shortestSeconds, cause], [3, 0, 3, undefined]);
+    const { seconds, waitedSeconds, lowerBoundSeconds, cause } = predictWorld(trainingOf(layers), 1);
+    assert.deepEqual([seconds, waitedSeconds, lowerBoundSeconds, cause], [3, 0, 3, undefined]);
   });
 
-  it('names what most of the rest is spent on', () => {
+  it('names the dominant cause of delay', () => {
     const layers = [{ forwardSeconds: 0.001, backwardSeconds: 0.002, gradientBytes: 4096 }];
-    assert.equal(predictWorld(trainingOf(layers), 1024).cause, 'messages');
-    const adding = { ...trainingOf(layers), constants: { ...constants, gammaSecondsPerByte: 1e-6 } };
-    assert.equal(predictWorld(adding, 2).cause, 'adding');
-    const gathering = { ...trainingOf(layers), algorithm: 'OneShot', constants: wire } as const;
-    assert.equal(predictWorld(gathering, 1024).cause, 'gathering');
+    assert.equal(predictWorld(trainingOf(layers), 1024).cause, 'latency');
+    const reduction = { ...trainingOf(layers), constants: { ...constants, gammaSecondsPerByte: 1e-6 } };
+    assert.equal(predictWorld(reduction, 2).cause, 'reduction');
+    const oneShot = { ...trainingOf(layers), algorithm: 'OneShot', constants: wire } as const;
+    assert.equal(predictWorld(oneShot, 1024).cause, 'algorithm');
     const large = [
       { forwardSeconds: 0.1, backwardSeconds: 0.01, gradientBytes: mib },
       { forwardSeconds: 0.01, backwardSeconds: 0.01, gradientBytes: 100 * mib },

@@ -1,9 +1,9 @@
 import type { AllReducePlan, LinkConstants, Ranks, ScheduledBucket } from '../types.ts';
 import { allReduceSeconds, minSeconds } from './cost.ts';
-import { type LayerTimes, shortestStep } from './limit.ts';
+import { type LayerTimes, stepLowerBound } from './lower-bound.ts';
 import { planRoutes } from './routes.ts';
 
-/** What one layer takes in a step. `layers[0]` is layer 1, nearest to the input. */
+/** Per-step costs of a layer. `layers[0]` is layer 1, closest to the input. */
 export interface Layer {
   forwardSeconds: number;
   backwardSeconds: number;
@@ -11,40 +11,40 @@ export interface Layer {
 }
 
 /**
- * Order of the exchange. `scheduled`: first what the next forward pass needs first. `fifo`: first what is ready first.
- * `serial`: everything between the backward pass and the next forward pass.
+ * Communication schedule. `scheduled`: lowest layer first. `fifo`: in order of readiness. `serial`: after the backward
+ * pass, without overlap.
  */
 export type Policy = 'scheduled' | 'fifo' | 'serial';
 
-/** When a bucket is exchanged, in seconds since the start of the backward pass. */
+/** Timing of a bucket's all-reduce, in seconds since the start of the backward pass. */
 export interface PredictedBucket {
   bucket: ScheduledBucket;
   readySeconds: number;
   startSeconds: number;
   endSeconds: number;
-  /** How long the next forward pass waits for its sum. */
+  /** Time for which this bucket blocks the next forward pass. */
   waitedSeconds: number;
 }
 
 export interface PredictedStep {
   /** From the start of one backward pass to the start of the next. */
   seconds: number;
-  /** Of these, seconds in which the forward pass waits for sums. */
+  /** Exposed communication, included in `seconds`. */
   waitedSeconds: number;
-  /** In the order in which their exchange begins. */
+  /** Sorted by start time. */
   buckets: readonly PredictedBucket[];
 }
 
 export interface StepOptions {
   /** Time between the backward pass and the next forward pass. */
   betweenSeconds?: number;
-  /** How long a bucket occupies the link; by default by the formulas of cost.ts. */
+  /** Link time of a bucket. Defaults to the model in cost.ts. */
   secondsOf?: (bucket: ScheduledBucket) => number;
 }
 
 /**
- * Predicts one step in the middle of a training: the backward pass, then the next forward pass, whose layers wait for their summed gradients.
- * Each rank has one link, and a link carries one bucket at a time.
+ * Predicts a steady-state step: a backward pass, then the next forward pass, whose layers wait for their reduced
+ * gradients. Each rank has one link, which carries one bucket at a time.
  */
 export function predictStep(
   layers: readonly Layer[],
@@ -72,10 +72,7 @@ export function predictStep(
   return { seconds: now, waitedSeconds, buckets };
 }
 
-/**
- * Puts one bucket after another on the link. Between two units of a bucket (routes.ts), a more urgent one may come
- * first.
- */
+/** Simulates the link. A higher-priority bucket can preempt another between slices (routes.ts). */
 function allReduceAll(
   layers: readonly Layer[],
   plan: AllReducePlan,
@@ -87,10 +84,10 @@ function allReduceAll(
     layers.slice(layer - 1).reduce((sum, { backwardSeconds }) => sum + backwardSeconds, 0);
   let waiting = plan.buckets.map((bucket) => {
     const route = routes[bucket.id];
-    const units = route?.by === 'channels' ? route.units.length : 1;
+    const slices = route?.by === 'channels' ? route.slices.length : 1;
     const seconds = secondsOf(bucket);
     const readySeconds = readyAt(policy === 'serial' ? 1 : bucket.layer);
-    return { bucket, readySeconds, unitsLeft: units, unitSeconds: seconds / units, startSeconds: Infinity };
+    return { bucket, readySeconds, slicesLeft: slices, sliceSeconds: seconds / slices, startSeconds: Infinity };
   });
   const done: PredictedBucket[] = [];
   let now = 0;
@@ -99,9 +96,9 @@ function allReduceAll(
     const ready = waiting.filter(({ readySeconds }) => readySeconds <= now);
     const next = ready.reduce((best, one) => (isBefore(one, best, policy) ? one : best));
     next.startSeconds = Math.min(next.startSeconds, now);
-    now += next.unitSeconds;
-    next.unitsLeft -= 1;
-    if (next.unitsLeft > 0) continue;
+    now += next.sliceSeconds;
+    next.slicesLeft -= 1;
+    if (next.slicesLeft > 0) continue;
     const { bucket, readySeconds, startSeconds } = next;
     done.push({ bucket, readySeconds, startSeconds, endSeconds: now, waitedSeconds: 0 });
     waiting = waiting.filter((one) => one !== next);
@@ -120,16 +117,15 @@ function isBefore(one: Ready, other: Ready, policy: Policy): boolean {
 }
 
 /**
- * The shortest possible step over this link: without latency and adding, and with the fewest bytes that any collective
- * can send.
+ * Lower bound on the step time for this link, assuming no latency, free reduction and a bandwidth-optimal collective.
  */
-export function shortestOver(
+export function lowerBoundForLink(
   layers: readonly Layer[],
   ranks: Ranks,
   constants: LinkConstants,
   betweenSeconds = 0,
 ): number {
-  return shortestStep(
+  return stepLowerBound(
     layers.map(({ gradientBytes, ...times }): LayerTimes => {
       return { ...times, linkSeconds: minSeconds(gradientBytes, ranks, constants) };
     }),

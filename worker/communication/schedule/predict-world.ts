@@ -1,11 +1,11 @@
 import type { AllReducePlan, Bucket, LinkConstants } from '../types.ts';
-import { type Cause, expectedCauses, policyOf } from './causes.ts';
 import type { AlgorithmSetting } from './choose.ts';
+import { type DelayCause, policyOf, predictDelays } from './delay-causes.ts';
 import { planAllReduce } from './plan.ts';
 import { type Layer, type Policy, type PredictedStep, predictStep } from './predict-step.ts';
 
-/** A training whose steps are predicted for any number of ranks. */
-export interface Predictable {
+/** Inputs for predicting the step time at any world size. */
+export interface ScalingInputs {
   layers: readonly Layer[];
   buckets: readonly Bucket[];
   constants: LinkConstants;
@@ -20,29 +20,29 @@ export interface Predictable {
 
 export interface PredictedWorld extends PredictedStep {
   worldSize: number;
-  /** See shortestOver in predict-step.ts. */
-  shortestSeconds: number;
-  /** What adds most to the shortest step; undefined if all causes together add less than 1 %. */
-  cause: Cause | undefined;
-  /** Time of a step in which buckets are exchanged in the order in which they are ready. */
+  /** See lowerBoundForLink in predict-step.ts. */
+  lowerBoundSeconds: number;
+  /** The dominant cause of delay, or undefined if the step is within 1 % of the lower bound. */
+  cause: DelayCause | undefined;
+  /** Step time with FIFO order. */
   fifoSeconds: number;
-  /** Time of a step in which nothing is computed while gradients are exchanged. */
+  /** Step time without overlap of compute and communication. */
   serialSeconds: number;
 }
 
-/** Predicts the steps of a training with `worldSize` ranks. */
-export function predictWorld(training: Predictable, worldSize: number): PredictedWorld {
+/** Predicts the step time with `worldSize` ranks. */
+export function predictWorld(training: ScalingInputs, worldSize: number): PredictedWorld {
   const { layers, constants } = training;
   const plan = planAllReduce({ ...training, worldSize });
   const step = predictStep(layers, plan, constants, policyOf(plan));
-  const { shortestSeconds, causes } = expectedCauses(layers, plan, constants);
-  const [largest] = (Object.entries(causes) as [Cause, number][]).toSorted(([, a], [, b]) => b - a);
+  const { lowerBoundSeconds, causes } = predictDelays(layers, plan, constants);
+  const [largest] = (Object.entries(causes) as [DelayCause, number][]).toSorted(([, a], [, b]) => b - a);
   const secondsBy = (other: Policy) => predictStep(layers, plan, constants, other).seconds;
   return {
     ...step,
     worldSize,
-    shortestSeconds,
-    cause: step.seconds > 1.01 * shortestSeconds ? largest?.[0] : undefined,
+    lowerBoundSeconds,
+    cause: step.seconds > 1.01 * lowerBoundSeconds ? largest?.[0] : undefined,
     fifoSeconds: secondsBy('fifo'),
     serialSeconds: secondsBy('serial'),
   };

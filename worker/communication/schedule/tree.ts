@@ -1,9 +1,8 @@
 /**
- * The order in which local gradients are added: ((0+1)+(2+3))+((4+5)+(6+7)). It is the same for all collectives and
- * bucket sizes, whatever arrives first. If the number of ranks is no power of two, the left half has the largest power
- * of two below it.
+ * The reduction order: ((0+1)+(2+3))+((4+5)+(6+7)). It is independent of collective, bucket size and arrival order. The
+ * left subtree of n ranks has the largest power of two below n.
  *
- * Tests hold the kernels to this definition: reduce/tree-sum.as for CPUs, add_ranks.cu for GPUs.
+ * Tests check the kernels against this definition: reduce/tree-sum.as for CPUs, add_ranks.cu for GPUs.
  */
 export type SumTree = number | readonly [SumTree, SumTree];
 

@@ -1,13 +1,13 @@
 /**
- * Sockets of node:net that threads read and write with blocking calls.
+ * Blocking I/O on node:net sockets, for worker threads.
  *
- * An event loop costs 20 to 60 µs a message, a blocking call less than one. Node documents neither how to make a socket block nor how to get at its
- * descriptor, but both have worked in every version since 2011; {@link canBlock} says whether they do here.
+ * The event loop costs 20 to 60 µs per message, and a blocking call less than 1 µs. Node's APIs for blocking mode and
+ * file descriptors are undocumented, but have worked since 2011. {@link canBlock} checks for them.
  *
- * Node cannot wake a thread that is blocked in a read: `terminate` and closing the socket do nothing, and `process.exit` waits for the thread for
- * ever. The kernel can, in two ways. Node does not offer the first, `shutdown(2)`. The second is connect(2) with the address family `AF_UNSPEC`,
- * which resets the connection and wakes all threads that wait on it. Node makes this call when a UDP socket disconnects. So a UDP socket is
- * given the descriptor for a moment, and disconnected.
+ * Node cannot wake a thread that is blocked in a read: `terminate` and closing the socket have no effect, and
+ * `process.exit` hangs. `shutdown(2)` would work, but Node does not expose it. `connect(2)` with `AF_UNSPEC` also
+ * resets the connection and wakes all waiters, and Node makes that call to disconnect a UDP socket. We therefore wrap
+ * the descriptor in a temporary UDP handle and disconnect it.
  */
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
@@ -41,25 +41,25 @@ export async function canBlock(platform = process.platform): Promise<boolean> {
 }
 
 /**
- * Takes a connected socket away from the event loop, and returns its descriptor. Keep the socket: Node closes it when
- * it is garbage-collected.
+ * Detaches a connected socket from the event loop and returns its descriptor. The caller must keep a reference, since
+ * Node closes garbage-collected sockets.
  */
 export function makeBlocking(socket: Socket): number {
   socket.pause();
   const handle = handleOf(socket) as StreamHandle;
   handle.readStop();
-  // Otherwise the stream would notice that nobody reads, and begin to read again.
+  // Prevents the stream from restarting its reads.
   handle.reading = true;
   const problem = handle.setBlocking(true);
-  if (problem !== 0) throw new Error(`a socket cannot be made to block: error ${problem}`);
+  if (problem !== 0) throw new Error(`could not switch the socket to blocking mode: error ${problem}`);
   return handle.fd;
 }
 
 /**
- * Resets the connection. All threads that are blocked on it, at both ends, go on with an error. Returns false if the
- * kernel refuses.
+ * Resets the connection, so that blocked threads at both ends wake with an error. Returns false if the system call
+ * fails.
  */
-export function cut(descriptor: number): boolean {
+export function reset(descriptor: number): boolean {
   const handle = datagramHandle();
   // The handle is not closed, since the descriptor belongs to the socket.
   return handle !== undefined && handle.open(descriptor) === 0 && handle.disconnect() === 0;

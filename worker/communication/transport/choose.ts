@@ -7,26 +7,25 @@ import { TcpConnector } from './tcp.ts';
 /** `communication.transport` of a TrainingJob. */
 export type TransportSetting = 'Auto' | 'TCP' | 'GRPC';
 
-/** What carries gradients between processes. */
 export interface Transport {
   name: 'tcp' | 'grpc';
-  /** One sentence for people. */
+  /** Human-readable explanation. */
   reason: string;
   connector: Connector;
 }
 
 /**
- * Chooses TCP if threads can use the sockets of this version of Node, otherwise gRPC. Rejects if the job wants TCP and
- * that is impossible.
+ * Chooses TCP if this runtime supports blocking sockets, and gRPC otherwise. Rejects if TCP is requested but
+ * unsupported.
  */
 export async function chooseTransport(setting: TransportSetting, isBlocking = canBlock): Promise<Transport> {
   if (setting === 'GRPC')
     return { name: 'grpc', reason: 'communication.transport is GRPC', connector: new GrpcConnector() };
   if (await isBlocking()) {
-    const reason = setting === 'TCP' ? 'communication.transport is TCP' : 'the fastest way between CPUs';
+    const reason = setting === 'TCP' ? 'communication.transport is TCP' : 'the fastest transport between CPUs';
     return { name: 'tcp', reason, connector: new TcpConnector() };
   }
-  const why = `sockets of Node ${process.version} on ${process.platform} cannot be read by threads`;
+  const why = `sockets of Node ${process.version} on ${process.platform} do not support blocking I/O`;
   if (setting === 'TCP')
     throw new AllReduceError('transportMissing', `${why}; set communication.transport to Auto or GRPC`);
   return { name: 'grpc', reason: why, connector: new GrpcConnector() };

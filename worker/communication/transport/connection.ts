@@ -1,10 +1,10 @@
-import { cut } from './blocking-socket.ts';
+import { reset } from './blocking-socket.ts';
 import { Ring } from './ring.ts';
 import { RingStream } from './ring-stream.ts';
 import { SocketStream } from './socket-stream.ts';
 import type { Stream } from './stream.ts';
 
-/** A connection for threads: a socket that blocks, or two ring buffers that an event loop fills and empties. */
+/** A data connection for worker threads: a blocking socket, or two ring buffers serviced by an event loop. */
 export type Connection =
   | { kind: 'socket'; descriptor: number; isWithinHost: boolean }
   | { kind: 'rings'; incoming: SharedArrayBuffer; outgoing: SharedArrayBuffer };
@@ -14,16 +14,16 @@ export function openStream(connection: Connection | undefined): Stream | undefin
   return connection && new RingStream(new Ring(connection.incoming), new Ring(connection.outgoing));
 }
 
-/** Ends the connection, and wakes all threads that are blocked on it. */
-export function cutConnection(connection: Connection): void {
-  if (connection.kind === 'socket') cut(connection.descriptor);
+/** Resets the connection and wakes all threads that are blocked on it. */
+export function resetConnection(connection: Connection): void {
+  if (connection.kind === 'socket') reset(connection.descriptor);
   else for (const memory of [connection.incoming, connection.outgoing]) new Ring(memory).close();
 }
 
 /**
- * Whether the connection buffers three messages of a channel before the other end reads. A socket within a machine buffers
- * megabytes, one between two machines perhaps only 100 KiB.
+ * Whether the connection can buffer three unread chunks. Intra-host sockets buffer megabytes, but inter-host sockets
+ * may buffer only 100 KiB.
  */
-export function isLarge(connection: Connection): boolean {
+export function hasLargeBuffer(connection: Connection): boolean {
   return connection.kind === 'rings' || connection.isWithinHost;
 }

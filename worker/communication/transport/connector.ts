@@ -6,15 +6,15 @@ export interface Address {
   port: number;
 }
 
-/** Makes connections of one kind: TCP or gRPC. The bytes on them are the same. */
+/** Creates TCP or gRPC connections. Both carry the same byte stream. */
 export interface Connector {
-  /** The port on which it listens. */
+  /** The listening port. */
   readonly port: number;
   /** Starts to listen. `accept` is called for each connection. Rejects if the port cannot be used. */
   listen(address: Address, accept: (stream: Duplex) => void): Promise<void>;
-  /** Connects to another rank. Rejects if nobody answers. Nothing is read from the stream before the caller reads. */
+  /** Connects to a peer and returns a paused stream. Rejects if the peer is unreachable. */
   dial(address: Address): Promise<Duplex>;
-  /** Takes a stream away from the event loop, and gives it to threads. */
-  markReady(stream: Duplex): Connection;
+  /** Converts an event-loop stream into a connection for worker threads. */
+  detach(stream: Duplex): Connection;
   close(): void;
 }

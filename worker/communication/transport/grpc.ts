@@ -14,16 +14,16 @@ import type { Connection } from './connection.ts';
 import type { Address, Connector } from './connector.ts';
 import { pump } from './ring-stream.ts';
 
-// Our callers get errors, so gRPC need not print them.
+// Errors are returned to callers, so gRPC need not log them.
 setLogVerbosity(logVerbosity.NONE);
 
-const path = '/hayate.exchange.v2.Connection/Open';
+const path = '/hayate.allreduce.v2.Connection/Open';
 const identity = (bytes: Buffer): Buffer => bytes;
 const maxMessageBytes = 1 << 20;
 const dialMs = 1000;
 
 const channelOptions: ChannelOptions = {
-  // Servers of grpc-js ignore the window (grpc-node#3058), so at most 64 KiB are under way from the rank that connects.
+  // grpc-js servers ignore this window (grpc-node#3058), so at most 64 KiB are in flight from the client.
   'grpc-node.flow_control_window': 16 << 20,
   'grpc.max_receive_message_length': maxMessageBytes,
   'grpc.use_local_subchannel_pool': 1,
@@ -33,8 +33,8 @@ const channelOptions: ChannelOptions = {
 };
 
 /**
- * Each connection is a call of gRPC whose messages are bytes. For networks that allow nothing else, and versions of
- * Node whose sockets cannot block.
+ * Tunnels each connection through a bidirectional gRPC stream. For networks that allow only gRPC, and runtimes without
+ * blocking sockets.
  */
 export class GrpcConnector implements Connector {
   port = 0;
@@ -70,7 +70,7 @@ export class GrpcConnector implements Connector {
     return client.makeBidiStreamRequest(path, identity, identity, new Metadata()) as unknown as Duplex;
   }
 
-  markReady(stream: Duplex): Connection {
+  detach(stream: Duplex): Connection {
     return { kind: 'rings', ...pump(stream) };
   }
 

@@ -1,15 +1,15 @@
-/** The first bytes on every connection: which rank connects, and for what. */
+/** The handshake that starts every connection. */
 export interface Hello {
   /** See fenceHash in fence.ts. */
   fence: bigint;
   rank: number;
   worldSize: number;
-  /** 0 is the link (link.ts). Connections for threads have the numbers from 1 on. */
+  /** 0 is the control link (link.ts). Data connections are numbered from 1. */
   channel: number;
 }
 
 export const helloBytes = 24;
-/** "HYT3". Other versions of Hayate send something else, and are refused. */
+/** "HYT3". Other protocol versions use another value and are rejected. */
 const magic = 0x33_54_59_48;
 
 export function encodeHello({ fence, rank, worldSize, channel }: Hello): Buffer {
@@ -19,7 +19,7 @@ export function encodeHello({ fence, rank, worldSize, channel }: Hello): Buffer 
   return bytes;
 }
 
-/** Undefined if `bytes` are no hello. */
+/** Returns undefined if `bytes` is not a valid handshake. */
 export function decodeHello(bytes: Buffer): Hello | undefined {
   if (bytes.length !== helloBytes || bytes.readUInt32LE(0) !== magic) return undefined;
   const [rank, worldSize, channel] = [4, 8, 12].map((at) => bytes.readUInt32LE(at)) as [number, number, number];

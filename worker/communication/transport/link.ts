@@ -1,20 +1,20 @@
 import type { Duplex } from 'node:stream';
 import { z } from 'zod';
 import { type AllReduceErrorCode, allReduceClasses } from '../all-reduce-error.ts';
-import { Broken } from './stream.ts';
+import { ConnectionClosedError } from './stream.ts';
 
-/** Messages between two ranks, besides gradients. */
+/** Control messages between two ranks. */
 const messageSchema = z.discriminatedUnion('kind', [
-  /** The answer to a rank that connects. */
+  /** Responses to the handshake. */
   z.object({ kind: z.literal('accepted') }),
-  z.object({ kind: z.literal('refused'), reason: z.string() }),
-  /** All connections between the two ranks exist. */
+  z.object({ kind: z.literal('rejected'), reason: z.string() }),
+  /** All connections between the two ranks are established. */
   z.object({ kind: z.literal('connected') }),
-  /** The sender has waited for the rank `for` for a long time. */
+  /** The sender has been blocked on rank `for` for half the timeout. */
   z.object({ kind: z.literal('waiting'), for: z.int() }),
-  /** The sender has all sums that it needs, and leaves. */
+  /** The sender has completed its all-reduces and is shutting down. */
   z.object({ kind: z.literal('leaving') }),
-  /** The exchange of the sender has failed. */
+  /** The sender's all-reduce has failed. */
   z.object({
     kind: z.literal('failed'),
     code: z.enum(Object.keys(allReduceClasses) as AllReduceErrorCode[]),
@@ -24,11 +24,11 @@ const messageSchema = z.discriminatedUnion('kind', [
 ]);
 export type LinkMessage = z.infer<typeof messageSchema>;
 
-/** No rank sends more than this before the other end reads it. */
+/** Limits on unread data, which a well-behaved peer never exceeds. */
 const maxBytes = 16_384;
 const maxMessages = 8;
 
-/** A connection that carries lines of JSON. If it ends, that is noticed at once. */
+/** A control connection that carries newline-delimited JSON and detects disconnects immediately. */
 export class Link {
   readonly #stream: Duplex;
   readonly #messages: LinkMessage[] = [];
@@ -39,8 +39,8 @@ export class Link {
   constructor(stream: Duplex) {
     this.#stream = stream;
     stream.on('data', (bytes: Buffer) => this.#take(bytes.toString()));
-    stream.on('error', (error) => this.#over(error.message));
-    for (const end of ['end', 'close']) stream.on(end, () => this.#over('it closed the connection'));
+    stream.on('error', (error) => this.#onClosed(error.message));
+    for (const end of ['end', 'close']) stream.on(end, () => this.#onClosed('it closed the connection'));
     stream.resume();
   }
 
@@ -48,17 +48,17 @@ export class Link {
     this.#stream.write(Buffer.from(`${JSON.stringify(message)}\n`));
   }
 
-  /** Rejects with {@link Broken} when there are no more messages. */
+  /** Rejects with {@link ConnectionClosedError} when there are no more messages. */
   async next(): Promise<LinkMessage> {
     for (;;) {
       const message = this.#messages.shift();
       if (message !== undefined) return message;
-      if (this.#end !== undefined) throw new Broken(this.#end);
+      if (this.#end !== undefined) throw new ConnectionClosedError(this.#end);
       await this.#changed.promise;
     }
   }
 
-  /** Closes the connection. What was sent before still arrives. */
+  /** Closes the connection after flushing pending messages. */
   close(): void {
     this.#stream.end();
   }
@@ -69,7 +69,7 @@ export class Link {
     const messages = lines.map(parse);
     const isTooMuch = this.#text.length > maxBytes || this.#messages.length + messages.length > maxMessages;
     if (isTooMuch || messages.includes(undefined)) {
-      this.#over('it sent something that cannot be understood');
+      this.#onClosed('it sent an invalid control message');
       this.#stream.destroy();
       return;
     }
@@ -77,7 +77,7 @@ export class Link {
     this.#wake();
   }
 
-  #over(reason: string): void {
+  #onClosed(reason: string): void {
     this.#end ??= reason;
     this.#wake();
   }

@@ -1,16 +1,15 @@
 import { lookup } from 'node:dns/promises';
 import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { AllReduceError } from '../all-reduce-error.ts';
-import { unreachable } from '../failures.ts';
-import { type Connection, cutConnection } from './connection.ts';
+import { AllReduceError, unreachableError } from '../all-reduce-error.ts';
+import { type Connection, resetConnection } from './connection.ts';
 import type { Address, Connector } from './connector.ts';
 import { decodeHello, encodeHello, type Hello } from './hello.ts';
 import { Link } from './link.ts';
 
 export interface MeshOptions {
   host: string;
-  /** 0 stands for any free port. */
+  /** 0 selects a free port. */
   port: number;
   rank: number;
   worldSize: number;
@@ -24,9 +23,9 @@ const advice = 'network policies must let workers connect at communication.port 
 /** This rank's connections to one other rank. */
 class Peer {
   link: Link | undefined;
-  /** By channel, from 1 on. */
+  /** Indexed by channel, starting at 1. */
   readonly connections: (Connection | undefined)[] = [];
-  /** Why the rank could not be reached the last time. */
+  /** The most recent connection error. */
   why = `it did not dial this rank; ${advice}`;
   readonly connected = Promise.withResolvers<void>();
 
@@ -36,10 +35,9 @@ class Peer {
 }
 
 /**
- * Connects one rank to all others. Each pair of ranks has a {@link Link}, and further connections for threads. The
- * lower of the two ranks dials. It opens the link first, which the other accepts or refuses, and then the rest. When
- * all connections exist, the other says so on the link. Until then nobody sends anything else, since the event loop
- * would read bytes that are meant for a thread.
+ * Connects one rank to all others. Each pair has a control {@link Link} and several data connections. The lower rank
+ * dials the link first and, once accepted, the data connections. The higher rank then confirms on the link. No data may
+ * be sent before that, because the event loop would consume bytes meant for a thread.
  */
 export class Mesh {
   readonly #options: MeshOptions;
@@ -49,7 +47,8 @@ export class Mesh {
   #isClosed = false;
 
   /**
-   * Starts to listen, so that others can dial before {@link connect} is called. Rejects with AllReduceError `portInUse`.
+   * Starts to listen, so that others can dial before {@link connect} is called. Rejects with AllReduceError
+   * `portInUse`.
    */
   static async listen(connector: Connector, options: MeshOptions): Promise<Mesh> {
     const mesh = new Mesh(connector, options);
@@ -60,8 +59,8 @@ export class Mesh {
     } catch (cause) {
       const { message } = cause as Error;
       const why = message.includes('EADDRINUSE') ? 'another program uses it' : message;
-      const sentence = `cannot listen on ${host}:${port} for gradient exchange: ${why}; end that program or choose another communication.port`;
-      throw new AllReduceError('portInUse', sentence, { cause });
+      const text = `cannot listen on ${host}:${port} for the all-reduce: ${why}; stop that program or choose another communication.port`;
+      throw new AllReduceError('portInUse', text, { cause });
     }
   }
 
@@ -76,8 +75,8 @@ export class Mesh {
   }
 
   /**
-   * Connects to every other rank by a link and `channels` connections. After `timeoutMs` it rejects with an
-   * AllReduceError that names the missing ranks.
+   * Opens a link and `channels` data connections to every peer. After `timeoutMs`, rejects with an AllReduceError that
+   * names the missing ranks.
    */
   async connect(addresses: readonly Address[], channels: number, timeoutMs: number): Promise<void> {
     const { rank } = this.#options;
@@ -97,7 +96,7 @@ export class Mesh {
     const timer = new AbortController();
     await Promise.race([all, sleep(timeoutMs, undefined, { signal: timer.signal }).catch(() => {})]);
     timer.abort();
-    if (missing.size > 0) throw unreachable([...missing], timeoutMs, this.#peers[[...missing][0]!]!.why);
+    if (missing.size > 0) throw unreachableError([...missing], timeoutMs, this.#peers[[...missing][0]!]!.why);
   }
 
   /** The link to each rank; undefined for this rank. */
@@ -110,10 +109,10 @@ export class Mesh {
     return this.#peers.map(({ connections }) => connections[channel]);
   }
 
-  /** Ends all connections except the links, and wakes every thread that is blocked on one. */
-  cut(): void {
+  /** Resets all data connections and wakes the threads blocked on them. Links stay open. */
+  reset(): void {
     for (const { connections } of this.#peers)
-      for (const connection of connections) if (connection !== undefined) cutConnection(connection);
+      for (const connection of connections) if (connection !== undefined) resetConnection(connection);
   }
 
   /** Closes everything. No thread may use the connections any more. */
@@ -136,14 +135,14 @@ export class Mesh {
       const hello = decodeHello(bytes as Buffer);
       const peer = hello === undefined ? undefined : this.#peers[hello.rank];
       if (hello === undefined || peer === undefined) return void stream.destroy();
-      const reason = this.#refusal(hello);
+      const reason = this.#rejection(hello);
       if (hello.channel > 0) {
         if (reason !== undefined) return void stream.destroy();
-        peer.connections[hello.channel] = this.#connector.markReady(stream);
+        peer.connections[hello.channel] = this.#connector.detach(stream);
         return this.#welcome(hello.rank);
       }
       const link = new Link(stream);
-      link.send(reason === undefined ? { kind: 'accepted' } : { kind: 'refused', reason });
+      link.send(reason === undefined ? { kind: 'accepted' } : { kind: 'rejected', reason });
       if (reason !== undefined) return link.close();
       peer.link?.close();
       peer.link = link;
@@ -151,13 +150,13 @@ export class Mesh {
     });
   }
 
-  #refusal({ fence, rank, worldSize }: Hello): string | undefined {
+  #rejection({ fence, rank, worldSize }: Hello): string | undefined {
     if (fence !== this.#options.fence) return 'it belongs to another attempt';
     const isPeer = worldSize === this.#options.worldSize && rank < this.#options.rank;
     return isPeer ? undefined : `it does not expect rank ${rank} of ${worldSize}`;
   }
 
-  /** If all connections of a rank that dials are here, tells it so. */
+  /** Sends `connected` to a dialing rank once all its connections have arrived. */
   #welcome(rank: number): void {
     const peer = this.#peers[rank]!;
     if (this.#channels === undefined || peer.link === undefined || !peer.has(this.#channels)) return;
@@ -168,7 +167,7 @@ export class Mesh {
   /** Tries to connect until `deadline`. */
   async #dial(rank: number, address: Address, deadline: number): Promise<void> {
     const peer = this.#peers[rank]!;
-    peer.why = `nobody answers at ${address.host}:${address.port}; ${advice}`;
+    peer.why = `no response from ${address.host}:${address.port}; ${advice}`;
     for (let waitMs = 50; !this.#isClosed && performance.now() < deadline; waitMs = Math.min(1.5 * waitMs, 1000)) {
       const problem = await this.#open(rank, address).catch((error: Error) => error.message);
       if (problem === undefined) return peer.connected.resolve();
@@ -177,16 +176,17 @@ export class Mesh {
     }
   }
 
-  /** Opens the link and all other connections. Returns what went wrong, or undefined. */
+  /** Opens the link and the data connections. Returns an error message, or undefined on success. */
   async #open(rank: number, { host, port }: Address): Promise<string | undefined> {
     const peer = this.#peers[rank]!;
-    // Looked up anew for each try: for half a minute DNS may still know the pod that had the name before.
+    // Resolve on every retry: DNS may return the address of a previous pod for 30 s.
     const address = { host: (await lookup(host)).address, port };
     const link = new Link(await this.#reach(address, 0));
-    const answer = await link.next();
-    if (answer.kind !== 'accepted') return answer.kind === 'refused' ? answer.reason : 'it gave no answer';
+    const response = await link.next();
+    if (response.kind !== 'accepted')
+      return response.kind === 'rejected' ? response.reason : 'it sent an unexpected handshake response';
     for (let channel = 1; channel <= this.#channels!; channel++) {
-      peer.connections[channel] = this.#connector.markReady(await this.#reach(address, channel));
+      peer.connections[channel] = this.#connector.detach(await this.#reach(address, channel));
     }
     await link.next();
     peer.link = link;

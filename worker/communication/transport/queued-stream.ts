@@ -1,14 +1,13 @@
 import type { Ring } from './ring.ts';
 import type { Stream } from './stream.ts';
 
-/** A message in the queue: three words for the rank, the payload's address and its bytes, then the message's header. */
+/** Queue record: destination rank, payload address and payload length (one word each), then the message header. */
 const recordWords = 11;
 const headerWords = 3;
 
 /**
- * A stream to one rank that another thread writes. If every rank wrote first and then read, all would be blocked as
- * soon as a message is larger than what a socket buffers. That is megabytes within a machine, but perhaps only 100 KiB
- * between two.
+ * A stream whose writes are delegated to a sender thread. If all ranks wrote before reading, any message larger than
+ * the socket buffer would deadlock them. Inter-host buffers may be as small as 100 KiB.
  */
 export class QueuedStream implements Stream {
   readonly #socket: Stream;
@@ -27,7 +26,7 @@ export class QueuedStream implements Stream {
     const record = new Uint32Array(recordWords);
     record.set([this.#rank, payload.byteOffset, payload.length]);
     new Uint8Array(record.buffer, 4 * headerWords).set(header);
-    this.#queue.wait(() => this.#queue.room >= record.byteLength);
+    this.#queue.wait(() => this.#queue.freeBytes >= record.byteLength);
     this.#queue.put(new Uint8Array(record.buffer));
   }
 
@@ -35,13 +34,13 @@ export class QueuedStream implements Stream {
     this.#socket.read(header, payload);
   }
 
-  /** Waits for all streams with the same queue. */
-  flush(ahead: number): void {
-    this.#queue.wait(() => this.#queue.filled <= ahead * 4 * recordWords);
+  /** Flushes all streams that share the queue. */
+  flush(maxPending: number): void {
+    this.#queue.wait(() => this.#queue.filled <= maxPending * 4 * recordWords);
   }
 }
 
-/** Empties the queue, for ever: calls `write` with each message. The payloads are in `memory`. */
+/** Drains the queue forever, calling `write` for each message. Payloads are stored in `memory`. */
 export function writeQueued(
   queue: Ring,
   memory: SharedArrayBuffer,

@@ -2,12 +2,12 @@ import type { Duplex } from 'node:stream';
 import { Ring } from './ring.ts';
 import type { Stream } from './stream.ts';
 
-/** Room for three messages of a channel. */
+/** Large enough for three chunks. */
 const capacityBytes = 2 << 20;
-/** Most bytes that the event loop gets at once. */
+/** Maximum size of one write to the underlying stream. */
 const chunkBytes = 64 << 10;
 
-/** A stream whose bytes an event loop sends and receives, see {@link pump}. */
+/** A stream whose I/O is performed by an event loop. See {@link pump}. */
 export class RingStream implements Stream {
   readonly #incoming: Ring;
   readonly #outgoing: Ring;
@@ -20,7 +20,7 @@ export class RingStream implements Stream {
   write(header: Uint8Array, payload: Uint8Array): void {
     for (let rest of [header, payload])
       while (rest.length > 0) {
-        this.#outgoing.wait(() => this.#outgoing.room > 0);
+        this.#outgoing.wait(() => this.#outgoing.freeBytes > 0);
         rest = rest.subarray(this.#outgoing.put(rest));
       }
   }
@@ -36,7 +36,7 @@ export class RingStream implements Stream {
       }
   }
 
-  flush(): void {} // the ring has it all
+  flush(): void {} // write() has already copied the data
 }
 
 /** Copies bytes between `stream` and two new rings until one of them ends. */
@@ -59,7 +59,7 @@ export function pump(stream: Duplex): { incoming: SharedArrayBuffer; outgoing: S
 async function receive(stream: Duplex, ring: Ring): Promise<void> {
   for await (const chunk of stream) {
     for (let rest = chunk as Uint8Array; rest.length > 0; ) {
-      await ring.waitAsync(() => ring.room > 0);
+      await ring.waitAsync(() => ring.freeBytes > 0);
       rest = rest.subarray(ring.put(rest));
     }
   }

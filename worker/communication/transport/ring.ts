@@ -1,12 +1,12 @@
-import { Broken } from './stream.ts';
+import { ConnectionClosedError } from './stream.ts';
 
 /** `written` and `taken` count bytes. `changes` counts all changes, so that threads can wait for the next one. */
 const words = { written: 0, taken: 1, closed: 2, changes: 3 } as const;
 const dataOffset = 64;
 
 /**
- * A ring buffer in shared memory, by which one thread sends bytes to another. When it is closed, waiting threads throw
- * {@link Broken}.
+ * A single-producer, single-consumer ring buffer in shared memory. After it is closed, waiting threads throw
+ * {@link ConnectionClosedError}.
  */
 export class Ring {
   readonly memory: SharedArrayBuffer;
@@ -24,18 +24,18 @@ export class Ring {
     return new Ring(new SharedArrayBuffer(dataOffset + capacity));
   }
 
-  /** Bytes that can be taken. */
+  /** Readable bytes. */
   get filled(): number {
     return (Atomics.load(this.#words, words.written) - Atomics.load(this.#words, words.taken)) | 0;
   }
 
-  get room(): number {
+  get freeBytes(): number {
     return this.#bytes.length - this.filled;
   }
 
-  /** Writes as many bytes as there is room for, and returns their number. */
+  /** Writes as many bytes as fit and returns the count. */
   put(bytes: Uint8Array): number {
-    const count = Math.min(bytes.length, this.room);
+    const count = Math.min(bytes.length, this.freeBytes);
     const start = Atomics.load(this.#words, words.written) & (this.#bytes.length - 1);
     const first = Math.min(count, this.#bytes.length - start);
     this.#bytes.set(bytes.subarray(0, first), start);
@@ -44,7 +44,7 @@ export class Ring {
     return count;
   }
 
-  /** Copies the next bytes, and leaves them in the ring. There must be enough. */
+  /** Copies the next bytes without consuming them. The ring must hold at least `into.length` bytes. */
   peek(into: Uint8Array): void {
     const start = Atomics.load(this.#words, words.taken) & (this.#bytes.length - 1);
     const first = Math.min(into.length, this.#bytes.length - start);
@@ -69,7 +69,7 @@ export class Ring {
     }
   }
 
-  /** {@link wait} for an event loop. */
+  /** Non-blocking version of {@link wait}. */
   async waitAsync(isReady: () => boolean): Promise<void> {
     for (;;) {
       const seen = this.#seen(isReady);
@@ -78,11 +78,11 @@ export class Ring {
     }
   }
 
-  /** Undefined if `isReady`, otherwise the number of changes until now. */
+  /** Returns undefined if ready, or else the change counter to wait on. */
   #seen(isReady: () => boolean): number | undefined {
     const seen = Atomics.load(this.#words, words.changes);
     if (isReady()) return undefined;
-    if (Atomics.load(this.#words, words.closed) !== 0) throw new Broken('the connection was closed');
+    if (Atomics.load(this.#words, words.closed) !== 0) throw new ConnectionClosedError('the connection was closed');
     return seen;
   }
 

@@ -1,7 +1,10 @@
 import { readvSync, writevSync } from 'node:fs';
-import { Broken, type Stream } from './stream.ts';
+import { ConnectionClosedError, type Stream } from './stream.ts';
 
-/** A connected socket whose reads and writes block. Threads share the file descriptor, so one thread can write while another reads. */
+/**
+ * A connected socket whose reads and writes block. Threads share the file descriptor, so one thread can write while
+ * another reads.
+ */
 export class SocketStream implements Stream {
   readonly #descriptor: number;
 
@@ -17,15 +20,15 @@ export class SocketStream implements Stream {
     this.#moveAll(readvSync, header, payload);
   }
 
-  flush(): void {} // the kernel has it all
+  flush(): void {} // the kernel has already copied the data
 
-  /** Repeats the call, since the kernel may move fewer bytes than it was asked to. */
+  /** Loops to handle short reads and writes. */
   #moveAll(move: typeof readvSync | typeof writevSync, header: Uint8Array, payload: Uint8Array): void {
     const total = header.length + payload.length;
     for (let moved = 0; moved < total; ) {
       const rest = payload.subarray(Math.max(0, moved - header.length));
       const count = this.#move(move, moved < header.length ? [header.subarray(moved), rest] : [rest]);
-      if (count === 0) throw new Broken('it closed the connection');
+      if (count === 0) throw new ConnectionClosedError('it closed the connection');
       moved += count;
     }
   }
@@ -34,7 +37,7 @@ export class SocketStream implements Stream {
     try {
       return move(this.#descriptor, views);
     } catch (cause) {
-      throw new Broken(`the connection broke (${(cause as NodeJS.ErrnoException).code})`, { cause });
+      throw new ConnectionClosedError(`the connection broke (${(cause as NodeJS.ErrnoException).code})`, { cause });
     }
   }
 }

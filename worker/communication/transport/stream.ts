@@ -1,13 +1,13 @@
-/** Sends bytes to another rank and receives them, in order. All calls block their thread, and throw {@link Broken}. */
+/** An ordered byte stream to a peer. All methods block and may throw {@link ConnectionClosedError}. */
 export interface Stream {
   write(header: Uint8Array, payload: Uint8Array): void;
   /** Returns when `header` and `payload` are full. */
   read(header: Uint8Array, payload: Uint8Array): void;
-  /** Returns when the memory of written messages may change, except that of the last `ahead`. */
-  flush(ahead: number): void;
+  /** Blocks until the buffers of all but the last `maxPending` written messages can be reused. */
+  flush(maxPending: number): void;
 }
 
-/** The connection has ended, or was cut at either end. */
-export class Broken extends Error {
-  override readonly name = 'Broken';
+/** The connection was closed or reset by either end. */
+export class ConnectionClosedError extends Error {
+  override readonly name = 'ConnectionClosedError';
 }

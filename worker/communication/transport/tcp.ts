@@ -7,7 +7,7 @@ import type { Address, Connector } from './connector.ts';
 
 const dialMs = 5000;
 
-/** TCP without Nagle's delay. Threads get sockets that block. */
+/** TCP with Nagle's algorithm disabled. Worker threads get blocking sockets. */
 export class TcpConnector implements Connector {
   readonly #server: Server = createServer({ noDelay: true });
   /** Kept because Node closes sockets that are garbage-collected. */
@@ -28,13 +28,13 @@ export class TcpConnector implements Connector {
     const socket = connect({ ...address, noDelay: true });
     // Otherwise the event loop begins to read as soon as the socket is connected.
     socket.pause();
-    // Where a pod was that is gone, nobody may answer at all. TCP itself gives up after two minutes.
+    // The address of a deleted pod may drop packets, and TCP's own connect timeout is two minutes.
     const timer = setTimeout(() => socket.destroy(new Error('connect ETIMEDOUT')), dialMs);
     await once(socket, 'connect').finally(() => clearTimeout(timer));
     return socket;
   }
 
-  markReady(stream: Duplex): Connection {
+  detach(stream: Duplex): Connection {
     const socket = stream as Socket;
     this.#sockets.push(socket);
     const { remoteAddress = '', localAddress } = socket;

@@ -13,7 +13,7 @@ describe('checkOptimizer', () => {
     return '';
   };
 
-  it('takes all settings that there are, and leaves out what is undefined', () => {
+  it('accepts all valid options and ignores undefined ones', () => {
     for (const settings of [
       { kind: 'sgd', learningRate: 0 },
       { kind: 'momentum', learningRate: 0.1, momentum: 0.9, nesterov: true },
@@ -36,7 +36,7 @@ describe('checkOptimizer', () => {
       assert.equal(checkOptimizer(settings), settings);
   });
 
-  it('refuses settings that it would have to ignore, each with the one that was meant, and wrong values beside them', () => {
+  it('reports invalid values and unknown options together, with suggestions', () => {
     const settings = { kind: 'adam', learningRate: '0.1', beta_1: 0.8, beta2: 1, clipNorm: 1, weightDecay: 0.1 };
     assert.equal(
       problemOf(settings),
@@ -53,7 +53,7 @@ describe('checkOptimizer', () => {
     );
   });
 
-  it('names what is wrong inside a setting', () => {
+  it('reports errors in nested options', () => {
     const problems = (settings: object) => problemOf({ kind: 'sgd', learningRate: 1, ...settings });
     assert.match(
       problems({ learningRate: { peak: 1, warmUpStep: 3 } }),
@@ -81,7 +81,7 @@ describe('checkOptimizer', () => {
     );
   });
 
-  it('says which optimizers there are', () => {
+  it('lists the supported optimizers', () => {
     assert.match(problemOf({ kind: 'ftrl', learningRate: 1 }), /sgd \| momentum \| rmsprop.*its kind is 'ftrl'$/);
     assert.match(problemOf({ kind: 'SGD', learningRate: 1 }), /did you mean sgd\?$/);
     for (const kind of ['constructor', 'toString', undefined, ['sgd']]) {

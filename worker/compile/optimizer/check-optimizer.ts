@@ -52,7 +52,7 @@ const optimizers: Readonly<Record<OptimizerOptions['kind'], z.ZodRawShape>> = {
   lamb: moments,
 };
 
-/** What settings of Keras and PyTorch are called here. */
+/** Hints for option names from Keras and PyTorch. */
 const translations = new Map([
   ['lr', 'write learningRate'],
   ['clipnorm', 'write clip: { norm: … }'],
@@ -60,22 +60,22 @@ const translations = new Map([
   ['globalclipnorm', 'write clip: { globalNorm: … }'],
 ]);
 
-/** Settings that a program's `optimizer` returned. Throws {@link ProgramError} with all that is wrong with them. */
+/** Validates the result of a program's `optimizer`. Throws a {@link ProgramError} that lists every problem. */
 export function checkOptimizer(returned: unknown): OptimizerOptions {
   const kinds = Object.keys(optimizers);
-  const wanted = `optimizer must return { kind: ${kinds.join(' | ')}, learningRate, … }`;
+  const expected = `optimizer must return { kind: ${kinds.join(' | ')}, learningRate, … }`;
   if (returned instanceof Promise)
-    throw new ProgramError('badOptimizer', `${wanted}, not a promise; make it not async`);
+    throw new ProgramError('badOptimizer', `${expected}, not a promise; make it not async`);
   if (Array.isArray(returned)) {
-    const advice = 'networks that are trained in turn, each by an optimizer of its own, cannot be trained yet';
-    throw new ProgramError('badOptimizer', `${wanted}, one for all weights; ${advice}`);
+    const advice = 'training several networks alternately with separate optimizers is not supported yet';
+    throw new ProgramError('badOptimizer', `${expected}, one for all weights; ${advice}`);
   }
-  if (!isRecord(returned)) throw new ProgramError('badOptimizer', `${wanted}, not ${textOf(returned)}`);
+  if (!isRecord(returned)) throw new ProgramError('badOptimizer', `${expected}, not ${textOf(returned)}`);
   const { kind, ...given } = returned;
   const known = kinds.find((name) => name === kind) as OptimizerOptions['kind'] | undefined;
   if (known === undefined) {
     const hint = didYouMean(typeof kind === 'string' ? nearest(kind, kinds) : undefined);
-    throw new ProgramError('badOptimizer', `${wanted}; its kind is ${textOf(kind)}${hint}`);
+    throw new ProgramError('badOptimizer', `${expected}; its kind is ${textOf(kind)}${hint}`);
   }
   const advice = (key: string) => translations.get(key.replaceAll('_', '').toLowerCase());
   const problems = optionProblems(options({ ...shared, ...optimizers[known] }, { subject: known, advice }), given);

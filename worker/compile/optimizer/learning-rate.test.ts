@@ -6,7 +6,7 @@ describe('learningRateAt', () => {
   const ratesOf = (rate: LearningRate, steps = 8) =>
     Array.from({ length: steps }, (_, step) => Number(learningRateAt(rate, step, steps).toFixed(4)));
 
-  it('is a number, or what a function returns of the steps done before', () => {
+  it('accepts a constant or a function of the completed step count', () => {
     assert.deepEqual(ratesOf(0.5, 2), [0.5, 0.5]);
     assert.deepEqual(
       ratesOf((step) => 1 / (1 + step), 3),
@@ -14,7 +14,7 @@ describe('learningRateAt', () => {
     );
   });
 
-  it('rises to its start during the warm-up, and then falls to its end as the decay says', () => {
+  it('warms up to the peak and then decays to the end value', () => {
     assert.deepEqual(ratesOf({ peak: 1, warmupSteps: 4 }), [0.25, 0.5, 0.75, 1, 1, 1, 1, 1]);
     const falling = { peak: 1, warmupSteps: 2, decay: 'linear', totalSteps: 6, end: 0.2 } as const;
     assert.deepEqual(ratesOf(falling), [0.5, 1, 1, 0.8, 0.6, 0.4, 0.2, 0.2]);
@@ -25,7 +25,7 @@ describe('learningRateAt', () => {
     );
   });
 
-  it('names the step for which a function returns no rate', () => {
+  it('names the step for which a function returns an invalid rate', () => {
     for (const returned of [Number.NaN, -1, undefined]) {
       assert.throws(() => learningRateAt(() => returned as number, 3, 9), /for step 3 it returned (NaN|-1|undefined)/);
     }

@@ -1,11 +1,13 @@
 import type { LearningRate } from '../../program/optimizer.ts';
-import { ofProgram, ProgramError, textOf } from '../../program/program-error.ts';
+import { callProgram, ProgramError, textOf } from '../../program/program-error.ts';
 
-/** The learning rate after `step` steps, in a job of `steps`. Throws {@link ProgramError} where a function returns no rate. */
+/**
+ * The learning rate after `step` of `steps` steps. Throws {@link ProgramError} if a function returns an invalid rate.
+ */
 export function learningRateAt(rate: LearningRate, step: number, steps: number): number {
   if (typeof rate === 'number') return rate;
   if (typeof rate === 'function') {
-    const returned: unknown = ofProgram('learningRate', () => rate(step));
+    const returned: unknown = callProgram('learningRate', () => rate(step));
     if (typeof returned === 'number' && Number.isFinite(returned) && returned >= 0) return returned;
     const problem = `learningRate must return a number of at least 0; for step ${step} it returned ${textOf(returned)}`;
     throw new ProgramError('badOptimizer', problem);

@@ -4,30 +4,30 @@ import type { OptimizerOptions, TrainingProgram } from '../../program/define.ts'
 import { outputBytes, planTraining } from '../build.ts';
 
 describe('optimizerCosts', () => {
-  const costsOf = async (settings: Partial<OptimizerOptions>, alone: boolean) => {
+  const costsOf = async (settings: Partial<OptimizerOptions>, singleRank: boolean) => {
     const optimizer = () => ({ kind: 'sgd', learningRate: 0.1, ...settings }) as OptimizerOptions;
     const program = { ...mnist, optimizer } as TrainingProgram;
     const bucketSizes = { bucketBytes: 4096, maxBytes: 8192 };
-    const request = { program, parameters: { learningRate: 0.1 }, batchSize: 4, seed: 1, recycling: true, alone };
+    const request = { program, parameters: { learningRate: 0.1 }, batchSize: 4, seed: 1, recycling: true, singleRank };
     return (await planTraining({ ...request, bucketSizes }, outputBytes, false)).optimizerCosts;
   };
 
-  it('says nothing of what costs nothing', async () => {
+  it('is empty for options without overhead', async () => {
     assert.deepEqual(await costsOf({ clip: { value: 1 }, weightDecay: 0.1 }, false), []);
     assert.deepEqual(await costsOf({ clip: { norm: 1 } }, true), []);
   });
 
-  it('says who waits for sums, and what is kept', async () => {
+  it('reports delayed updates and extra memory', async () => {
     const [waits] = await costsOf({ clip: { globalNorm: 1 } }, false);
-    assert.match(
-      waits!,
-      /^clip\.globalNorm: no weight is updated before the sums of all gradients are there, so .*last of them$/,
-    );
+    assert.match(waits!, /^clip\.globalNorm: no weight is updated until all gradients are reduced, so .*last of them$/);
     const [keeps] = await costsOf({ clip: { globalNorm: 1 } }, true);
     assert.match(keeps!, /all gradients are kept until the end of a step: [\d.]+ KiB more at the peak$/);
     const [divided] = await costsOf({ kind: 'lamb' }, false);
-    assert.match(divided!, /^lamb: .*dense1\/kernel.* can be updated only when the sums of all its parts are there$/);
+    assert.match(divided!, /^lamb: .*dense1\/kernel.* can be updated only after all its parts are reduced$/);
     const [accumulates] = await costsOf({ gradientAccumulationSteps: 4 }, false);
-    assert.match(accumulates!, /gradients are exchanged and weights updated every 4 steps; [\d.]+ KiB hold gradients/);
+    assert.match(
+      accumulates!,
+      /gradients are all-reduced and weights updated every 4 steps; [\d.]+ KiB hold gradients/,
+    );
   });
 });

@@ -11,7 +11,7 @@ const defaultEpsilon = 1e-7;
 export function passesOf({ kind, clip }: Pick<OptimizerOptions, 'kind' | 'clip'>): Passes {
   return {
     all: clip !== undefined && 'globalNorm' in clip ? ['gradientNorm'] : [],
-    own: [
+    perVariable: [
       ...(clip !== undefined && 'norm' in clip ? (['gradientNorm'] as const) : []),
       ...(kind === 'lamb' ? (['lambNorms'] as const) : []),
       'update',
@@ -19,14 +19,19 @@ export function passesOf({ kind, clip }: Pick<OptimizerOptions, 'kind' | 'clip'>
   };
 }
 
-/** What an engine does in each pass of one step. Whether a norm starts anew is decided for each variable. */
-export type Asked = Readonly<Record<Pass, OptimizerStep>>;
+/** The engine operation for each pass of one step. Whether a norm is reset (`starts`) is decided per variable. */
+export type OptimizerOps = Readonly<Record<Pass, OptimizerStep>>;
 
-/** @param step from 0 */
-export function askedIn(settings: OptimizerOptions, step: number, learningRate: number, decays: boolean): Asked {
+/** @param step zero-based */
+export function optimizerOps(
+  settings: OptimizerOptions,
+  step: number,
+  learningRate: number,
+  decays: boolean,
+): OptimizerOps {
   const updates = Math.floor(step / (settings.gradientAccumulationSteps ?? 1));
-  const own = formula(settings, learningRate, updates + 1);
-  const update: OptimizerStep = { ...own, ...clipping(settings), ...(decays && decaying(settings)) };
+  const base = formula(settings, learningRate, updates + 1);
+  const update: OptimizerStep = { ...base, ...clipping(settings), ...(decays && decaying(settings)) };
   return {
     update,
     gradientNorm: { kind: 'gradientNorm', starts: false },
@@ -83,15 +88,18 @@ function matches(pattern: string, name: string): boolean {
   return new RegExp(`^${escaped.replaceAll('*', '.*')}$`).test(name);
 }
 
-/** Throws {@link ProgramError} if a name in `weightDecay.except` matches no trained weight. */
-export function checkExceptions({ weightDecay }: OptimizerOptions, { variables }: Pick<Graph, 'variables'>): void {
+/** Throws {@link ProgramError} if a pattern in `weightDecay.except` matches no trainable weight. */
+export function checkWeightDecayPatterns(
+  { weightDecay }: OptimizerOptions,
+  { variables }: Pick<Graph, 'variables'>,
+): void {
   if (typeof weightDecay !== 'object') return;
   const names = variables.flatMap(({ kind, name }) => (kind === 'trained' ? [name] : []));
-  const useless = (weightDecay.except ?? []).filter((pattern) => !names.some((name) => matches(pattern, name)));
-  if (useless.length === 0) return;
+  const unmatched = (weightDecay.except ?? []).filter((pattern) => !names.some((name) => matches(pattern, name)));
+  if (unmatched.length === 0) return;
   const few = names.length > 8 ? [...names.slice(0, 8), '…'] : names;
   throw new ProgramError(
     'badOptimizer',
-    `optimizer returned wrong settings: weightDecay.except has ${useless.join(', ')}, but the trained weights are ${few.join(', ')}`,
+    `optimizer returned wrong settings: weightDecay.except has ${unmatched.join(', ')}, but the trained weights are ${few.join(', ')}`,
   );
 }

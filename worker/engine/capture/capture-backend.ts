@@ -17,21 +17,21 @@ import { loadWasmModule, withoutArithmetic } from '../tfjs/wasm-module.ts';
 
 import '../tfjs/cpu.ts';
 
-/** Hears what a program does while it runs on a {@link CaptureBackend}. */
+/** Observes a program that runs on a {@link CaptureBackend}. */
 export interface Recorder {
-  /** A tensor was made from data: a weight or a constant. */
+  /** Called when a tensor is created from data: a weight or a constant. */
   data(dataId: DataId, values: HostData, shape: readonly number[], dtype: DataType): void;
-  /** A kernel was called. Returns its outputs. */
+  /** Called for each kernel. Returns its outputs. */
   kernel(name: string, inputs: KernelInputs, attrs: KernelAttrs): TensorInfo | TensorInfo[];
-  /** The program reads the contents of a tensor. */
+  /** Called when the program reads a tensor's values. */
   read(dataId: DataId): HostData;
 }
 
-/** A backend of TensorFlow.js that computes nothing and reports every call of a kernel to a {@link Recorder}. */
+/** A TensorFlow.js backend that reports kernel calls to a {@link Recorder} instead of executing them. */
 export class CaptureBackend extends ShapeBackend {
   private recorder: Recorder | undefined;
   private inKernel = false;
-  /** Contents of tensors from other backends. Those of a program's module are in several recordings. */
+  /** Values of tensors moved from other backends. Cached because module-level tensors appear in several captures. */
   private readonly moved = new WeakMap<DataId, Parameters<Recorder['data']>>();
 
   /** Runs `body` on this backend. */
@@ -46,7 +46,7 @@ export class CaptureBackend extends ShapeBackend {
     }
   }
 
-  /** The outputs of a kernel, as tensors without contents. */
+  /** Infers a kernel's outputs as shape-only tensors. */
   shapesOf(name: string, inputs: KernelInputs, attrs: KernelAttrs): TensorInfo | TensorInfo[] {
     this.inKernel = true;
     try {
@@ -56,7 +56,7 @@ export class CaptureBackend extends ShapeBackend {
     }
   }
 
-  /** Reports a tensor of another backend as data. It is moved to this one. */
+  /** Moves a tensor from another backend to this one and reports it as data. */
   fetch(dataId: DataId): void {
     const known = this.moved.get(dataId);
     if (known === undefined) this.dataIdMap.get(dataId);
@@ -86,7 +86,7 @@ export class CaptureBackend extends ShapeBackend {
   }
 
   reportKernel(name: string, inputs: KernelInputs, attrs: KernelAttrs): TensorInfo | TensorInfo[] {
-    if (this.recorder === undefined) throw new Error('nothing is being recorded');
+    if (this.recorder === undefined) throw new Error('no capture is in progress');
     return this.recorder.kernel(name, inputs, attrs);
   }
 }
@@ -96,8 +96,8 @@ const stockName = 'hayate-stock';
 let backends: Promise<{ capture: CaptureBackend; stock: ShapeBackend }> | undefined;
 
 /**
- * Two backends that compute nothing. `capture` reports to a recorder. `stock` counts the bytes that TensorFlow.js itself would need to
- * train on its WASM backend. They are registered with TensorFlow.js once a process.
+ * Returns two shape-only backends, registered once per process. `capture` reports to a recorder. `stock` counts the
+ * bytes that stock TensorFlow.js would need to train on its WASM backend.
  */
 export function shapeBackends(): Promise<{ capture: CaptureBackend; stock: ShapeBackend }> {
   backends ??= register();
@@ -130,7 +130,7 @@ async function register(): Promise<{ capture: CaptureBackend; stock: ShapeBacken
   return { capture, stock };
 }
 
-/** Some kernels get a list of inputs instead of names. Here that list has the name `tensors`. */
+/** Some kernels take an array instead of named inputs. This gives the array the name `tensors`. */
 function named(inputs: unknown): KernelInputs {
   return Array.isArray(inputs) ? { tensors: inputs as TensorInfo[] } : (inputs as KernelInputs);
 }
@@ -146,8 +146,8 @@ export function onStockBackend<T>(body: () => T): T {
 }
 
 /**
- * Makes a backend the current one. setBackend does this at once for these three, although it returns a promise. Do not call it for wasm: TensorFlow.js
- * would bind the kernels of wasm again, without the wrappers of wasm-module.ts.
+ * Switches backends. setBackend returns a promise, but is synchronous for these three. Do not use it for wasm:
+ * TensorFlow.js would rebind the wasm kernels without the wrappers from wasm-module.ts.
  */
 function useBackend(name: 'cpu' | typeof captureName | typeof stockName): void {
   void setBackend(name);

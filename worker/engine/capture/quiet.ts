@@ -1,11 +1,11 @@
 /**
- * Warnings about which the author of a program can do nothing: of tf.layers about initializers and initial states, and
- * of a second copy of TensorFlow.js about the first.
+ * Warnings that users cannot act on: tf.layers notes about initializers and initial states, and duplicate registrations
+ * by a second copy of TensorFlow.js.
  */
 const hints =
   /^Orthogonal initializer|was passed non-serializable keyword arguments|already registered|^Platform node has already/;
 
-/** Runs `body` without these warnings. Everything else is printed. */
+/** Runs `body` with those warnings suppressed. */
 export async function withoutHints<T>(body: () => Promise<T>): Promise<T> {
   const before = console.warn;
   console.warn = (...words: unknown[]) => {

@@ -3,22 +3,22 @@ import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import type { Release } from './release.ts';
 
-/** Where the files of the native engine are on this machine. All checkouts of a user share them. */
+/** Paths of the native engine's files, shared by all of a user's checkouts. */
 export interface CachePaths {
   root: string;
-  /** Folder of TensorFlow's libraries and headers. It appears once it is complete. */
+  /** Directory with TensorFlow's libraries and headers. Created atomically. */
   library: string;
   download: string;
-  /** Folder of the addon compiled from the sources of this checkout. It is complete once `addon` exists. */
+  /** Build directory of the addon for this checkout's sources. The build is complete once `addon` exists. */
   addonFolder: string;
   addon: string;
   device: Release['device'];
 }
 
-/** The addon's C++. Its files include each other by their paths in this folder. */
+/** Root of the addon's C++ sources and include paths. */
 export const sourceFolder = path.resolve(import.meta.dirname, '../native/addon');
 
-/** Without contraction (`a * b + c` as one instruction), results have the same bits on every machine. */
+/** FMA contraction is disabled so that results are bitwise identical on every machine. */
 export const compilerFlags: readonly string[] = [
   '-std=c++17',
   '-O3',
@@ -29,11 +29,11 @@ export const compilerFlags: readonly string[] = [
   '-Wall',
   '-DNAPI_VERSION=8',
   '-DNODE_ADDON_API_CPP_EXCEPTIONS',
-  // A worker thread that is being stopped accepts no exceptions. Without this, throwing one would end the process.
+  // Without this flag, throwing in a terminating worker thread would abort the process.
   '-DNODE_API_SWALLOW_UNTHROWABLE_EXCEPTIONS',
 ];
 
-/** `env` is the environment of the process. XDG_CACHE_HOME or HOME say where caches are; without both, they are in /var/cache. */
+/** The cache is under XDG_CACHE_HOME, else HOME/.cache, else /var/cache. */
 export function cachePaths(env: Readonly<Record<string, string | undefined>>, release: Release): CachePaths {
   const home = env['HOME'];
   const caches = env['XDG_CACHE_HOME'] || (home ? path.join(home, '.cache') : '/var/cache');
@@ -50,8 +50,8 @@ export function cachePaths(env: Readonly<Record<string, string | undefined>>, re
 }
 
 /**
- * The addon's C++ files. Node loads `loader`, which loads `engine` together with TensorFlow. An addon for CPUs has the folder `no-gpu` in
- * place of `gpu`.
+ * Lists the addon's C++ files. Node loads `loader`, which loads `engine` and TensorFlow. CPU builds use the `no-gpu`
+ * directory instead of `gpu`.
  */
 export function addonSources(device: Release['device']): { loader: string; engine: string[] } {
   const others = `${device === 'gpu' ? 'no-gpu' : 'gpu'}${path.sep}`;

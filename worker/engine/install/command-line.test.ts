@@ -16,7 +16,7 @@ describe('npm run native @native', function () {
   });
   afterEach(() => rmSync(root, { recursive: true }));
 
-  /** Runs a command with an empty cache, and with only the folder `bin` in PATH. */
+  /** Runs a command with an empty cache and only the `bin` directory in PATH. */
   const run = (command: string, env: Record<string, string> = {}) =>
     new Promise<{ code: number; out: string; err: string }>((resolve) => {
       const all = { PATH: path.join(root, 'bin'), XDG_CACHE_HOME: path.join(root, 'cache'), ...env };
@@ -26,7 +26,7 @@ describe('npm run native @native', function () {
     });
 
   for (const device of ['cpu', 'gpu']) {
-    it(`names all that staging for the ${device} lacks here, ends with 1 and leaves nothing`, async () => {
+    it(`lists all missing prerequisites for ${device}, exits with 1 and leaves no files`, async () => {
       const { code, out, err } = await run(device);
       assert.deepEqual([code, out], [1, '']);
       const lines = err.trim().split('\n');
@@ -37,7 +37,7 @@ describe('npm run native @native', function () {
     });
   }
 
-  it('has the doctor tell everything that keeps a GPU from being used', async () => {
+  it('doctor reports every reason why the GPU is unusable', async () => {
     const card = 'echo "GPU-$i, NVIDIA A100, 515.105.01, 40960, 8.0"';
     const smi = `#!/bin/sh\nfor i in 0 1; do ${card}; done\n`;
     writeFileSync(path.join(root, 'bin', 'nvidia-smi'), smi, { mode: 0o755 });

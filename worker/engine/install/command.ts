@@ -2,8 +2,8 @@ import { spawn } from 'node:child_process';
 import { InstallError } from './install-error.ts';
 
 /**
- * Runs a program and waits for its end. `env` is added to the environment of this process. If the program fails, throws {@link
- * InstallError} with the last lines that it has printed.
+ * Runs a command to completion, with `env` added to this process's environment.
+ * @throws {@link InstallError} with the tail of the output if the command fails.
  */
 export function runCommand(
   command: string,

@@ -6,7 +6,7 @@ import { runCommand } from './command.ts';
 import type { Release } from './release.ts';
 
 /**
- * Compiles another variant of the addon into `caches`, against the library of `installed`. Processes whose XDG_CACHE_HOME is `caches` use
+ * Compiles an addon variant into `caches`, against the library in `installed`. Set XDG_CACHE_HOME to `caches` to use
  * it.
  */
 export async function compileElsewhere(
@@ -22,15 +22,15 @@ export async function compileElsewhere(
   await compileAddon(paths, nodeHeaders, variant);
 }
 
-/** How an addon for tests differs from the usual one. */
+/** Build overrides for tests. */
 interface Variant {
-  /** In place of {@link compilerFlags}. */
+  /** Replaces {@link compilerFlags}. */
   flags: readonly string[];
-  /** Files to compile besides the loader, in place of those of {@link addonSources}. */
+  /** Replaces the engine sources from {@link addonSources}. */
   engine?: readonly string[];
 }
 
-/** Compiles the addon against TensorFlow's library. It appears in the cache only if everything has succeeded. */
+/** Compiles the addon against TensorFlow's library and adds it to the cache atomically. */
 export async function compileAddon(paths: CachePaths, nodeHeaders: string, variant?: Variant): Promise<void> {
   await rm(paths.addonFolder, { recursive: true, force: true });
   await mkdir(paths.addonFolder, { recursive: true });

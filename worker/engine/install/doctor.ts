@@ -9,7 +9,7 @@ import { inspectMachine, missingFor } from './machine.ts';
 import type { Probe } from './probe.ts';
 import { cpuRelease, gpuRelease, type Release } from './release.ts';
 
-/** Prints what is installed of the native engine, and what is missing to install it. Returns whether an engine can be used. */
+/** Prints the native engine's installation status and missing prerequisites. Returns whether an engine is usable. */
 export async function doctor(
   env: Readonly<Record<string, string | undefined>>,
   probe: (release: Release) => Promise<Probe>,
@@ -48,7 +48,7 @@ function releaseRows({ device, name }: Release, paths: CachePaths, probed: Probe
   ];
 }
 
-/** Lines about GPUs, and whether one will be used. */
+/** Report rows for the GPUs, CUDA, NCCL and whether a GPU will be used. */
 export function gpuRows(machine: Machine, probed: Probe): [string, string][] {
   const { gpus, cudaFiles } = machine;
   const described = gpus.map(({ name, driver, memoryMiB }) => `${name}, driver ${driver}, ${memoryMiB} MiB`);

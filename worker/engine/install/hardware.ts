@@ -1,29 +1,29 @@
 /** An NVIDIA GPU, as nvidia-smi describes it. */
 export interface Gpu {
-  /** As GPU-8932f937-…, for CUDA_VISIBLE_DEVICES. Unlike a number it does not depend on the order in which a program counts GPUs. */
+  /** For example GPU-8932f937-…. Valid in CUDA_VISIBLE_DEVICES and, unlike an index, independent of device order. */
   uuid: string;
   name: string;
   driver: string;
   memoryMiB: number;
-  /** For example 9.0. Undefined if the driver is too old to say. */
+  /** For example 9.0. Undefined if the driver is too old to report it. */
   computeCapability: number | undefined;
 }
 
-/** What installing the native engine needs, as found on this machine. Undefined: missing. */
+/** The native engine's prerequisites as detected on this machine. Missing ones are undefined. */
 export interface Machine {
   platform: string;
   glibc: string | undefined;
   python: string | undefined;
   pip: string | undefined;
   compiler: string | undefined;
-  /** Folder with node_api.h. */
+  /** Directory that contains node_api.h. */
   nodeHeaders: string | undefined;
   freeBytes: number;
   gpus: readonly Gpu[];
   /** CUDA_VISIBLE_DEVICES. */
   visibleDevices: string | undefined;
-  /** HAYATE_GPU_MEMORY_LIMIT_MIB. Undefined: no limit. */
+  /** HAYATE_GPU_MEMORY_LIMIT_MIB, or undefined for no limit. */
   memoryLimitMib: number | undefined;
-  /** Paths of the libraries of CUDA that programs can find here, of any version. If a name is there twice, programs load the first. */
+  /** Paths of CUDA libraries of any version, in the dynamic linker's search order. */
   cudaFiles: readonly string[];
 }

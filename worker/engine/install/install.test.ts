@@ -32,7 +32,7 @@ describe('missingFor @native', () => {
     assert.deepEqual(missingFor(cpuRelease, able, all), []);
   });
 
-  it('names all that is missing at once', () => {
+  it('reports all missing prerequisites together', () => {
     const bare = {
       ...able,
       glibc: '2.17',
@@ -47,16 +47,16 @@ describe('missingFor @native', () => {
     }
   });
 
-  it('asks for pip where python3 is there, and for another machine where it is no linux-x64', () => {
+  it('reports missing pip and unsupported platforms', () => {
     assert.match(missingFor(cpuRelease, { ...able, pip: undefined }, all).join(), /^pip is missing/);
     assert.match(missingFor(cpuRelease, { ...able, platform: 'darwin-arm64' }, all).join(), /darwin-arm64/);
   });
 
-  it('takes musl for no glibc', () => {
+  it('rejects musl', () => {
     assert.match(missingFor(cpuRelease, { ...able, glibc: undefined }, all).join(), /another one/);
   });
 
-  it('counts the disk that the CUDA libraries need', () => {
+  it('includes the disk space for the CUDA libraries', () => {
     const tight = { ...able, freeBytes: 4e9 };
     assert.deepEqual(missingFor(gpuRelease, tight, all), []);
     assert.match(missingFor(gpuRelease, tight, { ...all, cudaBytes: 4.7e9 }).join(), /8\.2 GB.*4\.0 GB are free/);
@@ -64,28 +64,28 @@ describe('missingFor @native', () => {
     assert.match(missingFor(gpuRelease, poor, { library: false, addon: false, cudaBytes: 1 }).join(), /^python3/);
   });
 
-  it('asks for nothing that is not needed any more', () => {
+  it('ignores the prerequisites of components that are already installed', () => {
     const poor = { ...able, python: undefined, pip: undefined, freeBytes: 0 };
     assert.deepEqual(missingFor(cpuRelease, poor, { library: false, addon: true }), []);
   });
 });
 
 describe('cachePaths @native', () => {
-  it('lie in XDG_CACHE_HOME, else in the home directory, else in a place of the system', () => {
+  it('use XDG_CACHE_HOME, then the home directory, then /var/cache', () => {
     const roots = [{ XDG_CACHE_HOME: '/x', HOME: '/h' }, { XDG_CACHE_HOME: '', HOME: '/h' }, {}].map(
       (env) => cachePaths(env, cpuRelease).root,
     );
     assert.deepEqual(roots, ['/x/hayate/native', '/h/.cache/hayate/native', '/var/cache/hayate/native']);
   });
 
-  it('have another addon for another library', () => {
+  it('use a separate addon for each library', () => {
     const [one, other] = [cpuRelease, { ...cpuRelease, sha256: 'x' }].map((release) => cachePaths({}, release).addon);
     assert.notEqual(one, other);
   });
 });
 
 describe('withLock @native', () => {
-  it('lets one in after the other', async () => {
+  it('serializes callers', async () => {
     const name = `test ${process.pid}`;
     const log: string[] = [];
     const second = Promise.withResolvers<undefined>();
@@ -110,7 +110,7 @@ describe('withLock @native', () => {
     assert.deepEqual(log, ['one', 'waits', 'done', 'two']);
   });
 
-  it('is free again when its process was killed', async () => {
+  it('releases the lock when its holder is killed', async () => {
     const name = `test killed ${process.pid}`;
     const lock = JSON.stringify(new URL('./lock.ts', import.meta.url).href);
     const code = `import(${lock}).then(({ withLock }) => withLock(${JSON.stringify(name)}, () => {
@@ -142,7 +142,7 @@ describe('installLibrary @native', () => {
   });
   afterEach(() => rmSync(root, { recursive: true }));
 
-  /** Runs `body` with another python3. As pip it brings a file with the contents `brought`. As unpacker it makes a library. */
+  /** Runs `body` with a fake python3. A download writes a wheel with `contents`, and unpacking creates a library. */
   const withPython = async (brought: string, body: () => Promise<void>) => {
     const bin = path.join(root, 'bin');
     mkdirSync(bin);
@@ -163,14 +163,14 @@ printf '${brought}' > "$last/some.whl"
     }
   };
 
-  it('leaves the library and nothing else', async () => {
+  it('installs the library and cleans up', async () => {
     const paths = cachePaths({ XDG_CACHE_HOME: root }, release);
     await withPython(wheelText, () => installLibrary(release, paths, () => {}));
     assert.deepEqual(readdirSync(paths.root), [release.name]);
     assert.ok(existsSync(path.join(paths.library, 'include')));
   });
 
-  it('refuses a wheel with another digest and removes it', async () => {
+  it('rejects and removes a wheel with the wrong digest', async () => {
     const paths = cachePaths({ XDG_CACHE_HOME: root }, release);
     await withPython('another', () =>
       assert.rejects(
@@ -182,7 +182,7 @@ printf '${brought}' > "$last/some.whl"
     assert.ok(!existsSync(paths.library));
   });
 
-  it('goes on with a wheel that is whole, and fetches one that is not again', async () => {
+  it('reuses a complete wheel and downloads a truncated one again', async () => {
     const paths = cachePaths({ XDG_CACHE_HOME: root }, release);
     mkdirSync(paths.download, { recursive: true });
     writeFileSync(path.join(paths.download, 'some.whl'), wheelText.slice(1));

@@ -10,8 +10,9 @@ import type { Release } from './release.ts';
 import { installLibrary } from './wheel.ts';
 
 /**
- * Installs ("stages") the native engine into the cache: downloads TensorFlow's library and, for GPUs, those of CUDA, and compiles the
- * addon. What is there already stays. Throws {@link InstallError} that names everything that is missing on this machine.
+ * Installs the native engine into the cache: downloads TensorFlow and, for GPUs, CUDA, then compiles the addon. Skips
+ * components that are already installed.
+ * @throws {@link InstallError} listing all missing prerequisites.
  */
 export async function stage(
   release: Release,
@@ -19,7 +20,7 @@ export async function stage(
   say: (line: string) => void,
 ): Promise<CachePaths> {
   const paths = cachePaths(env, release);
-  const waiting = () => say('waiting for another process that installs the engine');
+  const waiting = () => say('waiting for another process to finish installing the engine');
   await withLock(`native ${paths.root}`.slice(-90), () => installMissing(release, paths, env, say), waiting);
   return paths;
 }
@@ -44,14 +45,14 @@ async function installMissing(
   }
 }
 
-/** What the cache does not have yet. */
+/** Determines which components are missing from the cache. */
 export async function needsOf(release: Release, paths: CachePaths): Promise<Needs> {
   const needs = { library: !existsSync(paths.library), addon: !existsSync(paths.addon) };
   if (release.device === 'cpu' || (await isCudaInstalled(paths.root, paths.library, cudaWheels))) return needs;
   return { ...needs, cudaBytes: cudaDiskBytes(missingWheels(paths.root, cudaWheels), cudaWheels) };
 }
 
-/** How much will be downloaded, and to where. */
+/** Describes the download sizes and the destination. */
 function announcement(release: Release, root: string, needs: Needs): string[] {
   const mb = (bytes: number) => `${(bytes / 1e6).toFixed(0)} MB`;
   const lines: string[] = [];
@@ -61,5 +62,5 @@ function announcement(release: Release, root: string, needs: Needs): string[] {
     const size = `${mb(sizeOf(missing))} in ${missing.length} files to download`;
     lines.push(`CUDA ${cudaVersion} libraries: ${size}, ${mb(cudaLibraryBytes)} unpacked`);
   }
-  return lines.length === 0 ? [] : [...lines, `all of it goes to ${root}`];
+  return lines.length === 0 ? [] : [...lines, `installing into ${root}`];
 }

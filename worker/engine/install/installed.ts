@@ -4,7 +4,7 @@ import { cachePaths } from './cache.ts';
 import { loadAddon } from './load.ts';
 import { releaseOf } from './release.ts';
 
-/** Why the native engine cannot be used on this machine. Undefined if it can. */
+/** Returns the reason the native engine cannot be loaded, or undefined if it loads. */
 export function installProblem(
   env: Readonly<Record<string, string | undefined>>,
   device: EngineSettings['device'] = 'cpu',
@@ -18,7 +18,7 @@ export function installProblem(
   }
 }
 
-/** Whether `hayate native` has installed the engine for `device`. Only looks for its files. */
+/** Whether the engine's files for `device` exist. Does not load them. */
 export function isInstalled(
   env: Readonly<Record<string, string | undefined>>,
   device: EngineSettings['device'] = 'cpu',

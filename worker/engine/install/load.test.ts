@@ -9,7 +9,7 @@ import { installProblem } from './installed.ts';
 import { loadAddon } from './load.ts';
 import { cpuRelease } from './release.ts';
 
-/** An addon for a version of Node that no longer exists. */
+/** Source of an addon with an obsolete Node ABI version. */
 const ofAnotherAbi = `
 struct node_module {
   int version; unsigned flags; void* handle; const char* file; void* start; void* context_start; const char* name;
@@ -27,7 +27,7 @@ describe('loading the addon @native', () => {
   });
   after(() => rmSync(root, { recursive: true }));
 
-  /** A new cache with all folders but without an addon. */
+  /** Creates a cache with all directories but no addon. */
   const freshCache = (name: string) => {
     const cache = { XDG_CACHE_HOME: path.join(root, name) };
     const paths = cachePaths(cache, cpuRelease);
@@ -41,7 +41,7 @@ describe('loading the addon @native', () => {
     return true;
   };
 
-  it('refuses one of another Node ABI, and says which file to remove', async function () {
+  it('rejects an addon for another Node ABI and names the file to remove', async function () {
     const { cache, paths } = freshCache('abi');
     const source = path.join(root, 'old.cc');
     writeFileSync(source, ofAnotherAbi);
@@ -55,7 +55,7 @@ describe('loading the addon @native', () => {
     assert.throws(() => loadAddon(cpuRelease, cache), refusal(advice));
   });
 
-  it('refuses a file that is no library', () => {
+  it('rejects a file that is not a shared library', () => {
     const { cache, paths } = freshCache('text');
     writeFileSync(paths.addon, 'half a downl');
     assert.throws(
@@ -64,7 +64,7 @@ describe('loading the addon @native', () => {
     );
   });
 
-  it('refuses a library of another version, and says which one is there', function () {
+  it('rejects the wrong TensorFlow version and reports the installed one', function () {
     const problem = installProblem(env);
     if (problem !== undefined) {
       console.log(`      left out: ${problem}`);

@@ -2,8 +2,8 @@ import { createServer, type Server } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
 
 /**
- * Runs `body` while no other process of this machine holds the lock `name`. `waiting` is called if one does. The lock is an abstract
- * socket, which the system removes when the process ends, also after a crash.
+ * Runs `body` under the machine-wide lock `name`, and calls `waiting` if the lock is contended. The lock is an abstract
+ * Unix socket, so the kernel releases it even if the process crashes.
  */
 export async function withLock<T>(name: string, body: () => Promise<T>, waiting: () => void): Promise<T> {
   let server = await listen(name);

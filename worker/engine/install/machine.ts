@@ -8,17 +8,17 @@ import { isAtLeast } from './cuda/verdict.ts';
 import type { Gpu, Machine } from './hardware.ts';
 import type { Release } from './release.ts';
 
-/** What is still to be installed. */
+/** Components that are not installed yet. */
 export interface Needs {
   library: boolean;
   addon: boolean;
-  /** Disk space for the libraries of CUDA. Undefined: they are there, or not needed. */
+  /** Disk space required for the CUDA libraries. Undefined if they are installed or not needed. */
   cudaBytes?: number;
 }
 
 const run = promisify(execFile);
 
-/** `folder` is where the cache is or will be. */
+/** Detects the prerequisites for installing into the given cache directory, which need not exist yet. */
 export async function inspectMachine(
   folder: string,
   env: Readonly<Record<string, string | undefined>>,
@@ -46,25 +46,27 @@ export async function inspectMachine(
   };
 }
 
-/** A sentence for each thing that is missing on this machine to install `needs`. */
+/** Returns one message per missing prerequisite for installing `needs`. */
 export function missingFor(release: Release, machine: Machine, needs: Needs): string[] {
   const problems: string[] = [];
   const { platform, glibc, python, pip, compiler, nodeHeaders: headers, freeBytes: free } = machine;
   if (platform !== 'linux-x64') {
-    problems.push(`TensorFlow's library exists for linux-x64, this machine is ${platform}; use the wasm engine here.`);
+    problems.push(`The native engine requires linux-x64, but this machine is ${platform}; use the wasm engine.`);
   } else if (!isAtLeast(glibc ?? '', release.glibc)) {
     const [major, minor] = release.glibc;
     problems.push(
-      `The C library must be glibc ${major}.${minor} or newer, here it is ${glibc ?? 'another one'}; use a newer Linux.`,
+      `The native engine requires glibc ${major}.${minor} or newer, but found ${glibc ?? 'a different C library'}; use a newer Linux.`,
     );
   }
   if (needs.library || needs.cudaBytes !== undefined) {
-    if (python === undefined) problems.push('python3 is missing; install it, it fetches and unpacks the library.');
+    if (python === undefined) problems.push('python3 is missing; install it to download and unpack the library.');
     else if (pip === undefined) problems.push('pip is missing; install it for python3 (Debian: python3-pip).');
     const needed = (needs.library ? release.diskBytes : 0) + (needs.cudaBytes ?? 0);
     if (free < needed) {
       const [need, have] = [needed, free].map((bytes) => (bytes / 1e9).toFixed(1));
-      problems.push(`The cache needs ${need} GB of disk and ${have} GB are free; make room or set XDG_CACHE_HOME.`);
+      problems.push(
+        `The cache needs ${need} GB of disk space, but only ${have} GB are free; free up space or set XDG_CACHE_HOME.`,
+      );
     }
   }
   if (needs.addon) {
@@ -74,11 +76,12 @@ export function missingFor(release: Release, machine: Machine, needs: Needs): st
   return problems;
 }
 
-/** The GPUs of this machine, in the order of nvidia-smi. None if there is no driver. */
+/** Lists GPUs in nvidia-smi order. Empty if there is no driver. */
 export async function findGpus(): Promise<Gpu[]> {
   const fields = 'uuid,name,driver_version,memory.total';
   const ask = (query: string) => printedBy('nvidia-smi', [`--query-gpu=${query}`, '--format=csv,noheader,nounits']);
-  const printed = (await ask(`${fields},compute_cap`)) ?? (await ask(fields)); // old drivers do not know compute_cap, and refuse the whole question
+  // Old drivers reject any query that includes compute_cap.
+  const printed = (await ask(`${fields},compute_cap`)) ?? (await ask(fields));
   return (printed ?? '').split('\n').flatMap(gpuOf);
 }
 
@@ -101,7 +104,7 @@ async function printedBy(command: string, args: readonly string[]): Promise<stri
   }
 }
 
-/** The npm package of Node includes its headers. A Node from an archive has them beside its binary. */
+/** Looks in Node's npm package, then next to the running binary, as in a release tarball. */
 function nodeHeaders(): string | undefined {
   const roots: string[] = [];
   for (let at = import.meta.dirname; at !== path.dirname(at); at = path.dirname(at)) {

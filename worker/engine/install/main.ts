@@ -4,7 +4,7 @@ import { linkHostCuda } from './cuda/host.ts';
 import { prepareEngine } from './prepare.ts';
 import { gpuRelease } from './release.ts';
 
-/** Entry of `npm run native`. Images and bundles, which have no `hayate`, start it directly. */
+/** Entry point of `npm run native`. Images and bundles have no `hayate` CLI and run it directly. */
 const say = (line: string): void => console.log(line);
 const complain = (line: string): void => console.error(line);
 const usage = `usage: npm run native -- cpu | gpu | doctor | link-cuda FOLDER...
@@ -27,7 +27,7 @@ async function main(command: string, more: readonly string[]): Promise<number> {
   }
 }
 
-/** Also takes libraries of another major version than TensorFlow was built for. That has worked, but nobody promises it. */
+/** Also accepts a different CUDA major version than TensorFlow was built for. That has worked, but is unsupported. */
 function linkCuda(folders: readonly string[]): number {
   if (folders.length === 0) {
     complain(usage);

@@ -9,7 +9,7 @@ import { cpuRelease, gpuRelease } from './release.ts';
 /** `cpu` and `gpu` install the native engine for that device. `doctor` reports what is installed. */
 export type Preparation = 'cpu' | 'gpu' | 'doctor';
 
-/** Runs `hayate native WHAT`. Returns the exit status. */
+/** Implements `hayate native`. Returns the exit code. */
 export async function prepareEngine(
   what: Preparation,
   env: Readonly<Record<string, string | undefined>>,
@@ -25,12 +25,12 @@ export async function prepareEngine(
   try {
     const { root } = await stage(what === 'cpu' ? cpuRelease : gpuRelease, env, say);
     if (what === 'cpu') {
-      say(`the native engine is ready in ${root}, and used from now on; HAYATE_ENGINE=wasm goes back`);
+      say(`the native engine is ready in ${root} and is now the default; set HAYATE_ENGINE=wasm to opt out`);
       return 0;
     }
     say(`the native engine for GPUs is ready in ${root}`);
     const { problems } = gpuVerdict(await inspectMachine(root, env));
-    for (const problem of problems) say(`on this machine no GPU is used: ${problem}`);
+    for (const problem of problems) say(`no GPU is usable on this machine: ${problem}`);
     return 0;
   } catch (error) {
     if (!(error instanceof InstallError)) throw error;

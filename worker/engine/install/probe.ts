@@ -5,12 +5,12 @@ import type { NcclProbe } from './cuda/nccl.ts';
 import { loadAddon } from './load.ts';
 import { type Release, releaseOf } from './release.ts';
 
-/** What happened when an addon was loaded. */
+/** The result of trying to load an addon. */
 export interface Probe {
   /** Version of TensorFlow, if it was loaded. */
   version?: string;
   problem?: string;
-  /** Only for the release for GPUs. */
+  /** GPU release only. */
   nccl?: NcclProbe;
 }
 
@@ -37,8 +37,8 @@ function sentenceOf(error: unknown): string {
 }
 
 /**
- * Loads the addon in a process of its own. In one process, the second release would get the libraries of the first. And if a library
- * aborts, only that process ends.
+ * Loads the addon in a subprocess. This isolates crashes, and keeps a second release from binding to the libraries of
+ * the first.
  */
 export async function probeApart(release: Release): Promise<Probe> {
   try {
@@ -46,7 +46,7 @@ export async function probeApart(release: Release): Promise<Probe> {
     return JSON.parse(stdout.trim().split('\n').at(-1) ?? '') as Probe;
   } catch (error) {
     const { signal, code } = error as { signal?: string; code?: string | number };
-    return { problem: `a process that loads it ends with ${signal ?? code ?? 'no answer'}` };
+    return { problem: `the process that loaded it exited with ${signal ?? code ?? 'no output'}` };
   }
 }
 

@@ -1,21 +1,19 @@
-/** A wheel (Python package) for pip to download. The tags name the file exactly, whichever Python runs pip. */
+/** A Python wheel. The tags identify one exact file, regardless of which Python runs pip. */
 export interface Wheel {
   package: string;
   version: string;
   pythonVersion: string;
   platform: string;
-  /** Size of the file. */
   bytes: number;
-  /** Digest of the file. */
   sha256: string;
 }
 
-/** The published TensorFlow whose library the native engine uses. */
+/** The TensorFlow release that the native engine links against. */
 export interface Release extends Wheel {
-  /** Name of its folder in the cache. */
+  /** Directory name in the cache. */
   name: string;
   device: 'cpu' | 'gpu';
-  /** The files that are unpacked, libraries and headers, by the beginnings of their names. */
+  /** Path prefixes of the libraries and headers to unpack. */
   members: readonly string[];
   /** Disk space for downloading and unpacking. */
   diskBytes: number;

@@ -8,7 +8,7 @@ import { runCommand } from './command.ts';
 import { InstallError } from './install-error.ts';
 import type { Release, Wheel } from './release.ts';
 
-/** Downloads TensorFlow, checks its digest, and unpacks what the engine needs. The folder appears only if everything has succeeded. */
+/** Downloads TensorFlow, verifies its digest and unpacks the required files atomically. */
 export async function installLibrary(release: Release, paths: CachePaths, say: (line: string) => void): Promise<void> {
   const wheel = await fetchWheel(release, paths.download, say);
   say(`unpacking into ${paths.library}`);
@@ -20,14 +20,15 @@ export async function installLibrary(release: Release, paths: CachePaths, say: (
 }
 
 /**
- * Downloads a wheel into `folder`, which is for this wheel alone, and checks its digest. A complete file that an interrupted run has left
- * is used. Returns the path. Throws {@link InstallError} if pip fails or brings another file.
+ * Downloads a wheel into a dedicated directory, verifies its digest and returns its path. Reuses a complete file from
+ * an interrupted run.
+ * @throws {@link InstallError} if pip fails or the digest does not match.
  */
 export async function fetchWheel(wheel: Wheel, folder: string, say: (line: string) => void): Promise<string> {
   return (await verifiedWheel(wheel, folder)) ?? (await download(wheel, folder, say));
 }
 
-/** Unpacks those files of a wheel whose names begin with one of `members`. `target` is emptied before. */
+/** Empties `target`, then unpacks the files whose paths start with one of `members`. */
 export async function unpackWheel(file: string, target: string, members: readonly string[]): Promise<void> {
   await rm(target, { recursive: true, force: true });
   await mkdir(target, { recursive: true });
@@ -43,7 +44,7 @@ with zipfile.ZipFile(wheel) as archive:
             archive.extract(name, target)
 `;
 
-/** The wheel that an interrupted run has left, if it is complete. All other files of the folder are removed. */
+/** Returns a complete wheel left by an interrupted run, if any. Removes other files along the way. */
 async function verifiedWheel(wheel: Wheel, folder: string): Promise<string | undefined> {
   for (const name of await readdir(folder).catch(() => [])) {
     const file = path.join(folder, name);
@@ -63,25 +64,25 @@ async function download(wheel: Wheel, folder: string, say: (line: string) => voi
   try {
     await runPython(
       [...`${options} ${wanted}`.split(' '), '--dest', folder],
-      (reason) => `pip could not fetch ${name} ${version} (${reason}); run this again, whole files are kept`,
-      { TMPDIR: temporary }, // if pip is killed, the next run removes what it has left here
+      (reason) => `pip could not fetch ${name} ${version} (${reason}); retry, completed downloads are kept`,
+      { TMPDIR: temporary }, // lets the next run clean up after a killed pip
     );
   } finally {
     await rm(temporary, { recursive: true, force: true });
     await rmdir(folder).catch(() => {}); // only if it is empty
   }
   const [file] = (await readdir(folder).catch(() => [])).filter((entry) => entry.endsWith('.whl'));
-  if (file === undefined) throw new InstallError([`pip has fetched no wheel of ${name} ${version}; try again.`]);
+  if (file === undefined) throw new InstallError([`pip downloaded no wheel for ${name} ${version}; try again.`]);
   const fetched = path.join(folder, file);
   const found = await sha256(fetched);
   if (found === wheel.sha256) return fetched;
   await rm(fetched);
   throw new InstallError([
-    `${file} has the digest sha256:${found} where sha256:${wheel.sha256} is expected; it was removed. Check the package index that pip uses.`,
+    `${file} has the digest sha256:${found}, expected sha256:${wheel.sha256}; it was removed. Check the package index that pip uses.`,
   ]);
 }
 
-/** Runs Python. If it fails, `sentence` gets the last line of the traceback, which says what happened. */
+/** Runs Python. On failure, `formatError` receives the last line of the traceback. */
 async function runPython(
   args: readonly string[],
   sentence: (reason: string) => string,

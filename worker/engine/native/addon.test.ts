@@ -9,7 +9,7 @@ import { UpdateRequest } from './update-request.ts';
 
 const float32 = 1;
 
-describe('addon of the native engine @native', () => {
+describe('native addon @native', () => {
   let addon: Addon;
   let context: Context;
 
@@ -28,7 +28,7 @@ describe('addon of the native engine @native', () => {
     return [...values];
   };
 
-  it('lets an op write into the memory of a consumed input, and of no other', () => {
+  it('reuses the buffer of consumed inputs only', () => {
     const x = floats(-1, 2);
     const address = addon.address(context, x);
     const [copy] = addon.execute(context, 'Relu', [], [x], [false], 1) as [number];
@@ -41,7 +41,7 @@ describe('addon of the native engine @native', () => {
     assert.throws(() => addon.read(context, x, new Float32Array(2)), isAddonError);
   });
 
-  it('gives parts of a tensor memory of their own', () => {
+  it('copies slices instead of aliasing them', () => {
     const x = floats(1, 2, 3, 4);
     const [begin, size] = [[2], [2]].map((list) => addon.create(context, 3, [1], Int32Array.from(list)));
     const [part] = addon.execute(context, 'Slice', [], [x, begin!, size!], [], 1) as [number];
@@ -68,7 +68,7 @@ describe('addon of the native engine @native', () => {
     assert.deepEqual(valuesOf(matrix), [1, 2, 3, 4]);
   });
 
-  it('reads into shared memory, and makes tensors of it', () => {
+  it('copies to and from shared memory', () => {
     const x = floats(1, 2);
     const shared = new Float32Array(new SharedArrayBuffer(16), 8);
     addon.read(context, x, shared);
@@ -77,7 +77,7 @@ describe('addon of the native engine @native', () => {
     assert.deepEqual(valuesOf(addon.create(context, float32, [2], shared)), [3, 4]);
   });
 
-  it('sends floats alone, and none that a tensor does not have', () => {
+  it('rejects sends that are out of bounds or not float32', () => {
     const x = floats(1, 2, 3);
     const into = new Float32Array(2);
     assert.equal(addon.send(context, x, 1, into), 0);
@@ -93,7 +93,7 @@ describe('addon of the native engine @native', () => {
     assert.equal(addon.send(context, x, 3, new Float32Array()), 0);
   });
 
-  it('names the op and the status of what TensorFlow refuses', () => {
+  it('reports the op and status of a TensorFlow error', () => {
     const x = floats(1, 2);
     assert.throws(
       () => addon.execute(context, 'MatMul', [], [x, x], [], 1),
@@ -110,14 +110,14 @@ describe('addon of the native engine @native', () => {
     assert.throws(() => addon.createContext(Uint8Array.of(255, 255, 255), '', 1), isAddonError);
   });
 
-  it('does not know tensors of another context', () => {
+  it('rejects tensors from another context', () => {
     const other = addon.createContext(new Uint8Array(), '', 1);
     for (let i = 0; i < 5; i++) floats(i);
     assert.throws(() => addon.read(other, 5, new Float32Array(1)), /no tensor 5/);
     addon.destroyContext(other);
   });
 
-  it('computes in several worker threads at once, and leaves with them', async () => {
+  it('runs in concurrent worker threads and shuts down with them', async () => {
     const module = new URL('./open.ts', import.meta.url).href;
     const code = `
       const { parentPort } = require('node:worker_threads');
@@ -147,7 +147,7 @@ describe('addon of the native engine @native', () => {
     await Promise.all(workers.map((worker) => worker.terminate()));
   });
 
-  it('answers any wrong argument with an error and goes on', () => {
+  it('throws on invalid arguments and stays usable', () => {
     const anything = fc.oneof(
       fc.integer({ min: -3, max: 12 }),
       fc.double(),

@@ -24,7 +24,7 @@ const training = `
   const digest = createHash('sha256');
   const { state } = await runTraining({
     training,
-    sums: singleRankReducer(training),
+    reducer: singleRankReducer(training),
     state: training.initial,
     rank: 0,
     worldSize: 1,

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import { captureTraining } from '../../graph/capture.ts';
-import { runGraph } from '../../graph/run-graph.ts';
+import { runGraph } from '../../graph/testing/run-graph.ts';
 import mnist from '../../program/builtin/mnist.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { withTf } from '../../program/with-tf.ts';

@@ -13,16 +13,16 @@ import { openEngine } from '../open.ts';
 import { tested } from '../testing/tested.ts';
 
 /** Trains a small network for some steps. Gradients go through the exchange, with one rank, or with `alone` directly to the updates. */
-async function train(name: BuiltinName, imageSize: number, alone: boolean) {
+async function train(name: BuiltinName, imageSize: number, singleRank: boolean) {
   const program = await loadBuiltin(name);
   const parameters = parseParameters(program, { imageSize, width: 1 / 16, classes: 10 });
   const engine = await openEngine('native', tested);
-  const asked = { program, parameters, batchSize: 2, seed: 7, recycling: true, engine, alone };
+  const asked = { program, parameters, batchSize: 2, seed: 7, recycling: true, engine, singleRank };
   const training = await buildTraining(asked);
   const said: FromCompute[] = [];
   const { state } = await runTraining({
     training,
-    sums: singleRankReducer(training),
+    reducer: singleRankReducer(training),
     state: training.initial,
     rank: 1,
     worldSize: 1,
@@ -65,10 +65,10 @@ describe(`a training on the ${tested.device} that exchanges its gradients with i
   ] as const) {
     it(`ends with the weights of ${name} trained without an exchange, to the bit`, async function () {
       this.timeout(120_000);
-      const [alone, markedReady] = [await train(name, imageSize, true), await train(name, imageSize, false)];
-      assert.equal(alone.losses.length, 7);
-      assert.notEqual(alone.losses[0], alone.losses[6]);
-      assert.deepEqual(markedReady, alone);
+      const [singleRank, markedReady] = [await train(name, imageSize, true), await train(name, imageSize, false)];
+      assert.equal(singleRank.losses.length, 7);
+      assert.notEqual(singleRank.losses[0], singleRank.losses[6]);
+      assert.deepEqual(markedReady, singleRank);
     });
   }
 });

@@ -33,7 +33,7 @@ async function train(from?: TrainingState) {
   const snapshots: TrainingState[] = [];
   const { state } = await runTraining({
     training,
-    sums: singleRankReducer(training),
+    reducer: singleRankReducer(training),
     state: from ?? training.initial,
     rank: 0,
     worldSize: 1,

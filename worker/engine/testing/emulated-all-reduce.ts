@@ -43,7 +43,7 @@ export class EmulatedAllReduce {
         this.#submit({ bucket, round, rank }, (outgoing[bucket] as Float32Array).slice());
       },
       await: () => 0,
-      sum: (bucket) => this.#sumOf(bucket, rounds[bucket] ?? 0),
+      reduced: (bucket) => this.#sumOf(bucket, rounds[bucket] ?? 0),
       transfer: () => undefined,
     };
   }

@@ -6,7 +6,7 @@ import { type Tensor, type Tf, tf } from '../../engine/tf.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { captureEvaluation, captureTraining } from '../capture.ts';
 import type { Graph } from '../graph.ts';
-import { runGraph } from '../run-graph.ts';
+import { runGraph } from '../testing/run-graph.ts';
 
 const batchSize = 6;
 const epsilon = 1e-2;
@@ -23,7 +23,7 @@ const normalized = program((t) =>
   t.sequential({ layers: [t.layers.batchNormalization({ inputShape: [3, 2, 5], epsilon, momentum })] }),
 );
 
-/** A layer that is used twice, on what a convolution made. */
+/** One batch normalization layer applied twice after a convolution. */
 const twice = program((t) => {
   const input = t.input({ shape: [4, 4, 2] });
   const shared = t.layers.batchNormalization({ epsilon, momentum });
@@ -32,7 +32,7 @@ const twice = program((t) => {
   return t.model({ inputs: input, outputs: second as never });
 });
 
-/** The same between rectifiers. */
+/** Batch normalization followed by ReLU. */
 const rectified = program((t) =>
   t.sequential({
     layers: [
@@ -46,7 +46,7 @@ const rectified = program((t) =>
   }),
 );
 
-/** Two blocks with shortcuts, as residual networks have them. */
+/** Two residual blocks. */
 const residual = program((t) => {
   const input = t.input({ shape: [4, 4, 3] });
   const convolved = (x: typeof input) =>
@@ -58,7 +58,7 @@ const residual = program((t) => {
   return t.model({ inputs: input, outputs: block(block(convolved(input))) });
 });
 
-/** Two frozen layers: the first is not trainable itself, the second is in a model that is not. */
+/** Two frozen layers: one directly, the other through its enclosing model. */
 const frozen = program((t) => {
   const inner = t.sequential({
     layers: [t.layers.batchNormalization({ inputShape: [4, 4, 3], epsilon, scale: false, center: false })],
@@ -98,7 +98,7 @@ function near(actual: ArrayLike<number>, expected: ArrayLike<number>, tolerance:
 
 const kernels = ({ nodes }: Graph) => nodes.map(({ kernel }) => kernel).filter((kernel) => kernel.startsWith('Batch'));
 
-describe('batch normalisation in training', () => {
+describe('batch normalization in training', () => {
   it('is one kernel forward and one backward', async () => {
     const { graph } = await captureTraining(request(normalized));
     assert.deepEqual(kernels(graph), ['BatchNormTraining', 'BatchNormTrainingGrad']);
@@ -110,7 +110,7 @@ describe('batch normalisation in training', () => {
     );
   });
 
-  it('moves the statistics as tf.layers does, and has the gradients of its tape', async () => {
+  it('matches the moving statistics and gradients of tf.layers', async () => {
     const { graph } = await captureTraining(request(normalized));
     const start: Record<string, Float32Array> = {
       gamma: numbers(5, 1),
@@ -131,28 +131,28 @@ describe('batch normalisation in training', () => {
     }
   });
 
-  it('takes the ReLU behind it along, forward and backward', async () => {
+  it('is fused with the following ReLU, forward and backward', async () => {
     const { graph } = await captureTraining(request(rectified));
     assert.equal(graph.nodes.filter(({ kernel }) => kernel.startsWith('Relu')).length, 0);
     assert.equal(kernels(graph).length, 4);
   });
 
-  it('takes the shortcut along that is added before the ReLU, whose gradient takes both paths', async () => {
+  it('is fused with the residual addition, and the ReLU gradient combines both branches', async () => {
     const { graph } = await captureTraining(request(residual));
     const names = graph.nodes.map(({ kernel }) => kernel);
     assert.equal(names.filter((kernel) => kernel === 'Add' || kernel === 'Relu').length, 0);
     const shared = graph.nodes.filter(({ kernel, inputs }) => kernel === 'ReluGrad' && inputs['dy2'] !== undefined);
     assert.deepEqual([names.filter((kernel) => kernel === 'ReluGrad').length, shared.length], [2, 1]);
-    assert.equal(names.filter((kernel) => kernel === 'AddN').length, 1, 'of what the first convolution made');
+    assert.equal(names.filter((kernel) => kernel === 'AddN').length, 1, 'only for the output of the first convolution');
   });
 
-  it('normalizes by its moving averages and keeps them where it is not trainable, as in Keras', async () => {
+  it('uses its moving statistics without updating them if frozen, as in Keras', async () => {
     const { graph } = await captureTraining(request(frozen));
     assert.deepEqual(
       graph.variables.map(({ name }) => name),
       ['conv2d1/kernel'],
     );
-    // Averages of 0 and variances of 1 are what they start with.
+    // The initial moving mean is 0 and the initial moving variance is 1.
     const feeds = feedsOf(graph, 3);
     const kernel = numbers(54, 2);
     const { loss } = runGraph(await openEngine('wasm'), graph, { variables: [kernel], feeds });
@@ -162,9 +162,9 @@ describe('batch normalisation in training', () => {
     near([loss!], tf.mean(tf.mul(made, tf.tensor(feeds['y']!, made.shape))).dataSync(), 1e-5, 'loss');
   });
 
-  const others = { 'also where a layer is used twice': twice, rectified, residual, frozen };
+  const others = { 'shared layer': twice, rectified, residual, frozen };
   for (const [what, subject] of Object.entries(others))
-    it(`has the gradients of finite differences, ${what}`, async () => {
+    it(`has gradients that match finite differences: ${what}`, async () => {
       const engine = await openEngine('wasm');
       const { graph, initial } = await captureTraining(request(subject));
       const feeds = feedsOf(graph, 3);
@@ -175,10 +175,10 @@ describe('batch normalisation in training', () => {
         const gradient = localGradients[index] as Float32Array;
         const squared = gradient.reduce((sum, g) => sum + g * g, 0);
         if (name.endsWith('bias')) {
-          assert.ok(squared < 1e-8, 'a constant before the normalisation changes nothing');
+          assert.ok(squared < 1e-8, 'a bias before normalization has no effect');
           continue;
         }
-        // A long step would cross kinks of a rectifier.
+        // A large step would cross ReLU kinks.
         const h = (subject === rectified || subject === residual ? 2e-3 : 2e-2) / Math.sqrt(squared);
         const moved = (sign: number) =>
           initial.map((values, at) => (at === index ? values.map((v, i) => v + sign * h * gradient[i]!) : values));
@@ -191,7 +191,7 @@ describe('batch normalisation in training', () => {
       assert.equal(engine.liveBytes(), 0);
     });
 
-  it('keeps its variance for numbers far from zero', async () => {
+  it('computes an accurate variance for values far from zero', async () => {
     const engine: Engine = await openEngine('wasm');
     const x = Float32Array.from({ length: 4096 }, (_, i) => 10_000 + (i % 2));
     const [handle, one, zero] = [
@@ -209,7 +209,7 @@ describe('batch normalisation in training', () => {
   });
 });
 
-/** Loss, gradients and new moving statistics by tf.layers and TensorFlow.js's tape, in plain JavaScript. */
+/** Reference loss, gradients and moving statistics from tf.layers on the CPU backend. */
 async function stockStep(start: Record<string, Float32Array>, feeds: Record<string, Float32Array>) {
   await tf.setBackend('cpu');
   const model = await normalized.model(tf, {});

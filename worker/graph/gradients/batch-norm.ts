@@ -1,7 +1,7 @@
 import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
 import { leafLayers } from '../layers.ts';
 
-/** The fields of tf.layers' batch normalisation that are used here. */
+/** The subset of the tf.layers BatchNormalization used here. */
 interface BatchNormLayer {
   axis: number;
   momentum: number;
@@ -18,7 +18,7 @@ interface LayerWeight {
   write: (value: Tensor) => unknown;
 }
 
-/** The fields that batch and layer normalisation have in common. `gamma` and `beta` are missing if the layer has no scale or no centre. */
+/** Fields shared by batch and layer normalization. `gamma` and `beta` are unset if `scale` and `center` are false. */
 type Normalization = Pick<BatchNormLayer, 'call'> & {
   axis: number | number[];
   scale: boolean;
@@ -28,15 +28,14 @@ type Normalization = Pick<BatchNormLayer, 'call'> & {
 };
 
 /**
- * Lets normalisations be trained with which tf.layers fails:
+ * Patches normalization layers for the cases in which tf.layers fails to train:
  *
- * - Without scale or centre tf.layers reads them all the same. They get a factor of 1 and a summand of 0, which are not trained.
- * - Tensors with more than four axes, and batch normalisation over another axis than the last. The tensor is brought into rows and
- * normalised there.
+ * - tf.layers reads gamma and beta even if `scale` or `center` is false. They are replaced by constants 1 and 0.
+ * - Inputs with more than four axes, or with a batch normalization axis other than the last, are reshaped to 2D.
  *
- * A batch normalisation that is not trainable normalises by its moving averages and keeps them, as in Keras.
+ * As in Keras, a frozen batch normalization uses its moving statistics and does not update them.
  */
-export function completeNormalizations(model: LayersModel): void {
+export function patchNormalizations(model: LayersModel): void {
   const frozen = new Set(frozenLayers(model.layers));
   for (const layer of leafLayers(model)) {
     if (!/^(Batch|Layer)Normalization$/.test(layer.getClassName())) continue;
@@ -64,7 +63,7 @@ export function completeNormalizations(model: LayersModel): void {
   }
 }
 
-/** The layers that are not trainable, by themselves or since a model around them is not. */
+/** Layers that are frozen, either directly or through an enclosing model. */
 function frozenLayers(layers: LayersModel['layers'], isFrozen = false): LayersModel['layers'] {
   return layers.flatMap((layer) => {
     const inner = (layer as Partial<Pick<LayersModel, 'layers'>>).layers ?? [];
@@ -73,21 +72,21 @@ function frozenLayers(layers: LayersModel['layers'], isFrozen = false): LayersMo
   });
 }
 
-/** Moves `axis` to the end, runs `body` on the tensor as rows, and restores axes and shape. */
+/** Moves `axis` to the end, runs `body` on the tensor flattened to 2D, and restores the original shape. */
 function asRows(x: Tensor, axis: number, body: (rows: Tensor) => Tensor): Tensor {
   const axes = [...x.shape.keys()];
   const order = axes.filter((each) => each !== axis).concat(axis);
   const moved = tf.transpose(x, order);
-  const made = body(tf.reshape(moved, [-1, x.shape[axis] as number]));
+  const result = body(tf.reshape(moved, [-1, x.shape[axis] as number]));
   return tf.transpose(
-    tf.reshape(made, moved.shape),
+    tf.reshape(result, moved.shape),
     axes.map((each) => order.indexOf(each)),
   );
 }
 
 /**
- * Computes batch normalisations over the last axis by one kernel while they are trained. tf.layers needs thirteen kernels, which keep more
- * tensors of the size of x.
+ * Replaces training-mode batch normalization over the last axis with a single kernel. tf.layers uses thirteen kernels,
+ * which retain more input-sized tensors.
  */
 export function useBatchNormKernel(model: LayersModel): void {
   for (const layer of leafLayers(model)) {
@@ -107,8 +106,8 @@ export function useBatchNormKernel(model: LayersModel): void {
 function normalize(layer: BatchNormLayer, weights: { x: Tensor; gamma: Tensor; beta: Tensor }): Tensor {
   const { movingMean, movingVariance, epsilon, momentum } = layer;
   const inputs = { ...weights, movingMean: movingMean.read(), movingVariance: movingVariance.read() };
-  const made = tf.engine().runKernel<Tensor[]>('BatchNormTraining', inputs, { epsilon, momentum });
-  const [y, , , nextMean, nextVariance] = made as [Tensor, Tensor, Tensor, Tensor, Tensor];
+  const result = tf.engine().runKernel<Tensor[]>('BatchNormTraining', inputs, { epsilon, momentum });
+  const [y, , , nextMean, nextVariance] = result as [Tensor, Tensor, Tensor, Tensor, Tensor];
   movingMean.write(nextMean);
   movingVariance.write(nextVariance);
   return y;

@@ -1,33 +1,33 @@
 import { tf } from '../../engine/tf.ts';
-import { type LeanRule, type RuleContext, run, unbroadcast } from './rule.ts';
+import { type GradientRule, type RuleContext, run, unbroadcast } from './rule.ts';
 
 type Image = [number, number, number, number];
 
-/** Gradients of a convolution. `name` is the name of its kernel. */
+/** Gradient rule for the convolution kernel `name`. */
 const ruleOf =
-  (name: 'Conv2D' | 'DepthwiseConv2dNative'): LeanRule =>
+  (name: 'Conv2D' | 'DepthwiseConv2dNative'): GradientRule =>
   (context) => {
     const { dy, input, inputShape, attrs } = context;
     const { strides, pad, dimRoundingMode } = attrs;
     const isDilated = [attrs['dilations'] ?? 1].flat().some((size) => size !== 1);
     const window = { strides, pad, dimRoundingMode, dataFormat: 'NHWC', ...(name !== 'Conv2D' && { dilations: 1 }) };
-    const products = isDilated
-      ? dilatedProducts(name, context)
+    const gradients = isDilated
+      ? dilatedGradients(name, context)
       : {
           x: () =>
             run(`${name}BackpropInput`, { dy, filter: input('filter') }, { ...window, inputShape: inputShape('x') }),
           filter: () =>
             run(`${name}BackpropFilter`, { x: input('x'), dy }, { ...window, filterShape: inputShape('filter') }),
         };
-    return { ...products, bias: () => unbroadcast(dy, inputShape('bias')) };
+    return { ...gradients, bias: () => unbroadcast(dy, inputShape('bias')) };
   };
 
 /**
- * Gradients of a convolution with dilations, for which TensorFlow.js has none. With a dilation of 2, the pixels in even places form a
- * image of their own, and so do those in odd places. On these images the convolution is an ordinary one, and so are its gradients.
+ * Gradients of a dilated convolution, which TensorFlow.js does not implement. Space-to-batch splits the input into
+ * subsampled images (even and odd positions for a dilation of 2), on which the convolution is undilated.
  */
-function dilatedProducts(name: string, { dy, input, inputShape, attrs }: RuleContext) {
-  const { sizes, pads, rest } = thinning(name, inputShape('x'), inputShape('filter'), attrs);
+function dilatedGradients(name: string, { dy, input, inputShape, attrs }: RuleContext) {
+  const { sizes, pads, rest } = spaceToBatchParams(name, inputShape('x'), inputShape('filter'), attrs);
   const thinnedDy = () => tf.spaceToBatchND(dy, sizes, rest);
   const window = { strides: 1, pad: 'valid', dataFormat: 'NHWC', dilations: 1 };
   return {
@@ -48,8 +48,8 @@ function dilatedProducts(name: string, { dy, input, inputShape, attrs }: RuleCon
   };
 }
 
-/** Sizes for the division into such images. `pads` are added to x, and `rest` to the result, so that the dilation divides each side. */
-function thinning(name: string, x: number[], filter: number[], attrs: RuleContext['attrs']) {
+/** Space-to-batch parameters. `pads` (for x) and `rest` (for the output) make each side a multiple of the dilation. */
+function spaceToBatchParams(name: string, x: number[], filter: number[], attrs: RuleContext['attrs']) {
   const { strides, pad, dimRoundingMode, dilations } = attrs as Readonly<
     Record<'strides' | 'pad' | 'dimRoundingMode' | 'dilations', never>
   >;
@@ -69,5 +69,5 @@ function thinning(name: string, x: number[], filter: number[], attrs: RuleContex
   return { sizes, pads, rest: missing.map((size) => [0, size]) };
 }
 
-export const convolution: LeanRule = ruleOf('Conv2D');
-export const depthwiseConvolution: LeanRule = ruleOf('DepthwiseConv2dNative');
+export const convolution: GradientRule = ruleOf('Conv2D');
+export const depthwiseConvolution: GradientRule = ruleOf('DepthwiseConv2dNative');

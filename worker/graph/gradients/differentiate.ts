@@ -3,9 +3,9 @@ import { type Tensor, tf } from '../../engine/tf.ts';
 import type { Node, ValueId } from '../graph.ts';
 import { GraphError } from '../graph-error.ts';
 import type { Recording } from '../recording.ts';
-import { fusedRules, leanRules } from './lean-rules.ts';
-import { unsummed } from './missing-rules.ts';
-import { type LeanRule, unbroadcast } from './rule.ts';
+import { needsUnbroadcast } from './missing-rules.ts';
+import { type GradientRule, unbroadcast } from './rule.ts';
+import { fusedRules, gradientRules } from './rules.ts';
 
 /** An op on TensorFlow.js's tape. */
 export interface TapeNode {
@@ -22,22 +22,22 @@ interface Step {
 }
 
 /**
- * Records the backward pass of `loss`. Goes through the tape from its end. For each op the gradients of weights come first, then those of
- * its inputs, each computed by itself. If a value is used several times, its gradients are added by a node. Returns the gradient of each
- * value of `wanted` on which the loss depends. Throws {@link GraphError} `noGradient` if an op has none.
+ * Records the backward pass of `loss` by walking the tape in reverse. Each op's gradients are computed separately,
+ * weights before inputs. Gradients of a value with several uses are summed. Returns the gradient of each value in
+ * `sources` that the loss depends on. Throws {@link GraphError} `noGradient` for a non-differentiable op.
  */
 export function differentiate(
   recording: Recording,
   tape: readonly TapeNode[],
   loss: ValueId,
-  wanted: readonly ValueId[],
+  sources: readonly ValueId[],
 ): Map<ValueId, ValueId> {
-  const trainable = new Set(wanted);
+  const trainable = new Set(sources);
   const steps = tape
     .map((op) => stepOf(recording, op, trainable))
     .filter(({ inputs, outputs }) => !sameBuffer(inputs, outputs));
   const isFloat = (id: ValueId) => recording.values[id]?.dtype === 'float32';
-  const needed = reach(steps, new Set(wanted), isFloat);
+  const needed = reach(steps, new Set(sources), isFloat);
   const fromBatch = reach(steps, batchValues(recording), () => true);
   const localGradients = new Map<ValueId, Tensor[]>([[loss, [tf.scalar(1)]]]);
 
@@ -69,7 +69,7 @@ export function differentiate(
   }
 
   const gradients = new Map<ValueId, ValueId>();
-  for (const id of wanted) {
+  for (const id of sources) {
     recording.role = 'weightGradient';
     recording.backwardLayer = Math.max(1, recording.layerOf(id));
     const gradient = total(id);
@@ -79,8 +79,8 @@ export function differentiate(
 }
 
 /**
- * An op with its inputs that may have gradients. A variable that is not trained, such as a moving average, has none, even if the program has
- * just computed its value: the gradient does not pass through assignments.
+ * Pairs an op with its differentiable inputs. Non-trainable variables such as moving averages are excluded even if the
+ * program has just assigned them, because gradients do not flow through assignments.
  */
 function stepOf(recording: Recording, op: TapeNode, trainable: ReadonlySet<ValueId>): Step {
   return {
@@ -94,14 +94,14 @@ function stepOf(recording: Recording, op: TapeNode, trainable: ReadonlySet<Value
   };
 }
 
-/** Whether an op only clones its input. Then the tape has two tensors for one value of the graph. */
+/** Whether an op merely clones its input, in which case two tape tensors map to one graph value. */
 function sameBuffer(inputs: Step['inputs'], outputs: Step['outputs']): boolean {
   return outputs.every((output) => inputs.some(([, id]) => id === output));
 }
 
 /**
- * Values that depend on those in `from`. Only dependencies through values for which `through` is true count. Comparisons and indices are no
- * float32 numbers, so gradients end there.
+ * Values that depend on `from`, following only values that satisfy `through`. Filtering for float32 stops gradients at
+ * comparisons and indices.
  */
 function reach(steps: readonly Step[], from: ReadonlySet<ValueId>, through: (id: ValueId) => boolean): Set<ValueId> {
   const reached = new Set(from);
@@ -111,7 +111,7 @@ function reach(steps: readonly Step[], from: ReadonlySet<ValueId>, through: (id:
   return reached;
 }
 
-/** Values that differ from step to step and are no weights: feeds and draws. */
+/** The per-step inputs of the graph: feeds and random inputs. */
 function batchValues(recording: Recording): Set<ValueId> {
   const fixed = new Set([...recording.weights, ...recording.constants].map(({ value }) => value));
   return new Set(
@@ -120,7 +120,7 @@ function batchValues(recording: Recording): Set<ValueId> {
 }
 
 /** Ops whose gradients expect a list. If such an op has only one output, TensorFlow.js passes a tensor instead. */
-const listed = new Set(['SplitV', 'Unpack']);
+const listOutputOps = new Set(['SplitV', 'Unpack']);
 
 function thunksOf(
   recording: Recording,
@@ -129,23 +129,24 @@ function thunksOf(
 ): Readonly<Record<string, (() => Tensor) | undefined>> {
   const output = step.outputs[0] as ValueId;
   const dy = dys[0];
-  const made = recording.producerOf(recording.root(output));
+  const producer = recording.producerOf(recording.root(output));
   const fused = fusedRules.get(step.op.kernelName);
-  if (fused !== undefined && made !== undefined && dy !== undefined && made.attrs['activation'] === 'linear') {
-    const aligned = tf.reshape(dy, [...(recording.values[made.outputs[0] as ValueId]?.shape ?? [])]);
-    const thunks = ruleThunks(recording, fused.rule, made, aligned);
+  if (fused !== undefined && producer !== undefined && dy !== undefined && producer.attrs['activation'] === 'linear') {
+    const aligned = tf.reshape(dy, [...(recording.values[producer.outputs[0] as ValueId]?.shape ?? [])]);
+    const thunks = ruleThunks(recording, fused.rule, producer, aligned);
     return Object.fromEntries(fused.inputs.map((name, index) => [String(index), thunks[name]]));
   }
-  const lean = leanRules.get(step.op.kernelName);
-  if (lean !== undefined && dy !== undefined && made !== undefined) return ruleThunks(recording, lean, made, dy);
+  const override = gradientRules.get(step.op.kernelName);
+  if (override !== undefined && dy !== undefined && producer !== undefined)
+    return ruleThunks(recording, override, producer, dy);
   if (step.op.gradient === undefined) throw noGradient(recording, step, '');
-  const isList = listed.has(step.op.kernelName) && dys.length === 1;
+  const isList = listOutputOps.has(step.op.kernelName) && dys.length === 1;
   return step.op.gradient(isList ? [dys as never] : [...dys]);
 }
 
 function ruleThunks(
   recording: Recording,
-  rule: LeanRule,
+  rule: GradientRule,
   node: Node,
   dy: Tensor,
 ): Readonly<Record<string, () => Tensor>> {
@@ -160,25 +161,26 @@ function ruleThunks(
 }
 
 /**
- * Sets the roles of the nodes from `first` on. Those on which `batchGradients` depend compute input gradients, the others weight gradients.
+ * Assigns roles to the nodes from index `first`. Ancestors of `batchGradients` compute input gradients, and the rest
+ * compute weight gradients.
  */
 function assignRoles(nodes: Node[], first: number, batchGradients: readonly ValueId[]): void {
-  const wanted = new Set(batchGradients);
+  const ancestors = new Set(batchGradients);
   for (let at = nodes.length - 1; at >= first; at--) {
     const node = nodes[at] as Node;
-    if (!node.outputs.some((id) => wanted.has(id))) {
+    if (!node.outputs.some((id) => ancestors.has(id))) {
       node.role = 'weightGradient';
       continue;
     }
-    for (const id of Object.values(node.inputs).flat()) wanted.add(id);
+    for (const id of Object.values(node.inputs).flat()) ancestors.add(id);
   }
 }
 
-/** Computes the gradient of an input. If one of its ops has no kernel, the error names the op that is differentiated. */
+/** Computes the gradient of one input. If a kernel is missing, the error names the op being differentiated. */
 function computed(recording: Recording, step: Step, id: ValueId, thunk: () => Tensor): Tensor {
   try {
     const gradient = thunk();
-    if (!unsummed.has(step.op.kernelName)) return gradient;
+    if (!needsUnbroadcast.has(step.op.kernelName)) return gradient;
     return unbroadcast(gradient, [...(recording.values[id]?.shape ?? [])]);
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
@@ -191,15 +193,15 @@ function checked(recording: Recording, step: Step, id: ValueId, gradient: Tensor
   if (gradient.dtype === 'float32' && gradient.shape.join() === shape.join()) return gradient;
   throw new GraphError(
     'noGradient',
-    `${describe(recording, step)}: TensorFlow.js's gradient has shape [${gradient.shape.join(', ')}] where [${shape.join(', ')}] is needed; broadcast the operands explicitly or use another op`,
+    `${describe(recording, step)}: TensorFlow.js's gradient has shape [${gradient.shape.join(', ')}], expected [${shape.join(', ')}]; broadcast the operands explicitly or use another op`,
   );
 }
 
 function noGradient(recording: Recording, step: Step, detail: string): GraphError {
-  const sentence = `${describe(recording, step)} has no gradient ${detail}`.trim();
+  const message = `${describe(recording, step)} has no gradient ${detail}`.trim();
   const advice = step.op.kernelName === 'CropAndResize' ? 'write cropping2D for centerCrop' : 'use another op';
-  return new GraphError('noGradient', `${sentence}; ${advice}, or keep it off the path from weights to loss`, {
-    cause: recording.placeOf(step.outputs[0] as ValueId),
+  return new GraphError('noGradient', `${message}; ${advice}, or keep it off the path from weights to loss`, {
+    cause: recording.stackOf(step.outputs[0] as ValueId),
   });
 }
 

@@ -1,51 +1,51 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
 import { GraphError } from '../graph-error.ts';
-import type { OwnKernel } from './own-kernel.ts';
+import type { Decomposition } from './overrides.ts';
 
-type Letters = readonly string[];
+type Subscripts = readonly string[];
 
-/** A tensor whose axes have letters. */
-interface Lettered {
-  letters: Letters;
+/** A tensor with one einsum subscript per axis. */
+interface Operand {
+  letters: Subscripts;
   tensor: Tensor;
 }
 
-const sizesOf = ({ letters, tensor }: Lettered, wanted: Letters) =>
-  wanted.map((letter) => tensor.shape[letters.indexOf(letter)] as number);
+const sizesOf = ({ letters, tensor }: Operand, target: Subscripts) =>
+  target.map((letter) => tensor.shape[letters.indexOf(letter)] as number);
 
-/** Sums over all other axes, and puts these in this order. */
-function arranged({ letters, tensor }: Lettered, wanted: Letters): Tensor {
-  const others = letters.flatMap((letter, axis) => (wanted.includes(letter) ? [] : [axis]));
+/** Sums out all axes that are not in `target` and transposes the rest into that order. */
+function arranged({ letters, tensor }: Operand, target: Subscripts): Tensor {
+  const others = letters.flatMap((letter, axis) => (target.includes(letter) ? [] : [axis]));
   const sum = others.length === 0 ? tensor : tf.sum(tensor, others);
-  const kept = letters.filter((letter) => wanted.includes(letter));
-  const order = wanted.map((letter) => kept.indexOf(letter));
+  const kept = letters.filter((letter) => target.includes(letter));
+  const order = target.map((letter) => kept.indexOf(letter));
   return order.every((from, to) => from === to) ? sum : tf.transpose(sum, order);
 }
 
-/** Multiplies as a product of matrices. Letters that are not `needed` any more are summed over. */
-function product(a: Lettered, b: Lettered, needed: Letters): Lettered {
+/** Contracts two operands with a batched matmul. Subscripts that are not in `needed` are summed out. */
+function contract(a: Operand, b: Operand, needed: Subscripts): Operand {
   const both = a.letters.filter((letter) => b.letters.includes(letter));
   const batch = both.filter((letter) => needed.includes(letter));
   const summed = both.filter((letter) => !needed.includes(letter));
-  const rest = ({ letters }: Lettered) => letters.filter((letter) => !both.includes(letter) && needed.includes(letter));
-  const [ownA, ownB] = [rest(a), rest(b)];
-  const matrices = (from: Lettered, rows: Letters, columns: Letters) =>
+  const rest = ({ letters }: Operand) => letters.filter((letter) => !both.includes(letter) && needed.includes(letter));
+  const [freeA, freeB] = [rest(a), rest(b)];
+  const matrices = (from: Operand, rows: Subscripts, columns: Subscripts) =>
     tf.reshape(
       arranged(from, [...batch, ...rows, ...columns]),
       [batch, rows, columns].map((letters) => tf.util.sizeFromShape(sizesOf(from, letters))),
     );
-  const [left, right] = [matrices(a, ownA, summed), matrices(b, summed, ownB)];
-  const made = summed.length === 0 ? tf.mul(left, right) : tf.matMul(left, right);
-  const tensor = tf.reshape(made, [...sizesOf(a, [...batch, ...ownA]), ...sizesOf(b, ownB)]);
-  return { letters: [...batch, ...ownA, ...ownB], tensor };
+  const [left, right] = [matrices(a, freeA, summed), matrices(b, summed, freeB)];
+  const result = summed.length === 0 ? tf.mul(left, right) : tf.matMul(left, right);
+  const tensor = tf.reshape(result, [...sizesOf(a, [...batch, ...freeA]), ...sizesOf(b, freeB)]);
+  return { letters: [...batch, ...freeA, ...freeB], tensor };
 }
 
-/** Multiplies from left to right. */
-const einsum: OwnKernel = (inputs, attrs) => {
+/** Contracts the operands from left to right. */
+const einsum: Decomposition = (inputs, attrs) => {
   const [equation, tensors] = [attrs['equation'] as string, Object.values(inputs)];
   const [given = '', output] = equation.replaceAll(' ', '').split('->');
   const terms = given.split(',').map((term) => term.split(''));
-  const wanted = output?.split('') ?? ['?'];
+  const target = output?.split('') ?? ['?'];
   const sizes = new Map<string, number>();
   const fits = terms.map((term, at) => {
     const { shape = [] } = tensors[at] ?? {};
@@ -53,19 +53,19 @@ const einsum: OwnKernel = (inputs, attrs) => {
     term.forEach((letter, axis) => sizes.set(letter, shape[axis] as number));
     return isAlike && term.length === shape.length && new Set(term).size === term.length;
   });
-  if (fits.includes(false) || terms.length !== tensors.length || !wanted.every((letter) => sizes.has(letter))) {
+  if (fits.includes(false) || terms.length !== tensors.length || !target.every((letter) => sizes.has(letter))) {
     const shapes = tensors.map(({ shape }) => `[${shape.join(', ')}]`).join(' and ');
     const advice =
-      'write a letter for each axis, the same only for axes of the same size, and -> before those of the result';
+      'use one subscript per axis, share subscripts only between axes of equal size, and name the output after ->';
     throw new GraphError('unsupported', `einsum cannot compute ${equation} of tensors of shape ${shapes}; ${advice}`);
   }
-  const [first, ...others] = tensors.map((tensor, at): Lettered => ({ letters: terms[at] as Letters, tensor }));
+  const [first, ...others] = tensors.map((tensor, at): Operand => ({ letters: terms[at] as Subscripts, tensor }));
   const all = others.reduce(
-    (so, next, at) => product(so, next, [...wanted, ...terms.slice(at + 2).flat()]),
-    first as Lettered,
+    (so, next, at) => contract(so, next, [...target, ...terms.slice(at + 2).flat()]),
+    first as Operand,
   );
-  return arranged(all, wanted);
+  return arranged(all, target);
 };
 
-/** `tf.einsum` by products of matrices. TensorFlow.js has it for few backends, and without gradients. */
-export const products: Readonly<Record<string, OwnKernel>> = { Einsum: einsum };
+/** Decomposes `tf.einsum` into matmuls. TensorFlow.js implements it for few backends and without gradients. */
+export const einsumDecomposition: Readonly<Record<string, Decomposition>> = { Einsum: einsum };

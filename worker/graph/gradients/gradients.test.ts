@@ -6,8 +6,8 @@ import { type LayersModel, type Tensor, type Tf, tf } from '../../engine/tf.ts';
 import type { LossFunction, LossName, TrainingProgram } from '../../program/define.ts';
 import { captureTraining } from '../capture.ts';
 import type { Graph } from '../graph.ts';
-import { runGraph } from '../run-graph.ts';
 import { stockLossOf } from '../stock/stock-loss.ts';
+import { runGraph } from '../testing/run-graph.ts';
 
 type Model = TrainingProgram['model'];
 
@@ -20,7 +20,7 @@ const program = (model: Model, loss: LossName | LossFunction): TrainingProgram =
 
 const batchSize = 4;
 
-/** Models that together use every gradient of the built-in programs, and what users commonly add. */
+/** These models cover every gradient used by the built-in programs, plus common user additions. */
 const cases: Record<string, TrainingProgram> = {
   'a small CNN with pooling and two dense layers': program(
     (t) =>
@@ -36,7 +36,7 @@ const cases: Record<string, TrainingProgram> = {
       }),
     'sparseSoftmaxCrossEntropy',
   ),
-  'a small VGG closing with softmax on one-hot labels': program(
+  'a small VGG ending in softmax, with one-hot labels': program(
     (t) =>
       t.sequential({
         layers: [
@@ -71,7 +71,7 @@ const cases: Record<string, TrainingProgram> = {
     const both = t.layers.concatenate().apply([sum, first] as never);
     return t.model({ inputs: input, outputs: t.layers.dense({ units: 2 }).apply(both) as never });
   }, 'meanSquaredError'),
-  'an embedding with layer normalisation': program(
+  'an embedding with layer normalization': program(
     (t) =>
       t.sequential({
         layers: [
@@ -101,13 +101,13 @@ const cases: Record<string, TrainingProgram> = {
       }),
     'sparseSoftmaxCrossEntropy',
   ),
-  'a product over an axis that is put back': program((t) => {
+  'a dot product whose reduced axis is restored': program((t) => {
     const input = t.input({ shape: [6] });
     const side = () => t.layers.dense({ units: 4, activation: 'softplus' }).apply(input);
     const dot = t.layers.dot({ axes: 1 }).apply([side(), side()] as never);
     return t.model({ inputs: input, outputs: dot as never });
   }, 'meanSquaredError'),
-  'a binary classifier, whose last weight is one column': program(
+  'a binary classifier whose last kernel has one column': program(
     (t) =>
       t.sequential({
         layers: [
@@ -117,7 +117,7 @@ const cases: Record<string, TrainingProgram> = {
       }),
     'sigmoidCrossEntropy',
   ),
-  'a recurrent layer of one unit': program(
+  'a recurrent layer with one unit': program(
     (t) =>
       t.sequential({
         layers: [
@@ -127,11 +127,11 @@ const cases: Record<string, TrainingProgram> = {
       }),
     'meanSquaredError',
   ),
-  'a softmax at each time step, on one-hot labels': program((t) => {
+  'a softmax at each time step, with one-hot labels': program((t) => {
     const layer = t.layers.dense({ units: 3, activation: 'softmax' });
     return t.sequential({ layers: [t.layers.timeDistributed({ inputShape: [4, 5], layer })] });
   }, 'softmaxCrossEntropy'),
-  'a softmax that is moved about and doubled, classes last, on one-hot labels': program((t) => {
+  'a permuted and concatenated softmax with classes last, with one-hot labels': program((t) => {
     const input = t.input({ shape: [2, 2, 3] });
     const softmax = t.layers.dense({ units: 3, activation: 'softmax' }).apply(input);
     const turned = t.layers.permute({ dims: [2, 1, 3] }).apply(softmax);
@@ -139,7 +139,7 @@ const cases: Record<string, TrainingProgram> = {
     const larger = t.layers.upSampling2d({ size: [1, 1] }).apply(both);
     return t.model({ inputs: input, outputs: t.layers.reshape({ targetShape: [8, 3] }).apply(larger) as never });
   }, 'softmaxCrossEntropy'),
-  'an image of sigmoids, flattened': program(
+  'a flattened sigmoid feature map': program(
     (t) =>
       t.sequential({
         layers: [
@@ -149,7 +149,7 @@ const cases: Record<string, TrainingProgram> = {
       }),
     'sigmoidCrossEntropy',
   ),
-  'a gradient that the program turns round, and one that it stops': program((t) => {
+  'gradient reversal and stop-gradient': program((t) => {
     class Turned extends t.layers.Layer {
       static className = 'Turned';
       override call(inputs: unknown) {
@@ -168,9 +168,9 @@ const cases: Record<string, TrainingProgram> = {
     const layers = [t.layers.dense({ inputShape: [3], units: 4 }), new Turned({}), t.layers.dense({ units: 2 })];
     return t.sequential({ layers });
   }, 'meanSquaredError'),
-  'the distance from a moving average that a layer keeps itself': program((t) => {
-    class Centred extends t.layers.Layer {
-      static className = 'Centred';
+  'a custom layer that subtracts its own moving average': program((t) => {
+    class Centered extends t.layers.Layer {
+      static className = 'Centered';
       #mean: { read(): Tensor; write(value: Tensor): unknown } | undefined;
       override build() {
         this.#mean = this.addWeight('mean', [4], 'float32', t.initializers.zeros(), undefined, false);
@@ -183,9 +183,9 @@ const cases: Record<string, TrainingProgram> = {
         return t.sub(x, mean);
       }
     }
-    return t.sequential({ layers: [t.layers.dense({ inputShape: [3], units: 4 }), new Centred({})] });
+    return t.sequential({ layers: [t.layers.dense({ inputShape: [3], units: 4 }), new Centered({})] });
   }, 'meanSquaredError'),
-  'the distance from the least number of a row': program((t) => {
+  'subtracting the row minimum': program((t) => {
     class Distance extends t.layers.Layer {
       static className = 'Distance';
       override call(inputs: unknown) {
@@ -195,7 +195,7 @@ const cases: Record<string, TrainingProgram> = {
     }
     return t.sequential({ layers: [t.layers.dense({ inputShape: [3], units: 4 }), new Distance({})] });
   }, 'meanSquaredError'),
-  'a loss of the program itself and a shared layer': program(
+  'a custom loss and a shared layer': program(
     (t) => {
       const input = t.input({ shape: [5] });
       const shared = t.layers.dense({ units: 5, activation: 'relu' });
@@ -221,7 +221,7 @@ function batchFor(graph: Graph, name: string, random: () => number): Record<stri
   return feeds;
 }
 
-/** Loss and gradients by TensorFlow.js's own tape on its plain JavaScript backend. */
+/** Reference loss and gradients from the TensorFlow.js tape on the CPU backend. */
 async function stockGradients(
   subject: TrainingProgram,
   graph: Graph,
@@ -255,7 +255,7 @@ async function stockGradients(
     x: feeds['x']!,
     y: feeds['y']!,
   });
-  const closing = closingActivation(model);
+  const closing = finalActivation(model);
   const result = tf.variableGrads(() => {
     const prediction = model.apply(x, { training: true }) as Tensor;
     const logits =
@@ -272,8 +272,8 @@ async function stockGradients(
   return { loss: result.value.dataSync()[0]!, gradients };
 }
 
-/** Class of the last activation, where only changes of shape follow. */
-function closingActivation(model: LayersModel): string | undefined {
+/** Class name of the final activation, ignoring trailing reshapes. */
+function finalActivation(model: LayersModel): string | undefined {
   const shaping = ['Flatten', 'Permute', 'Reshape', 'Concatenate', 'UpSampling2D'];
   const last = model.layers.findLast((layer) => !shaping.includes(layer.getClassName())) as unknown as Activated;
   return (last.activation ?? last.layer?.activation)?.getClassName();
@@ -298,7 +298,7 @@ function distance(a: ArrayLike<number>, b: ArrayLike<number>): number {
 
 describe('gradients of captured programs', () => {
   for (const [name, subject] of Object.entries(cases)) {
-    it(`are those of TensorFlow.js's tape for ${name}`, async () => {
+    it(`match the TensorFlow.js tape for ${name}`, async () => {
       await shapeBackends();
       const { graph, initial } = await captureTraining({ program: subject, parameters: {}, batchSize, seed: 7 });
       const feeds = batchFor(graph, name, generator(11));
@@ -320,7 +320,7 @@ describe('gradients of captured programs', () => {
     });
   }
 
-  it('take as many ops for long sequences as for short ones', async () => {
+  it('use the same number of ops for long and short sequences', async () => {
     const nodesFor = async (steps: number) => {
       const subject = program((t) => {
         const layers = [

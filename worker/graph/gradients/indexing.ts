@@ -1,13 +1,13 @@
 import { elementsOf } from '../../engine/tensor.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
-import type { OwnKernel } from './own-kernel.ts';
+import type { Decomposition } from './overrides.ts';
 
 type Masks = [number, number, number, number, number];
 
-const whole = (numbers: readonly number[]) => tf.tensor1d([...numbers], 'int32');
+const intTensor = (numbers: readonly number[]) => tf.tensor1d([...numbers], 'int32');
 
 /** Slices along axes with a stride of 1, and gathers along the others. */
-const stridedSlice: OwnKernel = ({ x }, attrs) => {
+const stridedSlice: Decomposition = ({ x }, attrs) => {
   const { begin, end, strides } = attrs as Readonly<Record<'begin' | 'end' | 'strides', number[]>>;
   const masks = ['begin', 'end', 'ellipsis', 'newAxis', 'shrinkAxis'].map((name) => attrs[`${name}Mask`]) as Masks;
   const { shape } = x as Tensor;
@@ -22,36 +22,39 @@ const stridedSlice: OwnKernel = ({ x }, attrs) => {
   const strided = read.strides.reduce((from, stride, axis) => {
     if (isNext[axis]) return from;
     const first = read.begin[axis] as number;
-    return tf.gather(from, whole(Array.from({ length: sizes[axis] as number }, (_, at) => first + at * stride)), axis);
+    return tf.gather(
+      from,
+      intTensor(Array.from({ length: sizes[axis] as number }, (_, at) => first + at * stride)),
+      axis,
+    );
   }, rows);
   return tf.reshape(strided, read.finalShape);
 };
 
-/** For each row of `indices`, which has an index for each of the first axes of `shape`, its place among all elements of these axes. */
-function placesOf(indices: Tensor, shape: readonly number[]): Tensor {
+/** Converts each row of `indices`, a coordinate in the leading axes of `shape`, to a flat index into those axes. */
+function flatIndices(indices: Tensor, shape: readonly number[]): Tensor {
   const depth = indices.shape.at(-1) as number;
   const steps = Array.from({ length: depth }, (_, axis) => elementsOf(shape.slice(axis + 1, depth)));
-  return tf.reshape(tf.sum(tf.mul(indices, whole(steps)), -1), [-1]);
+  return tf.reshape(tf.sum(tf.mul(indices, intTensor(steps)), -1), [-1]);
 }
 
-const gatherNd: OwnKernel = ({ params, indices }) => {
+const gatherNd: Decomposition = ({ params, indices }) => {
   const { shape } = params as Tensor;
   const depth = indices?.shape.at(-1) as number;
   const rows = tf.reshape(params as Tensor, [elementsOf(shape.slice(0, depth)), ...shape.slice(depth)]);
-  const read = tf.gather(rows, placesOf(indices as Tensor, shape));
+  const read = tf.gather(rows, flatIndices(indices as Tensor, shape));
   return tf.reshape(read, [...(indices as Tensor).shape.slice(0, -1), ...shape.slice(depth)]);
 };
 
-const scatterNd: OwnKernel = ({ indices, updates }, attrs) => {
+const scatterNd: Decomposition = ({ indices, updates }, attrs) => {
   const shape = attrs['shape'] as number[];
   const depth = indices?.shape.at(-1) as number;
-  const places = placesOf(indices as Tensor, shape);
-  const rows = tf.reshape(updates as Tensor, [places.size, ...shape.slice(depth)]);
-  return tf.reshape(tf.unsortedSegmentSum(rows, places as never, elementsOf(shape.slice(0, depth))), shape);
+  const offsets = flatIndices(indices as Tensor, shape);
+  const rows = tf.reshape(updates as Tensor, [offsets.size, ...shape.slice(depth)]);
+  return tf.reshape(tf.unsortedSegmentSum(rows, offsets as never, elementsOf(shape.slice(0, depth))), shape);
 };
 
-/** Makes larger images of fewer channels. */
-const depthToSpace: OwnKernel = ({ x }, { blockSize, dataFormat }) => {
+const depthToSpace: Decomposition = ({ x }, { blockSize, dataFormat }) => {
   const size = blockSize as number;
   const isFirst = dataFormat === 'NCHW';
   const moved = isFirst ? tf.transpose(x as Tensor, [0, 2, 3, 1]) : (x as Tensor);
@@ -62,8 +65,8 @@ const depthToSpace: OwnKernel = ({ x }, { blockSize, dataFormat }) => {
   return isFirst ? tf.transpose(larger, [0, 3, 1, 2]) : larger;
 };
 
-/** Kernels that read and write elements by their places, for which TensorFlow.js has no gradients. */
-export const indexing: Readonly<Record<string, OwnKernel>> = {
+/** Decompositions of indexing kernels that have no gradient in TensorFlow.js. */
+export const indexing: Readonly<Record<string, Decomposition>> = {
   DepthToSpace: depthToSpace,
   FlipLeftRight: ({ image }) => tf.reverse(image as Tensor, 2),
   GatherNd: gatherNd,

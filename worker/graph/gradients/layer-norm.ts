@@ -1,7 +1,7 @@
 import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
 import { leafLayers } from '../layers.ts';
 
-/** The fields of tf.layers' layer normalisation that are used here. */
+/** The subset of the tf.layers LayerNormalization used here. */
 interface LayerNorm {
   axis: number[];
   epsilon: number;
@@ -11,10 +11,10 @@ interface LayerNorm {
 }
 
 /**
- * Computes layer normalisations by few ops. tf.layers repeats mean, variance, scale and centre until they are as large as x, and their gradients
- * take an op for each repetition.
+ * Reimplements layer normalization with broadcasting. tf.layers tiles the mean, variance, gamma and beta to the size of
+ * x, and its gradients then need one op per tile.
  */
-export function useShortLayerNorm(model: LayersModel): void {
+export function useBroadcastLayerNorm(model: LayersModel): void {
   for (const layer of leafLayers(model)) {
     if (layer.getClassName() !== 'LayerNormalization') continue;
     const layerNorm = layer as unknown as LayerNorm;
@@ -28,14 +28,17 @@ export function useShortLayerNorm(model: LayersModel): void {
   }
 }
 
-/** y = (x − mean) / √(variance + ε). With the mean over `axes` as m, dx = (dy − m(dy) − y · m(dy · y)) / √(variance + ε). */
+/**
+ * y = (x − mean) / √(variance + ε) and dx = (dy − m(dy) − y · m(dy · y)) / √(variance + ε), with m the mean over
+ * `axes`.
+ */
 function normalized(x: Tensor, axes: number[], epsilon: number): Tensor {
   const mean = (values: Tensor) => tf.mean(values, axes, true);
   return tf.customGrad((...given) => {
     const [values, save] = given as unknown as [Tensor, (tensors: Tensor[]) => void];
-    const centred = tf.sub(values, mean(values));
-    const factor = tf.rsqrt(tf.add(mean(tf.square(centred)), epsilon));
-    const y = tf.mul(centred, factor);
+    const centered = tf.sub(values, mean(values));
+    const factor = tf.rsqrt(tf.add(mean(tf.square(centered)), epsilon));
+    const y = tf.mul(centered, factor);
     save([y, factor]);
     const gradFunc = (dy: Tensor, saved: Tensor[]) => {
       const [result, scale] = saved as [Tensor, Tensor];

@@ -1,26 +1,24 @@
 import assert from 'node:assert/strict';
-import { env } from 'node:process';
 import type { Tensor4D } from '@tensorflow/tfjs-core';
 import { shapeBackends } from '../../engine/capture/capture-backend.ts';
-import { installProblem } from '../../engine/install/installed.ts';
 import { openEngine } from '../../engine/open.ts';
 import { tested } from '../../engine/testing/tested.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { captureTraining } from '../capture.ts';
-import { runGraph } from '../run-graph.ts';
+import { runGraph } from '../testing/run-graph.ts';
 
-/** Computes from a weight and a batch, both [2, …shape]. */
+/** A function of a weight and a batch, both of shape [2, …shape]. */
 type Body = (weight: Tensor, batch: Tensor) => Tensor;
 
 interface Case {
   shape: number[];
   op: Body;
-  /** The same by plain TensorFlow.js, with float32 numbers and ops that have gradients. */
-  plain: Body;
+  /** Reference implementation that uses only float32 and ops that stock TensorFlow.js can differentiate. */
+  reference: Body;
 }
 
-const whole = (x: Tensor) => tf.cast(tf.mul(x, 3), 'int32');
+const integers = (x: Tensor) => tf.cast(tf.mul(x, 3), 'int32');
 const booleans = (x: Tensor) => tf.greater(x, 0);
 const asFloat = (x: Tensor) => tf.cast(x, 'float32');
 const part = (x: Tensor, ...shape: number[]) =>
@@ -45,82 +43,82 @@ const real = { atan: tf.atan, exp: tf.exp, expm1: tf.expm1, log1p: tf.log1p, sel
 const cases: Readonly<Record<string, Case>> = {
   ...Object.fromEntries(
     Object.entries(real).flatMap(([name, op]): [string, Case][] =>
-      Object.entries({ integers: (x: Tensor) => tf.abs(whole(x)), booleans }).map(([kind, make]) => [
+      Object.entries({ integers: (x: Tensor) => tf.abs(integers(x)), booleans }).map(([kind, make]) => [
         `${name} of ${kind}`,
         {
           shape: [3, 4],
           op: (weight, batch) => tf.mul(weight, op(make(batch))),
-          plain: (weight, batch) => tf.mul(weight, op(asFloat(make(batch)))),
+          reference: (weight, batch) => tf.mul(weight, op(asFloat(make(batch)))),
         },
       ]),
     ),
   ),
   'rounded integers': {
     shape: [3, 4],
-    op: (weight, batch) => tf.mul(weight, tf.round(whole(batch))),
-    plain: (weight, batch) => tf.mul(weight, whole(batch)),
+    op: (weight, batch) => tf.mul(weight, tf.round(integers(batch))),
+    reference: (weight, batch) => tf.mul(weight, integers(batch)),
   },
-  'the difference, the product and the largest of booleans': {
+  'sub, mul and max of booleans': {
     shape: [3, 4],
     op: (weight, batch) => {
       const [a, b] = [booleans(batch), booleans(tf.add(batch, 0.4))];
       return tf.mul(weight, tf.add(tf.sub(a, b), tf.cast(tf.max(tf.mul(a, b), -1, true), 'int32')));
     },
-    plain: (weight, batch) => {
+    reference: (weight, batch) => {
       const [a, b] = [asFloat(booleans(batch)), asFloat(booleans(tf.add(batch, 0.4)))];
       return tf.mul(weight, tf.add(tf.sub(a, b), tf.max(tf.mul(a, b), -1, true)));
     },
   },
-  'booleans in reverse, and chosen by booleans': {
+  'reverse and where on booleans': {
     shape: [3, 4],
     op: (weight, batch) =>
       tf.mul(weight, tf.where(booleans(tf.add(batch, 1)), tf.reverse(booleans(batch), 1), booleans(batch))),
-    plain: (weight, batch) => {
+    reference: (weight, batch) => {
       const given = asFloat(booleans(batch));
       return tf.mul(weight, tf.where(booleans(tf.add(batch, 1)), tf.reverse(given, 1), given));
     },
   },
-  'integers beside real numbers': {
+  'concat of integers and floats': {
     shape: [3, 4],
-    op: (weight, batch) => tf.concat([whole(batch), weight], 1),
-    plain: (weight, batch) => tf.concat([asFloat(whole(batch)), weight], 1),
+    op: (weight, batch) => tf.concat([integers(batch), weight], 1),
+    reference: (weight, batch) => tf.concat([asFloat(integers(batch)), weight], 1),
   },
-  'every second column of one row': {
+  'stridedSlice with a stride and a shrunk axis': {
     shape: [3, 4],
     op: (weight) => tf.stridedSlice(weight, [0, 1, 0], [2, 2, 4], [1, 1, 2], 0, 0, 0, 0, 2),
-    plain: (weight) => {
+    reference: (weight) => {
       const row = tf.slice(weight, [0, 1, 0], [-1, 1, -1]);
       return tf.reshape(tf.concat([column(row, 0), column(row, 2)], -1), [2, 2]);
     },
   },
-  'columns from last to first': {
+  'stridedSlice with a negative stride': {
     shape: [3, 4],
     op: (weight) => tf.stridedSlice(weight, [0, 0, 3], [2, 3, -5], [1, 1, -1]),
-    plain: (weight) => tf.reverse(weight, -1),
+    reference: (weight) => tf.reverse(weight, -1),
   },
-  'rows read by indices': {
+  gatherND: {
     shape: [3, 4],
     op: (weight) => tf.gatherND(weight, indices()),
-    plain: (weight) => tf.concat(rows(weight), 0),
+    reference: (weight) => tf.concat(rows(weight), 0),
   },
-  'rows written by indices': {
+  scatterND: {
     shape: [3, 4],
     op: (weight) => tf.scatterND(indices(), part(weight, 3, 4), [2, 3, 4] as never),
-    plain: (weight) => {
+    reference: (weight) => {
       const [a, b, c] = tf.split(part(weight, 3, 4), 3, 0) as [Tensor, Tensor, Tensor];
       const none = tf.zerosLike(a);
       return tf.reshape(tf.concat([c, none, a, none, b, none], 0), [2, 3, 4]);
     },
   },
-  'channels made into pixels': {
+  depthToSpace: {
     shape: [1, 2, 4],
     op: (weight) => tf.depthToSpace(weight as never, 2),
-    plain: (weight) => tf.reshape(tf.transpose(tf.reshape(weight, [2, 1, 2, 2, 2]), [0, 1, 3, 2, 4]), [2, 2, 4, 1]),
+    reference: (weight) => tf.reshape(tf.transpose(tf.reshape(weight, [2, 1, 2, 2, 2]), [0, 1, 3, 2, 4]), [2, 2, 4, 1]),
   },
-  'the two largest of each row': {
+  topk: {
     shape: [1, 4],
     op: (weight) => tf.topk(weight, 2).values,
-    plain: (weight) => {
+    reference: (weight) => {
       const places = (weight.arraySync() as number[][][]).map(([row = []]) =>
         row.map((_, place) => place).sort((a, b) => (row[b] as number) - (row[a] as number)),
       );
@@ -131,30 +129,30 @@ const cases: Readonly<Record<string, Case>> = {
       );
     },
   },
-  'sums and products of what came before along an inner axis': {
+  'cumsum and cumprod along an inner axis': {
     shape: [2, 3],
     op: (weight) => tf.concat([tf.cumsum(weight, 1, true), tf.cumprod(weight, 1)], 1),
-    plain: (weight) => {
+    reference: (weight) => {
       const [first, second] = tf.split(weight, 2, 1) as [Tensor, Tensor];
       return tf.concat([tf.zerosLike(first), first, first, tf.mul(first, second)], 1);
     },
   },
-  'a diagonal matrix': {
+  diag: {
     shape: [3],
     op: (weight) => tf.diag(weight),
-    plain: (weight) => tf.reshape(tf.mul(tf.reshape(weight, [6, 1]), tf.eye(6)), [2, 3, 2, 3]),
+    reference: (weight) => tf.reshape(tf.mul(tf.reshape(weight, [6, 1]), tf.eye(6)), [2, 3, 2, 3]),
   },
-  'the distances of all rows from each other': {
+  'squaredDifference with broadcasting': {
     shape: [3, 4],
     op: (weight, batch) => tf.squaredDifference(tf.expandDims(weight, 1), tf.expandDims(batch, 2)),
-    plain: (weight, batch) => tf.square(tf.sub(tf.expandDims(weight, 1), tf.expandDims(batch, 2))),
+    reference: (weight, batch) => tf.square(tf.sub(tf.expandDims(weight, 1), tf.expandDims(batch, 2))),
   },
-  'the larger of a column and the batch': {
+  'maximum with broadcasting': {
     shape: [3, 4],
     op: (weight, batch) => tf.maximum(column(weight, 0), batch),
-    plain: (weight, batch) => tf.add(tf.relu(tf.sub(column(weight, 0), batch)), batch),
+    reference: (weight, batch) => tf.add(tf.relu(tf.sub(column(weight, 0), batch)), batch),
   },
-  'products along the last axis, and a normalization without a scale': {
+  'prod along a negative axis, and batchNorm without a scale': {
     shape: [3, 4],
     op: (weight) => {
       const { mean, variance } = tf.moments(tf.reshape(weight, [6, 4]), 0);
@@ -163,27 +161,27 @@ const cases: Readonly<Record<string, Case>> = {
         tf.batchNorm(tf.reshape(weight, [6, 4]) as never, mean as never, variance as never).reshape([2, 3, 4]),
       );
     },
-    plain: (weight) => {
+    reference: (weight) => {
       const { mean, variance } = tf.moments(weight, [0, 1], true);
       const normal = tf.div(tf.sub(weight, mean), tf.sqrt(tf.add(variance, 1e-3)));
       return tf.mul(tf.prod(weight, 2, true), normal);
     },
   },
-  'a mean of what a mask shows, which may be nothing': {
+  'a masked mean with a possibly empty mask': {
     shape: [3, 4],
     op: (weight, batch) => {
       const shown = asFloat(booleans(tf.sub(batch, 1.5)));
       return tf.divNoNan(tf.sum(tf.mul(weight, shown), -1), tf.sum(shown, -1));
     },
-    plain: (weight, batch) => {
+    reference: (weight, batch) => {
       const shown = asFloat(booleans(tf.sub(batch, 1.5)));
       return tf.div(tf.sum(tf.mul(weight, shown), -1), tf.maximum(tf.sum(shown, -1), 1));
     },
   },
-  'a convolution of a sequence that is padded by a number': {
+  'conv1d with explicit padding': {
     shape: [5, 2],
     op: (weight, batch) => tf.conv1d(batch as never, part(weight, 3, 2, 3) as never, 2, 1),
-    plain: (weight, batch) => {
+    reference: (weight, batch) => {
       const sides: [number, number][] = [
         [0, 0],
         [1, 1],
@@ -192,15 +190,15 @@ const cases: Readonly<Record<string, Case>> = {
       return tf.conv1d(tf.pad(batch, sides) as never, part(weight, 3, 2, 3) as never, 2, 'valid');
     },
   },
-  'a slope for each row': {
+  'prelu with one slope per row': {
     shape: [3, 4],
     op: (weight, batch) => tf.prelu(batch, column(weight, 0)),
-    plain: (weight, batch) => tf.sub(tf.relu(batch), tf.mul(column(weight, 0), tf.relu(tf.neg(batch)))),
+    reference: (weight, batch) => tf.sub(tf.relu(batch), tf.mul(column(weight, 0), tf.relu(tf.neg(batch)))),
   },
-  'the logarithm of a sigmoid, whose input is no longer there': {
+  'logSigmoid of a disposed input': {
     shape: [3, 4],
     op: (weight) => tf.tidy(() => tf.logSigmoid(tf.mul(weight, 2))),
-    plain: (weight) => tf.neg(tf.softplus(tf.mul(weight, -2))),
+    reference: (weight) => tf.neg(tf.softplus(tf.mul(weight, -2))),
   },
   'attention, written with einsum': {
     shape: [3, 4],
@@ -208,27 +206,27 @@ const cases: Readonly<Record<string, Case>> = {
       const scores = tf.softmax(tf.einsum('bqd,bkd->bqk', weight, batch));
       return tf.einsum('bqk,bkd,d->dbq', scores, batch, part(weight, 4));
     },
-    plain: (weight, batch) => {
+    reference: (weight, batch) => {
       const scores = tf.softmax(tf.matMul(weight, batch, false, true));
       return tf.transpose(tf.mul(tf.matMul(scores, batch), part(weight, 4)), [2, 0, 1]);
     },
   },
-  'one matrix multiplied with many': {
+  'matMul with a broadcast batch axis': {
     shape: [3, 4],
     op: (weight, batch) => tf.matMul(batch, tf.slice(weight, 0, 1), false, true),
-    plain: (weight, batch) => tf.matMul(batch, tf.tile(tf.slice(weight, 0, 1), [2, 1, 1]), false, true),
+    reference: (weight, batch) => tf.matMul(batch, tf.tile(tf.slice(weight, 0, 1), [2, 1, 1]), false, true),
   },
-  'a convolution of a wide filter, padded by a number': {
+  'conv2d with a non-square filter and explicit padding': {
     shape: [5, 6, 2],
     op: (weight, batch) => tf.conv2d(batch as never, part(weight, 2, 3, 2, 2) as never, 2, 1),
-    plain: (weight, batch) => tf.conv2d(padded(batch), part(weight, 2, 3, 2, 2) as never, 2, 'valid'),
+    reference: (weight, batch) => tf.conv2d(padded(batch), part(weight, 2, 3, 2, 2) as never, 2, 'valid'),
   },
-  'a dilated depthwise convolution, padded by a number': {
+  'dilated depthwiseConv2d with explicit padding': {
     shape: [5, 6, 2],
     op: (weight, batch) =>
       tf.depthwiseConv2d(tf.mul<Tensor4D>(batch, weight), part(weight, 2, 3, 2, 1) as never, 1, 1, 'NHWC', 2),
-    plain: (weight, batch) => {
-      // The taps of a filter with a dilation of 2, one by one.
+    reference: (weight, batch) => {
+      // Apply each tap of the dilated filter separately.
       const [image, filter] = [padded(tf.mul(batch, weight)) as Tensor, part(weight, 2, 3, 2)];
       const taps = [0, 1].flatMap((y) =>
         [0, 1, 2].map((x) => {
@@ -239,30 +237,30 @@ const cases: Readonly<Record<string, Case>> = {
       return tf.addN(taps);
     },
   },
-  'the largest of windows that are padded by a number': {
+  'maxPool with explicit padding': {
     shape: [5, 6, 2],
     op: (weight) => tf.maxPool(weight as never, [2, 3], 1, 1),
-    plain: (weight) => tf.maxPool(padded(weight, -99), [2, 3], 1, 'valid'),
+    reference: (weight) => tf.maxPool(padded(weight, -99), [2, 3], 1, 'valid'),
   },
-  'the mean of windows that are padded by a number': {
+  'avgPool with explicit padding': {
     shape: [5, 6, 2],
     op: (weight) => tf.avgPool(weight as never, [2, 3], 1, 1),
-    plain: (weight) => {
+    reference: (weight) => {
       const sums = (x: Tensor) => tf.avgPool(padded(x), [2, 3], 1, 'valid');
       return tf.div(sums(weight), sums(tf.onesLike(weight)));
     },
   },
-  'an image that is enlarged as in PyTorch': {
+  'resizeBilinear with half-pixel centers': {
     shape: [1, 2, 1],
     op: (weight) => tf.image.resizeBilinear(weight as never, [1, 4], false, true),
-    plain: (weight) => {
+    reference: (weight) => {
       const shares = tf.tensor3d([1, 0.75, 0.25, 0, 0, 0.25, 0.75, 1], [1, 2, 4]);
       return tf.reshape(tf.matMul(tf.reshape(weight, [2, 1, 2]), tf.tile(shares, [2, 1, 1])), [2, 1, 4, 1]);
     },
   },
 };
 
-/** A sum in which every element has another factor, so that no two can be exchanged. */
+/** A sum with a distinct weight per element, so that permuted results are detected. */
 function sumOf(result: Tensor): Tensor {
   const factors = tf.tensor1d(Float32Array.from({ length: result.size }, (_, at) => Math.sin(1 + 1.7 * at)));
   return tf.sum(tf.mul(tf.reshape(result, [-1]), factors));
@@ -291,36 +289,36 @@ function programOf({ shape, op }: Case): TrainingProgram {
   };
 }
 
-describe('ops of TensorFlow.js in a program', () => {
-  const engines =
-    installProblem(env, tested.device) === undefined ? (['wasm', 'native'] as const) : (['wasm'] as const);
-
-  for (const [what, subject] of Object.entries(cases)) {
-    it(`give the numbers and gradients of plain TensorFlow.js for ${what}`, async () => {
-      await shapeBackends();
-      const shape = [2, ...subject.shape];
-      const numbers = (from: number) =>
-        Float32Array.from({ length: tf.util.sizeFromShape(shape) }, (_, at) => 2 * Math.sin(from + 2.3 * at));
-      const [weight, batch] = [numbers(1), numbers(2)];
-      const plain = tf.tidy(() => {
-        const slope = tf.valueAndGrad((w: Tensor) => sumOf(subject.plain(w, tf.tensor(batch, shape))));
-        const { value, grad } = slope(tf.tensor(weight, shape));
-        return { loss: value.dataSync()[0] as number, gradient: grad.dataSync() };
-      });
-      const { graph } = await captureTraining({ program: programOf(subject), parameters: {}, batchSize: 2, seed: 1 });
-      for (const name of engines) {
+for (const name of ['wasm', 'native'] as const) {
+  describe(`TensorFlow.js ops in a program on the ${name} engine${name === 'native' ? ' @native' : ''}`, () => {
+    for (const [what, subject] of Object.entries(cases)) {
+      it(`match the reference values and gradients for ${what}`, async () => {
+        await shapeBackends();
+        const shape = [2, ...subject.shape];
+        const numbers = (from: number) =>
+          Float32Array.from({ length: tf.util.sizeFromShape(shape) }, (_, at) => 2 * Math.sin(from + 2.3 * at));
+        const [weight, batch] = [numbers(1), numbers(2)];
+        const reference = tf.tidy(() => {
+          const slope = tf.valueAndGrad((w: Tensor) => sumOf(subject.reference(w, tf.tensor(batch, shape))));
+          const { value, grad } = slope(tf.tensor(weight, shape));
+          return { loss: value.dataSync()[0] as number, gradient: grad.dataSync() };
+        });
+        const { graph } = await captureTraining({ program: programOf(subject), parameters: {}, batchSize: 2, seed: 1 });
         const engine = await openEngine(name, tested);
         const feeds = { x: batch, y: new Float32Array(1) };
         const { loss, localGradients } = runGraph(engine, graph, { variables: [weight], feeds });
         assert.ok(
-          Math.abs((loss as number) - plain.loss) < 1e-4 * Math.max(1, Math.abs(plain.loss)),
-          `${name}: ${loss} for ${plain.loss}`,
+          Math.abs((loss as number) - reference.loss) < 1e-4 * Math.max(1, Math.abs(reference.loss)),
+          `${name}: ${loss} for ${reference.loss}`,
         );
         const off = Math.max(
-          ...plain.gradient.map((value, at) => Math.abs(value - (localGradients[0]?.[at] as number))),
+          ...reference.gradient.map((value, at) => Math.abs(value - (localGradients[0]?.[at] as number))),
         );
-        assert.ok(off < 1e-4 * Math.max(1, ...plain.gradient.map(Math.abs)), `${name}: the gradient is off by ${off}`);
-      }
-    });
-  }
-});
+        assert.ok(
+          off < 1e-4 * Math.max(1, ...reference.gradient.map(Math.abs)),
+          `${name}: the gradient is off by ${off}`,
+        );
+      });
+    }
+  });
+}

@@ -1,10 +1,10 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
-import type { Attrs, OwnKernel } from './own-kernel.ts';
+import type { Attrs, Decomposition } from './overrides.ts';
 import { run } from './rule.ts';
 
 type Sides = [number, number][];
 
-/** The rows and columns that a kernel is to add on each side; undefined where it is told 'same' or 'valid'. */
+/** Explicit [before, after] padding per axis, or undefined for 'same' and 'valid'. */
 function sidesOf({ pad, dataFormat }: Attrs): Sides | undefined {
   if (typeof pad === 'string') return undefined;
   if (typeof pad !== 'number') return pad as Sides;
@@ -15,9 +15,9 @@ function sidesOf({ pad, dataFormat }: Attrs): Sides | undefined {
   return dataFormat === 'NCHW' ? [[0, 0], [0, 0], ...both] : [[0, 0], ...both, [0, 0]];
 }
 
-/** Calls the kernel on an image that has the padding already. */
+/** Pads the input explicitly and then runs the kernel with 'valid' padding. */
 const onPadded =
-  (name: string, value = 0): OwnKernel =>
+  (name: string, value = 0): Decomposition =>
   (inputs, attrs) => {
     const sides = sidesOf(attrs);
     if (sides === undefined) return undefined;
@@ -25,8 +25,8 @@ const onPadded =
     return run(name, { ...inputs, x }, { ...attrs, pad: 'valid' });
   };
 
-/** The mean of the elements that are no padding. */
-const mean: OwnKernel = ({ x }, attrs) => {
+/** Average pooling that excludes the padding from the count. */
+const mean: Decomposition = ({ x }, attrs) => {
   const sides = sidesOf(attrs);
   if (sides === undefined) return undefined;
   const pooled = (image: Tensor) => run('AvgPool', { x: tf.pad(image, sides) }, { ...attrs, pad: 'valid' });
@@ -34,10 +34,10 @@ const mean: OwnKernel = ({ x }, attrs) => {
 };
 
 /**
- * Convolutions and poolings that are padded by a number, as in PyTorch. TensorFlow.js takes the filter's height for its width then, and the
- * engines read other memory.
+ * Convolution and pooling with numeric padding, as in PyTorch. For these, TensorFlow.js mistakes the filter's height
+ * for its width, which makes the engines read the wrong memory.
  */
-export const padding: Readonly<Record<string, OwnKernel>> = {
+export const padding: Readonly<Record<string, Decomposition>> = {
   AvgPool: mean,
   Conv2D: onPadded('Conv2D'),
   DepthwiseConv2dNative: onPadded('DepthwiseConv2dNative'),

@@ -1,9 +1,8 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
 
-/** What a rule may use of the node that it differentiates. Tensors that no rule uses are released in the forward pass. */
+/** A rule's view of the node being differentiated. Tensors that no rule requests are freed during the forward pass. */
 export interface RuleContext {
   dy: Tensor;
-  /** An input of the node, by its name. */
   input: (name: string) => Tensor;
   inputShape: (name: string) => number[];
   /** An output of the node, by default the first. */
@@ -11,8 +10,8 @@ export interface RuleContext {
   attrs: Readonly<Record<string, unknown>>;
 }
 
-/** Returns for each input a function that computes its gradient. Only the functions whose gradients are needed are called. */
-export type LeanRule = (context: RuleContext) => Readonly<Record<string, () => Tensor>>;
+/** Returns a lazy gradient function per input. Only those whose gradients are needed are called. */
+export type GradientRule = (context: RuleContext) => Readonly<Record<string, () => Tensor>>;
 
 /** Calls a kernel by its name. */
 export const run = (kernel: string, inputs: Record<string, Tensor>, attrs: Readonly<Record<string, unknown>> = {}) =>

@@ -3,36 +3,35 @@ import { orderOf } from '../../engine/formats.ts';
 import { unaryKernels } from '../../engine/kernel-call.ts';
 import { type Graph, inputsOf, type Node, type Value, type ValueId } from '../graph.ts';
 
-/** In which formats (orders of axes in memory) a node accepts tensors with four axes. */
+/** Which memory formats (axis orders) a node accepts for 4D tensors. */
 export type LayoutKind =
-  /** Images and filters in the formats that the engine's convolutions want. */
+  /** The engine's preferred image and filter formats. */
   | 'convolution'
-  /** Images in any format, if all have the same. The result has it too. */
+  /** Any image format, shared by all inputs and the output. */
   | 'pooling'
-  /** Any format, if all tensors have the same. The result has it too. */
+  /** Any format, shared by all inputs and the output. */
   | 'elementwise'
-  /** Any format in which the axes that remain are in their logical order. */
+  /** Any format that keeps the unreduced axes in their logical order. */
   | 'reduction'
   | 'plain';
 
 type Values = Pick<Graph, 'values'>;
 
-/** The layout kind of `node`. */
 export function layoutKindOf(graph: Values, node: Node): LayoutKind {
   if (convolutions.has(node.kernel)) return isLaidOut(graph, node) ? 'convolution' : 'plain';
   if (poolings.has(node.kernel)) return 'pooling';
-  if (elementwise.has(node.kernel)) return isEven(graph, node) ? 'elementwise' : 'plain';
+  if (elementwise.has(node.kernel)) return hasNoBroadcast(graph, node) ? 'elementwise' : 'plain';
   const isReduction = (node.kernel === 'Sum' || node.kernel === 'Mean') && node.attrs['keepDims'] !== true;
   return isReduction ? 'reduction' : 'plain';
 }
 
 /** Whether the format of a value matters: it has four axes and more than one element. */
-export function isOrdered({ shape }: Pick<Value, 'shape'>): boolean {
+export function isLayoutSensitive({ shape }: Pick<Value, 'shape'>): boolean {
   return shape.length === 4 && shape.some((size) => size > 1);
 }
 
-/** The axes of a reduction as positions in a tensor of `format`. Undefined if the remaining axes would not be in their logical order. */
-export function reducedPlaces(attrs: Node['attrs'], format: Format): number[] | undefined {
+/** Maps a reduction's axes to `format`. Returns undefined if the remaining axes would be out of logical order. */
+export function reducedAxes(attrs: Node['attrs'], format: Format): number[] | undefined {
   const given = attrs['axis'] as number | readonly number[] | undefined;
   const axes = given === undefined ? [0, 1, 2, 3] : [given].flat().map((axis) => (axis + 4) % 4);
   const order = orderOf(format, 4);
@@ -44,7 +43,6 @@ export function reducedPlaces(attrs: Node['attrs'], format: Format): number[] | 
 const convolutions = new Set(['Conv2D', 'FusedConv2D', 'Conv2DBackpropInput', 'Conv2DBackpropFilter']);
 const poolings = new Set(['MaxPool', 'MaxPoolGrad', 'MaxPoolReluGrad']);
 
-/** Kernels that compute every element by itself. */
 const elementwise = new Set([
   ...unaryKernels,
   ...'IsFinite IsInf IsNan Cast ClipByValue LeakyRelu Step'.split(' '),
@@ -55,7 +53,7 @@ const elementwise = new Set([
 
 const valueOf = (graph: Values, id: ValueId) => graph.values[id] as Value;
 
-/** Whether a convolution has float32 tensors, and no bias or one with a number for each channel. */
+/** Whether a convolution's inputs are all float32 and its bias, if any, is per channel. */
 function isLaidOut(graph: Values, { inputs }: Node): boolean {
   return Object.entries(inputs).every(([name, ids]) => {
     const { shape, dtype } = valueOf(graph, ids as ValueId);
@@ -63,10 +61,10 @@ function isLaidOut(graph: Values, { inputs }: Node): boolean {
   });
 }
 
-/** Whether each operand is a single number or has the shape of the result, so that nothing is broadcast along an axis. */
-function isEven(graph: Values, node: Node): boolean {
+/** Whether every operand is a scalar or has the output's shape, so that no per-axis broadcasting occurs. */
+function hasNoBroadcast(graph: Values, node: Node): boolean {
   const [output] = node.outputs.map((id) => valueOf(graph, id));
-  if (output === undefined || output.aliasOf !== undefined || !isOrdered(output)) return false;
+  if (output === undefined || output.aliasOf !== undefined || !isLayoutSensitive(output)) return false;
   return inputsOf(node).every((id) => {
     const { shape } = valueOf(graph, id);
     return shape.every((size) => size === 1) || shape.join() === output.shape.join();

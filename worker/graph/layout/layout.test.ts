@@ -12,7 +12,7 @@ import { type BuiltinName, loadBuiltin } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
 import { captureEvaluation, captureTraining } from '../capture.ts';
 import { type Graph, inputsOf, rootOf, type ValueId } from '../graph.ts';
-import { runGraph } from '../run-graph.ts';
+import { runGraph } from '../testing/run-graph.ts';
 import { layOut } from './layout.ts';
 
 type Layer = ReturnType<Tf['layers']['conv2d']>;
@@ -23,7 +23,7 @@ const program = (
   loss: LossName | LossFunction = 'sparseSoftmaxCrossEntropy',
 ): TrainingProgram => ({ model, loss, optimizer: () => ({ kind: 'sgd', learningRate: 0.1 }), data: () => [] });
 
-/** A model of one input [8, 9, 3]; what `body` returns is flattened and classified. */
+/** A classifier for [8, 9, 3] inputs, with `body` as its feature extractor. */
 const imageModel = (body: (tf: Tf, x: Node) => Node, loss?: LossName) =>
   program((tf) => {
     const input = tf.input({ shape: [8, 9, 3] });
@@ -54,7 +54,7 @@ const small: Record<string, TrainingProgram> = {
     const sum = tf.layers.add().apply([first, second]) as Node;
     return through([tf.layers.reLU(), conv(tf, 2, { activation: 'sigmoid' })], sum);
   }),
-  'batch normalisation and average pooling': imageModel((tf, x) =>
+  'batch normalization and average pooling': imageModel((tf, x) =>
     through(
       [
         conv(tf, 4, { useBias: false }),
@@ -72,7 +72,7 @@ const small: Record<string, TrainingProgram> = {
     const shared = conv(tf, 3, { activation: 'relu' });
     return through([shared, shared], x);
   }),
-  'filters that are regularised': imageModel((tf, x) =>
+  'regularized filters': imageModel((tf, x) =>
     through(
       [
         conv(tf, 4, { kernelRegularizer: tf.regularizers.l2({ l2: 0.1 }) }),
@@ -87,15 +87,15 @@ const small: Record<string, TrainingProgram> = {
     return through([tf.layers.depthwiseConv2d({ kernelSize: 3 }), conv(tf, 2)], both);
   }),
   'a frozen filter': imageModel((tf, x) => through([conv(tf, 3, { trainable: false }), conv(tf, 2)], x)),
-  'a frozen batch normalisation': imageModel((tf, x) =>
+  'a frozen batch normalization': imageModel((tf, x) =>
     through([conv(tf, 3), tf.layers.batchNormalization({ trainable: false }), tf.layers.reLU(), conv(tf, 2)], x),
   ),
-  'an image as its prediction': program((tf) => {
+  'an image output': program((tf) => {
     const input = tf.input({ shape: [8, 9, 3] });
     const made = through([conv(tf, 4, { activation: 'relu' }), conv(tf, 3)], input);
     return tf.model({ inputs: input, outputs: made });
   }, 'meanSquaredError'),
-  'a convolution along one axis': program((tf) =>
+  'a 1D convolution': program((tf) =>
     tf.sequential({
       layers: [
         tf.layers.conv1d({ inputShape: [9, 3], filters: 4, kernelSize: 3, activation: 'relu' }),
@@ -164,7 +164,7 @@ function batchFor(graph: Graph): Record<string, Float32Array | Int32Array> {
   );
 }
 
-/** Runs a laid-out graph; weights in and local gradients out are logical. */
+/** Runs a graph in its storage layout. Weights and gradients are passed in the logical layout. */
 function runStored(engine: Engine, graph: Graph, initial: readonly Float32Array[]) {
   const variables = graph.variables.map(({ index, shape, stored = 'plain' }) =>
     toStored(initial[index]!, shape, stored),
@@ -186,26 +186,26 @@ function near(found: ArrayLike<number>, expected: ArrayLike<number>, what: strin
   assert.ok(worst <= 1e-4 * scale, `${what} is off by ${worst} of ${scale}`);
 }
 
-/** Loss and local gradients of a laid-out graph are those of the plain one, and nothing stays on the engine. */
+/** Asserts that the rewritten graph has the original's loss and gradients, and leaks no memory. */
 function sameNumbers(engine: Engine, graph: Graph, laid: Graph, initial: readonly Float32Array[]): void {
   const [expected, found] = [graph, laid].map((each) => runStored(engine, each, initial)) as [Run, Run];
   near([found.loss!], [expected.loss!], 'the loss');
   for (const { index, name } of graph.variables) {
-    near(found.localGradients[index]!, expected.localGradients[index]!, `the localGradient of ${name}`);
+    near(found.localGradients[index]!, expected.localGradients[index]!, `the gradient of ${name}`);
   }
   assert.equal(engine.liveBytes(), 0);
 }
 
-/** Each value is made before it is read, once, by the node that the graph numbers so; aliases point at plain roots. */
+/** Asserts that each value is defined once before use, ids match positions, and aliases point at their roots. */
 function isSound(graph: Graph): void {
   const known = new Set(
-    [...graph.variables, ...graph.constants, ...graph.feeds, ...graph.draws].map(({ value }) => value),
+    [...graph.variables, ...graph.constants, ...graph.feeds, ...graph.randomInputs].map(({ value }) => value),
   );
   graph.nodes.forEach((node, at) => {
     assert.equal(node.id, at);
-    for (const id of inputsOf(node)) assert.ok(known.has(id), `${node.kernel} reads ${id} before it is made`);
+    for (const id of inputsOf(node)) assert.ok(known.has(id), `${node.kernel} reads ${id} before it is defined`);
     for (const id of node.outputs) {
-      assert.ok(!known.has(id), `${id} is made twice`);
+      assert.ok(!known.has(id), `${id} is defined twice`);
       known.add(id);
       const { aliasOf } = graph.values[id]!;
       if (aliasOf !== undefined) assert.equal(rootOf(graph, inputsOf(node)[0]!), aliasOf);
@@ -231,14 +231,14 @@ describe('layOut', () => {
 
   for (const images of formats) {
     for (const [name, subject] of all) {
-      it(`computes in ${images} the same loss and localGradients for ${name}`, async () => {
+      it(`preserves the loss and gradients in ${images} for ${name}`, async () => {
         const { graph, initial } = await capture(subject);
         const laid = layOut(graph, images);
         isSound(laid);
         sameNumbers(engine, graph, laid, initial);
       });
 
-      it(`measures in ${images} what the plain graph does for ${name}, from weights as training stores them`, async () => {
+      it(`preserves validation metrics in ${images} for ${name}, using the training layout for weights`, async () => {
         const { graph, initial } = await capture(subject);
         const laid = layOut(graph, images);
         const variables = laid.variables;
@@ -250,7 +250,7 @@ describe('layOut', () => {
           variables: forward.variables.map((each) => ({ ...each, stored: 'plain' as const })),
         };
         const [expected, found] = [logical, laidForward].map((each) => runStored(engine, each, initial)) as [Run, Run];
-        near(found.outputs[0]!, expected.outputs[0]!, 'what is measured');
+        near(found.outputs[0]!, expected.outputs[0]!, 'the metrics');
         for (const { name: variable, stored } of laidForward.variables) {
           assert.equal(stored, variables.find((each) => each.name === variable)?.stored);
         }
@@ -258,7 +258,7 @@ describe('layOut', () => {
     }
   }
 
-  it('computes the same for any chain of layers', async () => {
+  it('preserves the results of random layer chains', async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.array(step, { minLength: 1, maxLength: 6 }),
@@ -271,11 +271,11 @@ describe('layOut', () => {
           sameNumbers(engine, graph, laid, initial);
         },
       ),
-      { numRuns: 40, seed: 5 }, // always the same chains: where a maximum changes places by rounding, no bound would do
+      { numRuns: 40, seed: 5 }, // fixed seed: no tolerance holds if rounding changes an argmax
     );
   });
 
-  it('makes convolutions say their formats, with logical shapes, and stores their filters so', async () => {
+  it('annotates convolutions with their formats, keeps shape attributes logical, and converts filters', async () => {
     const { graph } = await capture(await builtin('vgg16', { imageSize: 32, width: 1 / 16, classes: 3 }));
     for (const [images, filterFormat] of [
       ['NHWC', 'OHWI'],
@@ -296,7 +296,7 @@ describe('layOut', () => {
     }
   });
 
-  it('leaves a graph without convolutions as it is', async () => {
+  it('leaves a graph without convolutions unchanged', async () => {
     const dense = program((tf) =>
       tf.sequential({
         layers: [
@@ -322,13 +322,13 @@ describe('layOut', () => {
         const laid = layOut(graph, images);
         isSound(laid);
         assert.equal(transposes(laid).length, counts[images], images);
-        if (name === 'resnet50') continue; // deep batch normalisation makes any rounding large
+        if (name === 'resnet50') continue; // deep stacks of batch normalization amplify rounding errors
         sameNumbers(engine, graph, laid, initial);
       }
     });
   }
 
-  it('transposes a value once for each format, in the role and layer of the node that needs it first', async () => {
+  it('transposes a value once per format, with the role and layer of its first consumer', async () => {
     for (const [, subject] of all) {
       const laid = layOut((await capture(subject)).graph, 'NCHW');
       const seen = new Set<string>();
@@ -336,19 +336,21 @@ describe('layOut', () => {
         const key = `${inputsOf(node)[0]} ${String(node.attrs['perm'])}`;
         assert.ok(!seen.has(key), key);
         seen.add(key);
-        const needer = laid.nodes.slice(node.id).find((later) => inputsOf(later).includes(node.outputs[0] as ValueId));
-        if (needer !== undefined) assert.deepEqual([node.role, node.layer], [needer.role, needer.layer]);
+        const consumer = laid.nodes
+          .slice(node.id)
+          .find((later) => inputsOf(later).includes(node.outputs[0] as ValueId));
+        if (consumer !== undefined) assert.deepEqual([node.role, node.layer], [consumer.role, consumer.layer]);
       }
     }
   });
 
-  it('keeps a regularised filter in its format, and stores a frozen one so', async () => {
+  it('stores regularized and frozen filters in the filter format', async () => {
     const kernelsOf = async (name: string) => {
       const { graph } = await capture({ program: small[name]!, parameters: {} });
       return { graph, laid: layOut(graph, 'NHWC') };
     };
-    const regularised = await kernelsOf('filters that are regularised');
-    assert.equal(regularised.laid.variables.filter(({ stored }) => stored === 'OHWI').length, 2);
+    const regularized = await kernelsOf('regularized filters');
+    assert.equal(regularized.laid.variables.filter(({ stored }) => stored === 'OHWI').length, 2);
     const frozen = await kernelsOf('a frozen filter');
     assert.equal(transposes(frozen.laid).length, 0);
     const changed = frozen.laid.constants.filter(({ data }, at) => data !== frozen.graph.constants[at]!.data);

@@ -20,21 +20,21 @@ describe('a cross entropy of a model that predicts probabilities', () => {
   const softmax = (t: Tf) => t.layers.dense({ units: 3, activation: 'softmax' });
   const sigmoid = (t: Tf) => t.layers.dense({ units: 3, activation: 'sigmoid' });
   const byHand = (t: Tf) => {
-    class Shares extends t.layers.Layer {
+    class Interpolation extends t.layers.Layer {
       static className = 'Shares';
       override call(inputs: Tensor | Tensor[]): Tensor {
         const powers = t.exp(Array.isArray(inputs) ? (inputs[0] as Tensor) : inputs);
         return t.div(powers, t.sum(powers, -1, true));
       }
     }
-    return new Shares({});
+    return new Interpolation({});
   };
   const cases: Record<string, [TrainingProgram, RegExp]> = {
     'dropout after a softmax': [
       ending('softmaxCrossEntropy', (t) => [softmax(t), t.layers.dropout({ rate: 0.5 })]),
       /Multiply/,
     ],
-    'a softmax whose classes are taken apart': [
+    'a softmax whose class axis is moved': [
       ending('sparseSoftmaxCrossEntropy', (t) => [softmax(t), t.layers.permute({ dims: [2, 1] })]),
       /Softmax.*classes on the last axis/,
     ],
@@ -42,12 +42,12 @@ describe('a cross entropy of a model that predicts probabilities', () => {
       ending('softmaxCrossEntropy', (t) => [softmax(t), t.layers.globalAveragePooling1d({})]),
       /Mean/,
     ],
-    'the largest of sigmoids': [
+    'the maximum of sigmoids': [
       ending('sigmoidCrossEntropy', (t) => [sigmoid(t), t.layers.globalMaxPooling1d({})]),
       /Max/,
     ],
-    'a sigmoid for a softmax': [ending('softmaxCrossEntropy', (t) => [sigmoid(t)]), /Sigmoid.*end.*softmax/],
-    'a softmax for a sigmoid': [ending('sigmoidCrossEntropy', (t) => [softmax(t)]), /Softmax.*end.*sigmoid/],
+    'a sigmoid instead of a softmax': [ending('softmaxCrossEntropy', (t) => [sigmoid(t)]), /Sigmoid.*end.*softmax/],
+    'a softmax instead of a sigmoid': [ending('sigmoidCrossEntropy', (t) => [softmax(t)]), /Softmax.*end.*sigmoid/],
     'a softmax written by hand': [
       ending('softmaxCrossEntropy', (t) => [t.layers.dense({ units: 3 }), byHand(t)]),
       /RealDiv/,
@@ -58,7 +58,7 @@ describe('a cross entropy of a model that predicts probabilities', () => {
     ],
   };
   for (const [name, [subject, words]] of Object.entries(cases)) {
-    it(`refuses ${name}, and says what to do`, () =>
+    it(`rejects ${name} with advice`, () =>
       assert.rejects(capture(subject), (error: unknown) => {
         assert.ok(error instanceof GraphError, String(error));
         for (const word of [/predicts probabilities/, words, /loss as a function/]) assert.match(error.message, word);
@@ -66,14 +66,17 @@ describe('a cross entropy of a model that predicts probabilities', () => {
       }));
   }
 
-  it('refuses a softmax over one class, which has nothing to learn', async () => {
+  it('rejects a softmax over a single class', async () => {
     for (const activation of ['linear', 'softmax'] as const) {
       const subject = ending('softmaxCrossEntropy', (t) => [t.layers.dense({ units: 1, activation })]);
-      await assert.rejects(capture(subject), /one unit, whose share is always 1; for yes or no, write sigmoidCross/);
+      await assert.rejects(
+        capture(subject),
+        /one unit, whose softmax is always 1; for binary classification, write sigmoidCross/,
+      );
     }
   });
 
-  it('takes numbers for logits that a softmax or sigmoid only had part in', async () => {
+  it('treats outputs as logits if a softmax or sigmoid is only an intermediate op', async () => {
     for (const last of [
       (t: Tf) => [softmax(t), t.layers.dense({ units: 3 })],
       (t: Tf) => [softmax(t), t.layers.batchNormalization()],

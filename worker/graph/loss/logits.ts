@@ -7,30 +7,30 @@ import type { Objective } from './objective.ts';
 
 type Activation = 'Softmax' | 'Sigmoid';
 
-/** What kind of numbers a value has, as far as the ops that made it tell. */
+/** Whether a value holds probabilities, as inferred from the ops that produced it. */
 type Origin =
-  /** Constants, random numbers, masks and indices. Combined with another origin, that one remains. */
+  /** Constants, random inputs, masks and indices. They do not affect the origin of other operands. */
   | 'neutral'
-  /** Any numbers. Weights, batches and the results of most ops are of this kind. */
+  /** Unconstrained values: weights, batches and the results of most ops. */
   | 'free'
-  /** Results of that activation, unchanged but perhaps moved. */
+  /** The output of that activation, possibly rearranged. */
   | Activation
   /** Computed from probabilities alone. `by` is the last kernel. */
   | { by: string };
 
-/** For each cross entropy, the activation whose input (the logits) it takes. */
+/** The activation that each cross-entropy loss applies to its logits. */
 const activationOf: Readonly<Partial<Record<BuiltinLoss, Activation>>> = {
   softmaxCrossEntropy: 'Softmax',
   sparseSoftmaxCrossEntropy: 'Softmax',
   sigmoidCrossEntropy: 'Sigmoid',
 };
 
-/** Kernels that only move elements. */
+/** Kernels that only rearrange or copy elements. */
 const moving = new Set('Concat Pack Reshape ResizeNearestNeighbor Reverse Slice Tile Transpose'.split(' '));
 /** Kernels that turn probabilities into logits. */
 const logarithms = new Set(['Log', 'Log1p']);
 
-/** For each output, the tensor from which its loss is computed: logits for cross entropies, otherwise the prediction. */
+/** The loss input for each output: logits for cross-entropy losses, otherwise the prediction. */
 export function scoresOf(recording: Recording, predictions: readonly Tensor[], { terms }: Objective): Tensor[] {
   return predictions.map((prediction, output) => {
     const { fn, fromLogits } = terms.find((term) => term.output === output) ?? {};
@@ -39,51 +39,52 @@ export function scoresOf(recording: Recording, predictions: readonly Tensor[], {
 }
 
 /**
- * The tensor from which a loss is computed: the prediction, or for a cross entropy the logits before the last softmax or sigmoid. If the
- * model has moved the results of that activation, the logits are moved in the same way. Throws {@link GraphError} if the model predicts
- * probabilities but the logits are unknown, since to apply another activation to them would be wrong, and if a softmax has one class only.
+ * Returns the prediction or, for a cross-entropy loss, the logits before the final softmax or sigmoid. Any
+ * rearrangement after the activation is replayed on the logits.
+ * @throws GraphError if a softmax has only one class, or if the model predicts probabilities whose logits cannot be
+ *   recovered, since applying the activation twice would be wrong
  */
 function scoreOf(recording: Recording, prediction: Tensor, loss: BuiltinLoss, fromLogits: boolean | undefined): Tensor {
-  const wanted = activationOf[loss];
-  if (wanted === undefined) return prediction;
-  if (wanted === 'Softmax' && prediction.shape.at(-1) === 1) {
+  const expected = activationOf[loss];
+  if (expected === undefined) return prediction;
+  if (expected === 'Softmax' && prediction.shape.at(-1) === 1) {
     throw new GraphError(
       'unsupported',
-      `${loss} needs a unit for each class, and the model ends with one unit, whose share is always 1; for yes or no, write sigmoidCrossEntropy`,
+      `${loss} needs one unit per class, but the model ends with one unit, whose softmax is always 1; for binary classification, write sigmoidCrossEntropy`,
     );
   }
   const output = recording.valueOf(prediction);
   const origin = originsOf(recording).get(output) ?? 'free';
-  const closing = wanted.toLowerCase();
+  const activationName = expected.toLowerCase();
   if (origin === 'free' || origin === 'neutral') {
     if (fromLogits !== false) return prediction;
     throw new GraphError(
       'unsupported',
-      `the loss takes probabilities, as Keras's cross entropies do by default, but the model does not end with a ${closing}; ` +
-        `give its last layer activation: '${closing}', or write loss: { fn: …, fromLogits: true }`,
+      `the loss takes probabilities, as Keras's cross entropies do by default, but the model does not end with a ${activationName}; ` +
+        `give its last layer activation: '${activationName}', or write loss: { fn: …, fromLogits: true }`,
     );
   }
-  if (fromLogits === true && origin === wanted) {
-    const problem = `the loss has fromLogits: true, but the model ends with a ${closing} and predicts probabilities`;
+  if (fromLogits === true && origin === expected) {
+    const problem = `the loss has fromLogits: true, but the model ends with a ${activationName} and predicts probabilities`;
     throw new GraphError('unsupported', `${problem}; remove either fromLogits or the activation`);
   }
-  const logits = origin === wanted ? logitsBehind(recording, output, wanted) : undefined;
+  const logits = origin === expected ? logitsBehind(recording, output, expected) : undefined;
   if (logits !== undefined) return logits;
-  const made = typeof origin === 'string' ? origin : origin.by;
+  const producer = typeof origin === 'string' ? origin : origin.by;
   throw new GraphError(
     'unsupported',
-    `the model predicts probabilities that come from ${made}, and ${loss} cannot tell their logits; ` +
-      `end the model without an activation, or with a ${closing} that only changes of shape follow` +
-      `${wanted === 'Softmax' ? ', which keep its classes on the last axis' : ''}, or write the loss as a function`,
+    `the model predicts probabilities that come from ${producer}, and ${loss} cannot recover their logits; ` +
+      `end the model without an activation, or with a ${activationName} followed only by reshapes` +
+      `${expected === 'Softmax' ? ', which keep its classes on the last axis' : ''}, or write the loss as a function`,
   );
 }
 
 function originsOf(recording: Recording): Map<ValueId, Origin> {
   const origins = new Map<ValueId, Origin>();
-  for (const { value } of [...recording.constants, ...recording.draws]) origins.set(value, 'neutral');
+  for (const { value } of [...recording.constants, ...recording.randomInputs]) origins.set(value, 'neutral');
   for (const node of recording.nodes) {
     const inputs = inputsOf(node).map((id) => origins.get(id) ?? 'free');
-    const origin = isShare(recording, node) ? { by: node.kernel } : originOf(node, inputs);
+    const origin = dividesBySum(recording, node) ? { by: node.kernel } : originOf(node, inputs);
     for (const id of node.outputs) {
       origins.set(id, recording.values[id]?.dtype === 'float32' ? origin : 'neutral');
     }
@@ -100,8 +101,8 @@ function originOf({ kernel, attrs }: Node, inputs: readonly Origin[]): Origin {
   return moving.has(kernel) && inputs.every((origin) => origin === first) ? first : { by: kernel };
 }
 
-/** Whether a node divides numbers by their sum, as the last step of a softmax written by hand. */
-function isShare(recording: Recording, { kernel, inputs }: Node): boolean {
+/** Whether a node divides a tensor by its own sum, like the last step of a handwritten softmax. */
+function dividesBySum(recording: Recording, { kernel, inputs }: Node): boolean {
   if (kernel !== 'RealDiv') return false;
   let divisor = recording.producerOf(inputs['b'] as ValueId);
   while (divisor?.kernel === 'Reshape') divisor = recording.producerOf(divisor.inputs['x'] as ValueId);
@@ -109,8 +110,8 @@ function isShare(recording: Recording, { kernel, inputs }: Node): boolean {
 }
 
 /**
- * Moves the inputs of the activation as the model has moved its results, up to the value `id`. Undefined if the rows of a softmax do not
- * stay together.
+ * Replays the ops between the activation and value `id` on the activation's input. Returns undefined if they move or
+ * split the class axis of a softmax.
  */
 function logitsBehind(recording: Recording, id: ValueId, activation: Activation): Tensor | undefined {
   const node = recording.producerOf(id) as Node;

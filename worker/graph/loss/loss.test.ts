@@ -10,7 +10,7 @@ const [rows, classes] = [5, 3];
 const random = generator(7);
 const shares = Float32Array.from({ length: rows * classes }, () => 0.1 + 0.8 * random());
 
-/** The loss of predictions that are shares of 1, which cross entropies are given as logits. */
+/** The loss for fixed predictions in (0, 1). Cross-entropy losses treat them as logits. */
 function lossOf(loss: Loss, batch: Omit<Batch, 'x'>, prediction: Tensor = tf.tensor(shares, [rows, classes])): number {
   const model = tf.sequential({ layers: [tf.layers.dense({ inputShape: [4], units: classes })] });
   const scores = stockLossOf({ program: { loss }, batchSize: rows }, model, { x: new Float32Array(), ...batch });
@@ -18,11 +18,14 @@ function lossOf(loss: Loss, batch: Omit<Batch, 'x'>, prediction: Tensor = tf.ten
 }
 
 const near = (actual: number, expected: number) =>
-  assert.ok(Math.abs(actual - expected) < 1e-5 * Math.max(1, Math.abs(expected)), `${actual} where it is ${expected}`);
+  assert.ok(
+    Math.abs(actual - expected) < 1e-5 * Math.max(1, Math.abs(expected)),
+    `got ${actual}, expected ${expected}`,
+  );
 
-describe('losses by name', () => {
+describe('built-in losses', () => {
   before(async () => {
-    await shapeBackends(); // leaves TensorFlow.js on its plain backend
+    await shapeBackends(); // also selects the TensorFlow.js CPU backend
   });
   const y = Float32Array.from({ length: rows * classes }, () => 0.1 + 0.8 * random());
   const labels = Float32Array.from([0, 2, 1, 1, 0]);
@@ -44,7 +47,7 @@ describe('losses by name', () => {
     cosineProximity: 'cosineProximity',
   };
   for (const [name, theirs] of Object.entries(inKeras)) {
-    it(`are those of tf.layers: ${name}`, () => {
+    it(`match tf.layers: ${name}`, () => {
       const x = tf.input({ shape: [classes] });
       const compiled = tf.model({
         inputs: x,
@@ -57,13 +60,13 @@ describe('losses by name', () => {
     });
   }
 
-  it('are those of tf.losses: huber and cosineDistance', () => {
+  it('match tf.losses: huber and cosineDistance', () => {
     const [truth, prediction] = [y, shares].map((data) => tf.tensor(data, [rows, classes])) as [Tensor, Tensor];
     near(lossOf('huber', { y }), tf.losses.huberLoss(truth, prediction).dataSync()[0] as number);
     near(lossOf('cosineDistance', { y }), tf.losses.cosineDistance(truth, prediction, -1).dataSync()[0] as number);
   });
 
-  it('multiply the loss of each sample by its weight and that of its class', () => {
+  it('apply sample weights and class weights', () => {
     const weight = Float32Array.of(1, 0, 2, 0.5, 3);
     const scores = tf.tensor(shares, [rows, classes]);
     const each = tf.neg(tf.sum(tf.mul(tf.tensor(oneHot, [rows, classes]), tf.logSoftmax(scores)), -1)).dataSync();
@@ -91,7 +94,7 @@ describe('losses by name', () => {
   });
 });
 
-describe('a loss function of the program', () => {
+describe('a custom loss function', () => {
   const capture = (loss: LossFunction) => {
     const program: TrainingProgram = {
       model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [4], units: 3 })] }),
@@ -102,14 +105,14 @@ describe('a loss function of the program', () => {
     return captureTraining({ program, parameters: {}, batchSize: 8, seed: 1 });
   };
 
-  it('is named where it throws, with the shape of the y that it is given', async () => {
+  it('is named in errors, along with the shape of its y', async () => {
     const ofClasses = capture((tf, y, scores) =>
       tf.losses.softmaxCrossEntropy(tf.oneHot(tf.cast(y, 'int32'), 3), scores),
     );
     await assert.rejects(ofClasses, /loss, whose y has shape \[8, 3\] and type float32, failed: .*Shapes/);
   });
 
-  it('gets y as the data has it: indices, one number a sample, several, or a record of them', () => {
+  it('receives y in the form of the data: indices, scalars, vectors or a record', () => {
     const seen = (y: Batch['y']): unknown => {
       let given: unknown;
       const loss = (_: unknown, truth: Tensor | Record<string, Tensor>, prediction: Tensor) => {
@@ -136,13 +139,13 @@ describe('a loss function of the program', () => {
     );
   });
 
-  it('is told of weights that it does not take', () => {
+  it('is rejected if it ignores sample weights', () => {
     const weight = new Float32Array(rows);
     const loss = (_: unknown, y: Tensor, prediction: Tensor) => tf.mean(tf.sub(y, prediction));
     assert.throws(() => lossOf(loss, { y: shares, sampleWeight: weight }), /give it a fourth parameter, weight/);
   });
 
-  it('says what to write for a loss of TensorFlow.js or Keras, which gets no tf', () => {
+  it('is rejected with advice if it has the Keras signature, without tf', () => {
     const stock = tf.losses.meanSquaredError as never;
     assert.throws(
       () => lossOf(stock, { y: shares }),

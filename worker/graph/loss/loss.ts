@@ -6,24 +6,24 @@ import { asGraphError, GraphError } from '../graph-error.ts';
 import type { Objective, Term } from './objective.ts';
 
 /**
- * Computes the loss of one output, a scalar. `scores` are logits for cross entropies, otherwise the prediction. `weight` has one number for
- * each sample.
+ * Computes the scalar loss of one output. `scores` are logits for cross-entropy losses, otherwise the prediction.
+ * `weight` has one value per sample.
  */
 export type LossOfTerm = (term: Term, y: Tensor | undefined, scores: Tensor, weight: Tensor | undefined) => Tensor;
 
-/** The loss that a training minimizes, without the penalties of regularizers. `fed` has the objective's targets in their order. */
+/** The training loss without regularization penalties. `fed` holds the objective's targets, in order. */
 export function lossOf(
-  { whole, terms, targets }: Objective,
+  { jointLoss, terms, targets }: Objective,
   fed: readonly Tensor[],
   scores: readonly Tensor[],
   ofTerm: LossOfTerm,
 ): Tensor {
   const weight = targets.at(-1)?.part === 'sampleWeight' ? fed.at(-1) : undefined;
-  if (whole !== undefined) {
+  if (jointLoss !== undefined) {
     const names = targets.flatMap(({ part, name }) => (part === 'y' ? [name] : []));
     const isSingle = names.length === 1 && names[0] === 'y';
     const y = isSingle ? fed[0] : Object.fromEntries(names.map((name, at) => [name, fed[at]]));
-    return ownLoss(whole, names.length === 0 ? undefined : y, scores.length === 1 ? scores[0] : scores, weight);
+    return customLoss(jointLoss, names.length === 0 ? undefined : y, scores.length === 1 ? scores[0] : scores, weight);
   }
   const losses = terms.map((term) => {
     const loss = ofTerm(term, term.y === undefined ? undefined : fed[term.y], scores[term.output] as Tensor, weight);
@@ -32,14 +32,14 @@ export function lossOf(
   return losses.reduce((total, loss) => tf.add(total, loss));
 }
 
-/** The loss by our own kernel for softmax cross entropy, or else by TensorFlow.js's ops. */
-export const leanLoss: LossOfTerm = (term, y, scores, weight) => {
+/** Uses Hayate's fused kernel for softmax cross entropy and TensorFlow.js ops for all other losses. */
+export const fusedLoss: LossOfTerm = (term, y, scores, weight) => {
   const isSoftmax = term.fn === 'softmaxCrossEntropy' || term.fn === 'sparseSoftmaxCrossEntropy';
   if (!isSoftmax || y === undefined) return stockLoss(term, y, scores, weight);
   const classes = scores.shape.at(-1) as number;
   const factor = factorOf(term, y, scores, weight);
   const isPlain = factor === undefined && (term.labelSmoothing ?? 0) === 0;
-  // The loss of a row is linear in its labels, so multiplying these by the row's weight is enough.
+  // A row's loss is linear in its labels, so the weight can be applied to the labels.
   const labels = isPlain
     ? y
     : tf.mul(smoothed(term, oneHot(y, scores)), factor === undefined ? 1 : tf.expandDims(factor, -1));
@@ -50,9 +50,9 @@ export const leanLoss: LossOfTerm = (term, y, scores, weight) => {
   return tf.engine().runKernel<Tensor>('SoftmaxCrossEntropy', inputs, {});
 };
 
-/** The same loss by TensorFlow.js's ops alone. */
+/** Computes the loss with TensorFlow.js ops only. */
 export const stockLoss: LossOfTerm = (term, y, scores, weight) => {
-  if (typeof term.fn === 'function') return ownLoss(term.fn, y, scores, weight);
+  if (typeof term.fn === 'function') return customLoss(term.fn, y, scores, weight);
   const targets = y as Tensor;
   const losses = lossesByName[term.fn](targets, scores, term);
   const factor = factorOf(term, targets, scores, weight);
@@ -69,7 +69,7 @@ const signs = (y: Tensor) => tf.sub(y, tf.cast(tf.equal(y, 0), 'float32'));
 const margins: Losses = (y, p) => tf.relu(tf.sub(1, tf.mul(signs(y), p)));
 const directionOf = (x: Tensor) => tf.div(x, tf.sqrt(tf.maximum(tf.sum(tf.square(x), -1, true), small)));
 
-/** The loss of each element, or of each row for losses of rows. */
+/** Unreduced losses: one value per element, or per row for those in `rowwiseLosses`. */
 const lossesByName: Readonly<Record<BuiltinLoss, Losses>> = {
   softmaxCrossEntropy: (y, p, term) => tf.losses.softmaxCrossEntropy(smoothed(term, y), p, undefined, 0, none),
   sparseSoftmaxCrossEntropy: (y, p, term) =>
@@ -101,7 +101,7 @@ const lossesByName: Readonly<Record<BuiltinLoss, Losses>> = {
   cosineDistance: (y, p) => tf.sub(1, tf.sum(tf.mul(y, p), -1)),
 };
 
-/** Labels as one-hot rows. They may be given as indices of classes. */
+/** Converts class indices to one-hot rows. Float labels are returned unchanged. */
 export function oneHot(y: Tensor, scores: Tensor): Tensor {
   return y.dtype === 'int32' ? tf.cast(tf.oneHot(y, scores.shape.at(-1) as number), 'float32') : y;
 }
@@ -111,7 +111,7 @@ function smoothed({ labelSmoothing = 0 }: Term, rows: Tensor): Tensor {
   return tf.add(tf.mul(rows, 1 - labelSmoothing), labelSmoothing / (rows.shape.at(-1) as number));
 }
 
-/** The product of the weights of samples and classes, by which each loss is multiplied. Undefined if there are none. */
+/** Sample weight times class weight, or undefined if neither is set. */
 function factorOf(
   { fn, classWeight }: Term,
   y: Tensor,
@@ -120,12 +120,12 @@ function factorOf(
 ): Tensor | undefined {
   const ofClass = classWeight === undefined ? undefined : classFactors(classWeight, fn, y, scores);
   if (weight === undefined) return ofClass;
-  const axes = ofClass?.rank ?? scores.rank - Number(typeof fn === 'string' && ofRows.has(fn));
+  const axes = ofClass?.rank ?? scores.rank - Number(typeof fn === 'string' && rowwiseLosses.has(fn));
   const ofSample = tf.reshape(weight, [-1, ...Array.from({ length: axes - 1 }, () => 1)]);
   return ofClass === undefined ? ofSample : tf.mul(ofClass, ofSample);
 }
 
-const ofRows: ReadonlySet<BuiltinLoss> = new Set([
+const rowwiseLosses: ReadonlySet<BuiltinLoss> = new Set([
   'softmaxCrossEntropy',
   'sparseSoftmaxCrossEntropy',
   'categoricalHinge',
@@ -143,26 +143,26 @@ function classFactors(given: NonNullable<Term['classWeight']>, fn: Term['fn'], y
   return tf.sum(tf.mul(oneHot(y, scores), tf.tensor1d(factors)), -1);
 }
 
-/** Calls a loss function of the program. Throws {@link GraphError} if it does not return one number. */
-function ownLoss(loss: LossFunction, y: unknown, prediction: unknown, weight: Tensor | undefined): Tensor {
+/** Calls a user-defined loss. Throws {@link GraphError} if it does not return a scalar. */
+function customLoss(loss: LossFunction, y: unknown, prediction: unknown, weight: Tensor | undefined): Tensor {
   if (weight !== undefined && loss.length > 0 && loss.length < 4) {
     throw new GraphError(
       'unsupported',
-      'batches have weights, and the loss function takes none; give it a fourth parameter, weight, and multiply the losses of the samples by it',
+      'batches have sample weights, but the loss function ignores them; give it a fourth parameter, weight, and multiply the per-sample losses by it',
     );
   }
   let returned: unknown;
   try {
     returned = loss(tf, y as Tensor, prediction as Tensor, weight as Tensor);
   } catch (error) {
-    throw asGraphError(`loss, whose y ${shapeInWords(y)},`, error, adviceOnArguments(loss));
+    throw asGraphError(`loss, whose y ${describeShape(y)},`, error, adviceOnArguments(loss));
   }
   return scalarOf('loss', returned);
 }
 
 /**
- * Losses and metrics of Keras and TensorFlow.js get (y, prediction), without tf. Says what to write for a function that
- * looks like one of them; empty for others.
+ * Keras and TensorFlow.js losses and metrics take (y, prediction), without tf. Returns a hint for a function that
+ * appears to have that signature, and an empty string otherwise.
  */
 export function adviceOnArguments(called: { name: string; length: number }): string {
   if (called.length > 2) return '';
@@ -172,7 +172,7 @@ export function adviceOnArguments(called: { name: string; length: number }): str
     : `; write (tf, y, prediction) => tf.losses.${stock}(y, prediction)`;
 }
 
-/** Checks that a function of the program has returned one number, and returns that as a scalar. Otherwise throws {@link GraphError}. */
+/** Reshapes a user function's result to a scalar. Throws {@link GraphError} unless it is a one-element tensor. */
 export function scalarOf(what: string, returned: unknown): Tensor {
   if (!(returned instanceof tf.Tensor))
     throw new GraphError('modelFailed', `${what} must return a tensor that holds one number, not ${textOf(returned)}`);
@@ -181,8 +181,8 @@ export function scalarOf(what: string, returned: unknown): Tensor {
   throw new GraphError('unsupported', `${what} must be one number; it has shape [${shape}]: return tf.mean of it`);
 }
 
-function shapeInWords(y: unknown): string {
-  if (y === undefined) return 'the batches do not have';
+function describeShape(y: unknown): string {
+  if (y === undefined) return 'is missing from the batches';
   if (y instanceof tf.Tensor) return `has shape [${y.shape.join(', ')}] and type ${y.dtype}`;
   const parts = Object.entries(y as Readonly<Record<string, Tensor>>);
   return `is { ${parts.map(([name, { shape }]) => `${name}: [${shape.join(', ')}]`).join(', ')} }`;
@@ -191,14 +191,14 @@ function shapeInWords(y: unknown): string {
 type Layer = LayersModel['layers'][number];
 
 /**
- * Adds the penalties of the layers' regularizers, once for each layer. TensorFlow.js forgets those of recurrent layers, and adds those of a
- * shared layer several times.
+ * Adds each layer's regularization penalties once. TensorFlow.js omits those of recurrent layers and counts those of a
+ * shared layer repeatedly.
  */
 export function regularized(model: LayersModel, loss: Tensor): Tensor {
   const all = new Set<Layer>([model]);
-  // A set goes on with what is added to it meanwhile.
+  // Set iteration also visits elements added during the loop.
   for (const layer of all) {
-    for (const held of Object.values(layer).flat()) if (held instanceof tf.layers.Layer) all.add(held);
+    for (const field of Object.values(layer).flat()) if (field instanceof tf.layers.Layer) all.add(field);
   }
   const penalties = [...all].flatMap((layer) => (layer as unknown as { _losses: (() => Tensor)[] })._losses);
   return penalties.reduce((total, penalty) => tf.add(total, penalty()), loss);

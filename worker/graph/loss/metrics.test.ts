@@ -1,17 +1,17 @@
 import assert from 'node:assert/strict';
 import { openEngine } from '../../engine/open.ts';
 import { tf } from '../../engine/tf.ts';
-import { metricsOf } from '../../membership/aggregate.ts';
-import type { Measure } from '../../membership/generated/control.ts';
+import { aggregateMetrics } from '../../membership/aggregate.ts';
+import type { MetricSum } from '../../membership/generated/control.ts';
 import type { Batch, LossName, TrainingProgram, ValidationOptions } from '../../program/define.ts';
 import { captureEvaluation } from '../capture.ts';
-import { runGraph } from '../run-graph.ts';
+import { runGraph } from '../testing/run-graph.ts';
 import { dataOf } from './objective.ts';
 
-type Asked = ValidationOptions['metrics'];
+type MetricsOption = ValidationOptions['metrics'];
 
-/** A model that predicts its inputs, three numbers each. */
-const program = (loss: TrainingProgram['loss'], metrics: Asked, outputs = ['main']): TrainingProgram => ({
+/** An identity model with three features per input. */
+const program = (loss: TrainingProgram['loss'], metrics: MetricsOption, outputs = ['main']): TrainingProgram => ({
   model: (tf) => {
     const inputs = outputs.map((name) => tf.input({ shape: [3], name: `${name}In` }));
     const made = inputs.map((input, at) =>
@@ -25,10 +25,10 @@ const program = (loss: TrainingProgram['loss'], metrics: Asked, outputs = ['main
   validation: { data: () => [], ...(metrics && { metrics }) },
 });
 
-/** The metrics of all batches, which have `samples` each. */
+/** Aggregates the metrics over all batches. */
 async function measured(subject: TrainingProgram, batches: readonly (readonly [samples: number, Batch])[]) {
   const engine = await openEngine('wasm');
-  const parts: Measure[][] = [];
+  const parts: MetricSum[][] = [];
   for (const [batchSize, example] of batches) {
     const request = { program: subject, parameters: {}, batchSize, seed: 1, example, variables: [] };
     const { graph, names } = await captureEvaluation(request);
@@ -36,7 +36,7 @@ async function measured(subject: TrainingProgram, batches: readonly (readonly [s
     const [numbers = []] = runGraph(engine, graph, { variables: [], feeds }).outputs;
     parts.push(names.map((name, at) => ({ name, sum: numbers[2 * at] ?? 0, count: numbers[2 * at + 1] ?? 0 })));
   }
-  return metricsOf(parts);
+  return aggregateMetrics(parts);
 }
 
 const near = (found: Readonly<Record<string, number>>, expected: Readonly<Record<string, number>>) => {
@@ -49,8 +49,8 @@ describe('metrics', () => {
   const logits = Float32Array.of(0, 1, 5, 4, 0, 1, 1, 0.9, 0.8);
   const classes = Int32Array.of(2, 1, 1);
 
-  it('are those of Keras for classes, as indices and as rows', async () => {
-    const metrics: Asked = ['accuracy', 'top2Accuracy', 'precision', 'recall', 'f1Score', 'meanAbsoluteError'];
+  it('match Keras for sparse and one-hot labels', async () => {
+    const metrics: MetricsOption = ['accuracy', 'top2Accuracy', 'precision', 'recall', 'f1Score', 'meanAbsoluteError'];
     const rows = Float32Array.of(0, 0, 1, 0, 1, 0, 0, 1, 0);
     const meanAbsoluteError = (0 + 1 + 4 + 4 + 1 + 1 + 1 + 0.1 + 0.8) / 9;
     const expected = {
@@ -68,7 +68,7 @@ describe('metrics', () => {
     for (const [loss, y] of given) near(await measured(program(loss, metrics), [[3, { x: logits, y: y! }]]), expected);
   });
 
-  it('are those of all samples, however these are divided into batches', async () => {
+  it('do not depend on how the samples are batched', async () => {
     const subject = program('sparseSoftmaxCrossEntropy', ['accuracy', 'precision', 'f1Score', 'meanSquaredError']);
     const whole = await measured(subject, [[3, { x: logits, y: classes }]]);
     const parts = await measured(subject, [
@@ -78,7 +78,7 @@ describe('metrics', () => {
     near(parts, whole);
   });
 
-  it('take yes and no for an element where the loss does', async () => {
+  it('are elementwise for binary losses', async () => {
     const x = Float32Array.of(-1, 2, 3, -4, -5, 0.3);
     const y = Float32Array.of(0, 1, 0, 1, 0, 1);
     const expected = { accuracy: 4 / 6, precision: 2 / 3, recall: 2 / 3 };
@@ -90,7 +90,7 @@ describe('metrics', () => {
     near(await measured(program('hinge', ['accuracy']), [[2, { x, y: signs }]]), { accuracy: 4 / 6 });
   });
 
-  it('find no price right, as in Keras, but yes and no whatever the loss', async () => {
+  it('have accuracy 0 for regression targets, as in Keras, but handle binary targets with any loss', async () => {
     const ofOne = (y: Float32Array) => {
       const subject: TrainingProgram = {
         ...program('meanSquaredError', ['accuracy']),
@@ -102,21 +102,21 @@ describe('metrics', () => {
     near(await ofOne(Float32Array.of(1, 0, 0)), { accuracy: 2 / 3 });
   });
 
-  it('may be functions, which get what the model predicts', async () => {
+  it('may be custom functions of the prediction', async () => {
     const subject = program('sparseSoftmaxCrossEntropy', [
       { share: (tf, y, prediction) => tf.mean(tf.equal(tf.argMax(prediction, -1), y)) },
     ]);
     near(await measured(subject, [[3, { x: logits, y: classes }]]), { share: 1 / 3 });
   });
 
-  it('have the names of outputs in front where there are several', async () => {
+  it('are prefixed with the output name if there are several outputs', async () => {
     const batch = {
       x: { leftIn: logits, rightIn: logits },
       y: { left: classes, right: logits.map((value) => value + 2) },
     };
     const loss = { left: 'sparseSoftmaxCrossEntropy', right: 'meanSquaredError' } as const;
     const outputs = ['left', 'right'];
-    const each: Asked = { left: ['accuracy'], right: ['meanAbsoluteError'] };
+    const each: MetricsOption = { left: ['accuracy'], right: ['meanAbsoluteError'] };
     const found = await measured(program(loss, each, outputs), [[3, batch]]);
     assert.deepEqual(Object.keys(found), ['loss', 'left_accuracy', 'right_meanAbsoluteError']);
     near(found, { left_accuracy: 1 / 3, right_meanAbsoluteError: 2 });
@@ -126,12 +126,12 @@ describe('metrics', () => {
     await assert.rejects(measured(wrong, [[3, batch]]), /names middle, and the outputs of the model are left, right;/);
   });
 
-  it('say what is wrong with them, and what to do', async () => {
+  it('report errors with advice', async () => {
     const of = (...metrics: readonly unknown[]) =>
-      measured(program('sparseSoftmaxCrossEntropy', metrics as Asked), [[3, { x: logits, y: classes }]]);
+      measured(program('sparseSoftmaxCrossEntropy', metrics as MetricsOption), [[3, { x: logits, y: classes }]]);
     await assert.rejects(
       of('top3Accuracy'),
-      /top3Accuracy, which says nothing where the model knows 3 classes; use accuracy/,
+      /top3Accuracy, which is always 1 for a model with 3 classes; use accuracy/,
     );
     await assert.rejects(
       of({ own: (_: unknown, __: unknown, p: unknown) => p }),

@@ -7,12 +7,12 @@ import { GraphError } from '../graph-error.ts';
 
 /** An output of a model for one batch. */
 export interface Output {
-  /** The name of the layer that makes it. */
+  /** The name of the output layer. */
   name: string;
   shape: readonly number[];
 }
 
-/** A tensor for the loss that comes with each batch: y, or the weights of the samples. */
+/** A loss input supplied by each batch: y or the sample weights. */
 export interface Target extends Omit<Feed, 'value'> {
   shape: readonly number[];
   dtype: DType;
@@ -27,19 +27,19 @@ export interface Term extends LossOptions {
   y: number | undefined;
 }
 
-/** What a training minimizes: one function of all outputs, or a sum of losses of single outputs. */
+/** The training objective: either one joint function of all outputs or a sum of per-output losses. */
 export interface Objective {
-  /** All y come first, then the weights. */
+  /** All y tensors, followed by the sample weights. */
   targets: readonly Target[];
-  whole?: LossFunction;
-  /** Empty if there is `whole`. */
+  jointLoss?: LossFunction;
+  /** Empty if `jointLoss` is set. */
   terms: readonly Term[];
 }
 
 /**
- * Finds the loss of each output, and the tensors that batches must have for it. `example` is a batch of the training. It tells whether
- * samples have weights, and the type and shape of the y that loss functions get. Without an example, that y is like the prediction. Throws
- * {@link GraphError} if the losses do not fit the outputs.
+ * Resolves the loss of each output and the targets that batches must supply. `example` determines whether there are
+ * sample weights, and the dtype and shape of y for custom losses. Without it, y is assumed to match the prediction.
+ * Throws {@link GraphError} if the losses do not match the outputs.
  */
 export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Batch): Objective {
   const samples = outputs[0]?.shape[0] ?? 0;
@@ -48,7 +48,7 @@ export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Ba
       ? []
       : [{ part: 'sampleWeight', name: 'sampleWeight', shape: [samples], dtype: 'float32' }];
   if (typeof loss === 'function' && (outputs.length > 1 || isRecord(example?.y))) {
-    return { whole: loss, terms: [], targets: [...targetsOfAll(outputs, example), ...weight] };
+    return { jointLoss: loss, terms: [], targets: [...targetsOfAll(outputs, example), ...weight] };
   }
   const targets: Target[] = [];
   const terms = settingsOf(loss, outputs).map(({ output, settings }): Term => {
@@ -58,22 +58,24 @@ export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Ba
     if (typeof settings.fn === 'function' && example !== undefined && data === undefined)
       return { ...settings, output, y: undefined };
     const like =
-      typeof settings.fn === 'function' ? likeData(feed.name, data, samples, [shape]) : likeLoss(settings.fn, shape);
+      typeof settings.fn === 'function'
+        ? targetForData(feed.name, data, samples, [shape])
+        : targetForLoss(settings.fn, shape);
     return { ...settings, output, y: targets.push({ ...feed, ...like }) - 1 };
   });
   return { terms, targets: [...targets, ...weight] };
 }
 
-/** Whether a loss is a function of the program. Only a batch can tell type and shape of its y. */
-export function wantsExample(loss: Loss): boolean {
+/** Whether any loss is user-defined, in which case the dtype and shape of y must be inferred from a batch. */
+export function needsExample(loss: Loss): boolean {
   if (typeof loss !== 'object') return typeof loss === 'function';
   return Object.values(loss).some(
-    (each) => typeof each === 'function' || (typeof each === 'object' && wantsExample(each)),
+    (each) => typeof each === 'function' || (typeof each === 'object' && needsExample(each)),
   );
 }
 
-/** Shape and type of the y that a loss needs for a prediction of this shape. */
-export function likeLoss(loss: BuiltinLoss, prediction: readonly number[]): Pick<Target, 'shape' | 'dtype'> {
+/** Shape and dtype of y for a built-in loss and a given prediction shape. */
+export function targetForLoss(loss: BuiltinLoss, prediction: readonly number[]): Pick<Target, 'shape' | 'dtype'> {
   return loss === 'sparseSoftmaxCrossEntropy'
     ? { shape: prediction.slice(0, -1), dtype: 'int32' }
     : { shape: [...prediction], dtype: 'float32' };
@@ -95,11 +97,11 @@ function targetsOfAll(outputs: readonly Output[], example: Batch | undefined): T
   const samples = shapes[0]?.[0] ?? 0;
   if (example !== undefined && example.y === undefined) return [];
   const given = isRecord(example?.y) ? Object.entries(example.y) : [['y', example?.y] as const];
-  return given.map(([name, data]) => ({ part: 'y', name, ...likeData(name, data, samples, shapes) }));
+  return given.map(([name, data]) => ({ part: 'y', name, ...targetForData(name, data, samples, shapes) }));
 }
 
-/** Guesses the shape of y from its length. It is that of a prediction of the same length, or otherwise a row for each sample. */
-function likeData(
+/** Infers the shape of y from its length: the shape of an equally long prediction, or else one row per sample. */
+function targetForData(
   name: string,
   data: BatchData | undefined,
   samples: number,
@@ -139,16 +141,16 @@ function settingsOf(loss: Loss, outputs: readonly Output[]): Each[] {
   }
   const unknown = Object.keys(loss).filter((name) => !names.includes(name));
   if (unknown.length > 0) {
-    const advice = 'a loss has the name of the layer that its output comes from: give that layer a name';
+    const advice = 'losses are keyed by the name of the output layer, so give that layer a name';
     throw new GraphError(
       'unsupported',
       `loss names ${unknown.join(', ')}, and the outputs of the model are ${names.join(', ')}; ${advice}`,
     );
   }
   return outputs.flatMap(({ name }, output) => {
-    const own = loss[name];
-    if (own === undefined) return [];
-    return [{ output, settings: resolve(own) }];
+    const outputLoss = loss[name];
+    if (outputLoss === undefined) return [];
+    return [{ output, settings: resolve(outputLoss) }];
   });
 }
 

@@ -4,15 +4,15 @@ import { lossOf, stockLoss } from '../loss/loss.ts';
 import { dataOf, objectiveOf } from '../loss/objective.ts';
 import { outputsOf } from '../model.ts';
 
-/** The loss of a program, computed by TensorFlow.js's ops alone for one batch. */
+/** A program's loss for one batch, computed with TensorFlow.js ops only. */
 export interface StockLoss {
-  /** The tensors of the batch that it needs, on the current backend. */
+  /** The batch's targets, on the current backend. */
   fed: readonly Tensor[];
-  /** Computes the loss of the model's outputs, which are logits for cross entropies. Penalties of regularizers are not included. */
+  /** Takes the model's outputs (logits for cross-entropy losses). Excludes regularization penalties. */
   of: (outputs: Tensor | Tensor[]) => Tensor;
 }
 
-/** Without a batch, zeros take its place. */
+/** If `batch` is omitted, the targets are zeros. */
 export function stockLossOf(
   { program, batchSize }: { program: { loss: Loss }; batchSize: number },
   model: LayersModel,

@@ -2,8 +2,8 @@ import { tf } from '../../engine/tf.ts';
 import type { LearningRate, OptimizerOptions } from '../../program/optimizer.ts';
 
 /**
- * TensorFlow.js's own optimizer with these settings. It keeps the learning rate of the first step. It has neither decay nor clipping, and
- * its adam takes the place of adamw and lamb.
+ * The closest TensorFlow.js optimizer. It has a constant learning rate and no weight decay or clipping, and Adam stands
+ * in for AdamW and LAMB.
  */
 export function stockOptimizer(settings: OptimizerOptions): InstanceType<typeof tf.Optimizer> {
   const rate = firstRate(settings.learningRate);

@@ -6,9 +6,9 @@ import { stockLossOf } from './stock-loss.ts';
 import { stockOptimizer } from './stock-optimizer.ts';
 
 /**
- * The peak memory of TensorFlow.js's own training step, `optimizer.minimize`, in bytes: weights, state of the optimizer, the batch and all
- * that its tape keeps. For that, its tape and optimizer run with the kernels of the WASM engine on a backend that only computes shapes. 0
- * if TensorFlow.js cannot train the program.
+ * Peak memory of a stock TensorFlow.js step (`optimizer.minimize`): weights, optimizer state, the batch and everything
+ * on the tape. It is computed by running the step with the WASM engine's kernels on a shape-only backend. Returns 0 if
+ * TensorFlow.js cannot train the program.
  */
 export async function stockPeakBytes<P>(request: CaptureRequest<P>): Promise<number> {
   const { stock } = await shapeBackends();
@@ -49,12 +49,13 @@ export async function stockPeakBytes<P>(request: CaptureRequest<P>): Promise<num
 }
 
 /**
- * Runs `body` with another gradient of Mean, which takes as many bytes as TensorFlow.js's own. That one fills an array of ones in
- * JavaScript, as large as the input. For a network with batch normalisation this takes seconds, and no number is needed here.
+ * Runs `body` with a Mean gradient that allocates the same bytes as the stock one but is faster to trace. The stock
+ * gradient fills an input-sized array of ones in JavaScript, which takes seconds for a network with batch
+ * normalization, and the values are not needed here.
  */
 function withMeanUnfilled(body: () => void): void {
-  const own = tf.getGradient('Mean');
-  const gradFunc: typeof own.gradFunc = (dy, saved, attrs) => {
+  const original = tf.getGradient('Mean');
+  const gradFunc: typeof original.gradFunc = (dy, saved, attrs) => {
     const [x] = saved as [Tensor];
     const axes = new Set(tf.util.parseAxisParam(attrs['axis'] as number | number[], x.shape));
     const spread = () => {
@@ -67,11 +68,11 @@ function withMeanUnfilled(body: () => void): void {
     return { x: spread };
   };
   tf.unregisterGradient('Mean');
-  tf.registerGradient({ ...own, gradFunc });
+  tf.registerGradient({ ...original, gradFunc });
   try {
     body();
   } finally {
     tf.unregisterGradient('Mean');
-    tf.registerGradient(own);
+    tf.registerGradient(original);
   }
 }

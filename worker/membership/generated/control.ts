@@ -24,7 +24,7 @@ export const protobufPackage = "hayate.membership.v1";
 
 export const protobufFileName = "control.proto";
 
-/** A receiver ignores a body that it does not know. */
+/** Receivers ignore unknown bodies. */
 export interface MemberMessage {
   readonly body:
     | { readonly $case: "hello"; readonly value: Hello }
@@ -34,29 +34,29 @@ export interface MemberMessage {
     | { readonly $case: "abort"; readonly value: Abort }
     | { readonly $case: "stopRequest"; readonly value: StopRequest }
     | { readonly $case: "done"; readonly value: Done }
-    | { readonly $case: "introduction"; readonly value: Introduction }
-    | { readonly $case: "measured"; readonly value: Measured }
+    | { readonly $case: "peerInfo"; readonly value: PeerInfo }
+    | { readonly $case: "validationReport"; readonly value: ValidationReport }
     | undefined;
 }
 
 export interface CoordinatorMessage {
   readonly body:
     | { readonly $case: "welcome"; readonly value: Welcome }
-    | { readonly $case: "refusal"; readonly value: Refusal }
-    | { readonly $case: "table"; readonly value: Table }
+    | { readonly $case: "rejection"; readonly value: Rejection }
+    | { readonly $case: "table"; readonly value: PeerTable }
     | { readonly $case: "constants"; readonly value: Constants }
     | { readonly $case: "start"; readonly value: Start }
-    | { readonly $case: "pulse"; readonly value: Pulse }
+    | { readonly $case: "heartbeat"; readonly value: CoordinatorHeartbeat }
     | { readonly $case: "abort"; readonly value: Abort }
     | { readonly $case: "stop"; readonly value: Stop }
-    | { readonly $case: "dismissed"; readonly value: Dismissed }
-    | { readonly $case: "judged"; readonly value: ValidationDecision }
+    | { readonly $case: "completed"; readonly value: Completed }
+    | { readonly $case: "validationDecision"; readonly value: ValidationDecision }
     | undefined;
 }
 
 /**
- * A member's first message. Rank 0 refuses a member of another job, attempt or protocol version.
- * These fields must not change: every version has to read them, to say that versions differ.
+ * A member's first message. Rank 0 rejects members from another job, attempt or protocol version. These fields must not
+ * change, so that any version can report a version mismatch.
  */
 export interface Hello {
   readonly protocolVersion: number;
@@ -69,33 +69,33 @@ export interface Hello {
 export interface Welcome {
 }
 
-export interface Refusal {
-  /** A key of the exit codes. */
+export interface Rejection {
+  /** A failure class from crds/exit-codes.ts. */
   readonly class: string;
   readonly reason: string;
-  /** Rank 0 belongs to another attempt, which may be about to end: the member should dial again. */
+  /** Rank 0 belongs to another job or attempt that may exit soon, so the member should retry. */
   readonly retry: boolean;
 }
 
-/** What a member computes on, and how the others reach it. */
-export interface Introduction {
-  /** "cpu", or the name of the GPU, as "NVIDIA H200". */
+/** A member's device and connection parameters. */
+export interface PeerInfo {
+  /** "cpu", or the GPU model, e.g. "NVIDIA H200". */
   readonly device: string;
-  /** The library by which GPUs exchange gradients, as "NCCL 2.32.3". Empty if threads of the host exchange them. */
+  /** GPU communication library, e.g. "NCCL 2.32.3". Empty on CPUs. */
   readonly library: string;
-  /** With rank 0's NCCL unique id all GPUs find each other. Other ranks have none. */
+  /** Bootstrap data with the NCCL unique ID. Set by rank 0 only. */
   readonly uniqueId: Uint8Array;
-  /** Port for the gradient exchange between CPUs, and the number of channels that the rank offers. Both are 0 on a GPU. */
+  /** Port and channel count for the CPU all-reduce. Both are 0 on a GPU. */
   readonly port: number;
   readonly channels: number;
 }
 
-/** The introductions of all members, by rank. They fit each other. */
-export interface Table {
-  readonly members: readonly Introduction[];
+/** All members, indexed by rank. Sent after checking that they are compatible. */
+export interface PeerTable {
+  readonly members: readonly PeerInfo[];
 }
 
-/** Constants of the cost formulas: a member sends what it has measured, rank 0 what all use. */
+/** Cost model parameters. Members send their calibration results, and rank 0 broadcasts the merged values. */
 export interface Constants {
   readonly alphaSeconds: number;
   readonly betaSecondsPerByte: number;
@@ -104,14 +104,14 @@ export interface Constants {
   readonly localBetaSecondsPerByte?: number | undefined;
 }
 
-/** What a member would run. */
+/** A member's plan and initial state. */
 export interface Ready {
-  /** From coarse to fine, so that the first difference between two members has a name. */
+  /** Ordered from coarse to fine, so that the first mismatch identifies the cause. */
   readonly plan: readonly PlanPart[];
-  /** First step that it would run. */
+  /** First step to run. */
   readonly step: number;
   readonly stateDigest: string;
-  /** An earlier attempt has finished the training. Only rank 0 knows. */
+  /** An earlier attempt has finished training. Set by rank 0 only. */
   readonly finished: boolean;
 }
 
@@ -120,70 +120,68 @@ export interface PlanPart {
   readonly digest: string;
 }
 
-/** The training starts. */
+/** Tells all members to start training. */
 export interface Start {
   readonly step: number;
   readonly stateDigest: string;
-  /** Ranks whose state differs from rank 0's. They fetch rank 0's first. */
+  /** Ranks whose state differs from rank 0's. They must call FetchState first. */
   readonly fetching: readonly number[];
   /** There is nothing left to train. */
   readonly finished: boolean;
 }
 
-/** The member is alive. */
 export interface Heartbeat {
-  /** Steps done. */
+  /** Number of completed steps. */
   readonly step: number;
-  /** The member's own losses since its last heartbeat; the last one belongs to `step`. */
+  /** Local losses since the last heartbeat. The last one belongs to `step`. */
   readonly losses: readonly number[];
 }
 
-/** Rank 0 is alive. */
-export interface Pulse {
-  /** Mean loss over all ranks, of the newest step whose loss all have sent. */
+export interface CoordinatorHeartbeat {
+  /** Mean loss over all ranks, for the latest step that all have reported. */
   readonly loss?: number | undefined;
 }
 
-/** The attempt is over. */
+/** Terminates the attempt. */
 export interface Abort {
-  /** A key of the exit codes. */
+  /** A failure class from crds/exit-codes.ts. */
   readonly class: string;
-  /** The rank that failed first. Absent if nobody knows. */
+  /** The rank that failed first, if known. */
   readonly blamedRank?: number | undefined;
   readonly message: string;
 }
 
-/** The member was asked to end (SIGTERM). */
+/** The member received SIGTERM. */
 export interface StopRequest {
 }
 
 export interface Stop {
-  /** Every member ends when it has done this many steps. */
+  /** All members stop after this many steps. */
   readonly afterStep: number;
   readonly requestedBy: number;
 }
 
-/** What a member has measured on its part of the validation samples. */
-export interface Measured {
-  /** Steps done. */
+/** A member's metrics for its shard of the validation data. */
+export interface ValidationReport {
+  /** Number of completed steps. */
   readonly step: number;
-  readonly measures: readonly Measure[];
+  readonly measures: readonly MetricSum[];
 }
 
-/** A metric is `sum` / `count`, after both have been added up over all members. */
-export interface Measure {
+/** A metric is `sum` / `count`, each summed over all members. */
+export interface MetricSum {
   readonly name: string;
   readonly sum: number;
   readonly count: number;
 }
 
-/** How good the model is, by the measurements of all members. */
+/** Global validation metrics and the early-stopping decision. */
 export interface ValidationDecision {
   readonly step: number;
   readonly metrics: { [key: string]: number };
   /** The model is the best so far. */
   readonly isBest: boolean;
-  /** Why the training ends now, for people. Absent if it goes on. */
+  /** Human-readable reason for early stopping. Absent if training continues. */
   readonly stopReason?: string | undefined;
 }
 
@@ -192,14 +190,14 @@ export interface ValidationDecision_MetricsEntry {
   readonly value: number;
 }
 
-/** The member has finished all steps. It stays until all have. */
+/** The member has finished all steps and is waiting at the final barrier. */
 export interface Done {
   readonly step: number;
   readonly weightsDigest: string;
 }
 
-/** All members have finished, and may leave. */
-export interface Dismissed {
+/** All members have finished and may exit. */
+export interface Completed {
 }
 
 export interface StateChunk {
@@ -234,11 +232,11 @@ export const MemberMessage: MessageFns<MemberMessage> = {
       case "done":
         Done.encode(message.body.value, writer.uint32(58).fork()).join();
         break;
-      case "introduction":
-        Introduction.encode(message.body.value, writer.uint32(66).fork()).join();
+      case "peerInfo":
+        PeerInfo.encode(message.body.value, writer.uint32(66).fork()).join();
         break;
-      case "measured":
-        Measured.encode(message.body.value, writer.uint32(74).fork()).join();
+      case "validationReport":
+        ValidationReport.encode(message.body.value, writer.uint32(74).fork()).join();
         break;
     }
     return writer;
@@ -318,7 +316,7 @@ export const MemberMessage: MessageFns<MemberMessage> = {
               break;
             }
 
-            message.body = { $case: "introduction", value: Introduction.decode(reader, reader.uint32()) };
+            message.body = { $case: "peerInfo", value: PeerInfo.decode(reader, reader.uint32()) };
             continue;
           }
           case 9: {
@@ -326,7 +324,7 @@ export const MemberMessage: MessageFns<MemberMessage> = {
               break;
             }
 
-            message.body = { $case: "measured", value: Measured.decode(reader, reader.uint32()) };
+            message.body = { $case: "validationReport", value: ValidationReport.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -352,11 +350,11 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
       case "welcome":
         Welcome.encode(message.body.value, writer.uint32(10).fork()).join();
         break;
-      case "refusal":
-        Refusal.encode(message.body.value, writer.uint32(18).fork()).join();
+      case "rejection":
+        Rejection.encode(message.body.value, writer.uint32(18).fork()).join();
         break;
       case "table":
-        Table.encode(message.body.value, writer.uint32(26).fork()).join();
+        PeerTable.encode(message.body.value, writer.uint32(26).fork()).join();
         break;
       case "constants":
         Constants.encode(message.body.value, writer.uint32(34).fork()).join();
@@ -364,8 +362,8 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
       case "start":
         Start.encode(message.body.value, writer.uint32(42).fork()).join();
         break;
-      case "pulse":
-        Pulse.encode(message.body.value, writer.uint32(50).fork()).join();
+      case "heartbeat":
+        CoordinatorHeartbeat.encode(message.body.value, writer.uint32(50).fork()).join();
         break;
       case "abort":
         Abort.encode(message.body.value, writer.uint32(58).fork()).join();
@@ -373,10 +371,10 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
       case "stop":
         Stop.encode(message.body.value, writer.uint32(66).fork()).join();
         break;
-      case "dismissed":
-        Dismissed.encode(message.body.value, writer.uint32(74).fork()).join();
+      case "completed":
+        Completed.encode(message.body.value, writer.uint32(74).fork()).join();
         break;
-      case "judged":
+      case "validationDecision":
         ValidationDecision.encode(message.body.value, writer.uint32(82).fork()).join();
         break;
     }
@@ -409,7 +407,7 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
               break;
             }
 
-            message.body = { $case: "refusal", value: Refusal.decode(reader, reader.uint32()) };
+            message.body = { $case: "rejection", value: Rejection.decode(reader, reader.uint32()) };
             continue;
           }
           case 3: {
@@ -417,7 +415,7 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
               break;
             }
 
-            message.body = { $case: "table", value: Table.decode(reader, reader.uint32()) };
+            message.body = { $case: "table", value: PeerTable.decode(reader, reader.uint32()) };
             continue;
           }
           case 4: {
@@ -441,7 +439,7 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
               break;
             }
 
-            message.body = { $case: "pulse", value: Pulse.decode(reader, reader.uint32()) };
+            message.body = { $case: "heartbeat", value: CoordinatorHeartbeat.decode(reader, reader.uint32()) };
             continue;
           }
           case 7: {
@@ -465,7 +463,7 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
               break;
             }
 
-            message.body = { $case: "dismissed", value: Dismissed.decode(reader, reader.uint32()) };
+            message.body = { $case: "completed", value: Completed.decode(reader, reader.uint32()) };
             continue;
           }
           case 10: {
@@ -473,7 +471,7 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
               break;
             }
 
-            message.body = { $case: "judged", value: ValidationDecision.decode(reader, reader.uint32()) };
+            message.body = { $case: "validationDecision", value: ValidationDecision.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -614,12 +612,12 @@ export const Welcome: MessageFns<Welcome> = {
   },
 };
 
-function createBaseRefusal(): Refusal {
+function createBaseRejection(): Rejection {
   return { class: "", reason: "", retry: false };
 }
 
-export const Refusal: MessageFns<Refusal> = {
-  encode(message: Refusal, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+export const Rejection: MessageFns<Rejection> = {
+  encode(message: Rejection, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.class !== "") {
       writer.uint32(10).string(message.class);
     }
@@ -632,7 +630,7 @@ export const Refusal: MessageFns<Refusal> = {
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): Refusal {
+  decode(input: BinaryReader | Uint8Array, length?: number): Rejection {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -641,7 +639,7 @@ export const Refusal: MessageFns<Refusal> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseRefusal() as any;
+      const message = createBaseRejection() as any;
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
@@ -682,12 +680,12 @@ export const Refusal: MessageFns<Refusal> = {
   },
 };
 
-function createBaseIntroduction(): Introduction {
+function createBasePeerInfo(): PeerInfo {
   return { device: "", library: "", uniqueId: new Uint8Array(0), port: 0, channels: 0 };
 }
 
-export const Introduction: MessageFns<Introduction> = {
-  encode(message: Introduction, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+export const PeerInfo: MessageFns<PeerInfo> = {
+  encode(message: PeerInfo, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.device !== "") {
       writer.uint32(10).string(message.device);
     }
@@ -706,7 +704,7 @@ export const Introduction: MessageFns<Introduction> = {
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): Introduction {
+  decode(input: BinaryReader | Uint8Array, length?: number): PeerInfo {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -715,7 +713,7 @@ export const Introduction: MessageFns<Introduction> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseIntroduction() as any;
+      const message = createBasePeerInfo() as any;
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
@@ -772,19 +770,19 @@ export const Introduction: MessageFns<Introduction> = {
   },
 };
 
-function createBaseTable(): Table {
+function createBasePeerTable(): PeerTable {
   return { members: [] };
 }
 
-export const Table: MessageFns<Table> = {
-  encode(message: Table, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+export const PeerTable: MessageFns<PeerTable> = {
+  encode(message: PeerTable, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     for (const v of message.members) {
-      Introduction.encode(v!, writer.uint32(10).fork()).join();
+      PeerInfo.encode(v!, writer.uint32(10).fork()).join();
     }
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): Table {
+  decode(input: BinaryReader | Uint8Array, length?: number): PeerTable {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -793,7 +791,7 @@ export const Table: MessageFns<Table> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseTable() as any;
+      const message = createBasePeerTable() as any;
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
@@ -802,7 +800,7 @@ export const Table: MessageFns<Table> = {
               break;
             }
 
-            message.members.push(Introduction.decode(reader, reader.uint32()));
+            message.members.push(PeerInfo.decode(reader, reader.uint32()));
             continue;
           }
         }
@@ -1214,19 +1212,19 @@ export const Heartbeat: MessageFns<Heartbeat> = {
   },
 };
 
-function createBasePulse(): Pulse {
+function createBaseCoordinatorHeartbeat(): CoordinatorHeartbeat {
   return { loss: undefined };
 }
 
-export const Pulse: MessageFns<Pulse> = {
-  encode(message: Pulse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+export const CoordinatorHeartbeat: MessageFns<CoordinatorHeartbeat> = {
+  encode(message: CoordinatorHeartbeat, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.loss !== undefined) {
       writer.uint32(9).double(message.loss);
     }
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): Pulse {
+  decode(input: BinaryReader | Uint8Array, length?: number): CoordinatorHeartbeat {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -1235,7 +1233,7 @@ export const Pulse: MessageFns<Pulse> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBasePulse() as any;
+      const message = createBaseCoordinatorHeartbeat() as any;
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
@@ -1420,22 +1418,22 @@ export const Stop: MessageFns<Stop> = {
   },
 };
 
-function createBaseMeasured(): Measured {
+function createBaseValidationReport(): ValidationReport {
   return { step: 0, measures: [] };
 }
 
-export const Measured: MessageFns<Measured> = {
-  encode(message: Measured, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+export const ValidationReport: MessageFns<ValidationReport> = {
+  encode(message: ValidationReport, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.step !== 0) {
       writer.uint32(8).uint32(message.step);
     }
     for (const v of message.measures) {
-      Measure.encode(v!, writer.uint32(18).fork()).join();
+      MetricSum.encode(v!, writer.uint32(18).fork()).join();
     }
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): Measured {
+  decode(input: BinaryReader | Uint8Array, length?: number): ValidationReport {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -1444,7 +1442,7 @@ export const Measured: MessageFns<Measured> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseMeasured() as any;
+      const message = createBaseValidationReport() as any;
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
@@ -1461,7 +1459,7 @@ export const Measured: MessageFns<Measured> = {
               break;
             }
 
-            message.measures.push(Measure.decode(reader, reader.uint32()));
+            message.measures.push(MetricSum.decode(reader, reader.uint32()));
             continue;
           }
         }
@@ -1477,12 +1475,12 @@ export const Measured: MessageFns<Measured> = {
   },
 };
 
-function createBaseMeasure(): Measure {
+function createBaseMetricSum(): MetricSum {
   return { name: "", sum: 0, count: 0 };
 }
 
-export const Measure: MessageFns<Measure> = {
-  encode(message: Measure, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+export const MetricSum: MessageFns<MetricSum> = {
+  encode(message: MetricSum, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.name !== "") {
       writer.uint32(10).string(message.name);
     }
@@ -1495,7 +1493,7 @@ export const Measure: MessageFns<Measure> = {
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): Measure {
+  decode(input: BinaryReader | Uint8Array, length?: number): MetricSum {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -1504,7 +1502,7 @@ export const Measure: MessageFns<Measure> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseMeasure() as any;
+      const message = createBaseMetricSum() as any;
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
@@ -1741,16 +1739,16 @@ export const Done: MessageFns<Done> = {
   },
 };
 
-function createBaseDismissed(): Dismissed {
+function createBaseCompleted(): Completed {
   return {};
 }
 
-export const Dismissed: MessageFns<Dismissed> = {
-  encode(_: Dismissed, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+export const Completed: MessageFns<Completed> = {
+  encode(_: Completed, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): Dismissed {
+  decode(input: BinaryReader | Uint8Array, length?: number): Completed {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -1759,7 +1757,7 @@ export const Dismissed: MessageFns<Dismissed> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseDismissed() as any;
+      const message = createBaseCompleted() as any;
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
@@ -1822,10 +1820,10 @@ export const StateChunk: MessageFns<StateChunk> = {
   },
 };
 
-/** Rank 0 of an attempt coordinates its group. The other ranks, and its own, are members. */
+/** Rank 0 coordinates the process group of an attempt. Every rank, including rank 0, is a member. */
 export type ControlService = typeof ControlService;
 export const ControlService = {
-  /** One stream for each member, open for the whole attempt. When it breaks, each end takes the other for lost. */
+  /** One stream per member, open for the whole attempt. If it breaks, each end considers the other lost. */
   join: {
     path: "/hayate.membership.v1.Control/Join" as const,
     requestStream: true as const,
@@ -1835,7 +1833,7 @@ export const ControlService = {
     responseSerialize: (value: CoordinatorMessage): Buffer => Buffer.from(CoordinatorMessage.encode(value).finish()),
     responseDeserialize: (value: Buffer): CoordinatorMessage => CoordinatorMessage.decode(value),
   },
-  /** Rank 0's training state in the checkpoint format, for a member that would start from different bytes. */
+  /** Streams rank 0's training state in checkpoint format to a member whose state differs. */
   fetchState: {
     path: "/hayate.membership.v1.Control/FetchState" as const,
     requestStream: false as const,
@@ -1848,18 +1846,18 @@ export const ControlService = {
 } as const;
 
 export interface ControlServer extends UntypedServiceImplementation {
-  /** One stream for each member, open for the whole attempt. When it breaks, each end takes the other for lost. */
+  /** One stream per member, open for the whole attempt. If it breaks, each end considers the other lost. */
   join: handleBidiStreamingCall<MemberMessage, CoordinatorMessage>;
-  /** Rank 0's training state in the checkpoint format, for a member that would start from different bytes. */
+  /** Streams rank 0's training state in checkpoint format to a member whose state differs. */
   fetchState: handleServerStreamingCall<Hello, StateChunk>;
 }
 
 export interface ControlClient extends Client {
-  /** One stream for each member, open for the whole attempt. When it breaks, each end takes the other for lost. */
+  /** One stream per member, open for the whole attempt. If it breaks, each end considers the other lost. */
   join(): ClientDuplexStream<MemberMessage, CoordinatorMessage>;
   join(options: Partial<CallOptions>): ClientDuplexStream<MemberMessage, CoordinatorMessage>;
   join(metadata: Metadata, options?: Partial<CallOptions>): ClientDuplexStream<MemberMessage, CoordinatorMessage>;
-  /** Rank 0's training state in the checkpoint format, for a member that would start from different bytes. */
+  /** Streams rank 0's training state in checkpoint format to a member whose state differs. */
   fetchState(request: Hello, options?: Partial<CallOptions>): ClientReadableStream<StateChunk>;
   fetchState(request: Hello, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<StateChunk>;
 }

@@ -3,7 +3,7 @@ import { planBuckets } from '../../communication/schedule/buckets.ts';
 import type { Bucket } from '../../communication/types.ts';
 import type { Graph, Node, Value, ValueId, Variable } from '../../graph/graph.ts';
 
-/** A graph of random shape that no model has to have, for tests of the planner; and what else it is planned with. */
+/** A random graph and the other planner inputs, for property tests. The graph need not resemble a real model. */
 export interface ArbitraryStep {
   graph: Graph;
   buckets: Bucket[];
@@ -13,8 +13,8 @@ export interface ArbitraryStep {
 
 const size = fc.integer({ min: 1, max: 64 });
 /**
- * Chooses among what exists, from 0 (the first) to below 1 (the newest). Not fc.double: most doubles are next to 0, and
- * everything would be made of the first value.
+ * A position in [0, 1) that selects an existing value. Avoids fc.double, whose results cluster near 0 and would almost
+ * always select the first value.
  */
 export const choice = fc.integer({ min: 0, max: 999 }).map((thousandths) => thousandths / 1000);
 
@@ -29,7 +29,7 @@ const nodeShape = fc.record({
 export const arbitraryStep: fc.Arbitrary<ArbitraryStep> = fc
   .record({
     feeds: fc.array(size, { minLength: 1, maxLength: 2 }),
-    draws: fc.array(size, { maxLength: 2 }),
+    randomInputs: fc.array(size, { maxLength: 2 }),
     constants: fc.array(size, { maxLength: 2 }),
     variables: fc.array(
       fc.record({ elements: size, layer: fc.integer({ min: 1, max: 4 }), averaged: fc.boolean(), at: choice }),
@@ -56,18 +56,18 @@ export const arbitraryStep: fc.Arbitrary<ArbitraryStep> = fc
       name: `x${index}`,
       value: add(elements),
     }));
-    const draws = shape.draws.map((elements) => {
+    const randomInputs = shape.randomInputs.map((elements) => {
       return { value: add(elements), distribution: { kind: 'uniform', min: 0, max: 1 } as const };
     });
     const constants = shape.constants.map((elements) => ({ value: add(elements), data: new Float32Array(elements) }));
     const weights = shape.variables.map(({ elements }) => add(elements));
-    const made: ValueId[] = [];
+    const defined: ValueId[] = [];
     for (const [at, node] of [...shape.forward, ...shape.backward].entries()) {
       const inputs = node.inputs.map((chosen) => Math.floor(chosen * values.length));
       const source = inputs[0] as ValueId;
       const root = values[source]?.aliasOf ?? source;
       const outputs = node.alias ? [add(1, root)] : node.outputs.map((elements) => add(elements));
-      made.push(...outputs);
+      defined.push(...outputs);
       const backward = node.weightGradient ? 'weightGradient' : 'inputGradient';
       nodes.push({
         id: at,
@@ -81,7 +81,7 @@ export const arbitraryStep: fc.Arbitrary<ArbitraryStep> = fc
       temporaries.push(node.alias ? 0 : node.temporaries);
     }
     const variables = shape.variables.map(({ elements, layer, averaged, at }, index): Variable => {
-      const localGradient = made[Math.floor(at * made.length)] as ValueId;
+      const localGradient = defined[Math.floor(at * defined.length)] as ValueId;
       const kind = averaged ? 'averaged' : 'trained';
       return {
         index,
@@ -98,9 +98,9 @@ export const arbitraryStep: fc.Arbitrary<ArbitraryStep> = fc
       nodes,
       variables,
       constants,
-      draws,
+      randomInputs,
       feeds,
-      loss: made[0] as ValueId,
+      loss: defined[0] as ValueId,
       outputs: [],
       layerCount: 4,
     };

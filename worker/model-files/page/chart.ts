@@ -1,83 +1,82 @@
 import type { Scale } from './scale.ts';
 
-/** A chart of a training's page. */
+/** A chart on the report page. */
 export interface Chart {
   title: string;
-  /** The result in a few words, beside the title. When a person points at a value, its reading stands there. */
+  /** Short text next to the title. It is replaced by a reading while the user hovers over the chart. */
   summary: string;
-  /** Where the values lie, from 0 to 1. */
-  across: readonly number[];
-  /** Below the axis. */
+  /** Horizontal position of each value, from 0 to 1. */
+  positions: readonly number[];
+  /** Labels of the x axis. */
   labels: readonly { at: number; text: string }[];
   values: readonly number[];
   look: 'line' | 'area';
-  up: Scale;
-  /** Another curve over the same axes. */
-  second?: { names: readonly [first: string, second: string]; across: readonly number[]; values: readonly number[] };
-  /** A value of the upward axis as text. */
+  yScale: Scale;
+  /** A second series on the same axes. */
+  second?: { names: readonly [first: string, second: string]; positions: readonly number[]; values: readonly number[] };
+  /** Formats a y-axis value. */
   text: (value: number) => string;
-  /** A level to compare with. */
+  /** A horizontal reference line. */
   level?: { value: number; text: string } | undefined;
-  /** Text for each value, shown when a person points at it. */
+  /** Hover text for each value. */
   readings: readonly string[];
 }
 
-/** Up to so many values are also drawn as points. */
+/** Series up to this length also get point markers. */
 const fewValues = 24;
-/** Units of the drawing, which is stretched to the space on the page. */
+/** Size of the SVG viewBox, which is stretched to fit the page. */
 const size = 1000;
 
-/** Escapes text for HTML. */
-export function escaped(text: string): string {
+export function escapeHtml(text: string): string {
   return text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('"', '&quot;');
 }
 
-/** Data for a script in the same page. */
+/** Embeds JSON for the page's scripts. */
 export function dataScript(data: unknown, id = ''): string {
   const name = id === '' ? '' : ` id="${id}"`;
   return `<script type="application/json"${name}>${JSON.stringify(data).replaceAll('<', '\\u003c')}</script>`;
 }
 
-/** A chart as HTML: lines in a drawing that stretches, and texts that do not. */
+/** Lines are drawn in a stretched SVG. Text is HTML, so that it is not distorted. */
 export function chartHtml(chart: Chart): string {
-  const { title, summary, across, labels, up, text, level, readings, second } = chart;
+  const { title, summary, positions, labels, yScale, text, level, readings, second } = chart;
   const percent = (share: number) => `${(100 * share).toFixed(2)}%`;
-  const rules = up.ticks.map(
-    (value) => `<i style="bottom:${percent(up.place(value))}"><span>${escaped(text(value))}</span></i>`,
+  const rules = yScale.ticks.map(
+    (value) => `<i style="bottom:${percent(yScale.position(value))}"><span>${escapeHtml(text(value))}</span></i>`,
   );
   const compared =
     level === undefined
       ? ''
-      : `<i class="level" style="bottom:${percent(up.place(level.value))}"><b>${escaped(level.text)}</b></i>`;
+      : `<i class="level" style="bottom:${percent(yScale.position(level.value))}"><b>${escapeHtml(level.text)}</b></i>`;
   const below = labels.map(({ at, text: label }) => {
-    const shift = at > 0.95 ? 100 : 50; // the last label ends where the axis does
-    return `<span style="left:${percent(at)};translate:-${shift}%">${escaped(label)}</span>`;
+    const shift = at > 0.95 ? 100 : 50; // right-align the last label with the axis
+    return `<span style="left:${percent(at)};translate:-${shift}%">${escapeHtml(label)}</span>`;
   });
-  const [first, other] = (second?.names ?? []).map(escaped);
+  const [first, other] = (second?.names ?? []).map(escapeHtml);
   const names =
     second === undefined ? '' : `<small class="names"><b>${first}</b><b class="second">${other}</b></small>`;
-  const scale = up.isLogarithmic ? '<small>logarithmic scale</small>' : '';
+  const scale = yScale.isLogarithmic ? '<small>logarithmic scale</small>' : '';
   return `<figure class="chart">
-<figcaption><h2>${escaped(title)}${names}${scale}</h2><output class="reading">${escaped(summary)}</output></figcaption>
+<figcaption><h2>${escapeHtml(title)}${names}${scale}</h2><output class="reading">${escapeHtml(summary)}</output></figcaption>
 <div class="plot">${rules.join('')}
-<svg viewBox="0 0 ${size} ${size}" preserveAspectRatio="none" role="img" aria-label="${escaped(`${title}: ${summary}`)}">${drawn(chart)}</svg>
+<svg viewBox="0 0 ${size} ${size}" preserveAspectRatio="none" role="img" aria-label="${escapeHtml(`${title}: ${summary}`)}">${drawn(chart)}</svg>
 ${compared}<div class="cursor" hidden></div></div>
 <div class="labels" aria-hidden="true">${below.join('')}</div>
-${dataScript(across.map((at, point) => [Number(at.toFixed(4)), readings[point]]))}
+${dataScript(positions.map((at, point) => [Number(at.toFixed(4)), readings[point]]))}
 </figure>`;
 }
 
-function drawn({ values, look, across, up, second }: Chart): string {
-  const line = lineOf(across, values, up);
-  const [first = 0, last = 0] = [across[0], across.at(-1)].map((x) => size * (x as number));
+function drawn({ values, look, positions, yScale, second }: Chart): string {
+  const line = lineOf(positions, values, yScale);
+  const [first = 0, last = 0] = [positions[0], positions.at(-1)].map((x) => size * (x as number));
   const area = look === 'area' ? `<path class="fill" d="${line}L${last} ${size}L${first} ${size}Z"/>` : '';
-  const other = second && `<g class="second">${withDots(lineOf(second.across, second.values, up))}</g>`;
+  const other = second && `<g class="second">${withDots(lineOf(second.positions, second.values, yScale))}</g>`;
   return `${area}${withDots(line)}${other ?? ''}`;
 }
 
-function lineOf(across: readonly number[], values: readonly number[], up: Scale): string {
+function lineOf(positions: readonly number[], values: readonly number[], yScale: Scale): string {
   const points = values.map((value, at) => {
-    const [x, y] = [across[at] as number, 1 - up.place(value)];
+    const [x, y] = [positions[at] as number, 1 - yScale.position(value)];
     return `${(size * x).toFixed(1)} ${(size * y).toFixed(1)}`;
   });
   return `M${points.join('L')}`;

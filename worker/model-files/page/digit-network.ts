@@ -6,7 +6,7 @@ const one = z.tuple([z.literal(1), z.literal(1)]);
 const pair = z.tuple([z.int(), z.int()]);
 const activation = z.enum(['linear', 'relu']);
 
-/** The layers that recognize-digits.js can run, as TensorFlow.js describes them, with the settings that it assumes. */
+/** The layers and options that recognize-digits.js supports, in TensorFlow.js's serialization format. */
 const layerSchema = z.discriminatedUnion('class_name', [
   z.object({
     class_name: z.literal('Conv2D'),
@@ -39,14 +39,14 @@ const topologySchema = z.object({
   config: z.object({ layers: z.array(layerSchema) }),
 });
 
-/** A network that a page runs by itself. Numbers are float32 in base64, little-endian. */
+/** A layer that runs in the page. Weights are base64-encoded little-endian float32. */
 export type DigitLayer =
   | { kind: 'convolution'; shape: readonly number[]; padding: string; activation: string; kernel: string; bias: string }
   | { kind: 'maxPooling'; size: readonly number[] }
   | { kind: 'flatten' }
   | { kind: 'dense'; shape: readonly number[]; activation: string; kernel: string; bias: string };
 
-/** The layers of a model for digits, with their weights. Undefined if a page cannot run them. */
+/** The layers and weights of a digit classifier, or undefined if the page does not support them. */
 export function digitNetwork({ layers, tensors }: TrainedModel): DigitLayer[] | undefined {
   const topology = topologySchema.safeParse(layers.topology);
   if (!topology.success) return undefined;

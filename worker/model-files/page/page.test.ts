@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { History } from '../../checkpoint/history.ts';
 import type { TrainedModel } from '../layers-format.ts';
-import { runPage } from './page.ts';
+import { reportPage } from './page.ts';
 
 const span = { step: 1, steps: 1, loss: 0.5, seconds: 0.1, waitedSeconds: 0.02 };
 const history: History = {
@@ -33,48 +33,45 @@ const modelOf = (...layers: object[]): TrainedModel => ({
 
 const titles = (html: string) => [...html.matchAll(/<h2>([^<]*)/g)].map(([, title]) => title);
 
-describe('the page of a training', () => {
-  it('has a chart for everything that is known, and none for the rest', () => {
+describe('the report page', () => {
+  it('has charts only for the data that is available', () => {
     const model = modelOf(dense());
     const loss = 'Loss';
-    const [speed, waiting, memory] = ['Samples per second', 'Waiting for gradients', 'Memory over one step'];
-    assert.deepEqual(titles(runPage(model, history)), [loss, speed, waiting, memory]);
-    assert.deepEqual(titles(runPage(model, { ...history, workers: 1, memory: undefined })), [loss, speed]);
-    assert.deepEqual(titles(runPage(model, { ...history, spans: [] })), [memory]);
+    const [speed, waiting, memory] = ['Samples per second', 'Exposed communication', 'Memory over one step'];
+    assert.deepEqual(titles(reportPage(model, history)), [loss, speed, waiting, memory]);
+    assert.deepEqual(titles(reportPage(model, { ...history, workers: 1, memory: undefined })), [loss, speed]);
+    assert.deepEqual(titles(reportPage(model, { ...history, spans: [] })), [memory]);
     const validations = [1, 2].map((step) => ({ step, metrics: { loss: 1, accuracy: step / 2 }, isBest: true }));
-    const tested = runPage(model, { ...history, validations });
+    const tested = reportPage(model, { ...history, validations });
     assert.deepEqual(titles(tested), [loss, 'Accuracy on validation data', speed, waiting, memory]);
     assert.match(tested, /<b>training<\/b><b class="second">validation<\/b>/);
-    assert.match(tested, /<h1>100\.0 % right on data it was not trained on/);
+    assert.match(tested, /<h1>100\.0 % accuracy on validation data/);
   });
 
-  it('says which model was the best, and why the training has stopped early', () => {
+  it('reports the best model and the reason for early stopping', () => {
     const validations = [1, 2].map((step) => ({
       step,
       metrics: { loss: step, size_meanError: 3 },
       isBest: step === 1,
     }));
-    const html = runPage(modelOf(dense()), { ...history, validations, stoppedEarly: 'it learnt nothing more' });
-    assert.match(
-      html,
-      /<p>The training stopped early: it learnt nothing more\. The best model was that after step 1: loss 1, /,
-    );
+    const html = reportPage(modelOf(dense()), { ...history, validations, stoppedEarly: 'it learnt nothing more' });
+    assert.match(html, /<p>Training stopped early: it learnt nothing more\. The best model is from step 1: loss 1, /);
     assert.ok(titles(html).includes('Size mean error on validation data'));
     const [only] = validations;
-    assert.doesNotMatch(runPage(modelOf(dense()), { ...history, validations: [only as never] }), /The best model/);
+    assert.doesNotMatch(reportPage(modelOf(dense()), { ...history, validations: [only as never] }), /The best model/);
   });
 
-  it('shows a name as it is, and takes nothing from outside', () => {
-    const html = runPage(modelOf(dense()), history);
+  it('escapes names and loads no external resources', () => {
+    const html = reportPage(modelOf(dense()), history);
     assert.ok(html.includes('a&lt;b>&amp;&quot;c&quot;') && !html.includes('<b>&'));
     assert.doesNotMatch(html, /https?:|src=|@import|url\(/);
     assert.match(html, /2 steps of 8 samples in 200 ms, on 4 workers\. The network has 7,850 parameters\./);
     assert.match(html, /stock TensorFlow\.js: 10\.0 KiB/);
   });
 
-  it('has a field for digits only where it can run the whole network', () => {
+  it('has a drawing canvas only if it supports every layer of the network', () => {
     const hasField = (program: string, ...layers: object[]) =>
-      runPage(modelOf(...layers), { ...history, program }).includes('<canvas');
+      reportPage(modelOf(...layers), { ...history, program }).includes('<canvas');
     assert.ok(hasField('mnist', { class_name: 'Flatten', config: {} }, dense()));
     assert.ok(!hasField('./own.ts', dense()));
     assert.ok(!hasField('mnist', dense({ activation: 'tanh' })));

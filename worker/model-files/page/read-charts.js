@@ -1,4 +1,4 @@
-// Runs in the page of a training: shows the value that a mouse or a finger points at, in the place of a chart's summary.
+// Runs in the report page. Replaces a chart's summary with the value under the pointer.
 for (const chart of document.querySelectorAll('.chart')) {
   const plot = chart.querySelector('.plot');
   const cursor = chart.querySelector('.cursor');

@@ -1,4 +1,4 @@
-// Runs in the page of a training. `predict` computes the trained network; the rest lets people draw digits for it.
+// Runs in the report page. `predict` evaluates the trained network, and the rest implements the drawing canvas.
 
 const side = 28;
 const floats = (base64) => new Float32Array(Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0)).buffer);
@@ -6,7 +6,7 @@ const network = JSON.parse(document.getElementById('network').textContent).map((
   'kernel' in layer ? { ...layer, kernel: floats(layer.kernel), bias: floats(layer.bias) } : layer,
 );
 
-/** How sure the network is of each digit from 0 to 9. `pixels`: 28 × 28 grey values, 0 is paper and 1 is ink. */
+/** Class probabilities for the digits 0 to 9. `pixels` is 28 × 28 grayscale, from 0 (background) to 1 (ink). */
 function predict(pixels) {
   let image = { height: side, width: side, channels: 1, data: pixels };
   for (const layer of network) image = compute[layer.kind](image, layer);
@@ -18,7 +18,7 @@ function predict(pixels) {
 
 const activate = (data, activation) => (activation === 'relu' ? data.map((value) => Math.max(0, value)) : data);
 
-/** Images are stored as TensorFlow.js does: rows, columns, channels. */
+/** Images are channels-last, as in TensorFlow.js. */
 const compute = {
   convolution({ height, width, channels, data }, { shape, padding, activation, kernel, bias }) {
     const [rows, columns, , filters] = shape;
@@ -35,7 +35,7 @@ const compute = {
             if (top < 0 || top >= height || left < 0 || left >= width) continue;
             for (let channel = 0; channel < channels; channel++) {
               const value = data[(top * width + left) * channels + channel];
-              if (value === 0) continue; // most of a drawing is paper
+              if (value === 0) continue; // most pixels are background
               const from = ((row * columns + column) * channels + channel) * filters;
               for (let filter = 0; filter < filters; filter++) result[to + filter] += value * kernel[from + filter];
             }
@@ -90,7 +90,7 @@ function draw(context, width) {
   }
 }
 
-/** The drawing as the digits are that the network was trained on: 20 pixels large, with its centre of mass in the middle. */
+/** Normalizes the drawing like MNIST: scaled to 20 pixels and centered on its center of mass. */
 function scaled() {
   const [xs, ys] = [0, 1].map((axis) => strokes.flat().map((point) => point[axis]));
   const [left, right, top, bottom] = [Math.min(...xs), Math.max(...xs), Math.min(...ys), Math.max(...ys)];

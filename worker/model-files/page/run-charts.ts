@@ -1,17 +1,17 @@
-import { type History, halved, type Span, type ValidationResult } from '../../checkpoint/history.ts';
+import { downsample, type History, type Span, type ValidationResult } from '../../checkpoint/history.ts';
 import { formatBytes, formatMetric, formatPercent, formatSeconds, isAccuracy } from '../../format.ts';
-import type { StepMemory } from '../../memory/over-step.ts';
+import type { StepMemory } from '../../memory/profile.ts';
 import type { Chart } from './chart.ts';
-import { linear, linearOrLogarithmic, ofSteps, type Scale, upToOne } from './scale.ts';
+import { fractionScale, linear, linearOrLogarithmic, type Scale, stepScale } from './scale.ts';
 
-/** The charts of a training, without those that have no values. */
+/** The charts of a run. Charts without data are omitted. */
 export function chartsOf({ spans, validations, memory, globalBatchSize, workers }: History): Chart[] {
   const [first] = spans;
   const last = spans.at(-1);
   const ofMemory = memory === undefined || memory.bytes.length === 0 ? [] : [memoryChart(memory)];
   if (first === undefined || last === undefined) return ofMemory;
-  const steps = ofSteps(first.step - first.steps, last.step);
-  const calm = calmed(spans);
+  const steps = stepScale(first.step - first.steps, last.step);
+  const calm = smoothed(spans);
   const metrics = Object.keys(validations.at(-1)?.metrics ?? {}).filter((name) => name !== 'loss');
   return [
     lossChart(spans, validations, steps),
@@ -22,34 +22,36 @@ export function chartsOf({ spans, validations, memory, globalBatchSize, workers 
   ];
 }
 
-/** Means over a few steps, since the times of single steps vary too much. */
-function calmed(spans: readonly Span[]): readonly Span[] {
-  return spans.length > 64 ? calmed(halved(spans)) : spans;
+/** Averages adjacent steps, because individual step times are noisy. */
+function smoothed(spans: readonly Span[]): readonly Span[] {
+  return spans.length > 64 ? smoothed(downsample(spans)) : spans;
 }
 
-export const whole = (value: number) => Math.round(value).toLocaleString('en-US');
-/** Ticks are round, so they need no zeros at their end. */
+export const formatInteger = (value: number) => Math.round(value).toLocaleString('en-US');
+/** Strips trailing decimal zeros from a tick label. */
 const short = (text: string) => text.replace(/(\.\d*?)0+(?!\d)/, '$1').replace(/\.(?!\d)/, '');
 const threeDigits = (value: number) => String(Number(value.toPrecision(3)));
 
-function overSteps(spans: readonly Span[], steps: Scale): Pick<Chart, 'across' | 'labels'> {
+function overSteps(spans: readonly Span[], steps: Scale): Pick<Chart, 'positions' | 'labels'> {
   return {
-    across: spans.map((span) => steps.place(span.step - (span.steps - 1) / 2)),
+    positions: spans.map((span) => steps.position(span.step - (span.steps - 1) / 2)),
     labels: stepLabels(steps),
   };
 }
 
 function stepLabels(steps: Scale): Chart['labels'] {
-  return steps.ticks.map((step) => ({ at: steps.place(step), text: step === 0 ? 'start' : whole(step) }));
+  return steps.ticks.map((step) => ({ at: steps.position(step), text: step === 0 ? 'start' : formatInteger(step) }));
 }
 
 function stepsOf({ step, steps }: Span): string {
-  return steps === 1 ? `step ${whole(step)}` : `steps ${whole(step - steps + 1)} to ${whole(step)}`;
+  return steps === 1
+    ? `step ${formatInteger(step)}`
+    : `steps ${formatInteger(step - steps + 1)} to ${formatInteger(step)}`;
 }
 
 function lossChart(spans: readonly Span[], validations: readonly ValidationResult[], steps: Scale): Chart {
   const values = spans.map(({ loss }) => loss);
-  const [first, last] = [spans[0], calmed(spans).at(-1)].map((span) => threeDigits(span?.loss ?? 0));
+  const [first, last] = [spans[0], smoothed(spans).at(-1)].map((span) => threeDigits(span?.loss ?? 0));
   const validationData = validations.map(({ metrics }) => metrics['loss'] ?? 0);
   const validation = validationData.length === 0 ? '' : `; validation ${threeDigits(validationData.at(-1) ?? 0)}`;
   return {
@@ -61,27 +63,28 @@ function lossChart(spans: readonly Span[], validations: readonly ValidationResul
     ...(validationData.length > 0 && {
       second: {
         names: ['training', 'validation'],
-        across: validations.map(({ step }) => steps.place(step)),
+        positions: validations.map(({ step }) => steps.position(step)),
         values: validationData,
       },
     }),
-    up: linearOrLogarithmic([...values, ...validationData]),
+    yScale: linearOrLogarithmic([...values, ...validationData]),
     text: threeDigits,
     readings: spans.map((span) => {
       const known = validations.findLast(({ step }) => step <= span.step);
-      const more = known && `; validation after step ${whole(known.step)}: ${threeDigits(known.metrics['loss'] ?? 0)}`;
+      const more =
+        known && `; validation after step ${formatInteger(known.step)}: ${threeDigits(known.metrics['loss'] ?? 0)}`;
       return `${stepsOf(span)}: ${threeDigits(span.loss)}${more ?? ''}`;
     }),
   };
 }
 
 /** `meanAbsoluteError` → `Mean absolute error`. */
-function inWords(name: string): string {
+function humanize(name: string): string {
   const words = name.replaceAll('_', ' ').replaceAll(/(?<=[a-z\d])[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
   return words.charAt(0).toUpperCase() + words.slice(1);
 }
 
-/** What was measured on validation samples, by the name of the metric. */
+/** The chart of one validation metric. */
 function metricChart(name: string, validations: readonly ValidationResult[], steps: Scale): Chart {
   const found = validations.flatMap(({ step, metrics }) => {
     const value = metrics[name];
@@ -90,15 +93,15 @@ function metricChart(name: string, validations: readonly ValidationResult[], ste
   const values = found.map(({ value }) => value);
   const isShare = isAccuracy(name);
   return {
-    title: `${inWords(name)} on validation data`,
+    title: `${humanize(name)} on validation data`,
     summary: `${formatMetric(name, values.at(-1) ?? 0)} at the end`,
-    across: found.map(({ step }) => steps.place(step)),
+    positions: found.map(({ step }) => steps.position(step)),
     labels: stepLabels(steps),
     values,
     look: 'line',
-    up: isShare ? upToOne(values) : linear(values),
+    yScale: isShare ? fractionScale(values) : linear(values),
     text: (value) => (isShare ? short(formatPercent(value)) : threeDigits(value)),
-    readings: found.map(({ step, value }) => `after step ${whole(step)}: ${formatMetric(name, value)}`),
+    readings: found.map(({ step, value }) => `after step ${formatInteger(step)}: ${formatMetric(name, value)}`),
   };
 }
 
@@ -106,13 +109,13 @@ function speedChart(spans: readonly Span[], steps: Scale, batchSize: number): Ch
   const values = spans.map(({ seconds }) => batchSize / Math.max(seconds, 1e-9));
   return {
     title: 'Samples per second',
-    summary: `${whole((batchSize * sumOver(spans, () => 1)) / sumOver(spans, ({ seconds }) => seconds))} on average`,
+    summary: `${formatInteger((batchSize * sumOver(spans, () => 1)) / sumOver(spans, ({ seconds }) => seconds))} on average`,
     ...overSteps(spans, steps),
     values,
     look: 'line',
-    up: linear(values),
-    text: whole,
-    readings: spans.map((span, at) => `${stepsOf(span)}: ${whole(values[at] as number)}`),
+    yScale: linear(values),
+    text: formatInteger,
+    readings: spans.map((span, at) => `${stepsOf(span)}: ${formatInteger(values[at] as number)}`),
   };
 }
 
@@ -124,12 +127,12 @@ function waitingChart(spans: readonly Span[], steps: Scale): Chart {
     sumOver(spans, ({ seconds }) => seconds),
   );
   return {
-    title: 'Waiting for gradients',
+    title: 'Exposed communication',
     summary: `${formatPercent(mean)} of the time`,
     ...overSteps(spans, steps),
     values,
     look: 'area',
-    up: linear(values),
+    yScale: linear(values),
     text: (value) => short(formatPercent(value)),
     readings: spans.map(
       (span) => `${stepsOf(span)}: ${formatSeconds(span.waitedSeconds)} of ${formatSeconds(span.seconds)}`,
@@ -145,14 +148,14 @@ function memoryChart({ bytes, forward, peakIn, stockPeakBytes }: StepMemory): Ch
   return {
     title: 'Memory over one step',
     summary: `${formatBytes(peak)} at most${peakIn === '' ? '' : ` (${peakIn})`}`,
-    across: bytes.map((_, at) => (at + 0.5) / bytes.length),
+    positions: bytes.map((_, at) => (at + 0.5) / bytes.length),
     labels: [
       { at: middle / 2, text: 'forward' },
       { at: (1 + middle) / 2, text: 'backward' },
     ],
     values: bytes,
     look: 'area',
-    up: linear(all, 1024 ** Math.floor(Math.log(Math.max(...all, 1)) / Math.log(1024))),
+    yScale: linear(all, 1024 ** Math.floor(Math.log(Math.max(...all, 1)) / Math.log(1024))),
     text: (value) => short(formatBytes(value)),
     level:
       stockPeakBytes === 0

@@ -1,7 +1,7 @@
 import { defineTraining } from '../define.ts';
 import { imageParameters, syntheticImages, widened } from './synthetic.ts';
 
-/** AlexNet as one tower (Krizhevsky, 2014): 61,100,840 parameters for images of 224 × 224 in 1000 classes. */
+/** Single-tower AlexNet (Krizhevsky, 2014): 61,100,840 parameters for 224 × 224 images and 1000 classes. */
 export default defineTraining({
   parameters: imageParameters({ smallest: 57, learningRate: 0.001 }),
   model: (tf, { imageSize, classes, width }) => {

@@ -16,7 +16,7 @@ interface Expected {
   trained: number;
   averaged: number;
   batchSize: number;
-  /** Peak that the plan predicts where kernels hold nothing but their outputs and work on no input in place. */
+  /** Predicted peak, assuming that kernels allocate only their outputs and never work in place. */
   peakGiB: number;
   tiny: { imageSize: number; classes: number; width: number; learningRate: number };
 }
@@ -48,7 +48,7 @@ const programs: Expected[] = [
   },
 ];
 
-describe('built-in programs for images', () => {
+describe('built-in image programs @integration', () => {
   for (const { name, trained, averaged, batchSize, peakGiB, tiny } of programs) {
     it(`${name} has ${trained} parameters, and ${peakGiB} GiB at batch ${batchSize}`, async () => {
       const program = await loadBuiltin(name);
@@ -68,7 +68,7 @@ describe('built-in programs for images', () => {
       assert.equal(Number((plan.peak.bytes / 2 ** 30).toFixed(3)), peakGiB);
     });
 
-    it(`${name} learns small images on the wasm engine, in the memory that was predicted`, async () => {
+    it(`${name} learns small images on the wasm engine within the predicted memory`, async () => {
       const engine = await openEngine('wasm');
       const program = await loadBuiltin(name);
       const parameters = parseParameters(program, tiny);
@@ -77,9 +77,9 @@ describe('built-in programs for images', () => {
       const warnings: string[] = [];
       const { measuredPeakBytes } = await runTraining({
         training,
-        sums: singleRankReducer(training),
+        reducer: singleRankReducer(training),
         state: training.initial,
-        rank: 1, // saves nothing
+        rank: 1, // only rank 0 takes snapshots
         worldSize: 1,
         steps: 16,
         checkpointEverySteps: 1000,
@@ -98,7 +98,7 @@ describe('built-in programs for images', () => {
     });
   }
 
-  it('give each rank its slice of the same global batch, and go on at any step', async () => {
+  it('give each rank its shard of the same global batch, and resume at any step', async () => {
     const program = await loadBuiltin('resnet50');
     const parameters = parseParameters(program, { imageSize: 32, classes: 7 });
     const take = (rank: number, worldSize: number, batchSize: number, startStep: number, count: number) => {

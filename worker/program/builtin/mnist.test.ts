@@ -29,7 +29,7 @@ describe('the mnist program', () => {
     assert.throws(() => parseDigits(Buffer.from('{"data":[0,1')), /damaged/);
   });
 
-  it('gives each rank its slice of the same global batch, whatever their number', () => {
+  it('gives each rank its shard of the same global batch, for any world size', () => {
     const alone = batches(0, 1, 64, 0, 2);
     const group = [0, 1, 2, 3].map((rank) => batches(rank, 4, 16, 0, 2));
     for (const step of [0, 1]) {
@@ -39,13 +39,13 @@ describe('the mnist program', () => {
     }
   });
 
-  it('goes on at any step as if it had come there by itself, also into the next pass', () => {
+  it('resumes at any step, including across epochs', () => {
     const all = batches(1, 2, 1000, 0, 7);
     for (const start of [1, 3, 4, 6]) assert.deepEqual(batches(1, 2, 1000, start, 1)[0]?.y, all[start]?.y);
     assert.notDeepEqual(all[0]?.y, all[4]?.y);
   });
 
-  it('never trains on a validation digit, however it is moved', () => {
+  it('never trains on a validation digit, even a shifted one', () => {
     const keys = ({ x, y }: Batch) =>
       Array.from(y as Int32Array, (label, i) => `${label} ${inkOf(x as Float32Array, i)}`);
     const evaluation = [...((mnist.validation?.data(context) ?? []) as Iterable<Batch>)];
@@ -64,7 +64,7 @@ describe('the mnist program', () => {
     );
   });
 
-  it('moves the digits to train on, and not those to evaluate', () => {
+  it('augments training digits but not validation digits', () => {
     const [once] = batches(0, 1, 8500, 0, 1);
     const [later] = batches(0, 1, 8500, 1, 1);
     assert.notDeepEqual(once?.x, later?.x);
@@ -81,7 +81,7 @@ describe('the mnist program', () => {
   });
 });
 
-/** What moving a digit does not change as long as its ink stays inside: how often each grey occurs. */
+/** A grayscale histogram, which is shift-invariant as long as no ink leaves the image. */
 function inkOf(x: Float32Array, i: number): string {
   const counts = new Uint16Array(256);
   for (const grey of x.subarray(i * pixelsPerDigit, (i + 1) * pixelsPerDigit)) {
@@ -92,7 +92,7 @@ function inkOf(x: Float32Array, i: number): string {
 }
 
 describe('permutation', () => {
-  it('holds every number once, in an order that its seeds decide', () => {
+  it('contains every index once, in an order determined by the seeds', () => {
     const order = permutation(1000, 5, 2);
     assert.deepEqual(
       order.toSorted(),

@@ -5,11 +5,11 @@ import { permutation } from '../permutation.ts';
 import { type Digits, pixelsPerDigit, readDigits } from './digits.ts';
 
 const side = 28;
-const validationData = 1500;
-/** Digits to train on are moved by up to so many pixels, differently each time. */
+const validationSize = 1500;
+/** Maximum random translation of a training digit, in pixels. */
 const maxShift = 2;
 
-/** A small convolutional network for handwritten digits; 1,500 of the 10,000 are held out for evaluation. */
+/** A small CNN for handwritten digits. 1,500 of the 10,000 samples are used for validation. */
 export default defineTraining({
   parameters: z.object({
     learningRate: z.number().positive().default(0.01),
@@ -28,7 +28,7 @@ export default defineTraining({
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: ({ learningRate }) => ({ kind: 'adam', learningRate }),
   data(context) {
-    const size = allDigits().count - validationData;
+    const size = allDigits().count - validationSize;
     // Each epoch drops its last, incomplete batch.
     return Object.assign(trainingBatches(context), {
       numSamples: size - (size % (context.batchSize * context.worldSize)),
@@ -37,8 +37,8 @@ export default defineTraining({
   validation: {
     *data() {
       const digits = allDigits();
-      const test = permutation(digits.count, 0).subarray(0, validationData);
-      for (let first = 0; first < validationData; first += 250) yield pick(digits, test.subarray(first, first + 250));
+      const test = permutation(digits.count, 0).subarray(0, validationSize);
+      for (let first = 0; first < validationSize; first += 250) yield pick(digits, test.subarray(first, first + 250));
     },
     metrics: ['accuracy'],
     everySteps: 50,
@@ -47,15 +47,16 @@ export default defineTraining({
 
 function* trainingBatches({ rank, worldSize, batchSize, seed, startStep }: DataContext<unknown>): Generator<Batch> {
   const digits = allDigits();
-  const training = permutation(digits.count, 0).subarray(validationData);
+  const training = permutation(digits.count, 0).subarray(validationSize);
   const globalBatch = batchSize * worldSize;
-  const perPass = Math.floor(training.length / globalBatch);
-  if (perPass === 0) throw new Error(`globalBatchSize is above the ${training.length} digits to train on`);
+  const stepsPerEpoch = Math.floor(training.length / globalBatch);
+  if (stepsPerEpoch === 0) throw new Error(`globalBatchSize exceeds the ${training.length} training digits; lower it`);
   let order = new Uint32Array();
   for (let step = startStep; ; step++) {
-    const place = step % perPass;
-    if (place === 0 || order.length === 0) order = permutation(training.length, seed, Math.floor(step / perPass));
-    const first = place * globalBatch + rank * batchSize;
+    const offset = step % stepsPerEpoch;
+    if (offset === 0 || order.length === 0)
+      order = permutation(training.length, seed, Math.floor(step / stepsPerEpoch));
+    const first = offset * globalBatch + rank * batchSize;
     const chosen = Array.from(order.subarray(first, first + batchSize), (index) => training[index] as number);
     yield pick(digits, chosen, (i) => shiftOf(generator(seed, step, rank * batchSize + i)));
   }
@@ -63,7 +64,7 @@ function* trainingBatches({ rank, worldSize, batchSize, seed, startStep }: DataC
 
 let known: Digits | undefined;
 
-/** Reads the digits once for each thread. */
+/** Cached per thread. */
 function allDigits(): Digits {
   known ??= readDigits();
   return known;
@@ -89,18 +90,18 @@ function pick(digits: Digits, indices: ArrayLike<number>, shift: (i: number) => 
   return { x, y };
 }
 
-/** Grey values from 0 to 1. */
+/** Lookup table from a byte to [0, 1]. */
 const greys = Float32Array.from({ length: 256 }, (_, grey) => grey / 255);
 
-/** Copies one digit, moved, onto zeros. */
+/** Copies one shifted digit into a zeroed target. */
 function draw(target: Float32Array, to: number, pixels: Uint8Array, from: number, [down, right]: Shift): void {
   const [top, bottom] = [Math.max(0, down), side + Math.min(0, down)];
   const [left, end] = [Math.max(0, right), side + Math.min(0, right)];
   for (let row = top; row < bottom; row++) {
-    const place = to + row * side;
+    const offset = to + row * side;
     const source = from + (row - down) * side - right;
     for (let column = left; column < end; column++) {
-      target[place + column] = greys[pixels[source + column] as number] as number;
+      target[offset + column] = greys[pixels[source + column] as number] as number;
     }
   }
 }

@@ -4,7 +4,7 @@ import { imageParameters, syntheticImages, widened } from './synthetic.ts';
 
 type Node = ReturnType<Tf['input']>;
 
-/** Channels inside the blocks of each stage, and how many there are; a block's output has four times as many. */
+/** Bottleneck width and block count of each stage. A block's output has four times as many channels. */
 const stages = [
   { channels: 64, blocks: 3 },
   { channels: 128, blocks: 4 },
@@ -13,8 +13,8 @@ const stages = [
 ];
 
 /**
- * ResNet-50 (He et al., 2015), a stage's stride in its first 3 × 3 convolution (version 1.5): 25,557,032 trainable
- * parameters for images of 224 × 224 in 1000 classes.
+ * ResNet-50 v1.5 (He et al., 2015), which puts each stage's stride in its first 3 × 3 convolution: 25,557,032 trainable
+ * parameters for 224 × 224 images and 1000 classes.
  */
 export default defineTraining({
   parameters: imageParameters({ smallest: 32, learningRate: 0.01 }),
@@ -41,7 +41,7 @@ export default defineTraining({
 });
 
 function parts(tf: Tf) {
-  /** A convolution without bias, since the batch normalisation behind it has one. */
+  /** Convolution and batch normalization. The latter makes a bias redundant. */
   const convolution = (x: Node, window: { filters: number; kernelSize: number; strides: number }): Node => {
     const settings = { padding: 'same', useBias: false, kernelInitializer: 'heUniform' } as const;
     const convolved = tf.layers.conv2d({ ...window, ...settings }).apply(x);

@@ -6,12 +6,12 @@ export interface ImageParameters {
   /** Height and width in pixels; three channels. */
   imageSize: number;
   classes: number;
-  /** Factor on the channels of every layer but the last. */
+  /** Width multiplier for the channels of every layer except the last. */
   width: number;
   learningRate: number;
 }
 
-/** Parameters of the programs that train on made-up images. `smallest` is the least size that the network accepts. */
+/** Parameter schema of the programs that train on synthetic images. `smallest` is the network's minimum image size. */
 export function imageParameters({ smallest, learningRate }: { smallest: number; learningRate: number }) {
   return z.object({
     imageSize: z.int().min(smallest).max(1024).default(224),
@@ -25,18 +25,17 @@ export function imageParameters({ smallest, learningRate }: { smallest: number; 
   });
 }
 
-/** Channels of a layer that has `channels` at width 1. */
+/** Applies the width multiplier. */
 export function widened(channels: number, width: number): number {
   return Math.max(1, Math.round(channels * width));
 }
 
-/** Number of different images. It is a prime, so that batches of any size begin at each image in turn. */
+/** Number of distinct images. It is prime, so that successive batches cycle through all start offsets. */
 const distinct = 61;
 
 /**
- * Made-up images [imageSize, imageSize, 3]: waves that depend on the class, with noise. Seed and step decide which
- * images are in the global batch. Batches are views of one array, so that making them takes no time and a benchmark
- * measures only the training.
+ * Synthetic [imageSize, imageSize, 3] images: class-dependent waves plus noise. The seed and step determine the global
+ * batch. Batches are views of one array, so benchmarks do not measure data loading.
  */
 export function* syntheticImages(context: DataContext<ImageParameters>): Generator<Batch> {
   const { rank, worldSize, batchSize, seed, startStep } = context;
@@ -47,7 +46,7 @@ export function* syntheticImages(context: DataContext<ImageParameters>): Generat
   }
 }
 
-/** All images, followed by the first ones again, so that a batch can begin at any of them. */
+/** All images followed by a repeat of the first ones, so that a batch can start at any offset. */
 function ring({ parameters: { imageSize, classes }, batchSize, seed }: DataContext<ImageParameters>) {
   const pixels = imageSize * imageSize * 3;
   const count = distinct + batchSize - 1;

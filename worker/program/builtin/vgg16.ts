@@ -1,7 +1,7 @@
 import { defineTraining } from '../define.ts';
 import { imageParameters, syntheticImages, widened } from './synthetic.ts';
 
-/** Channels of the convolutions of each block; a pooling closes it. */
+/** Convolution channels of each block. Each block ends with max pooling. */
 const blocks = [
   [64, 64],
   [128, 128],
@@ -11,8 +11,8 @@ const blocks = [
 ];
 
 /**
- * VGG-16 (Simonyan and Zisserman, 2014), configuration D: 138,357,544 parameters for images of 224 × 224 in 1000
- * classes. Without dropout: a step's numbers follow from weights and batch alone.
+ * VGG-16, configuration D (Simonyan and Zisserman, 2014): 138,357,544 parameters for 224 × 224 images and 1000 classes.
+ * Dropout is omitted so that a step depends only on the weights and the batch.
  */
 export default defineTraining({
   parameters: imageParameters({ smallest: 32, learningRate: 0.001 }),

@@ -1,22 +1,22 @@
 import type { Convolutions } from '../../checkpoint/convolutions.ts';
 
-/** What the compute thread of rank 0 sends to those of all other ranks before their GPUs connect. */
-interface UniqueId {
-  /** The ids by which NCCL connects the GPUs, see DeviceAllReduce.invite. */
-  exchange: Uint8Array;
-  /** How all ranks compute convolutions. */
+/** Data that rank 0's compute thread broadcasts before the GPUs connect. */
+interface Bootstrap {
+  /** NCCL unique IDs. */
+  ncclIds: Uint8Array;
+  /** The convolution algorithms that all ranks must use. */
   convolutions: Convolutions | undefined;
 }
 
-/** The main threads pass it on as bytes. */
-export function encodeBootstrap({ exchange, convolutions }: UniqueId): Uint8Array {
-  return Buffer.from(JSON.stringify({ exchange: Buffer.from(exchange).toString('base64'), convolutions }));
+/** The main threads forward the result as opaque bytes. */
+export function encodeBootstrap({ ncclIds, convolutions }: Bootstrap): Uint8Array {
+  return Buffer.from(JSON.stringify({ ncclIds: Buffer.from(ncclIds).toString('base64'), convolutions }));
 }
 
-export function decodeBootstrap(bytes: Uint8Array): UniqueId {
-  const { exchange, convolutions } = JSON.parse(Buffer.from(bytes).toString('utf8')) as {
-    exchange: string;
+export function decodeBootstrap(bytes: Uint8Array): Bootstrap {
+  const { ncclIds, convolutions } = JSON.parse(Buffer.from(bytes).toString('utf8')) as {
+    ncclIds: string;
     convolutions?: Convolutions;
   };
-  return { exchange: Buffer.from(exchange, 'base64'), convolutions };
+  return { ncclIds: Buffer.from(ncclIds, 'base64'), convolutions };
 }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { BucketSizes } from '../../communication/schedule/buckets.ts';
-import { buildTraining, type Training } from '../../compile/build.ts';
+import { buildTraining, type CompiledTraining } from '../../compile/build.ts';
 import type { Engine } from '../../engine/engine.ts';
 import { installProblem } from '../../engine/install/installed.ts';
 import { openEngine } from '../../engine/open.ts';
@@ -18,29 +18,29 @@ const steps = 13;
 const cosine = { peak: 0.02, warmupSteps: 3, decay: 'cosine' } as const;
 const biases = { rate: 0.1, except: ['*/bias', '*/beta'] };
 
-/** Together all kinds, all ways to limit gradients, and all that changes what a step does. */
+/** Covers the optimizer kinds, all clipping modes, and every option that changes the structure of a step. */
 const optimizers: Readonly<Record<string, OptimizerOptions>> = {
-  'momentum with decay by steps': {
+  'momentum with step decay': {
     kind: 'momentum',
     momentum: 0.9,
     nesterov: true,
     learningRate: { peak: 0.05, decay: { milestones: [4, 8], gamma: 0.5 } },
     weightDecay: 0.001,
   },
-  'centred rmsprop with limited elements': {
+  'centered rmsprop with clipping by value': {
     kind: 'rmsprop',
     learningRate: 0.005,
     centered: true,
     momentum: 0.5,
     clip: { value: 0.01 },
   },
-  'adagrad over two steps each': {
+  'adagrad with two accumulation steps': {
     kind: 'adagrad',
     learningRate: (step) => 0.1 / (1 + step),
     gradientAccumulationSteps: 2,
   },
-  'adamw with limited norms': { kind: 'adamw', learningRate: cosine, clip: { norm: 0.1 }, weightDecay: biases },
-  'lamb with one norm for all, over three steps each': {
+  'adamw with clipping by norm': { kind: 'adamw', learningRate: cosine, clip: { norm: 0.1 }, weightDecay: biases },
+  'lamb with clipping by global norm and three accumulation steps': {
     kind: 'lamb',
     learningRate: cosine,
     clip: { globalNorm: 0.1 },
@@ -70,12 +70,12 @@ interface Run {
   snapshots: readonly TrainingState[];
 }
 
-async function run(training: Training, state = training.initial): Promise<Run> {
+async function run(training: CompiledTraining, state = training.initial): Promise<Run> {
   const snapshots: TrainingState[] = [];
   const warnings: string[] = [];
   const finished = await runTraining({
     training,
-    sums: singleRankReducer(training),
+    reducer: singleRankReducer(training),
     state,
     rank: 0,
     worldSize: 1,
@@ -99,18 +99,18 @@ const bits = ({ tensors }: TrainingState) =>
   );
 
 for (const name of ['wasm', 'native'] as const) {
-  describe(`trainings on the engine ${name}${name === 'native' ? ' @native' : ''}`, () => {
+  describe(`runs on the ${name} engine${name === 'native' ? ' @native' : ''}`, () => {
     let engine: Engine;
     before(async function () {
       const problem = name === 'native' ? installProblem(env, tested.device) : undefined;
       if (problem !== undefined) {
-        console.log(`      left out: ${problem}`);
+        console.log(`      skipped: ${problem}`);
         this.skip();
       }
       engine = await openEngine(name, name === 'native' ? tested : undefined);
     });
 
-    const build = (settings: OptimizerOptions, changes: { alone?: boolean; bucketSizes?: BucketSizes } = {}) =>
+    const build = (settings: OptimizerOptions, changes: { singleRank?: boolean; bucketSizes?: BucketSizes } = {}) =>
       buildTraining({
         program: programOf(settings),
         parameters: {},
@@ -122,7 +122,7 @@ for (const name of ['wasm', 'native'] as const) {
       });
 
     for (const [optimizer, settings] of Object.entries(optimizers)) {
-      it(`go on from a checkpoint as if nothing had been, by ${optimizer}`, async () => {
+      it(`resume exactly from a checkpoint: ${optimizer}`, async () => {
         const whole = await run(await build(settings));
         const { gradientAccumulationSteps = 1 } = settings;
         const first = Math.ceil(5 / gradientAccumulationSteps) * gradientAccumulationSteps;
@@ -134,11 +134,11 @@ for (const name of ['wasm', 'native'] as const) {
         assert.equal(engine.liveBytes(), 0);
       });
 
-      it(`come to the same bits alone as with sums, wherever these are, by ${optimizer}`, async () => {
+      it(`are bitwise identical with no reducer, a host reducer and a device reducer: ${optimizer}`, async () => {
         const near = engine;
         const expected = bits((await run(await build(settings))).state);
-        assert.deepEqual(bits((await run(await build(settings, { alone: true }))).state), expected);
-        if (near.exchange !== undefined) return; // a GPU's own sums were the first
+        assert.deepEqual(bits((await run(await build(settings, { singleRank: true }))).state), expected);
+        if (near.exchange !== undefined) return; // the first run already reduced on the GPU
         const group = new EmulatedAllReduce(1);
         engine = group.attach(near, 0);
         const training = await build(settings);

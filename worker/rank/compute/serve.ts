@@ -3,18 +3,18 @@ import type { MessagePort } from 'node:worker_threads';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { planDeviceAllReduce } from '../../communication/device/plan.ts';
 import { openAllReduce } from '../../communication/open.ts';
-import { buildTraining, describePlan, describeTraining, type Training } from '../../compile/build.ts';
-import type { Built, DeviceIntroduction } from '../../compile/summary.ts';
+import { buildTraining, type CompiledTraining, describePlan, describeTraining } from '../../compile/build.ts';
+import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
 import { totalSteps } from '../../data/epochs.ts';
 import { calibrateDevices } from '../../engine/calibrate-devices.ts';
 import type { DeviceAllReduce } from '../../engine/device-all-reduce.ts';
 import type { Engine, EngineName, EngineSettings } from '../../engine/engine.ts';
 import { openEngine } from '../../engine/open.ts';
-import { failureOf, withDoctor } from '../../errors/classify.ts';
-import type { Measured } from '../../membership/generated/control.ts';
-import { layerNames, memoryOverStep } from '../../memory/over-step.ts';
-import { sourceOf } from '../../model-files/initial-weights.ts';
+import { failureOf, withDoctorHint } from '../../errors/classify.ts';
+import type { ValidationReport } from '../../membership/generated/control.ts';
+import { layerNames, memoryProfile } from '../../memory/profile.ts';
+import { initialWeightsSource } from '../../model-files/initial-weights.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { programDirectory } from '../../program/directory.ts';
 import { loadProgram, moduleFile } from '../../program/load.ts';
@@ -23,21 +23,23 @@ import { DeviceReducer } from '../../step/device-reducer.ts';
 import type { GradientReducer } from '../../step/gradient-reducer.ts';
 import { HostReducer } from '../../step/host-reducer.ts';
 import { runTraining } from '../../step/run.ts';
-import type { Verdict } from '../../validation/measure.ts';
+import type { ValidationOutcome } from '../../validation/early-stopping.ts';
 import { decodeBootstrap, encodeBootstrap } from './bootstrap.ts';
 import type { FromCompute, GradientAllReduce, ToCompute } from './messages.ts';
 
-/** What is trained, and on what. */
-export interface Opened {
+export interface ProgramAndEngine {
   program: TrainingProgram;
   engine: Engine;
 }
 
 /**
- * Serves the messages of messages.ts on the compute thread.
- * @param change lets a benchmark train another program, or on another engine
+ * Handles the messages in messages.ts on the compute thread.
+ * @param change lets a benchmark substitute the program or the engine
  */
-export function serveCompute(port: MessagePort, change: (opened: Opened) => Opened = (opened) => opened): void {
+export function serveCompute(
+  port: MessagePort,
+  change: (opened: ProgramAndEngine) => ProgramAndEngine = (opened) => opened,
+): void {
   const compute = new Compute(port, change);
   port.on('message', (message: ToCompute) => void compute.handle(message));
 }
@@ -48,29 +50,29 @@ type Start = Extract<ToCompute, { kind: 'start' }>;
 
 class Compute {
   readonly #port: MessagePort;
-  readonly #change: (opened: Opened) => Opened;
-  #built: { training: Training; config: WorkerConfig; steps: number } | undefined;
+  readonly #change: (opened: ProgramAndEngine) => ProgramAndEngine;
+  #built: { training: CompiledTraining; config: WorkerConfig; steps: number } | undefined;
   /** Path of the program's module. */
   #module: string | undefined;
   #stepsDone: number | undefined;
   #stopAfter: number | undefined;
-  /** Set while the training waits for the verdict on a measurement. */
-  #judging: { isLast: boolean; resolve: (verdict: Verdict | undefined) => void } | undefined;
+  /** Set while training waits for a validation decision. */
+  #pendingValidation: { isLast: boolean; resolve: (decision: ValidationOutcome | undefined) => void } | undefined;
 
-  constructor(port: MessagePort, change: (opened: Opened) => Opened) {
+  constructor(port: MessagePort, change: (opened: ProgramAndEngine) => ProgramAndEngine) {
     this.#port = port;
     this.#change = change;
   }
 
   async handle(message: ToCompute): Promise<void> {
     try {
-      await this.#obey(message);
+      await this.#dispatch(message);
     } catch (error) {
       this.#post(failureOf(error, this.#stepsDone, this.#module));
     }
   }
 
-  async #obey(message: ToCompute): Promise<void> {
+  async #dispatch(message: ToCompute): Promise<void> {
     switch (message.kind) {
       case 'build':
         return this.#build(message);
@@ -80,11 +82,11 @@ class Compute {
         return this.#start(message);
       case 'stop':
         this.#stopAfter = Math.min(message.afterStep, this.#stopAfter ?? Infinity);
-        // Ranks that have not measured yet will stop before they do, so no verdict comes. After the last step one does.
-        if (this.#judging?.isLast === false) this.#judging.resolve(undefined);
+        // Ranks that have not validated yet will stop first, so no decision arrives, except after the last step.
+        if (this.#pendingValidation?.isLast === false) this.#pendingValidation.resolve(undefined);
         return;
-      case 'judged':
-        this.#judging?.resolve(message.verdict);
+      case 'validationDecision':
+        this.#pendingValidation?.resolve(message.decision);
     }
   }
 
@@ -96,7 +98,7 @@ class Compute {
     const parameters = parseParameters(loaded, training.parameters);
     const reading = readData(config, directory, (message) => this.#post({ kind: 'warning', message }));
     const opened = this.#change({ program: loaded, engine: await open(name, settings) });
-    const made = await buildTraining({
+    const compiled = await buildTraining({
       ...opened,
       // A benchmark may have replaced the program's data.
       ...(opened.program.data === loaded.data && { data: await reading }),
@@ -105,39 +107,39 @@ class Compute {
       seed: training.seed,
       recycling: memory.recycling,
       convolutions,
-      alone: worldSize === 1,
+      singleRank: worldSize === 1,
       rank: config.rank,
       ranks: { worldSize, order: communication.order },
     });
-    this.#built = { training: made, config, steps: totalSteps(training, made.data.samples) };
-    const { exchange } = made.request.engine;
-    const built = await describeTraining(made);
+    this.#built = { training: compiled, config, steps: totalSteps(training, compiled.data.samples) };
+    const { exchange } = compiled.request.engine;
+    const built = await describeTraining(compiled);
     this.#post({
       ...built,
-      ...(config.rank === 0 && ofRank0(made, built)),
-      ...(exchange !== undefined && worldSize > 1 && { device: introduce(made, exchange, config.rank) }),
+      ...(config.rank === 0 && rank0Info(compiled, built)),
+      ...(exchange !== undefined && worldSize > 1 && { device: describeDevice(compiled, exchange, config.rank) }),
     });
   }
 
   async #connect({ uniqueId, watch }: Connect): Promise<void> {
-    const { training: built, config, steps } = this.#known();
+    const { training: built, config, steps } = this.#requireBuilt();
     const { engine } = built.request;
-    const { exchange: ids, convolutions } = decodeBootstrap(uniqueId);
+    const { ncclIds: ids, convolutions } = decodeBootstrap(uniqueId);
     const isSame = isDeepStrictEqual(convolutions, built.layout?.convolutions);
     const training = isSame ? built : await buildTraining({ ...built.request, data: built.data, convolutions });
     this.#built = { training, config, steps };
-    const exchange = deviceAllReduce(engine);
-    exchange.connect(ids, config, watch);
-    const constants = calibrateDevices(engine, exchange, config);
+    const allReduce = deviceAllReduce(engine);
+    allReduce.connect(ids, config, watch);
+    const constants = calibrateDevices(engine, allReduce, config);
     this.#post({ kind: 'connected', constants, planned: describePlan(training) });
   }
 
-  async #start({ state, exchange }: Start): Promise<void> {
-    const { training, config, steps } = this.#known();
+  async #start({ state, allReduce }: Start): Promise<void> {
+    const { training, config, steps } = this.#requireBuilt();
     this.#stepsDone = state.step;
     const finished = await runTraining({
       training,
-      sums: openReducer(training.request.engine, exchange, state.step, config),
+      reducer: openReducer(training.request.engine, allReduce, state.step, config),
       state,
       rank: config.rank,
       worldSize: config.worldSize,
@@ -146,24 +148,24 @@ class Compute {
       clock: () => performance.now(),
       post: (message) => this.#post(message),
       stopAfter: () => this.#stopAfter,
-      judge: (measured) => this.#judge(measured),
+      reportValidation: (measured) => this.#requestDecision(measured),
     });
     this.#post(finished);
   }
 
-  async #judge(measured: Measured): Promise<Verdict | undefined> {
-    const { promise, resolve } = Promise.withResolvers<Verdict | undefined>();
-    this.#judging = { isLast: measured.step === this.#known().steps, resolve };
-    this.#post({ kind: 'measured', measured });
+  async #requestDecision(measured: ValidationReport): Promise<ValidationOutcome | undefined> {
+    const { promise, resolve } = Promise.withResolvers<ValidationOutcome | undefined>();
+    this.#pendingValidation = { isLast: measured.step === this.#requireBuilt().steps, resolve };
+    this.#post({ kind: 'validationReport', measured });
     return await promise;
   }
 
-  #known(): { training: Training; config: WorkerConfig; steps: number } {
-    if (this.#built === undefined) throw new Error('the first message is build');
+  #requireBuilt(): { training: CompiledTraining; config: WorkerConfig; steps: number } {
+    if (this.#built === undefined) throw new Error('the first message must be build');
     return this.#built;
   }
 
-  /** Sends a message; tensors travel without a copy. */
+  /** Posts a message, transferring tensors without copying. */
   #post(message: FromCompute): void {
     if (message.kind === 'step') this.#stepsDone = message.step;
     const tensors = 'state' in message ? message.state.tensors : [];
@@ -180,25 +182,28 @@ function readData(
   directory: string,
   warn: (message: string) => void,
 ) {
-  const { program, parameters: given, globalBatchSize, seed } = training;
+  const { program, parameters: rawParameters, globalBatchSize, seed } = training;
   const context = { rank, worldSize, batchSize: globalBatchSize / worldSize, seed, startStep: 0 };
-  // The operator ends a group that is not ready within half of startupSeconds. Slow data is reported before that.
+  // The operator restarts a group that is not ready within half of startupSeconds. Report slow data before that.
   const timeouts = {
     openMs: 450 * startupSeconds,
     batchMs: 1000 * communication.timeoutSeconds,
     slowMs: 30_000,
     warn,
   };
-  const reading = DataThread.open({ program, directory, given, context }, timeouts);
+  const reading = DataThread.open({ program, directory, rawParameters, context }, timeouts);
   reading.catch(() => {}); // the caller awaits it later
   return reading;
 }
 
-/** What only rank 0 needs: it starts the others, writes checkpoints, and reports. */
-function ofRank0({ model, plan, graph, request, validation }: Training, { stockPeakBytes }: Built): Partial<Built> {
+/** Build info that only rank 0 needs, for initial weights, checkpoints and reports. */
+function rank0Info(
+  { model, plan, graph, request, validation }: CompiledTraining,
+  { stockPeakBytes }: BuildSummary,
+): Partial<BuildSummary> {
   const { program, parameters } = request;
-  const initialWeights = sourceOf(program, parameters);
-  const stepMemory = { ...memoryOverStep(plan, graph), stockPeakBytes };
+  const initialWeights = initialWeightsSource(program, parameters);
+  const stepMemory = { ...memoryProfile(plan, graph), stockPeakBytes };
   return {
     model,
     layerNames: layerNames(graph),
@@ -208,26 +213,26 @@ function ofRank0({ model, plan, graph, request, validation }: Training, { stockP
   };
 }
 
-function introduce({ layout }: Training, exchange: DeviceAllReduce, rank: number): DeviceIntroduction {
-  const { device, library } = exchange;
-  const invite = () => encodeBootstrap({ exchange: exchange.invite(), convolutions: layout?.convolutions });
+function describeDevice({ layout }: CompiledTraining, allReduce: DeviceAllReduce, rank: number): DeviceHandshake {
+  const { device, library } = allReduce;
+  const invite = () => encodeBootstrap({ ncclIds: allReduce.invite(), convolutions: layout?.convolutions });
   return { device, library, uniqueId: rank === 0 ? invite() : new Uint8Array() };
 }
 
 function openReducer(
   engine: Engine,
-  exchange: GradientAllReduce,
+  allReduce: GradientAllReduce,
   firstStep: number,
   { rank }: WorkerConfig,
 ): GradientReducer {
-  if (exchange.kind === 'host') return new HostReducer(engine, openAllReduce(exchange.shared, firstStep));
+  if (allReduce.kind === 'host') return new HostReducer(engine, openAllReduce(allReduce.shared, firstStep));
   const device = deviceAllReduce(engine);
-  device.prepare(planDeviceAllReduce(exchange.plan, rank));
+  device.prepare(planDeviceAllReduce(allReduce.plan, rank));
   return new DeviceReducer(engine, device);
 }
 
 function deviceAllReduce({ name, exchange }: Engine): DeviceAllReduce {
-  if (exchange === undefined) throw new Error(`engine ${name} exchanges no gradients by itself`);
+  if (exchange === undefined) throw new Error(`engine ${name} has no device all-reduce`);
   return exchange;
 }
 
@@ -235,6 +240,6 @@ async function open(name: EngineName, settings: EngineSettings): Promise<Engine>
   try {
     return await openEngine(name, settings);
   } catch (error) {
-    throw withDoctor(error, settings.device);
+    throw withDoctorHint(error, settings.device);
   }
 }

@@ -1,6 +1,6 @@
 import { parentPort } from 'node:worker_threads';
 import { serveCompute } from './serve.ts';
 
-/** Entry of the compute thread. */
-if (parentPort === null) throw new Error('this module is the entry of a worker thread');
+/** Entry point of the compute thread. */
+if (parentPort === null) throw new Error('this module must run in a worker thread');
 serveCompute(parentPort);

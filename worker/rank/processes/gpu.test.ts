@@ -1,28 +1,28 @@
 import assert from 'node:assert/strict';
 import { gpuOf, missingGpus } from './gpu.ts';
 
-describe('the GPU of a process', () => {
+describe('GPU assignment', () => {
   const gpusOf = (env: Record<string, string>) => [0, 1, 2].map((process) => gpuOf(process, env));
 
-  it('has the number of the process where the environment names none: containers number theirs from 0', () => {
+  it('defaults to the local rank, since containers number their GPUs from 0', () => {
     for (const seen of ['all', 'void', '', '4,5,6', '/var/run/nvidia-container-devices']) {
       assert.deepEqual(gpusOf({ NVIDIA_VISIBLE_DEVICES: seen }), ['0', '1', '2'], seen);
     }
     assert.deepEqual(gpusOf({}), ['0', '1', '2']);
   });
 
-  it('is the one of its number among those that the container was given by name', () => {
+  it('indexes the UUIDs in NVIDIA_VISIBLE_DEVICES', () => {
     assert.deepEqual(gpusOf({ NVIDIA_VISIBLE_DEVICES: 'GPU-a,GPU-b,GPU-c' }), ['GPU-a', 'GPU-b', 'GPU-c']);
     assert.deepEqual(gpusOf({ NVIDIA_VISIBLE_DEVICES: 'MIG-a,MIG-b' }), ['MIG-a', 'MIG-b', undefined]);
   });
 
-  it('is one of those that CUDA_VISIBLE_DEVICES leaves, whatever else is there', () => {
+  it('gives precedence to CUDA_VISIBLE_DEVICES', () => {
     const env = { CUDA_VISIBLE_DEVICES: '3, GPU-x,1', NVIDIA_VISIBLE_DEVICES: 'GPU-a,GPU-b,GPU-c' };
     assert.deepEqual(gpusOf(env), ['3', 'GPU-x', '1']);
     assert.deepEqual(gpusOf({ CUDA_VISIBLE_DEVICES: '' }), [undefined, undefined, undefined]);
   });
 
-  it('is missed in a sentence that says how many there are and what to change', () => {
+  it('reports too few GPUs, with the count and advice', () => {
     assert.equal(missingGpus(8, {}), undefined);
     assert.equal(missingGpus(2, { CUDA_VISIBLE_DEVICES: '0,1' }), undefined);
     assert.match(

@@ -1,12 +1,11 @@
 type Env = Readonly<Record<string, string | undefined>>;
 
 /**
- * Value of CUDA_VISIBLE_DEVICES with which process number `process` sees one GPU only: of the GPUs visible in `env`, the one with
- * the same number. Undefined if fewer GPUs are visible.
+ * Returns the CUDA_VISIBLE_DEVICES value that pins local rank `process` to one of the GPUs visible in `env`, or
+ * undefined if there are too few.
  *
- * Inside a container GPUs are numbered from 0, whatever their numbers are on the host. So numbers in NVIDIA_VISIBLE_DEVICES
- * do not help here, and neither does `all`. UUIDs (`GPU-…`, `MIG-…`) are valid everywhere, and are needed in a privileged
- * container, which also sees the GPUs of other containers.
+ * Containers renumber GPUs from 0, so host indexes and `all` in NVIDIA_VISIBLE_DEVICES are ignored. UUIDs (`GPU-…`,
+ * `MIG-…`) are valid everywhere. Privileged containers need them, because they also see other containers' GPUs.
  */
 export function gpuOf(process: number, env: Env): string | undefined {
   const names = env['CUDA_VISIBLE_DEVICES'] ?? namesIn(env['NVIDIA_VISIBLE_DEVICES']);
@@ -20,7 +19,7 @@ function namesIn(text: string | undefined): string | undefined {
   return text?.split(',').every((name) => /^(?:GPU|MIG)-/.test(name.trim())) === true ? text : undefined;
 }
 
-/** Says what to do if a worker sees fewer GPUs than it has processes; undefined if there are enough. */
+/** Returns an error message if the worker has fewer GPUs than processes. */
 export function missingGpus(processes: number, env: Env): string | undefined {
   let shown = 0;
   while (shown < processes && gpuOf(shown, env) !== undefined) shown += 1;

@@ -12,7 +12,7 @@ hayate_step_seconds_count{rank="${rank}"} 2
 ${extra}`;
 
 describe('metrics of several ranks', () => {
-  it('stand together by name, each under its one HELP and TYPE', () => {
+  it('are grouped by name under a single HELP and TYPE', () => {
     assert.equal(
       joinMetrics([metrics(0), metrics(1, '\n# HELP a_total A.\n# TYPE a_total counter\na_total{rank="1"} 3\n')]),
       `# HELP hayate_step Steps done.
@@ -34,5 +34,5 @@ a_total{rank="1"} 3
     );
   });
 
-  it('are none where no rank answers', () => assert.equal(joinMetrics([]).trim(), ''));
+  it('are empty if no rank responds', () => assert.equal(joinMetrics([]).trim(), ''));
 });

@@ -1,6 +1,6 @@
 /**
- * Joins the metrics of several processes into one page. Prometheus wants all samples of a metric together, after a single
- * HELP and TYPE. The samples differ by their label `rank`.
+ * Merges the metrics of several processes, which differ in their `rank` label. Prometheus requires all samples of a
+ * metric to follow a single HELP and TYPE.
  */
 export function joinMetrics(texts: readonly string[]): string {
   const metrics = new Map<string, { head: Set<string>; samples: string[] }>();

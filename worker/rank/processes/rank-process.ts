@@ -3,33 +3,29 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { type TerminationMessage, terminationMessage } from '@hayate/crds/worker-config.ts';
-import type { ProcessEnd } from './first-cause.ts';
+import type { ProcessExit } from './exit-status.ts';
 
-/** How to start the process of one rank. */
-export interface RankStart {
+export interface RankProcessOptions {
   rank: number;
   terminationLog: string;
   env: NodeJS.ProcessEnv;
 }
 
-/** Timeout of a request to a rank. Shorter than the kubelet's timeout for the worker's own answer. */
-const answerMs = 1500;
+/** Must be shorter than the kubelet's probe timeout. */
+const requestTimeoutMs = 1500;
 
-/** The process of one rank, as seen by the worker's first process. */
+/** The launcher's handle to one rank's process. */
 export class RankProcess {
   readonly rank: number;
-  readonly ended: Promise<ProcessEnd>;
+  readonly ended: Promise<ProcessExit>;
   readonly #kill: (signal: NodeJS.Signals) => void;
   /** The process sends it over the IPC channel once it listens. */
   #telemetryPort: number | undefined;
   #isRunning = true;
   #isLeftover = false;
 
-  /**
-   * Starts the process, which shares this process's output. Its input is a pipe that closes when this process ends, so that it
-   * ends too.
-   */
-  constructor({ rank, terminationLog, env }: RankStart) {
+  /** Spawns the process with inherited output. Its stdin is a pipe, so that it exits when the launcher dies. */
+  constructor({ rank, terminationLog, env }: RankProcessOptions) {
     this.rank = rank;
     const main = fileURLToPath(new URL('../../main.ts', import.meta.url));
     const child = spawn(process.execPath, [...process.execArgv, main], {
@@ -42,8 +38,9 @@ export class RankProcess {
     });
     this.#kill = (signal) => void child.kill(signal);
     this.ended = once(child, 'exit').then(
-      ([code, signal]) => this.#end(code as number | null, signal as NodeJS.Signals | null, lastWords(terminationLog)),
-      // It could not be started.
+      ([code, signal]) =>
+        this.#end(code as number | null, signal as NodeJS.Signals | null, readTerminationLog(terminationLog)),
+      // Spawning failed.
       (error: Error) => this.#end(1, null, { class: 'unknown', reason: 'StartError', rank, message: error.message }),
     );
   }
@@ -52,23 +49,25 @@ export class RankProcess {
     return this.#isRunning;
   }
 
-  askToEnd(): void {
+  sendSigterm(): void {
     this.#kill('SIGTERM');
   }
 
-  /** Ends a process that should have ended by itself. */
+  /** Kills a process that failed to exit on its own. */
   killLeftover(): void {
     if (!this.#isRunning) return;
     this.#isLeftover = true;
     this.#kill('SIGKILL');
   }
 
-  /** Returns the answer to a GET; undefined if it is an error or does not come in time. */
+  /** Returns the response body, or undefined on an error or timeout. */
   async get(page: string): Promise<string | undefined> {
     const port = this.#telemetryPort;
     if (port === undefined) return undefined;
     try {
-      const response = await fetch(`http://127.0.0.1:${port}${page}`, { signal: AbortSignal.timeout(answerMs) });
+      const response = await fetch(`http://127.0.0.1:${port}${page}`, {
+        signal: AbortSignal.timeout(requestTimeoutMs),
+      });
       const text = await response.text();
       return response.ok ? text : undefined;
     } catch {
@@ -76,14 +75,14 @@ export class RankProcess {
     }
   }
 
-  #end(code: number | null, signal: NodeJS.Signals | null, said: TerminationMessage | undefined): ProcessEnd {
+  #end(code: number | null, signal: NodeJS.Signals | null, logged: TerminationMessage | undefined): ProcessExit {
     this.#isRunning = false;
-    return { rank: this.rank, code, signal, said, atMs: performance.now(), isLeftover: this.#isLeftover };
+    return { rank: this.rank, code, signal, logged, atMs: performance.now(), isLeftover: this.#isLeftover };
   }
 }
 
 /** Reads a termination log. Undefined if it is missing or incomplete, as when the process was killed. */
-function lastWords(terminationLog: string): TerminationMessage | undefined {
+function readTerminationLog(terminationLog: string): TerminationMessage | undefined {
   try {
     return terminationMessage.parse(JSON.parse(readFileSync(terminationLog, 'utf8')));
   } catch {

@@ -6,11 +6,11 @@ export interface TelemetryOptions {
   host: string;
   port: number;
   metrics: () => Promise<{ contentType: string; text: string }>;
-  /** Omitted = healthy whenever it answers. */
+  /** Defaults to always healthy. */
   healthy?: () => Promise<boolean>;
-  /** Training has started. */
+  /** Whether training has started. */
   ready: () => boolean | Promise<boolean>;
-  /** Rank 0 alone serves /status. */
+  /** Only rank 0 serves /status. */
   status: () => WorkerReport | undefined | Promise<WorkerReport | undefined>;
 }
 
@@ -22,7 +22,7 @@ export interface TelemetryServer {
 /** Serves /metrics, /healthz, /readyz and /status, read-only. Throws PortInUseError. */
 export async function serveTelemetry(options: TelemetryOptions): Promise<TelemetryServer> {
   const server = createServer({ maxHeaderSize: 8192, requestTimeout: 5000 }, (request, response) => {
-    answer(options, request, response).catch(() => response.destroy());
+    handleRequest(options, request, response).catch(() => response.destroy());
   });
   server.maxConnections = 64;
   await listen(server, options);
@@ -40,13 +40,17 @@ export async function serveTelemetry(options: TelemetryOptions): Promise<Telemet
 function listen(server: Server, { host, port }: TelemetryOptions): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once('error', (cause) => {
-      reject(portInUse(host, port, 'telemetry needs it: end the other program or use another address', cause));
+      reject(portInUse(host, port, 'telemetry needs it: stop the other program or use another address', cause));
     });
     server.listen(port, host, () => resolve());
   });
 }
 
-async function answer(options: TelemetryOptions, request: IncomingMessage, response: ServerResponse): Promise<void> {
+async function handleRequest(
+  options: TelemetryOptions,
+  request: IncomingMessage,
+  response: ServerResponse,
+): Promise<void> {
   const send = (status: number, text: string, contentType = 'text/plain; charset=utf-8') => {
     response.writeHead(status, { 'content-type': contentType, 'content-length': Buffer.byteLength(text) });
     response.end(request.method === 'HEAD' ? undefined : text);
@@ -59,7 +63,7 @@ async function answer(options: TelemetryOptions, request: IncomingMessage, respo
       return send(200, text, contentType);
     }
     case '/healthz':
-      return (await options.healthy?.()) === false ? send(503, 'a rank does not answer\n') : send(200, 'ok\n');
+      return (await options.healthy?.()) === false ? send(503, 'a rank is not responding\n') : send(200, 'ok\n');
     case '/readyz':
       return (await options.ready()) ? send(200, 'ok\n') : send(503, 'training has not started\n');
     case '/status': {
@@ -70,6 +74,6 @@ async function answer(options: TelemetryOptions, request: IncomingMessage, respo
     }
     case undefined:
     default:
-      return send(404, 'here are /metrics, /healthz, /readyz and, on rank 0, /status\n');
+      return send(404, 'not found; try /metrics, /healthz, /readyz or, on rank 0, /status\n');
   }
 }

@@ -5,13 +5,13 @@ import type { DeviceMemory } from '../../engine/diagnostics.ts';
 import type { EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { Reuse } from '../../memory/measured-reuse.ts';
 import type { StepDone } from '../../step/messages.ts';
-import type { Gap } from '../../timeline/gap.ts';
+import type { DelayBreakdown } from '../../timeline/delay-breakdown.ts';
 
-/** Read when Prometheus asks. */
+/** Read at scrape time. */
 export interface MetricsSource {
-  /** The worker's configuration: every metric has the namespace, the job's name and the rank as labels. */
+  /** Provides the namespace, job name and rank labels of every metric. */
   config: Pick<WorkerConfig, 'job' | 'rank' | 'worldSize' | 'training'>;
-  /** Known from the start, and the same to the end. */
+  /** Constant for the life of the process. */
   engine: { engine: EngineName } & EngineSettings;
   bytesByCollective: () => Promise<Readonly<Record<string, number>>>;
   memory: () => {
@@ -27,13 +27,13 @@ export interface Metrics {
   /** Mean over all ranks. */
   loss: (loss: number) => void;
   validated: (result: ValidationResult) => void;
-  recorded: (gap: Gap) => void;
+  recorded: (gap: DelayBreakdown) => void;
   render: () => Promise<{ contentType: string; text: string }>;
 }
 
 const secondsBuckets = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60];
 
-/** The metrics of one rank, in a registry of their own. */
+/** Creates one rank's metrics in a dedicated registry. */
 export function createMetrics(source: MetricsSource): Metrics {
   const { job, rank, worldSize, training } = source.config;
   const registry = new Registry();
@@ -41,13 +41,13 @@ export function createMetrics(source: MetricsSource): Metrics {
   const registers = [registry];
   const seconds = new Histogram({
     name: 'hayate_step_seconds',
-    help: 'Time of a training step.',
+    help: 'Duration of a training step.',
     buckets: secondsBuckets,
     registers,
   });
   const exposed = new Histogram({
     name: 'hayate_exposed_communication_seconds',
-    help: 'Time of a step in which computing waited for sums of gradients.',
+    help: 'Time per step that compute was blocked on the gradient all-reduce.',
     buckets: secondsBuckets,
     registers,
   });
@@ -57,19 +57,19 @@ export function createMetrics(source: MetricsSource): Metrics {
   const learningRate = gauge('hayate_learning_rate', 'Learning rate of the last step.');
   const validation = gauge(
     'hayate_validation',
-    'What validation samples said of the model last, by metric: loss, accuracy from 0 to 1, and others.',
+    'Latest validation result by metric: loss, accuracy (0 to 1) and others.',
     'metric',
   );
-  const shortest = gauge(
-    'hayate_shortest_step_seconds',
-    'What the last recorded step would have taken if gradients had been exchanged in the best possible way.',
+  const lowerBound = gauge(
+    'hayate_step_lower_bound_seconds',
+    'Lower bound on the duration of the last recorded step, with optimal communication.',
   );
   const delay = gauge(
     'hayate_step_delay_seconds',
-    'By how much each cause made the last recorded step longer than the shortest possible.',
+    'Time by which the last recorded step exceeded its lower bound, by cause.',
     'cause',
   );
-  const done = gauge('hayate_step', 'Steps done.');
+  const done = gauge('hayate_step', 'Number of completed steps.');
   const samples = new Counter({
     name: 'hayate_samples_total',
     help: 'Samples that this rank has trained on.',
@@ -77,13 +77,13 @@ export function createMetrics(source: MetricsSource): Metrics {
   });
   const engine = gauge(
     'hayate_engine_info',
-    'Always 1: the engine that computes, its device and the precision of its products.',
+    'Always 1. Labels give the engine, device and matmul precision.',
     'engine',
     'device',
     'precision',
   );
-  // A new gauge is 0, but nothing of these is known before the first step.
-  for (const unknown of [loss, learningRate, shortest]) unknown.remove();
+  // Gauges default to 0, but these have no value before the first step.
+  for (const unknown of [loss, learningRate, lowerBound]) unknown.remove();
   const { engine: name, device, precision } = source.engine;
   engine.set({ engine: name, device, precision }, 1);
   for (const metric of [...collected(source), ...processMetrics()]) registry.registerMetric(metric);
@@ -99,15 +99,15 @@ export function createMetrics(source: MetricsSource): Metrics {
     validated: ({ metrics }) => {
       for (const [metric, value] of Object.entries(metrics)) validation.set({ metric }, value);
     },
-    recorded: ({ shortestSeconds, causes }) => {
-      shortest.set(shortestSeconds);
+    recorded: ({ lowerBoundSeconds, causes }) => {
+      lowerBound.set(lowerBoundSeconds);
       for (const [cause, seconds] of Object.entries(causes)) delay.set({ cause }, seconds);
     },
     render: async () => ({ contentType: registry.contentType, text: await registry.metrics() }),
   };
 }
 
-/** Metrics that are read when Prometheus asks. */
+/** Metrics collected at scrape time. */
 function collected({ bytesByCollective, memory }: MetricsSource): Metric[] {
   return [
     new Counter({
@@ -123,7 +123,7 @@ function collected({ bytesByCollective, memory }: MetricsSource): Metric[] {
     }),
     new Gauge({
       name: 'hayate_memory_peak_bytes',
-      help: "Peak of the engine's live bytes: as the plan predicts it, as the ledger measured it, and as a GPU's allocator has it.",
+      help: 'Peak live engine memory: predicted by the plan, measured, and reported by the GPU allocator.',
       labelNames: ['kind'],
       registers: [],
       collect() {
@@ -135,7 +135,7 @@ function collected({ bytesByCollective, memory }: MetricsSource): Metric[] {
     }),
     new Gauge({
       name: 'hayate_memory_reuse_bytes',
-      help: 'Bytes that a step reuses of the memory that it has freed: by plan, and by the addresses of one step.',
+      help: 'Freed memory that a step reuses: planned, and measured from the buffer addresses of one step.',
       labelNames: ['kind'],
       registers: [],
       collect() {
@@ -147,7 +147,7 @@ function collected({ bytesByCollective, memory }: MetricsSource): Metric[] {
     }),
     new Gauge({
       name: 'hayate_device_memory_limit_bytes',
-      help: "Bytes of a GPU that the engine's allocator may hold; absent on the CPU.",
+      help: 'Memory limit of the GPU allocator. Absent on CPUs.',
       labelNames: [],
       registers: [],
       collect() {
@@ -159,7 +159,7 @@ function collected({ bytesByCollective, memory }: MetricsSource): Metric[] {
   ];
 }
 
-/** The few process metrics that dashboards use, under the names that all client libraries share. */
+/** The standard Prometheus process metrics that the dashboards use. */
 function processMetrics(): Metric[] {
   const started = performance.timeOrigin / 1000;
   return [
@@ -188,7 +188,7 @@ function processMetrics(): Metric[] {
     }),
     new Gauge({
       name: 'process_start_time_seconds',
-      help: 'Start of the process since the epoch.',
+      help: 'Start time of the process since the Unix epoch.',
       registers: [],
       collect() {
         this.set(started);

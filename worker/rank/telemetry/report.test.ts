@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { planBuckets } from '../../communication/schedule/buckets.ts';
 import { planAllReduce } from '../../communication/schedule/plan.ts';
-import { limitsOf } from './report.ts';
+import { stepTimeBounds } from './report.ts';
 
 const mib = 2 ** 20;
 const buckets = planBuckets([{ index: 0, layer: 1, elements: mib / 4 }], { bucketBytes: mib });
@@ -11,17 +11,17 @@ const trained = { steps: 10, seconds: 35 };
 
 function limits(worldSize: number, work = [{ forwardSeconds: 0.25, backwardSeconds: 0.75, gradientBytes: mib }]) {
   const plan = planAllReduce({ buckets, worldSize, constants, order: 'Priority', algorithm: 'OneShot' });
-  return limitsOf({ built: { work }, agreed: { plan, constants }, trained, exposedSeconds: 15 });
+  return stepTimeBounds({ built: { work }, agreed: { plan, constants }, trained, exposedSeconds: 15 });
 }
 
-describe('limitsOf', () => {
-  it('adds to what a rank has computed what cannot be hidden, with and without latency', () => {
-    // 20 s in 10 steps; the only layer's 1 MiB go out after its backward pass, and its forward pass needs them.
-    assert.deepEqual(limits(2), { shortestStepSeconds: 3, predictedStepSeconds: 3.05 });
+describe('stepTimeBounds', () => {
+  it('adds exposed communication to compute time, with and without latency', () => {
+    // 20 s of compute in 10 steps. The single layer's 1 MiB all-reduce cannot overlap with either pass.
+    assert.deepEqual(limits(2), { stepLowerBoundSeconds: 3, predictedStepSeconds: 3.05 });
   });
 
-  it('is unknown where nothing is exchanged', () => {
+  it('is undefined without communication', () => {
     assert.equal(limits(1), undefined);
-    assert.equal(limitsOf({ trained, exposedSeconds: 0 }), undefined);
+    assert.equal(stepTimeBounds({ trained, exposedSeconds: 0 }), undefined);
   });
 });

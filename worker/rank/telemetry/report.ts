@@ -1,20 +1,18 @@
 import type { FinalReport, WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
 import { type History, type Span, type ValidationResult, withStep as withPoint } from '../../checkpoint/history.ts';
-import type { Outcome } from '../../checkpoint/outcome.ts';
-import { policyOf } from '../../communication/schedule/causes.ts';
-import { predictStep, shortestOver } from '../../communication/schedule/predict-step.ts';
+import type { RunResult } from '../../checkpoint/result.ts';
+import { policyOf } from '../../communication/schedule/delay-causes.ts';
+import { lowerBoundForLink, predictStep } from '../../communication/schedule/predict-step.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
-import type { Built } from '../../compile/summary.ts';
+import type { BuildSummary } from '../../compile/summary.ts';
 import type { DeviceMemory } from '../../engine/diagnostics.ts';
 import type { EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { Reuse } from '../../memory/measured-reuse.ts';
 import type { StepDone } from '../../step/messages.ts';
-import { gapOf } from '../../timeline/gap.ts';
+import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { RecordedStep, Timeline } from '../../timeline/recorded-step.ts';
 
-/**
- * What a rank knows about its run. Plain data, which {@link withStep} and assignments to its fields keep up to date.
- */
+/** A rank's run statistics, as plain data. {@link withStep} updates them after each step. */
 export interface Run {
   job: { uid: string; attempt: number };
   rank: number;
@@ -25,36 +23,36 @@ export interface Run {
   step: number;
   engine: EngineName;
   settings: EngineSettings;
-  built?: Built;
-  /** What all ranks have agreed on. */
+  built?: BuildSummary;
+  /** Set after rendezvous. */
   agreed?: { plan: AllReducePlan; constants: LinkConstants };
   /** Mean over all ranks. */
   loss?: number;
-  /** Times of the last steps. `exposedSeconds` is the part in which the compute thread waited for sums. */
+  /** Duration and exposed communication of the most recent steps. */
   recent: readonly { seconds: number; exposedSeconds: number }[];
-  /** Steps and their time since this process started; `dataSeconds` is the part of waiting for the program's data. */
+  /** Totals since this process started. `dataSeconds` is the time spent waiting for input data. */
   trained: { steps: number; seconds: number; dataSeconds: number };
   exposedSeconds: number;
-  /** Curves since the very first step, also over restarts. */
+  /** Curves since step 0, across restarts. */
   spans: readonly Span[];
   validations: readonly ValidationResult[];
-  /** That of an earlier attempt, until this one has recorded a step. */
+  /** Inherited from an earlier attempt until this one records a step. */
   timeline?: Timeline;
-  /** Why the training ended before its last step, if it did so by itself. */
+  /** Reason for early stopping, if any. */
   stoppedEarly?: string;
   measuredPeakBytes: number;
-  /** That of the last step. Its peak is that of the whole run. */
+  /** Allocator statistics after the last step. The peak covers the whole run. */
   deviceMemory?: DeviceMemory;
-  /** That of the one step whose buffers were watched. */
+  /** Measured on a single step. */
   reuse?: Reuse;
   checkpoint?: { step: number; time: string };
   weightsDigest?: string;
-  /** Folder with the trained model. */
+  /** Directory of the exported model. */
   model?: string;
-  /** How the weights that the program starts with fit the model, in sentences. */
+  /** Human-readable summary of how the initial weights match the model. */
   initialWeights?: readonly string[];
-  /** How this training ended in an earlier attempt; there is nothing to add. */
-  outcome?: Outcome;
+  /** Result of an earlier attempt that finished training. Reported unchanged. */
+  outcome?: RunResult;
 }
 
 /** Number of steps over which rates are computed. */
@@ -106,7 +104,7 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
   const { agreed, built, rank, worldSize } = run;
   if (agreed === undefined || built?.work === undefined) return run;
   const { plan, constants } = agreed;
-  // The steps that an earlier attempt has recorded belong to another plan.
+  // Drop steps recorded by an earlier attempt, which had a different plan.
   const before = run.timeline?.constants === constants ? run.timeline.steps : [];
   const timeline: Timeline = {
     rank,
@@ -122,12 +120,12 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
   return { ...run, timeline };
 }
 
-/** Mean of the newest steps, seconds; undefined before the first. */
+/** Mean duration of recent steps, or undefined before the first step. */
 export function stepSeconds(run: Run): number | undefined {
   return mean(run.recent.map(({ seconds }) => seconds));
 }
 
-/** What people are told of a training that has come so far. */
+/** The history to store in checkpoints and show in the HTML report. */
 export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date): History {
   const { program } = training;
   return {
@@ -144,12 +142,12 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
   };
 }
 
-/** What rank 0 answers on /status. */
+/** Rank 0's /status response. */
 export function workerReport(run: Run): WorkerReport {
   if (run.outcome !== undefined) return { ...run.outcome.report, job: run.job };
   const seconds = stepSeconds(run);
   const exposed = mean(run.recent.map(({ exposedSeconds }) => exposedSeconds));
-  const limits = limitsOf(run);
+  const limits = stepTimeBounds(run);
   return {
     job: run.job,
     step: run.step,
@@ -161,14 +159,17 @@ export function workerReport(run: Run): WorkerReport {
     ...(seconds === undefined || seconds === 0 ? {} : { samplesPerSecond: run.globalBatchSize / seconds }),
     ...(seconds === undefined ? {} : { stepSeconds: seconds }),
     ...(exposed === undefined ? {} : { exposedCommunicationSeconds: exposed }),
-    ...(limits && { shortestStepSeconds: limits.shortestStepSeconds }),
+    ...(limits && { stepLowerBoundSeconds: limits.stepLowerBoundSeconds }),
     ...(run.built === undefined ? {} : { memory: memoryNow(run, run.built) }),
     ...(run.checkpoint === undefined ? {} : { checkpoint: run.checkpoint }),
     ...(run.weightsDigest === undefined ? {} : { weightsDigest: run.weightsDigest }),
   };
 }
 
-function memoryNow({ measuredPeakBytes, deviceMemory }: Run, { predictedPeakBytes }: Built): WorkerReport['memory'] {
+function memoryNow(
+  { measuredPeakBytes, deviceMemory }: Run,
+  { predictedPeakBytes }: BuildSummary,
+): WorkerReport['memory'] {
   return {
     predictedBytes: predictedPeakBytes,
     measuredBytes: measuredPeakBytes,
@@ -176,14 +177,14 @@ function memoryNow({ measuredPeakBytes, deviceMemory }: Run, { predictedPeakByte
   };
 }
 
-/** What every rank leaves behind when it has finished. */
+/** The report that each rank writes when it finishes. */
 export function finalReport(
   run: Run,
   end: { seconds: number; bytesByCollective: Readonly<Record<string, number>> },
 ): FinalReport {
   if (run.outcome !== undefined) return run.outcome.final;
   const buckets = run.agreed?.plan.buckets ?? [];
-  const limits = limitsOf(run);
+  const limits = stepTimeBounds(run);
   const bucketsByCollective: Record<string, number> = {};
   for (const { collective } of buckets) bucketsByCollective[collective] = (bucketsByCollective[collective] ?? 0) + 1;
   return {
@@ -224,13 +225,13 @@ export function finalReport(
 function validationsOf({ validations, stoppedEarly }: Run): Pick<WorkerReport, 'validation' | 'best' | 'stoppedEarly'> {
   const [newest, best] = [validations.at(-1), validations.findLast(({ isBest }) => isBest)];
   // JSON has no NaN.
-  const told = ({ step, metrics }: ValidationResult) => ({
+  const serialize = ({ step, metrics }: ValidationResult) => ({
     step,
     metrics: Object.fromEntries(Object.entries(metrics).filter(([, value]) => isFinite(value))),
   });
   return {
-    ...(newest && { validation: told(newest) }),
-    ...(best && { best: told(best) }),
+    ...(newest && { validation: serialize(newest) }),
+    ...(best && { best: serialize(best) }),
     ...(stoppedEarly !== undefined && { stoppedEarly }),
   };
 }
@@ -244,18 +245,17 @@ function isFinite(value: number | undefined): value is number {
 }
 
 /**
- * Predicts a mean step of this rank, from its time of computing and from the link as measured at the start: the
- * shortest possible step, and the one in which no rank is late. Undefined if nothing was exchanged, or not in every
- * step.
+ * Computes the lower bound and the straggler-free prediction for an average step, from the measured compute time and
+ * the calibrated link. Undefined unless every step runs an all-reduce.
  */
-export function limitsOf({
+export function stepTimeBounds({
   built,
   agreed,
   trained,
   exposedSeconds,
 }: Pick<Run, 'agreed' | 'exposedSeconds'> & {
   trained: Pick<Run['trained'], 'steps' | 'seconds'>;
-  built?: Pick<Built, 'work'>;
+  built?: Pick<BuildSummary, 'work'>;
 }): FinalReport['communication']['limits'] {
   if (built?.work === undefined || agreed === undefined || trained.steps === 0 || agreed.plan.worldSize === 1) {
     return undefined;
@@ -270,15 +270,15 @@ export function limitsOf({
     };
   });
   return {
-    shortestStepSeconds: shortestOver(layers, plan, constants),
+    stepLowerBoundSeconds: lowerBoundForLink(layers, plan, constants),
     predictedStepSeconds: predictStep(layers, plan, constants, policyOf(plan)).seconds,
   };
 }
 
-/** Seconds by which each cause made the recorded steps longer, on average. */
+/** Mean delay per cause over the recorded steps, in seconds. */
 export function meanCauses(timeline: Timeline): Record<string, number> {
-  const gaps = timeline.steps.map((step) => Object.entries(gapOf(timeline, step).causes));
-  const sums: Record<string, number> = {};
-  for (const [cause, seconds] of gaps.flat()) sums[cause] = (sums[cause] ?? 0) + seconds / gaps.length;
-  return sums;
+  const gaps = timeline.steps.map((step) => Object.entries(delayBreakdown(timeline, step).causes));
+  const means: Record<string, number> = {};
+  for (const [cause, seconds] of gaps.flat()) means[cause] = (means[cause] ?? 0) + seconds / gaps.length;
+  return means;
 }

@@ -9,14 +9,14 @@ import {
   type WorkerConfig,
   workerReport as workerReportSchema,
 } from '@hayate/crds/worker-config.ts';
-import type { Built } from '../../compile/summary.ts';
+import type { BuildSummary } from '../../compile/summary.ts';
 import type { DeviceMemory } from '../../engine/diagnostics.ts';
 import { hostFloat32 } from '../../engine/engine.ts';
 import type { Reuse } from '../../memory/measured-reuse.ts';
 import { serveTelemetry, type TelemetryOptions, type TelemetryServer } from './http.ts';
 import { createMetrics } from './metrics.ts';
 import { beginRun, finalReport, stepSeconds, withStep, workerReport } from './report.ts';
-import { writeReport } from './write-report.ts';
+import { writeReport } from './telemetry.ts';
 
 const host = '127.0.0.1';
 
@@ -46,7 +46,7 @@ function config(): WorkerConfig {
   return parsed.config;
 }
 
-const built: Built = {
+const built: BuildSummary = {
   kind: 'built',
   buckets: [],
   initial: { step: 0, tensors: [] },
@@ -71,7 +71,7 @@ const step = (n: number, seconds: number) => ({
 });
 
 describe('reports', () => {
-  it('says on /status what the operator can parse, at the start and under way', () => {
+  it("matches the operator's /status schema before and during training", () => {
     const begun = beginRun(config(), 'wasm', hostFloat32);
     assert.deepEqual(workerReport(begun), workerReportSchema.parse(workerReport(begun)));
     const run = { ...withStep(withStep(begun, step(1, 0.5)), step(2, 1.5)), loss: Number.NaN };
@@ -83,7 +83,7 @@ describe('reports', () => {
     assert.equal(report.loss, undefined);
   });
 
-  it('says what validation samples said last, and of the best model', () => {
+  it('includes the latest and the best validation result', () => {
     const validations = [1, 2, 3].map((at) => ({
       step: at,
       metrics: { loss: at === 2 ? 0.5 : 0.75, other: Number.NaN },
@@ -96,14 +96,14 @@ describe('reports', () => {
     assert.equal(stoppedEarly, 'why');
   });
 
-  it('takes rates over the newest 20 steps', () => {
+  it('computes rates over the last 20 steps', () => {
     let run = beginRun(config(), 'wasm', hostFloat32);
     for (let n = 1; n <= 40; n += 1) run = withStep(run, step(n, n <= 20 ? 100 : 1));
     assert.equal(stepSeconds(run), 1);
     assert.equal(run.exposedSeconds, 20 * 25 + 20 * 0.25);
   });
 
-  it('keeps what the allocator of a GPU said last', () => {
+  it('keeps the latest GPU allocator statistics', () => {
     const deviceMemory = { inUse: 5, peak: 12, limit: 99, largest: 4, reserved: 20 };
     const run = withStep(beginRun(config(), 'native', { device: 'gpu', precision: 'tf32' }), {
       ...step(1, 1),
@@ -116,7 +116,7 @@ describe('reports', () => {
     assert.equal(workerReport({ ...run, built }).memory?.deviceBytes, 12);
   });
 
-  it('writes the final report whole', async () => {
+  it('writes the final report atomically', async () => {
     const directory = mkdtempSync(path.join(tmpdir(), 'hayate-report-'));
     try {
       const report = finalReport(withStep(beginRun(config(), 'wasm', hostFloat32), step(10, 1)), {
@@ -188,7 +188,7 @@ describe('telemetry server', () => {
     await other.close();
   });
 
-  it('takes no order from anybody', async () => {
+  it('is read-only', async () => {
     for (const method of ['POST', 'PUT', 'DELETE']) assert.equal((await get('/status', { method })).status, 405);
     assert.equal((await get('/quit')).status, 404);
   });
@@ -196,7 +196,7 @@ describe('telemetry server', () => {
   /** Metrics without the labels that all of them carry. */
   const lines = async () => (await get('/metrics')).text.replaceAll(`,${who}`, '').replaceAll(`{${who}}`, '');
 
-  it('says in every metric whose it is', async () => {
+  it('labels every metric with namespace, job and rank', async () => {
     const samples = (await get('/metrics')).text.split('\n').filter((line) => /^[a-z]/.test(line));
     assert.ok(samples.length > 20);
     assert.deepEqual(
@@ -205,11 +205,11 @@ describe('telemetry server', () => {
     );
   });
 
-  it('has no loss before a step has one', async () => {
+  it('omits the loss before the first step', async () => {
     assert.doesNotMatch((await get('/metrics')).text, /^hayate_(loss|learning_rate)\b/m);
   });
 
-  it('serves metrics of the names and units that Prometheus expects', async () => {
+  it('follows Prometheus conventions for names and units', async () => {
     metrics.step(step(3, 0.02));
     metrics.validated({ step: 3, metrics: { loss: 0.5, accuracy: 0.75 }, isBest: true });
     metrics.loss(1.5);
@@ -236,7 +236,7 @@ describe('telemetry server', () => {
     }
   });
 
-  it('says what a GPU holds where there is one, and nothing of it elsewhere', async () => {
+  it('reports device memory only on a GPU', async () => {
     assert.doesNotMatch(await lines(), /kind="device"|^hayate_device_memory_limit_bytes /m);
     device = { inUse: 5, peak: 12, limit: 99, largest: 4, reserved: 20 };
     const text = await lines();
@@ -244,7 +244,7 @@ describe('telemetry server', () => {
     assert.match(text, /^hayate_device_memory_limit_bytes 99$/m);
   });
 
-  it('says how much memory a step reuses once a step was watched', async () => {
+  it('reports memory reuse once it has been measured', async () => {
     assert.doesNotMatch(await lines(), /^hayate_memory_reuse_bytes/m);
     reuse = { plannedBytes: 30, hitBytes: 20 };
     const text = await lines();
@@ -252,10 +252,10 @@ describe('telemetry server', () => {
     assert.match(text, /^hayate_memory_reuse_bytes\{kind="measured"\} 20$/m);
   });
 
-  it('names the port that another program holds', async () => {
+  it('reports a port that is in use', async () => {
     await assert.rejects(serveTelemetry({ ...options, port: server.port }), {
       code: 'portInUse',
-      message: `port ${server.port} on ${host} is in use by another program; telemetry needs it: end the other program or use another address`,
+      message: `port ${server.port} on ${host} is in use by another program; telemetry needs it: stop the other program or use another address`,
     });
   });
 });

@@ -1,12 +1,14 @@
-import { access, constants } from 'node:fs/promises';
-import type { WorkerReport } from '@hayate/crds/worker-config.ts';
-import { disk } from '../../checkpoint/directory.ts';
+import { access, constants, mkdir } from 'node:fs/promises';
+import path from 'node:path';
+import type { FinalReport, WorkerReport } from '@hayate/crds/worker-config.ts';
+import { disk, storageError } from '../../checkpoint/directory.ts';
+import { writeAtomically } from '../../checkpoint/file.ts';
 import { type History, type ValidationResult, withValidation } from '../../checkpoint/history.ts';
-import type { Outcome } from '../../checkpoint/outcome.ts';
-import type { Built } from '../../compile/summary.ts';
+import type { RunResult } from '../../checkpoint/result.ts';
+import type { BuildSummary } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
 import type { StepDone } from '../../step/messages.ts';
-import { gapOf } from '../../timeline/gap.ts';
+import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { RecordedStep } from '../../timeline/recorded-step.ts';
 import type { Finished } from '../compute-link.ts';
 import type { Context } from '../context.ts';
@@ -25,17 +27,16 @@ import {
   withStep,
   workerReport,
 } from './report.ts';
-import { writeReport } from './write-report.ts';
 
-interface Earlier {
-  /** How the training had ended. */
-  outcome?: Outcome | undefined;
+interface RestoredRun {
+  /** Set if an earlier attempt finished training. */
+  outcome?: RunResult | undefined;
   history?: History | undefined;
-  /** How the weights that the program starts with fit the model. */
+  /** Summary of how the initial weights match the model. */
   initialWeights?: readonly string[] | undefined;
 }
 
-/** What this rank tells the world about itself, kept up to date as the run goes on. */
+/** Maintains this rank's metrics, status, TensorBoard logs and final report. */
 export class Telemetry {
   readonly #context: Context;
   readonly #startedMs: number;
@@ -44,7 +45,7 @@ export class Telemetry {
   #firstStep = 0;
   #run: Run;
   #ready = false;
-  /** On rank 0, while there are steps to do. */
+  /** Set on rank 0 if there are steps to run. */
   #board: TensorBoardRun | undefined;
 
   constructor(context: Context) {
@@ -64,7 +65,9 @@ export class Telemetry {
     });
   }
 
-  /** Opens the port; throws PortInUseError. Resolves to a function that closes it, and whatever else was opened since. */
+  /**
+   * Starts the HTTP server. Resolves to a function that closes it and the TensorBoard writer. Throws PortInUseError.
+   */
   async serve(): Promise<() => Promise<void>> {
     const { port, close } = await serveTelemetry({
       ...telemetryAddress(this.#context.environment),
@@ -78,7 +81,7 @@ export class Telemetry {
     };
   }
 
-  /** From now on `read` tells how many bytes this rank has sent by which collective, given the steps that it has done since its start. */
+  /** Registers the source of bytes sent per collective. `read` gets the number of steps run by this process. */
   countBytes(read: (steps: number) => Promise<Readonly<Record<string, number>>>): void {
     this.#sentBytes = read;
   }
@@ -87,7 +90,7 @@ export class Telemetry {
     return this.#sentBytes(this.#run.step - this.#firstStep);
   }
 
-  /** What rank 0 would answer on /status now; undefined before training has started, and on other ranks. */
+  /** The current /status response. Undefined before training and on ranks other than 0. */
   get lastReport(): WorkerReport | undefined {
     return this.#ready && this.#run.rank === 0 ? workerReport(this.#run) : undefined;
   }
@@ -101,16 +104,12 @@ export class Telemetry {
     return this.#run.step + 2 + Math.ceil(0.5 / Math.max(stepSeconds(this.#run) ?? 1, 1e-4));
   }
 
-  /** What a page about the training would show now. */
   get history(): History {
     return historyOf(this.#run, this.#context.config, this.#context.now());
   }
 
-  /**
-   * The training starts at `step`. From now on this worker is ready. `earlier` is what is known of the training from
-   * before.
-   */
-  started(built: Built, agreed: NonNullable<Run['agreed']>, step: number, earlier: Earlier = {}): void {
+  /** Records that training starts at `step` and marks the worker ready. `earlier` holds the restored run data. */
+  started(built: BuildSummary, agreed: NonNullable<Run['agreed']>, step: number, earlier: RestoredRun = {}): void {
     const { outcome, history, initialWeights } = earlier;
     const { spans = [], validations = [], timeline } = history ?? {};
     this.#run = {
@@ -133,7 +132,7 @@ export class Telemetry {
 
   #openBoard(step: number): TensorBoardRun {
     const { config, log, now } = this.#context;
-    const onFailure = (message: string) => log.warn(`${message}; the training goes on`);
+    const onFailure = (message: string) => log.warn(`${message}; training continues`);
     return new TensorBoardRun({
       config,
       steps: this.#run.totalSteps,
@@ -151,14 +150,14 @@ export class Telemetry {
     this.#board?.stepped(step);
   }
 
-  /** What rank 0 did in a step. */
+  /** Adds a profiled step of rank 0 to the timeline. */
   recorded(step: RecordedStep): void {
     this.#run = withRecorded(this.#run, step);
-    if (this.#run.timeline !== undefined) this.#metrics.recorded(gapOf(this.#run.timeline, step));
+    if (this.#run.timeline !== undefined) this.#metrics.recorded(delayBreakdown(this.#run.timeline, step));
   }
 
-  /** `loss` is the mean over all ranks of a recent step, or of the last. */
-  averaged(loss: number): void {
+  /** Records the global mean loss of a recent step. */
+  recordLoss(loss: number): void {
     this.#run = { ...this.#run, loss };
     this.#metrics.loss(loss);
   }
@@ -167,7 +166,7 @@ export class Telemetry {
     this.#run = { ...this.#run, checkpoint: { step, time: this.#context.now().toISOString() } };
   }
 
-  /** What validation samples say of the model; the same on all ranks. */
+  /** Records a validation result, which is identical on all ranks. */
   validated(result: ValidationResult): void {
     this.#run = { ...this.#run, validations: withValidation(this.#run.validations, result) };
     this.#metrics.validated(result);
@@ -184,16 +183,16 @@ export class Telemetry {
     };
   }
 
-  /** `folder`: where rank 0 has written the trained model. */
-  exported(folder: string | undefined): void {
-    if (folder !== undefined) this.#run = { ...this.#run, model: folder };
+  /** Records the directory to which rank 0 exported the model. */
+  exported(outputPath: string | undefined): void {
+    if (outputPath !== undefined) this.#run = { ...this.#run, model: outputPath };
   }
 
   /**
-   * Writes the final report to the working directory, and returns it with the last report of /status. In a cluster the directory
-   * is read-only and nothing is written. Throws StorageError.
+   * Returns the final report and the last /status response. Also writes the final report to the working directory,
+   * unless that is read-only, as on Kubernetes. Throws StorageError.
    */
-  async report(): Promise<Outcome> {
+  async report(): Promise<RunResult> {
     const seconds = (this.#context.clock() - this.#startedMs) / 1000;
     const bytesByCollective = await this.#bytesByCollective();
     const final = finalReport(this.#run, { seconds, bytesByCollective });
@@ -207,4 +206,17 @@ async function isWritable(directory: string): Promise<boolean> {
     () => true,
     () => false,
   );
+}
+
+/** Atomically writes `reports/<rank>.json` under `directory`. Throws StorageError. */
+export async function writeReport(directory: string, report: FinalReport): Promise<string> {
+  const outputPath = path.join(directory, 'reports');
+  const file = path.join(outputPath, `${report.rank}.json`);
+  try {
+    await mkdir(outputPath, { recursive: true });
+    await writeAtomically(file, [Buffer.from(`${JSON.stringify(report, null, 2)}\n`)], 'report', disk);
+  } catch (cause) {
+    throw storageError(outputPath, `write the report of rank ${report.rank}`, cause);
+  }
+  return file;
 }

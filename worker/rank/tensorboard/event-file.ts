@@ -8,8 +8,8 @@ export interface EventFileOptions {
 }
 
 /**
- * Appends records to a file in the background, one write at a time; records that come meanwhile go with the next one. What could not be
- * written is tried again with the next record, so that a disk that was full for a while leaves no gap.
+ * Appends records in the background, batching those that arrive during a write. Failed writes are retried on the next
+ * append, so a temporarily full disk leaves no gap.
  */
 export class EventFile {
   readonly #options: EventFileOptions;
@@ -28,11 +28,11 @@ export class EventFile {
     this.#writing ??= this.#write();
   }
 
-  /** Resolves when all records are written, or cannot be. */
+  /** Resolves when all records are written or writing has failed. */
   async close(): Promise<void> {
     await this.#writing;
     if (this.#waiting.length > 0) await this.#write();
-    // A network volume may say only now that it was full.
+    // Network volumes may report a full disk only on close.
     await this.#file?.close().catch((error) => this.#fail(error));
   }
 
@@ -47,7 +47,7 @@ export class EventFile {
       while (this.#waiting.length > 0) {
         const records = [...this.#waiting];
         const bytes = Buffer.concat(records);
-        // At a place of its own: a part that a full disk has taken is written over.
+        // An explicit offset overwrites any partial write left by a full disk.
         await writeAll(this.#file, bytes, this.#bytes);
         this.#bytes += bytes.length;
         this.#waiting.splice(0, records.length);

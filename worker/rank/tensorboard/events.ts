@@ -1,25 +1,25 @@
 import { Event } from './generated/event.ts';
 import { encodeRecord } from './record.ts';
 
-/** Values that belong to a step, by TensorBoard's tag. */
+/** Scalar values of one step, keyed by TensorBoard tag. */
 export interface Scalars {
-  /** Steps done. */
+  /** Number of completed steps. */
   step: number;
   values: Readonly<Record<string, number>>;
 }
 
-/** SessionLog.START of TensorFlow. */
-const starts = 1;
+/** TensorFlow's SessionLog.START. */
+const sessionStart = 1;
 const empty = { fileVersion: undefined, summary: undefined, sessionLog: undefined };
 
 /**
- * The first records of an event file. They make TensorBoard drop the values of `firstStep` and later steps in earlier
- * files of the run, since a restarted training repeats the steps since its checkpoint.
+ * The opening records of an event file. They make TensorBoard purge earlier values from `firstStep` on, since a
+ * restarted run repeats the steps after its checkpoint.
  */
-export function beginning(firstStep: number, time: Date): Buffer {
+export function fileHeader(firstStep: number, time: Date): Buffer {
   const wallTime = time.getTime() / 1000;
   const version: Event = { ...empty, wallTime, step: 0, fileVersion: 'brain.Event:2' };
-  const start: Event = { ...empty, wallTime, step: firstStep, sessionLog: { status: starts } };
+  const start: Event = { ...empty, wallTime, step: firstStep, sessionLog: { status: sessionStart } };
   return Buffer.concat([version, start].map(encodeEvent));
 }
 

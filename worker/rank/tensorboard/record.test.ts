@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { crc32c, encodeRecord } from './record.ts';
 
-describe('a record of a TFRecord file', () => {
-  it('has the checksums of RFC 3720', () => {
+describe('a TFRecord', () => {
+  it('matches the CRC-32C test vectors of RFC 3720', () => {
     const ascending = Uint8Array.from({ length: 32 }, (_, at) => at);
     assert.equal(crc32c(new Uint8Array(32)), 0x8a9136aa);
     assert.equal(crc32c(new Uint8Array(32).fill(0xff)), 0x62a8ab43);
@@ -11,7 +11,7 @@ describe('a record of a TFRecord file', () => {
     assert.equal(crc32c(ascending.toReversed()), 0x113fdb5c);
   });
 
-  it('has its data between a length and checksums that fit', () => {
+  it('frames its data with a length and valid checksums', () => {
     const unmask = (stored: number) => {
       const rotated = (stored - 0xa282ead8) >>> 0;
       return ((rotated << 15) | (rotated >>> 17)) >>> 0;

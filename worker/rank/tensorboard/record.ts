@@ -1,6 +1,6 @@
 /**
- * Frames `data` as a record of a TFRecord file: its length, a checksum of the length, the data, and a checksum of the data.
- * Source: https://www.tensorflow.org/tutorials/load_data/tfrecord#tfrecords_format_details
+ * Frames `data` as a record of a TFRecord file: its length, a checksum of the length, the data, and a checksum of the
+ * data. Source: https://www.tensorflow.org/tutorials/load_data/tfrecord#tfrecords_format_details
  */
 export function encodeRecord(data: Uint8Array): Buffer {
   const record = Buffer.alloc(12 + data.length + 4);

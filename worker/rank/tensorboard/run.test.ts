@@ -29,7 +29,7 @@ function eventsIn(file: string): Event[] {
   return events;
 }
 
-describe("a training's files for TensorBoard", () => {
+describe('TensorBoard event files', () => {
   let directory: string;
   let failures: string[];
   beforeEach(() => {
@@ -51,13 +51,13 @@ describe("a training's files for TensorBoard", () => {
       storage,
       onFailure: (message) => failures.push(message),
     });
-  const stepsIn = (folder: string) =>
-    readdirSync(path.join(directory, folder))
+  const stepsIn = (runPath: string) =>
+    readdirSync(path.join(directory, runPath))
       .filter((name) => name.includes('tfevents'))
-      .flatMap((name) => eventsIn(path.join(directory, folder, name)))
+      .flatMap((name) => eventsIn(path.join(directory, runPath, name)))
       .flatMap(({ summary, step }) => (summary === undefined ? [] : [step]));
 
-  it('have every step of a short training, and at most ten thousand of a long one, with the last', async () => {
+  it('contain every step of a short run, and at most 10,000 of a long one, including the last', async () => {
     const short = open(3);
     for (const step of [1, 2, 3]) short.stepped(stepDone(step));
     await short.close();
@@ -69,7 +69,7 @@ describe("a training's files for TensorBoard", () => {
     assert.deepEqual([kept.length, kept[0], kept[1], kept.at(-1)], [8334, 3, 6, 25_000]);
   });
 
-  it('keep earlier jobs of the same name apart', async () => {
+  it('separate jobs with the same name', async () => {
     for (const uid of ['a', 'b', 'a', 'c']) await open(3, disk, uid).close();
     const found = readdirSync(path.join(directory, 'team'), { recursive: true }) as string[];
     const files = found.filter((name) => name.includes('tfevents')).sort();
@@ -81,17 +81,17 @@ describe("a training's files for TensorBoard", () => {
     ]);
   });
 
-  it('have no gap after a disk was full for a while, which is said once', async () => {
-    let room = 150;
+  it('have no gap after a temporarily full disk, which is reported once', async () => {
+    let capacity = 150;
     const full = Object.assign(new Error('no space left'), { code: 'ENOSPC' });
     const small: Storage = {
       ...disk,
       async open(file, flags, mode) {
         const handle = await disk.open(file, flags, mode);
         const write = handle.write.bind(handle) as (...args: unknown[]) => Promise<{ bytesWritten: number }>;
-        const limited = async (bytes: Uint8Array, at: number, length: number, place: number) => {
-          if (place >= room) throw full;
-          return await write(bytes, at, Math.min(length, room - place), place);
+        const limited = async (bytes: Uint8Array, at: number, length: number, position: number) => {
+          if (position >= capacity) throw full;
+          return await write(bytes, at, Math.min(length, capacity - position), position);
         };
         return Object.assign(handle, { write: limited });
       },
@@ -103,11 +103,11 @@ describe("a training's files for TensorBoard", () => {
       await turn();
     }
     while (failures.length === 0) await turn();
-    room = Infinity;
+    capacity = Infinity;
     run.stepped(stepDone(9));
     await run.close();
     assert.deepEqual(stepsIn('team/net'), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     assert.equal(failures.length, 1);
-    assert.match(failures[0] ?? '', /could not write curves for TensorBoard in .*: the disk is full; free space/);
+    assert.match(failures[0] ?? '', /could not write TensorBoard logs in .*: the disk is full; free space/);
   });
 });

@@ -1,33 +1,33 @@
 import path from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import { makeFolder, type Storage, storageError } from '../../checkpoint/directory.ts';
+import { ensureDirectory, type Storage, storageError } from '../../checkpoint/directory.ts';
 import { createFlags } from '../../checkpoint/file.ts';
 import type { ValidationResult } from '../../checkpoint/history.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { EventFile } from './event-file.ts';
-import { beginning, scalarsEvent } from './events.ts';
-import { nextEventFile, runFolder } from './run-folder.ts';
+import { fileHeader, scalarsEvent } from './events.ts';
+import { nextEventFile, runDirectory } from './run-directory.ts';
 
 export interface TensorBoardOptions {
   config: Pick<WorkerConfig, 'job' | 'training'>;
-  /** Where checkpoints go. */
+  /** The checkpoint directory. */
   directory: string;
-  /** Steps done before this start of the training. */
+  /** Steps completed before this attempt. */
   step: number;
-  /** Steps of the whole job. */
+  /** Total steps of the job. */
   steps: number;
   now: () => Date;
   storage: Storage;
-  /** Called with a sentence for people when nothing can be written; the training goes on. */
+  /** Called with a user-facing message if writing fails. Training continues. */
   onFailure: (message: string) => void;
 }
 
-/** TensorBoard shows a thousand points of a curve; more than this would only make it slow. */
+/** TensorBoard downsamples curves to 1,000 points, so logging more would only slow it down. */
 const maxPoints = 10_000;
 
 /**
- * Writes the curves of a training for TensorBoard. As in Keras, validation is a run of its own below the job's:
- * TensorBoard then draws both curves of a tag into one chart. No method throws or keeps the training waiting.
+ * Writes TensorBoard scalars. As in Keras, validation is a separate nested run, so that both curves of a tag share a
+ * chart. No method throws or blocks training.
  */
 export class TensorBoardRun {
   readonly #options: TensorBoardOptions;
@@ -47,33 +47,33 @@ export class TensorBoardRun {
       ...(loss !== undefined && { loss }),
       'training/learning_rate': learningRate,
       'training/samples_per_second': globalBatchSize / Math.max(seconds, 1e-9),
-      'training/seconds_waiting_for_gradients': exposedSeconds,
+      'training/exposed_communication_seconds': exposedSeconds,
     };
     this.#training.append(scalarsEvent({ step, values }, this.#options.now()));
   }
 
   validated({ step, metrics }: ValidationResult): void {
-    // A resumed training measures its first step again.
+    // A resumed run validates its starting step again.
     this.#validation ??= this.#open('validation', this.#options.step);
     this.#validation.append(scalarsEvent({ step, values: metrics }, this.#options.now()));
   }
 
-  /** Resolves when everything is written, or cannot be. */
+  /** Resolves when all events are written or writing has failed. */
   async close(): Promise<void> {
     await Promise.all([this.#training.close(), this.#validation?.close()]);
   }
 
-  #open(subfolder: string, firstStep: number): EventFile {
+  #open(subdirectory: string, firstStep: number): EventFile {
     const { directory, config, storage, now, onFailure } = this.#options;
     const file = new EventFile({
       open: async () => {
-        const folder = path.join(await runFolder(directory, config.job, storage), subfolder);
-        await makeFolder(folder, storage);
-        return await storage.open(await nextEventFile(folder, config.job.uid, storage), createFlags, 0o644);
+        const runPath = path.join(await runDirectory(directory, config.job, storage), subdirectory);
+        await ensureDirectory(runPath, storage);
+        return await storage.open(await nextEventFile(runPath, config.job.uid, storage), createFlags, 0o644);
       },
-      onFailure: (error) => onFailure(storageError(directory, 'write curves for TensorBoard', error).message),
+      onFailure: (error) => onFailure(storageError(directory, 'write TensorBoard logs', error).message),
     });
-    file.append(beginning(firstStep, now()));
+    file.append(fileHeader(firstStep, now()));
     return file;
   }
 }

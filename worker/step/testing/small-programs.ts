@@ -2,7 +2,7 @@ import { generator } from '../../engine/random.ts';
 import type { Batch } from '../../program/define.ts';
 import { defineTraining } from '../../program/define.ts';
 
-/** Has everything that makes a step hard to repeat: dropout, moving averages, Adam. */
+/** Uses everything that makes a step hard to reproduce: dropout, moving averages and Adam. */
 export const everything = defineTraining({
   model: (tf) =>
     tf.sequential({
@@ -22,7 +22,7 @@ export const everything = defineTraining({
   validation: { data: () => [...take(spots(99, 0, 0, 30, 30), 2)], metrics: ['accuracy'] },
 });
 
-/** Nothing in it depends on the rank, so that any number of ranks must end with the same weights. */
+/** Has no rank-dependent ops, so every world size must reach the same weights. */
 export const plain = defineTraining({
   ...everything,
   model: (tf) =>
@@ -37,7 +37,7 @@ export const plain = defineTraining({
   optimizer: () => ({ kind: 'momentum', learningRate: 0.05, momentum: 0.9 }),
 });
 
-/** Convolutions normalised and rectified, as residual networks have them. */
+/** Convolution, batch normalization and ReLU blocks, as in a ResNet. */
 export const rectified = defineTraining({
   ...plain,
   model: (tf) =>
@@ -55,7 +55,7 @@ export const rectified = defineTraining({
     }),
 });
 
-/** Images with one bright third; the class says which. */
+/** Images in which the label determines which third is bright. */
 function* spots(seed: number, startStep: number, first: number, count: number, global: number): Generator<Batch> {
   for (let step = startStep; ; step++) {
     const x = new Float32Array(count * 36);

@@ -34,7 +34,7 @@ describe('ageText', () => {
   ];
   for (const [span, text] of table) it(`shows ${span} ms as ${text}`, () => assert.equal(ageText(span), text));
 
-  it('always says less than the span, by less than its smaller unit', () => {
+  it('rounds down by less than the smaller unit', () => {
     const units: Record<string, number> = { s, m, h, d, y };
     fc.assert(
       fc.property(fc.integer({ min: 0, max: 20 * y }), (span) => {
@@ -53,7 +53,7 @@ describe('ageSince', () => {
     assert.equal(ageSince('2026-01-31T12:00:00.500000Z', now), '9s');
   });
 
-  it('does not know the age of what has no time', () => {
+  it('returns <unknown> without a timestamp', () => {
     for (const time of [undefined, null, '', 'yesterday']) assert.equal(ageSince(time, new Date(0)), '<unknown>');
   });
 });

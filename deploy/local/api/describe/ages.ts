@@ -4,7 +4,7 @@ const hour = 60 * minute;
 const day = 24 * hour;
 const year = 365 * day;
 
-/** A span of time as `kubectl get` shows it: two units at most, coarser as it grows. Source: apimachinery's HumanDuration. */
+/** Formats a duration as `kubectl get` does, with at most two units. Source: apimachinery's HumanDuration. */
 export function ageText(spanMs: number): string {
   if (spanMs < -2 * second) return '<invalid>';
   if (spanMs <= 0) return '0s';
@@ -24,7 +24,7 @@ export function ageText(spanMs: number): string {
   return `${units(year)}y`;
 }
 
-/** Age of something at `now`, from its RFC 3339 time; `<unknown>` without one. */
+/** Formats the age of an RFC 3339 timestamp, or `<unknown>` if it is missing. */
 export function ageSince(time: unknown, now: Date): string {
   const from = typeof time === 'string' ? Date.parse(time) : Number.NaN;
   return Number.isNaN(from) ? '<unknown>' : ageText(now.getTime() - from);

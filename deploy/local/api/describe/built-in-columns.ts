@@ -8,7 +8,7 @@ const text = (path: string, otherwise?: string): Column['cell'] => {
   return (object) => textAt(object, path, otherwise);
 };
 
-/** How many entries the maps at `paths` have, together. */
+/** Counts the entries of all maps at `paths`. */
 const entries = (...paths: string[]): Column['cell'] => {
   return (object) => paths.reduce((sum, path) => sum + Object.keys(valueAt(object, path) ?? {}).length, 0);
 };
@@ -87,7 +87,7 @@ const created: Column = {
   cell: (object) => object.metadata.creationTimestamp ?? null,
 };
 
-/** Columns of a built-in kind, as a real server has them, in the same order. */
+/** Returns the same columns, in the same order, as kube-apiserver. */
 export function builtInColumns(type: ResourceType): readonly Column[] {
   if (type.plural === 'events') return eventColumns;
   return [nameColumn, ...(byPlural[type.plural] ?? [created])];

@@ -1,10 +1,10 @@
 import type { KubeObject } from '../kinds/object.ts';
 import { ageSince } from './ages.ts';
 
-/** What a cell may hold; null where there is nothing. */
+/** null is an empty cell. */
 export type Cell = string | number | boolean | null;
 
-/** A column of a Table, with the way to fill it. Columns of priority 1 are for `-o wide`. */
+/** A Table column. Columns with priority 1 appear only with `-o wide`. */
 export interface Column {
   name: string;
   type: string;
@@ -14,12 +14,10 @@ export interface Column {
   cell: (object: KubeObject, now: Date) => Cell;
 }
 
-/** A field of an object, or `[?(@.key=="value")]`: the first item of a list that has this value. */
+/** One JSONPath segment: a field name, or a filter `[?(@.key=="value")]` that selects the first matching item. */
 const step = /\[\?\(@\.(\w+)=="([^"]*)"\)\]|[^.[]+/g;
 
-/**
- * The value at a path such as `spec.nodeName` or `.status.conditions[?(@.type=="Ready")].message`; undefined where there is none.
- */
+/** Evaluates a path such as `spec.nodeName` or `.status.conditions[?(@.type=="Ready")].message`. */
 export function valueAt(object: unknown, path: string): unknown {
   return [...path.matchAll(step)].reduce<unknown>((at, [field, key, value]) => {
     if (key === undefined) return (at as Record<string, unknown> | null | undefined)?.[field];
@@ -27,13 +25,12 @@ export function valueAt(object: unknown, path: string): unknown {
   }, object);
 }
 
-/** The text or number at a path, or what to show where there is none. */
+/** Returns the string or number at `path` as text, or `otherwise` if it is missing or empty. */
 export function textAt(object: unknown, path: string, otherwise = '<none>'): string {
   const value = valueAt(object, path);
   return (typeof value === 'string' && value !== '') || typeof value === 'number' ? String(value) : otherwise;
 }
 
-/** The objects of a list at a path. */
 export function listAt(object: unknown, path: string): readonly unknown[] {
   const value = valueAt(object, path);
   return Array.isArray(value) ? value : [];

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { trainingJobDefinition } from '@hayate/crds/schema/crd.ts';
+import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { apiVersionOf, resourceTypes } from '../kinds/resources.ts';
 import {
   aggregatedDiscovery,
@@ -13,7 +13,7 @@ import {
 import { openApi } from './openapi.ts';
 import { versionDocument } from './version.ts';
 
-const types = resourceTypes([trainingJobDefinition()]);
+const types = resourceTypes([trainingJobCrd()]);
 
 interface Discovered {
   resource: string;
@@ -67,11 +67,11 @@ describe('discovery', () => {
     assert.equal(resourcesOf('api', '').find((r) => r.resource === 'namespaces')?.scope, 'Cluster');
   });
 
-  it('offers no writes of what is read-only', () => {
+  it('lists no write verbs for read-only resources', () => {
     assert.deepEqual(resourcesOf('apis', 'apiextensions.k8s.io')[0]?.verbs, ['get', 'list', 'watch']);
   });
 
-  it('tells clients that want one answer from those that do not', () => {
+  it('detects requests for aggregated discovery', () => {
     const one = 'application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList';
     assert.equal(
       wantsAggregated(
@@ -128,7 +128,7 @@ describe('OpenAPI', () => {
   const { index, documents } = openApi(types);
   const document = documents.get('apis/hayate.dev/v1alpha1') as Document;
 
-  it('has one document a group and version, with its hash in the address', () => {
+  it('has one document per group version, with its hash in the URL', () => {
     const { paths } = index as { paths: Record<string, { serverRelativeURL: string }> };
     assert.deepEqual(
       Object.keys(paths),
@@ -157,7 +157,7 @@ describe('OpenAPI', () => {
     }
   });
 
-  it('holds what explain looks for: a path by its address, a schema by its kind', () => {
+  it('has the paths and schemas that kubectl explain needs', () => {
     const gvk = { group: 'hayate.dev', version: 'v1alpha1', kind: 'TrainingJob' };
     const path = document.paths['/apis/hayate.dev/v1alpha1/namespaces/{namespace}/trainingjobs'];
     assert.deepEqual(path?.['get']?.['x-kubernetes-group-version-kind'], gvk);

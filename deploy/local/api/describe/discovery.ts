@@ -25,16 +25,16 @@ function subresources(type: ResourceType): Subresource[] {
   return all;
 }
 
-/** Group and version of all types, each once, in order. */
+/** Returns the distinct group versions, in order. */
 export function groupVersions(types: readonly ResourceType[]): { group: string; version: string }[] {
   const seen = new Map(types.map(({ group, version }) => [`${group}/${version}`, { group, version }]));
   return [...seen.values()];
 }
 
-/** Content type of {@link aggregatedDiscovery}. Without it, clients read the answer as the older format. */
+/** Without this content type, clients parse {@link aggregatedDiscovery} as legacy discovery. */
 export const aggregatedContentType = 'application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList';
 
-/** True if the client asks for everything in one answer; otherwise it wants the older lists. */
+/** Whether the Accept header requests aggregated discovery. */
 export function wantsAggregated(accept: string): boolean {
   return mediaTypes(accept).some(
     ({ name, parameters: p }) =>
@@ -45,7 +45,7 @@ export function wantsAggregated(accept: string): boolean {
   );
 }
 
-/** Every kind in one document: those of the core group for /api, all others for /apis. Source: apidiscovery.k8s.io/v2. */
+/** Lists the core group's kinds for /api, and all other kinds for /apis. Source: apidiscovery.k8s.io/v2. */
 export function aggregatedDiscovery(types: readonly ResourceType[], root: 'api' | 'apis'): object {
   const below = types.filter((type) => (type.group === '') === (root === 'api'));
   const groups = [...new Set(below.map((type) => type.group))];
@@ -81,18 +81,18 @@ function discoveredResource(type: ResourceType): object {
   };
 }
 
-/** Answer of /api for older clients. */
+/** Legacy discovery response for /api. */
 export function coreVersions(): object {
   return { kind: 'APIVersions', versions: ['v1'], serverAddressByClientCIDRs: [] };
 }
 
-/** Answer of /apis for older clients. */
+/** Legacy discovery response for /apis. */
 export function groupList(types: readonly ResourceType[]): object {
   const groups = [...new Set(types.map((type) => type.group))].filter((group) => group !== '');
   return { kind: 'APIGroupList', apiVersion: 'v1', groups: groups.map((group) => groupEntry(types, group)) };
 }
 
-/** Answer of /apis/GROUP; undefined if there is no such group. */
+/** Response for /apis/GROUP, or undefined if the group is not served. */
 export function groupDocument(types: readonly ResourceType[], group: string): object | undefined {
   if (group === '' || !types.some((type) => type.group === group)) return undefined;
   return { kind: 'APIGroup', apiVersion: 'v1', ...groupEntry(types, group) };
@@ -104,7 +104,7 @@ function groupEntry(types: readonly ResourceType[], group: string): object {
   return { name: group, versions, preferredVersion: versions[0] };
 }
 
-/** Answer of /api/v1 and /apis/GROUP/VERSION; undefined if nothing of that version is served. */
+/** Response for /api/v1 and /apis/GROUP/VERSION, or undefined if the version is not served. */
 export function resourceList(types: readonly ResourceType[], groupVersion: string): object | undefined {
   const own = types.filter((type) => apiVersionOf(type) === groupVersion);
   if (own.length === 0) return undefined;

@@ -2,7 +2,7 @@ import type { KubeObject } from '../kinds/object.ts';
 import { ageSince } from './ages.ts';
 import { type Column, column, textAt, valueAt, wide } from './column.ts';
 
-/** Newer writers fill eventTime and the series, older ones the timestamps. */
+/** Newer clients set `eventTime` and `series`; older ones set `firstTimestamp` and `lastTimestamp`. */
 const firstSeen = (object: KubeObject): unknown =>
   object['firstTimestamp'] ?? object['eventTime'] ?? object.metadata.creationTimestamp;
 const lastSeen = (object: KubeObject): unknown =>
@@ -13,7 +13,7 @@ function source(object: KubeObject): string {
   return [component, textAt(object, 'source.host', '')].filter((part) => part !== '').join(', ');
 }
 
-/** Columns of an event, which has no column for its own name but in `-o wide`. */
+/** Unlike other kinds, events show their name only with `-o wide`. */
 export const eventColumns: readonly Column[] = [
   column('Last Seen', (object, now) => ageSince(lastSeen(object), now)),
   column('Type', (object) => textAt(object, 'type', '')),

@@ -1,19 +1,19 @@
 import { createHash } from 'node:crypto';
-import type { StructuralSchema } from '@hayate/crds/schema/definition.ts';
+import type { StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
 import { apiVersionOf, type ResourceType } from '../kinds/resources.ts';
 import { groupVersions } from './discovery.ts';
 
-/** The OpenAPI documents, made once: the answer of /openapi/v3, and one document a group and version. */
+/** The /openapi/v3 index and one document per group version. */
 export interface OpenApi {
   index: object;
-  /** By the path below /openapi/v3/: `api/v1`, `apis/hayate.dev/v1alpha1`. */
+  /** Keyed by the path below /openapi/v3/, such as `api/v1` or `apis/hayate.dev/v1alpha1`. */
   documents: ReadonlyMap<string, object>;
 }
 
 /**
- * The parts of OpenAPI v3 that kubectl reads. It asks the server to validate only if a kind's patch operation has the parameter
- * fieldValidation, and `kubectl explain` prints the schema of the kind. Strategic merge patch is not listed, because clients would then
- * look for merge keys in the schemas.
+ * Builds the subset of OpenAPI v3 that kubectl reads: the `fieldValidation` parameter, which enables server-side
+ * validation, and the schemas for `kubectl explain`. Strategic merge patch is not advertised, because clients would
+ * then look for merge keys in the schemas.
  */
 export function openApi(types: readonly ResourceType[]): OpenApi {
   const documents = new Map<string, object>();
@@ -54,7 +54,7 @@ function kindPaths(type: ResourceType, root: string): [string, object][] {
   ];
 }
 
-/** `dev.hayate.v1alpha1.TrainingJob`: the group backwards, as the definitions of custom resources are named. */
+/** Returns the reverse-DNS schema name, such as `dev.hayate.v1alpha1.TrainingJob`. */
 function schemaName({ group, version, kind }: ResourceType): string {
   const prefix = group === '' ? ['io', 'k8s', 'api', 'core'] : group.split('.').reverse();
   return [...prefix, version, kind].join('.');

@@ -5,15 +5,15 @@ import { ageSince } from './ages.ts';
 const read = (object: KubeObject) => object as Partial<Pod>;
 const statuses = (object: KubeObject): ContainerStatus[] => read(object).status?.containerStatuses ?? [];
 
-/** `1/2`: containers that are ready, of all. */
+/** Formats ready and total containers, such as `1/2`. */
 export function podReady(object: KubeObject): string {
   const ready = statuses(object).filter((c) => c.ready === true && c.state?.running !== undefined).length;
   return `${ready}/${read(object).spec?.containers?.length ?? 0}`;
 }
 
 /**
- * The STATUS column: the pod's phase or reason, replaced by the reason of a container that waits or has ended, and by Terminating while
- * the pod is being deleted. Source: printPod of the Kubernetes printers.
+ * The STATUS column. In order of precedence: Terminating, a waiting or terminated container's reason, the pod's reason,
+ * its phase. Source: printPod in Kubernetes' printers.
  */
 export function podStatus(object: KubeObject): string {
   const { status } = read(object);
@@ -41,7 +41,7 @@ function containerReason({ state }: ContainerStatus): string | undefined {
   return nonEmpty(ended.reason) ?? (signal === 0 ? `ExitCode:${ended.exitCode ?? 0}` : `Signal:${signal}`);
 }
 
-/** Restarts of all containers, and how long ago the last one ended. */
+/** Formats the total restart count and the time since the last restart. */
 export function podRestarts(object: KubeObject, now: Date): string {
   const count = statuses(object).reduce((sum, container) => sum + (container.restartCount ?? 0), 0);
   const ends = statuses(object).flatMap((container) => container.lastState?.terminated?.finishedAt ?? []);

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
-import { trainingJobDefinition } from '@hayate/crds/schema/crd.ts';
+import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import type { KubeObject } from '../kinds/object.ts';
 import { resourceTypes } from '../kinds/resources.ts';
 import { tableDocument } from './table.ts';
 
-const types = resourceTypes([trainingJobDefinition()]);
+const types = resourceTypes([trainingJobCrd()]);
 const now = new Date('2026-01-31T12:03:05Z');
 const creationTimestamp = '2026-01-31T12:00:00Z';
 
@@ -31,19 +31,24 @@ describe('tableDocument', () => {
       phase: 'Running',
       attempt: 2,
       workers: { summary: '3/4' },
-      progress: { step: 120, loss: '0.12', validation: { step: 100, metrics: { loss: '0.2', accuracy: '0.97' } } },
+      progress: {
+        step: 120,
+        totalSteps: 400,
+        loss: '0.12',
+        validation: { step: 100, metrics: { loss: '0.2', accuracy: '0.97' } },
+      },
       restarts: { counted: 1 },
       conditions: [
         { type: 'Accepted', message: 'the spec is valid' },
         { type: 'Running', message: 'all workers are ready' },
       ],
     };
-    assert.deepEqual(row('trainingjobs', { spec: { training: { steps: 400 } }, status }), {
+    assert.deepEqual(row('trainingjobs', { status }), {
       Name: 'x',
       Phase: 'Running',
       Ready: '3/4',
       Step: 120,
-      Of: 400,
+      Steps: 400,
       Restarts: 1,
       Age: '3m5s',
       Attempt: 2,
@@ -54,7 +59,7 @@ describe('tableDocument', () => {
     });
   });
 
-  it('leaves cells empty for what is not there', () => {
+  it('leaves cells empty for missing fields', () => {
     assert.deepEqual(Object.values(row('trainingjobs', {})), [
       'x',
       null,
@@ -71,7 +76,7 @@ describe('tableDocument', () => {
     ]);
   });
 
-  it('keeps what is for -o wide apart by its priority', () => {
+  it('marks -o wide columns by priority', () => {
     const { columnDefinitions } = table('trainingjobs', []);
     assert.deepEqual(
       columnDefinitions.filter((c) => c.priority > 0).map((c) => c.name),
@@ -80,7 +85,7 @@ describe('tableDocument', () => {
     assert.equal(columnDefinitions[0]?.format, 'name');
   });
 
-  it('puts into a row what the client asks for', () => {
+  it('honours includeObject', () => {
     const object = { metadata: { name: 'x' }, data: { a: 'b' } };
     assert.deepEqual(table('configmaps', [object]).rows[0]?.object, {
       kind: 'PartialObjectMetadata',
@@ -209,7 +214,7 @@ describe('tableDocument', () => {
     );
   });
 
-  it('shows when an event was seen, however its writer says so', () => {
+  it('reads event times from both old and new fields', () => {
     const involvedObject = { kind: 'TrainingJob', name: 'mnist' };
     const base = {
       type: 'Normal',

@@ -1,4 +1,4 @@
-import type { PrinterColumn } from '@hayate/crds/schema/definition.ts';
+import type { PrinterColumn } from '@hayate/crds/schema/apiextensions.ts';
 import type { View } from '../kinds/negotiation.ts';
 import type { KubeObject } from '../kinds/object.ts';
 import type { ResourceType } from '../kinds/resources.ts';
@@ -6,7 +6,7 @@ import { ageSince } from './ages.ts';
 import { builtInColumns } from './built-in-columns.ts';
 import { type Cell, type Column, nameColumn, valueAt } from './column.ts';
 
-/** Objects as a Table (meta.k8s.io/v1), which is what `kubectl get` prints. `metadata` is the list's. */
+/** Renders objects as the meta.k8s.io/v1 Table that `kubectl get` prints. `metadata` is the ListMeta. */
 export function tableDocument(
   { type, includeObject, now }: Omit<View, 'form'>,
   objects: readonly KubeObject[],
@@ -31,7 +31,6 @@ export function tableDocument(
   };
 }
 
-/** Metadata alone, for clients that ask for no more. */
 export function partial(object: KubeObject): object {
   return { kind: 'PartialObjectMetadata', apiVersion: 'meta.k8s.io/v1', metadata: object.metadata };
 }
@@ -58,7 +57,7 @@ function printerColumn({ jsonPath, ...column }: PrinterColumn): Column {
   };
 }
 
-/** A value that is not of its column's type is not shown, as on a real server. */
+/** Like kube-apiserver, omits a value that does not match its column's type. */
 function printed(type: PrinterColumn['type'], value: unknown, now: Date): Cell {
   switch (type) {
     case 'date':

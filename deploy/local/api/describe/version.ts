@@ -1,7 +1,7 @@
-/** The Kubernetes version whose API this server speaks; clients warn when theirs is far from it. */
+/** The emulated Kubernetes minor version. Clients warn about a large version skew. */
 const minor = 36;
 
-/** Answer of /version. The suffix says that this is not the Kubernetes project's own server. */
+/** Response for /version. The `+hayate` suffix marks this as not being kube-apiserver. */
 export function versionDocument(): object {
   return {
     major: '1',

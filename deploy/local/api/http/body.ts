@@ -4,32 +4,31 @@ import { badRequest, tooLarge, tooManyRequests, unsupportedMediaType } from '../
 import { extentOf, type Json, maxDepth } from '../kinds/object.ts';
 import { decodeProtobuf } from '../kinds/protobuf.ts';
 
-/** Largest body of a request, as on a real server. */
+/** The same limit as kube-apiserver's. */
 const maxBodyBytes = 3 * 1024 * 1024;
-/** A client whose body is longer than this is disconnected without an answer; up to this size it gets a 413. */
+/** Oversized bodies up to this size get a 413. Beyond it, the connection is closed without a response. */
 const maxIgnoredBytes = 64 * 1024 * 1024;
-/** Limit for the bodies of all current requests together, counting {@link bytesBesideChunk} for each chunk. */
-const maxBytesUnderWay = 64 * 1024 * 1024;
-const bytesBesideChunk = 256;
+/** Limit on the bodies of all in-flight requests, including {@link chunkOverheadBytes} per chunk. */
+const maxInFlightBytes = 64 * 1024 * 1024;
+const chunkOverheadBytes = 256;
 
-/** Media types of objects. */
 export const objectTypes: readonly string[] = [
   'application/json',
   'application/yaml',
   'application/vnd.kubernetes.protobuf',
 ];
 
-/** The media type of a request, without parameters; undefined if it states none. */
+/** Returns the request's media type without parameters. */
 export function contentType(request: IncomingMessage): string | undefined {
   return request.headers['content-type']?.split(';')[0]?.trim().toLowerCase();
 }
 
-/** Reads the whole body of a request. Throws 413 if it is too large, and 429 while the bodies of other requests need too much memory. */
+/** Reads a request body. Throws 413 if it is too large, or 429 if in-flight bodies exceed their memory limit. */
 export type BodyReader = (request: IncomingMessage) => Promise<Buffer>;
 
-/** A reader for all requests of one server. */
+/** Returns a reader whose memory limit is shared by all requests of one server. */
 export function bodyReader(): BodyReader {
-  let underWay = 0;
+  let inFlightBytes = 0;
   return async (request) => {
     const chunks: Buffer[] = [];
     let length = 0;
@@ -37,20 +36,20 @@ export function bodyReader(): BodyReader {
     let full = false;
     const forget = (): void => {
       chunks.length = 0;
-      underWay -= kept;
+      inFlightBytes -= kept;
       kept = 0;
     };
     try {
-      // Read a refused body to its end without keeping it: only then can the client receive the error on the same connection.
+      // Drain a rejected body, or the client cannot receive the error on this connection.
       for await (const chunk of request as AsyncIterable<Buffer>) {
         length += chunk.length;
-        full ||= underWay + chunk.length + bytesBesideChunk > maxBytesUnderWay;
+        full ||= inFlightBytes + chunk.length + chunkOverheadBytes > maxInFlightBytes;
         if (length > maxIgnoredBytes) request.destroy();
         if (full || length > maxBodyBytes) forget();
         else {
           chunks.push(chunk);
-          kept += chunk.length + bytesBesideChunk;
-          underWay += chunk.length + bytesBesideChunk;
+          kept += chunk.length + chunkOverheadBytes;
+          inFlightBytes += chunk.length + chunkOverheadBytes;
         }
       }
       if (length > maxBodyBytes) throw tooLarge(`Request entity too large: limit is ${maxBodyBytes}`);
@@ -62,7 +61,7 @@ export function bodyReader(): BodyReader {
   };
 }
 
-/** The body as JSON. Throws 400 for a broken body, 415 for a type that is not among `accepted`. */
+/** Throws 400 if the body is malformed, or 415 if its media type is not in `accepted`. */
 export function parseBody(body: Buffer, mediaType: string | undefined, accepted: readonly string[]): Json {
   const type = mediaType ?? 'application/json';
   if (!accepted.includes(type)) throw unsupportedMediaType(accepted);
@@ -70,15 +69,15 @@ export function parseBody(body: Buffer, mediaType: string | undefined, accepted:
     type === 'application/vnd.kubernetes.protobuf' ? decodeProtobuf(body) : parseText(body.toString(), type);
   const { bytes, depth } = extentOf(value, { bytes: maxBodyBytes, depth: maxDepth });
   if (depth > maxDepth) throw badRequest(`the body is nested deeper than ${maxDepth} levels`);
-  // Aliases of YAML may stand for much more than the body has bytes.
+  // YAML aliases can expand to far more than the body's size.
   if (bytes > maxBodyBytes && type.endsWith('yaml'))
     throw tooLarge(`Request entity too large: limit is ${maxBodyBytes}`);
   return value;
 }
 
 function parseText(text: string, type: string): Json {
-  // JSON is valid YAML, but its parser is faster. This YAML parser takes time proportional to the text. The one that reads
-  // manifests has better error messages, but compares every key with all others.
+  // JSON is valid YAML, but JSON.parse is faster. js-yaml runs in linear time, whereas the manifest parser's
+  // duplicate-key check is quadratic.
   const json = !type.endsWith('yaml') || /^\s*[{[]/.test(text);
   try {
     return (json ? JSON.parse(text) : load(text, { schema: CORE_SCHEMA })) as Json;

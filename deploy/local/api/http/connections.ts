@@ -1,44 +1,44 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 
-/** Limits for all connections of a server together. */
+/** Server-wide limits. */
 export interface ConnectionLimits {
-  /** Connections that have sent no request with the right secret yet. */
-  strangers: number;
-  /** Connections that have, including those of watches. */
+  /** Unauthenticated connections. */
+  unauthenticated: number;
+  /** Authenticated connections, including watches. */
   clients: number;
-  /** Bytes written to all connections that the clients have not read yet. */
+  /** Total bytes buffered for slow clients. */
   unreadBytes: number;
 }
 
 /**
- * Limits the connections of a server. New connections and requests are always accepted; at a limit the connection that
- * was idle longest, or has the most unread bytes, is closed instead.
- * @returns a function to call for each request with the right secret; it returns false if that connection was closed
+ * Enforces connection limits by evicting the connection that is least recently used or has the most buffered bytes. New
+ * connections are always accepted.
+ * @returns a callback for each authenticated request, which returns false if it closed the connection
  */
 export function boundConnections(
   server: Server,
   limits: ConnectionLimits,
 ): (request: IncomingMessage, response: ServerResponse) => boolean {
-  const strangers = new Set<Socket>();
+  const unauthenticated = new Set<Socket>();
   /** Ordered by their last request, oldest first. */
   const clients = new Set<Socket>();
   const answers = new WeakMap<Socket, ServerResponse>();
   server.on('connection', (socket: Socket) => {
-    strangers.add(socket);
+    unauthenticated.add(socket);
     socket.once('close', () => {
-      strangers.delete(socket);
+      unauthenticated.delete(socket);
       clients.delete(socket);
     });
-    closeFirst(strangers, limits.strangers);
+    closeFirst(unauthenticated, limits.unauthenticated);
   });
   return ({ socket }, response) => {
-    strangers.delete(socket);
+    unauthenticated.delete(socket);
     clients.delete(socket);
     clients.add(socket);
     closeFirst(clients, limits.clients);
     closeUnread(clients, limits.unreadBytes);
-    // Kubernetes clients never pipeline requests. A client that does could request a thousand lists at once: disconnect it.
+    // Kubernetes clients never pipeline requests. Disconnect one that does: it could queue thousands of lists.
     const before = answers.get(socket);
     if (before !== undefined && !before.writableFinished) socket.destroy();
     answers.set(socket, response);

@@ -11,16 +11,15 @@ import { openApi } from '../describe/openapi.ts';
 import { versionDocument } from '../describe/version.ts';
 import type { ResourceType } from '../kinds/resources.ts';
 
-/** A document that describes the server itself, with the media type it is sent under. */
-export interface Described {
+export interface ServerDocument {
   body: object;
   contentType: string;
 }
 
-/** Answers for the paths that describe the server: version, discovery, OpenAPI; undefined for every other path. */
+/** Returns a handler for the version, discovery and OpenAPI paths. It returns undefined for other paths. */
 export function describeServer(
   types: readonly ResourceType[],
-): (path: string, accept: string) => Described | undefined {
+): (path: string, accept: string) => ServerDocument | undefined {
   const { index, documents } = openApi(types);
   const document = (path: string): object | undefined => {
     const parts = path.split('/').slice(1);

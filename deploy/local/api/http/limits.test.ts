@@ -5,7 +5,7 @@ import { startTestServer, type TestServer, widget, widgetsPath } from '../testin
 const maps = '/api/v1/namespaces/default/configmaps';
 const map = (name: string, data: object = {}): object => ({ metadata: { name }, data });
 
-describe('What one client may ask of the embedded API', () => {
+describe('request limits of the embedded API', () => {
   let server: TestServer;
   const started = async (...limits: Parameters<typeof startTestServer>): Promise<TestServer> => {
     server = await startTestServer(...limits);
@@ -16,7 +16,7 @@ describe('What one client may ask of the embedded API', () => {
   const patch = (path: string, operations: object[]) =>
     server.call('PATCH', path, operations, { 'Content-Type': 'application/json-patch+json' });
 
-  it('is no JSON patch whose copies double an object thirty times, nor one of more than 10,000 operations', async () => {
+  it('reject a JSON patch that doubles an object 30 times or has over 10,000 operations', async () => {
     await started();
     await server.call('POST', maps, map('a', { x: 'y'.repeat(100) }));
     const copies = Array.from({ length: 30 }, (_, n) => ({ op: 'copy', from: '/data', path: `/data/c${n}` }));
@@ -28,7 +28,7 @@ describe('What one client may ask of the embedded API', () => {
     assert.deepEqual(Object.keys((await server.call('GET', `${maps}/a`)).body.data), ['x']);
   });
 
-  it('is no object that patches nest deeper and deeper', async () => {
+  it('reject patches that nest an object too deeply', async () => {
     await started();
     await server.call('POST', maps, map('a'));
     let nested = {};
@@ -38,7 +38,7 @@ describe('What one client may ask of the embedded API', () => {
     assert.equal((await patch(`${maps}/a`, inside)).code, 422);
   });
 
-  it('is no object above 1.5 MiB, by whatever way it grows', async () => {
+  it('reject objects above 1.5 MiB from any kind of write', async () => {
     await started();
     const half = 'x'.repeat(900_000);
     assert.equal((await server.call('POST', maps, map('large', { a: half, b: half }))).code, 413);
@@ -47,7 +47,7 @@ describe('What one client may ask of the embedded API', () => {
     assert.deepEqual(Object.keys((await server.call('GET', `${maps}/growing`)).body.data), ['a']);
   });
 
-  it('is not more than the store holds; what is there can still be deleted, and then there is room', async () => {
+  it('reject writes to a full store until objects are deleted', async () => {
     await started({ storedBytes: 200_000 });
     const data = { a: 'x'.repeat(50_000) };
     const codes: number[] = [];
@@ -57,7 +57,7 @@ describe('What one client may ask of the embedded API', () => {
     assert.equal((await server.call('POST', maps, map('again', data))).code, 201);
   });
 
-  it('is not more work than the time of one request, and nothing of it is stored', async () => {
+  it('time out an expensive request without storing anything', async () => {
     await started({ workMs: 2 });
     const labels = Object.fromEntries(Array.from({ length: 100_000 }, (_, n) => [`k${n}`, 'v']));
     const { code, body } = await server.call('POST', maps, { metadata: { name: 'busy', labels } });
@@ -66,7 +66,7 @@ describe('What one client may ask of the embedded API', () => {
     assert.equal((await server.call('GET', `${maps}/busy`)).code, 404);
   });
 
-  it('is answered also where the names of unknown fields fit in no header', async () => {
+  it('truncate warnings about unknown fields that do not fit in a header', async () => {
     await started();
     const unknown = Object.fromEntries(Array.from({ length: 5000 }, (_, n) => [`é\n"${n}`, 1]));
     const { code, headers } = await server.call('POST', widgetsPath, widget('w', unknown));
@@ -84,7 +84,7 @@ describe('What one client may ask of the embedded API', () => {
       });
       socket.on('error', () => {}).on('data', () => {});
     });
-  /** Resolves when the server has closed so many of them. */
+  /** Resolves once the server has closed `count` sockets. */
   const closed = (sockets: readonly Socket[], count: number): Promise<void> =>
     new Promise((resolve) => {
       const check = (): void => {
@@ -94,15 +94,15 @@ describe('What one client may ask of the embedded API', () => {
       check();
     });
 
-  it('is not every connection: those without the secret that wait longest are closed, and a request is served', async () => {
-    await started({ strangers: 5 });
-    const strangers = await Promise.all(Array.from({ length: 30 }, () => open('GET / HTTP/1.1\r\nX: ')));
-    await closed(strangers, 25);
+  it('evict the oldest unauthenticated connections', async () => {
+    await started({ unauthenticated: 5 });
+    const unauthenticated = await Promise.all(Array.from({ length: 30 }, () => open('GET / HTTP/1.1\r\nX: ')));
+    await closed(unauthenticated, 25);
     assert.equal((await server.call('GET', maps)).code, 200);
-    for (const socket of strangers) socket.destroy();
+    for (const socket of unauthenticated) socket.destroy();
   });
 
-  it('is not every watch: the oldest make room for the newest', async () => {
+  it('evict the oldest watches', async () => {
     await started({ clients: 5 });
     const { pathname } = new URL(server.api.url);
     const request = `GET ${pathname}${maps}?watch=1 HTTP/1.1\r\nHost: 127.0.0.1:${server.api.port}\r\n\r\n`;
@@ -113,7 +113,7 @@ describe('What one client may ask of the embedded API', () => {
     for (const socket of watches) socket.destroy();
   });
 
-  it('is one answer at a time on a connection', async () => {
+  it('allow one request at a time per connection', async () => {
     await started();
     const { pathname } = new URL(server.api.url);
     const request = `GET ${pathname}${maps} HTTP/1.1\r\nHost: 127.0.0.1:${server.api.port}\r\n\r\n`;

@@ -17,31 +17,31 @@ class EmbeddedApiError extends Error {
   }
 }
 
-/** Listens on loopback and returns the port, a free one for 0. Rejects with one sentence and the code of the failure. */
+/** Listens on loopback and returns the port. Port 0 picks a free one. Rejects with {@link EmbeddedApiError}. */
 export async function listen(server: Server, port: number): Promise<number> {
   await new Promise<void>((resolve, reject) => {
     server.once('error', (error: NodeJS.ErrnoException) => {
       const code = error.code ?? 'UNKNOWN';
-      const sentence =
+      const message =
         code === 'EADDRINUSE'
           ? `port ${port} of 127.0.0.1 is in use: stop what listens there, or choose another port`
           : `the API server cannot listen on 127.0.0.1:${port}: ${error.message}`;
-      reject(new EmbeddedApiError(code, sentence, error));
+      reject(new EmbeddedApiError(code, message, error));
     });
     server.listen(port, '127.0.0.1', resolve);
   });
   return (server.address() as AddressInfo).port;
 }
 
-/** The refusal of a verb that needs a terminal or a tunnel into a pod. */
+/** The error for exec, attach and port-forward. */
 export function notInteractive(verb: string): StatusError {
   return notImplemented(
     `${verb} is not served here: workers run as processes of this machine; use kubectl logs, or a shell on this machine`,
   );
 }
 
-/** Refuses exec, attach and port-forward, which ask for another protocol, with a message that says what to use instead. */
-export function refuseUpgrade(request: IncomingMessage, socket: Duplex, secret: string, port: number): void {
+/** Rejects protocol upgrades (exec, attach, port-forward) and suggests an alternative. */
+export function rejectUpgrade(request: IncomingMessage, socket: Duplex, secret: string, port: number): void {
   const refusal = upgradeRefusal(request, secret, port);
   const body = JSON.stringify(refusal.toStatus());
   const head = [

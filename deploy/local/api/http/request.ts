@@ -1,7 +1,7 @@
 import { badRequest, noSuchPath } from '../errors.ts';
 import { apiVersionOf, type ResourceType } from '../kinds/resources.ts';
 
-/** What a path of a resource names. */
+/** A parsed resource path. */
 export interface ResourceTarget {
   type: ResourceType;
   namespace: string | undefined;
@@ -12,16 +12,14 @@ export interface ResourceTarget {
 /** Options of a write, from the query and the headers. */
 export interface WriteOptions {
   dryRun: boolean;
-  /** Whose fields a write owns. */
   fieldManager: string;
   fieldValidation: 'Strict' | 'Warn' | 'Ignore';
-  /** Server-side apply only: take fields from other managers. */
+  /** Server-side apply only: take ownership of conflicting fields. */
   force: boolean;
-  /** Collects one warning a line for the answer's headers. */
+  /** Collects the response's Warning headers. */
   warnings: string[];
 }
 
-/** A write request: its target and its options. */
 export interface WriteRequest extends WriteOptions {
   type: ResourceType;
   namespace: string | undefined;
@@ -29,7 +27,10 @@ export interface WriteRequest extends WriteOptions {
   subresource: string | undefined;
 }
 
-/** Parses the path of a resource below `/api` or `/apis`. Returns undefined for any other path. Throws 404 if the resource is not served. */
+/**
+ * Parses the path of a resource below `/api` or `/apis`. Returns undefined for any other path. Throws 404 if the
+ * resource is not served.
+ */
 export function resourceTarget(pathname: string, types: readonly ResourceType[]): ResourceTarget | undefined {
   const parts = pathname.split('/').slice(1).map(decodePart);
   const core = parts[0] === 'api';
@@ -46,7 +47,7 @@ export function resourceTarget(pathname: string, types: readonly ResourceType[])
   const inNamespace = rest[0] === 'namespaces' && rest.length > 2 && !['status', 'finalize'].includes(rest[2]!);
   const [plural, name, ...more] = inNamespace ? rest.slice(2) : rest;
   const type = find(plural, inNamespace ? true : undefined);
-  // A single object of a namespaced kind exists below its namespace only.
+  // A namespaced object can only be addressed through its namespace.
   if (more.length > 1 || name === '' || (type.namespaced && !inNamespace && name !== undefined)) throw noSuchPath();
   return { type, namespace: inNamespace ? rest[1] : undefined, name, subresource: more[0] };
 }
@@ -59,7 +60,7 @@ function decodePart(part: string): string {
   }
 }
 
-/** Options of a write. Throws 400 for a value that is none. */
+/** Throws 400 if an option is invalid. */
 export function writeOptions(query: URLSearchParams, userAgent: string): Omit<WriteOptions, 'warnings'> {
   const dryRun = query.getAll('dryRun');
   if (dryRun.some((value) => value !== 'All'))
@@ -77,8 +78,8 @@ export function writeOptions(query: URLSearchParams, userAgent: string): Omit<Wr
   };
 }
 
-/** A whole number of a query, at least `minimum`. Throws 400 for anything else. */
-export function wholeNumber(query: URLSearchParams, name: string, minimum = 0): number | undefined {
+/** Parses an integer query parameter. Throws 400 if it is malformed or below `minimum`. */
+export function integerParameter(query: URLSearchParams, name: string, minimum = 0): number | undefined {
   const text = query.get(name);
   if (text === null || text === '') return undefined;
   const value = Number(text);
@@ -88,8 +89,8 @@ export function wholeNumber(query: URLSearchParams, name: string, minimum = 0): 
   return value;
 }
 
-/** A boolean parameter of a query. Everything but `false` and `0` is true, also a parameter without a value. */
-export function truth(query: URLSearchParams, name: string): boolean {
+/** Parses a boolean query parameter. Any value except `false` and `0` is true, including an empty one. */
+export function booleanParameter(query: URLSearchParams, name: string): boolean {
   const text = query.get(name);
   return text !== null && text !== 'false' && text !== '0';
 }

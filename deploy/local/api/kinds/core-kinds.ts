@@ -5,7 +5,7 @@ import { podChangeCauses } from './pod-changes.ts';
 
 const list = (value: Json | undefined): JsonObject[] => (Array.isArray(value) ? value.filter(isObject) : []);
 
-/** Null is the same as absent in a core kind. */
+/** Core kinds treat null as an absent field. */
 export function withoutNulls<T extends Json>(value: T): T {
   if (Array.isArray(value)) return value.map(withoutNulls) as T;
   if (!isObject(value)) return value;
@@ -13,7 +13,7 @@ export function withoutNulls<T extends Json>(value: T): T {
   return Object.fromEntries(present.map(([field, child]) => [field, withoutNulls(child)])) as T;
 }
 
-/** The object with the defaults of its core kind filled in; other kinds come back as they are. Nothing is mutated. */
+/** Returns a copy with the core kind's defaults applied. Other kinds are returned unchanged. */
 export function coreDefaults(object: KubeObject): KubeObject {
   const spec = isObject(object['spec']) ? object['spec'] : {};
   switch (object.kind) {
@@ -103,7 +103,7 @@ function serviceSpec(spec: JsonObject): JsonObject {
   };
 }
 
-/** stringData is for writing only: it is merged into data, in base64. */
+/** `stringData` is write-only: it is base64-encoded and merged into `data`. */
 function secret(object: KubeObject): KubeObject {
   const { stringData, ...rest } = object;
   if (!isObject(stringData)) return { type: 'Opaque', ...rest };
@@ -115,7 +115,7 @@ function secret(object: KubeObject): KubeObject {
   return { type: 'Opaque', ...rest, data };
 }
 
-/** Finds problems in an object of a core kind. Only those are checked that would mislead a user if the object were accepted. */
+/** Partial validation of core kinds: only errors that would mislead the user if the object were accepted. */
 export function* coreCauses(object: KubeObject, old?: KubeObject): Generator<StatusCause> {
   const spec = isObject(object['spec']) ? object['spec'] : {};
   const required = (field: string): StatusCause => ({ reason: 'FieldValueRequired', message: 'Required value', field });

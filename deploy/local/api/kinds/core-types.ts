@@ -1,12 +1,9 @@
 import { isObject, type Json, type JsonObject, type KubeObject } from './object.ts';
 
-type Wanted = 'string' | 'integer' | 'boolean' | 'strings' | 'object' | 'list';
+type ExpectedType = 'string' | 'integer' | 'boolean' | 'strings' | 'object' | 'list';
 
-/**
- * Types of fields of core kinds, by field name. Not complete: they catch a number or a boolean where text is needed, such as `value: 1`,
- * in fields that people write by hand.
- */
-const wantedTypes: Readonly<Record<string, Wanted>> = {
+/** Expected types of commonly hand-written fields, by field name. Catches mistakes such as `value: 1` for a string. */
+const expectedTypes: Readonly<Record<string, ExpectedType>> = {
   selector: 'strings',
   nodeSelector: 'strings',
   data: 'strings',
@@ -45,7 +42,7 @@ const wantedTypes: Readonly<Record<string, Wanted>> = {
 const microTime = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}(?:Z|[+-]\d\d:\d\d)$/;
 const microTimes = new Set(['renewTime', 'acquireTime', 'eventTime']);
 
-/** Why the server cannot read a core object, as the message of a 400; undefined if it can. */
+/** Returns the decoding error for a 400 response, or undefined if the core object is well-typed. */
 export function unreadableField(object: KubeObject): string | undefined {
   const { apiVersion, kind, metadata: _, ...rest } = object;
   const problem = visit(rest as JsonObject, '', kind);
@@ -62,9 +59,9 @@ function visit(value: Json, path: string, kind: string): string | undefined {
   });
 }
 
-/** Texts by names of the user's own: the names mean nothing here. */
+/** Whether the field is a map with user-defined keys, which must not be looked up as field names. */
 function isFree(name: string): boolean {
-  return wantedTypes[name] === 'strings' || name === 'labels' || name === 'annotations';
+  return expectedTypes[name] === 'strings' || name === 'labels' || name === 'annotations';
 }
 
 function fieldProblem(name: string, value: Json, field: string, kind: string): string | undefined {
@@ -72,15 +69,15 @@ function fieldProblem(name: string, value: Json, field: string, kind: string): s
   if (microTimes.has(name) && !(typeof value === 'string' && microTime.test(value))) {
     return `parsing time ${JSON.stringify(value)} as "2006-01-02T15:04:05.000000Z07:00": exactly six digits must follow the seconds`;
   }
-  const wanted = Object.hasOwn(wantedTypes, name) ? wantedTypes[name] : undefined;
+  const wanted = Object.hasOwn(expectedTypes, name) ? expectedTypes[name] : undefined;
   const wrong = wanted === undefined ? undefined : mismatch(value, wanted);
   if (wrong === undefined) return undefined;
   const type = wanted === 'integer' ? 'int32' : wanted === 'strings' ? 'string' : wanted;
   return `json: cannot unmarshal ${wrong} into Go struct field ${kind}.${field} of type ${type}`;
 }
 
-/** The type of a value as Go's JSON decoder calls it, if it is not the wanted one. */
-function mismatch(value: Json, wanted: Wanted): string | undefined {
+/** Returns Go's JSON type name for `value` if it differs from the expected type. */
+function mismatch(value: Json, wanted: ExpectedType): string | undefined {
   const actual = nameOf(value);
   switch (wanted) {
     case 'strings':

@@ -2,7 +2,7 @@ import { invalidValue, tooLong } from '../causes.ts';
 import { badRequest, type StatusCause } from '../errors.ts';
 import { isObject, type JsonObject, type KubeObject, type ObjectMeta } from './object.ts';
 
-/** Fields of metadata: what a client may write, and what is the server's. */
+/** All ObjectMeta fields, both client-set and server-set. */
 const known = new Set(
   (
     'name generateName namespace labels annotations finalizers ownerReferences uid resourceVersion generation ' +
@@ -10,7 +10,7 @@ const known = new Set(
   ).split(' '),
 );
 
-/** Names of fields that metadata does not have, as paths. */
+/** Returns the paths of unknown metadata fields. */
 export function unknownMetadata(object: JsonObject): string[] {
   const metadata = isObject(object['metadata']) ? object['metadata'] : {};
   return Object.keys(metadata)
@@ -18,7 +18,7 @@ export function unknownMetadata(object: JsonObject): string[] {
     .map((field) => `metadata.${field}`);
 }
 
-/** Throws 400 if metadata has a shape that the server cannot read. */
+/** Throws 400 if the metadata is malformed. */
 export function readMetadata(object: JsonObject, kind: string, version: string): ObjectMeta {
   const metadata = object['metadata'] ?? {};
   const refuse = (field: string, wanted: string): never => {
@@ -47,13 +47,13 @@ export function readMetadata(object: JsonObject, kind: string, version: string):
   return { name: '', ...Object.fromEntries(present) };
 }
 
-/** The new metadata of an existing object: what clients may write from `wanted`, the rest as it was. */
+/** Takes the client-settable fields from `wanted` and all others from `old`. */
 export function updatedMetadata(old: ObjectMeta, wanted: ObjectMeta): ObjectMeta {
   const { labels: _, annotations: __, finalizers: ___, ownerReferences: ____, ...kept } = old;
   return { ...kept, ...settable(wanted) };
 }
 
-/** Labels, annotations, finalizers and owners; empty ones are left out. */
+/** Picks the non-empty labels, annotations, finalizers and owner references. */
 export function settable(wanted: ObjectMeta): Partial<ObjectMeta> {
   const result: Partial<ObjectMeta> = {};
   const filled = <T extends object>(value: T | undefined): value is T =>
@@ -76,7 +76,7 @@ const valuePattern = /^(?:[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$/;
 const qualifiedRule = `name part must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]')`;
 const valueRule = `a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')`;
 
-/** What is wrong with name, labels, annotations and owners. A text that is too long is not looked at any closer. */
+/** Validates name, labels, annotations and owner references. Overlong values skip the pattern checks. */
 export function* metadataCauses(object: KubeObject): Generator<StatusCause> {
   const { name, labels = {}, annotations = {}, ownerReferences = [] } = object.metadata;
   const asLabel = object.kind === 'Namespace' || object.kind === 'Service';

@@ -1,7 +1,7 @@
 import { StatusError } from '../errors.ts';
 import type { ResourceType } from './resources.ts';
 
-/** What form of an object or list the client wants. */
+/** The representation that the client requested. */
 export type Form = 'plain' | 'table' | 'metadata';
 
 /** One media type of an Accept header. */
@@ -10,7 +10,7 @@ export interface MediaType {
   parameters: Record<string, string>;
 }
 
-/** The media types of a header, in the client's order; `q` is ignored, as Kubernetes clients list by preference. */
+/** Parses an Accept header in order. `q` is ignored, because Kubernetes clients list types by preference. */
 export function mediaTypes(header: string): MediaType[] {
   return header
     .split(',')
@@ -24,7 +24,7 @@ export function mediaTypes(header: string): MediaType[] {
     }));
 }
 
-/** The first form in the header that this server speaks; JSON for no header. Throws 406. */
+/** Returns the first supported representation, or plain JSON if there is no header. Throws 406. */
 export function acceptedForm(header: string | undefined): Form {
   const accepted = mediaTypes(header ?? '');
   if (accepted.length === 0) return 'plain';
@@ -39,12 +39,14 @@ export function acceptedForm(header: string | undefined): Form {
   throw new StatusError(406, 'NotAcceptable', 'only the following media types are accepted: application/json');
 }
 
-/** How a client wants to see objects of a kind. */
+/** Determines how objects are rendered in a response. */
 export interface View {
   type: ResourceType;
   form: Form;
-  /** Query parameter of a Table: rows have the metadata (the default), the whole object (`Object`) or nothing (`None`). */
+  /**
+   * Query parameter of a Table: rows have the metadata (the default), the whole object (`Object`) or nothing (`None`).
+   */
   includeObject: string | null;
-  /** For ages. */
+  /** Reference time for Age columns. */
   now: Date;
 }

@@ -1,9 +1,7 @@
 import type { ObjectMeta as CommonMeta } from '@hayate/crds/object-meta.ts';
 
-/** Any JSON value. */
 export type Json = null | boolean | number | string | Json[] | JsonObject;
 
-/** A JSON object. */
 export interface JsonObject {
   [field: string]: Json;
 }
@@ -19,13 +17,12 @@ export interface ManagedFieldsEntry {
   subresource?: string;
 }
 
-/** Object metadata as the server keeps it. */
 export interface ObjectMeta extends CommonMeta {
   generateName?: string;
   managedFields?: ManagedFieldsEntry[];
 }
 
-/** A Kubernetes object. What the store holds is never mutated: a write makes a new one. */
+/** Stored objects are immutable: every write creates a new one. */
 export interface KubeObject {
   apiVersion: string;
   kind: string;
@@ -38,27 +35,27 @@ export function isObject(value: unknown): value is JsonObject {
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
-/** Deepest nesting of a body and of a stored object. Many functions of this server are recursive and would run out of stack. */
+/** Maximum nesting of bodies and stored objects, to keep recursive functions from overflowing the stack. */
 export const maxDepth = 128;
 
 /** Size of a JSON value. */
 export interface Extent {
-  /** Length as JSON, but for escaped characters. */
+  /** Serialized length, ignoring escapes. */
   bytes: number;
-  /** Texts, numbers, lists and so on, one in another. */
+  /** Number of nodes: scalars, arrays and objects. */
   values: number;
-  /** 1 for a plain value or an empty container. */
+  /** 1 for a scalar or an empty container. */
   depth: number;
 }
 
-/** Shorter texts are measured in characters, which is much faster and hardly ever different. */
+/** Shorter strings are measured in characters instead of UTF-8 bytes, which is much faster and nearly exact. */
 const shortText = 64;
 
 function textBytes(text: string): number {
   return text.length > shortText ? Buffer.byteLength(text) : text.length;
 }
 
-/** Measures a value, but stops soon after it has passed a limit, so that a huge value takes no longer. */
+/** Measures a value. Stops early once a limit is exceeded, which bounds the cost for huge values. */
 export function extentOf(value: unknown, limits: Pick<Extent, 'bytes' | 'depth'>): Extent {
   const extent: Extent = { bytes: 0, values: 0, depth: 0 };
   const visit = (value: unknown, depth: number): void => {
@@ -86,7 +83,9 @@ export function extentOf(value: unknown, limits: Pick<Extent, 'bytes' | 'depth'>
   return extent;
 }
 
-/** Deep equality of JSON values; the order of an object's fields does not matter, an undefined field counts as absent. */
+/**
+ * Deep equality of JSON values; the order of an object's fields does not matter, an undefined field counts as absent.
+ */
 export function jsonEqual(a: unknown, b: unknown): boolean {
   if (a === b) return true;
   if (Array.isArray(a)) {
@@ -98,14 +97,14 @@ export function jsonEqual(a: unknown, b: unknown): boolean {
   return keys.every((key) => Object.hasOwn(b, key) && jsonEqual(a[key], b[key]));
 }
 
-/** Text of a JSON value with sorted fields, so that equal values have equal texts. */
+/** Serializes with sorted keys, so that equal values give equal strings. */
 export function canonicalText(value: unknown): string {
   const sorted = (_: string, inner: unknown): unknown =>
     isObject(inner) ? Object.fromEntries(Object.entries(inner).sort(([a], [b]) => (a < b ? -1 : 1))) : inner;
   return JSON.stringify(value, sorted) ?? 'null';
 }
 
-/** The object's own field of this name. Names come from users, so `constructor` must not find what every object inherits. */
+/** Ignores inherited properties: field names are user input and may be `constructor`. */
 export function ownField(object: JsonObject, name: string): Json | undefined {
   return Object.hasOwn(object, name) ? object[name] : undefined;
 }

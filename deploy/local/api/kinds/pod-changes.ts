@@ -8,7 +8,7 @@ const message =
 
 const changeable = ['activeDeadlineSeconds', 'tolerations', 'terminationGracePeriodSeconds'];
 
-/** Finds changes of a pod's spec that Kubernetes does not allow. Message as of Kubernetes 1.36. */
+/** Rejects changes to immutable pod spec fields, with the message of Kubernetes 1.36. */
 export function podChangeCauses(next: KubeObject, old: KubeObject): StatusCause[] {
   return jsonEqual(fixedPart(next), fixedPart(old)) ? [] : [{ reason: 'FieldValueForbidden', message, field: 'spec' }];
 }

@@ -2,13 +2,13 @@ import { BinaryReader, WireType } from '@bufbuild/protobuf/wire';
 import { badRequest } from '../errors.ts';
 import type { Json, JsonObject } from './object.ts';
 
-/** Kubernetes wraps protobuf bodies in an envelope that starts so: "k8s" and a zero byte. */
+/** The magic number of Kubernetes' protobuf envelope: "k8s" and a zero byte. */
 const magic = [0x6b, 0x38, 0x73, 0x00];
 
 const decoder = new TextDecoder();
 const text = (bytes: Uint8Array): string => decoder.decode(bytes);
 
-/** The length-delimited fields of a message, which are all that is read here. */
+/** Yields a message's length-delimited fields. No other wire type is needed. */
 function* fieldsOf(message: Uint8Array): Generator<{ number: number; value: Uint8Array }> {
   const reader = new BinaryReader(message);
   while (reader.pos < reader.len) {
@@ -17,7 +17,7 @@ function* fieldsOf(message: Uint8Array): Generator<{ number: number; value: Uint
   }
 }
 
-/** Undefined for a field of another type. Throws 400 for bytes that are no message. */
+/** Returns undefined for other wire types. Throws 400 if the message is malformed. */
 function nextOf(reader: BinaryReader): { number: number; value: Uint8Array } | undefined {
   try {
     const [number, type] = reader.tag();
@@ -29,7 +29,7 @@ function nextOf(reader: BinaryReader): { number: number; value: Uint8Array } | u
   }
 }
 
-/** A field that is there once: the last occurrence counts. */
+/** Reads a singular field. As in protobuf, the last occurrence wins. */
 function bytesOf(message: Uint8Array, number: number): Uint8Array {
   let last: Uint8Array = new Uint8Array();
   for (const field of fieldsOf(message)) if (field.number === number) last = field.value;
@@ -48,7 +48,7 @@ function mapOf(message: Uint8Array, number: number, value: (bytes: Uint8Array) =
 
 const base64 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64');
 
-/** Leaves out what protobuf cannot tell from absent: empty texts and maps. */
+/** Omits empty strings and maps, which protobuf cannot distinguish from absent ones. */
 function filled(fields: Record<string, Json>): JsonObject {
   const empty = (value: Json): boolean =>
     value === '' || (typeof value === 'object' && value !== null && Object.keys(value).length === 0);
@@ -69,8 +69,8 @@ function metadata(message: Uint8Array): JsonObject {
 const reviews = new Set(['SelfSubjectAccessReview', 'SelfSubjectRulesReview', 'SelfSubjectReview']);
 
 /**
- * Decodes a protobuf body. Only what `kubectl create` and `kubectl auth` send this way is supported: Namespaces, ConfigMaps, Secrets, and
- * access reviews, of which only the kind is read. Throws 400 for a broken body or another kind.
+ * Decodes the protobuf bodies that `kubectl create` and `kubectl auth` send: Namespaces, ConfigMaps, Secrets and access
+ * reviews (kind only). Throws 400 for other kinds or malformed input.
  */
 export function decodeProtobuf(body: Uint8Array): JsonObject {
   if (!magic.every((byte, index) => body[index] === byte))

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
-import { trainingJobDefinition } from '@hayate/crds/schema/crd.ts';
+import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { apiVersionOf, resourceTypes } from './resources.ts';
 
 describe('resourceTypes', () => {
-  const definition = trainingJobDefinition();
+  const definition = trainingJobCrd();
   const types = resourceTypes([definition]);
 
-  it('takes all it needs of a custom resource from its definition', () => {
+  it('derives a custom resource type from its CRD', () => {
     const job = types.find((type) => type.plural === 'trainingjobs')!;
     assert.equal(apiVersionOf(job), 'hayate.dev/v1alpha1');
     assert.deepEqual(
@@ -18,7 +18,7 @@ describe('resourceTypes', () => {
     assert.equal(job.schema, definition.spec.versions[0]?.schema.openAPIV3Schema);
   });
 
-  it('has no two types of one address or one name', () => {
+  it('has no duplicate paths or names', () => {
     for (const names of [
       types.map((t) => `${apiVersionOf(t)}/${t.plural}`),
       types.flatMap((t) => [t.plural, t.singular, ...t.shortNames]),
@@ -27,7 +27,7 @@ describe('resourceTypes', () => {
     }
   });
 
-  it('leaves out versions that are not served, and gives an age to a resource without columns', () => {
+  it('omits unserved versions, and defaults to an Age column', () => {
     const [version] = definition.spec.versions;
     const { additionalPrinterColumns: _columns, subresources: _subresources, ...bare } = version!;
     const versions = [

@@ -1,12 +1,12 @@
 import type {
+  CrdVersion,
   CustomResourceDefinition,
-  DefinitionVersion,
   PrinterColumn,
   ScalePaths,
   StructuralSchema,
-} from '@hayate/crds/schema/definition.ts';
+} from '@hayate/crds/schema/apiextensions.ts';
 
-/** A kind that the server serves, with all that discovery, routes, tables and validation need. */
+/** Describes a served kind for discovery, routing, tables and validation. */
 export interface ResourceType {
   /** API group; empty for the core group. */
   group: string;
@@ -27,9 +27,9 @@ export interface ResourceType {
   verbs: string[];
   /** Custom resources only. */
   schema?: StructuralSchema;
-  /** Custom resources only; the name column is not among them. */
+  /** Custom resources only. Excludes the Name column. */
   printerColumns?: PrinterColumn[];
-  /** Fields beside metadata.name and metadata.namespace that a list can be narrowed by, for example `status.phase`. */
+  /** Fields allowed in field selectors besides name and namespace, such as `status.phase`. */
   selectableFields: string[];
 }
 
@@ -60,7 +60,7 @@ function core(names: Names): ResourceType {
 
 const involvedObject = ['kind', 'namespace', 'name', 'uid', 'apiVersion', 'resourceVersion', 'fieldPath'];
 
-/** The built-in kinds. Definitions and the one node are read-only. */
+/** CRDs and the node are read-only. */
 const builtIn: readonly ResourceType[] = [
   core({ kind: 'ConfigMap', plural: 'configmaps', shortNames: ['cm'] }),
   core({
@@ -136,7 +136,7 @@ export function resourceTypes(crds: readonly CustomResourceDefinition[]): Resour
   ];
 }
 
-function customResource(crd: CustomResourceDefinition, version: DefinitionVersion): ResourceType {
+function customResource(crd: CustomResourceDefinition, version: CrdVersion): ResourceType {
   const { names, group, scope } = crd.spec;
   const { status, scale } = version.subresources ?? {};
   return {

@@ -55,7 +55,7 @@ const owned = (state: Applied, manager: string): string =>
   JSON.stringify(state.entries.find((entry) => entry.manager === manager)?.fieldsV1 ?? null);
 
 describe('applyConfiguration', () => {
-  it('sets what is applied and removes what the same manager applies no more', () => {
+  it('sets applied fields and removes those that the same manager now omits', () => {
     const first = apply(none, { a: '1', nested: { x: '1', y: '1' } }, 'm');
     const second = apply(first, { nested: { x: '2' } }, 'm');
     assert.deepEqual(second.value, { spec: { nested: { x: '2' } } });
@@ -68,7 +68,7 @@ describe('applyConfiguration', () => {
     assert.deepEqual(apply(both, {}, 'm').value, { spec: { b: '2' } });
   });
 
-  it('refuses to change what another owns, names the field, and takes it by force', () => {
+  it('reports a conflict with another manager, unless forced', () => {
     const state = apply(none, { nested: { x: '1' } }, 'm');
     assert.throws(
       () => apply(state, { nested: { x: '2' } }, 'n'),
@@ -93,7 +93,7 @@ describe('applyConfiguration', () => {
     );
   });
 
-  it('shares a field of equal value: it stays until the last owner lets go', () => {
+  it('keeps a co-owned field until its last owner omits it', () => {
     const shared = apply(apply(none, { a: '1' }, 'm'), { a: '1' }, 'n');
     const one = apply(shared, {}, 'm');
     assert.deepEqual(one.value, { spec: { a: '1' } });
@@ -152,7 +152,7 @@ describe('applyConfiguration', () => {
     assert.deepEqual(migrated.value, { spec: { nested: { x: '1' } } });
   });
 
-  it('keeps the time of an entry whose fields stay', () => {
+  it('keeps the timestamp of an unchanged entry', () => {
     const first = apply(none, { a: '1' }, 'm');
     const later = applyConfiguration(
       first.value,
@@ -192,7 +192,7 @@ describe('applyConfiguration', () => {
     );
   });
 
-  it('changes nothing when the same is applied again', () => {
+  it('is idempotent', () => {
     fc.assert(
       fc.property(spec, spec, (first, second) => {
         const state = apply(apply(none, first, 'm'), second, 'n', true);
@@ -201,7 +201,7 @@ describe('applyConfiguration', () => {
     );
   });
 
-  it('writes field sets that read back the same', () => {
+  it('round-trips field sets', () => {
     fc.assert(
       fc.property(spec, (value) => {
         const { changed } = difference({}, { spec: value }, shape);
@@ -211,7 +211,7 @@ describe('applyConfiguration', () => {
   });
 });
 
-/** What a spec holds, by path; an item of a keyed list is found by its name. */
+/** Flattens a spec into `[path, value]` pairs. Items of keyed lists are addressed by name. */
 function leaves(value: unknown, path = 'spec'): [path: string, value: unknown][] {
   if (typeof value !== 'object' || value === null) return [[path, value]];
   if (path.endsWith('.plain')) return Array.isArray(value) && value.length > 0 ? [[path, value]] : [];

@@ -19,14 +19,14 @@ import type { Shape } from './shape.ts';
 /** Result of a server-side apply, before defaults are filled in. */
 export interface Applied {
   value: JsonObject;
-  /** Who owns which fields of `value`. Call {@link settleOwnership} after defaults and pruning have changed it. */
+  /** Field ownership of `value`. Call {@link settleOwnership} after defaulting and pruning. */
   entries: ManagedFieldsEntry[];
 }
 
 /**
- * Server-side apply. Sets the fields of `config`, and removes fields that the same manager applied before and has left out now, unless
- * another manager owns them. Throws 409 if it would change fields of other managers, unless `force` is set. `live` and `config` have only
- * fields that can be owned, see {@link ownable}. Source: KEP-555.
+ * Server-side apply (KEP-555). Sets the fields of `config`, and removes those that this manager applied before but now
+ * omits, unless another manager owns them. Throws 409 on conflicts unless `force` is set. `live` and `config` must be
+ * reduced by {@link ownable}.
  */
 export function applyConfiguration(
   live: JsonObject,
@@ -54,7 +54,7 @@ export function applyConfiguration(
   return { value, entries: settleOwnership(live, value, [...others, ownEntry(writer, claimed, own)], writer, shape) };
 }
 
-/** Ends the ownership of all other managers of the fields that differ between `before` and `after`. */
+/** Revokes other managers' ownership of the fields that differ between `before` and `after`. */
 export function settleOwnership(
   before: JsonObject,
   after: JsonObject,
@@ -100,8 +100,8 @@ function merge(live: Json | undefined, applied: Json, shape: Shape): Json {
 }
 
 /**
- * Removes the fields of `mine` that are not in `owned`. An object or list stays as long as something in it is owned. Returns undefined if
- * nothing is left.
+ * Removes the fields in `mine` that are not in `owned`. A container is kept while any field in it is owned. Returns
+ * undefined if nothing remains.
  */
 function dropFields(value: Json, shape: Shape, mine: FieldSet, owned: FieldSet, root: boolean): Json | undefined {
   if (mine.member && isEmpty(owned)) return undefined;
@@ -122,7 +122,7 @@ function dropFields(value: Json, shape: Shape, mine: FieldSet, owned: FieldSet, 
     }
     left = kept;
   }
-  // An object or list without fields is removed too, unless it has an owner itself.
+  // An emptied container is removed too, unless it is itself owned.
   const empty = typeof left === 'object' && left !== null && Object.keys(left).length === 0;
   return empty && !root && !owned.member ? undefined : left;
 }

@@ -3,8 +3,8 @@ import { setField } from './merge.ts';
 import type { Shape } from './shape.ts';
 
 /**
- * A set of fields, as a tree. Its keys are those of managedFields: `f:name`, `k:{"name":"a"}`, `v:"x"`. It has no branches without
- * members, so that operations take time in proportion to the number of fields.
+ * A trie of field paths, keyed as in managedFields: `f:name`, `k:{"name":"a"}`, `v:"x"`. Empty branches are pruned, so
+ * operations are linear in the number of fields.
  */
 export interface FieldSet {
   readonly member: boolean;
@@ -12,13 +12,13 @@ export interface FieldSet {
 }
 
 export const noFields: FieldSet = { member: false, below: new Map() };
-/** A field with nothing below it, as most are. */
+/** Shared by all leaves, which are the majority of fields. */
 const oneField: FieldSet = { member: true, below: noFields.below };
 
 export const isEmpty = (set: FieldSet | undefined): boolean =>
   set === undefined || (!set.member && set.below.size === 0);
 
-/** A set from its parts; those without a member are left out. */
+/** Builds a set, pruning empty branches. */
 function fieldSet(member: boolean, below: Iterable<readonly [step: string, set: FieldSet]>): FieldSet {
   const filled = new Map<string, FieldSet>();
   for (const [step, set] of below) if (!isEmpty(set)) filled.set(step, set);
@@ -26,20 +26,20 @@ function fieldSet(member: boolean, below: Iterable<readonly [step: string, set: 
   return { member, below: filled };
 }
 
-/** Text of a key, the same for every order of its fields. */
+/** Serializes a list item's key, independently of field order. */
 function keyStep(key: JsonObject): string {
   const sorted = Object.fromEntries(Object.entries(key).sort(([a], [b]) => (a < b ? -1 : 1)));
   return `k:${JSON.stringify(sorted)}`;
 }
 
-/** Key of a list's item in a {@link FieldSet}; undefined if the list counts as one field. */
+/** Returns a list item's key in a {@link FieldSet}, or undefined if the list is atomic. */
 export function itemStep(item: Json, shape: Shape): string | undefined {
   if (shape.list === 'set') return `v:${JSON.stringify(item)}`;
   const key = shape.list === 'map' ? shape.itemKey(item) : undefined;
   return key === undefined ? undefined : keyStep(key);
 }
 
-/** True if the value counts as one field: a plain value, an empty object or list, or one whose shape says so. */
+/** Whether the value is owned as one field: a scalar, an empty container, or an atomic container. */
 export function isLeaf(value: Json, shape: Shape): boolean {
   if (Array.isArray(value)) return value.length === 0 || value.some((item) => itemStep(item, shape) === undefined);
   if (isObject(value)) return shape.atomicMap || Object.keys(value).length === 0;
@@ -53,7 +53,7 @@ interface Part {
 
 const noParts: ReadonlyMap<string, Part> = new Map();
 
-/** What a value is divided into; nothing if it is one field. */
+/** Returns the separately owned children of a value. A leaf has none. */
 function partsOf({ value, shape }: Part): ReadonlyMap<string, Part> {
   if (isLeaf(value, shape)) return noParts;
   if (Array.isArray(value)) {
@@ -61,7 +61,7 @@ function partsOf({ value, shape }: Part): ReadonlyMap<string, Part> {
   }
   const parts = new Map<string, Part>();
   for (const [name, child] of Object.entries(value as JsonObject)) {
-    // A plain value is one field, whatever its shape; most values are plain.
+    // Scalars are always leaves, so skip their shape lookup.
     parts.set(`f:${name}`, { value: child, shape: typeof child === 'object' ? shape.field(name) : shape });
   }
   return parts;
@@ -80,7 +80,7 @@ function fieldsOf(part: Part, step: string, counts: (step: string, container: bo
   return { member, below };
 }
 
-/** Fields that a manager owns after it has applied `value`: plain values and items of lists, but not the objects and lists around them. */
+/** Returns the fields that applying `value` takes ownership of: scalars and list items, but not their containers. */
 export function appliedFields(value: Json, shape: Shape): FieldSet {
   return fieldsOf({ value, shape }, '', (step, container) => step !== '' && (!container || step.startsWith('k:')));
 }
@@ -99,7 +99,7 @@ function compare(before: Part, after: Part): { changed: FieldSet; removed: Field
   for (const [step, part] of now) {
     const previous = old.get(step);
     if (previous === undefined) changed.push([step, fieldsOf(part, step, () => true)]);
-    // What a write leaves alone is the same value before and after.
+    // Untouched subtrees are identical by reference.
     else if (previous.value !== part.value) {
       const inner = compare(previous, part);
       changed.push([step, inner.changed]);
@@ -113,7 +113,6 @@ function compare(before: Part, after: Part): { changed: FieldSet; removed: Field
   };
 }
 
-/** The members of any of the sets. */
 export function union(sets: readonly FieldSet[]): FieldSet {
   const below = new Map<string, FieldSet[]>();
   for (const set of sets) {
@@ -127,7 +126,7 @@ export function union(sets: readonly FieldSet[]): FieldSet {
   return { member: sets.some((set) => set.member), below: new Map(joined) };
 }
 
-/** The members that all sets have. */
+/** Set intersection. */
 export function common(first: FieldSet, ...others: FieldSet[]): FieldSet {
   const below = [...first.below].map(([step, set]) => {
     return [step, common(set, ...others.map((other) => other.below.get(step) ?? noFields))] as const;
@@ -135,7 +134,7 @@ export function common(first: FieldSet, ...others: FieldSet[]): FieldSet {
   return fieldSet(first.member && others.every((other) => other.member), below);
 }
 
-/** The fields without the lost ones and everything below them. */
+/** Removes the changed and removed fields, with their descendants. */
 export function without(fields: FieldSet, changed: FieldSet, removed: FieldSet): FieldSet {
   if (removed.member) return noFields;
   if (isEmpty(changed) && isEmpty(removed)) return fields;
@@ -145,14 +144,13 @@ export function without(fields: FieldSet, changed: FieldSet, removed: FieldSet):
   return fieldSet(fields.member && !changed.member, below);
 }
 
-/** True if both sets have the same members. */
 export function sameFields(a: FieldSet, b: FieldSet): boolean {
   if (a === b) return true;
   if (a.member !== b.member || a.below.size !== b.below.size) return false;
   return [...a.below].every(([step, set]) => sameFields(set, b.below.get(step) ?? noFields));
 }
 
-/** The members, each as an error message shows it: `.spec.containers[name="a"].image`. */
+/** Yields each member's path for error messages, such as `.spec.containers[name="a"].image`. */
 export function* printedFields(set: FieldSet, path = ''): Generator<string> {
   if (set.member) yield path;
   for (const [step, inner] of set.below) yield* printedFields(inner, path + printedStep(step));
@@ -174,7 +172,7 @@ export function encodeFields(set: FieldSet): JsonObject {
   return fields;
 }
 
-/** The set that a FieldsV1 object stands for. */
+/** Inverse of {@link encodeFields}. */
 export function decodeFields(fields: JsonObject): FieldSet {
   return { member: false, below: decode(fields).below };
 }

@@ -21,7 +21,7 @@ describe('jsonPatch', () => {
     for (const [patch, wanted] of cases) assert.deepEqual(jsonPatch(document, patch), wanted);
   });
 
-  it('refuses a failed test and a path that is not there with 422', () => {
+  it('rejects a failed test or a missing path with 422', () => {
     const bad: Json[] = [
       [{ op: 'test', path: '/a', value: 2 }],
       [{ op: 'replace', path: '/b', value: 2 }],
@@ -34,7 +34,7 @@ describe('jsonPatch', () => {
     for (const patch of bad) assert.throws(() => jsonPatch({ a: 1, l: [0] }, patch), refusedWith(422));
   });
 
-  it('refuses what is no patch with 400', () => {
+  it('rejects a malformed patch with 400', () => {
     const bad: Json[] = [
       {},
       [1],
@@ -46,7 +46,7 @@ describe('jsonPatch', () => {
     for (const patch of bad) assert.throws(() => jsonPatch({}, patch), refusedWith(400));
   });
 
-  it('takes documents as deep as a body may be, and refuses deeper ones with 422', () => {
+  it('takes documents as deep as a body may be, and rejects deeper ones with 422', () => {
     const nested = (depth: number): Json => (depth === 1 ? 1 : { a: nested(depth - 1) });
     assert.deepEqual(jsonPatch(nested(maxDepth), []), nested(maxDepth));
     assert.throws(() => jsonPatch(nested(maxDepth + 1), []), refusedWith(422));

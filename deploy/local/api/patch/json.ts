@@ -2,20 +2,20 @@ import { badRequest, StatusError, tooLarge } from '../errors.ts';
 import { extentOf, isObject, type Json, type JsonObject, jsonEqual, maxDepth, ownField } from '../kinds/object.ts';
 import { setField } from './merge.ts';
 
-/** Operations of one patch, and bytes that its copies may add together: what the real server allows. */
+/** kube-apiserver's limits on operations per patch and on the total bytes that `copy` operations add. */
 const maxOperations = 10_000;
 const maxCopiedBytes = 3 * 1024 * 1024;
 
 /**
- * JSON patch (RFC 6902). Neither argument is changed. Throws 400 for a malformed patch, 413 for one of too many operations,
- * 422 for one that does not fit the document: a failed `test`, a path that is not there, copies without end.
+ * Applies a JSON Patch (RFC 6902) without mutating its arguments. Throws 400 if it is malformed, 413 if it has too many
+ * operations, and 422 on a failed `test`, a missing path or excessive copying.
  */
 export function jsonPatch(document: Json, patch: Json): Json {
   if (!Array.isArray(patch)) throw badRequest('the body of a JSON patch must be a list of operations');
   if (patch.length > maxOperations) {
     throw tooLarge(`The allowed maximum operations in a JSON patch is ${maxOperations}, got ${patch.length}`);
   }
-  // The document is the field '' of this object, since every path begins with an empty name when it is split at its slashes.
+  // Splitting a JSON Pointer at slashes yields a leading '', so the document is stored under that key.
   const root: JsonObject = { '': structuredClone(document) };
   let copiedBytes = 0;
   for (const operation of patch) {
@@ -55,7 +55,7 @@ export function jsonPatch(document: Json, patch: Json): Json {
   return result;
 }
 
-/** Size of a value, counted up to `limit`. Throws 422 for one that is nested too deeply. */
+/** Returns the value's size, counting only up to `limit`. Throws 422 if it is nested too deeply. */
 function checkedBytes(value: Json | undefined, limit = maxCopiedBytes): number {
   const { bytes, depth } = extentOf(value, { bytes: limit, depth: maxDepth });
   if (depth > maxDepth) throw unfit(`the result is nested deeper than ${maxDepth} levels`);
@@ -69,7 +69,7 @@ function unfit(message: string): StatusError {
 
 const listIndex = /^(?:0|[1-9]\d*)$/;
 
-/** Finds a value, the object or list that contains it, and its name there. Throws 422 if there is no value, unless `mayMiss`. */
+/** Resolves a pointer to its value, parent and key. Throws 422 if the value is missing, unless `mayMiss` is set. */
 function find(root: JsonObject, path: Json | undefined, mayMiss = false) {
   if (typeof path !== 'string' || !/^(?:\/|$)/.test(path)) {
     throw badRequest('path and from of a JSON patch must be text that is empty or starts with a slash');

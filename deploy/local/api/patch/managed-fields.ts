@@ -12,19 +12,19 @@ import {
 } from './field-set.ts';
 import type { Shape } from './shape.ts';
 
-/** Who writes: fields are owned per manager, operation and subresource. */
+/** Identifies a field manager. Ownership is tracked per manager, operation and subresource. */
 export interface Writer {
   manager: string;
   operation: 'Apply' | 'Update';
   apiVersion: string;
   subresource?: string;
-  /** Time of the write as Kubernetes writes it. */
+  /** RFC 3339 timestamp of the write. */
   time: string;
 }
 
 const ownedMetadata = ['labels', 'annotations', 'finalizers', 'ownerReferences'];
 
-/** The part of an object that managers can own: everything but its identity, and of its metadata only what clients set. */
+/** Drops the fields that no manager can own: apiVersion, kind, and all metadata that clients cannot update. */
 export function ownable(object: KubeObject): JsonObject {
   const { apiVersion: _, kind: __, metadata, ...rest } = object;
   const owned: JsonObject = {};
@@ -44,12 +44,11 @@ export function isOf(entry: ManagedFieldsEntry, writer: Writer): boolean {
   );
 }
 
-/** The fields of an entry. */
 export function fieldsOfEntry(entry: ManagedFieldsEntry): FieldSet {
   return decodeFields(isObject(entry.fieldsV1) ? entry.fieldsV1 : {});
 }
 
-/** The entry without what a write has changed or removed; undefined if nothing is left. */
+/** Removes the changed and removed fields from an entry. Returns undefined if none remain. */
 export function entryWithout(
   entry: ManagedFieldsEntry,
   changed: FieldSet,
@@ -61,7 +60,7 @@ export function entryWithout(
   return isEmpty(left) ? undefined : { ...entry, fieldsType: 'FieldsV1', fieldsV1: encodeFields(left) };
 }
 
-/** The writer's own entry with these fields. It keeps the time of `before` if the fields are the same. */
+/** Builds the writer's entry. Its timestamp is kept if the fields have not changed. */
 export function ownEntry(
   writer: Writer,
   fields: FieldSet,
@@ -80,15 +79,15 @@ export function ownEntry(
   };
 }
 
-/** Entries in the order of a real server: applied ones first, then by time, then by name. */
+/** Sorts as kube-apiserver does: Apply before Update, then by time, then by manager. */
 export function ordered(entries: readonly (ManagedFieldsEntry | undefined)[]): ManagedFieldsEntry[] {
   const rank = (e: ManagedFieldsEntry): string => `${e.operation} ${e.time ?? ''} ${e.manager} ${e.subresource ?? ''}`;
   return entries.filter((e) => e !== undefined).sort((a, b) => (rank(a) < rank(b) ? -1 : 1));
 }
 
 /**
- * Who owns which fields after a write that is not a server-side apply. The writer alone owns what it has set. `entries` is the ownership
- * before, or the one that the request sets.
+ * Computes managedFields after a write other than server-side apply: the writer becomes the sole owner of the fields it
+ * changed. `entries` are the previous managedFields, or those given in the request.
  */
 export function trackUpdate(
   before: KubeObject | undefined,

@@ -5,7 +5,7 @@ import { mergePatch } from './merge.ts';
 
 const json = fc.json().map((text) => JSON.parse(text) as Json);
 
-/** What a merge patch can express: no nulls inside objects. */
+/** A merge patch cannot express nulls inside objects. */
 function withoutNulls(value: Json): Json {
   if (!isObject(value)) return value;
   const kept = Object.entries(value).filter(([, child]) => child !== null);
@@ -29,7 +29,7 @@ describe('mergePatch', () => {
     for (const [target, patch, wanted] of cases) assert.deepEqual(mergePatch(target, patch), wanted);
   });
 
-  it('changes nothing the second time', () => {
+  it('is idempotent', () => {
     fc.assert(
       fc.property(json, json, (target, patch) => {
         const once = mergePatch(target, patch);
@@ -38,7 +38,7 @@ describe('mergePatch', () => {
     );
   });
 
-  it('leaves its arguments alone', () => {
+  it('does not mutate its arguments', () => {
     fc.assert(
       fc.property(json, json, (target, patch) => {
         const before = structuredClone([target, patch]);
@@ -54,7 +54,7 @@ describe('mergePatch', () => {
     );
   });
 
-  it('takes __proto__ for a name like any other', () => {
+  it('treats __proto__ as an ordinary key', () => {
     const patched = mergePatch({}, JSON.parse('{"__proto__": {"polluted": true}}') as Json);
     assert.deepEqual(Object.keys(patched as object), ['__proto__']);
     assert.equal(({} as Record<string, unknown>)['polluted'], undefined);

@@ -11,7 +11,7 @@ export function mergePatch(target: Json | undefined, patch: Json): Json {
   return result;
 }
 
-/** Sets a field of any name, `__proto__` too, as plain data. */
+/** Defines an own property, even if the name is `__proto__`. */
 export function setField(object: JsonObject, field: string, value: Json): void {
   if (field !== '__proto__') object[field] = value;
   else Object.defineProperty(object, field, { value, writable: true, enumerable: true, configurable: true });

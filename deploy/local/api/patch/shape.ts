@@ -1,17 +1,17 @@
 import { isObject, type Json, type JsonObject } from '../kinds/object.ts';
 import { mergeKeysOf } from './strategic.ts';
 
-/** How a value is divided into fields that managers own one by one. */
+/** The merge topology of a value: which of its parts can be owned separately. */
 export interface Shape {
-  /** `map`: items are told apart by key; `set`: by value; `atomic`: the list is one field. */
+  /** As x-kubernetes-list-type: items are identified by key (`map`) or by value (`set`), or the list is one field. */
   readonly list: 'map' | 'set' | 'atomic';
-  /** True if an object is one field as a whole. */
+  /** The whole object is owned as one field. */
   readonly atomicMap: boolean;
   /** Shape of a field of an object. */
   field(name: string): Shape;
   /** Shape of the items of a list. */
   item(): Shape;
-  /** The key fields of an item; undefined if it lacks one: then the list counts as atomic. */
+  /** Returns an item's key fields. If one is missing, returns undefined, and the list is treated as atomic. */
   itemKey(item: Json): JsonObject | undefined;
 }
 
@@ -24,7 +24,7 @@ const atomicCoreMaps = new Set([
   'involvedObject',
 ]);
 
-/** Shape of a core kind, told from the names of its fields. `name` is the field's own name, empty at the root. */
+/** Infers a core kind's shape from field names. `name` is empty at the root. */
 export function coreShape(name = ''): Shape {
   const keys = mergeKeysOf(name);
   return {
@@ -40,7 +40,7 @@ export function coreShape(name = ''): Shape {
   };
 }
 
-/** Shape of a custom resource from its structural schema; its metadata has the shape of all metadata. */
+/** Derives a custom resource's shape from its structural schema. Metadata uses the core shape. */
 export function schemaShape(schema: JsonObject | undefined, root = true): Shape {
   const listType = schema?.['x-kubernetes-list-type'];
   const keys = schema?.['x-kubernetes-list-map-keys'];

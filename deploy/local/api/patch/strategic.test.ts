@@ -37,7 +37,7 @@ describe('strategicPatch', () => {
     assert.deepEqual(strategicPatch(live, all), pod({ name: 'c', image: '2' }));
   });
 
-  it('orders a list as $setElementOrder says, what it does not name in its place', () => {
+  it('follows $setElementOrder and keeps unlisted items in place', () => {
     const live = pod({ name: 'a' }, { name: 'x' }, { name: 'b' });
     const patched = strategicPatch(live, { spec: { '$setElementOrder/containers': [{ name: 'b' }, { name: 'a' }] } });
     assert.deepEqual(patched, pod({ name: 'b' }, { name: 'a' }, { name: 'x' }));
@@ -76,14 +76,14 @@ describe('strategicPatch', () => {
     }
   });
 
-  it('refuses an item without its key and an unknown directive', () => {
+  it('rejects an item without its key and an unknown directive', () => {
     const refused = (error: unknown): boolean => error instanceof StatusError && error.code === 400;
     assert.throws(() => strategicPatch(pod({ name: 'a' }), pod({ image: 'x' })), refused);
     assert.throws(() => strategicPatch(pod({ name: 'a' }), { spec: { containers: ['b'] } }), refused);
     assert.throws(() => strategicPatch({}, { $patch: 'shuffle' }), refused);
   });
 
-  it('changes nothing the second time', () => {
+  it('is idempotent', () => {
     const container = fc.record(
       { name: fc.constantFrom('a', 'b', 'c'), image: fc.string() },
       { requiredKeys: ['name'], noNullPrototype: true },

@@ -2,7 +2,7 @@ import { badRequest } from '../errors.ts';
 import { isObject, type Json, type JsonObject, ownField } from '../kinds/object.ts';
 import { setField } from './merge.ts';
 
-/** The lists of core kinds whose items merge, each with the fields that may tell its items apart. None: the items are plain values. */
+/** Candidate merge keys of the mergeable lists in core kinds. An empty array marks a list of scalars. */
 const mergeKeys: Readonly<Record<string, readonly string[]>> = {
   containers: ['name'],
   initContainers: ['name'],
@@ -18,7 +18,7 @@ const mergeKeys: Readonly<Record<string, readonly string[]>> = {
   hostAliases: ['ip'],
   topologySpreadConstraints: ['topologyKey'],
   podIPs: ['ip'],
-  // Of a container, and of a service.
+  // Container ports and Service ports have different keys.
   ports: ['containerPort', 'port'],
   finalizers: [],
 };
@@ -36,9 +36,9 @@ function idOf(item: Json, keys: readonly string[]): Json | undefined {
 }
 
 /**
- * Strategic merge patch, which kubectl sends when it applies, edits or patches a pod or another core kind. Like a merge patch, but
- * lists merge by key. Understands the directives `$patch`, `$retainKeys`, `$setElementOrder/LIST` and `$deleteFromPrimitiveList/LIST`.
- * Neither argument is changed. Throws 400 for an unknown `$patch`, or an item without its key.
+ * Applies a strategic merge patch, which kubectl uses for core kinds: a merge patch whose lists merge by key. Supports
+ * `$patch`, `$retainKeys`, `$setElementOrder/LIST` and `$deleteFromPrimitiveList/LIST`. Does not mutate its arguments.
+ * Throws 400 for an unknown `$patch` or a missing merge key.
  */
 export function strategicPatch(target: Json | undefined, patch: JsonObject): JsonObject {
   const { $patch: how = 'merge', $retainKeys: retained, ...fields } = patch;
@@ -69,7 +69,7 @@ export function strategicPatch(target: Json | undefined, patch: JsonObject): Jso
 const directiveOf = (value: Json) => (isObject(value) ? value['$patch'] : undefined);
 
 function patchList(live: readonly Json[], patch: readonly Json[], keys: readonly string[]): Json[] {
-  // One item with this directive replaces the whole list by the items that have none.
+  // With a `$patch: replace` item, the patch's ordinary items replace the whole list.
   if (patch.some((item) => directiveOf(item) === 'replace')) return patch.filter((item) => !directiveOf(item));
   const result = new Map<Json | symbol, Json>();
   for (const item of live) {
@@ -87,7 +87,7 @@ function patchList(live: readonly Json[], patch: readonly Json[], keys: readonly
   return [...result.values()];
 }
 
-/** Items that `order` names come in that order; each other item stays behind the one that it followed. */
+/** Sorts the items listed in `order`. Every other item stays after its original predecessor. */
 function inOrder(list: readonly Json[], order: readonly Json[], keys: readonly string[]): Json[] {
   const ranks = new Map(order.map((item, index) => [idOf(item, keys), index]));
   let rank = -1;

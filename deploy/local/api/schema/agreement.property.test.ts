@@ -1,17 +1,17 @@
 import assert from 'node:assert/strict';
-import { trainingJobDefinition } from '@hayate/crds/schema/crd.ts';
+import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
-import { good } from '@hayate/crds/testing/corpus.ts';
+import { validSamples } from '@hayate/crds/testing/corpus.ts';
 import * as fc from 'fast-check';
 import { applyDefaults } from './defaults.ts';
 import { prune } from './resource.ts';
 import { validate } from './validate.ts';
 
-const schema = trainingJobDefinition().spec.versions[0]!.schema.openAPIV3Schema;
+const schema = trainingJobCrd().spec.versions[0]!.schema.openAPIV3Schema;
 
 type Path = (string | number)[];
 
-/** Every place in a JSON value, the root left out. */
+/** Lists all paths in a JSON value, except the root. */
 function places(value: unknown, at: Path = []): Path[] {
   if (typeof value !== 'object' || value === null) return [];
   return Object.entries(value).flatMap(([key, inner]) => {
@@ -27,7 +27,7 @@ function replaced(value: unknown, [key, ...rest]: Path, change: (before: unknown
   return { ...fields, [key]: replaced(fields[key], rest, change) };
 }
 
-const manifest = fc.constantFrom(...good.map((sample) => sample.manifest));
+const manifest = fc.constantFrom(...validSamples.map((sample) => sample.manifest));
 
 const oddValue = fc.oneof(
   fc.constantFrom<unknown>(
@@ -67,7 +67,7 @@ const oddValue = fc.oneof(
   fc.constant({ unknown: 1 }),
 );
 
-/** One change anywhere: another value, or a field more. */
+/** A single mutation: a replaced value or an added field. */
 const mutated = fc
   .tuple(manifest, fc.nat(), oddValue, fc.boolean(), fc.constantFrom('x', 'name', 'env', 'steps', 'spec'))
   .map(([base, place, value, adds, name]) => {

@@ -1,16 +1,16 @@
 import { type CelInput, celEnv, isCelError, parse, plan } from '@bufbuild/cel';
-import type { StructuralSchema } from '@hayate/crds/schema/definition.ts';
+import type { StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
 import { fieldSchema } from '@hayate/crds/schema/prune.ts';
 import { isObject } from '../kinds/object.ts';
 
-/** Reserved words of CEL; a field with such a name has another name in rules. Source: apiserver's cel.Escape. */
+/** CEL's reserved words, which must be escaped in field names. Source: apiserver's cel.Escape. */
 const reserved = new Set(
   'true false null in as break const continue else for function if import let loop package namespace return var void while'.split(
     ' ',
   ),
 );
 
-/** Name of a field in a rule: reserved words and characters that CEL does not allow in names are spelled out. */
+/** Escapes a field name into a CEL identifier. */
 function ruleName(field: string): string {
   if (reserved.has(field)) return `__${field}__`;
   return field
@@ -28,8 +28,8 @@ function timestamp(text: string): CelInput {
 }
 
 /**
- * A JSON value with the types of CEL: whole numbers are ints unless the schema says `number`, and times are timestamps. Values without a
- * schema get the type that they look like.
+ * Converts JSON to CEL values. Integers become ints unless the schema says `number`, and date-times become timestamps.
+ * Without a schema, the type is inferred.
  */
 export function celValue(schema: StructuralSchema | undefined, value: unknown): CelInput {
   if (Array.isArray(value)) return value.map((item) => celValue(schema?.items, item));

@@ -1,6 +1,6 @@
 import { type CelInput, type CelResult, celEnv, isCelError, parse, plan } from '@bufbuild/cel';
 import { strings } from '@bufbuild/cel/ext';
-import type { SchemaRule, StructuralSchema } from '@hayate/crds/schema/definition.ts';
+import type { SchemaRule, StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
 import { duplicateValue, forbiddenValue, invalidValue, invalidWithoutValue, requiredValue } from '../causes.ts';
 import type { StatusCause as Cause } from '../errors.ts';
 import { isObject, jsonEqual, ownField } from '../kinds/object.ts';
@@ -13,7 +13,7 @@ type Compiled = { ok: true; evaluate: Program; usesOldSelf: boolean } | { ok: fa
 const environment = celEnv({ funcs: strings });
 const programs = new Map<string, Compiled>();
 
-/** Parses a rule once for the life of the process: rules come from definitions, of which there are few. */
+/** Compiles and caches a rule. The cache needs no bound, because rules come only from CRDs. */
 function compiled(expression: string): Compiled {
   const known = programs.get(expression);
   if (known !== undefined) return known;
@@ -29,8 +29,8 @@ function compiled(expression: string): Compiled {
 }
 
 /**
- * Checks the CEL rules (x-kubernetes-validations) of `schema` and everything in it. Rules with oldSelf apply only when a value is updated;
- * all others are skipped for a value that has not changed. Source of order and messages: apiextensions-apiserver's
+ * Evaluates the x-kubernetes-validations rules of `schema` recursively. Transition rules (oldSelf) apply only to
+ * updates; other rules skip unchanged values. Source of order and messages: apiextensions-apiserver's
  * schema/cel/validation.go.
  */
 export function validateRules(schema: StructuralSchema, value: unknown, old?: unknown): Iterable<Cause> {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { StructuralSchema } from '@hayate/crds/schema/definition.ts';
+import type { StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
 import { applyDefaults } from './defaults.ts';
 import { prune } from './resource.ts';
 

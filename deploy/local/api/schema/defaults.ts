@@ -1,6 +1,6 @@
-import type { StructuralSchema } from '@hayate/crds/schema/definition.ts';
+import type { StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
 
-/** Fills in the defaults of a schema, also inside of defaults. Null counts as absent unless the schema allows it. The argument is not changed. */
+/** Returns a copy with schema defaults applied recursively. Null counts as absent unless the field is nullable. */
 export function applyDefaults<T>(schema: StructuralSchema, value: T): T {
   return fill(schema, value) as T;
 }

@@ -1,10 +1,10 @@
-import type { StructuralSchema } from '@hayate/crds/schema/definition.ts';
+import type { StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
 import { objectMeta, pruneFields } from '@hayate/crds/schema/prune.ts';
 
 const wholes = new WeakMap<StructuralSchema, StructuralSchema>();
 
-/** Schema of a whole object. A definition does not describe apiVersion, kind and metadata, which every object has. */
-export function wholeObject(schema: StructuralSchema): StructuralSchema {
+/** Adds apiVersion, kind and metadata, which CRD schemas leave implicit. */
+export function withTypeMeta(schema: StructuralSchema): StructuralSchema {
   const known = wholes.get(schema);
   if (known !== undefined) return known;
   const text: StructuralSchema = { type: 'string' };
@@ -15,10 +15,10 @@ export function wholeObject(schema: StructuralSchema): StructuralSchema {
 }
 
 /**
- * Removes the fields of an object that its definition does not have, and those that metadata does not have. `unknown` has their paths,
- * such as `spec.a[0].b`. The argument is not changed.
+ * Returns a copy without the fields that the CRD schema or ObjectMeta does not define, and their paths, such as
+ * `spec.a[0].b`.
  */
 export function prune<T>(schema: StructuralSchema, value: T): { value: T; unknown: string[] } {
   const unknown: string[] = [];
-  return { value: pruneFields(wholeObject(schema), value, '', unknown) as T, unknown };
+  return { value: pruneFields(withTypeMeta(schema), value, '', unknown) as T, unknown };
 }

@@ -1,22 +1,22 @@
 import assert from 'node:assert/strict';
-import { trainingJobDefinition } from '@hayate/crds/schema/crd.ts';
+import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
-import { bad, good } from '@hayate/crds/testing/corpus.ts';
+import { invalidSamples, validSamples } from '@hayate/crds/testing/corpus.ts';
 import { applyDefaults } from './defaults.ts';
 import { prune } from './resource.ts';
 import { validate } from './validate.ts';
 
-const schema = trainingJobDefinition().spec.versions[0]!.schema.openAPIV3Schema;
+const schema = trainingJobCrd().spec.versions[0]!.schema.openAPIV3Schema;
 
-/** What a server does with a write: prune, default, validate. */
+/** Mimics admission: prune, default, validate. */
 function admit(manifest: unknown, old?: unknown): { fields: string[]; value: unknown } {
   const { value, unknown } = prune(schema, manifest);
   const filled = applyDefaults(schema, value);
   return { fields: [...unknown, ...validate(schema, filled, old).map((cause) => cause.field)], value: filled };
 }
 
-describe('the definition of TrainingJob on the embedded server', () => {
-  for (const { what, manifest } of good) {
+describe('the TrainingJob CRD on the embedded server', () => {
+  for (const { what, manifest } of validSamples) {
     it(`accepts ${what}, with the defaults that the manifest check fills in`, () => {
       const { fields, value } = admit(manifest);
       assert.deepEqual(fields, []);
@@ -27,8 +27,8 @@ describe('the definition of TrainingJob on the embedded server', () => {
     });
   }
 
-  for (const { what, manifest, field } of bad) {
-    it(`refuses ${what} where the manifest check does`, () => {
+  for (const { what, manifest, field } of invalidSamples) {
+    it(`rejects ${what} at the same field as the manifest check`, () => {
       const named = admit(manifest).fields.filter((f) => f !== '<nil>' && f !== 'metadata');
       // A rule at the root has no field of its own.
       assert.deepEqual(named, field === 'metadata.name' ? [] : [field]);
@@ -46,7 +46,7 @@ describe('the definition of TrainingJob on the embedded server', () => {
     };
   };
   const stored = (change: (job: Job) => void): Job => {
-    const job = structuredClone(admit(good[0]?.manifest).value) as Job;
+    const job = structuredClone(admit(validSamples[0]?.manifest).value) as Job;
     change(job);
     return job;
   };
@@ -100,7 +100,7 @@ describe('the definition of TrainingJob on the embedded server', () => {
     });
   }
 
-  it('says why, in the words of a server', () => {
+  it('uses the messages of kube-apiserver', () => {
     const old = stored(() => {});
     const now = structuredClone(old);
     now.spec.workers.replicas = 4;

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { StructuralSchema } from '@hayate/crds/schema/definition.ts';
+import type { StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
 import { validate } from './validate.ts';
 
 const object = (properties: Record<string, StructuralSchema>, more: StructuralSchema = {}): StructuralSchema => ({
@@ -176,7 +176,7 @@ describe('validate', () => {
     ],
   ];
   for (const [what, schema, value, expected] of table) {
-    it(`words ${what} as a server does`, () =>
+    it(`reports ${what} as kube-apiserver does`, () =>
       assert.deepEqual(messages(spec({ f: schema }), { spec: { f: value } }), expected));
   }
 
@@ -193,14 +193,14 @@ describe('validate', () => {
     );
   });
 
-  it('checks the metadata that no definition describes', () => {
+  it('validates metadata, which the CRD does not describe', () => {
     assert.deepEqual(
       validate(spec({}), { metadata: { name: 'a', labels: { x: 1 } } }).map((c) => c.field),
       ['metadata.labels.x', '<nil>'],
     );
   });
 
-  it('leaves alone what an update does not change', () => {
+  it('skips unchanged values in an update', () => {
     const schema = spec({ a: count, b: count });
     assert.deepEqual(messages(schema, { spec: { a: -1, b: 2 } }, { spec: { a: -1, b: 1 } }), []);
     assert.equal(messages(schema, { spec: { a: -2, b: 2 } }, { spec: { a: -1, b: 1 } }).length, 1);
@@ -235,7 +235,7 @@ describe('validation rules', () => {
     );
   });
 
-  it('names the rule where there is no message', () => {
+  it('prints the rule if it has no message', () => {
     assert.deepEqual(messages(spec({ a: int }, rule('self.a > 3')), { spec: { a: 1 } }), [
       'FieldValueInvalid spec: Invalid value: failed rule: self.a > 3',
     ]);
@@ -255,7 +255,7 @@ describe('validation rules', () => {
     ]);
   });
 
-  it('does not hold a broken rule against what stays as it was', () => {
+  it('ratchets a failing rule for an unchanged value', () => {
     const schema = spec({ a: { ...object({ x: int }), ...rule('self.x > 3', { message: 'few' }) }, b: int });
     assert.deepEqual(messages(schema, { spec: { a: { x: 1 }, b: 2 } }, { spec: { a: { x: 1 }, b: 1 } }), []);
     assert.equal(messages(schema, { spec: { a: { x: 2 }, b: 2 } }, { spec: { a: { x: 1 }, b: 1 } }).length, 1);
@@ -312,7 +312,7 @@ describe('validation rules', () => {
     assert.equal(messages(schema, value, { spec: { ...value.spec, o: { u: [1.5, 'y', null] } } }).length, 1);
   });
 
-  it('reports what goes wrong inside a rule', () => {
+  it('reports evaluation errors', () => {
     assert.deepEqual(messages(spec({ a: int }, rule('self.a > 1', { message: 'm' })), { spec: {} }), [
       'FieldValueInvalid spec: Invalid value: no such key: a evaluating rule: m',
     ]);

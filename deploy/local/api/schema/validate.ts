@@ -1,4 +1,4 @@
-import type { StructuralSchema } from '@hayate/crds/schema/definition.ts';
+import type { StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
 import {
   duplicateValue,
   firstCauses,
@@ -14,19 +14,19 @@ import type { StatusCause as Cause } from '../errors.ts';
 import { canonicalText, isObject, type JsonObject, jsonEqual, ownField } from '../kinds/object.ts';
 import { validateRules } from './cel.ts';
 import { counterparts, identity } from './list-map.ts';
-import { wholeObject } from './resource.ts';
+import { withTypeMeta } from './resource.ts';
 
 /**
- * Checks an object with its defaults against the schema of its definition, and then the CEL rules. With `old`, values that have not
- * changed are not checked again, and rules about changes (oldSelf) apply.
+ * Validates a defaulted object against its CRD schema, then its CEL rules. With `old`, unchanged values are skipped
+ * (validation ratcheting) and transition rules apply.
  */
 export function validate(schema: StructuralSchema, value: unknown, old?: unknown): Cause[] {
-  const causes = firstCauses(visit(wholeObject(schema), value, '', old));
+  const causes = firstCauses(visit(withTypeMeta(schema), value, '', old));
   const unchecked = rulesNotChecked(causes);
   return [...causes, ...(unchecked === undefined ? firstCauses(validateRules(schema, value, old)) : [unchecked])];
 }
 
-/** Causes of one value and what lies in it. The wording is that of kube-openapi's validation. */
+/** Validates a value recursively, with kube-openapi's messages. */
 function* visit(schema: StructuralSchema, value: unknown, field: string, old: unknown): Generator<Cause> {
   if (old !== undefined && jsonEqual(value, old)) return;
   yield* typeCauses(schema, value, field);
@@ -57,13 +57,13 @@ function typeName(value: unknown): string {
   return typeof value;
 }
 
-/** What the server calls the format of a value that is neither text nor list. */
+/** Returns the format name that kube-apiserver reports for a number. */
 function formatName(value: unknown): string {
   if (typeof value !== 'number') return '';
   return Number.isInteger(value) ? 'int64' : 'float64';
 }
 
-/** RFC 3339, as the server reads it. */
+/** Checks RFC 3339 as kube-apiserver does. */
 function isDateTime(text: string): boolean {
   return (
     /^\d{4}-\d\d-\d\d[Tt]\d\d:\d\d:\d\d(\.\d+)?([Zz]|[+-]\d\d:?\d\d)$/.test(text) && !Number.isNaN(Date.parse(text))
@@ -154,7 +154,7 @@ function* objectCauses(schema: StructuralSchema, value: JsonObject, field: strin
   for (const name of required ?? []) if (!Object.hasOwn(value, name)) yield requiredValue(child(name));
 }
 
-/** allOf, anyOf, oneOf, not: one cause each, which names no branch, as on a real server. */
+/** Validates allOf, anyOf, oneOf and not. Like kube-apiserver, reports one cause each without naming a branch. */
 function* combinedCauses(schema: StructuralSchema, value: unknown, field: string): Generator<Cause> {
   const holds = (branch: StructuralSchema): boolean => visit(branch, value, field, undefined).next().done === true;
   const bad = (rule: string): Cause => invalidValue(field, value, `"${field}" must ${rule}`);

@@ -1,9 +1,9 @@
 import { randomBytes } from 'node:crypto';
-import type { CustomResourceDefinition, StructuralSchema } from '@hayate/crds/schema/definition.ts';
+import type { CustomResourceDefinition, StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
 import type { JsonObject } from '../kinds/object.ts';
 import { type ApiLimits, type EmbeddedApi, startEmbeddedApi } from '../server.ts';
 
-/** What tests read of answers; an answer has the fields of its kind. */
+/** The response fields that tests read. Which ones are present depends on the kind. */
 export interface Body {
   kind: string;
   message: string;
@@ -36,8 +36,7 @@ export interface Body {
   rows: { cells: unknown[]; object: Body }[];
 }
 
-/** An answer with its parsed body. */
-export interface Answer {
+export interface ApiResponse {
   code: number;
   headers: Headers;
   body: Body;
@@ -46,12 +45,12 @@ export interface Answer {
 /** A server with one small custom resource, `widgets.test.dev`, and a client of it. */
 export interface TestServer {
   api: EmbeddedApi;
-  /** Time of the server; settable. */
+  /** The server's clock, which tests may set. */
   clock: { now: Date };
-  call(method: string, path: string, body?: unknown, headers?: Record<string, string>): Promise<Answer>;
-  merge(path: string, body: object): Promise<Answer>;
-  apply(path: string, body: object, manager?: string): Promise<Answer>;
-  /** Lines of a watch until there are `count`, or the server ends it. */
+  call(method: string, path: string, body?: unknown, headers?: Record<string, string>): Promise<ApiResponse>;
+  merge(path: string, body: object): Promise<ApiResponse>;
+  apply(path: string, body: object, manager?: string): Promise<ApiResponse>;
+  /** Collects watch events until there are `count` or the server closes the watch. */
   watch(path: string, count: number, headers?: Record<string, string>): Promise<JsonObject[]>;
 }
 
@@ -98,10 +97,8 @@ const widgets: CustomResourceDefinition = {
   },
 };
 
-/** Path of the widgets of the namespace `default`. */
 export const widgetsPath = '/apis/test.dev/v1/namespaces/default/widgets';
 
-/** A widget of this name. */
 export function widget(name: string, spec: object = {}, metadata: object = {}): object {
   return { apiVersion: 'test.dev/v1', kind: 'Widget', metadata: { name, ...metadata }, spec };
 }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { LastList } from './last-list.ts';
 
 describe('the last list', () => {
-  it('is made once for all who ask for it, and anew when anything about it has changed', () => {
+  it('is serialized once per key', () => {
     const last = new LastList(60_000);
     let made = 0;
     const ask = (key: string) =>

@@ -1,6 +1,6 @@
 /**
- * Caches the last list that was serialized, until the store changes. Hundreds of clients that ask for the same long list at
- * the same time then cost no more than one.
+ * Caches the last serialized list until the store changes, so that identical concurrent list requests are serialized
+ * once.
  */
 export class LastList {
   #key: string | undefined;

@@ -1,6 +1,6 @@
 import { type Backend, storeKey } from '../backend.ts';
 import { badRequest, StatusError } from '../errors.ts';
-import { type ResourceTarget, wholeNumber } from '../http/request.ts';
+import { integerParameter, type ResourceTarget } from '../http/request.ts';
 import { isObject, type KubeObject } from '../kinds/object.ts';
 import { keyOf } from '../store.ts';
 import { fieldSelector, labelSelector, type Selector } from './selectors.ts';
@@ -11,18 +11,20 @@ export interface Page {
   metadata: { resourceVersion: string; continue?: string; remainingItemCount?: number };
 }
 
-/** Both selectors of a query, as one. Throws 400. */
+/** Combines the query's label and field selectors. Throws 400. */
 export function selection(query: URLSearchParams, target: ResourceTarget): Selector {
   const byLabel = labelSelector(query.get('labelSelector') ?? '');
   const byField = fieldSelector(query.get('fieldSelector') ?? '', target.type.selectableFields);
   return (object) => byLabel(object) && byField(object);
 }
 
-/** The page that the query asks for. All pages of a list show the version of the first. Throws 400, 404 and 410. */
+/**
+ * Returns the requested page. All pages are consistent with the first page's resource version. Throws 400, 404 or 410.
+ */
 export function listPage(backend: Backend, target: ResourceTarget, query: URLSearchParams): Page {
   const { store } = backend;
   const selected = selection(query, target);
-  const limit = wholeNumber(query, 'limit') ?? 0;
+  const limit = integerParameter(query, 'limit') ?? 0;
   const token = query.get('continue') ?? '';
   const start = token === '' ? undefined : readToken(token);
   const version = start?.version ?? exactVersion(query) ?? store.version;
@@ -62,10 +64,10 @@ function listedAt(
   }
 }
 
-/** Version that the list must show, if the query asks for an exact one. Otherwise the newest version is always right. */
+/** Returns the resource version for `resourceVersionMatch=Exact`. The latest version satisfies every other match. */
 function exactVersion(query: URLSearchParams): number | undefined {
   if (query.get('resourceVersionMatch') !== 'Exact') return undefined;
-  return wholeNumber(query, 'resourceVersion', 1);
+  return integerParameter(query, 'resourceVersion', 1);
 }
 
 const storedKey = (object: KubeObject): string => keyOf(object.metadata.namespace, object.metadata.name);
@@ -86,7 +88,7 @@ function readToken(text: string): Token {
       return { version: token['version'] as number, after: token['after'] };
     }
   } catch {
-    // Falls through to the one refusal of a token that is not ours.
+    // A malformed token gets the same error as any other invalid token.
   }
   throw badRequest('continue key is not valid');
 }

@@ -36,7 +36,7 @@ describe('labelSelector', () => {
     assert.ok(!matches('app in (web,db),tier=back', labels));
   });
 
-  it('refuses what it cannot read', () => {
+  it('rejects malformed selectors', () => {
     for (const text of ['a=b=c', 'a in b', '(a)', 'a > 1', '=a', 'a in (b']) {
       assert.throws(
         () => labelSelector(text),
@@ -69,7 +69,7 @@ describe('fieldSelector', () => {
     for (const text of ['metadata.name=q', 'status.phase=Failed', 'spec.nodeName!=']) assert.ok(!matches(text), text);
   });
 
-  it('refuses other fields in the words of a real server', () => {
+  it('rejects other fields as kube-apiserver does', () => {
     assert.throws(() => matches('spec.foo=1'), { message: 'field label not supported: spec.foo' });
   });
 });

@@ -2,7 +2,6 @@ import { textAt } from '../describe/column.ts';
 import { badRequest } from '../errors.ts';
 import type { KubeObject } from '../kinds/object.ts';
 
-/** Decides whether an object belongs to a selection. */
 export type Selector = (object: KubeObject) => boolean;
 
 const labelKey = String.raw`[A-Za-z0-9](?:[-A-Za-z0-9_./]*[A-Za-z0-9])?`;

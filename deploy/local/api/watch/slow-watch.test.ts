@@ -5,7 +5,7 @@ import { resourceTypes } from '../kinds/resources.ts';
 import { Store } from '../store.ts';
 import { planWatch, startWatch, type WatchLine } from './watch.ts';
 
-/** A watch of config maps whose client reads only when it is told to. */
+/** Watches ConfigMaps with a client that reads only on demand. */
 function slowWatch(query: string) {
   const limits = { logEvents: 10, logBytes: 1_000_000, storedBytes: 1_000_000 };
   const backend: Backend = {
@@ -39,22 +39,22 @@ function slowWatch(query: string) {
 }
 
 describe('A watch whose client reads slowly', () => {
-  it('is sent one thing after the other, in order, each when it has read the one before', () => {
+  it('receives events in order, with backpressure', () => {
     const { put, seen, watch } = slowWatch(
       'allowWatchBookmarks=1&sendInitialEvents=1&resourceVersionMatch=NotOlderThan',
     );
     put('d');
     assert.deepEqual(seen, ['ADDED a']);
-    for (let reads = 0; reads < 4; reads += 1) watch.goOn();
+    for (let reads = 0; reads < 4; reads += 1) watch.resume();
     assert.deepEqual(seen, ['ADDED a', 'ADDED b', 'ADDED c', 'BOOKMARK', 'ADDED d']);
     put('d');
     assert.equal(seen.at(-1), 'ADDED d', 'it has not read that yet');
-    watch.goOn();
+    watch.resume();
     assert.equal(seen.at(-1), 'MODIFIED d');
     watch.stop();
   });
 
-  it('ends with 410 when the log of changes has gone past it, so that nothing is kept for it alone', () => {
+  it('ends with 410 once its position is compacted', () => {
     const { put, seen, hasEnded } = slowWatch('');
     for (let writes = 0; writes < 30; writes += 1) put('d');
     assert.deepEqual(seen, ['ADDED a', 'ERROR']);

@@ -11,7 +11,7 @@ describe('lists and watches of the embedded API', () => {
   });
   after(() => server.api.close());
 
-  it('starts its versions at the clock, so that versions of an earlier run are too old', async () => {
+  it('starts resource versions at the current time, so that those of an earlier run are expired', async () => {
     const { body } = await server.call('GET', widgetsPath);
     assert.ok(Number(body.metadata.resourceVersion) >= Date.parse('2026-01-02T03:04:05.678Z'));
     const lines = await server.watch(`${widgetsPath}?watch=true&resourceVersion=1767000000000`, 1);
@@ -19,7 +19,7 @@ describe('lists and watches of the embedded API', () => {
     assert.equal(status?.code, 410);
   });
 
-  it('takes a version of the future, of a server whose clock was ahead, for too old as well', async () => {
+  it('treats a future resource version as expired', async () => {
     const lines = await server.watch(`${widgetsPath}?watch=true&resourceVersion=99999999999999`, 1);
     assert.deepEqual(
       lines.map((line) => line['type']),
@@ -27,7 +27,7 @@ describe('lists and watches of the embedded API', () => {
     );
   });
 
-  it('loses the oldest changes of a bounded log, and says so', async () => {
+  it('reports compacted history', async () => {
     const { body: before } = await server.call('GET', widgetsPath);
     for (let write = 0; write < 60; write += 1) {
       await server.call('POST', '/api/v1/namespaces/default/configmaps', { metadata: { generateName: 'c-' } });
@@ -44,7 +44,7 @@ describe('lists and watches of the embedded API', () => {
     assert.equal(exact.code, 410);
   });
 
-  it('refuses a continue token that is too old with one to go on from', async () => {
+  it('rejects an expired continue token and offers a new one', async () => {
     for (const name of ['t1', 't2', 't3']) await server.call('POST', widgetsPath, widget(name));
     const first = await server.call('GET', `${widgetsPath}?limit=1`);
     assert.equal(first.body.metadata.remainingItemCount, 2);
@@ -59,7 +59,7 @@ describe('lists and watches of the embedded API', () => {
     assert.equal((await server.call('GET', `${widgetsPath}?continue=nonsense`)).code, 400);
   });
 
-  it('sends bookmarks to a quiet watcher who wants them, at the version of other kinds', async () => {
+  it('sends bookmarks to an idle watch as other kinds change', async () => {
     const { body: list } = await server.call('GET', widgetsPath);
     const reading = server.watch(
       `${widgetsPath}?watch=true&allowWatchBookmarks=true&resourceVersion=${list.metadata.resourceVersion}`,
@@ -85,7 +85,7 @@ describe('lists and watches of the embedded API', () => {
     assert.equal(tables[1]?.rows.length, 1);
   });
 
-  it('shows metadata alone to who asks for it, and refuses forms that it does not have', async () => {
+  it('serves PartialObjectMetadata and rejects unsupported representations', async () => {
     const { body } = await server.call('GET', widgetsPath, undefined, asMetadata);
     assert.equal(body.kind, 'PartialObjectMetadataList');
     assert.ok(body.items.length > 0);
@@ -100,7 +100,7 @@ describe('lists and watches of the embedded API', () => {
     assert.equal(either.body.kind, 'WidgetList');
   });
 
-  it('refuses options of a watch that contradict each other', async () => {
+  it('rejects options of a watch that contradict each other', async () => {
     const initial = await server.call('GET', `${widgetsPath}?watch=true&sendInitialEvents=true`);
     assert.equal(initial.code, 422);
     const match = await server.call('GET', `${widgetsPath}?watch=true&resourceVersionMatch=NotOlderThan`);

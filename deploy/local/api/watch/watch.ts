@@ -1,36 +1,35 @@
 import { type Backend, storeKey } from '../backend.ts';
 import { expired, StatusError } from '../errors.ts';
-import { type ResourceTarget, truth, wholeNumber } from '../http/request.ts';
+import { booleanParameter, integerParameter, type ResourceTarget } from '../http/request.ts';
 import type { KubeObject } from '../kinds/object.ts';
 import type { StoreEvent } from '../store.ts';
 import { selection } from './list.ts';
 
-/** One line of a watch. */
+/** A watch event. */
 export type WatchLine =
   | { type: 'ADDED' | 'MODIFIED' | 'DELETED'; object: KubeObject }
   | { type: 'BOOKMARK'; version: string; endsInitialEvents: boolean }
   | { type: 'ERROR'; status: object };
 
-/** Where a watch writes to, a connection as a rule. */
+/** The destination of a watch, normally an HTTP response. */
 export interface WatchSink {
-  /** Returns false if the client reads too slowly: then nothing more is written until {@link Watch.goOn} is called. */
+  /** Returns false to signal backpressure. The watch then pauses until {@link Watch.resume} is called. */
   write(line: WatchLine): boolean;
   end(): void;
 }
 
-/** A watch under way. */
 export interface Watch {
   /** Call when the client has read everything written so far. */
-  goOn: () => void;
+  resume: () => void;
   stop: () => void;
 }
 
 /** Options of a watch, from its query. */
 export interface WatchPlan {
   bookmarks: boolean;
-  /** Ends the watch after this time; undefined = never. */
+  /** Undefined means no timeout. */
   timeoutMs: number | undefined;
-  /** Version to go on from; undefined = begin with the objects that are there. */
+  /** The resource version to resume from. Undefined starts with the existing objects. */
   since: number | 'now' | undefined;
   /** Marks the end of the initial objects with a bookmark. */
   marksInitialEvents: boolean;
@@ -39,7 +38,7 @@ export interface WatchPlan {
 
 /** Reads the options of a watch. Throws 400 and 422. */
 export function planWatch(target: ResourceTarget, query: URLSearchParams): WatchPlan {
-  const bookmarks = truth(query, 'allowWatchBookmarks');
+  const bookmarks = booleanParameter(query, 'allowWatchBookmarks');
   const initial = query.get('sendInitialEvents');
   const match = query.get('resourceVersionMatch');
   if (initial !== null && match !== 'NotOlderThan')
@@ -50,9 +49,9 @@ export function planWatch(target: ResourceTarget, query: URLSearchParams): Watch
     throw invalidOptions(
       'resourceVersionMatch: Forbidden: resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided',
     );
-  const version = wholeNumber(query, 'resourceVersion') ?? 0;
-  const wantsInitial = initial === null ? version === 0 : truth(query, 'sendInitialEvents');
-  const seconds = wholeNumber(query, 'timeoutSeconds') ?? 0;
+  const version = integerParameter(query, 'resourceVersion') ?? 0;
+  const wantsInitial = initial === null ? version === 0 : booleanParameter(query, 'sendInitialEvents');
+  const seconds = integerParameter(query, 'timeoutSeconds') ?? 0;
   const selected = selection(query, target);
   const { namespace, name } = target;
   return {
@@ -72,8 +71,8 @@ function invalidOptions(cause: string): StatusError {
 }
 
 /**
- * Writes changes to the sink until it is stopped or its time is over. Nothing is buffered for a slow client: it continues
- * from the store's log of changes. If the log no longer has its place, the client gets an error and must list again.
+ * Streams changes to the sink until stopped or timed out. A slow client is not buffered for: it resumes from the
+ * store's history, and gets 410 if its position has been compacted.
  */
 export function startWatch(
   backend: Backend,
@@ -88,10 +87,10 @@ export function startWatch(
   let live = true;
   let ready = true;
   let unlisten: (() => void) | undefined;
-  /** Objects that were there at the start and have not been written yet. */
+  /** Initial objects that have not been sent yet. */
   const initial = plan.since === undefined ? store.list(resource, target.namespace).filter(plan.inView).values() : [];
   let marksEnd = plan.marksInitialEvents;
-  /** The client has, or will have been sent, everything up to this version. */
+  /** Changes up to this version have been sent or are covered by the initial objects. */
   let version = typeof plan.since === 'number' ? plan.since : store.version;
 
   const stop = (): void => {
@@ -120,11 +119,11 @@ export function startWatch(
       if (line !== undefined) write(line);
     }
   };
-  const goOn = (): void => {
+  const resume = (): void => {
     if (!live) return;
     try {
       if (ready) writeNext();
-      // The log has dropped changes that a slow client has not received: end its watch, so that it lists again.
+      // The client is too slow and its position was compacted. End the watch, so that it relists.
       else if (version < store.floor) throw expired(version, store.floor);
     } catch (error) {
       if (!(error instanceof StatusError)) throw error;
@@ -133,29 +132,32 @@ export function startWatch(
     }
   };
 
-  goOn();
+  resume();
   if (live) {
-    unlisten = store.listen(goOn);
+    unlisten = store.listen(resume);
     if (plan.bookmarks) timers.push(setInterval(() => ready && bookmark(false), bookmarkMs));
     if (plan.timeoutMs !== undefined) timers.push(setTimeout(stop, plan.timeoutMs));
   }
   return {
     stop,
-    goOn: () => {
+    resume: () => {
       ready = true;
-      goOn();
+      resume();
     },
   };
 }
 
-/** The event that a watch with a selector gets for a change. An object that leaves the selection is DELETED, one that enters is ADDED. */
+/**
+ * The event that a watch with a selector gets for a change. An object that leaves the selection is DELETED, one that
+ * enters is ADDED.
+ */
 function lineOf(event: StoreEvent, inView: (object: KubeObject) => boolean): WatchLine | undefined {
   const before = event.old !== undefined && inView(event.old);
   const after = event.type !== 'DELETED' && inView(event.object);
   if (before && after) return { type: 'MODIFIED', object: event.object };
   if (after) return { type: 'ADDED', object: event.object };
   if (!before || event.old === undefined) return undefined;
-  // As it was last seen in the selection, under the version of the change that took it out.
+  // Send the last matching state, with the resource version of the change that made it stop matching.
   const { resourceVersion } = event.object.metadata;
   const last = { ...event.old, metadata: { ...event.old.metadata, resourceVersion: resourceVersion! } };
   return { type: 'DELETED', object: event.type === 'DELETED' ? event.object : last };

@@ -4,7 +4,7 @@ import type { WriteRequest } from '../http/request.ts';
 import { isObject, type Json, type JsonObject } from '../kinds/object.ts';
 import { liveObject, updateObject } from './update.ts';
 
-/** POST of pods/binding: gives the pod its node, once. Throws 400, 404 and 409. */
+/** Handles POST pods/binding. A pod can be bound only once. Throws 400, 404 or 409. */
 export function bindPod(backend: Backend, request: WriteRequest, body: Json): JsonObject {
   const target = isObject(body) && isObject(body['target']) ? body['target'] : {};
   const node = target['name'];

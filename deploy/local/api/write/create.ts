@@ -18,10 +18,10 @@ import type { ResourceType } from '../kinds/resources.ts';
 import { trackUpdate } from '../patch/managed-fields.ts';
 import { shapeOf, writer } from './ownership.ts';
 
-/** Tries of generateName before it gives up with 409. */
+/** After this many name collisions, generateName fails with 409. */
 const generatedNameTries = 8;
 
-/** POST: a new object from the body. Throws the refusals of a real server: 400, 403, 404, 409, 422. */
+/** Handles POST. Throws 400, 403, 404, 409 or 422, like kube-apiserver. */
 export function createObject(backend: Backend, request: WriteRequest, body: Json): KubeObject {
   const object = readObject(body, request);
   if (object.metadata.resourceVersion !== undefined) {
@@ -47,7 +47,7 @@ export function storeNew(
   return request.dryRun ? owned : backend.store.putBounded(storeKey(request.type), owned);
 }
 
-/** Completes and checks a new object: name, defaults, uid. */
+/** Assigns name, defaults and UID to a new object, and validates it. */
 export function newObject(backend: Backend, request: WriteRequest, object: KubeObject): KubeObject {
   const { type } = request;
   const namespace = targetNamespace(backend, request, object.metadata);
@@ -70,7 +70,7 @@ export function newObject(backend: Backend, request: WriteRequest, object: KubeO
   return complete;
 }
 
-/** Custom resources and pods count the changes of what is wanted. */
+/** Only custom resources and pods track metadata.generation. */
 export function hasGeneration(type: { schema?: unknown; plural: string; group: string }): boolean {
   return type.schema !== undefined || (type.group === '' && type.plural === 'pods');
 }

@@ -9,7 +9,6 @@ import { liveObject } from './update.ts';
 /** What happens to the dependents: they are deleted after the owner, deleted before it, or kept. */
 type Propagation = 'Background' | 'Foreground' | 'Orphan';
 
-/** Options of a DELETE. */
 export interface DeleteOptions {
   propagation: Propagation;
   gracePeriodSeconds: number | undefined;
@@ -18,13 +17,13 @@ export interface DeleteOptions {
   dryRun: boolean;
 }
 
-/** Finalizer of an object that waits for its dependents to go first. */
+/** Blocks an owner's removal until its dependents are deleted. */
 export const foregroundFinalizer = 'foregroundDeletion';
 
-/** Namespaces that come with the server and stay. */
+/** Built-in namespaces, which cannot be deleted. */
 export const permanentNamespaces: readonly string[] = ['default', 'hayate-system', 'kube-system'];
 
-/** Options from the body, or from the query where there is no body. Throws 400. */
+/** Reads the options from the body, or from the query if there is no body. Throws 400. */
 export function deleteOptions(body: Json | undefined, query: URLSearchParams): DeleteOptions {
   const options = body ?? {};
   if (!isObject(options)) throw badRequest('the body of a DELETE must be one object, DeleteOptions');
@@ -51,7 +50,7 @@ export function deleteOptions(body: Json | undefined, query: URLSearchParams): D
   };
 }
 
-/** Deletes an object at once, or marks it and keeps it until its finalizers and its grace period are over. */
+/** Removes an object, or sets its deletionTimestamp if it has finalizers or a grace period. */
 export function deleteObject(
   backend: Backend,
   target: { type: ResourceType; namespace: string | undefined; name: string | undefined },
@@ -116,7 +115,7 @@ function planDelete(
   return type.plural === 'namespaces' ? { ...marked, status: { phase: 'Terminating' } } : marked;
 }
 
-/** Only a bound pod that has not finished gets time: its kubelet ends it. */
+/** Only a bound, unfinished pod gets a grace period, in which the kubelet terminates it. */
 function graceSeconds(type: ResourceType, live: KubeObject, asked: number | undefined): number {
   if (type.group !== '' || type.plural !== 'pods') return 0;
   const spec = isObject(live['spec']) ? live['spec'] : {};
@@ -137,7 +136,7 @@ function orphanDependents(backend: Backend, owner: KubeObject): void {
   }
 }
 
-/** The object without some of its owners. */
+/** Removes the owner references that match `gone`. */
 export function withoutOwners(
   object: KubeObject,
   gone: (ref: NonNullable<KubeObject['metadata']['ownerReferences']>[number]) => boolean,

@@ -6,12 +6,11 @@ import { apiVersionOf, type ResourceType } from '../kinds/resources.ts';
 import type { Writer } from '../patch/managed-fields.ts';
 import { coreShape, type Shape, schemaShape } from '../patch/shape.ts';
 
-/** How objects of this type divide into owned fields. */
 export function shapeOf(type: ResourceType): Shape {
   return type.schema === undefined ? coreShape() : schemaShape(type.schema as JsonObject);
 }
 
-/** Who the request writes as. */
+/** Returns the request's field manager. */
 export function writer(backend: Backend, request: WriteRequest, operation: Writer['operation']): Writer {
   return {
     manager: request.fieldManager === '' ? 'unknown' : request.fieldManager,

@@ -13,7 +13,7 @@ import { newObject, storeNew } from './create.ts';
 import { shapeOf, writer } from './ownership.ts';
 import { liveObject, nextObject, storeNext, updateObject } from './update.ts';
 
-/** Media types of patches that a type accepts; a strategic patch needs to know the kind's lists. */
+/** Returns the accepted patch media types. Only core kinds support strategic merge patch. */
 export function patchTypes(type: ResourceType): string[] {
   return [
     'application/json-patch+json',
@@ -23,7 +23,7 @@ export function patchTypes(type: ResourceType): string[] {
   ];
 }
 
-/** PATCH of any type but server-side apply. Throws 415 for a type that the kind does not take. */
+/** Handles PATCH, except server-side apply. Throws 415 for an unsupported patch type. */
 export function patchObject(backend: Backend, request: WriteRequest, mediaType: string, body: Json): KubeObject {
   if (!patchTypes(request.type).includes(mediaType)) throw unsupportedMediaType(patchTypes(request.type));
   const live = liveObject(backend, request);
@@ -33,17 +33,17 @@ export function patchObject(backend: Backend, request: WriteRequest, mediaType: 
   return updateObject(backend, request, live, readObject(unversioned(patched, live, body), request));
 }
 
-/** Applies one of the three patches. */
+/** Applies a JSON, merge or strategic merge patch. */
 export function patchDocument(document: JsonObject, mediaType: string, body: Json): Json {
   if (mediaType === 'application/json-patch+json') return jsonPatch(document, body);
   if (!isObject(body)) throw badRequest('the body of a merge patch must be one object');
   return mediaType === 'application/merge-patch+json' ? mergePatch(document, body) : strategicPatch(document, body);
 }
 
-/** Prepares a patched object for the update. A patch changes any version of the object, unless it contains a resourceVersion. */
+/** Prepares a patched object for the update. The update is unconditional unless the patch has a resourceVersion. */
 function unversioned(patched: JsonObject, live: KubeObject, body: Json): JsonObject {
   const metadata = isObject(patched['metadata']) ? patched['metadata'] : {};
-  // A patch may take the server's own fields away: they come back.
+  // Restore server-set fields that the patch removed.
   const { uid, creationTimestamp } = live.metadata;
   const kept = { uid: uid ?? null, creationTimestamp: creationTimestamp ?? null, ...metadata } as JsonObject;
   const named = isObject(body) && isObject(body['metadata']) ? body['metadata']['resourceVersion'] : undefined;
@@ -96,7 +96,7 @@ function checkVersion(request: WriteRequest, live: KubeObject, uid?: string, res
   }
 }
 
-/** The part of the configuration that the endpoint accepts: /status only the status, others everything else. */
+/** Keeps only the status for the /status subresource, and everything but the status otherwise. */
 function configuration(request: WriteRequest, wanted: KubeObject): JsonObject {
   const { status, ...rest } = ownable(wanted);
   if (request.subresource === 'status') return status === undefined ? {} : { status };

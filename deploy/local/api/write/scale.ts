@@ -8,7 +8,7 @@ import { mergePatch } from '../patch/merge.ts';
 import { patchDocument } from './patch.ts';
 import { liveObject, updateObject } from './update.ts';
 
-/** The scale subresource of an object: how many are wanted, how many there are, and by which labels. Throws 404. */
+/** Returns the Scale subresource: desired replicas, current replicas and selector. Throws 404. */
 export function scaleOf(type: ResourceType, object: KubeObject): JsonObject {
   const paths = type.scale;
   if (paths === undefined) throw noSuchPath();

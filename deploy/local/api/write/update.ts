@@ -8,7 +8,7 @@ import { trackUpdate } from '../patch/managed-fields.ts';
 import { hasGeneration } from './create.ts';
 import { shapeOf, writer } from './ownership.ts';
 
-/** The object of the request. Throws 404. */
+/** Returns the stored object that the request targets. Throws 404. */
 export function liveObject(backend: Backend, request: Pick<WriteRequest, 'type' | 'namespace' | 'name'>): KubeObject {
   const { type, namespace, name = '' } = request;
   const live = backend.store.get(storeKey(type), namespace, name);
@@ -29,7 +29,7 @@ export function replaceObject(backend: Backend, request: WriteRequest, body: Jso
   return updateObject(backend, request, live, wanted);
 }
 
-/** Updates an object to `wanted`, for all kinds of writes but server-side apply. */
+/** The update path shared by all writes except server-side apply. */
 export function updateObject(
   backend: Backend,
   request: WriteRequest,
@@ -49,7 +49,7 @@ export function updateObject(
   return storeNext(backend, request, live, next, entries);
 }
 
-/** The managedFields before the write. A client can replace them, and reset them by one empty entry. */
+/** Returns the managedFields to start from. A client can overwrite them, or clear them with a single empty entry. */
 function requestedEntries(live: KubeObject, wanted: KubeObject): ManagedFieldsEntry[] {
   const given = wanted.metadata.managedFields;
   if (given === undefined || given.length === 0) return live.metadata.managedFields ?? [];
@@ -77,10 +77,7 @@ function checkIdentity(request: WriteRequest, live: KubeObject, wanted: KubeObje
   if (resourceVersion !== undefined && resourceVersion !== live.metadata.resourceVersion) throw conflict(type, name);
 }
 
-/**
- * The object after the write, with defaults, checked. /status takes only the status, everything else all but the status.
- * Throws 422.
- */
+/** Returns the defaulted and validated result of the write. Only /status can change the status. Throws 422. */
 export function nextObject(request: WriteRequest, live: KubeObject, wanted: KubeObject): KubeObject {
   const { type, subresource } = request;
   const ofStatus = subresource === 'status';
@@ -98,14 +95,14 @@ export function nextObject(request: WriteRequest, live: KubeObject, wanted: Kube
     const message = `Forbidden: no new finalizers can be added if the object is being deleted, found new finalizers []string{${names}}`;
     throw invalid(type, live.metadata.name, [{ reason: 'FieldValueForbidden', message, field: 'metadata.finalizers' }]);
   }
-  // A binding is the one write that may change what a pod was made with.
+  // Only a binding may change an immutable pod field.
   checkValid(type, candidate, subresource === 'binding' ? undefined : live);
-  if (!hasGeneration(type) || jsonEqual(wish(candidate), wish(live))) return candidate;
+  if (!hasGeneration(type) || jsonEqual(desiredState(candidate), desiredState(live))) return candidate;
   return { ...candidate, metadata: { ...candidate.metadata, generation: (live.metadata.generation ?? 0) + 1 } };
 }
 
-/** What the generation counts: everything but metadata and status. */
-function wish(object: KubeObject): object {
+/** The fields whose changes increment the generation: all but metadata and status. */
+function desiredState(object: KubeObject): object {
   const { metadata: _, status: __, ...rest } = object;
   return rest;
 }
@@ -138,7 +135,7 @@ export function storeNext(
   return backend.store.putBounded(key, owned);
 }
 
-/** To compare objects: the times in managedFields do not count. */
+/** Strips managedFields timestamps, which must not count as a change. */
 function withoutTimes(object: KubeObject): object {
   const managedFields = object.metadata.managedFields?.map((entry) => ({ ...entry, time: '' }));
   return { ...object, metadata: { ...object.metadata, managedFields } };

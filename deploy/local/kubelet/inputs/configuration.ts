@@ -5,7 +5,7 @@ import type { Resource } from '@hayate/operator/kube/object.ts';
 export interface ConfigurationSource {
   kind: 'ConfigMap' | 'Secret';
   name: string;
-  /** If true and the object is missing, its variables are left out; otherwise the container waits for it. */
+  /** If the object is missing, an optional source is skipped. Otherwise the container waits for it. */
   optional: boolean;
 }
 
@@ -15,12 +15,11 @@ export type Configuration = ReadonlyMap<string, Readonly<Record<string, string>>
 /** Reads the values of a ConfigMap or Secret; undefined if there is none. */
 export type ReadSource = (source: ConfigurationSource) => Promise<Readonly<Record<string, string>> | undefined>;
 
-/** Where the API serves ConfigMaps or Secrets. */
 export function configurationResource(kind: ConfigurationSource['kind']): Resource {
   return { group: '', version: 'v1', plural: kind === 'Secret' ? 'secrets' : 'configmaps' };
 }
 
-/** Values of the `data` field: plain text in a ConfigMap, base64 in a Secret. */
+/** Decodes the `data` field, which is base64 in a Secret and plain text in a ConfigMap. */
 export function decodeData(
   kind: ConfigurationSource['kind'],
   data: Readonly<Record<string, string>> = {},
@@ -33,7 +32,7 @@ export function sourceKey({ kind, name }: Pick<ConfigurationSource, 'kind' | 'na
   return `${kind}/${name}`;
 }
 
-/** The ConfigMaps and Secrets that a container takes variables from. One that is named twice is listed twice. */
+/** Lists the ConfigMaps and Secrets referenced by `env` and `envFrom`. May contain duplicates. */
 export function sourcesOf({ env, envFrom }: Partial<Container>): ConfigurationSource[] {
   return [...(envFrom ?? []), ...(env ?? []).map(({ valueFrom }) => valueFrom ?? {})].flatMap((from) => {
     const map =
@@ -50,7 +49,7 @@ export function sourcesOf({ env, envFrom }: Partial<Container>): ConfigurationSo
   });
 }
 
-/** Reads the ConfigMaps and Secrets of a container, or returns the missing one in the words of a real kubelet. */
+/** Reads a container's ConfigMaps and Secrets. If one is missing, returns the kubelet's message for that. */
 export async function readConfiguration(
   container: Container = { name: '' },
   read: ReadSource,

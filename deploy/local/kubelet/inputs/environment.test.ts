@@ -19,7 +19,7 @@ describe('podEnvironment', () => {
   const environmentOf = (more: Partial<Container>) =>
     podEnvironment(pod, { ...container, ...more }, facts, {}, '/node');
 
-  it('passes on which engine computes and on what, where it finds a GPU, how GPUs find each other, and whom this machine trusts', () => {
+  it('inherits engine, device, NCCL and CA settings', () => {
     const host = {
       HAYATE_ENGINE: 'native',
       HAYATE_DEVICE: 'gpu',
@@ -34,7 +34,7 @@ describe('podEnvironment', () => {
     assert.equal(env['NODE_OPTIONS'], undefined);
   });
 
-  it('has GPUs connect on this machine alone, unless somebody names a network', () => {
+  it('defaults NCCL to the loopback interface', () => {
     const network = (value?: string) =>
       environmentOf(value === undefined ? {} : { env: [{ name: 'NCCL_SOCKET_IFNAME', value }] })['NCCL_SOCKET_IFNAME'];
     assert.deepEqual([network(), network('ib0')], ['lo', 'ib0']);
@@ -47,7 +47,7 @@ describe('podEnvironment', () => {
     assert.equal(wanted['CUDA_VISIBLE_DEVICES'], undefined);
   });
 
-  it('shows a pod the GPUs that are its own and no other, whatever machine and manifest say', () => {
+  it('exposes only the GPUs allocated to the pod', () => {
     const greedy = { ...container, env: [{ name: 'CUDA_VISIBLE_DEVICES', value: '0,1' }] };
     const host = { CUDA_VISIBLE_DEVICES: '0,1', HAYATE_DEVICE: 'gpu' };
     const env = podEnvironment(pod, greedy, { ...facts, gpus: ['GPU-1'] }, host, '/node');
@@ -73,7 +73,7 @@ describe('podEnvironment', () => {
     assert.deepEqual([DATA_DIR, MODE, T_key, TOKEN, NONE], ['/data', 'safe in /data', 's3', 's3', undefined]);
   });
 
-  it('tells a container its resources, rounded up, and those of the machine where it has no limit', () => {
+  it('resolves resourceFieldRef, rounding up and defaulting to node capacity', () => {
     const value = (resource: string, divisor?: string) => {
       const resourceFieldRef = { resource, ...(divisor === undefined ? {} : { divisor }) };
       const resources = { limits: { memory: '2Gi' }, requests: { cpu: '1100m' } };

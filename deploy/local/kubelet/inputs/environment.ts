@@ -6,31 +6,33 @@ import type { Container } from '@hayate/operator/kube/core.ts';
 import type { Pod } from '../pod.ts';
 import { type Configuration, sourceKey } from './configuration.ts';
 
-/** What the kubelet adds to a pod's own spec. */
-export interface PodFacts {
+/** Runtime values that the kubelet provides in addition to the pod spec. */
+export interface PodRuntime {
   hostPorts: HostPorts;
   nodeName: string;
   hostsFile: string;
   terminationLog: string;
   volume: string;
-  /** Where the files of the ConfigMap with the training program lie, if there is one. */
+  /** Directory with the files of the program's ConfigMap, if any. */
   program?: string;
-  /** GPUs that are the pod's own, by their names for CUDA_VISIBLE_DEVICES. */
+  /** The pod's GPUs, as CUDA_VISIBLE_DEVICES ids. */
   gpus: readonly string[];
-  /** What this machine has, by resource: `cpu` in cores, `memory` in bytes. A container without limits may use it all. */
+  /** Node capacity, the default for missing limits: `cpu` in cores, `memory` in bytes. */
   capacity: Readonly<Record<string, number>>;
-  /** The ConfigMaps and Secrets that the container names, as far as they are there. */
+  /** The referenced ConfigMaps and Secrets that exist. */
   configuration: Configuration;
 }
 
-/** The only variables that a pod inherits from the kubelet. NODE_OPTIONS of a debugger, for example, is not passed on. */
+/**
+ * The only variables that a pod inherits from the kubelet. NODE_OPTIONS of a debugger, for example, is not passed on.
+ */
 const inherited: readonly string[] = [
   'PATH',
   'HOME',
   'TMPDIR',
   'LANG',
   'TZ',
-  // Which engine and device the workers of this machine use, and where to find the engine's and the GPU's libraries.
+  // Engine and device selection, and library locations.
   'HAYATE_ENGINE',
   'HAYATE_DEVICE',
   'HAYATE_NATIVE_THREADS',
@@ -39,32 +41,32 @@ const inherited: readonly string[] = [
   'HAYATE_GPU_DETERMINISTIC',
   'HAYATE_GPU_LAYOUT',
   'XDG_CACHE_HOME',
-  // Certificates that this machine trusts. A program may fetch its data and weights.
+  // CA certificates, for programs that download data or weights.
   'NODE_EXTRA_CA_CERTS',
   'NODE_USE_SYSTEM_CA',
   'LD_LIBRARY_PATH',
   'CUDA_MPS_PIPE_DIRECTORY',
 ];
-/** Begins the names of NCCL's settings, such as NCCL_SOCKET_IFNAME and NCCL_DEBUG. */
+/** NCCL settings such as NCCL_SOCKET_IFNAME and NCCL_DEBUG are inherited too. */
 const ncclPrefix = 'NCCL_';
 
 /**
- * Environment of a pod's process: a few variables of the kubelet, and then those of the container. `$(NAME)` in a value refers to a
- * variable before it. As in a container, the process sees only the GPUs granted to its pod, even if the manifest sets
- * CUDA_VISIBLE_DEVICES.
+ * Environment of a pod's process: a few variables of the kubelet, and then those of the container. `$(NAME)` in a value
+ * refers to a variable before it. As in a container, the process sees only the GPUs granted to its pod, even if the
+ * manifest sets CUDA_VISIBLE_DEVICES.
  */
 export function podEnvironment(
   pod: Pod,
   container: Container,
-  facts: PodFacts,
+  facts: PodRuntime,
   host: NodeJS.ProcessEnv,
   nodePath: string,
 ): Record<string, string> {
   const env = inheritedVariables(host);
-  // Everything on one machine listens on loopback. NCCL would take another network first.
+  // Local pods use loopback, but NCCL prefers any other interface by default.
   env['NCCL_SOCKET_IFNAME'] ??= 'lo';
   env['PATH'] = [dirname(nodePath), env['PATH'] ?? '/usr/local/bin:/usr/bin:/bin'].join(delimiter);
-  // As in a cluster, a pod that requests no GPU sees none, unless HAYATE_DEVICE=gpu lets all pods share this machine's.
+  // As in a cluster, a pod that requests no GPU sees none. HAYATE_DEVICE=gpu exposes the host's GPUs to all pods.
   const shared = host['HAYATE_DEVICE'] === 'gpu' ? host['CUDA_VISIBLE_DEVICES'] : '';
   if (shared !== undefined) env['CUDA_VISIBLE_DEVICES'] = shared;
   env['HOSTNAME'] = pod.spec.hostname ?? pod.metadata.name;
@@ -79,9 +81,8 @@ export function podEnvironment(
   return env;
 }
 
-/** What pods see of the variables of this machine. */
 export function inheritedVariables(host: NodeJS.ProcessEnv): Record<string, string> {
-  // Without a prototype: $(constructor) is no variable.
+  // No prototype, so that $(constructor) does not expand.
   const env = Object.create(null) as Record<string, string>;
   for (const [name, value] of Object.entries(host)) {
     if (value !== undefined && (inherited.includes(name) || name.startsWith(ncclPrefix))) env[name] = value;
@@ -89,11 +90,11 @@ export function inheritedVariables(host: NodeJS.ProcessEnv): Record<string, stri
   return env;
 }
 
-/** Adds a container's own variables to `env`, which they may refer to. */
+/** Adds the container's variables to `env`. Their values may reference variables already in it. */
 export function containerVariables(
   pod: Pod,
   container: Container,
-  facts: Pick<PodFacts, 'nodeName' | 'capacity' | 'configuration'>,
+  facts: Pick<PodRuntime, 'nodeName' | 'capacity' | 'configuration'>,
   env: Record<string, string>,
 ): Record<string, string> {
   for (const { prefix = '', configMapRef, secretRef } of container.envFrom ?? []) {
@@ -113,20 +114,20 @@ export function containerVariables(
   return env;
 }
 
-type VariableFacts = Parameters<typeof containerVariables>[2];
+type VariableSources = Parameters<typeof containerVariables>[2];
 
-/** A value by its key. Keys come from manifests, so `constructor` must not find what every object inherits. */
+/** Ignores inherited properties: keys come from manifests and may be `constructor`. */
 const ownValue = (values: Readonly<Record<string, string>> | undefined, key: string) =>
   values !== undefined && Object.hasOwn(values, key) ? values[key] : undefined;
 
-const valuesOf = ({ configuration }: VariableFacts, kind: 'ConfigMap' | 'Secret', { name = '' }: { name?: string }) =>
+const valuesOf = ({ configuration }: VariableSources, kind: 'ConfigMap' | 'Secret', { name = '' }: { name?: string }) =>
   configuration.get(sourceKey({ kind, name }));
 
 /** Undefined if the source is optional and missing. */
 function referredValue(
   pod: Pod,
   container: Container,
-  facts: VariableFacts,
+  facts: VariableSources,
   {
     fieldRef,
     resourceFieldRef,
@@ -142,19 +143,19 @@ function referredValue(
   const { containerName, resource, divisor } = resourceFieldRef;
   const of = pod.spec.containers.find(({ name }) => name === containerName) ?? container;
   const amount = resourceAmount(of, resource, facts.capacity) / (parseQuantity(divisor) || 1);
-  // Kubernetes rounds up. A floating point division can be slightly above a whole number.
+  // Kubernetes rounds up. Drop floating-point error first, which could push an exact quotient over an integer.
   return String(Math.ceil(Number(amount.toPrecision(12))));
 }
 
-/** Value of `limits.cpu` and the like. A missing limit means the machine's capacity, a missing request the limit. */
-function resourceAmount({ resources }: Container, field: string, capacity: PodFacts['capacity']): number {
+/** Resolves a field such as `limits.cpu`. Requests default to limits, and limits to the node's capacity. */
+function resourceAmount({ resources }: Container, field: string, capacity: PodRuntime['capacity']): number {
   const [kind, name = ''] = field.split(/\.(.*)/);
   const limit = parseQuantity(resources?.limits?.[name]);
   if (kind === 'requests') return parseQuantity(resources?.requests?.[name]) ?? limit ?? 0;
   return limit ?? capacity[name] ?? 0;
 }
 
-function podField(pod: Pod, facts: VariableFacts, fieldPath: string): string | undefined {
+function podField(pod: Pod, facts: VariableSources, fieldPath: string): string | undefined {
   const { metadata } = pod;
   const keyed = /^metadata\.(labels|annotations)\['(.+)'\]$/.exec(fieldPath);
   if (keyed !== null) {
@@ -181,7 +182,7 @@ function podField(pod: Pod, facts: VariableFacts, fieldPath: string): string | u
   }
 }
 
-/** `$(NAME)` → its value; an unknown name stays as it is, `$$(NAME)` means a literal `$(NAME)`. */
+/** Expands `$(NAME)` references. Unknown names are left unchanged, and `$$(NAME)` is an escape. */
 export function expand(text: string, env: Readonly<Record<string, string>>): string {
   return text.replace(/(\$?)\$\(([A-Za-z_][\w.-]*)\)/g, (whole, escape: string, name: string) =>
     escape === '$' ? whole.slice(1) : (env[name] ?? whole),

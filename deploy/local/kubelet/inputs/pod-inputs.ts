@@ -2,13 +2,15 @@ import type { Pod } from '../pod.ts';
 import { type Configuration, type ReadSource, readConfiguration } from './configuration.ts';
 import { type ProgramFiles, readProgram } from './program-files.ts';
 
-/** What a pod takes from ConfigMaps and Secrets: values of environment variables, and the files of a program in a ConfigMap. */
+/** The environment values and program files that a pod gets from ConfigMaps and Secrets. */
 export interface PodInputs {
   configuration: Configuration;
   program: ProgramFiles | undefined;
 }
 
-/** Reads the ConfigMaps and Secrets that a pod needs to start. If one is missing, returns the message of a real kubelet. */
+/**
+ * Reads the ConfigMaps and Secrets that a pod needs to start. If one is missing, returns the message of a real kubelet.
+ */
 export async function readInputs(
   pod: Pod,
   read: ReadSource,

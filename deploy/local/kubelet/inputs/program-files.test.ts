@@ -28,7 +28,7 @@ describe('the files of a program in a ConfigMap', () => {
     assert.equal(await found({ name: 'p', items }), 'configmap references non-existent config key: constructor');
   });
 
-  it('are none for volumes of other names', async () => {
+  it('are absent if no volume has the expected name', async () => {
     const read = await readProgram(podWith({ name: 'p' }, 'data'), async () => values);
     assert.deepEqual(read, { ok: true, files: undefined });
   });

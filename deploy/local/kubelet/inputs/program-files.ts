@@ -4,7 +4,7 @@ import { type ProgramSpec, programMount } from '@hayate/crds/program.ts';
 import type { Pod } from '../pod.ts';
 import type { ReadSource } from './configuration.ts';
 
-/** Files of a mounted ConfigMap: texts by relative path. */
+/** File contents of a mounted ConfigMap, by relative path. */
 export type ProgramFiles = ReadonlyMap<string, string>;
 
 /**

@@ -4,7 +4,7 @@ import { StringDecoder } from 'node:string_decoder';
 
 type Stream = 'stdout' | 'stderr';
 
-/** How much of a pod's log is kept: the newest `files` files of `fileBytes` each. The defaults are a kubelet's. */
+/** Log rotation limits. The defaults match the Kubernetes kubelet's. */
 export interface LogLimits {
   fileBytes: number;
   files: number;
@@ -18,18 +18,17 @@ export function logFiles(path: string, files = defaultLimits.files): string[] {
 }
 
 const maxLineLength = 65_536;
-/** With more characters than this waiting to be written, the process's output is paused. */
+/** The process's output is paused while more characters than this are buffered. */
 const maxWaiting = 65_536;
 
 /**
- * Log of one pod: each line as `<RFC 3339 time> <stdout|stderr> <F|P> <text>`, the form of the Kubernetes container
- * runtime interface. P marks a line that was cut (longer than 64 KiB, or without an end when the process ended).
- * A full file is closed and renamed to `<path>.1`, `.1` to `.2` and so on; the oldest file is deleted.
+ * Writes a pod's log in the CRI format: `<RFC 3339 time> <stdout|stderr> <F|P> <text>`. P marks a partial line, one
+ * that exceeds 64 KiB or was unterminated at exit. Full files are rotated to `<path>.1`, `<path>.2` and so on.
  */
 export class LogWriter {
   readonly #path: string;
   readonly #now: () => number;
-  readonly #onProblem: (sentence: string) => void;
+  readonly #onProblem: (message: string) => void;
   readonly #limits: LogLimits;
   readonly #pending: Record<Stream, string> = { stdout: '', stderr: '' };
   /** The bytes of one character may arrive in two chunks. */
@@ -40,15 +39,15 @@ export class LogWriter {
   #fileBytes = 0;
   #failed = false;
 
-  /** `onProblem` hears one sentence when the log can no longer be written; the process runs on. */
-  constructor(path: string, now: () => number, onProblem: (sentence: string) => void, limits = defaultLimits) {
+  /** `onProblem` is called if the log can no longer be written. The process keeps running. */
+  constructor(path: string, now: () => number, onProblem: (message: string) => void, limits = defaultLimits) {
     this.#path = path;
     this.#now = now;
     this.#onProblem = onProblem;
     this.#limits = limits;
   }
 
-  /** Takes a chunk of output; false = wait for {@link drained} before the next one. */
+  /** Appends output. Returns false if the caller should wait for {@link drained}. */
   write(stream: Stream, chunk: Buffer): boolean {
     if (this.#failed) return true;
     const lines = (this.#pending[stream] + this.#decoders[stream].write(chunk)).split('\n');
@@ -72,7 +71,7 @@ export class LogWriter {
     this.#file = undefined;
   }
 
-  /** Writes a line that is too long in chunks of the greatest length. @returns the rest of it */
+  /** Writes an overlong line as partial lines and returns the remainder. */
   #cut(stream: Stream, line: string): string {
     let from = 0;
     for (; line.length - from > maxLineLength; from += maxLineLength) {
@@ -122,12 +121,12 @@ export class LogWriter {
   }
 }
 
-/** What the process wrote, without the time and stream of a log line. */
+/** Strips the CRI prefix from a log line. */
 export function logText(line: string): string {
   return line.replace(/^\S+ std(?:out|err) [FP] /, '');
 }
 
-/** One sentence for a failed write: what is full or forbidden, and what to do. */
+/** Returns a user-facing message for a failed write. */
 export function diskProblem(path: string, error: NodeJS.ErrnoException): string {
   switch (error.code) {
     case 'ENOSPC':

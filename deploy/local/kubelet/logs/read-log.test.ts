@@ -22,7 +22,7 @@ describe('pod logs', () => {
     log = new LogWriter(
       path,
       () => nowMs,
-      (sentence) => problems.push(sentence),
+      (message) => problems.push(message),
     );
   });
   afterEach(() => rmSync(directory, { recursive: true, force: true }));
@@ -33,7 +33,7 @@ describe('pod logs', () => {
     return text;
   }
 
-  it('give back what was written, with and without times', async () => {
+  it('return the output with and without timestamps', async () => {
     log.write('stdout', Buffer.from('one\ntw'));
     nowMs += 1500;
     log.write('stdout', Buffer.from('o\n'));
@@ -45,7 +45,7 @@ describe('pod logs', () => {
     );
   });
 
-  it('keep a character whose bytes arrive apart, and the last line without an end', async () => {
+  it('keep a character split across chunks, and an unterminated last line', async () => {
     const bytes = Buffer.from('疾風');
     log.write('stdout', bytes.subarray(0, 4));
     log.write('stderr', Buffer.from('other\n'));
@@ -54,7 +54,7 @@ describe('pod logs', () => {
     assert.equal(await read(plain), 'other\n疾風\n');
   });
 
-  it('cut a line without end, so that it needs no memory', async () => {
+  it('split an endless line to bound memory', async () => {
     log.write('stdout', Buffer.alloc(150_000, 'x'));
     await log.close();
     const lines = readFileSync(path, 'utf8').split('\n').filter(Boolean);
@@ -98,12 +98,12 @@ describe('pod logs', () => {
     assert.equal(await read(plain, join(directory, 'none.log')), '');
   });
 
-  it('say in one sentence that the disk is full, or what else is wrong, and let the process go on', async () => {
+  it('report a full disk or another write error without stopping the process', async () => {
     for (const bad of ['/dev/full', join(directory, 'no', 'such', 'directory')]) {
       const writer = new LogWriter(
         bad,
         () => nowMs,
-        (sentence) => problems.push(sentence),
+        (message) => problems.push(message),
       );
       writer.write('stdout', Buffer.from('lost\n'));
       await writer.close();
@@ -126,7 +126,7 @@ describe('pod logs', () => {
     })();
     const lines = Array.from({ length: 1000 }, (_, i) => `line ${i}\n`);
     for (const [i, line] of lines.entries()) {
-      // A reader may lag, but not by more than is kept.
+      // The reader may lag, but not beyond the retained files.
       while (followed.length < i - 100) await new Promise((resolve) => setTimeout(resolve, 1));
       small.write('stdout', Buffer.from(line));
       await small.drained();

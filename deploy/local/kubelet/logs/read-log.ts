@@ -4,22 +4,22 @@ import { StringDecoder } from 'node:string_decoder';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { logFiles, logText } from './logs.ts';
 
-/** Which part of a log is wanted; the words are those of a pod's `log` subresource. */
+/** A subset of Kubernetes' PodLogOptions. */
 export interface LogQuery {
   follow: boolean;
   timestamps: boolean;
   tailLines?: number;
-  /** Lines from this time on, in milliseconds since 1970. */
+  /** Only lines from this Unix time on. */
   sinceMs?: number;
 }
 
-/** Period of looking for new lines in a log that is followed. */
+/** Polling interval when following a log. */
 const pollMs = 150;
 const chunkBytes = 65_536;
 
 /**
- * Lines of a log, each with its line feed. With `follow`, ends when `isOver` returns true and all lines are read, or when `signal` aborts.
- * A log that does not exist yet is empty.
+ * Lines of a log, each with its line feed. With `follow`, ends when `isOver` returns true and all lines are read, or
+ * when `signal` aborts. A log that does not exist yet is empty.
  */
 export async function* readLog(
   path: string,
@@ -33,7 +33,7 @@ export async function* readLog(
   const reader = new LogReader(path);
   try {
     for (;;) {
-      // Check before reading: a process that has ended writes no more lines, so this read gets the last ones.
+      // Check for exit before reading, so that the final read cannot miss lines.
       const over = !query.follow || isOver();
       for await (const line of reader.added()) {
         if (!wanted(line)) continue;
@@ -55,7 +55,7 @@ interface OpenFile {
   inode: number;
 }
 
-/** Reads a log from its oldest file on. Keeps its place when the writer renames full files. */
+/** Reads a log from its oldest file, keeping its position across rotations. */
 class LogReader {
   readonly #path: string;
   readonly #decoder = new StringDecoder('utf8');
@@ -68,13 +68,13 @@ class LogReader {
     this.#path = path;
   }
 
-  /** The whole lines that have been added since the last call. */
+  /** Yields the complete lines appended since the last call. */
   async *added(): AsyncGenerator<string> {
     for (;;) {
       if (this.#file !== undefined) yield* this.#toEnd(this.#file.handle);
       const next = await this.#next();
       if (next === undefined) return;
-      // A renamed file gets no more lines, but it may have got some since it was read above.
+      // Lines may have been appended between the read above and the rotation.
       if (this.#file !== undefined) yield* this.#toEnd(this.#file.handle);
       await this.close();
       this.#file = next;
@@ -110,7 +110,7 @@ class LogReader {
       const handle = await open(file).catch(() => undefined);
       const { ino } = (await handle?.stat()) ?? {};
       if (handle !== undefined && ino === inodes[at]) return { handle, inode: ino };
-      // The file was renamed in between: look again.
+      // The log was rotated meanwhile, so retry.
       await handle?.close();
     }
   }
@@ -121,7 +121,9 @@ class LogReader {
   }
 }
 
-/** The last `count` lines of a log without their times, each cut to `characters`. Reads only the end of each file. */
+/**
+ * Returns the last `count` lines without timestamps, each truncated to `characters`. Reads only the tail of each file.
+ */
 export function lastLines(path: string, count: number, characters: number): string[] {
   let lines: string[] = [];
   for (const file of logFiles(path)) {

@@ -1,4 +1,4 @@
-// CoreDNS with the plugins that answer for Services and pods.
+// CoreDNS with the plugins that resolve Services and pods.
 package main
 
 import (

@@ -5,8 +5,8 @@ import { cudaLibraryFolder } from './install.ts';
 const cudaFile = /^lib(cudart|cublas|cublasLt|cudnn|cufft|cusolver|cusparse|nvJitLink|nvrtc|nccl)\.so\.\d+$/;
 
 /**
- * Libraries of CUDA, of any version, in the order in which the dynamic linker finds them: in `libraryPath` (LD_LIBRARY_PATH), in the cache
- * `root`, and in the system, which `linker` lists (the output of `ldconfig -p`).
+ * Lists CUDA libraries of any version in the dynamic linker's search order: `libraryPath` (LD_LIBRARY_PATH), the cache
+ * at `root`, then the system libraries in `linker` (the output of `ldconfig -p`).
  */
 export function findCudaFiles(root: string, libraryPath: string | undefined, linker: string): string[] {
   const folders = (libraryPath ?? '').split(':').filter((folder) => folder !== '');

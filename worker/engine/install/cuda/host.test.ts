@@ -19,7 +19,7 @@ describe('linkHostCuda', () => {
   };
   const linked = (name: string) => readlinkSync(path.join(cudaLibraryFolder(root), name));
 
-  it('gives libraries of another major the names that TensorFlow asks for, and keeps their own', () => {
+  it('links another major version under both its own soname and the one TensorFlow expects', () => {
     put('libcublas.so.13', 'libcublas.so.9', 'libcublasLt.so.13', 'libcudnn.so.9', 'libcudnn.so.8', 'notes.txt');
     const { linked: found, missing } = linkHostCuda([host], root);
     assert.deepEqual(Object.fromEntries(found)['libcublas.so.12'], path.join(host, 'deep', 'libcublas.so.13'));
@@ -29,7 +29,7 @@ describe('linkHostCuda', () => {
     assert.equal(found.length, 3);
   });
 
-  it('keeps a library that was packed, and ends where folders lead in circles', () => {
+  it('keeps a bundled library and terminates on symlink cycles', () => {
     const own = cudaLibraryFolder(root);
     mkdirSync(own, { recursive: true });
     writeFileSync(path.join(own, 'libcudart.so.12'), '');
@@ -39,7 +39,7 @@ describe('linkHostCuda', () => {
     assert.deepEqual(found, [['libcudart.so.12', path.join(own, 'libcudart.so.12')]]);
   });
 
-  it('refuses a cache in which libraries are installed', () => {
+  it('rejects a cache that already has CUDA installed', () => {
     symlinkSync('cuda-1', path.join(root, 'nvidia'));
     assert.throws(() => linkHostCuda([host], root), /installed in .* already; remove/);
   });

@@ -5,11 +5,10 @@ import { cudaLibraryFolder } from './install.ts';
 import { neededCuda } from './verdict.ts';
 
 /**
- * Makes links in the cache `root` to all libraries in `folders` and the folders in them. If a library that TensorFlow needs is there only
- * in another major version, it is linked under the name that TensorFlow asks for: most have the functions that it calls. Links that exist
- * stay.
- *
- * Returns which of the needed libraries were linked, to which files, and which are missing.
+ * Symlinks all libraries found under the given directories into the cache at `root`, keeping existing links. If a
+ * required library exists only in another major version, it is linked under the soname TensorFlow expects, which
+ * usually works.
+ * @returns the required libraries that were linked, with their targets, and those that are missing
  */
 export function linkHostCuda(folders: readonly string[], root: string) {
   if (lstatSync(path.join(root, 'nvidia'), { throwIfNoEntry: false })?.isSymbolicLink() === true) {
@@ -41,10 +40,10 @@ export function linkHostCuda(folders: readonly string[], root: string) {
 
 const library = /^lib[\w-]+\.so(\.\d+)*$/;
 
-/** Levels of folders that are searched. Links may lead in circles. */
+/** Bounds the search, because symlinks may form cycles. */
 const deepest = 8;
 
-/** Follows links. Folders that cannot be read count as empty. */
+/** Follows symlinks and treats unreadable directories as empty. */
 function librariesBelow(folder: string, depth: number): string[] {
   if (depth === 0) return [];
   try {
@@ -61,6 +60,6 @@ function librariesBelow(folder: string, depth: number): string[] {
 
 function place(file: string, link: string): void {
   if (existsSync(link)) return;
-  rmSync(link, { force: true }); // a link whose file is gone
+  rmSync(link, { force: true }); // remove a dangling symlink
   symlinkSync(realpathSync(file), link);
 }

@@ -50,8 +50,8 @@ describe('installCuda @native', () => {
   afterEach(() => rmSync(root, { recursive: true }));
 
   /**
-   * Runs `body` with another python3. As pip it makes a wheel that contains the name of its package, and fails for `failing`. As unpacker it
-   * makes the files that are wanted.
+   * Runs `body` with a fake python3. A download writes a wheel that contains the package name, or fails for the package
+   * `failing`. Unpacking creates the requested files.
    */
   const withPython = async (failing: string, body: () => Promise<void>) => {
     const bin = path.join(root, 'bin');
@@ -80,7 +80,7 @@ printf "$name" > "$last/$name.whl"
   const cache = () => path.join(root, 'cache');
   const library = () => path.join(root, 'library');
 
-  it('puts the libraries of all wheels where TensorFlow looks, and leaves nothing else', async () => {
+  it("installs all libraries on TensorFlow's search path and cleans up", async () => {
     await withPython('', () => installCuda(cache(), library(), wheels, () => {}));
     assert.deepEqual(readdirSync(cudaLibraryFolder(cache())), [
       ...[...linkedBesideLibrary].sort(),
@@ -93,7 +93,7 @@ printf "$name" > "$last/$name.whl"
     assert.equal(await isCudaInstalled(cache(), library(), wheels), true);
   });
 
-  it('tells in one sentence that the network is gone, and goes on there the next time', async () => {
+  it('reports a network failure in one line and resumes on the next run', async () => {
     const { folder, link } = cudaPaths(cache(), wheels);
     await withPython('two', () =>
       assert.rejects(
@@ -111,7 +111,7 @@ printf "$name" > "$last/$name.whl"
     assert.equal(await isCudaInstalled(cache(), library(), wheels), true);
   });
 
-  it('refuses a wheel with another digest', async () => {
+  it('rejects a wheel with the wrong digest', async () => {
     const other = wheels.map((wheel) => ({ ...wheel, sha256: digest('another') }));
     await withPython('', () =>
       assert.rejects(
@@ -122,7 +122,7 @@ printf "$name" > "$last/$name.whl"
     assert.equal(await isCudaInstalled(cache(), library(), other), false);
   });
 
-  it('turns to other wheels when the pinned ones change', async () => {
+  it('reinstalls when the pinned wheels change', async () => {
     const next = [wheelOf('three', 'libthree.so.3', ...linkedBesideLibrary)];
     await withPython('', async () => {
       await installCuda(cache(), library(), wheels, () => {});
@@ -134,7 +134,7 @@ printf "$name" > "$last/$name.whl"
 });
 
 describe('cudaDiskBytes @native', () => {
-  it('is what the libraries take and the largest wheel, and less when part is there', () => {
+  it('counts the missing libraries plus the largest missing wheel', () => {
     const all = cudaDiskBytes(cudaWheels, cudaWheels);
     assert.equal(all, cudaLibraryBytes + 716_538_495);
     assert.ok(cudaDiskBytes(cudaWheels.slice(3), cudaWheels) < all / 2 + 4e8);
@@ -143,7 +143,7 @@ describe('cudaDiskBytes @native', () => {
 });
 
 describe('cudaWheels @native', () => {
-  it('name every library once', () => {
+  it('list every library once', () => {
     const names = cudaWheels.flatMap(({ libraries }) => libraries);
     assert.equal(new Set(names).size, names.length);
     for (const { sha256 } of cudaWheels) assert.match(sha256, /^[0-9a-f]{64}$/);
@@ -151,7 +151,7 @@ describe('cudaWheels @native', () => {
 });
 
 describe('findCudaFiles @native', () => {
-  it('looks in LD_LIBRARY_PATH, then in the cache, then where the system says', () => {
+  it('searches LD_LIBRARY_PATH, then the cache, then the system paths', () => {
     const root = mkdtempSync(path.join(tmpdir(), 'hayate-cuda-'));
     const own = path.join(root, 'own');
     const installed = cudaLibraryFolder(root);

@@ -6,38 +6,40 @@ import { fetchWheel, unpackWheel } from '../wheel.ts';
 import { ncclLibrary } from './nccl.ts';
 import { type CudaWheel, cudaLibraryBytes } from './wheels.ts';
 
-/** Where the libraries of CUDA are in the cache. */
+/** Paths of the CUDA libraries in the cache. */
 export interface CudaPaths {
-  /** Appears once it is complete. */
+  /** Created atomically when the installation is complete. */
   folder: string;
   partial: string;
   download: string;
-  /** Link to `folder` where TensorFlow looks for it. */
+  /** Symlink to the installation, on TensorFlow's search path. */
   link: string;
 }
 
 /**
- * TensorFlow looks for libraries in `../nvidia/PACKAGE/lib`, but not for all packages that it needs. So all libraries are in the folder of
- * a package for which it does. There they also find each other.
+ * TensorFlow searches `../nvidia/PACKAGE/lib` for only some of the packages it needs. All libraries therefore go into
+ * one of those directories, which also lets them resolve each other.
  */
 const together = path.join('cuda_runtime', 'lib');
 
-/** Libraries that our addon loads itself. The addon searches the folder of TensorFlow's library, so staging links them into that folder. */
+/**
+ * Libraries that the addon loads itself. They are symlinked into TensorFlow's directory, which is the addon's rpath.
+ */
 export const linkedBesideLibrary: readonly string[] = ['libnvrtc.so.12', 'libnvrtc-builtins.so.12.9', ncclLibrary];
 
-/** `root` is the folder of the cache. Each choice of wheels has a folder of its own. */
+/** `root` is the cache directory. Each set of wheels gets its own subdirectory. */
 export function cudaPaths(root: string, wheels: readonly CudaWheel[]): CudaPaths {
   const key = createHash('sha256').update(JSON.stringify(wheels)).digest('hex').slice(0, 16);
   const folder = path.join(root, `cuda-${key}`);
   return { folder, partial: `${folder}.partial`, download: `${folder}.download`, link: path.join(root, 'nvidia') };
 }
 
-/** Where programs find the libraries, in a cache or a bundle. */
+/** The CUDA library directory within a cache or bundle. */
 export function cudaLibraryFolder(root: string): string {
   return path.join(root, 'nvidia', together);
 }
 
-/** Whether everything is there for the TensorFlow in the folder `library`. */
+/** Whether CUDA is fully installed for the TensorFlow in the `library` directory. */
 export async function isCudaInstalled(root: string, library: string, wheels: readonly CudaWheel[]): Promise<boolean> {
   const { folder, link } = cudaPaths(root, wheels);
   const isBeside = linkedBesideLibrary.every((name) => existsSync(path.join(library, name)));
@@ -62,7 +64,7 @@ export function sizeOf(wheels: readonly CudaWheel[]): number {
   return wheels.reduce((sum, { bytes }) => sum + bytes, 0);
 }
 
-/** Downloads, checks and unpacks one wheel after another. What an interrupted run has unpacked stays. */
+/** Downloads, verifies and unpacks the wheels sequentially. Resumes an interrupted installation. */
 export async function installCuda(
   root: string,
   library: string,
@@ -88,7 +90,7 @@ export async function installCuda(
   await rm(download, { recursive: true, force: true });
   await rm(`${link}.new`, { force: true });
   await symlink(path.basename(folder), `${link}.new`);
-  await rm(link, { recursive: true, force: true }); // it is a folder if `link-cuda` has made it
+  await rm(link, { recursive: true, force: true }); // `link-cuda` creates a directory here
   await rename(`${link}.new`, link);
   for (const name of linkedBesideLibrary) {
     const beside = path.join(library, name);

@@ -1,10 +1,10 @@
-/** HAYATE_GPU_MEMORY_LIMIT_MIB. Undefined: no limit. */
+/** Parses HAYATE_GPU_MEMORY_LIMIT_MIB. Returns undefined if there is no limit. */
 export function gpuMemoryLimitMib(env: Readonly<Record<string, string | undefined>>): number | undefined {
   const limitMib = Number(env['HAYATE_GPU_MEMORY_LIMIT_MIB']);
   return limitMib > 0 ? limitMib : undefined;
 }
 
-/** Says if the limit is more than the GPU has. Undefined: nothing is wrong. */
+/** Returns an error message if the limit exceeds the GPU's memory. */
 export function limitProblem(
   limitMib: number | undefined,
   gpu: { name: string; memoryMiB: number },

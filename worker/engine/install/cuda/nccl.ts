@@ -1,17 +1,16 @@
-/** NCCL exchanges gradients between GPUs. A training on one GPU does not need it. */
+/** Needed only for multi-GPU training. */
 export const ncclLibrary = 'libnccl.so.2';
 
-/** NCCL's version as a number, 23203 for 2.32.3, or why it cannot be used. */
+/** The NCCL version code (23203 for 2.32.3), or the reason NCCL is unavailable. */
 export type NcclProbe = { version: number } | { problem: string };
 
-/** How to get a version that can be used. */
 export const ncclAdvice =
   'run npx hayate native gpu, or use a worker image for GPUs, and keep other versions out of LD_LIBRARY_PATH';
 
 /** The oldest version with which several ranks can share a GPU. */
 const oldestForSharing = 23_000;
 
-/** What can be done with this NCCL. */
+/** Describes the NCCL version and the features it supports. */
 export function ncclSentence(probed: NcclProbe): string {
   if ('problem' in probed) return `several GPUs cannot train together: ${probed.problem}; ${ncclAdvice}`;
   const { version } = probed;

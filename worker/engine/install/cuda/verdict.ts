@@ -3,7 +3,7 @@ import type { Gpu, Machine } from '../hardware.ts';
 import { limitProblem } from './memory-limit.ts';
 import { cudaDriver, cudaVersion } from './wheels.ts';
 
-/** The libraries without which TensorFlow uses no GPU, those that they need, and libnvrtc, which compiles our own kernels. */
+/** The libraries TensorFlow requires for GPU support, their dependencies, and libnvrtc for the custom kernels. */
 export const neededCuda: readonly string[] = [
   'libcudart.so.12',
   'libcublas.so.12',
@@ -25,25 +25,25 @@ const machineCodeUpTo = 8.9;
 
 export interface GpuVerdict {
   isUsed: boolean;
-  /** All reasons why no GPU is used. None: one is. */
+  /** Reasons why no GPU can be used. Empty if one can. */
   problems: readonly string[];
-  /** Remarks about a GPU that is used. */
+  /** Non-fatal warnings. */
   notes: readonly string[];
 }
 
-/** Whether a process on this machine computes on a GPU. */
+/** Checks whether a process on this machine can use a GPU. */
 export function gpuVerdict(machine: Machine): GpuVerdict {
   const visible = visibleGpus(machine);
   const problems = [...gpuProblems(machine, visible), ...libraryProblems(machine.cudaFiles)];
   return { isUsed: problems.length === 0, problems, notes: problems.length === 0 ? notesOn(visible) : [] };
 }
 
-/** The GPUs that CUDA_VISIBLE_DEVICES leaves. */
+/** The GPUs selected by CUDA_VISIBLE_DEVICES. */
 export function visibleGpus(machine: Pick<Machine, 'gpus' | 'visibleDevices'>): readonly Gpu[] {
   return visibleDevices(machine).map(({ gpu }) => gpu);
 }
 
-/** A GPU, and the value of CUDA_VISIBLE_DEVICES with which a program sees only that one. */
+/** A GPU and the CUDA_VISIBLE_DEVICES value that selects it. */
 export interface VisibleDevice {
   name: string;
   gpu: Gpu;
@@ -58,13 +58,13 @@ export function visibleDevices({
   const visible: VisibleDevice[] = [];
   for (const name of names.split(',').map((part) => part.trim())) {
     const gpu = gpuCalled(name, gpus);
-    if (gpu === undefined) break; // the driver, too, ignores everything after a name that it does not know
+    if (gpu === undefined) break; // like the driver, ignore everything after an unknown entry
     visible.push({ name, gpu });
   }
   return visible;
 }
 
-/** `name` is a number, the beginning of a UUID, or a part of a GPU (MIG), which counts as one. */
+/** `name` is an index, a UUID prefix or a MIG instance, which counts as one GPU. */
 function gpuCalled(name: string, gpus: readonly Gpu[]): Gpu | undefined {
   if (/^\d+$/.test(name)) return gpus[Number(name)];
   if (name.startsWith('MIG-')) return gpus[0];
@@ -115,7 +115,7 @@ export function isAtLeast(version: string, [major, minor]: readonly [number, num
   return has > major || (has === major && hasMinor >= minor);
 }
 
-/** A process computes on one GPU. If it sees several, TensorFlow allocates memory on all of them. */
+/** Each process uses one GPU, but TensorFlow would allocate memory on all visible ones. */
 export function severalVisible(count: number): string {
   return `${count} GPUs are visible where there must be one; ${oneGpuAdvice}`;
 }

@@ -1,20 +1,20 @@
 import type { Wheel } from '../release.ts';
 
-/** A wheel with some libraries of CUDA. */
+/** A wheel that contains CUDA libraries. */
 export interface CudaWheel extends Wheel {
-  /** Folder of the libraries in the wheel. */
+  /** Library directory inside the wheel. */
   folder: string;
   /** The libraries that are unpacked. */
   libraries: readonly string[];
 }
 
-/** The version of CUDA that these libraries belong to, and the driver that came with it. */
+/** The CUDA version of these libraries and the driver version released with it. */
 export const cudaVersion = '12.9';
 export const cudaDriver: readonly [number, number] = [575, 51];
 
 /**
- * The newest libraries of CUDA 12 that TensorFlow 2.21 allows (its extra `and-cuda`). The package with the compiler nvcc is left out, since
- * nothing needs it at run time, and so are libraries for profilers and for several GPUs in one process.
+ * The newest CUDA 12 libraries allowed by TensorFlow 2.21's `and-cuda` extra. Omits what is unused at run time: nvcc,
+ * and the libraries for profilers and single-process multi-GPU use.
  */
 export const cudaWheels: readonly CudaWheel[] = [
   wheel({

@@ -1,4 +1,4 @@
-// Sizes of a convolution, and whether it or one of its gradients is computed.
+// Convolution descriptor: the dimensions, and whether to compute the forward pass or a gradient.
 #pragma once
 
 #include <cstdint>
@@ -7,12 +7,11 @@ namespace hayate {
 
 enum class Product : int64_t {
   kForward = 0,         // image ∗ filter
-  kInputGradient = 1,   // of the image, from dy and filter
-  kFilterGradient = 2,  // of the filter, from image and dy
+  kInputGradient = 1,   // from dy and filter
+  kFilterGradient = 2,  // from image and dy
 };
 
-// Filters are [out][in][height][width] if images are [batch][channels][height][width], and [out][height][width][in] if images are
-// [batch][height][width][channels].
+// Filters are OIHW for NCHW images and OHWI for NHWC images.
 struct Convolution {
   Product product;
   int64_t channels_first;
@@ -31,22 +30,22 @@ struct ConvolutionTensors {
   float *image, *filter, *upstream;
 };
 
-// Precision of convolutions and matrix products.
+// Precision of convolutions and matmuls.
 struct Precision {
-  // Factors are rounded to TF32.
+  // Rounds inputs to TF32.
   bool tf32;
-  // Algorithms are not chosen by measuring them, since measurements differ from run to run.
+  // Disables autotuning, whose choices vary from run to run.
   bool deterministic;
 };
 
-// An algorithm for a convolution, and what it costs.
+// A convolution algorithm and its measured cost.
 struct Cost {
   float milliseconds;
   int64_t workspace_bytes;
-  // From 0. Means the same algorithm in all processes with the same GPU, precision and version of cuDNN.
+  // Zero-based id, stable across processes with the same GPU, precision and cuDNN version.
   int64_t algorithm;
 };
-// Stands for the algorithm that is fastest when measured.
+// Selects the fastest algorithm by autotuning.
 constexpr int64_t kFastest = -1;
 
 }  // namespace hayate

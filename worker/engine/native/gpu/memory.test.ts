@@ -3,9 +3,9 @@ import { spawnSync } from 'node:child_process';
 import * as fc from 'fast-check';
 import { outputBytes, planTraining } from '../../../compile/build.ts';
 import type { Graph, ValueId } from '../../../graph/graph.ts';
-import { Buffers } from '../../../memory/buffers.ts';
 import type { Event } from '../../../memory/event.ts';
-import { makesOf } from '../../../memory/lifetimes.ts';
+import { definedBy } from '../../../memory/lifetimes.ts';
+import { RefCounts } from '../../../memory/ref-counts.ts';
 import { carriedBy } from '../../../memory/simulate.ts';
 import { loadBuiltin } from '../../../program/load.ts';
 import { parseParameters } from '../../../program/parameters.ts';
@@ -222,8 +222,8 @@ describe('memory of our own on a GPU @native', () => {
 
 /** The buffers that several steps allocate and release, a list for each step. Buffer 0 exists already. */
 function ordersOf(graph: Graph, events: readonly Event[], steps: number): string[][] {
-  const alive = new Buffers(graph);
-  for (const { value } of [...graph.variables, ...graph.constants]) alive.made(value);
+  const alive = new RefCounts(graph);
+  for (const { value } of [...graph.variables, ...graph.constants]) alive.retain(value);
   const numbers = new Map<string, number>();
   let taken = 1;
   const take = (what: string, bytes: number): string => {
@@ -241,14 +241,14 @@ function ordersOf(graph: Graph, events: readonly Event[], steps: number): string
     if (event.kind === 'release') return give(`bucket ${event.bucket}`);
     if (event.kind === 'free') {
       // The first step would release buffers of a step before it.
-      const root = alive.freed(event.value);
+      const root = alive.release(event.value);
       return root === undefined ? [] : give(`value ${root}`);
     }
-    return makesOf(graph, event).flatMap((value) => {
-      const root = alive.made(value);
+    return definedBy(graph, event).flatMap((value) => {
+      const root = alive.retain(value);
       return root === undefined ? [] : [take(`value ${root}`, bytesOf(root))];
     });
   };
-  for (const value of carriedBy(graph, events).values) alive.made(value);
+  for (const value of carriedBy(graph, events).values) alive.retain(value);
   return Array.from({ length: steps }, () => events.flatMap(ordersFor));
 }

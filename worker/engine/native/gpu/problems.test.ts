@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
-import { failureOf, withDoctor } from '../../../errors/classify.ts';
+import { failureOf, withDoctorHint } from '../../../errors/classify.ts';
 import { severalVisible } from '../../install/cuda/verdict.ts';
 import type { Gpu } from '../../install/hardware.ts';
 import { refuseLimitAboveGpu } from './memory-limit.ts';
@@ -18,7 +18,7 @@ const card = (uuid: string, name: string, memoryMiB: number): Gpu => ({
 
 /** How a worker ends if the addon refuses to open its engine with this message. */
 const termination = (message: string) => {
-  const failure = failureOf(withDoctor(unusableGpu(addonError(message)), 'gpu'), undefined);
+  const failure = failureOf(withDoctorHint(unusableGpu(addonError(message)), 'gpu'), undefined);
   return { code: exitCodes[failure.class], message: failure.message };
 };
 

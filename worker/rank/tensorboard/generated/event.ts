@@ -27,12 +27,12 @@ export interface Summary {
 
 export interface Summary_Value {
   readonly tag: string;
-  /** Written even if it is 0: a value without it is none. */
+  /** Optional, so that 0 is encoded. TensorBoard ignores values without this field. */
   readonly simpleValue?: number | undefined;
 }
 
 export interface SessionLog {
-  /** 1: a training starts here; what earlier files say of this step and later ones is void. An enum there. */
+  /** An enum in TensorFlow. 1 (START) discards events from earlier files at this step and later. */
   readonly status: number;
 }
 

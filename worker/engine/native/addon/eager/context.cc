@@ -52,7 +52,7 @@ Context::Context(const ContextOptions& options) : placement_(options.device), ho
 Context::~Context() {
   device_->Abandon();
   try {
-    device_->Finish();  // until then kernels use the memory
+    device_->Finish();  // running kernels may still use the tensors
   } catch (const Failure&) {
     // After a failure the device no longer uses any memory.
   }
@@ -175,7 +175,7 @@ std::vector<Output> Context::Execute(const std::string& name, const std::vector<
       if (consumed[at]) {
         forwarded = static_cast<int>(at);
       } else {
-        // Slice, Split and other ops of TensorFlow may return a part of the memory of their input.
+        // Ops such as Slice and Split may alias their input, so make a copy.
         Device& device = DeviceOf(handle.get());
         Handle own(device.Allocate(TFE_TensorHandleDataType(handle.get()), ShapeOf(handle.get())));
         device.Copy(device.RegionOf(own.get()), made_region.start);

@@ -1,4 +1,4 @@
-// An eager context of TensorFlow whose tensors have numbers. Knows nothing of JavaScript. Not thread-safe.
+// A TensorFlow eager context that addresses tensors by id. Independent of Node-API. Not thread-safe.
 #pragma once
 
 #include <cstddef>
@@ -29,13 +29,13 @@ struct Attribute {
 struct ContextOptions {
   // A serialized tensorflow.ConfigProto, or empty.
   std::string config;
-  // TensorFlow's full name of the device for ops and tensors. Empty: the CPU, with all ops left to TensorFlow.
+  // Full TensorFlow device name. Empty selects the CPU without custom kernels.
   std::string device;
-  // Threads for our own kernels on the CPU.
+  // Thread count for custom CPU kernels.
   int threads = 1;
-  // Only for a GPU.
+  // GPU only.
   Precision precision{false, false};
-  // Only for a GPU, see OpenGpu.
+  // GPU only; see OpenGpu.
   size_t own_bytes = 0;
 };
 
@@ -43,7 +43,7 @@ struct Output {
   TensorId id;
   TF_DataType type;
   std::vector<int64_t> shape;
-  // Index of the consumed input whose memory this output has taken, or -1.
+  // Index of the consumed input whose buffer this output reuses, or -1.
   int forwarded;
 };
 
@@ -54,20 +54,20 @@ class Context {
   Context(const Context&) = delete;
   Context& operator=(const Context&) = delete;
 
-  // A new tensor with a copy of `data`, which has `bytes` bytes. `on_host` is for arguments that ops read on the host.
+  // Copies `data` into a new tensor. `on_host` is for arguments that ops read on the host.
   TensorId Create(TF_DataType type, const std::vector<int64_t>& shape, const void* data, size_t bytes, bool on_host);
 
-  // A new tensor with undefined contents.
+  // Allocates an uninitialized tensor.
   TensorId Allocate(TF_DataType type, const std::vector<int64_t>& shape);
 
   // See Device::AllocateTogether.
   std::vector<TensorId> AllocateTogether(int64_t length, size_t count);
 
-  // A tensor of another shape that shares the memory.
+  // Returns a view with a different shape.
   TensorId Alias(TensorId id, const std::vector<int64_t>& shape);
 
-  // Runs an op. Inputs that are marked as consumed are released first, even if the op fails, so that the op can write into their memory.
-  // No two outputs share memory.
+  // Runs an op. Consumed inputs are released first, even if the op fails, so that it can reuse their buffers. Outputs
+  // never alias each other.
   std::vector<Output> Execute(const std::string& op, const std::vector<Attribute>& attributes,
                               const std::vector<TensorId>& inputs, const std::vector<bool>& consumed, int outputs);
 
@@ -75,13 +75,12 @@ class Context {
 
   // See Device::IsHere.
   bool IsHere(TensorId id) const { return device_->IsHere(Find(id)); }
-  // The memory of a tensor.
   Region Memory(TensorId id) const { return RegionOf(Find(id)); }
-  // Copies a whole tensor to the host, and waits for that.
+  // Synchronously copies a tensor to the host.
   void Read(TensorId id, void* to) const;
-  // Copies `bytes` bytes of a tensor after its first `skipped`, see Device::Send. The tensor must have so many.
+  // Copies `bytes` bytes from byte offset `skipped`; see Device::Send. The range must be in bounds.
   Ticket Send(TensorId id, size_t skipped, size_t bytes, void* to) const;
-  // Remembers a convolution. Returns its number.
+  // Registers a convolution descriptor and returns its id.
   size_t Prepare(const Convolution& convolution);
   const Convolution& Prepared(size_t number) const;
   TF_DataType Type(TensorId id) const;

@@ -1,0 +1,14 @@
+apiVersion: hayate.dev/v1alpha1
+kind: TrainingJob
+metadata:
+  name: custom-program
+spec:
+  workers:
+    replicas: 2
+  training:
+    program:
+      module: ./custom-program.ts
+    parameters: # checked by the program's own schema
+      learningRate: 0.05
+    globalBatchSize: 64
+    steps: 200

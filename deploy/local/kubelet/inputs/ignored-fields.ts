@@ -1,0 +1,58 @@
+import type { Pod, Probe } from '../pod.ts';
+
+/** The pod spec fields that are inspected. Other fields are only checked for presence. */
+type PodSpec = Partial<Pick<Pod['spec'], 'containers' | 'initContainers' | 'volumes'>>;
+
+/**
+ * Lists the parts of a pod template that this kubelet ignores. Workers run on the host file system, so commands meant
+ * for an image, such as an init container's `chown`, must not run. Harmless fields and scratch volumes whose path
+ * `exists` are not listed.
+ */
+export function ignoredFields(spec: PodSpec, exists: (path: string) => boolean): string[] {
+  const [worker, ...sidecars] = spec.containers ?? [];
+  const volumes = (worker?.volumeMounts ?? []).flatMap(({ name, mountPath }) => {
+    const volume = spec.volumes?.find((candidate) => candidate.name === name);
+    const isHere = exists(mountPath) && (volume?.emptyDir !== undefined || volume?.hostPath?.path === mountPath);
+    return isHere ? [] : [`volume ${name} at ${mountPath}`];
+  });
+  const fields: Readonly<Record<string, unknown>> = {
+    ...spec,
+    ...worker,
+    livenessProbe: ignoredProbe(worker?.livenessProbe),
+    startupProbe: ignoredProbe(worker?.startupProbe),
+  };
+  return [
+    ...(spec.initContainers ?? []).map(({ name }) => `init container ${name}`),
+    ...sidecars.map(({ name }) => `container ${name}`),
+    ...volumes,
+    ...ignoredSpecFields.filter((field) => (fields[field] ?? undefined) !== undefined),
+  ];
+}
+
+const ignoredSpecFields = [
+  'workingDir',
+  'lifecycle',
+  'livenessProbe',
+  'startupProbe',
+  'activeDeadlineSeconds',
+  'hostAliases',
+  'schedulingGates',
+  'resourceClaims',
+];
+
+/** Returns the probe if it is ignored. Only HTTP probes are supported. */
+function ignoredProbe(probe: Probe | null | undefined): Probe | undefined {
+  return probe?.httpGet === undefined ? (probe ?? undefined) : undefined;
+}
+
+/** Returns a warning that lists the result of {@link ignoredFields}, unless it is empty. */
+export function ignoredFieldsWarning(
+  { spec = {} }: { spec?: object | undefined } = {},
+  exists: (path: string) => boolean,
+): string[] {
+  const parts = ignoredFields(spec, exists);
+  if (parts.length === 0) return [];
+  return [
+    `workers are plain processes on one machine, so these parts of the pod template are ignored: ${parts.join(', ')}`,
+  ];
+}

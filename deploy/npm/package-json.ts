@@ -1,0 +1,32 @@
+/** The package.json fields that the published package inherits. */
+export interface PackageJson {
+  version: string;
+  description?: string;
+  license: string;
+  engines?: Readonly<Record<string, string>>;
+  dependencies?: Readonly<Record<string, string>>;
+  devDependencies?: Readonly<Record<string, string>>;
+  optionalDependencies?: Readonly<Record<string, string>>;
+}
+
+/** The package.json of `hayate`: one package with the dependencies of all workspaces. */
+export function describePackage(root: PackageJson, workspaces: readonly PackageJson[]): object {
+  const { version, description, license, engines, optionalDependencies } = root;
+  // Training programs import Node's built-in modules.
+  const types = Object.entries(root.devDependencies ?? {}).filter(([name]) => name === '@types/node');
+  const needed = [...types, ...workspaces.flatMap(({ dependencies = {} }) => Object.entries(dependencies))]
+    .filter(([name]) => !name.startsWith('@hayate/'))
+    .sort(([a], [b]) => (a < b ? -1 : 1));
+  return {
+    name: 'hayate',
+    version,
+    description,
+    license,
+    type: 'module',
+    engines,
+    bin: { hayate: 'deploy/cli/hayate.js' },
+    exports: { '.': { types: './worker/program/define.d.ts', default: './worker/program/define.js' } },
+    dependencies: Object.fromEntries(needed),
+    optionalDependencies,
+  };
+}

@@ -1,0 +1,60 @@
+import { podSpecProblems, unknownFields } from '@hayate/crds/pod-template.ts';
+import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import type { ApiError } from '../kube/errors.ts';
+import { withAdvice } from './advice.ts';
+import { accepted, isFinished, isTrue, warning } from './conditions.ts';
+import type { Plan } from './decision.ts';
+import type { Observed } from './observe.ts';
+import { firstRankOf } from './restart.ts';
+import { endAttempt } from './status/end-attempt.ts';
+import { completeStatus } from './status/status.ts';
+
+/**
+ * Retry interval of a job that exceeds a quota. No event signals free quota, and some workers may already occupy nodes.
+ */
+const quotaRetryMs = 30_000;
+
+/**
+ * Pure function that adjusts a plan after the API server rejected one of its actions. A job that exceeds a quota waits
+ * indefinitely. If its pods are rejected for another reason and the cause persists, it fails `limits.startupSeconds`
+ * after the attempt started. A rejected deletion never fails a job.
+ */
+export function afterRejection(observed: Observed, plan: Plan, rejection: ApiError): Plan {
+  const { job, status, nowMs } = observed;
+  if (rejection.retryable || job === undefined || isTrue(plan.status, 'Running') || isFinished(plan.status)) {
+    return plan;
+  }
+  const message = [withAdvice(rejection.serverMessage), ...decodeProblems(rejection, job.spec.workers)].join('; ');
+  const isQuota = rejection.code === 403 && rejection.message.includes('exceeded quota');
+  const reason = isQuota ? 'QuotaExceeded' : 'Rejected';
+  const waits: Plan = {
+    ...plan,
+    status: completeStatus(observed, plan.status, [accepted, { type: 'Running', status: false, reason, message }]),
+    events: [...plan.events, warning(reason, message)],
+  };
+  const pods = plan.actions.flatMap((action) => (action.kind === 'createPod' ? action.pod : []));
+  if (isQuota) return { ...waits, requeueAfterMs: Math.min(quotaRetryMs, plan.requeueAfterMs ?? quotaRetryMs) };
+  if (pods.length === 0 || status.attemptStartTime === undefined) return waits;
+  const limitMs = job.spec.limits.startupSeconds * 1000;
+  const leftMs = observed.timeLeft('refusal', limitMs, Date.parse(status.attemptStartTime));
+  if (leftMs > 0) return { ...waits, requeueAfterMs: Math.min(leftMs, plan.requeueAfterMs ?? leftMs) };
+  const pod = pods.find(({ metadata }) => rejection.message.includes(`"${metadata.name}"`)) ?? pods[0];
+  return endAttempt(observed, job, {
+    class: 'podRejected',
+    rank: pod === undefined ? 0 : firstRankOf(pod),
+    pod: pod?.metadata.name ?? job.name,
+    reason: rejection.reason || 'Rejected',
+    message,
+    timeMs: nowMs,
+  });
+}
+
+/**
+ * Lists all known template problems if the API server could not decode a pod (400). The server reports only the first
+ * problem, often without its field.
+ */
+function decodeProblems({ code }: ApiError, { template, resourceName }: TrainingJobSpec['workers']): string[] {
+  if (code !== 400) return [];
+  const problems = [...unknownFields(template), ...podSpecProblems(template.spec, resourceName)];
+  return problems.map(({ field, message }) => `workers.template.${field}: ${message}`);
+}

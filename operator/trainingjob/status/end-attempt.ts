@@ -1,0 +1,90 @@
+import { timestamp } from '@hayate/crds/object-meta.ts';
+import { accepted, normal, warning } from '../conditions.ts';
+import type { Plan } from '../decision.ts';
+import type { Job } from '../desired/labels.ts';
+import type { Observed } from '../observe.ts';
+import { decideRestart, type Termination } from '../restart.ts';
+import { rescheduleDelayMs } from '../startup.ts';
+import { completeStatus, countWorkers } from './status.ts';
+
+/** Ends an attempt in which a worker failed: the job fails, or the whole group restarts after a backoff. */
+export function endAttempt(observed: Observed, job: Job, termination: Termination): Plan {
+  const { status, nowMs } = observed;
+  const attempt = status.attempt ?? 0;
+  const { counted, uncounted = 0 } = { counted: 0, ...status.restarts };
+  const decision = decideRestart(termination, attempt, status.failures ?? [], counted, job.spec.failurePolicy);
+  const { reason, failures } = decision;
+  const base = { ...status, failures, workers: countWorkers(observed, job) };
+  const message = `attempt ${attempt}: ${decision.message}`;
+  if (decision.kind === 'fail') {
+    const next = completeStatus(observed, { ...base, completionTime: timestamp(nowMs) }, [
+      accepted,
+      { type: 'Running', status: false, reason: 'Failed', message },
+      { type: 'Restarting', status: false, reason: 'Failed', message },
+      { type: 'Failed', status: true, reason, message },
+    ]);
+    return { actions: [], status: next, events: [warning('Failed', message)] };
+  }
+  const nextTime = new Date(nowMs + decision.delaySeconds * 1000).toISOString();
+  const restarts = decision.counted ? { counted: counted + 1 } : { counted, uncounted: uncounted + 1 };
+  const next = completeStatus(observed, { ...base, restarts: { ...status.restarts, ...restarts, nextTime } }, [
+    accepted,
+    { type: 'Running', status: false, reason, message },
+    { type: 'Restarting', status: true, reason, message },
+  ]);
+  const event = warning('Restarting', `${message}; restarting all workers in ${decision.delaySeconds} s`);
+  return { actions: [], status: next, events: [event] };
+}
+
+/** Ends a partially scheduled attempt, to be retried later. Not counted as a failure. */
+export function releaseNodes(observed: Observed, job: Job, why: string): Plan {
+  const delayMs = rescheduleDelayMs(job, observed.status.attempt ?? 0);
+  const nextTime = new Date(observed.nowMs + delayMs).toISOString();
+  return restartUncounted(
+    observed,
+    job,
+    'PartiallyScheduled',
+    `${why}; all pods are deleted, and the next attempt starts after ${nextTime}`,
+    nextTime,
+  );
+}
+
+/** Ends the attempt because `workers.replicas` changed. Not counted as a failure. */
+export function rescale(observed: Observed, job: Job): Plan {
+  const message = `workers.replicas is now ${job.spec.workers.replicas}; restarting all workers`;
+  return restartUncounted(observed, job, 'Scaled', message, new Date(observed.nowMs).toISOString());
+}
+
+function restartUncounted(observed: Observed, job: Job, reason: string, message: string, nextTime: string): Plan {
+  const { status } = observed;
+  const { counted, uncounted = 0 } = { counted: 0, ...status.restarts };
+  const restarts = { counted, uncounted: uncounted + 1, nextTime };
+  const next = completeStatus(observed, { ...status, restarts, workers: countWorkers(observed, job) }, [
+    accepted,
+    { type: 'Running', status: false, reason, message },
+    { type: 'Restarting', status: true, reason, message },
+  ]);
+  return { actions: [], status: next, events: [normal('Restarting', message)] };
+}
+
+/** Marks the job as succeeded, once every worker has finished. */
+export function succeed(observed: Observed, job: Job): Plan {
+  const { status, nowMs } = observed;
+  const size = job.spec.workers.replicas;
+  const workers = size === 1 ? 'the worker' : `all ${size} workers`;
+  const { step, totalSteps, stoppedEarly } = observed.report?.progress ?? {};
+  const { steps, epochs } = job.spec.training;
+  const length = epochs === undefined ? `${steps} steps` : `${epochs} ${epochs === 1 ? 'epoch' : 'epochs'}`;
+  const message =
+    stoppedEarly === undefined
+      ? `${workers} finished ${length}`
+      : `${workers} stopped early, after ${step} of ${steps ?? totalSteps} steps: ${stoppedEarly}`;
+  const done = { ...status, workers: countWorkers(observed, job), completionTime: timestamp(nowMs) };
+  const next = completeStatus(observed, done, [
+    accepted,
+    { type: 'Running', status: false, reason: 'Succeeded', message },
+    { type: 'Restarting', status: false, reason: 'Succeeded', message },
+    { type: 'Succeeded', status: true, reason: 'AllWorkersSucceeded', message },
+  ]);
+  return { actions: [], status: next, events: [normal('Succeeded', message)] };
+}

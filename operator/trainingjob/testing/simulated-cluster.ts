@@ -1,0 +1,232 @@
+import { apiVersion, resource, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { labels, type WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { Pod, Service, Terminated } from '../../kube/core.ts';
+import { mergeDiff } from '../../kube/merge-diff.ts';
+import { Store } from '../../kube/store.ts';
+import type { Action, Plan } from '../decision.ts';
+import { Delays } from '../delays.ts';
+import { type Observed, observe, type StoredJob } from '../observe.ts';
+import { planJob } from '../plan.ts';
+
+const key = 'n/vgg';
+const settings = { workerImage: 'w:1', gpuWorkerImage: 'w-gpu:1' };
+
+/** A minimal spec. `overrides` replace entire sections. */
+export function specOf(overrides: object = {}): object {
+  return {
+    workers: { replicas: 2 },
+    training: { program: { builtin: 'mnist' }, globalBatchSize: 12, steps: 3 },
+    ...overrides,
+  };
+}
+
+/**
+ * Fake cluster for planner tests. It holds one job with its pods and service, applies plans one write at a time, and
+ * lets the test act as the kubelet. Time advances only when the test changes it.
+ */
+export class SimulatedCluster {
+  nowMs = Date.parse('2026-01-01T00:00:00Z');
+  /** Total amount by which the wall clock was set back. */
+  setBackMs = 0;
+  report: WorkerReport | undefined;
+  /** Log of writes: action kinds with object names, and `status`. */
+  readonly writes: string[] = [];
+  readonly events: string[] = [];
+  readonly jobs = new Store<StoredJob>();
+  readonly pods = new Store<Pod>(() => key);
+  readonly services = new Store<Service>();
+  readonly #delays = new Delays({ nowMs: () => this.nowMs, monotonicMs: () => this.nowMs + this.setBackMs });
+  #version = 0;
+
+  constructor(spec: object = specOf()) {
+    const metadata = { name: 'vgg', namespace: 'n', uid: 'job-1', generation: 1, resourceVersion: this.#next() };
+    this.jobs.put({ apiVersion, kind: resource.kind, metadata, spec });
+  }
+
+  get job(): StoredJob | undefined {
+    return this.jobs.get(key);
+  }
+
+  get status(): TrainingJobStatus {
+    return this.job?.status ?? {};
+  }
+
+  /** Sorted pod names. */
+  get podNames(): string[] {
+    return this.pods
+      .list()
+      .map((pod) => pod.metadata.name)
+      .sort();
+  }
+
+  condition(type: string): string | undefined {
+    const found = this.status.conditions?.find((condition) => condition.type === type);
+    return found && `${found.status} ${found.reason}`;
+  }
+
+  observe(): Observed | undefined {
+    return observe(key, this, this.report, this.nowMs, this.#delays.of(key));
+  }
+
+  plan(): Plan | undefined {
+    const observed = this.observe();
+    return observed && planJob(observed, settings);
+  }
+
+  /** Runs one reconcile that crashes after `writes` writes. Returns the number of planned writes. */
+  reconcileOnce(writes = Number.POSITIVE_INFINITY): number {
+    const observed = this.observe();
+    if (observed === undefined) return 0;
+    const plan = planJob(observed, settings);
+    const patch = mergeDiff(observed.written, plan.status);
+    let left = writes;
+    for (const action of plan.actions) {
+      if (left-- <= 0) return plan.actions.length;
+      this.#perform(action);
+    }
+    if (patch === undefined) return plan.actions.length;
+    if (left > 0 && this.job !== undefined) {
+      this.writes.push('status');
+      this.jobs.put({ ...this.job, metadata: this.#withNewVersion(this.job.metadata), status: plan.status });
+      this.events.push(...plan.events.map((event) => event.reason));
+    }
+    return plan.actions.length + 1;
+  }
+
+  /** Reconciles until there is nothing to write. Throws if the planner does not converge. */
+  reconcile(limit = 20): void {
+    for (let i = 0; i < limit; i++) if (this.reconcileOnce() === 0) return;
+    throw new Error(`no convergence after ${limit} reconciles; last writes: ${this.writes.slice(-8).join(', ')}`);
+  }
+
+  setClockBack(ms: number): void {
+    this.nowMs -= ms;
+    this.setBackMs += ms;
+  }
+
+  edit(spec: object): void {
+    const { metadata, ...job } = this.job!;
+    const generation = (metadata.generation ?? 0) + 1;
+    this.jobs.put({
+      ...job,
+      metadata: { ...this.#withNewVersion(metadata), generation },
+      spec: { ...(job.spec as object), ...spec },
+    });
+  }
+
+  pod(name: string): Pod {
+    return this.pods.get(`n/${name}`)!;
+  }
+
+  change(name: string, status: NonNullable<Pod['status']>, metadata: Partial<Pod['metadata']> = {}): void {
+    const pod = this.pod(name);
+    this.pods.put({
+      ...pod,
+      metadata: { ...this.#withNewVersion(pod.metadata), ...metadata },
+      status: { ...pod.status, ...status },
+    });
+  }
+
+  run(name: string, ready = true): void {
+    this.change(name, {
+      phase: 'Running',
+      podIP: '127.0.0.9',
+      containerStatuses: [{ name: 'worker', ready, state: { running: {} } }],
+    });
+  }
+
+  terminate(name: string, exitCode: number, terminated: Partial<Terminated> = {}): void {
+    const finishedAt = new Date(this.nowMs).toISOString();
+    this.change(name, {
+      phase: exitCode === 0 ? 'Succeeded' : 'Failed',
+      containerStatuses: [
+        { name: 'worker', ready: false, state: { terminated: { exitCode, finishedAt, ...terminated } } },
+      ],
+    });
+  }
+
+  /** Marks a pod as scheduled, or as unschedulable with `problem`. */
+  schedule(name: string, problem?: { reason: 'Unschedulable' | 'SchedulingGated'; message: string }): void {
+    const lastTransitionTime = new Date(this.nowMs).toISOString();
+    const status = problem === undefined ? 'True' : 'False';
+    const conditions = [{ type: 'PodScheduled', status, lastTransitionTime, ...problem }];
+    this.change(name, { phase: 'Pending', conditions });
+  }
+
+  /** Evicts a pod, as a drain or preemption does. Kueue uses a different condition `type`. */
+  evict(name: string, reason: string, type = 'DisruptionTarget'): void {
+    const conditions = [{ type, status: 'True', reason, message: 'somebody else needs the node' }];
+    this.change(name, { conditions }, { deletionTimestamp: new Date(this.nowMs).toISOString() });
+  }
+
+  /** Sets a pod's deletionTimestamp. {@link SimulatedCluster.remove} completes the deletion. */
+  requestDeletion(name: string): void {
+    this.change(name, {}, { deletionTimestamp: new Date(this.nowMs).toISOString() });
+  }
+
+  remove(name: string): void {
+    this.pods.remove(this.pod(name));
+  }
+
+  #perform(action: Action): void {
+    switch (action.kind) {
+      case 'createService':
+        this.services.put({ ...action.service, metadata: this.#withCreatedMetadata(action.service.metadata) });
+        break;
+      case 'patchService':
+        break;
+      case 'createPod':
+        if (this.pods.get(`n/${action.pod.metadata.name}`) === undefined) {
+          this.pods.put({ ...action.pod, metadata: this.#withCreatedMetadata(action.pod.metadata) });
+        }
+        break;
+      case 'deletePod':
+        // Like the API server: running pods and pods with finalizers are only marked for deletion.
+        if (this.pod(action.name).metadata.finalizers !== undefined) this.requestDeletion(action.name);
+        else if (this.pod(action.name).status?.phase === 'Running' && action.graceSeconds !== 0)
+          this.requestDeletion(action.name);
+        else this.remove(action.name);
+        break;
+      case 'deleteJob':
+        this.jobs.remove(this.job!);
+        break;
+      default:
+        throw new Error(`unknown action ${JSON.stringify(action satisfies never)}`);
+    }
+    this.writes.push(describeAction(action));
+  }
+
+  #withCreatedMetadata<M extends object>(metadata: M): M {
+    const creationTimestamp = new Date(this.nowMs).toISOString();
+    return { ...metadata, uid: `uid-${this.#next()}`, resourceVersion: this.#next(), creationTimestamp };
+  }
+
+  #withNewVersion<M extends object>(metadata: M): M {
+    return { ...metadata, resourceVersion: this.#next() };
+  }
+
+  #next(): string {
+    this.#version += 1;
+    return String(this.#version);
+  }
+}
+
+function describeAction(action: Action): string {
+  if (action.kind === 'createPod') return `createPod ${action.pod.metadata.name}`;
+  return 'name' in action ? `${action.kind} ${action.name}` : action.kind;
+}
+
+/** Attempts that have non-terminated pods. */
+export function liveAttempts(pods: readonly Pod[]): Set<string> {
+  const alive = pods.filter((pod) => pod.status?.phase !== 'Failed' && pod.status?.phase !== 'Succeeded');
+  return new Set(alive.map((pod) => pod.metadata.labels?.[labels.attempt] ?? ''));
+}
+
+/** A simulated cluster whose job is running its first attempt. */
+export function runningCluster(overrides: object = {}): SimulatedCluster {
+  const cluster = new SimulatedCluster(specOf(overrides));
+  cluster.reconcile();
+  for (const name of cluster.podNames) cluster.run(name);
+  cluster.reconcile();
+  return cluster;
+}

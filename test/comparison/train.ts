@@ -1,0 +1,100 @@
+import type { TrainingState } from '../../worker/checkpoint/state.ts';
+import { buildTraining, type CompiledTraining } from '../../worker/compile/build.ts';
+import type { Engine } from '../../worker/engine/engine.ts';
+import { fromStored } from '../../worker/engine/formats.ts';
+import type { Variable } from '../../worker/graph/graph.ts';
+import { aggregateMetrics } from '../../worker/membership/aggregate.ts';
+import type { GradientReducer } from '../../worker/step/gradient-reducer.ts';
+import { singleRankReducer } from '../../worker/step/loopback.ts';
+import { runTraining } from '../../worker/step/run.ts';
+import { programOf } from './program.ts';
+import type { TestCase } from './test-case.ts';
+
+export type Tensors = ReadonlyMap<string, ArrayLike<number>>;
+
+/** Result of a run, on an engine or with the reference. */
+export interface Outcome {
+  losses: readonly number[];
+  /** Gradients of the first step, by weight name. Omits those that were not observed. */
+  gradients: Tensors;
+  /** Final weights, by name. */
+  weights: Tensors;
+  /** Final validation metrics. */
+  metrics: Readonly<Record<string, number>>;
+}
+
+export interface Trained extends Omit<Outcome, 'weights'> {
+  /** Weights at each snapshot and at the end, by step count. */
+  weightsAfter: ReadonlyMap<number, Tensors>;
+  /** Deviations from the memory plan. */
+  warnings: readonly string[];
+}
+
+export const allSteps = 5;
+/** Steps between snapshots. All pending updates are applied before a snapshot. */
+export const snapshotSteps = 2;
+
+export const buildTestCase = (engine: Engine, testCase: TestCase): Promise<CompiledTraining> => {
+  const { batchSize, seed, recycling, singleRank } = testCase;
+  return buildTraining({
+    program: programOf(testCase),
+    parameters: {},
+    batchSize,
+    seed,
+    recycling,
+    singleRank,
+    engine,
+  });
+};
+
+/** Trains like a single-rank worker. */
+export async function train(training: CompiledTraining, steps = allSteps): Promise<Trained> {
+  const losses: number[] = [];
+  const warnings: string[] = [];
+  const states: TrainingState[] = [];
+  const gradients = new Map<string, Float32Array>();
+  let metrics: Outcome['metrics'] = {};
+  const { state } = await runTraining({
+    training,
+    reducer: recordingReducer(gradients, training),
+    state: training.initial,
+    rank: 0,
+    worldSize: 1,
+    steps,
+    checkpointEverySteps: snapshotSteps,
+    clock: () => performance.now(),
+    post: (message) => {
+      if (message.kind === 'snapshot') states.push(message.state);
+      if (message.kind !== 'step') return;
+      losses.push(message.loss ?? Number.NaN);
+      if (message.warning !== undefined) warnings.push(message.warning);
+    },
+    stopAfter: () => undefined,
+    reportValidation: async ({ measures }) => {
+      metrics = aggregateMetrics([measures]);
+      return { isBest: false };
+    },
+  });
+  const names = new Set(training.graph.variables.map(({ name }) => name));
+  const weightsOf = ({ tensors }: TrainingState): Tensors =>
+    new Map(tensors.flatMap(({ name, data }) => (names.has(name) ? [[name, data]] : [])));
+  const weightsAfter = new Map([...states, state].map((each) => [each.step, weightsOf(each)]));
+  return { losses, gradients, weightsAfter, metrics, warnings };
+}
+
+/** A single-rank reducer that also copies the first gradient of every weight to `gradients`. */
+function recordingReducer(gradients: Map<string, Float32Array>, training: CompiledTraining): GradientReducer {
+  const { graph, buckets, request } = training;
+  const reducer = singleRankReducer(training);
+  const markReady = reducer.markReady.bind(reducer);
+  return Object.assign(reducer, {
+    markReady(...[part, gradient]: Parameters<GradientReducer['markReady']>) {
+      const bucketPart = buckets[part.bucket]?.parts.find(({ offset }) => offset === part.offset);
+      const { name, kind, shape, stored = 'plain' } = graph.variables[bucketPart?.variable ?? -1] as Variable;
+      if (kind === 'trained' && !gradients.has(name)) {
+        gradients.set(name, fromStored(request.engine.read(gradient) as Float32Array, shape, stored));
+      }
+      markReady(part, gradient);
+    },
+  });
+}

@@ -1,0 +1,36 @@
+import { formatBytes } from '../format.ts';
+import { codeOf, type Storage, StorageError, storageError } from './directory.ts';
+import type { TrainingState } from './state.ts';
+
+/** Errors that persist until the volume, its permissions or the manifest change. */
+const permanentCodes: ReadonlySet<string | undefined> = new Set([
+  'EACCES',
+  'EEXIST',
+  'ENOENT',
+  'ENOTDIR',
+  'EPERM',
+  'EROFS',
+]);
+
+/**
+ * Classifies a write failure at the start of an attempt. If the volume is full, the job waits. If the job has written
+ * there before, the error may be transient and is retried. Otherwise a permanent error fails the job.
+ */
+export function startError(error: StorageError, hasWritten: boolean): StorageError {
+  const isPermanent = !hasWritten && permanentCodes.has(codeOf(error.cause));
+  const code = error.code === 'full' ? 'noSpace' : isPermanent ? 'unusable' : error.code;
+  return new StorageError(code, error.message, error.cause);
+}
+
+/** Throws StorageError if there is not enough space for a checkpoint of `state`, so that no training is wasted. */
+export async function checkFreeSpace(directory: string, state: TrainingState, storage: Storage): Promise<void> {
+  const { blocks, bavail, bsize } = await storage.statfs(directory).catch((cause: unknown) => {
+    throw storageError(directory, 'check free space', cause);
+  });
+  const neededBytes = [...state.tensors, ...(state.frozen ?? [])].reduce((sum, { data }) => sum + data.byteLength, 0);
+  // Some network file systems do not report their size.
+  if (blocks === 0 || bavail * bsize >= neededBytes) return;
+  const details = `${formatBytes(bavail * bsize)} are free and a checkpoint takes ${formatBytes(neededBytes)}`;
+  const advice = 'free space there, enlarge the volume, or change checkpoint.directory';
+  throw new StorageError('noSpace', `not enough space for checkpoints in ${directory}: ${details}; ${advice}`);
+}

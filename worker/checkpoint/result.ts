@@ -1,0 +1,38 @@
+import path from 'node:path';
+import { finalReport, workerReport } from '@hayate/crds/worker-config.ts';
+import { z } from 'zod';
+import type { Storage } from './directory.ts';
+import { readJson, writeAtomically } from './file.ts';
+import { resultName } from './job-directory.ts';
+
+/** Rank 0's final reports for a finished run. */
+const outcome = z.object({ report: workerReport, final: finalReport });
+export type RunResult = z.output<typeof outcome>;
+
+const resultSchema = outcome.extend({
+  /** Digest of the training settings that gave this result. */
+  training: z.string(),
+});
+
+/** Writes result.json to the attempt's directory. */
+export async function writeResult(
+  directory: string,
+  of: RunResult,
+  training: string,
+  processId: string,
+  storage: Storage,
+): Promise<void> {
+  const text = `${JSON.stringify({ training, ...of } satisfies z.input<typeof resultSchema>, null, 2)}\n`;
+  await writeAtomically(path.join(directory, resultName), [Buffer.from(text)], processId, storage);
+}
+
+/** Reads an attempt's result.json. Returns undefined if it is missing or belongs to other settings or weights. */
+export async function readResult(
+  directory: string,
+  of: { training: string; weightsDigest: () => Promise<string> },
+  storage: Storage,
+): Promise<RunResult | undefined> {
+  const saved = await readJson(path.join(directory, resultName), resultSchema, storage);
+  if (saved?.training !== of.training || saved.final.weightsDigest !== (await of.weightsDigest())) return undefined;
+  return { report: saved.report, final: saved.final };
+}

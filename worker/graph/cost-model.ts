@@ -1,0 +1,59 @@
+import type { Layer } from '../communication/schedule/predict-step.ts';
+import { elementsOf } from '../engine/tensor.ts';
+import { type Graph, inputsOf, type Node, type ValueId } from './graph.ts';
+
+/**
+ * Multiply-accumulates (MACs) that a processor performs per byte of memory traffic. Roughly valid for CPUs and GPUs.
+ */
+const macsPerByte = 5;
+
+/**
+ * Splits the step time among layers with a roofline model: each kernel is bound by either arithmetic or memory traffic,
+ * both estimated from tensor shapes.
+ */
+export function estimateLayerCosts(graph: Graph, stepSeconds: number): Layer[] {
+  const layers = Array.from({ length: graph.layerCount }, () => ({ forward: 0, backward: 0, gradientBytes: 0 }));
+  for (const node of graph.nodes) {
+    const layer = layers[node.layer - 1];
+    if (layer === undefined) continue;
+    const work = Math.max(macCount(graph, node) / macsPerByte, bytesOf(graph, node));
+    if (node.role === 'forward') layer.forward += work;
+    else layer.backward += work;
+  }
+  for (const { layer, shape, kind } of graph.variables) {
+    const owner = layers[layer - 1];
+    if (owner !== undefined && kind !== 'accumulated') owner.gradientBytes += 4 * elementsOf(shape);
+  }
+  const all = layers.reduce((sum, { forward, backward }) => sum + forward + backward, 0);
+  return layers.map(({ forward, backward, gradientBytes }) => {
+    return {
+      forwardSeconds: (stepSeconds * forward) / all,
+      backwardSeconds: (stepSeconds * backward) / all,
+      gradientBytes,
+    };
+  });
+}
+
+/** Multiply-accumulate count of a convolution, a matmul or their gradients. 0 for other nodes. */
+export function macCount(graph: Graph, node: Node): number {
+  const shapeOf = (id: unknown) => graph.values[id as ValueId]?.shape ?? [];
+  const { inputs, attrs, kernel } = node;
+  const output = shapeOf(node.outputs[0]);
+  if (kernel.endsWith('MatMul')) {
+    const a = shapeOf(inputs['a']);
+    return elementsOf(output) * (a.at(attrs['transposeA'] === true ? -2 : -1) ?? 1);
+  }
+  if (!/Conv2[dD]/.test(kernel)) return 0;
+  // Each output element is a dot product with its channel's filter. Each gradient costs the same.
+  const result = inputs['dy'] === undefined ? output : shapeOf(inputs['dy']);
+  const filter = inputs['filter'] === undefined ? output : shapeOf(inputs['filter']);
+  const channels = (attrs['dataFormat'] === 'NCHW' ? result[1] : result.at(-1)) ?? 1;
+  return (elementsOf(result) * elementsOf(filter)) / channels;
+}
+
+function bytesOf(graph: Graph, node: Node): number {
+  return [...inputsOf(node), ...node.outputs].reduce((sum, id) => {
+    const { shape = [], dtype } = graph.values[id] ?? {};
+    return sum + elementsOf(shape) * (dtype === 'bool' ? 1 : 4);
+  }, 0);
+}

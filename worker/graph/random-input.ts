@@ -1,0 +1,37 @@
+import { generator } from '../engine/random.ts';
+import { fillUniform, type Uniform } from '../engine/uniform.ts';
+import type { RandomInput } from './graph.ts';
+
+type RandomKey = { seed: number; step: number; rank: number };
+
+/** Generator key and range of random input `index`, or undefined if its distribution is not uniform. */
+export function uniformOf({ distribution }: RandomInput, index: number, at: RandomKey): Uniform | undefined {
+  if (distribution.kind !== 'uniform') return undefined;
+  const random = generator(at.seed, at.step, at.rank, index);
+  const word = () => ((random() * 2 ** 24) ^ ((random() * 2 ** 24) << 8)) >>> 0;
+  const { min, max } = distribution;
+  return { key: [word(), word()], min, width: max - min };
+}
+
+/**
+ * Fills `target` with the random values for one step and rank. `index` is the position in {@link Graph.randomInputs}.
+ * The result is deterministic, so a resumed run reproduces its dropout masks.
+ */
+export function sampleInto(input: RandomInput, index: number, at: RandomKey, target: Float32Array): void {
+  const { distribution } = input;
+  const random = generator(at.seed, at.step, at.rank, index);
+  switch (distribution.kind) {
+    case 'uniform':
+      return fillUniform(uniformOf(input, index, at) as Uniform, target);
+    case 'normal':
+      for (let i = 0; i < target.length; i += 2) {
+        const radius = Math.sqrt(-2 * Math.log(1 - random())) * distribution.stddev;
+        const angle = 2 * Math.PI * random();
+        target[i] = distribution.mean + radius * Math.cos(angle);
+        if (i + 1 < target.length) target[i + 1] = distribution.mean + radius * Math.sin(angle);
+      }
+      return;
+    default:
+      throw new TypeError(`unknown distribution ${JSON.stringify(distribution satisfies never)}`);
+  }
+}

@@ -1,0 +1,48 @@
+import assert from 'node:assert/strict';
+import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { digestState } from '../checkpoint/digest.ts';
+import { encodeCheckpoint } from '../checkpoint/format.ts';
+import { loadPretrainedWeights, type WeightSourceContext } from './pretrained-weights.ts';
+
+const tensor = (name: string, number: number) => ({ name, shape: [1], data: Float32Array.of(number) });
+
+describe('weights of an earlier job', () => {
+  let context: WeightSourceContext;
+  before(async () => {
+    const checkpoints = await mkdtemp(path.join(tmpdir(), 'hayate-earlier-'));
+    context = { program: '/', checkpoints, job: { namespace: 'team', uid: 'new' } };
+    const folder = path.join(checkpoints, 'old', '1');
+    await mkdir(folder, { recursive: true });
+    const job = { namespace: 'team', name: 'base', uid: 'old' };
+    await writeFile(path.join(checkpoints, 'old', 'job.json'), JSON.stringify(job));
+    const names = ['head/bias', 'stem/bias'].map((name) => ({ name, layersName: name }));
+    const model = { topology: {}, weights: names };
+    for (const step of [9, 10]) {
+      const slot = tensor('head/bias/momentum', 7);
+      const state = { step, tensors: [tensor('head/bias', step), slot], frozen: [tensor('stem/bias', 1)] };
+      const { tensors } = await digestState(state);
+      await writeFile(
+        path.join(folder, `step-${step}.safetensors`),
+        encodeCheckpoint('old', state, tensors, { model }),
+      );
+    }
+  });
+  after(() => rm(context.checkpoints, { recursive: true }));
+
+  it('come from its last checkpoint, with frozen weights and without optimizer state', async () => {
+    assert.deepEqual(await loadPretrainedWeights('job:base', context), [
+      tensor('head/bias', 10),
+      tensor('stem/bias', 1),
+    ]);
+  });
+
+  it('are reported as missing, with the directory that was searched', async () => {
+    const elsewhere = { ...context, job: { namespace: 'other', uid: 'new' } };
+    await assert.rejects(
+      loadPretrainedWeights('job:base', elsewhere),
+      /no earlier job base of namespace other has a checkpoint in .*hayate-earlier.*; .* checkpoint\.volumeClaimName/,
+    );
+  });
+});

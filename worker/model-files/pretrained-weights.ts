@@ -1,0 +1,46 @@
+import { disk } from '../checkpoint/directory.ts';
+import { listCheckpoints } from '../checkpoint/job-directory.ts';
+import { earlierJob, type JobFile, missingJobMessage } from '../checkpoint/jobs.ts';
+import type { StateTensor } from '../graph/saved-model.ts';
+import { ProgramError } from '../program/program-error.ts';
+import { readModel } from './read-model.ts';
+import { readWeights } from './read-weights.ts';
+
+/** Context for resolving the path or job name in `initialWeights`. */
+export interface WeightSourceContext {
+  /** Base directory for relative paths. */
+  program: string;
+  checkpoints: string;
+  /** The job that loads the weights. */
+  job: Pick<JobFile, 'namespace' | 'uid'>;
+}
+
+/** The name in `job:NAME`, or undefined if `source` is a path or URL. */
+export function jobIn(source: string): string | undefined {
+  return /^job:(.+)$/.exec(source)?.[1];
+}
+
+/** Loads all weights from an `initialWeights` source. Throws ProgramError if that fails. */
+export async function loadPretrainedWeights(source: string, context: WeightSourceContext): Promise<StateTensor[]> {
+  const job = jobIn(source);
+  return job === undefined ? await readWeights(source, context.program) : await weightsOfJob(job, context);
+}
+
+async function weightsOfJob(
+  name: string,
+  { checkpoints: directory, job: current }: WeightSourceContext,
+): Promise<StateTensor[]> {
+  const job = await earlierJob(directory, { ...current, name }, disk);
+  const files = job === undefined ? [] : await listCheckpoints({ directory, jobUid: job.uid }, disk);
+  const problems: string[] = [];
+  for (const { path } of files.toSorted((a, b) => b.step - a.step || b.attempt - a.attempt)) {
+    try {
+      const { model } = await readModel(path, disk);
+      return model.layers.weights.flatMap((weight) => model.tensors.get(weight.name) ?? []);
+    } catch (error) {
+      problems.push((error as Error).message);
+    }
+  }
+  const why = problems.length > 0 ? problems.join('; ') : missingJobMessage(directory, { ...current, name });
+  throw new ProgramError('badWeights', `initialWeights is job:${name}, but ${why}`);
+}

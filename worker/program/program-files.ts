@@ -1,0 +1,60 @@
+import { readFileSync, realpathSync, statSync } from 'node:fs';
+import { isBuiltin } from 'node:module';
+import { provided } from './provided-packages.ts';
+import { referencesIn } from './references.ts';
+import { resolveAsNode } from './resolution.ts';
+
+/** A source file of a training program, with the imports and data files that it references. */
+export interface ProgramFile {
+  /** Real path. */
+  file: string;
+  text: Buffer;
+  /** Imports of local files. `target` is undefined if the file does not exist. */
+  imports: { specifier: string; target: string | undefined }[];
+  /** Specifiers of imported npm packages that Hayate does not provide. */
+  packages: string[];
+  /** Existing non-code files that it may read at run time. */
+  data: string[];
+}
+
+/** Matches local imports, as opposed to packages. */
+const localSpecifier = /^[./#]|^file:/;
+const code = /\.[cm]?[jt]sx?$/;
+
+/**
+ * Finds a program's files by static analysis: `entry` first, then the modules, JSON files and worker scripts that it
+ * references transitively. Packages and run-time data are excluded. Empty if `entry` does not exist.
+ */
+export function programFiles(entry: string): ProgramFile[] {
+  const found = new Map<string, ProgramFile>();
+  const waiting = [realPathOf(entry)];
+  while (waiting.length > 0) {
+    const file = waiting.pop();
+    if (file === undefined || found.has(file)) continue;
+    const text = readFileSync(file);
+    const { modules, files } = referencesIn(file, text.toString('utf8'));
+    const imports = modules
+      .filter(({ specifier }) => localSpecifier.test(specifier))
+      .map(({ reference, specifier }) => ({ specifier, target: fileOf(resolveAsNode(reference, specifier, file)) }));
+    const packages = modules
+      .map(({ specifier }) => specifier)
+      .filter((name) => !localSpecifier.test(name) && !isBuiltin(name) && !provided.test(name));
+    const read = files.flatMap((name) => realPathOf(name) ?? []);
+    found.set(file, { file, text, imports, packages, data: read.filter((name) => !code.test(name)) });
+    const next = [...imports.map(({ target }) => target), ...read.filter((name) => code.test(name))];
+    waiting.push(...next.filter((name) => name?.includes('/node_modules/') === false));
+  }
+  return [...found.values()];
+}
+
+const fileOf = (target: string | undefined) => (target === undefined ? undefined : realPathOf(target));
+
+/** Undefined for anything but a regular file. Reading a FIFO, for example, would block. */
+function realPathOf(file: string): string | undefined {
+  try {
+    const real = realpathSync(file);
+    return statSync(real).isFile() ? real : undefined;
+  } catch {
+    return undefined;
+  }
+}

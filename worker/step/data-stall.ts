@@ -1,0 +1,28 @@
+import { formatPercent } from '../format.ts';
+
+/** Ignored, because the prefetch queue is still filling. */
+const warmupSteps = 10;
+const watchedSteps = 20;
+const tolerableShare = 0.2;
+
+/** Warns once if steps spend a large fraction of their time waiting for data. */
+export class DataStallDetector {
+  #steps = 0;
+  #sinceMs = 0;
+  #waitedMs = 0;
+
+  /**
+   * Records a step that started at `startedMs` and received its batch at `readyMs`.
+   * @returns a user-facing warning, or undefined
+   */
+  ready(startedMs: number, readyMs: number): string | undefined {
+    this.#steps += 1;
+    if (this.#steps === warmupSteps) this.#sinceMs = readyMs;
+    if (this.#steps <= warmupSteps) return undefined;
+    this.#waitedMs += readyMs - startedMs;
+    if (this.#steps !== warmupSteps + watchedSteps) return undefined;
+    const share = this.#waitedMs / (readyMs - this.#sinceMs);
+    if (!(share > tolerableShare)) return undefined;
+    return `this rank waits ${formatPercent(share)} of the time for the program's data; speed up data loading, for example with smaller files or less preprocessing`;
+  }
+}

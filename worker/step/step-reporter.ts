@@ -1,0 +1,101 @@
+import { AllReduceError } from '../communication/all-reduce-error.ts';
+import type { CompiledTraining } from '../compile/build.ts';
+import { NonFiniteError } from '../errors/non-finite.ts';
+import type { Reuse } from '../memory/measured-reuse.ts';
+import type { Deviations } from './deviations.ts';
+import type { GradientReducer } from './gradient-reducer.ts';
+import type { StepDone } from './messages.ts';
+import type { Reading, StepContext } from './step-context.ts';
+import { trainStep } from './train-step.ts';
+import type { Weights } from './weights.ts';
+
+/** A step that may still be running on the device. */
+export interface InFlightStep {
+  /** Completed steps, including this one. */
+  step: number;
+  startedMs: number;
+  dataSeconds: number;
+  exposedSeconds: number;
+  loss: Reading | undefined;
+  reuse: Reuse | undefined;
+}
+
+export interface StepReporterOptions {
+  training: CompiledTraining;
+  reducer: GradientReducer;
+  weights: Weights;
+  context: StepContext;
+  deviations: Deviations;
+  /** Monotonic milliseconds. */
+  clock: () => number;
+  post: (done: StepDone) => void;
+}
+
+/** Completes steps in order: waits for the loss, checks that it is finite, and reports the step. */
+export class StepReporter {
+  readonly #options: StepReporterOptions;
+  #loss: number | undefined;
+  #lastMs = -Infinity;
+
+  constructor(options: StepReporterOptions) {
+    this.#options = options;
+  }
+
+  /** This rank's loss for the last completed step. */
+  get loss(): number | undefined {
+    return this.#loss;
+  }
+
+  /**
+   * @param pending the one-based step whose reduced gradients have not been applied yet
+   * @throws NonFiniteError or AllReduceError
+   */
+  end(
+    { step, startedMs, dataSeconds, exposedSeconds, loss: reading, reuse }: InFlightStep,
+    pending: number | undefined,
+  ): void {
+    const { training, reducer, weights, deviations, clock, post } = this.#options;
+    const { engine } = training.request;
+    if (reading !== undefined) engine.transfers?.wait(reading.transfer);
+    reducer.check();
+    this.#loss = reading?.data[0];
+    if (!Number.isFinite(this.#loss)) {
+      if (pending !== undefined) this.#awaitAllReduce(pending);
+      throw new NonFiniteError(step - 1, 'the loss');
+    }
+    const measuredPeakBytes = engine.peakBytes();
+    const device = engine.deviceMemory();
+    const warning = deviations.warning({ peakBytes: measuredPeakBytes, device, reuse });
+    const sinceMs = Math.max(startedMs, this.#lastMs);
+    this.#lastMs = clock();
+    post({
+      kind: 'step',
+      step,
+      loss: this.#loss,
+      learningRate: weights.learningRateOf(step - 1),
+      seconds: (this.#lastMs - sinceMs) / 1000,
+      dataSeconds,
+      exposedSeconds: exposedSeconds + reducer.waitedSeconds(),
+      measuredPeakBytes,
+      ...(device !== undefined && { deviceMemory: device }),
+      ...(reuse !== undefined && { reuse }),
+      ...(warning !== undefined && { warning }),
+    });
+    // Check only after reporting. The group blames the rank that reported the fewest steps, which must be the one whose
+    // own loss is not finite.
+    weights.check(step - 1);
+  }
+
+  /**
+   * A non-finite loss implies non-finite gradients. Awaiting the host all-reduce then raises an error that blames the
+   * same rank everywhere.
+   */
+  #awaitAllReduce(step: number): void {
+    const { training, context } = this.#options;
+    try {
+      trainStep(training.plan.drain, context, [], step);
+    } catch (error) {
+      if (error instanceof AllReduceError) throw error;
+    }
+  }
+}
