@@ -27,7 +27,7 @@ export async function runStock({ program, parameters, batchSize, seed, steps }: 
   const minimizer = stockOptimizer(program.optimizer(parameters));
   const variables = model.trainableWeights.map((weight) => (weight as unknown as { val: Variable }).val);
   const batches = program.data(
-    withTf({ parameters, rank: 0, worldSize: 1, batchSize, seed, startStep: 0 }),
+    withTf({ parameters, rank: 0, worldSize: 1, batchSize, seed, startStep: 0, startSample: 0 }),
   ) as Iterable<Batch>;
   const seconds: number[] = [];
   await tf.setBackend(backendName);

@@ -15,7 +15,7 @@ export async function referenceLosses(
 ): Promise<readonly number[]> {
   await tf.setBackend('cpu');
   const model = await buildModel({ program, parameters: {}, batchSize, seed });
-  const context = { tf, parameters: {}, rank: 0, worldSize: 1, batchSize, seed, startStep: 0 };
+  const context = { tf, parameters: {}, rank: 0, worldSize: 1, batchSize, seed, startStep: 0, startSample: 0 };
   return inDoublePrecision(() => {
     const batches = (program.data(context as never) as Iterable<Batch>)[Symbol.iterator]();
     const weights = modelWeights(model);

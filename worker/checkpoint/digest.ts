@@ -8,7 +8,7 @@ import type { TrainingState } from './state.ts';
 export interface StateDigests {
   /** sha256 of every tensor, in order. */
   tensors: readonly string[];
-  /** Covers the step and all tensors. Ranks compare it during rendezvous. */
+  /** Covers the step, the position in the data and all tensors. Ranks compare it during rendezvous. */
   state: string;
   /** Covers trainable variables only, without optimizer slots or frozen weights. Shown to users. */
   weights: string;
@@ -30,7 +30,7 @@ export async function digestState(state: TrainingState): Promise<StateDigests> {
   const variable = isVariable(state.tensors);
   return {
     tensors,
-    state: sha256([`step ${state.step}`, ...lines, ...frozen]),
+    state: sha256([`step ${state.step}, sample ${state.samples ?? 0}`, ...lines, ...frozen]),
     weights: sha256(lines.filter((_, i) => variable(state.tensors[i]?.name ?? ''))),
   };
 }

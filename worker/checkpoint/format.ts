@@ -27,6 +27,7 @@ const digests = z.array(z.strictObject({ name, sha256: digestText })).max(100_00
 const metadataSchema = z.strictObject({
   jobUid: z.string().min(1).max(256),
   step: z.int().min(0),
+  samples: z.int().min(0).optional(),
   /** Source files of the training program that produced the state. */
   program: z
     .array(z.strictObject({ file: z.string().max(4096), sha256: digestText }))
@@ -67,6 +68,7 @@ interface TensorLocation {
 export interface Layout {
   jobUid: string;
   step: number;
+  samples?: number | undefined;
   program?: readonly SourceFile[] | undefined;
   convolutions?: Convolutions | undefined;
   earlyStopping?: EarlyStoppingState | undefined;
@@ -106,6 +108,7 @@ export function encodeCheckpoint(
   const info: Metadata = {
     jobUid,
     step: state.step,
+    ...(state.samples !== undefined && { samples: state.samples }),
     program: [...program],
     ...(state.convolutions && { convolutions: state.convolutions }),
     ...(state.earlyStopping && { earlyStopping: state.earlyStopping }),

@@ -118,7 +118,7 @@ export async function checkState(
 ): Promise<Decoded<TrainingState>> {
   const layout = decodeLayout(bytes);
   if (!layout.ok) return layout;
-  const { step, convolutions, earlyStopping } = layout.value;
+  const { step, samples, convolutions, earlyStopping } = layout.value;
   const wrong = jobMismatch(layout.value, requirements) ?? mismatchOf(layout.value, requirements.initial);
   if (wrong !== undefined) return { ok: false, reason: wrong };
   const read: StateTensor[] = [];
@@ -132,6 +132,7 @@ export async function checkState(
   const frozen = read.slice(count);
   const state = {
     step,
+    ...(samples !== undefined && { samples }),
     tensors: read.slice(0, count),
     ...(convolutions && { convolutions }),
     ...(earlyStopping && { earlyStopping }),

@@ -2,9 +2,11 @@ import type { StateTensor } from '../graph/saved-model.ts';
 import type { EarlyStoppingState } from '../validation/early-stopping.ts';
 import type { Convolutions } from './convolutions.ts';
 
-/** The state needed to resume a run. The number of completed steps determines the position in the dataset. */
+/** The state needed to resume a run. */
 export interface TrainingState {
   step: number;
+  /** Position in the data: the samples that all ranks have consumed. Absent before the first step. */
+  samples?: number | undefined;
   tensors: readonly StateTensor[];
   /** GPU convolution algorithms, which keep a restarted run bitwise identical. */
   convolutions?: Convolutions | undefined;

@@ -73,7 +73,7 @@ export interface CompiledTraining extends LaidOut {
 export async function buildTraining(request: BuildRequest): Promise<CompiledTraining> {
   const { engine, program, parameters, batchSize, seed, rank = 0, ranks } = request;
   const worldSize = ranks?.worldSize ?? 1;
-  const context = { parameters, rank, worldSize, batchSize, seed, startStep: 0 };
+  const context = { parameters, rank, worldSize, batchSize, seed, startStep: 0, startSample: 0 };
   const data = request.data ?? (await ProgramData.open(program, context));
   checkEpochs(program.validation ?? {}, data.samples);
   const planRequest = { ...request, example: data.example };

@@ -4,7 +4,7 @@ import type { Batch, BatchData as Dataset } from '../program/define.ts';
 import { batchesOf, feedSpecs, feedsOf } from './batch.ts';
 import { batchesOfSamples } from './samples.ts';
 
-const shard = { rank: 0, worldSize: 1, batchSize: 1, seed: 1, startStep: 0 };
+const shard = { rank: 0, worldSize: 1, batchSize: 1, seed: 1, startStep: 0, startSample: 0 };
 
 describe('batchesOf', () => {
   const allOf = async (dataset: AsyncIterable<Batch>): Promise<Batch[]> => {

@@ -32,7 +32,7 @@ describe('the data thread @integration', () => {
       ${data}
     };`;
     writeFileSync(path.join(directory, module), text);
-    const context = { ...shard, startStep: 0 };
+    const context = { ...shard, startStep: 0, startSample: 0 };
     return DataThread.open(
       { program: { module }, directory, rawParameters: {}, context },
       { ...longTimeouts, ...timeouts },
@@ -63,7 +63,7 @@ describe('the data thread @integration', () => {
   it('reads exactly the requested range of steps for a rank', async () => {
     const data = await open(steps);
     assert.deepEqual(data.example?.y, Int32Array.of(2, 3));
-    assert.deepEqual(await read(data.training(specs, { ...shard, startStep: 0, steps: 3 })), [
+    assert.deepEqual(await read(data.training(specs, { ...shard, startStep: 0, startSample: 0, steps: 3 })), [
       [2, 3],
       [6, 7],
       [10, 11],
@@ -75,7 +75,7 @@ describe('the data thread @integration', () => {
   it('reads validation data while the training data is open', async () => {
     const validationData = `validation: { data: () => ({ numSamples: 7, x: new Float32Array(7), y: Int32Array.of(0, 1, 2, 3, 4, 5, 6) }) },`;
     const data = await open(steps, undefined, validationData);
-    const training = data.training(specs, { ...shard, startStep: 0, steps: 1000 });
+    const training = data.training(specs, { ...shard, startStep: 0, startSample: 0, steps: 1000 });
     await training.next();
     assert.deepEqual(await read(data.validationData(specs, shard)), [[2, 3], [6]]);
     assert.deepEqual([...((await training.next()).value as PreparedBatch).feeds[1]!], [6, 7]);
@@ -87,7 +87,7 @@ describe('the data thread @integration', () => {
         yield { x: new Float32Array(2), y: new Int32Array(2) };
         throw new TypeError('no such file');
       },`);
-    const batches = data.training(specs, { ...shard, startStep: 0, steps: 9 });
+    const batches = data.training(specs, { ...shard, startStep: 0, startSample: 0, steps: 9 });
     assert.equal((await batches.next()).done, false);
     const message = await failing(batches.next());
     assert.match(message, /data of the training program threw TypeError: no such file \(at .*program\d+\.mjs:8:\d+\)/);
@@ -96,10 +96,10 @@ describe('the data thread @integration', () => {
 
   it('reports data that ends early or has invalid batches', async () => {
     const ending = await open(`data: () => [{ x: new Float32Array(2), y: new Int32Array(2) }],`);
-    const all = read(ending.training(specs, { ...shard, startStep: 0, steps: 9 }));
+    const all = read(ending.training(specs, { ...shard, startStep: 0, startSample: 0, steps: 9 }));
     assert.match(await failing(all), /ended before step 2/);
     const wrong = await open(`data: () => [{ x: new Float32Array(3), y: Int32Array.of(0, 100) }],`);
-    const message = await failing(read(wrong.training(specs, { ...shard, startStep: 0, steps: 9 })));
+    const message = await failing(read(wrong.training(specs, { ...shard, startStep: 0, startSample: 0, steps: 9 })));
     assert.match(message, /step 1: x has 3 values, but shape \[2, 1\] needs 2; y has class 100/);
     await Promise.all([ending.close(), wrong.close()]);
   });
@@ -118,7 +118,7 @@ describe('the data thread @integration', () => {
       { batchMs: 500, slowMs: 100, warn: (message) => warnings.push(message) },
     );
     const message = await failing(
-      read(later.training(specs, { ...shard, startStep: 0, steps: 9 })),
+      read(later.training(specs, { ...shard, startStep: 0, startSample: 0, steps: 9 })),
       'allReduceTimeout',
     );
     assert.match(message, /has not yielded the batch of step 2 in 0\.5 s/);

@@ -21,7 +21,7 @@ interface ReadOptions {
 
 async function open(data: () => Dataset, { rank = 0, worldSize = 1, batchSize = 4 }: ReadOptions = {}) {
   const program = { data, validation: { data } } as unknown as TrainingProgram;
-  return await ProgramData.open(program, { parameters: {}, rank, worldSize, batchSize, seed: 5, startStep: 0 });
+  return await ProgramData.open(program, { parameters: {}, rank, worldSize, batchSize, seed: 5, startStep: 0, startSample: 0 });
 }
 
 /** The labels of each batch. */

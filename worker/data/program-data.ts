@@ -140,9 +140,8 @@ export class ProgramData implements DataSource {
       const rows = rowsOf(elementsOf(dataset), specs, 'element');
       return isOneSample(example, specs) ? shuffled(rows, bufferSize, generator(shard.seed, pass)) : rows;
     };
-    const first = shard.startStep * shard.worldSize * shard.batchSize;
     try {
-      yield* batchesOfRows(repeated(passOf, first), specs, shard);
+      yield* batchesOfRows(repeated(passOf, shard.startSample), specs, shard);
     } catch (error) {
       throw asProgramError('data', error);
     }

@@ -73,7 +73,7 @@ describe('in-memory samples', () => {
   });
 
   it('are rejected if array lengths are not multiples of numSamples, listing all such arrays', async () => {
-    const context = { rank: 0, worldSize: 1, batchSize: 2, seed: 1, startStep: 0 };
+    const context = { rank: 0, worldSize: 1, batchSize: 2, seed: 1, startStep: 0, startSample: 0 };
     const uneven = { numSamples: 4, x: new Float32Array(8), y: { a: new Int32Array(3), b: new Int32Array(5) } };
     await assert.rejects(
       batchesOfSamples(uneven, context).next(),

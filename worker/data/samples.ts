@@ -34,8 +34,8 @@ export async function* batchesOfSamples(
     worldSize,
     batchSize,
     seed,
-    startStep,
-  }: Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize' | 'seed' | 'startStep'>,
+    startSample,
+  }: Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize' | 'seed' | 'startSample'>,
 ): AsyncGenerator<Batch, never, undefined> {
   const { numSamples } = data;
   checkLengths(data);
@@ -47,8 +47,7 @@ export async function* batchesOfSamples(
     pass = epoch;
     return order[position % numSamples] as number;
   };
-  for (let step = startStep; ; step++) {
-    const first = (step * worldSize + rank) * batchSize;
+  for (let first = startSample + rank * batchSize; ; first += worldSize * batchSize) {
     yield await batchOfSamples(
       data,
       Array.from({ length: batchSize }, (_, i) => sampleAt(first + i)),

@@ -9,6 +9,8 @@ export type DataShard = Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batch
 /** The zero-based steps from `startStep` (inclusive) to `steps` (exclusive). */
 export interface StepRange {
   startStep: number;
+  /** Samples of the global stream consumed before `startStep`. */
+  startSample: number;
   steps: number;
 }
 

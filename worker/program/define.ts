@@ -3,8 +3,9 @@ import type { DataTf } from '../engine/data-tf.ts';
 import type { LayersModel, Tf, Tensor as TfTensor } from '../engine/tf.ts';
 import type { BuiltinLoss, KerasLossName } from './loss-names.ts';
 import type { OptimizerOptions } from './optimizer.ts';
+import type { Pixels, Transform } from './pixels.ts';
 
-export type { OptimizerOptions };
+export type { OptimizerOptions, Pixels, Transform };
 
 /**
  * A TensorFlow.js tensor. Models, losses and metrics are traced, as by Keras's `tf.function`: their tensors have a
@@ -85,7 +86,7 @@ export type Loss<Y = Tensor, Prediction = Tensor> =
  * @example
  * const twoByThree: BatchData = Float32Array.of(1, 2, 3, 4, 5, 6);
  */
-export type BatchData = Float32Array | Int32Array;
+export type BatchData = Float32Array | Int32Array | Pixels;
 
 /**
  * One rank's batch, like Keras's `(x, y, sample_weight)`. Any other key fails the job.
@@ -223,7 +224,7 @@ export interface ValidationOptions<P = unknown, Y = Tensor, Prediction = Tensor>
 /**
  * The argument of a program's `data`: what PyTorch's `DistributedSampler` needs to shard and to resume.
  * @example
- * const firstSample = (c: DataContext<unknown>) => (c.startStep * c.worldSize + c.rank) * c.batchSize;
+ * const firstSample = (c: DataContext<unknown>) => c.startSample + c.rank * c.batchSize;
  */
 export interface DataContext<P> {
   /** TensorFlow.js with `tf.data`, running eagerly on the CPU. */
@@ -240,6 +241,8 @@ export interface DataContext<P> {
   seed: number;
   /** The first step to yield a batch for: 0, or the checkpoint's step after a restart. */
   startStep: number;
+  /** Samples that all ranks together consumed before `startStep`. Resume from it: the batch size may have changed. */
+  startSample: number;
 }
 
 /**
@@ -264,6 +267,8 @@ export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
   optimizer: (parameters: P) => OptimizerOptions;
   /** Returns the training data. Runs on its own thread, so it shares no variables with `model`. */
   data: (context: DataContext<P>) => Dataset | Promise<Dataset>;
+  /** How many distinct corrupt samples each rank may skip, with a warning, before the job fails. Default: 0. */
+  maxSkippedSamples?: number;
   /** Default: no validation. */
   validation?: ValidationOptions<P, Y, Prediction>;
 }

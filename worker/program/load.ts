@@ -117,6 +117,7 @@ const programSchema = options(
         'must be the URL or the path of a file, job:NAME, or a function that returns one',
       )
       .optional(),
+    maxSkippedSamples: z.int('must be an integer').min(0, 'must be at least 0').optional(),
     loss: lossSchema,
     validation: validationSchema,
   },

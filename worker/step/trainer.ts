@@ -54,7 +54,7 @@ export class Trainer {
     const deviations = new Deviations(graph, peakBytes(training), ledger);
     this.#reporter = new StepReporter({ training, reducer, weights, context: this.context, deviations, clock, post });
     this.#recordings = openRecordings(request);
-    const shard = { rank, worldSize, batchSize, seed, startStep: state.step, steps };
+    const shard = { rank, worldSize, batchSize, seed, startStep: state.step, startSample: state.samples ?? 0, steps };
     this.#batches = training.data.training(feedSpecs(graph), shard);
     engine.trim?.();
     engine.resetPeak();
@@ -103,7 +103,9 @@ export class Trainer {
 
   /** Copies weights and optimizer state to the host. The pipeline must be drained. */
   snapshot(): TrainingState {
-    const state = this.weights.save(this.#completedSteps);
+    const { state: start, worldSize, training } = this.#request;
+    const samples = (start.samples ?? 0) + (this.#completedSteps - start.step) * worldSize * training.request.batchSize;
+    const state = { ...this.weights.save(this.#completedSteps), samples };
     // Checked after the copy: an all-reduce that fails during it leaves invalid weights.
     this.context.reducer.check();
     this.weights.check(this.#completedSteps - 1);

@@ -102,7 +102,7 @@ describe(`native engine on the ${tested.device} @native`, () => {
     it(`gives the loss and the gradients of the wasm engine for ${name}`, async () => {
       const { graph, initial } = await captureTraining({ program, parameters: {}, batchSize: 4, seed: 7 });
       const [batch] = program.data(
-        withTf({ parameters: {}, rank: 0, worldSize: 1, batchSize: 4, seed: 3, startStep: 0 }),
+        withTf({ parameters: {}, rank: 0, worldSize: 1, batchSize: 4, seed: 3, startStep: 0, startSample: 0 }),
       ) as Iterable<never>;
       const { x, y } = batch as unknown as Record<'x' | 'y', HostData>;
       const start = { variables: initial, feeds: { x, y }, seed: 1 };

@@ -183,7 +183,7 @@ function readData(
   warn: (message: string) => void,
 ) {
   const { program, parameters: rawParameters, globalBatchSize, seed } = training;
-  const context = { rank, worldSize, batchSize: globalBatchSize / worldSize, seed, startStep: 0 };
+  const context = { rank, worldSize, batchSize: globalBatchSize / worldSize, seed, startStep: 0, startSample: 0 };
   // The operator restarts a group that is not ready within half of startupSeconds. Report slow data before that.
   const timeouts = {
     openMs: 450 * startupSeconds,

@@ -1,0 +1,45 @@
+// Operations that only move bytes. A libvips pipeline takes longer to set up than these take to run.
+import type { Region, Size } from './geometry.ts';
+
+/** A decoded image, channels last. Never modified, since `data` may be in the cache. */
+export interface Bitmap extends Size {
+  channels: 1 | 3;
+  data: Uint8Array;
+}
+
+/** Pixels outside of the image are black. */
+export function crop(image: Bitmap, { top, left, height, width }: Region): Bitmap {
+  const { channels } = image;
+  const data = new Uint8Array(height * width * channels);
+  const first = Math.max(0, left);
+  const rowBytes = (Math.min(image.width, left + width) - first) * channels;
+  for (let row = Math.max(0, top); row < Math.min(image.height, top + height); row++) {
+    const from = (row * image.width + first) * channels;
+    data.set(image.data.subarray(from, from + rowBytes), ((row - top) * width + first - left) * channels);
+  }
+  return { height, width, channels, data };
+}
+
+export function flipHorizontally(image: Bitmap): Bitmap {
+  const { channels, data: source } = image;
+  const rowBytes = image.width * channels;
+  const data = new Uint8Array(source.length);
+  for (let row = 0; row < data.length; row += rowBytes) {
+    for (let to = row, from = row + rowBytes - channels; from >= row; to += channels, from -= channels) {
+      data[to] = source[from] as number;
+      if (channels === 1) continue;
+      data[to + 1] = source[from + 1] as number;
+      data[to + 2] = source[from + 2] as number;
+    }
+  }
+  return { ...image, data };
+}
+
+export function toGrayscale(image: Bitmap): Bitmap {
+  if (image.channels === 1) return image;
+  const rgb = (at: number) => image.data[at] as number;
+  const data = new Uint8Array(image.height * image.width);
+  for (let at = 0; at < data.length; at++)
+    data[at] = Math.round(0.299 * rgb(3 * at) + 0.587 * rgb(3 * at + 1) + 0.114 * rgb(3 * at + 2));
+  return { ...image, channels: 1, data };
+}

@@ -1,0 +1,91 @@
+import type { Pixels, Transform } from '../../program/pixels.ts';
+import { ProgramError } from '../../program/program-error.ts';
+import { type Bitmap, crop, flipHorizontally, toGrayscale } from './bitmap.ts';
+import { centerRegion, randomRegion, resizedSize } from './geometry.ts';
+import { decode, type Image, resample } from './libvips.ts';
+
+/**
+ * Decodes a JPEG, PNG, WebP or TIFF file to RGB, applies its EXIF orientation and then `transforms`, like torchvision's
+ * `decode_image` and `Compose`. The model receives `[height, width, channels]`, from 0 to 1 unless it is normalized.
+ * Rejects if the file is corrupt or has more than 89 million pixels.
+ * @param random the generator that the dataset passes with each sample; required by random transforms
+ * @example
+ * const toSample = async (jpeg: Uint8Array, random: () => number): Promise<Batch> => ({
+ *   x: await decodeImage(jpeg, [transforms.randomResizedCrop(224)], random),
+ * });
+ */
+export async function decodeImage(
+  bytes: Uint8Array,
+  transforms: readonly Transform[] = [],
+  random: () => number = missingRandom,
+): Promise<Pixels> {
+  checkTransforms(transforms);
+  if (!(bytes instanceof Uint8Array)) throw new TypeError(`decodeImage needs a Uint8Array, not ${typeof bytes}`);
+  return toPixels(await applyTransforms(bytes, transforms, random), transforms);
+}
+
+function missingRandom(): never {
+  throw new ProgramError('badBatch', 'a random transform needs the random generator of its sample; pass it on');
+}
+
+/** Throws {@link ProgramError} if the transforms cannot be composed. */
+export function checkTransforms(transforms: readonly Transform[]): void {
+  const invalid = (problem: string) => new ProgramError('badBatch', problem);
+  if (transforms?.every?.((each) => typeof each?.kind === 'string') !== true)
+    throw invalid('transforms must be a list such as [transforms.resize(256), transforms.centerCrop(224)]');
+  const channels = transforms.some(({ kind }) => kind === 'grayscale') ? 1 : 3;
+  for (const [at, each] of transforms.entries()) {
+    if (each.kind !== 'normalize') continue;
+    if (at < transforms.length - 1) throw invalid('transforms.normalize must be the last transform');
+    if ([each.mean, each.std].some(({ length }) => length !== 1 && length !== channels))
+      throw invalid(`transforms.normalize needs one mean and std per channel, and the images have ${channels}`);
+  }
+}
+
+export async function applyTransforms(
+  source: Image,
+  transforms: readonly Transform[],
+  random: () => number = missingRandom,
+): Promise<Bitmap> {
+  let image = source;
+  for (const transform of transforms) image = await apply(image, transform, random);
+  return decode(image);
+}
+
+async function apply(image: Image, transform: Transform, random: () => number): Promise<Image> {
+  switch (transform.kind) {
+    case 'resize':
+      return resample(image, (from) => ({ size: resizedSize(from, transform.size) }));
+    case 'randomResizedCrop':
+      return resample(image, (from) => ({
+        region: randomRegion(from, transform, random),
+        size: resizedSize(from, transform.size),
+      }));
+    case 'centerCrop': {
+      const bitmap = await decode(image);
+      return crop(bitmap, centerRegion(bitmap, transform.size));
+    }
+    case 'randomHorizontalFlip':
+      return random() < transform.p ? flipHorizontally(await decode(image)) : image;
+    case 'grayscale':
+      return toGrayscale(await decode(image));
+    case 'normalize':
+      return image;
+  }
+}
+
+/** Attaches the normalization to the result of `transforms`. */
+export function toPixels({ data, height, width, channels }: Bitmap, transforms: readonly Transform[]): Pixels {
+  const { mean = [0], std = [1] } = transforms.find((each) => each.kind === 'normalize') ?? {};
+  const perChannel = (values: readonly number[]) =>
+    values.length === channels ? values : Array<number>(channels).fill(values[0] as number);
+  const preprocessing = {
+    shape: [height, width, channels] as const,
+    transforms: transforms.filter(({ kind }) => kind !== 'normalize'),
+    mean: perChannel(mean),
+    std: perChannel(std),
+  };
+  // Programs may edit the result, which must not change the cache.
+  const view = new Uint8Array(data.buffer, data.byteOffset, data.length);
+  return Object.assign(data.buffer instanceof SharedArrayBuffer ? view.slice() : view, { preprocessing });
+}

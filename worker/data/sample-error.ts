@@ -1,0 +1,46 @@
+import { ProgramError, textOf } from '../program/program-error.ts';
+
+/**
+ * A corrupt or truncated sample. If `getItem` throws it, the sample is skipped as long as the program's
+ * `maxSkippedSamples` allows, like `ignore_errors` of `tf.data`. Any other error fails the job.
+ * @example
+ * const error = new SampleError('train.jsonl', 'line 12', new SyntaxError('unexpected end of input'));
+ */
+export class SampleError extends ProgramError {
+  /** Path or URL. */
+  readonly file: string;
+  /** Location in the file or the dataset, such as `line 12` or `byte 4096`. */
+  readonly position: string;
+  constructor(file: string, position: string, cause: unknown) {
+    const reason = cause instanceof Error ? cause.message : typeof cause === 'string' ? cause : textOf(cause);
+    super('badBatch', `cannot read ${file} (${position}): ${reason.trim().split('\n', 1)[0]}`, { cause });
+    this.file = file;
+    this.position = position;
+  }
+}
+
+export type SkippedSample = Pick<SampleError, 'file' | 'position' | 'message'>;
+
+/** Counts the distinct corrupt samples of one rank, so a sample that fails in every epoch counts once. */
+export class SkipBudget {
+  readonly #maxSamples: number;
+  readonly #warn: (message: string) => void;
+  readonly #skipped = new Set<string>();
+
+  constructor(maxSamples: number, warn: (message: string) => void) {
+    this.#maxSamples = maxSamples;
+    this.#warn = warn;
+  }
+
+  /** Logs a sample that the caller then omits. Throws {@link ProgramError} if it exceeds the budget. */
+  readonly skip = ({ file, position, message }: SkippedSample): void => {
+    const key = `${file}\0${position}`;
+    if (this.#skipped.has(key)) return;
+    if (this.#skipped.size >= this.#maxSamples) {
+      const advice = `repair or remove it, or raise the program's maxSkippedSamples, which is ${this.#maxSamples}`;
+      throw new ProgramError('badBatch', `${message}; ${advice}`);
+    }
+    this.#skipped.add(key);
+    this.#warn(`skipped ${this.#skipped.size} of at most ${this.#maxSamples} samples: ${message}`);
+  };
+}

@@ -1,0 +1,44 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { SkipBudget } from './sample-error.ts';
+
+/** What the loader offers to dataset functions such as `imageFolder`, which programs call without a context. */
+export interface DataScope {
+  /** For streams and index scans. An indexed dataset throws a SampleError from `getItem` instead. */
+  skip: SkipBudget['skip'];
+  /** Logs a warning once per rank. */
+  warn: (message: string) => void;
+  /** See {@link sharedAcrossThreads}. */
+  shared: Map<string, unknown>;
+  /** Class names by label. The first dataset of a program that has classes sets them. */
+  classes?: readonly string[] | undefined;
+}
+
+const storage = new AsyncLocalStorage<DataScope>();
+
+export function createScope(maxSkippedSamples = 0, log: (message: string) => void = () => {}): DataScope {
+  const logged = new Set<string>();
+  const warn = (message: string) => {
+    if (!logged.has(message)) log(message);
+    logged.add(message);
+  };
+  return { skip: new SkipBudget(maxSkippedSamples, log).skip, warn, shared: new Map() };
+}
+
+export function withScope<T>(scope: DataScope, body: () => T): T {
+  return storage.run(scope, body);
+}
+
+/** The scope of the running `data` or `validation.data`. Get it when a dataset is created, not when it is read. */
+export function dataScope(): DataScope {
+  return storage.getStore() ?? createScope();
+}
+
+/**
+ * Computes a value, such as an index, once per rank. Every loader thread calls the program's `data` again, and gets a
+ * structured clone here, so large values belong in a SharedArrayBuffer. If `create` is async, await the result.
+ */
+export function sharedAcrossThreads<T>(key: string, create: () => T): T | Awaited<T> {
+  const { shared } = dataScope();
+  if (!shared.has(key)) shared.set(key, create());
+  return shared.get(key) as T;
+}

@@ -1,0 +1,58 @@
+/**
+ * One step of image preprocessing, as in `torchvision.transforms`. Create it with a function of `transforms`.
+ * @example
+ * const steps: Transform[] = [transforms.resize(256), transforms.centerCrop(224)];
+ */
+export type Transform =
+  | { kind: 'resize'; size: number | Pair }
+  | { kind: 'centerCrop'; size: Pair }
+  | { kind: 'randomResizedCrop'; size: Pair; scale: Pair; ratio: Pair }
+  | { kind: 'randomHorizontalFlip'; p: number }
+  | { kind: 'grayscale' }
+  | { kind: 'normalize'; mean: readonly number[]; std: readonly number[] };
+
+export type Pair = readonly [number, number];
+
+/** How an image becomes a model input: RGB, then `transforms`, then `(pixel / 255 − mean) / std` per channel. */
+export interface Preprocessing {
+  /** Height, width and channels. */
+  shape: readonly [number, number, number];
+  /** Excludes `normalize`. */
+  transforms: readonly Transform[];
+  mean: readonly number[];
+  std: readonly number[];
+}
+
+/**
+ * A decoded image, `[height, width, channels]` from 0 to 255, like the result of torchvision's `PILToTensor`. It is
+ * sent to the device as uint8 and normalized there. Edit it in place: a copy lacks `preprocessing` and fails the job.
+ * @example
+ * const invert = (image: Pixels) => image.forEach((value, at) => (image[at] = 255 - value));
+ */
+export type Pixels = Uint8Array & {
+  /** The shape, and the normalization that is still to be applied. */
+  readonly preprocessing: Preprocessing;
+};
+
+export function isPixels(data: unknown): data is Pixels {
+  return data instanceof Uint8Array && 'preprocessing' in data;
+}
+
+/** The normalization as `pixel × scale + offset` per channel. */
+export function affineOf({ mean, std }: Preprocessing): { scale: Float32Array; offset: Float32Array } {
+  return {
+    scale: Float32Array.from(std, (each) => 1 / (255 * each)),
+    offset: Float32Array.from(mean, (each, channel) => -each / (std[channel] as number)),
+  };
+}
+
+/** Normalizes on the host, for images that are not a uint8 input of the graph, such as an autoencoder's targets. */
+export function normalized(pixels: Pixels): Float32Array {
+  const { scale, offset } = affineOf(pixels.preprocessing);
+  const result = new Float32Array(pixels.length);
+  for (let at = 0; at < result.length; at++) {
+    const channel = at % scale.length;
+    result[at] = Math.fround((pixels[at] as number) * (scale[channel] as number)) + (offset[channel] as number);
+  }
+  return result;
+}
