@@ -1,8 +1,10 @@
 import { randomUUID } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseWorkerConfig } from '@hayate/crds/worker-config.ts';
 import pino from 'pino';
+import { sizeLibuvPool } from './data/loader/sizing.ts';
 import { chooseEngine } from './engine/choose-engine.ts';
 import { isInstalled } from './engine/install/installed.ts';
 import type { Termination } from './errors/termination.ts';
@@ -17,6 +19,7 @@ import { work } from './rank/work.ts';
 /** Fallback for an invalid configuration, so that environment errors can be reported at the same time. */
 const fallbackConfig = { device: 'cpu', training: { precision: 'Float32' } } as const;
 
+sizeLibuvPool(process.env, availableParallelism());
 const environment = readEnvironment(process.env);
 const parsed = parseWorkerConfig(environment.config, environment.process);
 const { device, training } = parsed.ok ? parsed.config : fallbackConfig;

@@ -1,7 +1,7 @@
-import { defineTraining, imageFolder } from 'hayate';
+import { defineTraining, imageFolder, transforms } from 'hayate';
 import { z } from 'zod';
 
-const size = { height: 16, width: 16 };
+const options = { transforms: [transforms.resize([16, 16])] };
 
 /** Classifies images by stripe direction. The dataset has one directory per class. */
 export default defineTraining({
@@ -18,9 +18,9 @@ export default defineTraining({
     }),
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: () => ({ kind: 'adam', learningRate: 0.01 }),
-  data: ({ parameters: { folder } }) => imageFolder(`${folder}/training`, size),
+  data: ({ parameters: { folder } }) => imageFolder(`${folder}/training`, options),
   validation: {
-    data: ({ parameters: { folder } }) => imageFolder(`${folder}/validation`, size),
+    data: ({ parameters: { folder } }) => imageFolder(`${folder}/validation`, options),
     metrics: ['accuracy'],
   },
 });

@@ -4,6 +4,7 @@ import { EngineError } from '../../worker/engine/engine.ts';
 const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => Promise<void> }>>> = {
   allreduce: () => import('./allreduce/allreduce.ts'),
   compare: () => import('./compare.ts'),
+  data: () => import('./data/main.ts'),
   memory: () => import('./memory.ts'),
   step: () => import('./step/main.ts'),
   'stock-setup': () => import('./stock-tensorflow/setup.ts'),

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { z } from 'zod';
-import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
+import type { ModelMetadata, SavedModel, StateTensor } from '../graph/saved-model.ts';
 import type { SourceFile } from '../program/source-files.ts';
 import { type EarlyStoppingState, earlyStopping } from '../validation/early-stopping.ts';
 import { type Convolutions, convolutions } from './convolutions.ts';
@@ -42,6 +42,7 @@ const metadataSchema = z.strictObject({
     .strictObject({
       topology: z.record(z.string(), z.unknown()),
       weights: z.array(z.strictObject({ name, layersName: name })).max(100_000),
+      metadata: z.custom<ModelMetadata>((value) => typeof value === 'object' && value !== null).optional(),
     })
     .optional(),
   /** An unreadable history, e.g. from another version, is dropped so that the weights stay usable. */
@@ -114,7 +115,7 @@ export function encodeCheckpoint(
     ...(state.earlyStopping && { earlyStopping: state.earlyStopping }),
     state: state.tensors.map((tensor, at) => ({ name: tensor.name, sha256: digests[at] ?? '' })),
     frozen: frozen.map((tensor) => ({ name: tensor.name, sha256: tensorDigest(tensor) })),
-    ...(model && { model: { topology: model.topology, weights: [...model.weights] } }),
+    ...(model && { model: { topology: model.topology, weights: [...model.weights], metadata: model.metadata } }),
     ...(history && { history: roundHistory(history) }),
   };
   const tensors = [...state.tensors, ...frozen];

@@ -14,8 +14,8 @@ export interface CheckpointRequirements {
   jobUid: string;
   /** The model's state at step 0. Tensor names and shapes must match it. */
   initial: TrainingState;
-  /** Total steps of the job. Later checkpoints come from another configuration. */
-  steps: number;
+  /** Total steps of the job, which may depend on where it resumes. Later checkpoints come from another configuration. */
+  steps: number | ((start: Pick<TrainingState, 'step' | 'samples'>) => number);
 }
 
 /** Result of searching for a checkpoint to resume from. */
@@ -148,10 +148,11 @@ export function maxCheckpointBytes(initial: TrainingState): number {
 }
 
 /** Returns why a checkpoint does not belong to this job, or undefined if it does. */
-function jobMismatch({ jobUid, step }: Layout, requirements: CheckpointRequirements): string | undefined {
+function jobMismatch({ jobUid, step, samples }: Layout, requirements: CheckpointRequirements): string | undefined {
   if (jobUid !== requirements.jobUid) return `it belongs to another job (${jobUid})`;
-  return step > requirements.steps
-    ? `it is from step ${step}, beyond the job's ${requirements.steps} steps`
+  const steps = typeof requirements.steps === 'number' ? requirements.steps : requirements.steps({ step, samples });
+  return step > steps
+    ? `it is from step ${step}, beyond the job's ${steps} steps`
     : undefined;
 }
 

@@ -145,7 +145,7 @@ export async function planTraining(
     plan,
     buckets,
     initial: { ...initialState(captured, initial, optimizer), frozen: described.frozen },
-    model: described.model,
+    model: { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) },
     objective,
     ...(evaluation && { validation: { evaluation, monitor: monitorOf(validation, evaluation.names) } }),
   };

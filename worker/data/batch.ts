@@ -2,6 +2,7 @@ import { elementsOf, type HostData } from '../engine/tensor.ts';
 import type { Feed, Graph, Value } from '../graph/graph.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { Batch, IterableDataset } from '../program/define.ts';
+import { isPixels, normalized, type Preprocessing } from '../program/pixels.ts';
 import { asProgramError, ProgramError, textOf } from '../program/program-error.ts';
 import { rejectUnknownKeys } from './samples.ts';
 
@@ -44,16 +45,16 @@ function notBatches(part: string, dataset: unknown): ProgramError {
 }
 
 /** Describes one tensor that a graph reads from each batch. */
-export interface FeedSpec extends Pick<Feed, 'part' | 'name'>, Pick<Value, 'shape' | 'dtype'> {
+export interface FeedSpec extends Pick<Feed, 'part' | 'name' | 'preprocessing'>, Pick<Value, 'shape' | 'dtype'> {
   /** Number of classes, if this feed holds the class indices for a built-in loss. */
   classes: number | undefined;
 }
 
 /** Returns one spec per feed of `graph`, in order. */
 export function feedSpecs(graph: Graph): FeedSpec[] {
-  return graph.feeds.map(({ part, name, value }) => {
+  return graph.feeds.map(({ value, ...feed }) => {
     const { shape, dtype } = graph.values[value] as Value;
-    return { part, name, shape, dtype, classes: dtype === 'int32' ? classesOf(graph, value) : undefined };
+    return { ...feed, shape, dtype, classes: dtype === 'int32' ? classesOf(graph, value) : undefined };
   });
 }
 
@@ -69,8 +70,10 @@ export function feedsOf(specs: readonly FeedSpec[], batch: Batch, which: string)
     // Sample weights default to 1.
     const data =
       dataOf(batch, feed) ?? (feed.part === 'sampleWeight' ? new Float32Array(feed.shape[0] ?? 0).fill(1) : undefined);
-    problems.push(...problemsOf(feed, data));
-    return data ?? new Float32Array();
+    const converted = isPixels(data) && feed.preprocessing === undefined ? normalized(data) : data;
+    const imageProblem = problemOfImage(feed, data);
+    problems.push(...(imageProblem === undefined ? problemsOf(feed, converted) : [imageProblem]));
+    return converted ?? new Float32Array();
   });
   if (problems.length > 0) throw new ProgramError('badBatch', `${which}: ${problems.join('; ')}`);
   return feeds;
@@ -89,10 +92,21 @@ function* problemsOfParts(feeds: readonly FeedSpec[], batch: Batch): Iterable<st
     yield 'it has sampleWeight, but the first batch did not; set it in every batch, using 1 for unweighted samples';
 }
 
+function problemOfImage({ part, name, shape, preprocessing: expected }: FeedSpec, data: unknown): string | undefined {
+  if (!isPixels(data)) return expected && `${name} must be a decoded image, as in the first training batch`;
+  const { preprocessing: actual } = data;
+  const [found, needed] = [actual.shape.join(', '), shape.slice(1).join(', ')];
+  if (part === 'x' && shape.length === 4 && found !== needed)
+    return `${name} is an image of shape [${found}], but the model needs [${needed}]; add transforms such as resize`;
+  const describe = ({ mean, std }: Preprocessing) => `mean [${mean.join(', ')}] and std [${std.join(', ')}]`;
+  if (expected === undefined || describe(expected) === describe(actual)) return undefined;
+  return `${name} is normalized with ${describe(actual)}, but training uses ${describe(expected)}; use the same`;
+}
+
 function problemsOf(feed: FeedSpec, data: unknown): string[] {
   const { name, shape, dtype, classes } = feed;
   const elements = elementsOf(shape);
-  if (!(data instanceof Float32Array || data instanceof Int32Array)) {
+  if (!(data instanceof Float32Array || data instanceof Int32Array || isPixels(data))) {
     return [`${name} must be a Float32Array or an Int32Array of shape [${shape.join(', ')}]`];
   }
   if (data.length !== elements) {

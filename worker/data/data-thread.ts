@@ -118,6 +118,7 @@ export class DataThread implements DataSource {
   }
 
   #onMessage(message: FromData): void {
+    if (message.kind === 'warning') return this.#timeouts.warn(message.message);
     if (message.kind === 'failed') {
       this.#report(new DataError(message.failure));
       return;

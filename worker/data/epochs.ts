@@ -7,11 +7,13 @@ const maxSteps = 2 ** 31 - 1;
  * The number of steps of a job: `steps`, or ⌈epochs × datasetSize / globalBatchSize⌉. Batches are always full and span
  * epoch boundaries, so the count is rounded up once, not once per epoch.
  * @param datasetSize training samples of all ranks; undefined if the program does not declare it
+ * @param start the state that training resumes from, which may have been trained with another batch size
  * @throws ConfigurationError if `epochs` is set and the size is unknown, or the count exceeds 32 bits
  */
 export function totalSteps(
   { steps, epochs = 1, globalBatchSize }: Pick<WorkerConfig['training'], 'steps' | 'epochs' | 'globalBatchSize'>,
   datasetSize: number | undefined,
+  { step, samples = step * globalBatchSize }: { step: number; samples?: number | undefined } = { step: 0 },
 ): number {
   if (steps !== undefined) return steps;
   if (datasetSize === undefined) {
@@ -20,7 +22,7 @@ export function totalSteps(
       'set training.steps instead, or declare the size: return Object.assign(stream, { numSamples: 50_000 })',
     ]);
   }
-  const total = Math.ceil((epochs * datasetSize) / globalBatchSize);
+  const total = step + Math.ceil((epochs * datasetSize - samples) / globalBatchSize);
   if (total <= maxSteps) return total;
   throw new ConfigurationError([`training.epochs amounts to ${total} steps, more than ${maxSteps}; lower it`]);
 }

@@ -24,4 +24,5 @@ export type ToData =
 /** Data thread → compute thread. `failed` is sent before the queue is marked as failed. */
 export type FromData =
   | { kind: 'opened'; example: Example | undefined; samples: number | undefined }
+  | { kind: 'warning'; message: string }
   | { kind: 'failed'; failure: ComputeFailure };

@@ -32,7 +32,7 @@ async function labelsOf(
 ) {
   const { rank = 0, worldSize = 1, batchSize = 4, startStep = 0, steps = 6 } = options;
   const opened = await open(data, options);
-  const shard = { rank, worldSize, batchSize, seed: 5, startStep, steps };
+  const shard = { rank, worldSize, batchSize, seed: 5, startStep, startSample: startStep * worldSize * batchSize, steps };
   const labels: number[][] = [];
   for await (const { feeds } of opened[part](specsForBatchSize(batchSize), shard)) {
     const [x, y] = feeds as [Float32Array, Float32Array];

@@ -1,13 +1,16 @@
 import { generator } from '../engine/random.ts';
-import type { Example } from '../graph/example.ts';
-import type { Batch, DataContext, Dataset, IterableDataset, TrainingProgram } from '../program/define.ts';
+import { type Example, exampleOf } from '../graph/example.ts';
+import type { Batch, DataContext, Dataset, IndexedDataset, IterableDataset, TrainingProgram } from '../program/define.ts';
 import { asProgramError, ProgramError } from '../program/program-error.ts';
 import { withTf } from '../program/with-tf.ts';
 import { batchesOf, type FeedSpec, feedsOf } from './batch.ts';
 import { elementsOf, isTfDataset } from './elements.ts';
+import { LoaderPool, type PoolOptions } from './loader/pool.ts';
+import { prefetchBatches } from './loader/prefetch.ts';
 import type { PreparedBatch } from './queue.ts';
 import { batchesOfRows, perSample, repeated, rowsOf, shuffled, specsForBatchSize } from './rows.ts';
-import { batchesOfSamples, batchOfSamples, datasetSize, isMapStyle } from './samples.ts';
+import { batchesOfSamples, datasetSize, gather, isMapStyle, sequentialIndices, shuffledIndices } from './samples.ts';
+import { createScope, type DataScope, withScope } from './scope.ts';
 import type { DataShard, DataSource, StepRange } from './source.ts';
 
 type Context = Omit<DataContext<unknown>, 'tf'>;
@@ -17,13 +20,21 @@ type BatchGenerator = AsyncGenerator<Batch, void, undefined>;
 const maxShuffled = 10_000;
 const maxShuffledBytes = 64 << 20;
 
-/** Reads a program's data on the calling thread. */
+interface ReadOptions {
+  warn?: (message: string) => void;
+  /** Allows loader threads for indexed datasets. */
+  pool?: PoolOptions;
+}
+
+/** Reads a program's data on the calling thread and its loader pool. */
 export class ProgramData implements DataSource {
   readonly example: Example | undefined;
   readonly samples: number | undefined;
   readonly #program: TrainingProgram;
   readonly #context: Context;
   readonly #dataset: Dataset;
+  readonly #scope: DataScope;
+  readonly #pool: LoaderPool;
   /** The iterator started by `open`, reused by the first call to `training`. */
   #opened: { first: Batch; rest: BatchGenerator } | undefined;
   /** Cached result of validation.data, if it can be iterated repeatedly. */
@@ -32,31 +43,36 @@ export class ProgramData implements DataSource {
   private constructor(
     program: TrainingProgram,
     context: Context,
-    data: Dataset,
+    { data, scope, pool }: { data: Dataset; scope: DataScope; pool: LoaderPool },
     example?: Example,
     rest?: BatchGenerator,
   ) {
     this.#program = program;
     this.#context = context;
     this.#dataset = data;
-    this.example = example;
+    this.#scope = scope;
+    this.#pool = pool;
+    scope.classes = classesOf(data) ?? scope.classes;
+    this.example = example && { ...example, ...exampleOf(example, scope.classes) };
     this.samples = datasetSize(data);
     this.#opened = example && rest && { first: example, rest };
   }
 
   /** Calls the program's `data` and reads the first batch, which determines the inputs of the graph. */
-  static async open(program: TrainingProgram, context: Context): Promise<ProgramData> {
-    const data = await callData(program, context);
+  static async open(program: TrainingProgram, context: Context, options: ReadOptions = {}): Promise<ProgramData> {
+    const scope = createScope(program.maxSkippedSamples, options.warn);
+    const data = await withScope(scope, () => callData(program, context));
+    const opened = { data, scope, pool: new LoaderPool(scope, options.pool) };
     if (isTfDataset(data)) {
       const elements = elementsOf(data);
       const first = await elements.next().catch(rethrown('data'));
       await elements.return();
       const example = first.done === true ? undefined : { ...first.value, isElement: true };
-      return new ProgramData(program, context, data, example);
+      return new ProgramData(program, context, opened, example);
     }
     const batches = toBatches(data, context);
-    const first = await batches.next();
-    return new ProgramData(program, context, data, first.value ?? undefined, batches);
+    const first = await withScope(scope, () => batches.next());
+    return new ProgramData(program, context, opened, first.value ?? undefined, batches);
   }
 
   async *training(
@@ -69,9 +85,18 @@ export class ProgramData implements DataSource {
       for (let step = startStep; step < steps; step++) yield (await batches.next()).value as PreparedBatch;
       return;
     }
-    const batches = await this.#from(shard);
+    if (isIndexed(this.#dataset)) {
+      this.#opened = undefined;
+      const order = shuffledIndices(this.#dataset.numSamples, shard).take(Math.max(0, steps - startStep));
+      try {
+        return yield* prefetchBatches(this.#pool, this.#dataset, { part: 'data', specs, seed: shard.seed, batchSize }, order);
+      } catch (error) {
+        throw asProgramError('data', error);
+      }
+    }
+    const batches = await withScope(this.#scope, () => this.#from(shard));
     for (let step = startStep; step < steps; step++) {
-      const next = await batches.next();
+      const next = await withScope(this.#scope, () => batches.next());
       if (next.done === true) {
         const problem = `data of the training program ended before step ${step + 1}; it must yield batches indefinitely`;
         throw new ProgramError('badBatch', problem);
@@ -84,27 +109,19 @@ export class ProgramData implements DataSource {
   async *validationData(specs: readonly FeedSpec[], shard: DataShard): AsyncGenerator<PreparedBatch, void, undefined> {
     const part = 'validation.data';
     const { parameters, seed } = this.#context;
-    const { rank, worldSize, batchSize } = shard;
+    const { batchSize } = shard;
     try {
-      const data = this.#validationData ?? (await this.#program.validation?.data(withTf({ parameters, seed })));
+      const data = this.#validationData ?? (await withScope(this.#scope, () => this.#program.validation?.data(withTf({ parameters, seed }))));
       if (data === undefined) return;
       if (isMapStyle(data) || isTfDataset(data) || Array.isArray(data)) this.#validationData = data;
+      checkClasses(this.#scope.classes, classesOf(data));
       if (isMapStyle(data)) {
-        for (let first = rank * batchSize; first < data.numSamples; first += worldSize * batchSize) {
-          const samples = Math.min(batchSize, data.numSamples - first);
-          const batch = await batchOfSamples(
-            data,
-            Array.from({ length: samples }, (_, at) => first + at),
-            { seed, first },
-          );
-          yield {
-            samples,
-            feeds: feedsOf(
-              specsForBatchSize(specs, samples),
-              batch,
-              `the validation batch starting at sample ${first}`,
-            ),
-          };
+        const order = sequentialIndices(data.numSamples, shard);
+        if (isIndexed(data)) return yield* prefetchBatches(this.#pool, data, { part, specs, seed, batchSize }, order);
+        for (const { first, indices } of order) {
+          const samples = indices.length;
+          const which = `the validation batch starting at sample ${first}`;
+          yield { samples, feeds: feedsOf(specsForBatchSize(specs, samples), gather(data, indices), which) };
         }
         return;
       }
@@ -146,6 +163,17 @@ export class ProgramData implements DataSource {
       throw asProgramError('data', error);
     }
   }
+}
+
+const isIndexed = (data: Dataset): data is IndexedDataset => isMapStyle(data) && 'getItem' in data;
+
+const classesOf = (data: Dataset) => (data as Partial<IndexedDataset> | null)?.classes;
+
+function checkClasses(training: readonly string[] | undefined, validation: readonly string[] = []): void {
+  const label = validation.findIndex((name, at) => name !== training?.[at]);
+  if (training === undefined || label < 0) return;
+  const problem = `label ${label} is ${validation[label]} in validation.data, but ${training[label] ?? 'unused'} in data`;
+  throw new ProgramError('badBatch', `${problem}; give both the same classes`);
 }
 
 function isOneSample(example: Example | undefined, specs: readonly FeedSpec[]): boolean {

@@ -1,4 +1,5 @@
 import { type DType, elementsOf, type HostData } from '../engine/tensor.ts';
+import type { Preprocessing } from '../program/pixels.ts';
 
 /** The input tensors of a graph, in feed order. */
 export interface PreparedBatch {
@@ -11,6 +12,8 @@ export interface PreparedBatch {
 export interface TensorSpec {
   dtype: DType;
   shape: readonly number[];
+  /** If set, the tensor is uint8 on the host. */
+  preprocessing?: Preprocessing;
 }
 
 /** A ring buffer in shared memory that passes batches from the data thread to the compute thread. */
@@ -40,7 +43,7 @@ const maxSlots = 64;
 /** Prefetch budget for small batches, so that the threads need not wake each other at every step. */
 const defaultBytes = 4 << 20;
 
-const aligned = (part: TensorSpec) => Math.ceil((4 * elementsOf(part.shape)) / 64) * 64;
+const aligned = (part: TensorSpec) => Math.ceil(((part.preprocessing ? 1 : 4) * elementsOf(part.shape)) / 64) * 64;
 
 export function queueSize(parts: readonly TensorSpec[]): { slots: number; bytes: number } {
   const batchBytes = parts.reduce((sum, part) => sum + aligned(part), 0);
@@ -139,6 +142,7 @@ function tensorsOf({ parts, slots, memory }: BatchQueue): HostData[][] {
 }
 
 function tensorIn(memory: SharedArrayBuffer, offset: number, part: TensorSpec): HostData {
+  if (part.preprocessing) return new Uint8Array(memory, offset, elementsOf(part.shape));
   if (part.dtype === 'float32') return new Float32Array(memory, offset, elementsOf(part.shape));
   if (part.dtype === 'int32') return new Int32Array(memory, offset, elementsOf(part.shape));
   return new Uint8Array(memory, offset, elementsOf(part.shape));

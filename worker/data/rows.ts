@@ -99,10 +99,7 @@ export async function* batchesOfRows(
   specs: readonly FeedSpec[],
   { rank, worldSize, batchSize }: { rank: number; worldSize: number; batchSize: number },
 ): AsyncGenerator<PreparedBatch, void, undefined> {
-  const feeds = specs.map((each) => {
-    const elements = batchSize * perSample(each);
-    return each.dtype === 'int32' ? new Int32Array(elements) : new Float32Array(elements);
-  });
+  const feeds = emptyFeeds(specs, batchSize);
   let position = -rank * batchSize;
   for await (const row of rows) {
     if (position >= 0 && position < batchSize) row.forEach((data, at) => feeds[at]?.set(data, position * data.length));
@@ -113,7 +110,17 @@ export async function* batchesOfRows(
     }
   }
   const samples = Math.min(position, batchSize);
-  if (samples > 0) {
-    yield { samples, feeds: feeds.map((feed) => feed.subarray(0, (feed.length / batchSize) * samples)) };
-  }
+  if (samples > 0) yield firstSamples({ samples: batchSize, feeds }, samples);
+}
+
+export function emptyFeeds(specs: readonly FeedSpec[], samples: number): HostData[] {
+  return specs.map((each) => {
+    const elements = samples * perSample(each);
+    if (each.preprocessing !== undefined) return new Uint8Array(elements);
+    return each.dtype === 'int32' ? new Int32Array(elements) : new Float32Array(elements);
+  });
+}
+
+export function firstSamples(batch: PreparedBatch, samples: number): PreparedBatch {
+  return { samples, feeds: batch.feeds.map((feed) => feed.subarray(0, (feed.length / batch.samples) * samples)) };
 }

@@ -3,7 +3,10 @@ import { mapBatch } from '../graph/example.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { ArrayDataset, Batch, BatchData, DataContext, Dataset, IndexedDataset } from '../program/define.ts';
 import { permutation } from '../program/permutation.ts';
+import { isPixels } from '../program/pixels.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
+import { SampleError, type SkipBudget } from './sample-error.ts';
+import { dataScope } from './scope.ts';
 
 /** Whether a program's `data` returned a map-style dataset rather than a stream of batches. */
 export function isMapStyle(dataset: Dataset): dataset is ArrayDataset | IndexedDataset {
@@ -23,22 +26,23 @@ export function datasetSize(data: Dataset): number | undefined {
   throw new ProgramError('badBatch', `data declares ${textOf(size)} samples; that must be a positive integer`);
 }
 
+type Shard = Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize'>;
+type ShuffledShard = Shard & Pick<DataContext<unknown>, 'seed' | 'startSample'>;
+
+interface BatchIndices {
+  /** Position of the batch in the global sample stream. */
+  first: number;
+  indices: number[];
+}
+
 /**
- * Yields batches indefinitely. Each epoch has every sample once, in an order derived from the seed. Global batches do
- * not depend on the world size. Throws {@link ProgramError} if an array's length is not a multiple of `numSamples`.
+ * A rank's training batches, indefinitely. Each epoch has every sample once, in an order derived from the seed. The
+ * global stream depends on neither the world size nor the batch size.
  */
-export async function* batchesOfSamples(
-  data: ArrayDataset | IndexedDataset,
-  {
-    rank,
-    worldSize,
-    batchSize,
-    seed,
-    startSample,
-  }: Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize' | 'seed' | 'startSample'>,
-): AsyncGenerator<Batch, never, undefined> {
-  const { numSamples } = data;
-  checkLengths(data);
+export function* shuffledIndices(
+  numSamples: number,
+  { rank, worldSize, batchSize, seed, startSample }: ShuffledShard,
+): Generator<BatchIndices, never, undefined> {
   let pass = -1;
   let order = new Uint32Array();
   const sampleAt = (position: number): number => {
@@ -47,12 +51,29 @@ export async function* batchesOfSamples(
     pass = epoch;
     return order[position % numSamples] as number;
   };
-  for (let first = startSample + rank * batchSize; ; first += worldSize * batchSize) {
-    yield await batchOfSamples(
-      data,
-      Array.from({ length: batchSize }, (_, i) => sampleAt(first + i)),
-      { seed, first },
-    );
+  for (let first = startSample + rank * batchSize; ; first += worldSize * batchSize)
+    yield { first, indices: Array.from({ length: batchSize }, (_, at) => sampleAt(first + at)) };
+}
+
+/** A rank's validation batches. The last one may be smaller. */
+export function* sequentialIndices(numSamples: number, { rank, worldSize, batchSize }: Shard): Generator<BatchIndices> {
+  for (let first = rank * batchSize; first < numSamples; first += worldSize * batchSize)
+    yield { first, indices: Array.from({ length: Math.min(batchSize, numSamples - first) }, (_, at) => first + at) };
+}
+
+/** Yields batches indefinitely. Throws {@link ProgramError} if an array's length is not a multiple of `numSamples`. */
+export async function* batchesOfSamples(
+  data: ArrayDataset | IndexedDataset,
+  shard: ShuffledShard,
+): AsyncGenerator<Batch, void, undefined> {
+  checkLengths(data);
+  const { skip } = dataScope();
+  for (const { first, indices } of shuffledIndices(data.numSamples, shard)) {
+    if ('getItem' in data) {
+      const load = (index: number, at: number) =>
+        loadSample(data, index, { seed: shard.seed, position: first + at, skip, replace: true });
+      yield joined((await Promise.all(indices.map(load))) as Batch[]);
+    } else yield gather(data, indices);
   }
 }
 
@@ -69,20 +90,36 @@ export function rejectUnknownKeys(
   throw new ProgramError('badBatch', `${what} has ${others.join(', ')}; it can have ${known.join(', ')}`);
 }
 
+const maxReplacements = 100;
+
 /**
- * Gathers the samples with the given indices. `first` is the batch's offset in the global sample stream. It seeds the
- * random generator passed to `getItem`, which makes augmentation independent of the world size and of restarts.
+ * Calls `getItem` with a generator seeded by the sample's position in the global stream, which makes augmentation
+ * independent of threads, ranks and restarts. A corrupt sample is passed to `skip`. With `replace`, a sample chosen by
+ * the same seed takes its place, so that no other sample moves; otherwise the result is undefined.
  */
-export async function batchOfSamples(
-  data: ArrayDataset | IndexedDataset,
-  chosen: readonly number[],
-  { seed, first }: { seed: number; first: number },
-): Promise<Batch> {
-  if ('getItem' in data) {
-    return joined(
-      await Promise.all(chosen.map(async (index, i) => data.getItem(index, generator(seed, first + i, 1)))),
-    );
+export async function loadSample(
+  data: IndexedDataset,
+  index: number,
+  { seed, position, skip, replace }: { seed: number; position: number; skip: SkipBudget['skip']; replace: boolean },
+): Promise<Batch | undefined> {
+  for (let attempt = 0; attempt <= maxReplacements; attempt++) {
+    const chosen = attempt === 0 ? index : Math.floor(generator(seed, position, 1 + attempt)() * data.numSamples);
+    try {
+      const item = await data.getItem(chosen, generator(seed, position, 1));
+      if (typeof item?.x !== 'object')
+        throw new ProgramError('badBatch', `getItem must return { x, y }, not ${textOf(item)}`);
+      rejectUnknownKeys('the result of getItem', item);
+      return item;
+    } catch (error) {
+      if (!(error instanceof SampleError)) throw error;
+      skip(error);
+      if (!replace) return undefined;
+    }
   }
+  throw new ProgramError('badBatch', `sample ${index} and ${maxReplacements} random others are corrupt; check the dataset`);
+}
+
+export function gather(data: ArrayDataset, chosen: readonly number[]): Batch {
   return mapBatch(data, (all) => {
     const size = all.length / data.numSamples;
     const batch = emptyLike(all, size * chosen.length);
@@ -93,9 +130,6 @@ export async function batchOfSamples(
 
 /** Concatenates single-sample batches. */
 function joined(parts: readonly Batch[]): Batch {
-  const wrong = parts.find((part) => typeof part?.x !== 'object');
-  if (wrong !== undefined) throw new ProgramError('badBatch', `getItem must return { x, y }, not ${textOf(wrong)}`);
-  for (const part of parts) rejectUnknownKeys('the result of getItem', part);
   return mapBatch(parts[0] as Batch, (first, feed) => {
     const arrays = parts.map((part) => dataOf(part, feed) ?? emptyLike(first, 0));
     const all = emptyLike(
@@ -111,8 +145,10 @@ function joined(parts: readonly Batch[]): Batch {
   });
 }
 
-const emptyLike = (array: BatchData, length: number): BatchData =>
-  array instanceof Int32Array ? new Int32Array(length) : new Float32Array(length);
+function emptyLike(array: BatchData, length: number): BatchData {
+  if (isPixels(array)) return Object.assign(new Uint8Array(length), { preprocessing: array.preprocessing });
+  return array instanceof Int32Array ? new Int32Array(length) : new Float32Array(length);
+}
 
 /** Throws {@link ProgramError} if the samples are plain arrays or tensors instead of typed arrays. */
 function checkTypedArrays({ x, y, sampleWeight }: ArrayDataset): void {

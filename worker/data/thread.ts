@@ -1,23 +1,28 @@
+import { availableParallelism } from 'node:os';
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
 import { failureOf } from '../errors/classify.ts';
 import type { Example } from '../graph/example.ts';
 import { loadProgram, moduleFile } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { ProgramError } from '../program/program-error.ts';
+import { loaderLimits } from './loader/sizing.ts';
 import type { FromData, OpenRequest, ToData } from './messages.ts';
 import { ProgramData } from './program-data.ts';
 import { writeBatches } from './queue.ts';
 
 const port = parentPort as MessagePort;
 const post = (message: FromData) => port.postMessage(message);
-const { program, directory, rawParameters, context } = workerData as OpenRequest;
+const request = workerData as OpenRequest;
+const { program, directory, rawParameters, context } = request;
 const failed = (error: unknown) =>
   post({ kind: 'failed', failure: failureOf(error, undefined, moduleFile(program, directory)) });
 
 /** Opens the program's data, and then fills the queues that the compute thread sends. */
 async function serveData(): Promise<void> {
   const loaded = await loadProgram(program, directory);
-  const data = await ProgramData.open(loaded, { ...context, parameters: parseParameters(loaded, rawParameters) });
+  const data = await ProgramData.open(loaded, { ...context, parameters: parseParameters(loaded, rawParameters) }, {
+ warn: (message) => post({ kind: 'warning', message }),
+ pool: { request, limits: loaderLimits(process.env, availableParallelism()) } });
   const { example, samples } = data;
   post({ kind: 'opened', example: example && withoutInput(example), samples });
   port.on('message', (order: ToData) => {

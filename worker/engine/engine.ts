@@ -30,7 +30,7 @@ export interface Engine extends Updates, Diagnostics {
   readonly convolutions?: ConvolutionChoices | undefined;
   /** GPU-to-GPU all-reduce. If absent, gradients are reduced on the host. */
   readonly exchange?: DeviceAllReduce | undefined;
-  /** Copies row-major `data` into a new tensor. */
+  /** Copies row-major `data` into a new tensor. A Uint8Array for a float32 tensor is cast on the device. */
   upload(data: HostData, shape: readonly number[], dtype: DType): Handle;
   /** Creates a uniform random float32 tensor. All engines produce the same values. */
   uniform(shape: readonly number[], uniform: Uniform): Handle;

@@ -5,7 +5,7 @@ import type { DType, HostData } from './tensor.ts';
 export function ofType(data: HostData, dtype: DType): HostData {
   switch (dtype) {
     case 'float32':
-      return data instanceof Float32Array ? data : Float32Array.from(data);
+      return data instanceof Float32Array ? data : new Float32Array(data);
     case 'int32':
       return data instanceof Int32Array ? data : Int32Array.from(data);
     case 'bool':

@@ -25,6 +25,7 @@ import { fusedLoss, lossOf, regularized } from './loss/loss.ts';
 import { computeMetrics, meanOf, yOf } from './loss/metrics.ts';
 import { type Objective, objectiveOf } from './loss/objective.ts';
 import { buildModel, type CaptureRequest, exampleFor, outputsOf, weightOrigins } from './model.ts';
+import { normalizeInput } from './normalize-input.ts';
 import { prune } from './prune.ts';
 import { type RecordedWeight, Recording } from './recording.ts';
 
@@ -45,9 +46,9 @@ export interface CapturedTraining {
 export async function captureTraining<P>(request: CaptureRequest<P>): Promise<CapturedTraining> {
   return capture(request, (session) => {
     const { recording, model, backend } = session;
-    const feeds = inputFeeds(session, request.batchSize);
+    const feeds = inputFeeds(session, request);
     const run = forward(session, () => {
-      const predictions = predict(session, feeds.tensors, true);
+      const predictions = predict(session, feeds, true);
       const objective = objectiveOf(request.program.loss, outputsOf(model, predictions), exampleFor(request, model));
       const fed = feedTargets(session, objective, feeds);
       const total = lossOf(objective, fed, scoresOf(recording, predictions, objective), fusedLoss);
@@ -94,7 +95,7 @@ export interface EvaluationGraph {
 export async function captureEvaluation<P>(request: ForwardRequest<P>): Promise<EvaluationGraph> {
   return capture(request, (session) => {
     const { recording, model } = session;
-    const feeds = inputFeeds(session, request.batchSize);
+    const feeds = inputFeeds(session, request);
     const { result } = forward(session, () => {
       const { predictions, objective, scores } = infer(session, request, feeds);
       const fed = feedTargets(session, objective, feeds);
@@ -118,7 +119,7 @@ export async function captureEvaluation<P>(request: ForwardRequest<P>): Promise<
 }
 
 function infer<P>(session: Session, request: CaptureRequest<P>, feeds: Feeds) {
-  const predictions = predict(session, feeds.tensors, false);
+  const predictions = predict(session, feeds, false);
   const objective = objectiveOf(
     request.program.loss,
     outputsOf(session.model, predictions),
@@ -185,16 +186,17 @@ interface Feeds {
   tensors: Tensor[];
 }
 
-function inputFeeds({ model, recording }: Session, batchSize: number): Feeds {
+function inputFeeds<P>({ model, recording }: Session, { batchSize, example }: CaptureRequest<P>): Feeds {
   const tensors = model.inputs.map((input) => {
     const shape = [batchSize, ...input.shape.slice(1)] as number[];
     return recording.feed(shape, (input.dtype ?? 'float32') as DType);
   });
-  const list = tensors.map((tensor, index) => ({
-    part: 'x' as const,
-    name: tensors.length === 1 ? 'x' : (model.inputNames[index] ?? `x${index}`),
-    value: recording.valueOf(tensor),
-  }));
+  const list = tensors.map((tensor, index): Feed => {
+    const name = tensors.length === 1 ? 'x' : (model.inputNames[index] ?? `x${index}`);
+    const preprocessing = example?.metadata?.preprocessing?.[name];
+    const isImage = tensor.dtype === 'float32' && preprocessing?.shape.join() === tensor.shape.slice(1).join();
+    return { part: 'x', name, value: recording.valueOf(tensor), ...(isImage && { preprocessing }) };
+  });
   return { list, tensors };
 }
 
@@ -243,7 +245,8 @@ interface Taping {
   state: { activeTape: TapeNode[] };
 }
 
-function predict({ model }: Session, inputs: Tensor[], training: boolean): Tensor[] {
+function predict({ model }: Session, { tensors, list }: Feeds, training: boolean): Tensor[] {
+  const inputs = tensors.map((tensor, index) => normalizeInput(tensor, list[index]?.preprocessing));
   return [model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training }) as Tensor | Tensor[]].flat();
 }
 

@@ -1,5 +1,7 @@
 import type { Batch, BatchData } from '../program/define.ts';
+import { isPixels, normalized, type Preprocessing } from '../program/pixels.ts';
 import type { Feed } from './graph.ts';
+import type { ModelMetadata } from './saved-model.ts';
 
 /** An example batch, used to infer the dtype and length of y and whether there are sample weights. */
 export interface Example extends Batch {
@@ -7,6 +9,23 @@ export interface Example extends Batch {
   isElement?: boolean;
   /** Explicit sample count, for an example whose x was dropped by the data thread. */
   samples?: number;
+  metadata?: ModelMetadata;
+}
+
+/** Moves the preprocessing of a batch's images to `metadata`, since arrays lose their properties between threads. */
+export function exampleOf(batch: Batch, classes: readonly string[] | undefined): Example {
+  const inputs: [string, Preprocessing][] = [];
+  let hasImages = false;
+  // A null y is reported when the batch is checked.
+  const converted = mapBatch({ ...batch, ...(batch.y === null && { y: {} }) }, (array, { part, name }) => {
+    if (!isPixels(array)) return array;
+    hasImages = true;
+    if (part !== 'x') return normalized(array);
+    inputs.push([name, array.preprocessing]);
+    return array;
+  });
+  const metadata = { ...(classes && { classes }), ...(inputs.length > 0 && { preprocessing: Object.fromEntries(inputs) }) };
+  return { ...(hasImages ? converted : batch), ...(Object.keys(metadata).length > 0 && { metadata }) };
 }
 
 /** Resizes the example to `samples` samples. `perSample` is the element count of one sample in the first input. */

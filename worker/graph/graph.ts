@@ -1,3 +1,4 @@
+import type { Preprocessing } from '../program/pixels.ts';
 import type { Format } from '../engine/formats.ts';
 import type { KernelCall } from '../engine/kernel-call.ts';
 import type { DType } from '../engine/tensor.ts';
@@ -77,6 +78,8 @@ export interface Feed {
   /** The key within that part of the batch, or the part's name if it is a single array. */
   name: string;
   value: ValueId;
+  /** Set for an image that is uploaded as uint8 and normalized by the graph. */
+  preprocessing?: Preprocessing;
 }
 
 /**

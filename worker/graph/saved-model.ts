@@ -1,3 +1,5 @@
+import type { Preprocessing } from '../program/pixels.ts';
+
 /** One named float32 tensor of the training state: a variable, or an optimizer slot `<variable>/<slot>`. */
 export interface StateTensor {
   name: string;
@@ -11,4 +13,13 @@ export interface SavedModel {
   topology: Readonly<Record<string, unknown>>;
   /** All weights in layer order, with their checkpoint names and their tf.layers names. */
   weights: readonly { name: string; layersName: string }[];
+  metadata?: ModelMetadata | undefined;
+}
+
+/** What inference needs to know about the training data. */
+export interface ModelMetadata {
+  /** Class names by label. */
+  classes?: readonly string[];
+  /** Of each image input, by its key in the batch's `x`; `x` if that is a single array. */
+  preprocessing?: Readonly<Record<string, Preprocessing>>;
 }

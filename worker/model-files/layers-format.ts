@@ -4,7 +4,7 @@ import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
 
 /** A model to export: its topology and all weight values. */
 export interface TrainedModel {
-  layers: Pick<SavedModel, 'topology' | 'weights'>;
+  layers: SavedModel;
   /** Keyed by weight name. */
   tensors: ReadonlyMap<string, StateTensor>;
   history?: History | undefined;
@@ -35,6 +35,7 @@ export function layersFormat({ layers, tensors }: TrainedModel): ModelFile[] {
     generatedBy: 'Hayate',
     convertedBy: null,
     modelTopology: layers.topology,
+    userDefinedMetadata: layers.metadata,
     weightsManifest: [{ paths: [file], weights: manifest }],
   };
   return [

@@ -66,5 +66,7 @@ export function safetensorsFile({ layers, tensors }: TrainedModel): ModelFile {
   const data = weights.map(
     (tensor) => new Uint8Array(tensor.data.buffer, tensor.data.byteOffset, tensor.data.byteLength),
   );
-  return { name: 'model.safetensors', chunks: [safetensorsHeader(weights, { format: 'hayate' }), ...data] };
+  const entries = Object.entries(layers.metadata ?? {}).map(([key, value]) => [key, JSON.stringify(value)] as const);
+  const metadata = { format: 'hayate', ...Object.fromEntries(entries) };
+  return { name: 'model.safetensors', chunks: [safetensorsHeader(weights, metadata), ...data] };
 }

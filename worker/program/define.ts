@@ -115,7 +115,8 @@ export interface ArrayDataset extends Batch {
 
 /**
  * A dataset that loads samples on demand, like a map-style `Dataset` in PyTorch. Hayate shuffles the indices every
- * epoch, and each rank loads only its shard. An error in `getItem` fails the job.
+ * epoch, and each rank loads only its shard. If loading is slow, more threads call the program's `data`, which must
+ * return the same dataset each time. An error in `getItem` fails the job, unless it is a skipped `SampleError`.
  * @example
  * const squares: IndexedDataset = {
  *   numSamples: 100,
@@ -130,6 +131,8 @@ export interface IndexedDataset {
    * concurrently. Use `random` for augmentation: it is like `Math.random`, but reproducible after a restart.
    */
   getItem: (index: number, random: () => number) => Batch | Promise<Batch>;
+  /** Class names by label, which are saved with the model. Validation data with other classes fails the job. */
+  classes?: readonly string[];
 }
 
 /**
@@ -164,7 +167,7 @@ export type IterableDataset = (AsyncIterable<Batch> | Iterable<Batch>) & {
 /**
  * Any form of training or validation data, like the `x` of Keras's `fit`.
  * @example
- * const data: Dataset = imageFolder('/data/train', { height: 224, width: 224 });
+ * const data: Dataset = imageFolder('/data/train', { transforms: [transforms.resize([224, 224])] });
  */
 export type Dataset = IterableDataset | ArrayDataset | IndexedDataset | TfDataset;
 
@@ -199,7 +202,7 @@ export type Metrics<Y = Tensor, Prediction = Tensor> = readonly (
  * Keras's `validation_data`, `EarlyStopping` and `ModelCheckpoint(save_best_only=True)` in one. Validation always
  * computes the loss, and always runs after the last step.
  * @example
- * const data = () => imageFolder('/data/validation', { height: 32, width: 32 });
+ * const data = () => imageFolder('/data/validation');
  * const validation: ValidationOptions = { data, metrics: ['accuracy'], everyEpochs: 1, patience: 3 };
  */
 export interface ValidationOptions<P = unknown, Y = Tensor, Prediction = Tensor> {

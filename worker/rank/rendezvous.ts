@@ -54,14 +54,14 @@ export async function rendezvous(
   const plan = planAllReduce({ buckets, worldSize, ranksPerHost, constants, order, algorithm, ...backend.sizes });
   const allReduce = await backend.open(plan);
 
-  const steps = totalSteps(config.training, built.datasetSize);
+  const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) => totalSteps(config.training, built.datasetSize, start);
   const requirements = { jobUid: config.job.uid, initial: built.initial, steps };
   const { state: found, outcome, unusable, isFromOtherJob, history } = await restore(context, built.initial, steps);
   const first = found === built.initial ? await firstState(context, built) : { state: found };
   const { state: local, initialWeights } = first;
   saver?.markUnusable(unusable);
   saver?.setModel(built.model, local.frozen);
-  if (local.step < steps) await saver?.checkFreeSpace(local);
+  if (local.step < steps(local)) await saver?.checkFreeSpace(local);
   if (isFromOtherJob === true) saver?.save(local, history);
   const digests = await digestState(local);
   coordinator?.offerState(encodeCheckpoint(config.job.uid, local, digests.tensors));
@@ -69,7 +69,7 @@ export async function rendezvous(
     plan: [
       { name: 'the training program', digest: sha256(context.program) },
       { name: 'the training settings', digest: trainingDigest(config) },
-      { name: 'the number of steps', digest: sha256({ steps }) },
+      { name: 'the number of steps', digest: sha256({ steps: steps() }) },
       { name: 'the graph and its memory plan', digest: built.planHash },
       { name: 'the all-reduce plan', digest: sha256(plan) },
     ],
@@ -77,12 +77,13 @@ export async function rendezvous(
     stateDigest: digests.state,
     finished: outcome !== undefined,
   });
-  const common = { built, steps, plan, constants, allReduce, isFinished: start.finished };
-  if (!start.fetching.includes(config.rank)) return { ...common, state: local, outcome, history, initialWeights };
+  const common = { built, plan, constants, allReduce, isFinished: start.finished };
+  if (!start.fetching.includes(config.rank)) return { ...common, steps: steps(local), state: local, outcome, history, initialWeights };
 
   log.info(`fetching rank 0's state of step ${start.step}: the local state differs`);
   const bytes = await member.fetchState(maxCheckpointBytes(built.initial));
-  return { ...common, state: await verifyState(bytes, requirements, start.stateDigest, config.rank) };
+  const state = await verifyState(bytes, requirements, start.stateDigest, config.rank);
+  return { ...common, steps: steps(state), state };
 }
 
 function sha256(value: object): string {

@@ -6,7 +6,7 @@ import { digestState } from '../checkpoint/digest.ts';
 import { disk } from '../checkpoint/directory.ts';
 import type { History } from '../checkpoint/history.ts';
 import { earlierJob, missingJobMessage } from '../checkpoint/jobs.ts';
-import { type CheckpointSearch, readConvolutions, readNewest } from '../checkpoint/read.ts';
+import { type CheckpointRequirements, type CheckpointSearch, readConvolutions, readNewest } from '../checkpoint/read.ts';
 import { type RunResult, readResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { changesBetween } from '../program/source-files.ts';
@@ -36,7 +36,7 @@ export interface Restored {
  * `initial`. Rank 0 is authoritative, and ranks with a different state later fetch it. Rank 0 throws WorkerError if the
  * checkpoint does not match the program or model, or if resumeFrom has no checkpoint.
  */
-export async function restore(context: Context, initial: TrainingState, steps: number): Promise<Restored> {
+export async function restore(context: Context, initial: TrainingState, steps: CheckpointRequirements['steps']): Promise<Restored> {
   const { config, log } = context;
   const own = await findCheckpoint(context, initial, steps, config.job.uid);
   const unusable = own.skipped.map(({ file }) => file);
@@ -96,7 +96,7 @@ export function trainingDigest(config: WorkerConfig): string {
 async function findCheckpoint(
   context: Context,
   initial: TrainingState,
-  steps: number,
+  steps: CheckpointRequirements['steps'],
   jobUid: string,
 ): Promise<CheckpointSearch> {
   const requirements = { jobUid, initial, steps };
@@ -111,7 +111,7 @@ async function findCheckpoint(
 async function findInEarlierJob(
   context: Context,
   initial: TrainingState,
-  steps: number,
+  steps: CheckpointRequirements['steps'],
   name: string,
 ): Promise<CheckpointSearch> {
   const { namespace, uid } = context.config.job;

@@ -15,7 +15,7 @@ export interface Validator {
 
 /** Returns undefined if the program has no validation data or the request disables validation. */
 export function openValidator(
-  { training, rank, worldSize, steps, reportValidation, clock, post, stopAfter }: RunRequest,
+  { training, state, rank, worldSize, steps, reportValidation, clock, post, stopAfter }: RunRequest,
   trainer: Trainer,
 ): Validator | undefined {
   const { validation, request, data, optimizer } = training;
@@ -38,6 +38,7 @@ export function openValidator(
     steps,
     globalBatchSize,
     samples: data.samples,
+    start: state,
     gradientAccumulationSteps,
   });
   // With a single validation, the final model is also the best one.

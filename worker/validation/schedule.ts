@@ -6,6 +6,8 @@ export interface ScheduleInputs {
   globalBatchSize: number;
   /** Samples per epoch, or undefined if the program does not declare it. */
   samples: number | undefined;
+  /** The state that training resumes from, which may have been trained with another batch size. */
+  start?: { step: number; samples?: number | undefined };
   /** Validation runs only directly after an update. */
   gradientAccumulationSteps: number;
 }
@@ -23,12 +25,13 @@ export function checkEpochs(
 /** Returns a predicate for whether validation is due after a step. It is always due after the last step. */
 export function validationSchedule(
   { everySteps, everyEpochs }: Pick<ValidationOptions, 'everySteps' | 'everyEpochs'>,
-  { steps, globalBatchSize, samples, gradientAccumulationSteps }: ScheduleInputs,
+  { steps, globalBatchSize, samples, start, gradientAccumulationSteps }: ScheduleInputs,
 ): (step: number) => boolean {
+  const offset = start?.samples === undefined ? 0 : start.samples - start.step * globalBatchSize;
   const countBy = (step: number): number => {
     if (everySteps !== undefined) return Math.floor(step / everySteps);
     if (everyEpochs === undefined || samples === undefined) return 0;
-    return Math.floor((step * globalBatchSize) / (everyEpochs * samples));
+    return Math.floor(Math.max(0, offset + step * globalBatchSize) / (everyEpochs * samples));
   };
   return (step) => step === steps || countBy(step) > countBy(Math.max(0, step - gradientAccumulationSteps));
 }

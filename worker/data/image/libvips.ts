@@ -58,3 +58,18 @@ function isCompleteJpeg(image: Image): boolean {
   if (!(image instanceof Uint8Array)) return false;
   return image[0] === 0xff && image[1] === 0xd8 && image.at(-2) === 0xff && image.at(-1) === 0xd9;
 }
+
+/** Enough to keep libuv's pool busy. */
+let freeSlots = 2 * (Number(process.env['UV_THREADPOOL_SIZE']) || 4);
+const waiting: (() => void)[] = [];
+
+/** Limits the number of full-size images that this thread holds, however many samples are prefetched. */
+export async function withDecoderSlot<T>(body: () => Promise<T>): Promise<T> {
+  if (freeSlots-- <= 0) await new Promise<void>((resolve) => waiting.push(resolve));
+  try {
+    return await body();
+  } finally {
+    freeSlots++;
+    waiting.shift()?.();
+  }
+}

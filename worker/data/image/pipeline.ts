@@ -2,7 +2,7 @@ import type { Pixels, Transform } from '../../program/pixels.ts';
 import { ProgramError } from '../../program/program-error.ts';
 import { type Bitmap, crop, flipHorizontally, toGrayscale } from './bitmap.ts';
 import { centerRegion, randomRegion, resizedSize } from './geometry.ts';
-import { decode, type Image, resample } from './libvips.ts';
+import { decode, type Image, resample, withDecoderSlot } from './libvips.ts';
 
 /**
  * Decodes a JPEG, PNG, WebP or TIFF file to RGB, applies its EXIF orientation and then `transforms`, like torchvision's
@@ -21,7 +21,7 @@ export async function decodeImage(
 ): Promise<Pixels> {
   checkTransforms(transforms);
   if (!(bytes instanceof Uint8Array)) throw new TypeError(`decodeImage needs a Uint8Array, not ${typeof bytes}`);
-  return toPixels(await applyTransforms(bytes, transforms, random), transforms);
+  return toPixels(await withDecoderSlot(() => applyTransforms(bytes, transforms, random)), transforms);
 }
 
 function missingRandom(): never {

@@ -20,6 +20,7 @@ import { kernels } from './kernels/table.ts';
 import { Ops, type Tensor } from './ops.ts';
 import type { OwnOp } from './own-ops.ts';
 import { UpdateRequest } from './update-request.ts';
+import { uploadUint8 } from './upload-uint8.ts';
 
 const average = { kind: 'average' } as const;
 
@@ -66,6 +67,7 @@ export class NativeEngine implements Engine {
       const made = `a tensor of shape [${shape.join(', ')}]`;
       throw new EngineError('kernelFailed', `${data.length} elements do not make ${made}`);
     }
+    if (data instanceof Uint8Array && dtype === 'float32') return uploadUint8(this.ops, data, [...shape]);
     return this.ops.upload(ofType(data, dtype), { shape: [...shape], dtype });
   }
 

@@ -8,14 +8,14 @@ import { configVariable } from '@hayate/crds/worker-config.ts';
 export function opThreads(env: Readonly<Record<string, string | undefined>>, cores: number): number {
   const wanted = Number(env['HAYATE_NATIVE_THREADS']);
   if (Number.isInteger(wanted) && wanted > 0) return wanted;
-  const isShared = env['HAYATE_HOSTS_FILE'] !== undefined;
-  return Math.max(1, Math.floor(cores / ranksHere(env[configVariable], isShared)));
+  return Math.max(1, Math.floor(cores / ranksSharingCores(env)));
 }
 
 /** Number of ranks that share the cores, from the worker's configuration. If that cannot be read, others report it. */
-function ranksHere(document: string | undefined, isShared: boolean): number {
+export function ranksSharingCores(env: Readonly<Record<string, string | undefined>>): number {
+  const isShared = env['HAYATE_HOSTS_FILE'] !== undefined;
   try {
-    const { worldSize, processesPerWorker = 1 } = JSON.parse(document ?? '') as Record<string, unknown>;
+    const { worldSize, processesPerWorker = 1 } = JSON.parse(env[configVariable] ?? '') as Record<string, unknown>;
     const ranks = isShared ? worldSize : processesPerWorker;
     return typeof ranks === 'number' && ranks >= 1 ? ranks : Infinity;
   } catch {

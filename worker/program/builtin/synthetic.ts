@@ -38,10 +38,10 @@ const distinct = 61;
  * batch. Batches are views of one array, so benchmarks do not measure data loading.
  */
 export function* syntheticImages(context: DataContext<ImageParameters>): Generator<Batch> {
-  const { rank, worldSize, batchSize, seed, startStep } = context;
+  const { rank, worldSize, batchSize, seed, startSample } = context;
   const { x, y, pixels } = ring(context);
-  for (let step = startStep; ; step++) {
-    const first = ((step * worldSize + rank) * batchSize + seed) % distinct;
+  for (let position = startSample + rank * batchSize; ; position += worldSize * batchSize) {
+    const first = (position + seed) % distinct;
     yield { x: x.subarray(first * pixels, (first + batchSize) * pixels), y: y.subarray(first, first + batchSize) };
   }
 }

@@ -135,7 +135,9 @@ class Compute {
   }
 
   async #start({ state, allReduce }: Start): Promise<void> {
-    const { training, config, steps } = this.#requireBuilt();
+    const { training, config } = this.#requireBuilt();
+    const steps = totalSteps(config.training, training.data.samples, state);
+    this.#built = { training, config, steps };
     this.#stepsDone = state.step;
     const finished = await runTraining({
       training,

@@ -29,6 +29,7 @@ import {
 } from './report.ts';
 
 interface RestoredRun {
+  state?: { step: number; samples?: number | undefined };
   /** Set if an earlier attempt finished training. */
   outcome?: RunResult | undefined;
   history?: History | undefined;
@@ -116,7 +117,7 @@ export class Telemetry {
       ...this.#run,
       built,
       agreed,
-      totalSteps: totalSteps(this.#context.config.training, built.datasetSize),
+      totalSteps: totalSteps(this.#context.config.training, built.datasetSize, earlier.state),
       step,
       spans,
       validations,

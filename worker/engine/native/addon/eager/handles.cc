@@ -18,6 +18,7 @@ size_t ElementBytes(TF_DataType type) {
     case TF_FLOAT:
     case TF_INT32:
     case TF_BOOL:
+    case TF_UINT8:
     case TF_INT64:
     case TF_HALF:
     case TF_BFLOAT16:

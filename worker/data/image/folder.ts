@@ -1,0 +1,114 @@
+import { closeSync, constants, fstatSync, openSync, readFileSync } from 'node:fs';
+import path from 'node:path';
+import { fileURLToPath } from 'node:url';
+import type { IndexedDataset } from '../../program/define.ts';
+import type { Pixels, Transform } from '../../program/pixels.ts';
+import { adviceOnPath, ProgramError, textOf } from '../../program/program-error.ts';
+import { SampleError } from '../sample-error.ts';
+import { rejectUnknownKeys } from '../samples.ts';
+import { dataScope, sharedAcrossThreads } from '../scope.ts';
+import { createCache, readCache, writeCache } from './cache.ts';
+import { withDecoderSlot } from './libvips.ts';
+import { type Listing, listImages, pathAt, subdirectories } from './listing.ts';
+import { applyTransforms, checkTransforms, toPixels } from './pipeline.ts';
+
+export interface ImageFolderOptions {
+  /** Applied in order. All images must end up with the size of the model's input. */
+  transforms?: readonly Transform[];
+  /** Class names by label; other subdirectories are ignored. Default: those of the program's first folder, sorted. */
+  classes?: readonly string[];
+  /** Memory per rank for images as they are before the first random transform. Default: 0, no cache. */
+  cacheBytes?: number;
+}
+
+export interface ImageFolder extends IndexedDataset {
+  classes: readonly string[];
+  getItem: (index: number, random?: () => number) => Promise<{ x: Pixels; y: Int32Array }>;
+}
+
+const maxFileBytes = 256 << 20;
+
+/**
+ * A dataset of the images below `folder/CLASS/`, with the files and labels of torchvision's `ImageFolder`. `x` is the
+ * result of `decodeImage`, and `y` the index into `classes`. Validation uses the classes of the training folder.
+ * @throws ProgramError if the folder is unreadable or has no images; `getItem` rejects with a SampleError
+ * @example
+ * const data = () => imageFolder('/data/train', { transforms: [transforms.randomResizedCrop(224)] });
+ */
+export function imageFolder(folder: string | URL, options: ImageFolderOptions = {}): ImageFolder {
+  rejectUnknownKeys('the second argument of imageFolder', options, ['transforms', 'classes', 'cacheBytes']);
+  const { transforms = [], cacheBytes = 0 } = options;
+  checkTransforms(transforms);
+  if (!(Number.isFinite(cacheBytes) && cacheBytes >= 0))
+    throw new ProgramError('badBatch', `cacheBytes must be a number of bytes, not ${textOf(cacheBytes)}`);
+  const root = folder instanceof URL ? fileURLToPath(folder) : folder;
+  const { classes, listing } = scan(root, options.classes);
+  const numSamples = listing.labels.length;
+
+  const firstRandom = transforms.findIndex(({ kind }) => kind.startsWith('random'));
+  const cached = firstRandom < 0 ? transforms : transforms.slice(0, firstRandom);
+  const key = JSON.stringify(['imageCache', root, classes, cached, cacheBytes]);
+  const cache = cacheBytes > 0 ? sharedAcrossThreads(key, () => createCache(numSamples, cacheBytes)) : undefined;
+  const load = async (file: string, index: number, random: (() => number) | undefined) => {
+    if (cache === undefined) return applyTransforms(readImageFile(file), transforms, random);
+    const image = readCache(cache, index) ?? (await applyTransforms(readImageFile(file), cached));
+    writeCache(cache, index, image);
+    return applyTransforms(image, transforms.slice(cached.length), random);
+  };
+
+  const getItem: ImageFolder['getItem'] = async (index, random) => {
+    const label = listing.labels[index];
+    if (label === undefined) throw new RangeError(`${root} has ${numSamples} images, but none with index ${index}`);
+    const file = path.join(root, pathAt(listing, index));
+    try {
+      const image = await withDecoderSlot(() => load(file, index, random));
+      return { x: toPixels(image, transforms), y: Int32Array.of(label) };
+    } catch (error) {
+      throw error instanceof ProgramError ? error : new SampleError(file, `sample ${index}`, error);
+    }
+  };
+  return { numSamples, getItem, classes };
+}
+
+function scan(root: string, given: readonly string[] | undefined): { classes: readonly string[]; listing: Listing } {
+  const scope = dataScope();
+  const invalid = (problem: string, cause?: unknown) => new ProgramError('badBatch', `${root} ${problem}`, { cause });
+  const readOnce = <T>(key: unknown, read: () => T) => {
+    try {
+      return sharedAcrossThreads(JSON.stringify(['imageFolder', root, key]), read);
+    } catch (error) {
+      throw invalid(`cannot be read: ${String(error)}${adviceOnPath(error)}`, error);
+    }
+  };
+  const found = readOnce('subdirectories', () => subdirectories(root));
+  const classes = given ?? scope.classes ?? found;
+  const unknown = [...new Set(found).difference(new Set(classes))];
+  if (given === undefined && unknown.length > 0)
+    throw invalid(`has classes that the training data lacks: ${names(unknown)}; remove them or set classes`);
+  const listing = readOnce(classes, () => listImages(root, classes));
+  if (listing.labels.length === 0)
+    throw invalid(`needs one subdirectory per class, with image files; it has ${names(found) || 'none'}`);
+  // A stray directory such as .ipynb_checkpoints would shift the labels.
+  if (classes === found && listing.empty.length > 0)
+    throw invalid(`has no images in ${names(listing.empty)}; remove these directories or set classes`);
+  const { count, examples } = listing.ignored;
+  if (count > 0) scope.warn(`${root}: ignored ${count} entries that are not images of a class, such as ${names(examples)}`);
+  scope.classes ??= classes;
+  return { classes, listing };
+}
+
+const names = (list: readonly string[]) => list.slice(0, 10).join(', ') + (list.length > 10 ? ', …' : '');
+
+/** Synchronous, since asynchronous reads would queue behind the decoders in libuv's pool. */
+function readImageFile(file: string): Uint8Array {
+  // Opening a FIFO would block without O_NONBLOCK.
+  const descriptor = openSync(file, constants.O_RDONLY | constants.O_NONBLOCK);
+  try {
+    const stats = fstatSync(descriptor);
+    if (!stats.isFile()) throw new Error('it is not a regular file');
+    if (stats.size > maxFileBytes) throw new Error(`it is larger than ${maxFileBytes >> 20} MiB`);
+    return readFileSync(descriptor);
+  } finally {
+    closeSync(descriptor);
+  }
+}

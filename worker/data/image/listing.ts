@@ -1,0 +1,89 @@
+import { type Dirent, readdirSync, realpathSync, statSync } from 'node:fs';
+import path from 'node:path';
+
+/** The files of an image folder, packed into shared memory so that all loader threads use one copy. */
+export interface Listing {
+  /** Relative paths in UTF-8. Path i spans `offsets[i]` to `offsets[i + 1]`. */
+  paths: SharedArrayBuffer;
+  offsets: Float64Array;
+  labels: Int32Array;
+  /** Class directories without images. */
+  empty: string[];
+  ignored: { count: number; examples: string[] };
+}
+
+/** torchvision's IMG_EXTENSIONS. */
+const extensions = /\.(jpe?g|png|ppm|bmp|pgm|tiff?|webp)$/i;
+
+export function subdirectories(root: string): string[] {
+  const entries = readdirSync(root, { withFileTypes: true });
+  return sorted(entries.filter(isDirectory).map(({ name }) => name));
+}
+
+/** Lists the images of `classes` in the order of torchvision's `make_dataset`. */
+export function listImages(root: string, classes: readonly string[]): Listing {
+  const ignored: Listing['ignored'] = { count: 0, examples: [] };
+  const ignore = (file: string) => {
+    if (ignored.count++ < 3) ignored.examples.push(file);
+  };
+  const present = new Set(subdirectories(root)).intersection(new Set(classes));
+  for (const name of sorted(readdirSync(root))) if (!present.has(name)) ignore(name);
+  const files: string[] = [];
+  const labels: number[] = [];
+  const empty: string[] = [];
+  for (const [label, name] of classes.entries()) {
+    if (!present.has(name)) continue;
+    const directories = new Map(walk(root, name, [realpathSync(root)]));
+    for (const directory of sorted([...directories.keys()])) {
+      for (const file of directories.get(directory) ?? []) {
+        if (extensions.test(file)) {
+          files.push(`${directory}/${file}`);
+          labels.push(label);
+        } else ignore(`${directory}/${file}`);
+      }
+    }
+    if (labels.at(-1) !== label) empty.push(name);
+  }
+  return { ...pack(files, labels), empty, ignored };
+}
+
+export function pathAt({ paths, offsets }: Listing, index: number): string {
+  return Buffer.from(paths).toString('utf8', offsets[index], offsets[index + 1]);
+}
+
+/** Yields each directory with its files. Follows symbolic links, except those that form a cycle. */
+function* walk(root: string, directory: string, ancestors: readonly string[]): Generator<[string, string[]]> {
+  const real = realpathSync(path.join(root, directory));
+  if (ancestors.includes(real)) return;
+  const files: string[] = [];
+  for (const entry of readdirSync(real, { withFileTypes: true })) {
+    if (isDirectory(entry)) yield* walk(root, `${directory}/${entry.name}`, [...ancestors, real]);
+    else files.push(entry.name);
+  }
+  yield [directory, sorted(files)];
+}
+
+function isDirectory(entry: Dirent): boolean {
+  if (!entry.isSymbolicLink()) return entry.isDirectory();
+  return statSync(path.join(entry.parentPath, entry.name), { throwIfNoEntry: false })?.isDirectory() === true;
+}
+
+/** By code point, as in Python. JavaScript's faster order by UTF-16 code unit differs only for surrogate pairs. */
+function sorted(names: string[]): string[] {
+  if (!names.some((name) => /[\ud800-\udfff]/.test(name))) return names.sort();
+  return names.sort((a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b)));
+}
+
+function pack(files: readonly string[], labelList: readonly number[]) {
+  const paths = new SharedArrayBuffer(files.reduce((sum, file) => sum + Buffer.byteLength(file), 0));
+  const offsets = new Float64Array(new SharedArrayBuffer(8 * (files.length + 1)));
+  const labels = new Int32Array(new SharedArrayBuffer(4 * files.length));
+  labels.set(labelList);
+  const bytes = Buffer.from(paths);
+  let end = 0;
+  for (const [index, file] of files.entries()) {
+    end += bytes.write(file, end);
+    offsets[index + 1] = end;
+  }
+  return { paths, offsets, labels };
+}

@@ -1,0 +1,40 @@
+import type { IndexedDataset } from '../../program/define.ts';
+import { type FeedSpec, feedsOf } from '../batch.ts';
+import type { PreparedBatch } from '../queue.ts';
+import { emptyFeeds, firstSamples, specsForBatchSize } from '../rows.ts';
+import type { SkippedSample } from '../sample-error.ts';
+import { loadSample } from '../samples.ts';
+
+export type DataPart = 'data' | 'validation.data';
+
+/** The loader's unit of work: consecutive samples of one batch. Its result is the same on every thread. */
+export interface Chunk {
+  part: DataPart;
+  specs: readonly FeedSpec[];
+  indices: readonly number[];
+  seed: number;
+  /** Position of the first sample in the global stream. */
+  first: number;
+}
+
+/** Loads and checks the samples. A corrupt one is replaced in training, and omitted in validation. */
+export async function loadChunk(
+  dataset: IndexedDataset,
+  { part, specs, indices, seed, first }: Chunk,
+  skip: (sample: SkippedSample) => void,
+): Promise<PreparedBatch> {
+  const replace = part === 'data';
+  const items = await Promise.all(
+    indices.map((index, at) => loadSample(dataset, index, { seed, position: first + at, skip, replace })),
+  );
+  const single = specsForBatchSize(specs, 1);
+  const feeds = emptyFeeds(specs, indices.length);
+  let samples = 0;
+  for (const [at, item] of items.entries()) {
+    if (item === undefined) continue;
+    const row = feedsOf(single, item, `sample ${indices[at]} of ${part}`);
+    for (const [feed, data] of row.entries()) feeds[feed]?.set(data, samples * data.length);
+    samples += 1;
+  }
+  return firstSamples({ samples: indices.length, feeds }, samples);
+}

@@ -1,0 +1,114 @@
+import { setImmediate } from 'node:timers/promises';
+import { getHeapStatistics } from 'node:v8';
+import type { IndexedDataset } from '../../program/define.ts';
+import { textOf } from '../../program/program-error.ts';
+import type { OpenRequest } from '../messages.ts';
+import type { PreparedBatch } from '../queue.ts';
+import type { DataScope } from '../scope.ts';
+import { type Chunk, type DataPart, loadChunk } from './chunk.ts';
+import { LoaderThread } from './loader-thread.ts';
+import { type LoaderLimits, threadsToAdd } from './sizing.ts';
+
+export interface PoolOptions {
+  /** How a loader thread opens the program. */
+  request: OpenRequest;
+  limits: LoaderLimits;
+}
+
+const intervalMs = 400;
+/** Memory of a thread outside of its heap, and of buffers that await garbage collection. */
+const threadOverheadBytes = 64 << 20;
+
+/** Loads chunks of indexed datasets: on the calling thread at first, and on loader threads if that is too slow. */
+export class LoaderPool {
+  readonly cores: number;
+  readonly #scope: DataScope;
+  /** Undefined if no threads may be started. */
+  #options: PoolOptions | undefined;
+  #threads: LoaderThread[] = [];
+  #interval = this.#newInterval();
+
+  constructor(scope: DataScope, options?: PoolOptions) {
+    this.#scope = scope;
+    this.#options = options;
+    this.cores = Math.max(options?.limits.cores ?? 1, options?.limits.threads ?? 1);
+  }
+
+  async load(dataset: IndexedDataset, chunk: Chunk): Promise<PreparedBatch> {
+    const { part } = chunk;
+    this.#start((this.#options?.limits.threads ?? 0) - this.#threads.length);
+    let idlest: LoaderThread | undefined;
+    for (const thread of this.#threads) {
+      if (!thread.parts.has(part)) this.#open(thread, part, dataset).catch((error) => this.#disable(textOf(error)));
+      if (thread.parts.get(part) === 'open' && thread.pending < (idlest?.pending ?? Infinity)) idlest = thread;
+    }
+    const { batch, skipped = [] } = (await idlest?.call({ kind: 'load', chunk })) ?? {};
+    for (const sample of skipped) this.#scope.skip(sample);
+    if (batch !== undefined) return batch;
+    // A chunk that failed on a thread is repeated here, which raises the error with its class and stack. Yielding first
+    // keeps a synchronous getItem from blocking this thread's messages.
+    await setImmediate();
+    return loadChunk(dataset, chunk, this.#scope.skip);
+  }
+
+  /** Awaits the chunk that is needed next. The time spent here decides whether the pool grows. */
+  async wait(loading: Promise<PreparedBatch>, part: DataPart): Promise<PreparedBatch> {
+    const startedMs = performance.now();
+    const batch = await loading;
+    const nowMs = performance.now();
+    this.#interval.waitedMs += nowMs - startedMs;
+    this.#interval.samples += batch.samples;
+    const isSettled = this.#threads.every(({ parts }) => parts.get(part) === 'open');
+    const elapsedMs = nowMs - this.#interval.startedMs;
+    if (isSettled && elapsedMs >= intervalMs) this.#grow(elapsedMs);
+    if (!isSettled || elapsedMs >= intervalMs) this.#interval = this.#newInterval();
+    return batch;
+  }
+
+  #newInterval() {
+    return { startedMs: performance.now(), waitedMs: 0, samples: 0, activeMs: this.#activeMs() };
+  }
+
+  #activeMs(): number {
+    if (this.#threads.length === 0) return performance.eventLoopUtilization().active;
+    return this.#threads.reduce((sum, { eventLoop }) => sum + eventLoop.active, 0);
+  }
+
+  #grow(elapsedMs: number): void {
+    if (this.#options === undefined || this.#options.limits.threads !== undefined) return;
+    const activeMs = this.#activeMs() - this.#interval.activeMs;
+    const heap = getHeapStatistics();
+    const load = {
+      threads: this.#threads.length,
+      starved: this.#interval.waitedMs / elapsedMs,
+      utilization: activeMs / elapsedMs / Math.max(1, this.#threads.length),
+      msPerSample: activeMs / this.#interval.samples,
+      threadBytes: threadOverheadBytes + heap.total_heap_size + heap.external_memory,
+      availableBytes: process.availableMemory(),
+    };
+    this.#start(threadsToAdd(load, this.#options.limits));
+  }
+
+  #start(count: number): void {
+    if (this.#options === undefined) return;
+    for (let started = 0; started < count; started++)
+      this.#threads.push(new LoaderThread(this.#options.request, (reason) => this.#disable(reason)));
+  }
+
+  async #open(thread: LoaderThread, part: DataPart, { numSamples }: IndexedDataset): Promise<void> {
+    thread.parts.set(part, 'opening');
+    const shared = new Map<string, unknown>();
+    for (const [key, value] of this.#scope.shared) shared.set(key, await value);
+    const { error } = await thread.call({ kind: 'open', part, numSamples, shared, classes: this.#scope.classes });
+    if (error === undefined) thread.parts.set(part, 'open');
+    else this.#disable(error);
+  }
+
+  /** Whether threads are started depends on timing, so a program that cannot run on them must not fail. */
+  #disable(reason: string): void {
+    if (this.#options === undefined) return;
+    this.#options = undefined;
+    this.#scope.warn(`data is loaded on a single thread, because a loader thread failed: ${reason}`);
+    for (const thread of this.#threads.splice(0)) thread.close();
+  }
+}

@@ -1,0 +1,41 @@
+import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
+import type { IndexedDataset } from '../../program/define.ts';
+import { loadProgram } from '../../program/load.ts';
+import { parseParameters } from '../../program/parameters.ts';
+import { textOf } from '../../program/program-error.ts';
+import { withTf } from '../../program/with-tf.ts';
+import type { OpenRequest } from '../messages.ts';
+import type { SkippedSample } from '../sample-error.ts';
+import { createScope, withScope } from '../scope.ts';
+import { type DataPart, loadChunk } from './chunk.ts';
+import type { LoaderRequest, LoaderResponse } from './messages.ts';
+
+const port = parentPort as MessagePort;
+const { program: source, directory, rawParameters, context } = workerData as OpenRequest;
+const program = await loadProgram(source, directory);
+const parameters = parseParameters(program, rawParameters);
+const datasets = new Map<DataPart, IndexedDataset>();
+
+async function respond(request: LoaderRequest): Promise<LoaderResponse> {
+  if (request.kind === 'load') {
+    const skipped: SkippedSample[] = [];
+    const skip = ({ file, position, message }: SkippedSample) => void skipped.push({ file, position, message });
+    return { batch: await loadChunk(datasets.get(request.chunk.part) as IndexedDataset, request.chunk, skip), skipped };
+  }
+  const { part, numSamples, shared, classes } = request;
+  // The data thread has already counted and logged what opening the dataset skips.
+  const dataset = await withScope({ ...createScope(Infinity), shared, classes }, () =>
+    (part === 'data' ? program : program.validation)?.data(withTf({ ...context, parameters })),
+  );
+  if (dataset?.numSamples !== numSamples)
+    return { error: `${part} returned ${numSamples} samples first, and then ${dataset?.numSamples}` };
+  datasets.set(part, dataset as IndexedDataset);
+  return {};
+}
+
+async function serve(id: number, request: LoaderRequest): Promise<void> {
+  const response = await respond(request).catch((error: unknown): LoaderResponse => ({ error: textOf(error) }));
+  port.postMessage({ id, response }, response.batch?.feeds.map(({ buffer }) => buffer as ArrayBuffer) ?? []);
+}
+
+port.on('message', ({ id, request }: { id: number; request: LoaderRequest }) => void serve(id, request));
