@@ -61,9 +61,9 @@ if (!parsed.ok || !choice.ok) {
   const ended = await launchRanks(launchOptions).catch((error) => terminate(terminationOf(error)));
   exit(ended.message, ended.exitCode);
 } else {
-  const { engine, settings, why } = choice;
+  const { engine, settings, reason } = choice;
   const where = `${settings.device}, ${settings.precision}`;
-  log.info(`rank ${rank} of ${parsed.config.worldSize}, engine ${engine}: ${why} (${where})`);
+  log.info(`rank ${rank} of ${parsed.config.worldSize}, engine ${engine}: ${reason} (${where})`);
   if (parsed.ignored.length > 0) {
     log.warn(
       `the operator has version ${parsed.config.version}; this worker does not know these fields and ignores them: ${parsed.ignored.join(', ')}`,

@@ -2,7 +2,8 @@
 
 images:
   # Required.
-  # Registry that you have pushed hayate-operator, hayate-worker and hayate-worker-gpu to, for example registry.example.com/ml.
+  # Registry that you have pushed hayate-operator, hayate-worker and hayate-worker-gpu to, for example
+  # registry.example.com/ml.
   registry: ""
   # Tag of the three images.
   # Defaults to the chart's appVersion.
@@ -14,9 +15,9 @@ images:
   pullSecrets: []
 
 # What to install.
-# cluster: the CRD and an operator that watches all namespaces; requires a cluster administrator.
-# namespace: only an operator for the release namespace; requires no permissions outside it, but the CRD must already be installed.
-# crd: only the TrainingJob CRD and its RBAC roles; requires a cluster administrator.
+# cluster: the CRD and an operator that watches all namespaces; requires a cluster administrator. namespace: only an
+# operator for the release namespace; requires no permissions outside it, but the CRD must already be installed. crd:
+# only the TrainingJob CRD and its RBAC roles; requires a cluster administrator.
 scope: cluster
 
 crds:

@@ -53,9 +53,9 @@ export function missingForPlan({ binaries }: BundlePlan, request: BundleRequest)
 }
 
 /** Lists the files of the addon and of the benchmark baselines, relative to the cache root. */
-export function cacheFilesOf({ root, addonFolder, device }: CachePaths): string[] {
+export function cacheFilesOf({ root, addonDirectory, device }: CachePaths): string[] {
   const compared = new RegExp(`^stock-tfjs-[\\d.]+-${device}$`);
-  const folders = [path.basename(addonFolder), ...readdirSync(root).filter((name) => compared.test(name))];
+  const folders = [path.basename(addonDirectory), ...readdirSync(root).filter((name) => compared.test(name))];
   return folders.flatMap((folder) =>
     readdirSync(path.join(root, folder), { recursive: true, withFileTypes: true })
       .filter((entry) => entry.isFile() && !/\.(map|md|d\.ts|h|cc)$/.test(entry.name))

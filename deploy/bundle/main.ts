@@ -1,6 +1,6 @@
 import { rmSync } from 'node:fs';
 import path from 'node:path';
-import { cachePaths, filesOfAddon, sourceFolder } from '../../worker/engine/install/cache.ts';
+import { cachePaths, filesOfAddon, sourceDirectory } from '../../worker/engine/install/cache.ts';
 import { releaseOf } from '../../worker/engine/install/release.ts';
 import { resolveAsNode } from '../../worker/program/resolution.ts';
 import { parseRequest } from './arguments.ts';
@@ -17,7 +17,7 @@ const root = path.resolve(import.meta.dirname, '../..');
 /** A separate entry, because only user programs import it. */
 const programApi = 'worker/api.ts';
 /** Needed at run time: the addon's cache directory is named after a hash of its sources. */
-const sourcesOfAddon = filesOfAddon().map((name) => path.join(path.relative(root, sourceFolder), name));
+const sourcesOfAddon = filesOfAddon().map((name) => path.join(path.relative(root, sourceDirectory), name));
 
 async function main(argv: readonly string[]): Promise<void> {
   const request = parseRequest(argv, process.cwd());
@@ -31,7 +31,7 @@ async function main(argv: readonly string[]): Promise<void> {
   const node = process.execPath;
   const plan = planBundle({ request, root, node, paths, appFiles, packages, cacheFiles });
   refuse(missingForPlan(plan, request));
-  const addon = ['hayate.node', 'engine.so'].map((name) => path.join(paths.addonFolder, name));
+  const addon = ['hayate.node', 'engine.so'].map((name) => path.join(paths.addonDirectory, name));
   const glibc = await neededGlibc([...addon, ...plan.binaries.map(({ source }) => source)]);
   const cache = path.join(path.dirname(paths.root), 'bundle');
   const partial = `${request.out}.partial`;

@@ -1,6 +1,6 @@
 import path from 'node:path';
 import type { CachePaths } from '../../worker/engine/install/cache.ts';
-import { cudaLibraryFolder, linkedBesideLibrary } from '../../worker/engine/install/cuda/install.ts';
+import { cudaLibraryDirectory, linkedBesideLibrary } from '../../worker/engine/install/cuda/install.ts';
 import { ncclLibrary } from '../../worker/engine/install/cuda/nccl.ts';
 import { cudaWheels } from '../../worker/engine/install/cuda/wheels.ts';
 import type { BundleRequest } from './arguments.ts';
@@ -27,7 +27,7 @@ export interface BundlePlan {
 
 export const appFolder = 'app';
 export const cacheFolder = path.join('cache', 'hayate', 'native');
-export const cudaFolder = cudaLibraryFolder(cacheFolder);
+export const cudaFolder = cudaLibraryDirectory(cacheFolder);
 
 /** The engine never loads CUPTI or cuRAND. */
 const excluded = new Set(['libcupti.so.12', 'libcurand.so.10']);
@@ -63,7 +63,7 @@ export function planBundle({ request, root, node, paths, appFiles, packages, cac
     architectures: device === 'gpu' ? architectures : undefined,
   }));
   const cuda = cudaLibraries(request).map((name) => ({
-    source: path.join(cudaLibraryFolder(paths.root), name),
+    source: path.join(cudaLibraryDirectory(paths.root), name),
     target: path.join(cudaFolder, name),
     isStripped: false,
     architectures,

@@ -9,7 +9,7 @@ import { resource, type TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { startOperator } from '@hayate/operator/main.ts';
-import { startMps, withoutMps } from '@hayate/worker/engine/native/gpu/mps.ts';
+import { noMpsWarning, startMps } from '@hayate/worker/engine/native/gpu/mps.ts';
 import type { Logger } from 'pino';
 import { kubeconfig, startEmbeddedApi, writeKubeconfig } from './api/server.ts';
 import { ignoredFieldsWarning } from './kubelet/inputs/ignored-fields.ts';
@@ -84,7 +84,7 @@ export async function startCluster(options: ClusterOptions): Promise<Cluster> {
     const isShared = new Set(gpus).size < gpus.length;
     const mps = isShared ? await startMps(environment) : undefined;
     if (mps !== undefined) closers.push(() => mps.stop());
-    else if (isShared) log.warn(withoutMps);
+    else if (isShared) log.warn(noMpsWarning);
     const kubelet = await unlessAborted(
       startKubelet(podApi(client, Math.random, onProblem), new PortAllocator(process.pid), {
         directory: run,

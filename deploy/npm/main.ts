@@ -26,7 +26,7 @@ const copiedVerbatim = [
   'worker/engine/native/addon',
 ];
 /** Guides that CLI messages refer to. */
-const guides = ['docs/programs.md', 'docs/jobs.md', 'docs/images.md', 'docs/install.md'];
+const guides = ['docs/programs.md', 'docs/data.md', 'docs/jobs.md', 'docs/images.md', 'docs/install.md'];
 const workspaces = ['crds', 'operator', 'worker', 'deploy/local', 'deploy/cli'];
 
 function main(into: string): void {
@@ -63,9 +63,9 @@ function main(into: string): void {
   }
 }
 
-/** Removes the examples table and the relative links, whose targets are not in the package. */
+/** Removes relative links, most of whose targets are not in the package. */
 function withoutLinks(text: string): string {
-  return text.replace(/^## The public examples$.*/ms, '').replace(/\[([^\]]+)\]\((?!https:)[^)]+\)/g, '$1');
+  return text.replace(/\[([^\]]+)\]\((?!https:)[^)]+\)/g, '$1');
 }
 
 /** Emits type declarations for the program API and its transitive imports. */

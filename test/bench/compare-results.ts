@@ -62,7 +62,7 @@ export interface Comparison {
   notes: string[];
 }
 
-type Side = 'ours' | 'stock' | 'pytorch' | 'pytorchFused';
+type Framework = 'ours' | 'stock' | 'pytorch' | 'pytorchFused';
 
 /** Groups results by model, batch, image size, device and precision, in the order in which they first appear. */
 export function compareResults(documents: readonly TrainDocument[]): Comparison[] {
@@ -74,7 +74,7 @@ export function compareResults(documents: readonly TrainDocument[]): Comparison[
   );
   return [...groups.values()].map((group) => {
     const { model, batch, imageSize, device, precision } = group[0] as TrainResult;
-    const fastest = (side: Side) => runsOf(group.filter((result) => sideOf(result) === side))[0];
+    const fastest = (side: Framework) => runsOf(group.filter((result) => frameworkOf(result) === side))[0];
     return {
       model,
       batch,
@@ -85,13 +85,13 @@ export function compareResults(documents: readonly TrainDocument[]): Comparison[
       stock: fastest('stock'),
       pytorch: fastest('pytorch'),
       pytorchFused: fastest('pytorchFused'),
-      pytorchPeakBytes: least(group.filter(({ engine }) => engine === 'pytorch').map(peakOf)),
+      pytorchPeakBytes: min(group.filter(({ engine }) => engine === 'pytorch').map(peakOf)),
       notes: notesOn(group),
     };
   });
 }
 
-function sideOf({ engine, variant }: TrainResult): Side {
+function frameworkOf({ engine, variant }: TrainResult): Framework {
   switch (engine) {
     case 'wasm':
     case 'native':
@@ -125,7 +125,7 @@ function peakOf({ allocatorPeakBytes, measuredPeakBytes }: TrainResult): number 
   return allocatorPeakBytes ?? measuredPeakBytes ?? undefined;
 }
 
-function least(numbers: readonly (number | undefined)[]): number | undefined {
+function min(numbers: readonly (number | undefined)[]): number | undefined {
   const known = numbers.filter((number) => number !== undefined);
   return known.length === 0 ? undefined : Math.min(...known);
 }

@@ -12,7 +12,7 @@ type Result = TrainDocument['results'][number];
 const mib = 2 ** 20;
 
 function document(result: Partial<Result>, gpu = 'NVIDIA H200, 580.1'): TrainDocument {
-  const usual: Result = {
+  const defaults: Result = {
     model: 'resnet50',
     batch: 64,
     engine: 'native',
@@ -21,7 +21,7 @@ function document(result: Partial<Result>, gpu = 'NVIDIA H200, 580.1'): TrainDoc
     residentBatch: true,
     windowSeconds: 0.04,
   };
-  return { bench: 'train', machine: { cpu: 'Xeon', gpu }, results: [{ ...usual, ...result }] };
+  return { bench: 'train', machine: { cpu: 'Xeon', gpu }, results: [{ ...defaults, ...result }] };
 }
 
 const ours = document({
@@ -83,7 +83,7 @@ describe('bench compare', () => {
     const other = document({ engine: 'pytorch' }, 'NVIDIA H100, 580.1');
     const [device, batch] = notesOf(compareResults([document({ residentBatch: false }), other]));
     assert.match(device ?? '', /resnet50 64 tf32: .*H200; NVIDIA H100/);
-    assert.match(batch ?? '', /native took a new batch every step/);
+    assert.match(batch ?? '', /native loaded a new batch every step/);
   });
 
   it('formats tables as text and Markdown', () => {
@@ -100,19 +100,19 @@ describe('bench compare', () => {
   });
 
   describe('with a results directory', () => {
-    let folder = '';
+    let directory = '';
     const main = fileURLToPath(new URL('main.ts', import.meta.url));
     const compare = (...args: string[]) =>
-      promisify(execFile)(process.execPath, [main, 'compare', '--results', folder, ...args]);
+      promisify(execFile)(process.execPath, [main, 'compare', '--results', directory, ...args]);
 
     beforeEach(async () => {
-      folder = await mkdtemp(path.join(tmpdir(), 'hayate-compare-'));
-      await writeFile(path.join(folder, 'ours.json'), `a line before\n${JSON.stringify(ours)}\n`);
-      await writeFile(path.join(folder, 'torch.json'), JSON.stringify(torch('NCHW', 0.05, 2100)));
-      await writeFile(path.join(folder, 'memory.json'), JSON.stringify({ bench: 'memory', results: [] }));
+      directory = await mkdtemp(path.join(tmpdir(), 'hayate-compare-'));
+      await writeFile(path.join(directory, 'ours.json'), `a line before\n${JSON.stringify(ours)}\n`);
+      await writeFile(path.join(directory, 'torch.json'), JSON.stringify(torch('NCHW', 0.05, 2100)));
+      await writeFile(path.join(directory, 'memory.json'), JSON.stringify({ bench: 'memory', results: [] }));
     });
 
-    afterEach(() => rm(folder, { recursive: true }));
+    afterEach(() => rm(directory, { recursive: true }));
 
     it('reads the last line of every file and ignores other benchmarks', async () => {
       const { stdout } = await compare('--model', 'resnet50', '--markdown');
@@ -120,11 +120,11 @@ describe('bench compare', () => {
     });
 
     it('reports every invalid file, and filters that match nothing', async () => {
-      await writeFile(path.join(folder, 'failed.json'), 'Traceback');
-      await writeFile(path.join(folder, 'odd.json'), '{"bench":"train","results":[]}');
-      await assert.rejects(compare(), /failed\.json: its last line is no JSON[^]*odd\.json: .*machine/);
-      await Promise.all(['failed', 'odd'].map((name) => rm(path.join(folder, `${name}.json`))));
-      await assert.rejects(compare('--precision', 'float32'), /no result is as asked for/);
+      await writeFile(path.join(directory, 'failed.json'), 'Traceback');
+      await writeFile(path.join(directory, 'odd.json'), '{"bench":"train","results":[]}');
+      await assert.rejects(compare(), /failed\.json: the last line is not JSON[^]*odd\.json: .*machine/);
+      await Promise.all(['failed', 'odd'].map((name) => rm(path.join(directory, `${name}.json`))));
+      await assert.rejects(compare('--precision', 'float32'), /no result matches the filters/);
     });
   });
 });

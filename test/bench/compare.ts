@@ -1,11 +1,11 @@
-/** `npm run bench -- compare --results FOLDER`: compares the results of training benchmarks. */
+/** `npm run bench -- compare --results DIR`: compares the results of training benchmarks. */
 import { readdir, readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
 import { z } from 'zod';
 import { compareResults, type TrainDocument, trainDocument } from './compare-results.ts';
 import { markdownOf, memoryTable, notesOf, textOf, timeTable } from './compare-table.ts';
-import { wholeNumber } from './document.ts';
+import { integerOption } from './document.ts';
 
 /** `argv` excludes the command name. */
 export async function run(argv: string[]): Promise<void> {
@@ -19,28 +19,28 @@ export async function run(argv: string[]): Promise<void> {
       markdown: { type: 'boolean', default: false },
     },
   });
-  const { results: folder, model, precision } = values;
-  if (folder === undefined)
+  const { results: directory, model, precision } = values;
+  if (directory === undefined)
     throw new RangeError('--results is required: pass the directory that contains the result files (*.json)');
-  const batch = values.batch === undefined ? undefined : wholeNumber('batch', values.batch, 1, 4096);
-  const comparisons = compareResults(await documentsIn(folder)).filter(
+  const batch = values.batch === undefined ? undefined : integerOption('batch', values.batch, 1, 4096);
+  const comparisons = compareResults(await documentsIn(directory)).filter(
     (comparison) =>
       (model ?? comparison.model) === comparison.model &&
       (batch ?? comparison.batch) === comparison.batch &&
       (precision ?? comparison.precision) === comparison.precision,
   );
-  if (comparisons.length === 0) throw new RangeError(`--results ${folder}: no result matches the filters`);
+  if (comparisons.length === 0) throw new RangeError(`--results ${directory}: no result matches the filters`);
   const print = values.markdown ? markdownOf : textOf;
   console.log([timeTable, memoryTable].map((table) => print(table(comparisons))).join('\n\n'));
   for (const note of notesOf(comparisons)) console.log(`\nNote: ${note}.`);
 }
 
 /** Parses the last line of each file. Throws a RangeError that lists all invalid files. */
-async function documentsIn(folder: string): Promise<TrainDocument[]> {
+async function documentsIn(directory: string): Promise<TrainDocument[]> {
   const documents: TrainDocument[] = [];
   const problems: string[] = [];
-  for (const name of await namesIn(folder)) {
-    const parsed = parseDocument((await readFile(path.join(folder, name), 'utf8')).trim().split('\n').at(-1) ?? '');
+  for (const name of await namesIn(directory)) {
+    const parsed = parseDocument((await readFile(path.join(directory, name), 'utf8')).trim().split('\n').at(-1) ?? '');
     if (typeof parsed === 'string') problems.push(`${name}: ${parsed}`);
     else if (parsed !== undefined) documents.push(parsed);
   }
@@ -48,11 +48,11 @@ async function documentsIn(folder: string): Promise<TrainDocument[]> {
   return documents;
 }
 
-async function namesIn(folder: string): Promise<string[]> {
+async function namesIn(directory: string): Promise<string[]> {
   try {
-    return (await readdir(folder)).filter((name) => name.endsWith('.json')).sort();
+    return (await readdir(directory)).filter((name) => name.endsWith('.json')).sort();
   } catch (error) {
-    throw new RangeError(`--results ${folder}: ${(error as Error).message}`, { cause: error });
+    throw new RangeError(`--results ${directory}: ${(error as Error).message}`, { cause: error });
   }
 }
 

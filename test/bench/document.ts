@@ -1,4 +1,7 @@
+import { execFile } from 'node:child_process';
 import { cpus, totalmem } from 'node:os';
+import { promisify } from 'node:util';
+import type { EngineSettings } from '../../worker/engine/engine.ts';
 
 /** The --json output of every benchmark, printed as the last line of stdout. */
 export interface BenchDocument<Result> {
@@ -38,8 +41,25 @@ export function median(numbers: readonly number[]): number {
 }
 
 /** Parses an integer option. Throws RangeError if it is malformed or out of range. */
-export function wholeNumber(option: string, text: string, least: number, most: number): number {
+export function integerOption(option: string, text: string, min: number, max: number): number {
   const value = Number(text);
-  if (Number.isInteger(value) && value >= least && value <= most) return value;
-  throw new RangeError(`--${option} ${text}: expected an integer from ${least} to ${most}`);
+  if (Number.isInteger(value) && value >= min && value <= max) return value;
+  throw new RangeError(`--${option} ${text}: expected an integer from ${min} to ${max}`);
+}
+
+/** Describes this machine, including its GPU if `device` is `gpu`. */
+export async function machineWith(device: EngineSettings['device']): Promise<Machine> {
+  const gpu = device === 'gpu' ? await gpuName() : undefined;
+  return { ...thisMachine(), ...(gpu !== undefined && { gpu }) };
+}
+
+/** Name and driver of the first NVIDIA GPU; undefined if there is none. */
+async function gpuName(): Promise<string | undefined> {
+  try {
+    const query = ['--query-gpu=name,driver_version', '--format=csv,noheader'];
+    const { stdout } = await promisify(execFile)('nvidia-smi', query);
+    return stdout.trim().split('\n')[0];
+  } catch {
+    return undefined;
+  }
 }

@@ -25,7 +25,7 @@ export function engineSettings(values: { device: string; precision: string }): E
 }
 
 /** Opens an engine. Throws RangeError if it is not installed. */
-export async function openAsked(name: 'wasm' | 'native', settings: EngineSettings): Promise<Engine> {
+export async function openBenchEngine(name: 'wasm' | 'native', settings: EngineSettings): Promise<Engine> {
   try {
     return await openEngine(name, settings);
   } catch (error) {

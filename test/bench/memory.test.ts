@@ -44,9 +44,9 @@ describe('memory of a training step', () => {
     });
 
     it(`matches the prediction for TensorFlow.js's gradient tape: ${name}`, async () => {
-      const asked = await request();
-      const { peakBytes } = await runStock({ ...asked, steps: 2 });
-      assert.equal(await stockPeakBytes(asked), peakBytes);
+      const options = await request();
+      const { peakBytes } = await runStock({ ...options, steps: 2 });
+      assert.equal(await stockPeakBytes(options), peakBytes);
     });
   }
 

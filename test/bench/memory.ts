@@ -10,10 +10,10 @@ import type { Node, Value } from '../../worker/graph/graph.ts';
 import { stockPeakBytes } from '../../worker/graph/stock/stock.ts';
 import { describeEvent } from '../../worker/memory/explain.ts';
 import { planStep } from '../../worker/memory/plan.ts';
-import { type BenchDocument, median, thisMachine, wholeNumber } from './document.ts';
+import { type BenchDocument, integerOption, median, thisMachine } from './document.ts';
 import { chosenModels, type Model, maxWasmBytes, modelOptions, trainingOf } from './models.ts';
 import { runStock } from './stock-run.ts';
-import { trainAlone } from './train/train-alone.ts';
+import { trainSingleRank } from './train/single-rank.ts';
 
 interface Settings {
   models: readonly Model[];
@@ -74,27 +74,27 @@ function parse(argv: string[]): Settings {
   return {
     models: chosenModels(values),
     values,
-    repeats: wholeNumber('repeats', values.repeats, 1, 1000),
+    repeats: integerOption('repeats', values.repeats, 1, 1000),
     planOnly: values['plan-only'],
     json: values.json,
   };
 }
 
 async function measure(model: Model, { values, repeats, planOnly }: Settings): Promise<Result> {
-  const asked = await trainingOf(model, values);
+  const options = await trainingOf(model, values);
   const engine = await openEngine('wasm');
-  const request = { ...asked, recycling: true, engine };
+  const request = { ...options, recycling: true, engine };
   const started = performance.now();
   const training = await buildTraining(request);
   const planSeconds = (performance.now() - started) / 1000;
   const keeping = await buildTraining({ ...request, recycling: false });
   const stockPeak = await stockPeakBytes(request);
   const { peak, steady } = training.plan;
-  const ours = planOnly || peak.bytes > maxWasmBytes ? undefined : await trainAlone(training, repeats);
-  const stock = planOnly || stockPeak > maxWasmBytes ? undefined : await runStock({ ...asked, steps: repeats });
+  const ours = planOnly || peak.bytes > maxWasmBytes ? undefined : await trainSingleRank(training, repeats);
+  const stock = planOnly || stockPeak > maxWasmBytes ? undefined : await runStock({ ...options, steps: repeats });
   return {
     model: model.name,
-    batch: asked.batchSize,
+    batch: options.batchSize,
     engine: engine.name,
     optimizer: training.optimizer.kind,
     stockPeakBytes: stockPeak,
@@ -145,13 +145,13 @@ ${model}, batch ${batch}, ${optimizer}, engine ${engine}
   stock TensorFlow.js ${mib(stock)}   measured ${mib(result.stockLedgerPeakBytes)}
   planned             ${mib(planned)}   measured ${mib(result.ledgerPeakBytes)}   ${savings.percent.toFixed(1)} % below stock
   without temporaries ${mib(result.plannedWithoutTemporariesBytes)}
-  prediction          ${verdict(result.predictionExact)}
+  prediction          ${describePrediction(result.predictionExact)}
   saved by            lean graph ${mib(savings.leanGraphBytes)}, recycling ${mib(savings.recyclingBytes)}
   peak at             ${result.peakOp}
   step                ${ms(stepSeconds)}, stock ${ms(stockStepSeconds)}; planned in ${ms(result.planSeconds)}`);
 }
 
-function verdict(exact: boolean | null): string {
+function describePrediction(exact: boolean | null): string {
   if (exact === null) return 'not measured';
   return exact ? 'matches the measured bytes after every event' : 'WRONG: see above';
 }

@@ -3,7 +3,7 @@ import type { TrainingProgram } from '../../worker/program/define.ts';
 import type { ProgramSource } from '../../worker/program/load.ts';
 import { type BuiltinName, loadBuiltin } from '../../worker/program/load.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';
-import { wholeNumber } from './document.ts';
+import { integerOption } from './document.ts';
 import vgg from './programs/vgg.ts';
 
 /** Command-line options for the model, for node:util's parseArgs. */
@@ -51,7 +51,7 @@ export function chosenModels(values: ModelValues): Model[] {
   const { model: name, 'image-size': size, width } = values;
   const chosen = models.filter((model) => (name === undefined ? !model.isSized : model.name === name));
   if (chosen.length === 0) {
-    throw new RangeError(`--model ${name}: one of ${models.map((model) => model.name).join(', ')} is needed`);
+    throw new RangeError(`--model ${name}: expected one of ${models.map((model) => model.name).join(', ')}`);
   }
   for (const { name, isSized } of chosen) {
     if (!isSized && (size ?? width) !== undefined) {
@@ -62,14 +62,14 @@ export function chosenModels(values: ModelValues): Model[] {
 }
 
 /** Resolves the program, parameters, batch size and seed. Throws RangeError for sizes the model does not support. */
-export async function trainingOf({ name, program: own, batch: usual }: Model, values: ModelValues) {
-  const program = own ?? (await loadBuiltin(name as BuiltinName));
+export async function trainingOf({ name, program: custom, batch: defaults }: Model, values: ModelValues) {
+  const program = custom ?? (await loadBuiltin(name as BuiltinName));
   const { 'image-size': size, width } = values;
   const given = {
-    ...(size !== undefined && { imageSize: wholeNumber('image-size', size, 1, 1 << 16) }),
+    ...(size !== undefined && { imageSize: integerOption('image-size', size, 1, 1 << 16) }),
     ...(width !== undefined && { width: Number(width) }),
   };
-  const batchSize = values.batch === undefined ? usual : wholeNumber('batch', values.batch, 1, 4096);
+  const batchSize = values.batch === undefined ? defaults : integerOption('batch', values.batch, 1, 4096);
   try {
     return { program, parameters: parseParameters(program, given), batchSize, seed };
   } catch (error) {

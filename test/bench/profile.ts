@@ -3,7 +3,7 @@ import type { Graph, Node } from '../../worker/graph/graph.ts';
 import { describeEvent } from '../../worker/memory/explain.ts';
 
 /** Time spent in one kind of call or in one graph node. */
-export interface Share {
+export interface ProfileEntry {
   name: string;
   callsPerStep: number;
   /** Device time per step. */
@@ -17,9 +17,9 @@ export interface Profile {
   stepMilliseconds: number;
   betweenCallsMilliseconds: number;
   /** By kernel, longest first. Transfers and updates are listed like kernels. */
-  kernels: readonly Share[];
+  kernels: readonly ProfileEntry[];
   /** The slowest graph nodes. */
-  longest: readonly Share[];
+  longest: readonly ProfileEntry[];
 }
 
 interface Call {
@@ -45,7 +45,7 @@ export class Profiler {
 
   constructor(real: Engine) {
     this.#real = real;
-    const own: Partial<Engine> = {
+    const overrides: Partial<Engine> = {
       run: (node: Node, inputs) => this.#marked(node.kernel, () => real.run(node, inputs), node.id),
       upload: (...given) => this.#marked('upload', () => real.upload(...given)),
       uniform: (...given) => this.#marked('uniform', () => real.uniform(...given)),
@@ -56,7 +56,7 @@ export class Profiler {
     };
     this.engine = new Proxy(real, {
       get: (target, name) => {
-        const value: unknown = Reflect.get(name in own ? own : target, name);
+        const value: unknown = Reflect.get(name in overrides ? overrides : target, name);
         return typeof value === 'function' ? value.bind(target) : value;
       },
     });
@@ -80,7 +80,7 @@ export class Profiler {
     if (steps === 0 || first === undefined || last === undefined) throw new RangeError('no step was recorded');
     const list = (shares: ReadonlyMap<unknown, Total>) =>
       [...shares.values()]
-        .map(({ name, calls, milliseconds }): Share => {
+        .map(({ name, calls, milliseconds }): ProfileEntry => {
           return { name, callsPerStep: calls / steps, milliseconds: milliseconds / steps };
         })
         .toSorted((a, b) => b.milliseconds - a.milliseconds);
@@ -101,9 +101,9 @@ export class Profiler {
   #marked<T>(name: string, body: () => T, node?: number): T {
     if (!this.#isRecording) return body();
     const from = this.#real.mark();
-    const made = body();
+    const result = body();
     this.#calls.push({ name, node, from, to: this.#real.mark() });
-    return made;
+    return result;
   }
 
   /** Aggregates calls by key, skipping calls that have none. */
@@ -132,7 +132,7 @@ export function profileLines(profile: Profile): string[] {
   const { steps, stepMilliseconds, betweenCallsMilliseconds, kernels, longest } = profile;
   const between = { name: 'between calls', milliseconds: betweenCallsMilliseconds };
   const width = Math.max(...[...kernels, ...longest, between].map(({ name }) => name.length));
-  const row = ({ name, milliseconds }: Omit<Share, 'callsPerStep'>, calls: string) => {
+  const row = ({ name, milliseconds }: Omit<ProfileEntry, 'callsPerStep'>, calls: string) => {
     const percent = ((100 * milliseconds) / stepMilliseconds).toFixed(1);
     return `    ${name.padEnd(width)} ${calls.padStart(8)} ${milliseconds.toFixed(3).padStart(11)} ms ${percent.padStart(5)} %`;
   };

@@ -1,21 +1,23 @@
 import { type Channels, startChannels } from '../../worker/communication/channels.ts';
-import type { FromRank, LinkOrder, RankOptions, RankOrder, ToRank } from './rank-messages.ts';
+import type { ConnectionCommand, FromRank, RankCommand, RankOptions, ToRank } from './rank-messages.ts';
 
 /**
  * Runs one rank in this process, with JSON options from the first command-line argument. The parent sends commands over
  * IPC. Connection commands are handled here, and all others go to `handleCommand`.
  */
 export async function runRank(
-  obey: (order: RankOrder, channels: Channels, options: RankOptions) => Promise<FromRank>,
+  handleCommand: (command: RankCommand, channels: Channels, options: RankOptions) => Promise<FromRank>,
 ): Promise<void> {
   const options = JSON.parse(process.argv[2]!) as RankOptions;
   const post = (message: FromRank) => process.send!(message);
   try {
     const channels = await startChannels(options);
     channels.onFailure((error) => post(failure(error)));
-    process.on('message', (order: ToRank) => {
-      const answer = isOfLinks(order) ? link(channels, order) : obey(order, channels, options);
-      answer.then(post, (error: unknown) => post(failure(error)));
+    process.on('message', (command: ToRank) => {
+      const response = isConnectionCommand(command)
+        ? link(channels, command)
+        : handleCommand(command, channels, options);
+      response.then(post, (error: unknown) => post(failure(error)));
     });
     post({ kind: 'listening', endpoint: channels.endpoint });
   } catch (error) {
@@ -24,14 +26,16 @@ export async function runRank(
   }
 }
 
-function isOfLinks(order: ToRank): order is LinkOrder {
-  return order.kind === 'connect' || order.kind === 'calibrate' || order.kind === 'close' || order.kind === 'exit';
+function isConnectionCommand(command: ToRank): command is ConnectionCommand {
+  return (
+    command.kind === 'connect' || command.kind === 'calibrate' || command.kind === 'close' || command.kind === 'exit'
+  );
 }
 
-async function link(channels: Channels, order: LinkOrder): Promise<FromRank> {
-  switch (order.kind) {
+async function link(channels: Channels, command: ConnectionCommand): Promise<FromRank> {
+  switch (command.kind) {
     case 'connect':
-      await channels.connect(order.peers);
+      await channels.connect(command.peers);
       return { kind: 'connected' };
     case 'calibrate':
       return { kind: 'constants', constants: await channels.calibrate() };
@@ -40,9 +44,9 @@ async function link(channels: Channels, order: LinkOrder): Promise<FromRank> {
       setImmediate(() => process.exit());
       return { kind: 'closed' };
     case 'exit':
-      return process.exit(order.code);
+      return process.exit(command.code);
     default:
-      throw new Error(`unknown command ${JSON.stringify(order satisfies never)}`);
+      throw new Error(`unknown command ${JSON.stringify(command satisfies never)}`);
   }
 }
 

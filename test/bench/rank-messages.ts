@@ -9,7 +9,7 @@ import type { EmulatedStep } from './step/emulate.ts';
 export type RankOptions = ChannelsOptions;
 
 /** Connection commands, common to all benchmarks; see rank-main.ts. */
-export type LinkOrder =
+export type ConnectionCommand =
   | { kind: 'connect'; peers: ({ host: string } & Endpoint)[] }
   | { kind: 'calibrate' }
   | { kind: 'close' }
@@ -17,20 +17,20 @@ export type LinkOrder =
   | { kind: 'exit'; code: number };
 
 /** Benchmark-specific commands. */
-export type RankOrder =
+export type RankCommand =
   | { kind: 'steps'; plan: AllReducePlan; steps: number }
   | { kind: 'time'; plan: AllReducePlan; repeats: number }
   | { kind: 'emulate'; plan: AllReducePlan; step: EmulatedStep; steps: number }
   /** Compiles the training step. With `isBatchResident`, all steps reuse one batch that stays on the device. */
   | { kind: 'build'; config: WorkerConfig; engine: EngineName; settings: EngineSettings; isBatchResident: boolean }
   /** Requests the NCCL unique id from rank 0. */
-  | { kind: 'invite' }
+  | { kind: 'get-unique-id' }
   /** Connects the GPUs. Sent to all ranks concurrently; each responds with `constants`. */
   | { kind: 'connect-gpus'; uniqueId: Uint8Array; timeoutMs: number }
   | { kind: 'train'; plan: AllReducePlan };
 
 /** Messages from the parent to a rank. */
-export type ToRank = LinkOrder | RankOrder;
+export type ToRank = ConnectionCommand | RankCommand;
 
 /** Timings and memory use of one rank. The arrays have one entry per step. */
 export interface TrainedRank {
@@ -62,7 +62,7 @@ export type FromRank =
   /** `planned`, if present, supersedes the plan in the `built` response. */
   | { kind: 'constants'; constants: LinkConstants; planned?: PlanSummary }
   /** SHA-256 of the reduced gradients of all steps. */
-  | { kind: 'summed'; digest: string }
+  | { kind: 'reduced'; digest: string }
   /** All buckets except the first, which is a barrier. */
   | { kind: 'timed'; buckets: TimedBucket[] }
   /** `endedMs` holds each step's end time on the system-wide monotonic clock. */
@@ -70,6 +70,6 @@ export type FromRank =
   /** `uniqueId` is set if the engine all-reduces with NCCL. All ranks use rank 0's id. */
   | { kind: 'built'; buckets: readonly Bucket[]; planned: PlanSummary; uniqueId: Uint8Array | undefined }
   | { kind: 'trained'; result: TrainedRank }
-  | { kind: 'invited'; uniqueId: Uint8Array }
+  | { kind: 'unique-id'; uniqueId: Uint8Array }
   | { kind: 'closed' }
   | { kind: 'failed'; code: string; message: string; blamedRank?: number | undefined };

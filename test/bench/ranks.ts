@@ -3,13 +3,13 @@ import { once } from 'node:events';
 import type { TransportSetting } from '../../worker/communication/transport/choose.ts';
 import type { FromRank, RankOptions, ToRank } from './rank-messages.ts';
 
-type Answer<K extends FromRank['kind']> = Extract<FromRank, { kind: K }>;
+type RankResponse<K extends FromRank['kind']> = Extract<FromRank, { kind: K }>;
 
 /** A failure that a rank has reported. */
 export class RankError extends Error {
   override readonly name = 'RankError';
   readonly code: string;
-  constructor({ rank, worldSize }: RankOptions, { code, message }: Answer<'failed'>) {
+  constructor({ rank, worldSize }: RankOptions, { code, message }: RankResponse<'failed'>) {
     super(`rank ${rank} of ${worldSize}: ${message}`);
     this.code = code;
   }
@@ -38,34 +38,34 @@ export class RankProcess {
     this.child.on('exit', () => this.#arrived());
   }
 
-  tell(order: ToRank): void {
-    this.child.send(order);
+  send(command: ToRank): void {
+    this.child.send(command);
   }
 
   /**
    * Waits for the next message. Rejects if it has a different `kind` or the process has exited, and with a RankError if
    * the rank reports a failure.
    */
-  async hear<K extends FromRank['kind']>(kind: K): Promise<Answer<K>> {
+  async receive<K extends FromRank['kind']>(kind: K): Promise<RankResponse<K>> {
     for (;;) {
       const message = this.#inbox.shift();
-      if (message?.kind === kind) return message as Answer<K>;
+      if (message?.kind === kind) return message as RankResponse<K>;
       if (message?.kind === 'failed') throw new RankError(this.#options, message);
       if (message !== undefined) throw new Error(`expected ${kind}, got ${JSON.stringify(message)}`);
       if (this.child.exitCode !== null || this.child.signalCode !== null)
-        throw new Error(`rank ${this.#options.rank} ended, expected ${kind}`);
+        throw new Error(`rank ${this.#options.rank} exited, expected ${kind}`);
       const { promise, resolve } = Promise.withResolvers<void>();
       this.#arrived = resolve;
       await promise;
     }
   }
 
-  ask<K extends FromRank['kind']>(order: ToRank, kind: K): Promise<Answer<K>> {
-    this.tell(order);
-    return this.hear(kind);
+  request<K extends FromRank['kind']>(command: ToRank, kind: K): Promise<RankResponse<K>> {
+    this.send(command);
+    return this.receive(kind);
   }
 
-  async end(): Promise<void> {
+  async kill(): Promise<void> {
     if (this.child.exitCode !== null || this.child.signalCode !== null) return;
     this.child.kill('SIGKILL');
     await once(this.child, 'exit');
@@ -73,14 +73,14 @@ export class RankProcess {
 }
 
 /** A rank's address and network namespace. */
-export interface Place {
+export interface RankPlacement {
   host: string;
   /** Command prefix that enters the namespace. */
   enter: readonly string[];
 }
 
 export interface GroupOptions {
-  world: number;
+  worldSize: number;
   channels: number;
   timeoutMs?: number;
   transport?: TransportSetting | undefined;
@@ -89,31 +89,31 @@ export interface GroupOptions {
   /** Environment of a rank's process. */
   envOf?: (rank: number) => NodeJS.ProcessEnv;
   /** One placement per rank. Defaults to loopback. */
-  places?: readonly Place[];
+  placements?: readonly RankPlacement[];
 }
 
 /** Starts `worldSize` ranks and connects them. */
 export async function startRanks(options: GroupOptions): Promise<RankProcess[]> {
-  const { world, channels, timeoutMs = 30_000, transport = 'Auto', envOf = () => process.env } = options;
+  const { worldSize, channels, timeoutMs = 30_000, transport = 'Auto', envOf = () => process.env } = options;
   const script = options.script ?? new URL('./allreduce/allreduce-rank.ts', import.meta.url);
   const fence = { jobUid: `allreduce-${process.pid}-${performance.timeOrigin}`, attempt: 1 };
-  const places = options.places ?? Array.from({ length: world }, () => ({ host: '127.0.0.1', enter: [] }));
-  const ranks = places.map(
+  const placements = options.placements ?? Array.from({ length: worldSize }, () => ({ host: '127.0.0.1', enter: [] }));
+  const ranks = placements.map(
     ({ host, enter }, rank) =>
       new RankProcess(
         script,
-        { host, port: 0, channels, rank, worldSize: world, fence, timeoutMs, connectTimeoutMs: 20_000, transport },
+        { host, port: 0, channels, rank, worldSize, fence, timeoutMs, connectTimeoutMs: 20_000, transport },
         envOf(rank),
         enter,
       ),
   );
   try {
-    const listening = await Promise.all(ranks.map((rank) => rank.hear('listening')));
-    const peers = listening.map(({ endpoint }, rank) => ({ host: places[rank]!.host, ...endpoint }));
-    await Promise.all(ranks.map((rank) => rank.ask({ kind: 'connect', peers }, 'connected')));
+    const listening = await Promise.all(ranks.map((rank) => rank.receive('listening')));
+    const peers = listening.map(({ endpoint }, rank) => ({ host: placements[rank]!.host, ...endpoint }));
+    await Promise.all(ranks.map((rank) => rank.request({ kind: 'connect', peers }, 'connected')));
     return ranks;
   } catch (error) {
-    await Promise.all(ranks.map((rank) => rank.end()));
+    await Promise.all(ranks.map((rank) => rank.kill()));
     throw error;
   }
 }

@@ -8,7 +8,7 @@ import { chosenModels, type Model, trainingOf } from './models.ts';
 import { runStockNode } from './stock-node-run.ts';
 import { stockPaths } from './stock-tensorflow/paths.ts';
 import { withResidentBatch } from './train/resident-batch.ts';
-import { trainAlone } from './train/train-alone.ts';
+import { trainSingleRank } from './train/single-rank.ts';
 
 /** With small batches, batch normalization amplifies rounding differences between engines after the first update. */
 const models = [
@@ -19,7 +19,7 @@ const models = [
 
 describe("TensorFlow.js's Node backend @native", () => {
   before(function () {
-    if (existsSync(stockPaths(process.env, 'cpu').folder)) return;
+    if (existsSync(stockPaths(process.env, 'cpu').directory)) return;
     console.log('      skipped: the backend is not installed; run npm run bench -- stock-setup');
     this.skip();
   });
@@ -29,11 +29,11 @@ describe("TensorFlow.js's Node backend @native", () => {
       const which = isBatchResident ? 'the same batch' : 'a new batch';
       it(`matches the wasm engine's losses on ${values.model} with ${which} every step`, async function () {
         this.timeout(30_000);
-        const asked = ofRank0(await trainingOf(chosenModels(values)[0] as Model, values));
-        const opened = { program: asked.program, engine: await openEngine('wasm') };
-        const request = { ...asked, ...(isBatchResident ? withResidentBatch(opened) : opened), recycling: true };
-        const ours = await trainAlone(await buildTraining(request), 2, 1);
-        const run = { ...asked, ...hostFloat32, warmupSteps: 1, steps: 2, isBatchResident };
+        const options = ofRank0(await trainingOf(chosenModels(values)[0] as Model, values));
+        const opened = { program: options.program, engine: await openEngine('wasm') };
+        const request = { ...options, ...(isBatchResident ? withResidentBatch(opened) : opened), recycling: true };
+        const ours = await trainSingleRank(await buildTraining(request), 2, 1);
+        const run = { ...options, ...hostFloat32, warmupSteps: 1, steps: 2, isBatchResident };
         const stock = await runStockNode(run);
         assert.equal(stock.losses.length, 3);
         for (const [step, loss] of stock.losses.slice(0, comparedSteps).entries()) {
@@ -47,7 +47,7 @@ describe("TensorFlow.js's Node backend @native", () => {
 });
 
 /** Makes the program yield rank 0's batches on every rank. */
-function ofRank0<T extends { program: TrainingProgram }>(asked: T): T {
-  const { program } = asked;
-  return { ...asked, program: { ...program, data: (context) => program.data({ ...context, rank: 0 }) } };
+function ofRank0<T extends { program: TrainingProgram }>(options: T): T {
+  const { program } = options;
+  return { ...options, program: { ...program, data: (context) => program.data({ ...context, rank: 0 }) } };
 }

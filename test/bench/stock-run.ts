@@ -1,5 +1,5 @@
 import { type Tensor, type TensorInfo, tf, type Variable } from '../../worker/engine/tf.ts';
-import { ownWasmKernels, runKernel } from '../../worker/engine/tfjs/kernel-table.ts';
+import { customWasmKernels, runKernel } from '../../worker/engine/tfjs/kernel-table.ts';
 import { MeteredWasm } from '../../worker/engine/tfjs/metered-wasm.ts';
 import { wasmDevice } from '../../worker/engine/tfjs/shape-backend.ts';
 import { loadWasmModule } from '../../worker/engine/tfjs/wasm-module.ts';
@@ -55,7 +55,10 @@ async function openBackend(): Promise<{ backend: MeteredWasm; backendName: strin
   const backend = new MeteredWasm(await loadWasmModule());
   const backendName = `measured-stock-${(runs += 1)}`;
   const device = wasmDevice(backend);
-  for (const kernelName of new Set([...tf.getKernelsForBackend('wasm').map((k) => k.kernelName), ...ownWasmKernels])) {
+  for (const kernelName of new Set([
+    ...tf.getKernelsForBackend('wasm').map((k) => k.kernelName),
+    ...customWasmKernels,
+  ])) {
     tf.registerKernel({
       kernelName,
       backendName,

@@ -3,7 +3,7 @@ import { env } from 'node:process';
 import { shapeBackends } from '../../worker/engine/capture/capture-backend.ts';
 import { installProblem } from '../../worker/engine/install/installed.ts';
 import { openEngine } from '../../worker/engine/open.ts';
-import { tested } from '../../worker/engine/testing/tested.ts';
+import { testSettings } from '../../worker/engine/testing/native-setup.ts';
 import { tf } from '../../worker/engine/tf.ts';
 import { compare } from './compare.ts';
 import { randomTestCase } from './random-test-case.ts';
@@ -74,17 +74,17 @@ const knownBugs: Readonly<Record<string, TestCase>> = {
 const perTest = 25;
 
 for (const engine of ['wasm', 'native'] as const) {
-  describe(`the ${engine} engine${engine === 'native' ? ` on the ${tested.device}` : ''}${engine === 'native' ? ' @native' : ''}`, () => {
+  describe(`the ${engine} engine${engine === 'native' ? ` on the ${testSettings.device}` : ''}${engine === 'native' ? ' @native' : ''}`, () => {
     before(async function () {
       await shapeBackends(); // also selects the TensorFlow.js CPU backend
-      const problem = engine === 'native' ? installProblem(env, tested.device) : undefined;
+      const problem = engine === 'native' ? installProblem(env, testSettings.device) : undefined;
       if (problem === undefined) return;
       console.log(`      skipped: ${problem}`);
       this.skip();
     });
 
     const runComparison = (testCase: TestCase) =>
-      compare(() => openEngine(engine, engine === 'native' ? tested : undefined), testCase);
+      compare(() => openEngine(engine, engine === 'native' ? testSettings : undefined), testCase);
 
     for (const [name, testCase] of Object.entries(knownBugs)) {
       it(`matches TensorFlow.js for ${name}`, async () => {

@@ -3,7 +3,7 @@ import { env } from 'node:process';
 import { shapeBackends } from '../../worker/engine/capture/capture-backend.ts';
 import { installProblem } from '../../worker/engine/install/installed.ts';
 import { openEngine } from '../../worker/engine/open.ts';
-import { tested } from '../../worker/engine/testing/tested.ts';
+import { testSettings } from '../../worker/engine/testing/native-setup.ts';
 import { tf } from '../../worker/engine/tf.ts';
 import { compare } from './compare.ts';
 import { eachLayer, firstLayers, testCaseFor, unsupportedLayers } from './each-layer.ts';
@@ -14,11 +14,11 @@ import { buildTestCase } from './train.ts';
 for (const engine of ['wasm', 'native'] as const) {
   describe(`layers on the ${engine} engine${engine === 'native' ? ' @native' : ''}`, () => {
     const tally = new Tally();
-    const open = () => openEngine(engine, engine === 'native' ? tested : undefined);
+    const open = () => openEngine(engine, engine === 'native' ? testSettings : undefined);
 
     before(async function () {
       await shapeBackends(); // also selects the TensorFlow.js CPU backend
-      const problem = engine === 'native' ? installProblem(env, tested.device) : undefined;
+      const problem = engine === 'native' ? installProblem(env, testSettings.device) : undefined;
       if (problem === undefined) return;
       console.log(`      skipped: ${problem}`);
       this.skip();

@@ -1,7 +1,7 @@
 import { parseArgs } from 'node:util';
 import { shapeBackends } from '../../worker/engine/capture/capture-backend.ts';
 import { tf } from '../../worker/engine/tf.ts';
-import { engineOptions, engineSettings, openAsked } from '../bench/engine-options.ts';
+import { engineOptions, engineSettings, openBenchEngine } from '../bench/engine-options.ts';
 import { compare } from './compare.ts';
 import { randomTestCase } from './random-test-case.ts';
 import { shrink } from './shrink.ts';
@@ -35,7 +35,7 @@ if (values.help) {
 }
 
 const settings = engineSettings(values);
-const open = () => openAsked(values.engine === 'native' ? 'native' : 'wasm', settings);
+const open = () => openBenchEngine(values.engine === 'native' ? 'native' : 'wasm', settings);
 const runComparison = (testCase: TestCase) => compare(open, testCase);
 await shapeBackends(); // also selects the TensorFlow.js CPU backend
 

@@ -10,7 +10,9 @@ import { parseParameters } from '../../worker/program/parameters.ts';
 import { train } from '../comparison/train.ts';
 
 const examples = path.resolve(import.meta.dirname, '../../crds/examples');
-const guide = readFileSync(path.resolve(import.meta.dirname, '../../docs/programs.md'), 'utf8');
+const guide = ['programs.md', 'data.md']
+  .map((file) => readFileSync(path.resolve(import.meta.dirname, '../../docs', file), 'utf8'))
+  .join('\n');
 const [fullProgram = '', ...parts] = [...guide.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, body]) => body as string);
 
 /** The guide's full program, with one snippet overriding the corresponding fields. */

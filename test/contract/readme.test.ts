@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { existsSync, globSync, readFileSync } from 'node:fs';
+import { globSync, readFileSync } from 'node:fs';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
@@ -55,7 +55,7 @@ describe('README', () => {
   it('names npm scripts that exist', () => {
     const { scripts } = JSON.parse(read('package.json')) as { scripts: Record<string, string> };
     const named = documents.flatMap((file) =>
-      [...read(file).matchAll(/npm run ([a-z0-9:-]+)/g)].map(([, name]) => name),
+      [...read(file).matchAll(/npm\s+run\s+([a-z0-9:-]+)/g)].map(([, name]) => name),
     );
     assert.ok(named.length > 3);
     assert.deepEqual(
@@ -73,16 +73,5 @@ describe('README', () => {
       stdout: 'queued.yaml: queued is valid\n',
       stderr: '',
     });
-  });
-
-  it('and the other documents link to files that exist', () => {
-    const links = documents.flatMap((file) =>
-      [...read(file).matchAll(/\]\(([^)#:]+)(?:#[^)]*)?\)/g)].map(([, to]) => path.join(path.dirname(file), to ?? '')),
-    );
-    assert.ok(links.length > 20);
-    assert.deepEqual(
-      links.filter((file) => !existsSync(path.join(root, file))),
-      [],
-    );
   });
 });

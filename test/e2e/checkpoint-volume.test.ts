@@ -62,7 +62,7 @@ describe('the checkpoint volume @e2e', function () {
     assert.equal(lost.code, 2, lost.output);
     assert.match(
       lost.message,
-      /^could not store checkpoints in \S+\/image\/checkpoints\/uid-1\/1: EROFS; it is read-only: use a volume/,
+      /^could not store checkpoints in \S+\/image\/checkpoints\/uid-1\/1: EROFS; it is read-only: use a writable volume/,
     );
   });
 

@@ -127,7 +127,7 @@ describe('workers with GPU all-reduce @gpu', function () {
         env: { ...(processesPerWorker === 1 ? onGpus.env : onOneGpu()), HAYATE_GPU_DETERMINISTIC: '1' },
       });
       assert.deepEqual(await exitsOf(workers), finished(workers.length), outputs(workers));
-      const isUsed = /add gradients in each other's GPU memory/.test(outputs(workers));
+      const isUsed = /all-reduce through peer-to-peer GPU memory/.test(outputs(workers));
       assert.equal(isUsed, processesPerWorker === 2, outputs(workers));
       for (const { weightsDigest } of rig.reports(2)) digests.add(weightsDigest);
     }
@@ -180,7 +180,7 @@ describe('workers with GPU all-reduce @gpu', function () {
     for (const attempt of range(kills)) {
       await restartMps();
       const [worker] = rig.start({ ...forever, attempt: attempt + 1, env: onOneGpu() }) as [WorkerProcess];
-      await worker.waitForOutput(/add gradients in each other's GPU memory/);
+      await worker.waitForOutput(/all-reduce through peer-to-peer GPU memory/);
       const ranks = rankPids(worker);
       const victim = attempt % 3;
       const killedMs = performance.now();

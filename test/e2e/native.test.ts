@@ -72,8 +72,8 @@ describe('workers on the native engine @native', function () {
   });
 
   it('exit 15 and name the files to remove if the installed engine fails to load', async () => {
-    const { library, addonFolder, addon } = cachePaths({ XDG_CACHE_HOME: rig.directory }, cpuRelease);
-    for (const folder of [library, addonFolder]) mkdirSync(folder, { recursive: true });
+    const { library, addonDirectory, addon } = cachePaths({ XDG_CACHE_HOME: rig.directory }, cpuRelease);
+    for (const folder of [library, addonDirectory]) mkdirSync(folder, { recursive: true });
     writeFileSync(addon, 'half a downl');
     const [only] = rig.start({ worldSize: 1, env: { XDG_CACHE_HOME: rig.directory } });
     const { code, termination } = await only!.ended;
@@ -86,7 +86,7 @@ describe('workers on the native engine @native', function () {
     const { code, termination } = await only!.ended;
     assert.equal(code, 15, only!.output);
     assert.deepEqual([termination?.class, termination?.reason], ['engineMissing', 'EngineMissing']);
-    assert.match(termination?.message ?? '', /asks for a GPU.*npx hayate native gpu.*npx hayate native doctor/);
+    assert.match(termination?.message ?? '', /requests a GPU.*npx hayate native gpu.*npx hayate native doctor/);
   });
 
   it('exit 2 with advice if the environment conflicts with a GPU request', async () => {

@@ -4,7 +4,7 @@ import { env } from 'node:process';
 import { buildTraining } from '../../worker/compile/build.ts';
 import { installProblem } from '../../worker/engine/install/installed.ts';
 import { openEngine } from '../../worker/engine/open.ts';
-import { tested } from '../../worker/engine/testing/tested.ts';
+import { testSettings } from '../../worker/engine/testing/native-setup.ts';
 import { loadProgram } from '../../worker/program/load.ts';
 import { train } from '../comparison/train.ts';
 import { referenceLosses } from './reference-losses.ts';
@@ -19,7 +19,7 @@ const [batchSize, seed] = [16, 1];
 for (const engine of ['wasm', 'native'] as const) {
   describe(`typical user programs on the ${engine} engine${engine === 'native' ? ' @native' : ''}`, function () {
     before(function () {
-      const problem = engine === 'native' ? installProblem(env, tested.device) : undefined;
+      const problem = engine === 'native' ? installProblem(env, testSettings.device) : undefined;
       if (problem === undefined) return;
       console.log(`      skipped: ${problem}`);
       this.skip();
@@ -28,7 +28,7 @@ for (const engine of ['wasm', 'native'] as const) {
     for (const file of programs.toSorted()) {
       it(`learn: ${file}`, async () => {
         const program = await loadProgram({ module: file }, here);
-        const opened = await openEngine(engine, engine === 'native' ? tested : undefined);
+        const opened = await openEngine(engine, engine === 'native' ? testSettings : undefined);
         const request = { program, parameters: {}, batchSize, seed, recycling: true, engine: opened };
         const { losses, warnings } = await train(await buildTraining(request), steps);
         assert.deepEqual(warnings, []);
@@ -41,7 +41,7 @@ for (const engine of ['wasm', 'native'] as const) {
     for (const file of programs.filter((each) => each.startsWith('kinds/'))) {
       it(`match the losses of stock TensorFlow.js: ${file}`, async () => {
         const program = await loadProgram({ module: file }, here);
-        const opened = await openEngine(engine, engine === 'native' ? tested : undefined);
+        const opened = await openEngine(engine, engine === 'native' ? testSettings : undefined);
         const request = { program, parameters: {}, batchSize, seed, recycling: true, engine: opened };
         const { losses } = await train(await buildTraining(request));
         const expected = await referenceLosses(program, batchSize, seed);

@@ -78,7 +78,7 @@ describe('all-reduce contract: bitwise identical results @integration', function
         );
         const shared = await Promise.all(ranks.map((channels) => channels.open(plan)));
         const responses = threads.map(async (thread, rank) => {
-          thread.postMessage({ order: { kind: 'steps', plan, steps }, shared: shared[rank]! } satisfies ToThread);
+          thread.postMessage({ command: { kind: 'steps', plan, steps }, shared: shared[rank]! } satisfies ToThread);
           return ((await once(thread, 'message')) as [FromRank])[0];
         });
         for (const response of await Promise.all(responses))

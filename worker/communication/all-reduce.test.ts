@@ -32,25 +32,25 @@ function referenceDigest(plan: AllReducePlan, ofSteps = steps): string {
 describe('all-reduce across processes @integration', () => {
   let ranks: RankProcess[] = [];
   afterEach(async () => {
-    await Promise.all(ranks.splice(0).map((rank) => rank.end()));
+    await Promise.all(ranks.splice(0).map((rank) => rank.kill()));
   });
 
-  for (const { world, channels } of [
-    { world: 2, channels: 1 },
-    { world: 4, channels: 2 },
+  for (const { worldSize, channels } of [
+    { worldSize: 2, channels: 1 },
+    { worldSize: 4, channels: 2 },
   ])
-    it(`is exact on ${world} ranks over ${channels} channel(s) in either order, and shuts down cleanly`, async () => {
-      ranks = await startRanks({ world, channels });
+    it(`is exact on ${worldSize} ranks over ${channels} channel(s) in either order, and shuts down cleanly`, async () => {
+      ranks = await startRanks({ worldSize, channels });
       for (const setting of [
         { order: 'Priority', algorithm: 'Auto', chunkBytes: 4096 },
         { order: 'FIFO', algorithm: 'TwoShot', chunkBytes: 65_536 },
       ] as const) {
-        const plan = planOf(world, setting);
-        const summed = await Promise.all(ranks.map((rank) => rank.ask({ kind: 'steps', plan, steps }, 'summed')));
+        const plan = planOf(worldSize, setting);
+        const summed = await Promise.all(ranks.map((rank) => rank.request({ kind: 'steps', plan, steps }, 'reduced')));
         for (const { digest } of summed) assert.equal(digest, referenceDigest(plan), JSON.stringify(setting));
       }
       const exits = ranks.map(({ child }) => once(child, 'exit'));
-      await Promise.all(ranks.map((rank) => rank.ask({ kind: 'close' }, 'closed')));
+      await Promise.all(ranks.map((rank) => rank.request({ kind: 'close' }, 'closed')));
       assert.deepEqual(
         await Promise.all(exits),
         ranks.map(() => [0, null]),
@@ -58,16 +58,16 @@ describe('all-reduce across processes @integration', () => {
     });
 
   it('is exact if a higher-priority bucket preempts a multi-slice bucket', async () => {
-    ranks = await startRanks({ world: 3, channels: 1 });
+    ranks = await startRanks({ worldSize: 3, channels: 1 });
     const buckets = [60_000, 2_200_000].map((elements, id) => ({ id, layer: id, elements, parts: [] }));
     const plan = planAllReduce({ buckets, worldSize: 3, constants, order: 'Priority', algorithm: 'TwoShot' });
-    const summed = await Promise.all(ranks.map((rank) => rank.ask({ kind: 'steps', plan, steps: 2 }, 'summed')));
+    const summed = await Promise.all(ranks.map((rank) => rank.request({ kind: 'steps', plan, steps: 2 }, 'reduced')));
     for (const { digest } of summed) assert.equal(digest, referenceDigest(plan, 2));
   });
 
   it('measures constants on every rank', async () => {
-    ranks = await startRanks({ world: 3, channels: 1 });
-    const answers = await Promise.all(ranks.map((rank) => rank.ask({ kind: 'calibrate' }, 'constants')));
+    ranks = await startRanks({ worldSize: 3, channels: 1 });
+    const answers = await Promise.all(ranks.map((rank) => rank.request({ kind: 'calibrate' }, 'constants')));
     for (const { constants: c } of answers) {
       assert.ok(c.alphaSeconds > 0 && c.alphaSeconds < 1 && c.overheadSeconds > 0 && c.overheadSeconds < 0.1);
       assert.ok(c.betaSecondsPerByte > 1e-12 && c.betaSecondsPerByte < 1e-5);
@@ -76,13 +76,13 @@ describe('all-reduce across processes @integration', () => {
   });
 
   it('reports a lost rank to all survivors within 2 s, including blocked ones', async () => {
-    ranks = await startRanks({ world: 4, channels: 1 });
+    ranks = await startRanks({ worldSize: 4, channels: 1 });
     const plan = planOf(4, { order: 'Priority', algorithm: 'Auto', chunkBytes: 4096 });
     const waiting = [0, 1].map((rank) => ranks[rank]!);
-    for (const rank of waiting) rank.tell({ kind: 'steps', plan, steps });
+    for (const rank of waiting) rank.send({ kind: 'steps', plan, steps });
     const killed = performance.now();
     ranks[3]!.child.kill('SIGKILL');
-    const failures = await Promise.all([0, 1, 2].map((rank) => ranks[rank]!.hear('failed')));
+    const failures = await Promise.all([0, 1, 2].map((rank) => ranks[rank]!.receive('failed')));
     assert.ok(performance.now() - killed < 2000);
     for (const { code, blamedRank, message } of failures) {
       assert.deepEqual([code, blamedRank], ['peerLost', 3]);
@@ -92,10 +92,10 @@ describe('all-reduce across processes @integration', () => {
 
   it('names the rank that does not participate after the timeout', async () => {
     // Must exceed thread startup time on a busy machine, or a slow starter would be blamed instead.
-    ranks = await startRanks({ world: 4, channels: 1, timeoutMs: 2000 });
+    ranks = await startRanks({ worldSize: 4, channels: 1, timeoutMs: 2000 });
     const plan = planOf(4, { order: 'Priority', algorithm: 'TwoShot', chunkBytes: 4096 });
-    for (const rank of [0, 1, 3]) ranks[rank]!.tell({ kind: 'steps', plan, steps });
-    const failures = await Promise.all([0, 1, 3].map((rank) => ranks[rank]!.hear('failed')));
+    for (const rank of [0, 1, 3]) ranks[rank]!.send({ kind: 'steps', plan, steps });
+    const failures = await Promise.all([0, 1, 3].map((rank) => ranks[rank]!.receive('failed')));
     for (const { code, blamedRank } of failures) assert.deepEqual([code, blamedRank], ['allReduceTimeout', 2]);
   });
 });

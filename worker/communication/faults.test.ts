@@ -25,7 +25,7 @@ describe('all-reduce with a faulty rank @integration', function () {
   this.timeout(120_000);
   let ranks: RankProcess[] = [];
   afterEach(async () => {
-    await Promise.all(ranks.splice(0).map((rank) => rank.end()));
+    await Promise.all(ranks.splice(0).map((rank) => rank.kill()));
   });
 
   for (const [fault, signal] of [
@@ -34,33 +34,33 @@ describe('all-reduce with a faulty rank @integration', function () {
   ] as const)
     it(`names a rank that is ${fault} at any time, and lets the others exit`, async () => {
       for (let round = 0; round < 5; round++) {
-        ranks = await startRanks({ world: 3, channels: 1, timeoutMs: 1000 });
-        for (const rank of ranks) rank.tell({ kind: 'steps', plan: planOf(3), steps: 1_000_000 });
+        ranks = await startRanks({ worldSize: 3, channels: 1, timeoutMs: 1000 });
+        for (const rank of ranks) rank.send({ kind: 'steps', plan: planOf(3), steps: 1_000_000 });
         const faulty = round % 3;
         await new Promise((resolve) => setTimeout(resolve, Math.random() * 1500));
         ranks[faulty]!.child.kill(signal);
         const others = ranks.filter((_, rank) => rank !== faulty);
-        for (const { blamedRank } of await Promise.all(others.map((rank) => rank.hear('failed'))))
+        for (const { blamedRank } of await Promise.all(others.map((rank) => rank.receive('failed'))))
           assert.equal(blamedRank, faulty);
         const exits = others.map(({ child }) => once(child, 'exit'));
-        for (const rank of others) rank.tell({ kind: 'exit', code: 10 });
+        for (const rank of others) rank.send({ kind: 'exit', code: 10 });
         assert.deepEqual(await Promise.all(exits), [
           [10, null],
           [10, null],
         ]);
-        await ranks[faulty]!.end();
+        await ranks[faulty]!.kill();
       }
     });
 
   it('lets the other ranks exit during calibration', async () => {
-    ranks = await startRanks({ world: 3, channels: 1 });
+    ranks = await startRanks({ worldSize: 3, channels: 1 });
     ranks[2]!.child.kill('SIGSTOP');
     const others = ranks.slice(0, 2);
-    for (const rank of others) rank.tell({ kind: 'calibrate' });
+    for (const rank of others) rank.send({ kind: 'calibrate' });
     // By then the calibration threads are usually blocked.
     await new Promise((resolve) => setTimeout(resolve, 500));
     const exits = others.map(({ child }) => once(child, 'exit'));
-    for (const rank of others) rank.tell({ kind: 'close' });
+    for (const rank of others) rank.send({ kind: 'close' });
     await Promise.all(exits);
   });
 
@@ -96,7 +96,7 @@ describe('all-reduce with a faulty rank @integration', function () {
         const plan = planOf(2);
         const thread = new Worker(new URL('../../test/bench/allreduce/allreduce-thread.ts', import.meta.url));
         thread.postMessage({
-          order: { kind: 'steps', plan, steps: 1 },
+          command: { kind: 'steps', plan, steps: 1 },
           shared: await honest.open(plan),
         } satisfies ToThread);
         const stream = openStream(faulty.connections(1)[0])!;

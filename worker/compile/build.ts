@@ -83,7 +83,7 @@ export async function buildTraining(request: BuildRequest): Promise<CompiledTrai
     ...(await planTraining(
       planRequest,
       (graph) => nodeBytes(engine, graph),
-      engine.exchange !== undefined,
+      engine.allReduce !== undefined,
       layoutFor(engine, request.convolutions),
     )),
   };

@@ -6,8 +6,8 @@ import type { Engine } from '../engine/engine.ts';
 import type { ImageFormat } from '../engine/formats.ts';
 import { installProblem } from '../engine/install/installed.ts';
 import { openEngine } from '../engine/open.ts';
-import { layingOut } from '../engine/testing/laying-out.ts';
-import { tested } from '../engine/testing/tested.ts';
+import { withGpuLayouts } from '../engine/testing/gpu-layouts.ts';
+import { testSettings } from '../engine/testing/native-setup.ts';
 import type { Graph, Node } from '../graph/graph.ts';
 import { aggregateMetrics } from '../membership/aggregate.ts';
 import type { TrainingProgram } from '../program/define.ts';
@@ -100,7 +100,7 @@ describe('layout selection', () => {
         const asked = await subject();
         const expected = await train(await build(wasm, asked));
         for (const alone of [false, true]) {
-          const engine = layingOut(wasm, [images], taking({ NHWC: 1, NCHW: 1 }));
+          const engine = withGpuLayouts(wasm, [images], taking({ NHWC: 1, NCHW: 1 }));
           const found = await train(await build(engine, asked, alone));
           assert.equal(found.training.layout?.images, images);
           assert.ok(found.training.graph.variables.some(({ stored }) => stored !== undefined));
@@ -119,8 +119,8 @@ describe('layout selection', () => {
 
   it('trains to the same weights in every layout that the native engine supports @gpu', async function () {
     this.timeout(120_000);
-    const problem = installProblem(env, tested.device);
-    const native = problem === undefined ? await openEngine('native', tested) : undefined;
+    const problem = installProblem(env, testSettings.device);
+    const native = problem === undefined ? await openEngine('native', testSettings) : undefined;
     const choices = native?.convolutions;
     if (native === undefined || choices === undefined || choices.imageFormats.length === 0) {
       native?.dispose();
@@ -146,7 +146,7 @@ describe('layout selection', () => {
   it('keeps initial weights and checkpoints interchangeable between layouts', async () => {
     const [usual, laid] = [
       await build(wasm, { program: plain }),
-      await build(layingOut(wasm, ['NCHW']), { program: plain }),
+      await build(withGpuLayouts(wasm, ['NCHW']), { program: plain }),
     ];
     assert.deepEqual(laid.initial, usual.initial);
     const expected = await train(usual);
@@ -157,7 +157,7 @@ describe('layout selection', () => {
   it('picks the first layout unless another is 5 % faster, and reports why', async () => {
     const subject = await smallVgg();
     const layoutOf = async (milliseconds: Readonly<Record<ImageFormat, number>>) =>
-      (await build(layingOut(wasm, formats, taking(milliseconds, 0)), subject)).layout!;
+      (await build(withGpuLayouts(wasm, formats, taking(milliseconds, 0)), subject)).layout!;
     const alike = await layoutOf({ NHWC: 100, NCHW: 96 });
     assert.equal(alike.images, 'NHWC');
     assert.match(
@@ -172,17 +172,17 @@ describe('layout selection', () => {
   it('includes the cost of added transposes', async () => {
     const subject = await smallVgg();
     const times = { NHWC: 1e-6, NCHW: 0.5e-6 };
-    assert.equal((await build(layingOut(wasm, formats, taking(times)), subject)).layout!.images, 'NHWC');
+    assert.equal((await build(withGpuLayouts(wasm, formats, taking(times)), subject)).layout!.images, 'NHWC');
   });
 
   it('plans workspaces without changing the events or the plan hash', async () => {
     const subject = await smallVgg();
     const build4 = (bytes: number, milliseconds: number) =>
-      build(layingOut(wasm, ['NHWC'], taking({ NHWC: milliseconds, NCHW: 1 }, bytes)), subject);
+      build(withGpuLayouts(wasm, ['NHWC'], taking({ NHWC: milliseconds, NCHW: 1 }, bytes)), subject);
     const [none, some, nothing] = [
       await build4(0, 1),
       await build4(40_000, 3),
-      await build(layingOut(wasm, ['NHWC']), subject),
+      await build(withGpuLayouts(wasm, ['NHWC']), subject),
     ];
     assert.equal(some.layout!.workspaceBytes, 40_000);
     assert.ok(some.plan.peak.bytes <= 1.25 * none.plan.peak.bytes);
@@ -191,15 +191,15 @@ describe('layout selection', () => {
     assert.deepEqual([second!.planHash, third!.planHash], [first!.planHash, first!.planHash]);
     assert.deepEqual(second!.choices, some.layout!.reasons);
     assert.match(second!.choices[1]!, /^convolutions take 57\.0 ms with workspaces within 2 MiB$/);
-    const other = await describeTraining(await build(layingOut(wasm, ['NCHW']), subject));
+    const other = await describeTraining(await build(withGpuLayouts(wasm, ['NCHW']), subject));
     assert.notEqual(other.planHash, first!.planHash);
   });
 
   describe('after a restart', () => {
     const on = (convolver: string, imageFormats = formats, milliseconds = { NHWC: 1, NCHW: 100 }) =>
-      layingOut(wasm, imageFormats, taking(milliseconds), convolver);
+      withGpuLayouts(wasm, imageFormats, taking(milliseconds), convolver);
     const measuresNothing = (convolver: string) =>
-      layingOut(wasm, formats, () => assert.fail('algorithms were benchmarked again'), convolver);
+      withGpuLayouts(wasm, formats, () => assert.fail('algorithms were benchmarked again'), convolver);
     const restart = async (engine: Engine, subject: Awaited<ReturnType<typeof smallVgg>>, before: CompiledTraining) => {
       const convolutions = before.layout!.convolutions;
       return buildTraining({ ...subject, batchSize: 4, seed: 7, recycling: true, engine, convolutions });
@@ -246,7 +246,7 @@ describe('layout selection', () => {
   });
 
   it('reports if only one layout is available', async () => {
-    const { layout } = await build(layingOut(wasm, ['NCHW']), { program: plain });
+    const { layout } = await build(withGpuLayouts(wasm, ['NCHW']), { program: plain });
     assert.equal(layout!.reasons[0], 'image layout is NCHW, the only one available');
   });
 
@@ -258,7 +258,7 @@ describe('layout selection', () => {
         tf.sequential({ layers: [tf.layers.flatten({ inputShape: [6, 6, 1] }), tf.layers.dense({ units: 3 })] }),
     };
     const usual = await build(wasm, { program: dense });
-    const laid = await build(layingOut(wasm, formats), { program: dense });
+    const laid = await build(withGpuLayouts(wasm, formats), { program: dense });
     assert.deepEqual([laid.layout, laid.graph, laid.plan], [undefined, usual.graph, usual.plan]);
   });
 });

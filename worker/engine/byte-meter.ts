@@ -3,14 +3,14 @@ export class ByteMeter {
   live = 0;
   peak = 0;
 
-  hold(bytes: number): void {
+  allocate(bytes: number): void {
     this.live += bytes;
     if (this.live > this.peak) this.peak = this.live;
   }
 
   /** Records scratch memory that exists only while a kernel runs. */
-  brief(bytes: number): void {
-    this.hold(bytes);
+  recordScratch(bytes: number): void {
+    this.allocate(bytes);
     this.release(bytes);
   }
 

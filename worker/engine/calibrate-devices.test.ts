@@ -23,10 +23,10 @@ function follows(constants: LinkConstants, failure?: Error) {
     between: (from: number, to: number) => 1000 * (to - from),
     clearMarks: () => {},
   };
-  const exchange: DeviceAllReduce = {
+  const allReduce: DeviceAllReduce = {
     device: 'fake',
     library: 'fake 1.0',
-    invite: () => new Uint8Array(),
+    getUniqueId: () => new Uint8Array(),
     connect: () => {},
     prepare: (next) => {
       plan = next;
@@ -56,7 +56,7 @@ function follows(constants: LinkConstants, failure?: Error) {
     },
     close: () => {},
   };
-  return { engine, exchange, met, live };
+  return { engine, allReduce, met, live };
 }
 
 describe('calibrateDevices', () => {
@@ -69,8 +69,8 @@ describe('calibrateDevices', () => {
 
   it('recovers the constants of links that follow the cost model', () => {
     for (const worldSize of [2, 3, 16]) {
-      const { engine, exchange, live } = follows(constants);
-      const found = calibrateDevices(engine, exchange, { rank: 1, worldSize });
+      const { engine, allReduce, live } = follows(constants);
+      const found = calibrateDevices(engine, allReduce, { rank: 1, worldSize });
       for (const [name, value] of Object.entries(constants)) {
         const ratio = found[name as keyof typeof constants] / value;
         assert.ok(Math.abs(ratio - 1) < 0.02, `${name} is off by a factor of ${ratio}`);
@@ -80,15 +80,15 @@ describe('calibrateDevices', () => {
   });
 
   it('connects to every peer on both streams before training starts', () => {
-    const { engine, exchange, met } = follows(constants);
-    calibrateDevices(engine, exchange, { rank: 2, worldSize: 5 });
+    const { engine, allReduce, met } = follows(constants);
+    calibrateDevices(engine, allReduce, { rank: 2, worldSize: 5 });
     const expected = ['bulk', 'urgent'].flatMap((stream) => [0, 1, 3, 4].map((peer) => `${stream} ${peer}`));
     assert.deepEqual([...met].toSorted(), expected);
   });
 
   it('fails if a peer is lost', () => {
     const lost = new AllReduceError('peerLost', 'rank 0 is gone');
-    const { engine, exchange } = follows(constants, lost);
-    assert.throws(() => calibrateDevices(engine, exchange, { rank: 1, worldSize: 2 }), lost);
+    const { engine, allReduce } = follows(constants, lost);
+    assert.throws(() => calibrateDevices(engine, allReduce, { rank: 1, worldSize: 2 }), lost);
   });
 });

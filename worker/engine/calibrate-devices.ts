@@ -7,7 +7,7 @@ import type { Engine } from './engine.ts';
 /** 16 MiB: large enough to make latency negligible, yet only 0.13 s on a 1 Gbit/s link. */
 const largeElements = 4 << 20;
 const smallElements = 16;
-const train = 16;
+const burstMessages = 16;
 const repeats = 5;
 /** Floor for all measurements. The cost model needs positive values even below the clock's resolution. */
 const minSeconds = 1e-7;
@@ -27,18 +27,18 @@ type Timed = Pick<Engine, 'upload' | 'free' | 'mark' | 'between' | 'clearMarks'>
  */
 export function calibrateDevices(
   engine: Timed,
-  exchange: DeviceAllReduce,
+  allReduce: DeviceAllReduce,
   place: { rank: number; worldSize: number },
 ): LinkConstants {
   const plan = calibrationPlan(place);
   const tensor = engine.upload(new Float32Array(largeElements), [largeElements], 'float32');
-  exchange.prepare(plan);
+  allReduce.prepare(plan);
   const secondsOf = (bucket: number): number => {
     const from = engine.mark();
-    exchange.start(bucket, tensor, 0);
-    exchange.join(bucket);
+    allReduce.start(bucket, tensor, 0);
+    allReduce.join(bucket);
     const seconds = engine.between(from, engine.mark()) / 1000;
-    exchange.check();
+    allReduce.check();
     return seconds;
   };
   const median = (bucket: number): number =>
@@ -48,7 +48,7 @@ export function calibrateDevices(
   const [one, many, large, addition] = [median(2), median(3), median(4), median(5)];
   engine.clearMarks();
   engine.free(tensor);
-  const overheadSeconds = Math.max(minSeconds, (many - one) / (train - 1) / 2);
+  const overheadSeconds = Math.max(minSeconds, (many - one) / (burstMessages - 1) / 2);
   return {
     alphaSeconds: Math.max(minSeconds, one - 2 * overheadSeconds),
     betaSecondsPerByte: Math.max(minSeconds, large - one) / (4 * largeElements),
@@ -66,7 +66,7 @@ function calibrationPlan({ rank, worldSize }: { rank: number; worldSize: number 
     urgent: smallElements * worldSize,
     bulk: Math.max(largeElements, smallElements * worldSize),
   };
-  const meeting = (stream: 'urgent' | 'bulk') => ({
+  const allToAll = (stream: 'urgent' | 'bulk') => ({
     stream,
     elements: smallElements,
     steps: deviceSteps({
@@ -93,13 +93,18 @@ function calibrationPlan({ rank, worldSize }: { rank: number; worldSize: number 
     before: 0,
     stride: largeElements,
   };
-  const measured = [messages(1, smallElements), messages(train, smallElements), messages(1, largeElements), addition];
+  const measured = [
+    messages(1, smallElements),
+    messages(burstMessages, smallElements),
+    messages(1, largeElements),
+    addition,
+  ];
   return {
     receiveElements,
     isOneHost: false,
     buckets: [
-      meeting('urgent'),
-      meeting('bulk'),
+      allToAll('urgent'),
+      allToAll('bulk'),
       ...measured.map((step) => ({ stream: 'bulk' as const, elements: largeElements, steps: [step] })),
     ],
   };

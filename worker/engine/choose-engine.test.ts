@@ -1,18 +1,18 @@
 import assert from 'node:assert/strict';
-import { type Asked, chooseEngine, type Forced } from './choose-engine.ts';
+import { chooseEngine, type EngineOverrides, type EngineRequest } from './choose-engine.ts';
 
 type Devices = readonly ('cpu' | 'gpu')[];
 
 const both: Devices = ['cpu', 'gpu'];
-const onCpu: Asked = { device: 'cpu', precision: 'Float32' };
-const onGpu: Asked = { device: 'gpu', precision: 'Float32' };
+const onCpu: EngineRequest = { device: 'cpu', precision: 'Float32' };
+const onGpu: EngineRequest = { device: 'gpu', precision: 'Float32' };
 
-const choose = (forced: Partial<Forced>, asked: Asked, installed: Devices) =>
-  chooseEngine({ engine: undefined, device: undefined, ...forced }, asked, (device) => installed.includes(device));
+const choose = (overrides: Partial<EngineOverrides>, request: EngineRequest, installed: Devices) =>
+  chooseEngine({ engine: undefined, device: undefined, ...overrides }, request, (device) => installed.includes(device));
 
 /** Formats the choice as `engine device precision`, or as the failure class and messages. */
-const chosen = (forced: Partial<Forced>, asked: Asked, installed: Devices = both) => {
-  const choice = choose(forced, asked, installed);
+const chosen = (overrides: Partial<EngineOverrides>, request: EngineRequest, installed: Devices = both) => {
+  const choice = choose(overrides, request, installed);
   if (!choice.ok) return `${choice.class}: ${choice.problems.join('; ')}`;
   return `${choice.engine} ${choice.settings.device} ${choice.settings.precision}`;
 };
@@ -45,10 +45,10 @@ describe('chooseEngine', () => {
     const missing = chosen({}, onGpu, ['cpu']);
     assert.match(
       missing,
-      /^engineMissing: the job asks for a GPU, and .* is not installed here; run npx hayate native gpu/,
+      /^engineMissing: the job requests a GPU, and .* is not installed here; run npx hayate native gpu/,
     );
     assert.match(missing, /npx hayate native doctor/);
-    assert.match(chosen({ device: 'gpu' }, onCpu, ['cpu']), /^engineMissing: HAYATE_DEVICE asks for a GPU, and/);
+    assert.match(chosen({ device: 'gpu' }, onCpu, ['cpu']), /^engineMissing: HAYATE_DEVICE requests a GPU, and/);
     assert.match(chosen({ engine: 'native' }, onGpu, ['cpu']), /^engineMissing: /);
   });
 
@@ -56,36 +56,36 @@ describe('chooseEngine', () => {
     for (const engine of ['wasm', 'cpu']) {
       assert.equal(
         chosen({ engine }, onGpu),
-        `configuration: HAYATE_ENGINE is ${engine}, which computes on the CPU, but the job asks for a GPU; unset HAYATE_ENGINE, or set workers.resourceName to '' in the manifest`,
+        `configuration: HAYATE_ENGINE is ${engine}, which computes on the CPU, but the job requests a GPU; unset HAYATE_ENGINE, or set workers.resourceName to '' in the manifest`,
       );
     }
     assert.equal(
       chosen({ engine: 'wasm', device: 'gpu' }, onCpu),
-      'configuration: HAYATE_ENGINE is wasm, which computes on the CPU, but HAYATE_DEVICE asks for a GPU; unset HAYATE_ENGINE, or unset HAYATE_DEVICE',
+      'configuration: HAYATE_ENGINE is wasm, which computes on the CPU, but HAYATE_DEVICE requests a GPU; unset HAYATE_ENGINE, or unset HAYATE_DEVICE',
     );
     assert.equal(
       chosen({ device: 'cpu' }, onGpu),
-      "configuration: HAYATE_DEVICE is cpu, but the job asks for a GPU; unset HAYATE_DEVICE, or set workers.resourceName to '' in the manifest",
+      "configuration: HAYATE_DEVICE is cpu, but the job requests a GPU; unset HAYATE_DEVICE, or set workers.resourceName to '' in the manifest",
     );
   });
 
   it('reports all unknown values together', () => {
     assert.equal(
       chosen({ engine: 'cuda', device: 'tpu' }, onCpu),
-      'configuration: HAYATE_ENGINE: "cuda" is none of wasm, cpu, node, native; HAYATE_DEVICE: "tpu" is none of cpu, gpu',
+      'configuration: HAYATE_ENGINE: "cuda" is not one of wasm, cpu, node, native; HAYATE_DEVICE: "tpu" is not one of cpu, gpu',
     );
   });
 
   it('gives the reason for its choice', () => {
-    const why = (forced: Partial<Forced>, asked: Asked, installed: Devices) => {
-      const choice = choose(forced, asked, installed);
+    const why = (overrides: Partial<EngineOverrides>, request: EngineRequest, installed: Devices) => {
+      const choice = choose(overrides, request, installed);
       assert.ok(choice.ok);
-      return choice.why;
+      return choice.reason;
     };
     assert.equal(why({}, onCpu, []), 'the default');
     assert.equal(why({}, onCpu, both), 'installed on this machine');
     assert.equal(why({ engine: 'cpu' }, onCpu, both), 'chosen by HAYATE_ENGINE');
-    assert.equal(why({}, onGpu, both), 'the job asks for a GPU');
-    assert.equal(why({ device: 'gpu' }, onCpu, both), 'HAYATE_DEVICE asks for a GPU');
+    assert.equal(why({}, onGpu, both), 'the job requests a GPU');
+    assert.equal(why({ device: 'gpu' }, onCpu, both), 'HAYATE_DEVICE requests a GPU');
   });
 });

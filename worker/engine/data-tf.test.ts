@@ -7,11 +7,11 @@ import { dataTf } from './data-tf.ts';
 
 describe('tf.data.csv', () => {
   it('reads a file URL whose path contains spaces and accents', async () => {
-    const folder = mkdtempSync(join(tmpdir(), 'möbel und häuser '));
-    writeFileSync(join(folder, '100 % wood.csv'), 'area,price\n40,139.5\n');
-    const { href } = pathToFileURL(join(folder, '100 % wood.csv'));
+    const directory = mkdtempSync(join(tmpdir(), 'möbel und häuser '));
+    writeFileSync(join(directory, '100 % wood.csv'), 'area,price\n40,139.5\n');
+    const { href } = pathToFileURL(join(directory, '100 % wood.csv'));
     assert.deepEqual(await dataTf.data.csv(href).toArray(), [{ area: 40, price: 139.5 }]);
-    rmSync(folder, { recursive: true });
+    rmSync(directory, { recursive: true });
   });
 
   it('explains how to refer to a file next to the program', () => {

@@ -14,7 +14,7 @@ const csv: typeof data.csv = (source, settings) => {
   if (address.startsWith('file:///')) return data.csv(`file://${fileURLToPath(address)}`, settings);
   if (URL.canParse(address) && !address.startsWith('file:')) return data.csv(source, settings);
   const advice = `write new URL('${address.replace(/^file:\/\//, '')}', import.meta.url).href`;
-  throw new TypeError(`${address} is no URL of a file; ${advice}`);
+  throw new TypeError(`${address} is not an absolute file URL; ${advice}`);
 };
 
 /** The `tf` passed to a program's `data` function: CPU ops and `tf.data`. */

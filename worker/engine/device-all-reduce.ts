@@ -1,10 +1,10 @@
 import type { DevicePlan } from '../communication/device/plan.ts';
 import type { Transfer } from '../communication/transfer-times.ts';
 import type { Handle } from './tensor.ts';
-import type { SentPart } from './transfers.ts';
+import type { PackedSlice } from './transfers.ts';
 
 /** Cancellation flag and timeout for waits on other ranks. */
-export interface AllReduceWatch {
+export interface AllReduceWatchdog {
   /** A flag in shared memory. Setting it to 1 from another thread aborts all waits within milliseconds. */
   cancelled: Int32Array;
   /** Timeout per bucket, after which the all-reduce fails with `allReduceTimeout`. */
@@ -23,13 +23,15 @@ export interface DeviceAllReduce {
   /** Must be the same on all ranks, for example 'NCCL 2.32.3'. */
   readonly library: string;
   /** Creates the NCCL unique id. Rank 0 calls this, and all ranks pass the result to {@link connect}. */
-  invite(): Uint8Array;
-  /** Blocks until all ranks have connected. Throws AllReduceError `peerLost` or `allReduceTimeout`, or an EngineError. */
-  connect(uniqueId: Uint8Array, place: { rank: number; worldSize: number }, watch: AllReduceWatch): void;
+  getUniqueId(): Uint8Array;
+  /**
+   * Blocks until all ranks have connected. Throws AllReduceError `peerLost` or `allReduceTimeout`, or an EngineError.
+   */
+  connect(uniqueId: Uint8Array, place: { rank: number; worldSize: number }, watch: AllReduceWatchdog): void;
   /** Installs the per-bucket schedule and allocates the receive buffers. Replaces any earlier plan. */
   prepare(plan: DevicePlan): void;
   /** Copies tensor slices into `buffer` with a single kernel launch. */
-  pack(parts: readonly SentPart[], buffer: Handle): void;
+  pack(parts: readonly PackedSlice[], buffer: Handle): void;
   /**
    * Starts an in-place all-reduce of a bucket, which is stored in `tensor` at element offset `first`. It runs after
    * previously enqueued compute and overlaps with later compute. All ranks must start buckets in the same order, and

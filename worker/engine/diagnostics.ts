@@ -12,7 +12,7 @@ export interface DeviceMemory {
 }
 
 /** A buffer's address range in device memory. */
-export interface Place {
+export interface AddressRange {
   address: number;
   bytes: number;
 }
@@ -27,7 +27,7 @@ export interface Diagnostics {
   /** Undefined on the CPU. */
   deviceMemory(): DeviceMemory | undefined;
   /** Undefined if the engine does not expose addresses. */
-  placeOf(handle: Handle): Place | undefined;
+  addressRangeOf(handle: Handle): AddressRange | undefined;
   /** Records a timing mark in stream order, like cudaEventRecord, and returns its id. */
   mark(): number;
   /** Device time between two marks in milliseconds. Blocks until both have completed. */

@@ -29,7 +29,7 @@ export interface Engine extends Updates, Diagnostics {
   /** GPU only. */
   readonly convolutions?: ConvolutionChoices | undefined;
   /** GPU-to-GPU all-reduce. If absent, gradients are reduced on the host. */
-  readonly exchange?: DeviceAllReduce | undefined;
+  readonly allReduce?: DeviceAllReduce | undefined;
   /** Copies row-major `data` into a new tensor. */
   upload(data: HostData, shape: readonly number[], dtype: DType): Handle;
   /** Creates a uniform random float32 tensor. All engines produce the same values. */

@@ -18,11 +18,11 @@ describe('cpu engine', () => {
 
 describe('node engine @native', () => {
   before(function () {
-    if (existsSync(stockPaths(env, 'cpu').folder)) openStockBackend(hostFloat32);
+    if (existsSync(stockPaths(env, 'cpu').directory)) openStockBackend(hostFloat32);
     try {
       nodeBackend();
     } catch (error) {
-      console.log(`      left out: ${(error as Error).message}`);
+      console.log(`      skipped: ${(error as Error).message}`);
       this.skip();
     }
   });

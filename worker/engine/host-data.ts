@@ -13,21 +13,21 @@ export function ofType(data: HostData, dtype: DType): HostData {
   }
 }
 
-export function outOfMemory(what: string, cause: unknown): EngineError {
-  const message = `no memory left while running ${what}; lower globalBatchSize or use more workers`;
+export function outOfMemory(operation: string, cause: unknown): EngineError {
+  const message = `out of memory while running ${operation}; lower globalBatchSize or use more workers`;
   return new EngineError('outOfMemory', message, { cause });
 }
 
 /** Runs `body` and wraps any error in an {@link EngineError} that names `operation`. */
-export function attempt<T>(what: string, body: () => T): T {
+export function attempt<T>(operation: string, body: () => T): T {
   try {
     return body();
   } catch (error) {
     if (error instanceof EngineError) throw error;
     const message = error instanceof Error ? error.message : String(error);
     if (/aborted|out of memory|allocation failed|cannot enlarge memory/i.test(message)) {
-      throw outOfMemory(what, error);
+      throw outOfMemory(operation, error);
     }
-    throw new EngineError('kernelFailed', `${what} failed: ${message}`, { cause: error });
+    throw new EngineError('kernelFailed', `${operation} failed: ${message}`, { cause: error });
   }
 }

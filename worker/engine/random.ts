@@ -1,6 +1,6 @@
 /**
- * Random numbers in [0, 1) that float32 holds exactly. The same seeds, integers, give the same numbers. The generator is sfc32; a hash mixes
- * its seeds.
+ * A deterministic sfc32 generator, seeded with a hash of the integer `seeds`. Its values are in [0, 1) and exactly
+ * representable in float32.
  */
 export function generator(...seeds: readonly number[]): () => number {
   let hash = 0x9e3779b9;
@@ -16,7 +16,7 @@ export function generator(...seeds: readonly number[]): () => number {
     next();
   }
   let [a, b, c, counter] = [next(), next(), next(), 1];
-  const draw = () => {
+  const sample = () => {
     const sum = (a + b + counter) | 0;
     counter = (counter + 1) | 0;
     a = b ^ (b >>> 9);
@@ -24,11 +24,11 @@ export function generator(...seeds: readonly number[]): () => number {
     c = (((c << 21) | (c >>> 11)) + sum) | 0;
     return (sum >>> 8) / 2 ** 24;
   };
-  for (let i = 0; i < 12; i++) draw();
-  return draw;
+  for (let i = 0; i < 12; i++) sample();
+  return sample;
 }
 
-/** Runs `body` with `random` in place of Math.random, from which TensorFlow.js takes seeds that a program does not give. */
+/** Runs `body` with Math.random replaced by `random`. TensorFlow.js seeds unseeded ops from Math.random. */
 export function withRandom<T>(random: () => number, body: () => T): T {
   const before = Math.random;
   Math.random = random;
@@ -40,7 +40,7 @@ export function withRandom<T>(random: () => number, body: () => T): T {
 }
 
 /** {@link withRandom} for an asynchronous `body`. */
-export async function withRandomUntil<T>(random: () => number, body: () => T | Promise<T>): Promise<T> {
+export async function withRandomAsync<T>(random: () => number, body: () => T | Promise<T>): Promise<T> {
   const before = Math.random;
   Math.random = random;
   try {

@@ -9,12 +9,12 @@ export interface Handle {
   readonly buffer: object;
   readonly shape: readonly number[];
   readonly dtype: DType;
-  /** For the engine alone. */
+  /** Private to the engine. */
   readonly ref: unknown;
 }
 
 /** `length` elements of a float32 tensor, beginning with element `offset`. */
-export interface TensorPart {
+export interface TensorSlice {
   readonly handle: Handle;
   readonly offset: number;
   readonly length: number;
@@ -24,7 +24,7 @@ export function elementsOf(shape: readonly number[]): number {
   return shape.reduce((product, size) => product * size, 1);
 }
 
-/** Also for element types that only TensorFlow.js has. */
+/** Takes a string so that it also accepts TensorFlow.js dtypes. */
 export function bytesPerElement(dtype: string): number {
   return dtype === 'bool' ? 1 : 4;
 }

@@ -10,7 +10,7 @@ import { patchedOps } from './tfjs/patched-ops.ts';
 chainOps();
 patchLayers();
 
-/** The `tf` that training programs get: ops, `tf.sequential`, `tf.model`, `tf.input` and `tf.layers`. */
+/** The `tf` passed to training programs: ops, `tf.sequential`, `tf.model`, `tf.input` and `tf.layers`. */
 export const tf: Tf = { ...core, ...layers, ...patchedOps, layers: checkedLayers, loadLayersModel };
 export type Tf = Omit<typeof core, keyof typeof layers> & typeof layers;
 export type Tensor = core.Tensor;

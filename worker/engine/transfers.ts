@@ -1,22 +1,22 @@
 import type { Handle } from './tensor.ts';
 
-/** Number of a copy from a device to the host. 0 stands for one that has arrived. */
+/** Identifies a device-to-host copy. 0 means already complete. */
 export type Transfer = number;
 
-/** `length` elements of a tensor, from element `first` on, which are copied to element `offset` of another one and what follows. */
-export interface SentPart {
+/** A slice to copy: `length` elements from index `first` of `handle` to index `offset` of the destination. */
+export interface PackedSlice {
   readonly handle: Handle;
   readonly first: number;
   readonly offset: number;
   readonly length: number;
 }
 
-/** Copies that a GPU makes while the host does something else. */
+/** Asynchronous device-to-host copies. */
 export interface Transfers {
   arrived(transfer: Transfer): boolean;
-  /** Blocks until the copy has arrived. */
+  /** Blocks until the copy completes. */
   wait(transfer: Transfer): void;
-  /** Page-locks memory of the host, as `tensor.pin_memory()` of PyTorch does. Copies to other memory block. */
+  /** Page-locks host memory, like PyTorch's `tensor.pin_memory()`. Copies to unpinned memory are synchronous. */
   pin(memory: Float32Array): void;
   unpin(memory: Float32Array): void;
 }

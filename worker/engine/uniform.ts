@@ -1,17 +1,17 @@
 /**
- * Uniform random numbers in [min, min + width). Each number follows from the key and its own index, so a GPU can draw them in any
- * order and gets the same ones.
+ * Counter-based uniform random numbers in [min, min + width). Each value depends only on the key and its index, so a
+ * GPU can generate them in any order.
  */
 export interface Uniform {
-  /** Two integers of 32 bits. */
+  /** Two 32-bit integers. */
   key: readonly [number, number];
   min: number;
   width: number;
 }
 
 /**
- * Fills `target` with the random numbers: min + width × a fraction of 24 bits. The fraction is a hash of the index and the key, by the last
- * step of MurmurHash3 (Appleby, 2011), applied twice.
+ * Fills `target` with min + width × u. The 24-bit fraction u hashes the index and key with two rounds of the
+ * MurmurHash3 finalizer (Appleby, 2011).
  */
 export function fillUniform({ key: [first, second], min, width }: Uniform, target: Float32Array): void {
   for (let i = 0; i < target.length; i++) {

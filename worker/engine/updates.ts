@@ -1,27 +1,27 @@
-import type { Handle, TensorPart } from './tensor.ts';
+import type { Handle, TensorSlice } from './tensor.ts';
 
-/** What a variable is updated from: numbers on the host, a tensor, or a part of one. */
-export type Sum = Float32Array | Handle | TensorPart;
+/** A gradient summed over all ranks: a host array, a tensor or a tensor slice. */
+export type ReducedGradient = Float32Array | Handle | TensorSlice;
 
-/** What is done to a gradient and its variable before the formula of an {@link OptimizerStep}, in this order. */
-export interface Preparation {
-  /** If the norm that `gradientNorm` has measured is larger, the gradient is scaled down to this one. */
+/** Clipping and regularization, applied in this order before the {@link OptimizerStep}'s update rule. */
+export interface GradientTransforms {
+  /** Scales the gradient down if the norm computed by `gradientNorm` exceeds this value. */
   clipNorm?: number;
-  /** Every element of the gradient is limited to −clipValue … clipValue. */
+  /** Clips each gradient element to [−clipValue, clipValue]. */
   clipValue?: number;
-  /** The gradient grows by the variable times this factor. */
+  /** Adds l2 × variable to the gradient. */
   l2?: number;
-  /** The variable shrinks by learning rate × weightDecay of itself. For lamb see `changeOf` in tfjs/optimizer.ts. */
+  /** Multiplies the variable by 1 − learningRate × weightDecay. For LAMB, see `changeOf` in tfjs/optimizer.ts. */
   weightDecay?: number;
 }
 
 /**
- * What one step of an optimizer does to one variable. The formulas are in tfjs/optimizer.ts.
+ * One optimizer operation on one variable. The formulas are in tfjs/optimizer.ts.
  *
- * Two kinds change no variable. They measure norms that later updates need: `gradientNorm` that of the gradients, `lambNorms` those of
- * the variable and its change. `starts` begins such a sum anew; otherwise the squares are added to those measured before.
+ * Two kinds only accumulate norms for later updates: `gradientNorm` for the gradients, and `lambNorms` for the variable
+ * and its update. `starts` resets the accumulator first.
  */
-export type OptimizerStep = Preparation &
+export type OptimizerStep = GradientTransforms &
   (
     | { kind: 'sgd'; learningRate: number }
     | { kind: 'momentum'; learningRate: number; momentum: number; nesterov: boolean }
@@ -38,11 +38,11 @@ interface Moments {
   beta1: number;
   beta2: number;
   epsilon: number;
-  /** From 1, for the correction of the bias. */
+  /** One-based step count for bias correction. */
   step: number;
 }
 
-/** What an optimizer keeps for each variable, in float32 tensors of the variable's size. */
+/** Names of an optimizer's state tensors. Each is float32 and has the size of its variable. */
 export function slotNamesOf(settings: { kind: string; momentum?: number; centered?: boolean }): readonly string[] {
   switch (settings.kind) {
     case 'momentum':
@@ -60,29 +60,29 @@ export function slotNamesOf(settings: { kind: string; momentum?: number; centere
   }
 }
 
-/** Changes variables in place. */
+/** In-place variable updates. */
 export interface Updates {
   /**
-   * Takes a step of an optimizer with `sum` × `scale`, the mean of all ranks' gradients. `slots` are those of {@link slotNamesOf}. If the
-   * sum is shorter than the variable, it belongs to the elements from `first` on.
+   * Applies an optimizer step with the mean gradient `reduced` × `scale`. `slots` follows {@link slotNamesOf}. A
+   * gradient shorter than the variable updates the slice that starts at `first`.
    *
-   * Returns false if the gradient holds a NaN or an infinity. An engine that has not computed it yet returns true, and tells later by
-   * {@link failedUpdate}, with `tag`, a number above 0.
+   * Returns false for a non-finite gradient. An asynchronous engine instead returns true and later reports `tag`, which
+   * must be positive, through {@link failedUpdate}.
    */
   update(
     variable: Handle,
     slots: readonly Handle[],
-    sum: Sum,
+    reduced: ReducedGradient,
     scale: number,
     step: OptimizerStep,
     tag: number,
     first?: number,
   ): boolean;
-  /** The variable becomes `sum` × `scale`. Otherwise like {@link update}. */
-  average(variable: Handle, sum: Sum, scale: number, tag: number, first?: number): boolean;
+  /** Like {@link update}, but sets the variable to `reduced` × `scale`. */
+  average(variable: Handle, reduced: ReducedGradient, scale: number, tag: number, first?: number): boolean;
   /**
-   * The tag of an update that met a NaN or an infinity; each is told once. Once a copy to the host has arrived, everything is known that
-   * was asked for before it. Only for engines whose calls return before the work is done.
+   * Returns and clears the tag of an update that had a non-finite gradient. Covers all updates enqueued before the last
+   * completed device-to-host copy. Only asynchronous engines implement this.
    */
   failedUpdate?(): number | undefined;
 }

@@ -1,5 +1,5 @@
 import { type CaptureBackend, shapeBackends } from '../engine/capture/capture-backend.ts';
-import { withoutHints } from '../engine/capture/quiet.ts';
+import { withoutTfjsWarnings } from '../engine/capture/quiet.ts';
 import { generator, withRandom } from '../engine/random.ts';
 import type { DType } from '../engine/tensor.ts';
 import { type LayersModel, type Tensor, tf } from '../engine/tf.ts';
@@ -158,7 +158,7 @@ async function capture<P, T>(request: CaptureRequest<P>, body: (session: Session
     patchNormalizations(model);
     addLayerNameToErrors(model);
     const origins = weightOrigins(model);
-    const describe = await withoutHints(() => Promise.resolve(describeModel(model, origins)));
+    const describe = await withoutTfjsWarnings(() => Promise.resolve(describeModel(model, origins)));
     const names = new Map(
       (model.weights as unknown as { val: { dataId: object } }[]).map((weight) => [
         weight,

@@ -1,5 +1,5 @@
-import { withoutHints } from '../engine/capture/quiet.ts';
-import { generator, withRandomUntil } from '../engine/random.ts';
+import { withoutTfjsWarnings } from '../engine/capture/quiet.ts';
+import { generator, withRandomAsync } from '../engine/random.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { type LayersModel, tf } from '../engine/tf.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
@@ -35,7 +35,7 @@ export function exampleFor<P>({ example, batchSize }: CaptureRequest<P>, model: 
  * model cannot be trained.
  */
 export async function buildModel<P>({ program, parameters, seed }: CaptureRequest<P>): Promise<LayersModel> {
-  const model = await withoutHints(() => withRandomUntil(generator(seed), () => program.model(tf, parameters)));
+  const model = await withoutTfjsWarnings(() => withRandomAsync(generator(seed), () => program.model(tf, parameters)));
   if (!(model instanceof tf.LayersModel)) throw notAModel(model);
   if (model.layers.length === 0)
     throw new GraphError('modelFailed', 'the model has no layers; write tf.sequential({ layers: [ … ] })');

@@ -1,4 +1,4 @@
-import { type VisibleDevice, visibleDevices } from '../engine/install/cuda/verdict.ts';
+import { type VisibleDevice, visibleDevices } from '../engine/install/cuda/gpu-support.ts';
 import { findGpus } from '../engine/install/machine.ts';
 import { sharedGpuEnvironment } from '../engine/native/gpu/shared-gpu.ts';
 

@@ -38,7 +38,7 @@ export async function predictMemory(
   const planned = await planTraining(
     request,
     engine === undefined ? outputBytes : (of) => nodeBytes(engine, of),
-    engine === undefined ? isOnGpu : engine.exchange !== undefined,
+    engine === undefined ? isOnGpu : engine.allReduce !== undefined,
     engine && layoutFor(engine),
   );
   const { graph, plan, layout, optimizerCosts } = planned;

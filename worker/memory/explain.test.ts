@@ -19,11 +19,11 @@ const schedule: Schedule = {
 describe('withEvent', () => {
   it('adds the kernel, shape and event to an engine error and preserves its code and cause', () => {
     const cause = new Error('RESOURCE_EXHAUSTED');
-    const failed = new EngineError('outOfMemory', 'no memory left while running Conv2D', { cause });
+    const failed = new EngineError('outOfMemory', 'out of memory while running Conv2D', { cause });
     const annotated = withEvent(failed, graph, schedule, 1) as EngineError;
     assert.equal(
       annotated.message,
-      'no memory left while running Conv2D (at Conv2D → [8, 4, 4, 16] (layer 2, forward), event 2 of 2 of a step, with 3.00 MiB live according to the plan)',
+      'out of memory while running Conv2D (at Conv2D → [8, 4, 4, 16] (layer 2, forward), event 2 of 2 of a step, with 3.00 MiB live according to the plan)',
     );
     assert.deepEqual([annotated.code, annotated.retryable, annotated.cause], ['outOfMemory', true, cause]);
   });

@@ -2,7 +2,7 @@ import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { z } from 'zod';
-import { withoutHints } from '../engine/capture/quiet.ts';
+import { withoutTfjsWarnings } from '../engine/capture/quiet.ts';
 import { lossSchema } from './check-loss.ts';
 import { validationSchema } from './check-validation.ts';
 import type { TrainingProgram } from './define.ts';
@@ -60,7 +60,7 @@ export async function loadBuiltin(name: BuiltinName): Promise<TrainingProgram> {
 async function importDefault(file: string, problems: string[]): Promise<unknown> {
   let namespace: { default?: unknown };
   try {
-    namespace = (await withoutHints(() => import(pathToFileURL(file).href))) as { default?: unknown };
+    namespace = (await withoutTfjsWarnings(() => import(pathToFileURL(file).href))) as { default?: unknown };
   } catch (error) {
     throw importFailure(file, error);
   }

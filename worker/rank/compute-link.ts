@@ -28,7 +28,7 @@ export class ComputeLink {
   readonly #built = Promise.withResolvers<BuildSummary>();
   readonly #connected = Promise.withResolvers<Connected>();
   readonly #finished = Promise.withResolvers<Finished>();
-  /** See AllReduceWatch. */
+  /** See AllReduceWatchdog. */
   readonly #cancelled = new Int32Array(new SharedArrayBuffer(4));
   #over = false;
   #training = false;

@@ -1,8 +1,8 @@
 import type { Transfer } from '../communication/transfer-times.ts';
 import type { DeviceAllReduce } from '../engine/device-all-reduce.ts';
 import type { Engine } from '../engine/engine.ts';
-import type { Handle, TensorPart } from '../engine/tensor.ts';
-import type { SentPart } from '../engine/transfers.ts';
+import type { Handle, TensorSlice } from '../engine/tensor.ts';
+import type { PackedSlice } from '../engine/transfers.ts';
 import type { StepClock } from '../timeline/recorder.ts';
 import type { BucketRegion, GradientReducer } from './gradient-reducer.ts';
 
@@ -15,7 +15,7 @@ export class DeviceReducer implements GradientReducer {
   readonly #engine: Engine;
   readonly #allReduce: DeviceAllReduce;
   /** The ready parts of each bucket. */
-  readonly #parts = new Map<number, SentPart[]>();
+  readonly #parts = new Map<number, PackedSlice[]>();
   /** The tensor and offset at which each submitted bucket is reduced. */
   readonly #storage = new Map<number, { handle: Handle; first: number }>();
   /** All-reduce times of the timed buckets, as marks of {@link clock}. */
@@ -61,7 +61,7 @@ export class DeviceReducer implements GradientReducer {
     return this.#transfers.get(bucket);
   }
 
-  reducedGradient({ bucket, offset, length }: BucketRegion): TensorPart {
+  reducedGradient({ bucket, offset, length }: BucketRegion): TensorSlice {
     const { handle, first } = this.#storageOf(bucket);
     return { handle, offset: first + offset, length };
   }

@@ -1,6 +1,6 @@
 import type { Transfer } from '../communication/transfer-times.ts';
 import type { Handle } from '../engine/tensor.ts';
-import type { Sum } from '../engine/updates.ts';
+import type { ReducedGradient } from '../engine/updates.ts';
 import type { StepClock } from '../timeline/recorder.ts';
 
 /** A range of elements within a bucket. */
@@ -31,7 +31,7 @@ export interface GradientReducer {
   /** Timing of an awaited bucket's all-reduce. On a GPU it is available only if submitted with `isTimed`. */
   transferOf(bucket: number): Transfer | undefined;
   /** Valid only after `await`. */
-  reducedGradient(part: BucketRegion): Sum;
+  reducedGradient(part: BucketRegion): ReducedGradient;
   /** Frees the buffer allocated by {@link pack}. */
   release(bucket: number): void;
   /**

@@ -23,9 +23,9 @@ export function singleRankReducer({
   buckets,
   request: { engine },
 }: Pick<CompiledTraining, 'buckets' | 'request'>): GradientReducer {
-  if (engine.exchange === undefined) return new HostReducer(engine, loopback(buckets));
+  if (engine.allReduce === undefined) return new HostReducer(engine, loopback(buckets));
   const scheduled = buckets.map((bucket) => ({ ...bucket, collective: 'one-shot' as const, reason: 'one rank' }));
   const plan = { worldSize: 1, ranksPerHost: 1, order: 'Priority' as const, chunkBytes: 0, buckets: scheduled };
-  engine.exchange.prepare(planDeviceAllReduce(plan, 0));
-  return new DeviceReducer(engine, engine.exchange);
+  engine.allReduce.prepare(planDeviceAllReduce(plan, 0));
+  return new DeviceReducer(engine, engine.allReduce);
 }

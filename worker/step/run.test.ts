@@ -87,7 +87,7 @@ describe('runTraining', () => {
         checks += 1;
         if (checks > goodChecks) throw new AllReduceError('peerLost', 'rank 1 is gone');
       };
-      engine = Object.assign(Object.create(near) as Engine, { exchange: { ...near.exchange, check } });
+      engine = Object.assign(Object.create(near) as Engine, { allReduce: { ...near.allReduce, check } });
       const training = await build(everything, 8);
       group.buckets = training.buckets;
       const posted: FromCompute[] = [];
@@ -120,15 +120,15 @@ describe('runTraining', () => {
 
   it('names the variable if a part of its gradient is not finite', async () => {
     const training = await build(everything, 8, { bucketSizes: { bucketBytes: 64, maxBytes: 64 } });
-    const exchange = loopback(training.buckets);
+    const inner = loopback(training.buckets);
     const [bucket, part] = training.buckets
       .flatMap(({ id, parts }) => parts.map((each) => [id, each] as const))
       .findLast(([, { first }]) => first > 0)!;
     const poisoned: AllReduce = {
-      ...exchange,
+      ...inner,
       submit: (id) => {
-        exchange.submit(id);
-        if (id === bucket) exchange.reduced(id).fill(Number.NaN);
+        inner.submit(id);
+        if (id === bucket) inner.reduced(id).fill(Number.NaN);
       },
     };
     await assert.rejects(
@@ -292,14 +292,14 @@ describe('runTraining', () => {
 
     it('a non-finite reduced gradient, with its variable and step', async () => {
       const training = await build(everything, 8);
-      const exchange = loopback(training.buckets);
+      const inner = loopback(training.buckets);
       let submitted = 0;
       const poisoned: AllReduce = {
-        ...exchange,
+        ...inner,
         submit: (bucket) => {
-          exchange.submit(bucket);
+          inner.submit(bucket);
           submitted += 1;
-          if (submitted > training.buckets.length) exchange.reduced(bucket).fill(Number.POSITIVE_INFINITY);
+          if (submitted > training.buckets.length) inner.reduced(bucket).fill(Number.POSITIVE_INFINITY);
         },
       };
       const failure = await failing({}, { reducer: new HostReducer(engine, poisoned) });

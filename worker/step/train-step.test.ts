@@ -63,8 +63,8 @@ async function openGroup(
     group.buckets = buckets;
     const scheduled = buckets.map((bucket) => ({ ...bucket, collective: 'two-shot' as const, reason: '' }));
     const plan = { worldSize, ranksPerHost: 1, order, chunkBytes: 0, buckets: scheduled } as const;
-    device?.exchange.prepare(planDeviceAllReduce(plan, rank));
-    const reducer = device ? new DeviceReducer(engine, device.exchange) : new HostReducer(engine, group.onHost(rank));
+    device?.allReduce.prepare(planDeviceAllReduce(plan, rank));
+    const reducer = device ? new DeviceReducer(engine, device.allReduce) : new HostReducer(engine, group.onHost(rank));
     const weights = new Weights(engine, graph.variables, optimizer, worldSize, initial, 1);
     const ledger = openLedger(engine, graph, weights);
     const made = program.data(

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import { buildTraining } from '../compile/build.ts';
-import type { Place } from '../engine/diagnostics.ts';
+import type { AddressRange } from '../engine/diagnostics.ts';
 import type { Engine, EngineName } from '../engine/engine.ts';
 import { installProblem } from '../engine/install/installed.ts';
 import { openEngine } from '../engine/open.ts';
 import type { Handle } from '../engine/tensor.ts';
-import { tested } from '../engine/testing/tested.ts';
+import { testSettings } from '../engine/testing/native-setup.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
 import mnist from '../program/builtin/mnist.ts';
 import type { TrainingProgram } from '../program/define.ts';
@@ -15,14 +15,17 @@ import type { StepDone } from './messages.ts';
 import { runTraining } from './run.ts';
 
 /** Trains MNIST on an engine whose buffer addresses can be overridden. */
-async function train(engine: Engine, placeOf: Engine['placeOf'] = (handle) => engine.placeOf(handle)) {
+async function train(
+  engine: Engine,
+  addressRangeOf: Engine['addressRangeOf'] = (handle) => engine.addressRangeOf(handle),
+) {
   let queries = 0;
   const watched = new Proxy(engine, {
     get: (target, name) => {
-      if (name === 'placeOf')
+      if (name === 'addressRangeOf')
         return (handle: Handle) => {
           queries += 1;
-          return placeOf(handle);
+          return addressRangeOf(handle);
         };
       const value: unknown = Reflect.get(target, name);
       return typeof value === 'function' ? value.bind(target) : value;
@@ -50,12 +53,12 @@ async function train(engine: Engine, placeOf: Engine['placeOf'] = (handle) => en
 describe('a watched step', () => {
   for (const name of ['wasm', 'native'] as const satisfies readonly EngineName[]) {
     it(`of mnist on the ${name} engine reuses memory as planned, and no two live buffers overlap${name === 'native' ? ' @native' : ''}`, async function () {
-      const problem = name === 'native' ? installProblem(env, tested.device) : undefined;
+      const problem = name === 'native' ? installProblem(env, testSettings.device) : undefined;
       if (problem !== undefined) {
         console.log(`      skipped: ${problem}`);
         this.skip();
       }
-      const engine = await openEngine(name, name === 'native' ? tested : undefined);
+      const engine = await openEngine(name, name === 'native' ? testSettings : undefined);
       const { training, steps } = await train(engine);
       const watched = steps.filter(({ reuse }) => reuse !== undefined);
       assert.deepEqual(
@@ -80,8 +83,8 @@ describe('a watched step', () => {
   });
 
   it('warns once if two live buffers overlap', async () => {
-    const places = new Map<object, Place>();
-    const everythingAtOnce = (handle: Handle): Place => {
+    const places = new Map<object, AddressRange>();
+    const everythingAtOnce = (handle: Handle): AddressRange => {
       const place = places.get(handle.buffer) ?? { address: 4096, bytes: 64 };
       places.set(handle.buffer, place);
       return place;

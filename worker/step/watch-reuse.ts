@@ -24,7 +24,7 @@ export function watchReuse({ graph, engine, ledger }: Watched, { events }: Sched
   let hasBegun = false;
   ledger.watch({
     allocated(value, handle) {
-      const range = engine.placeOf(handle);
+      const range = engine.addressRangeOf(handle);
       if (range === undefined) isPlaced = false;
       else observed.push({ kind: hasBegun ? 'allocated' : 'resident', value, ...range });
     },

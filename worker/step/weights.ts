@@ -5,7 +5,7 @@ import { mayDecay, type OptimizerOps, optimizerOps } from '../compile/optimizer/
 import type { Engine } from '../engine/engine.ts';
 import { fromStored, storedShape, toStored } from '../engine/formats.ts';
 import { elementsOf, type Handle, type HostData } from '../engine/tensor.ts';
-import type { OptimizerStep, Sum } from '../engine/updates.ts';
+import type { OptimizerStep, ReducedGradient } from '../engine/updates.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Constant, Graph, Value, Variable } from '../graph/graph.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
@@ -83,7 +83,7 @@ export class Weights {
    * Runs an optimizer pass with the reduced gradient of the zero-based `step`, or with a slice of it that starts at
    * element `first` of the variable. Throws {@link NonFiniteError}.
    */
-  update(variable: number, sum: Sum, step: number, first = 0, pass: Pass = 'update'): void {
+  update(variable: number, sum: ReducedGradient, step: number, first = 0, pass: Pass = 'update'): void {
     const [handle, ...slots] = this.#handles[variable] as [Handle, ...Handle[]];
     const op = this.#stepOf(variable, step, first, pass);
     const { gradientAccumulationSteps = 1 } = this.#settings;
@@ -95,7 +95,7 @@ export class Weights {
   }
 
   /** Sets the variable to its mean across ranks. The arguments are as for {@link update}. */
-  average(variable: number, sum: Sum, step: number, first = 0): void {
+  average(variable: number, sum: ReducedGradient, step: number, first = 0): void {
     this.assign(variable, sum, 1 / this.#worldSize, step, first);
   }
 
@@ -106,7 +106,7 @@ export class Weights {
   }
 
   /** Writes `value` × `factor` to the variable, starting at element `first`. Throws {@link NonFiniteError}. */
-  assign(variable: number, value: Sum, factor: number, step: number, first = 0): void {
+  assign(variable: number, value: ReducedGradient, factor: number, step: number, first = 0): void {
     const finite = this.#engine.average(this.handleOf(variable), value, factor, variable + 1, first);
     if (!finite) throw this.#nonFinite(variable, step);
   }

@@ -8,10 +8,10 @@ import type { ToThread } from './allreduce-thread.ts';
 const thread = new Worker(new URL('./allreduce-thread.ts', import.meta.url));
 process.once('disconnect', () => void thread.terminate());
 
-await runRank(async (order, channels) => {
-  if (order.kind !== 'steps' && order.kind !== 'time')
-    throw new Error(`the all-reduce benchmark does not support the ${order.kind} command`);
-  thread.postMessage({ order, shared: await channels.open(order.plan) } satisfies ToThread);
-  const [answer] = (await once(thread, 'message')) as [FromRank];
-  return answer;
+await runRank(async (command, channels) => {
+  if (command.kind !== 'steps' && command.kind !== 'time')
+    throw new Error(`the all-reduce benchmark does not support the ${command.kind} command`);
+  thread.postMessage({ command, shared: await channels.open(command.plan) } satisfies ToThread);
+  const [response] = (await once(thread, 'message')) as [FromRank];
+  return response;
 });

@@ -14,21 +14,20 @@ import { planAllReduce, sizes } from '../../../worker/communication/schedule/pla
 import type { TransportSetting } from '../../../worker/communication/transport/choose.ts';
 import type { AllReducePlan, Collective, LinkConstants, ScheduledBucket } from '../../../worker/communication/types.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
-import { type BenchDocument, median } from '../document.ts';
+import { type BenchDocument, machineWith, median } from '../document.ts';
 import { deviceOption, engineOptions } from '../engine-options.ts';
-import { machineWith } from '../gpu-machine.ts';
 import type { ToRank } from '../rank-messages.ts';
 import { type RankProcess, startRanks } from '../ranks.ts';
 import { onSharedGpu } from '../shared-gpu.ts';
-import { rankEnvironment } from '../train/train-world.ts';
-import { contest } from './allreduce-contest.ts';
+import { rankEnvironment } from '../train/distributed.ts';
+import { compareBackends } from './compare-backends.ts';
 import { referenceSum } from './reference.ts';
 
 export interface Settings {
   device: EngineSettings['device'];
   /** All ranks use the first GPU. */
   isGpuShared: boolean;
-  world: number;
+  worldSize: number;
   bytes: number[];
   repeats: number;
   channels: number;
@@ -40,7 +39,7 @@ export interface Settings {
 }
 
 interface Result {
-  world: number;
+  worldSize: number;
   bytes: number;
   transport: Lowercase<TransportSetting> | 'nccl';
   channels: number;
@@ -60,39 +59,39 @@ interface Result {
 /** Runs the benchmark and prints a table, or a JSON document with --json. `argv` excludes the benchmark name. */
 export async function run(argv: string[]): Promise<void> {
   const settings = parse(argv);
-  if (settings.transports.length > 1 || settings.gloo !== undefined) await contest(settings);
-  else if (settings.isGpuShared) await onSharedGpu(settings.world, process.env, (env) => measureAll(settings, env));
+  if (settings.transports.length > 1 || settings.gloo !== undefined) await compareBackends(settings);
+  else if (settings.isGpuShared) await onSharedGpu(settings.worldSize, process.env, (env) => measureAll(settings, env));
   else await measureAll(settings, process.env);
 }
 
 async function measureAll(settings: Settings, env: NodeJS.ProcessEnv): Promise<void> {
-  const { device, world, channels } = settings;
+  const { device, worldSize, channels } = settings;
   const script =
     device === 'gpu'
       ? new URL('./allreduce-gpu-rank.ts', import.meta.url)
       : new URL('./allreduce-rank.ts', import.meta.url);
   const envOf = (rank: number) => rankEnvironment(settings, rank, env, availableParallelism());
-  const ranks = await startRanks({ world, channels, script, envOf, transport: settings.transports[0] });
+  const ranks = await startRanks({ worldSize, channels, script, envOf, transport: settings.transports[0] });
   try {
     const constants = await calibrate(ranks, device);
     await warmUp(ranks, settings, constants);
     const results: Result[] = [];
     for (const bytes of settings.bytes) results.push(...(await measure(ranks, settings, constants, bytes)));
     await print(settings, constants, results);
-    await Promise.all(ranks.map((rank) => rank.ask({ kind: 'close' }, 'closed')));
+    await Promise.all(ranks.map((rank) => rank.request({ kind: 'close' }, 'closed')));
   } finally {
-    await Promise.all(ranks.map((rank) => rank.end()));
+    await Promise.all(ranks.map((rank) => rank.kill()));
   }
 }
 
 export async function calibrate(ranks: readonly RankProcess[], device: Settings['device']): Promise<LinkConstants> {
   const order = device === 'gpu' ? await uniqueIdOf(ranks[0]!) : ({ kind: 'calibrate' } as const);
-  const measured = await Promise.all(ranks.map((rank) => rank.ask(order, 'constants')));
-  return mergeConstants(measured.map((answer) => answer.constants));
+  const measured = await Promise.all(ranks.map((rank) => rank.request(order, 'constants')));
+  return mergeConstants(measured.map((response) => response.constants));
 }
 
 async function uniqueIdOf(rank0: RankProcess): Promise<ToRank> {
-  const { uniqueId } = await rank0.ask({ kind: 'invite' }, 'invited');
+  const { uniqueId } = await rank0.request({ kind: 'get-unique-id' }, 'unique-id');
   return { kind: 'connect-gpus', uniqueId, timeoutMs: 30_000 };
 }
 
@@ -113,26 +112,26 @@ function parse(argv: string[]): Settings {
     },
   });
   const problems: string[] = [];
-  const whole = (name: string, text: string, least: number, most: number): number => {
+  const integer = (name: string, text: string, min: number, max: number): number => {
     const value = Number(text);
-    if (!Number.isInteger(value) || value < least || value > most)
-      problems.push(`--${name} ${text}: expected an integer from ${least} to ${most}`);
+    if (!Number.isInteger(value) || value < min || value > max)
+      problems.push(`--${name} ${text}: expected an integer from ${min} to ${max}`);
     return value;
   };
   const settings = {
     device: deviceOption(values.device),
     isGpuShared: values['share-gpu'],
-    world: whole('world-size', values['world-size'], 1, 64),
-    bytes: values.bytes.split(',').map((text) => whole('bytes', text, 4, 256 << 20)),
-    repeats: whole('repeats', values.repeats, 1, 10_000),
-    channels: whole('channels', values.channels, 1, 4),
+    worldSize: integer('world-size', values['world-size'], 1, 64),
+    bytes: values.bytes.split(',').map((text) => integer('bytes', text, 4, 256 << 20)),
+    repeats: integer('repeats', values.repeats, 1, 10_000),
+    channels: integer('channels', values.channels, 1, 4),
     transports: values.transport.split(',').flatMap((name) => {
       const known = transport.unwrap().options.find((option) => option.toLowerCase() === name);
       if (known === undefined) problems.push(`--transport ${name}: expected auto, tcp or grpc`);
       return known ?? [];
     }),
     gloo: values.gloo,
-    rounds: whole('rounds', values.rounds, 1, 100),
+    rounds: integer('rounds', values.rounds, 1, 100),
     json: values.json,
   };
   for (const bytes of settings.bytes) if (bytes % 4 !== 0) problems.push(`--bytes ${bytes}: expected a multiple of 4`);
@@ -148,10 +147,10 @@ export function planOf(
   settings: Settings,
   bytes: number,
   constants: LinkConstants,
-  wanted?: readonly Collective[],
+  collectives?: readonly Collective[],
 ): AllReducePlan {
   const inputs = {
-    worldSize: settings.world,
+    worldSize: settings.worldSize,
     constants,
     order: 'Priority',
     algorithm: 'Auto',
@@ -162,7 +161,7 @@ export function planOf(
   const [barrier, timed] = plan.buckets as [ScheduledBucket, ScheduledBucket];
   const buckets = [
     { ...barrier, collective: 'one-shot' as const },
-    ...(wanted ?? [timed.collective]).map((collective) => ({ ...timed, collective })),
+    ...(collectives ?? [timed.collective]).map((collective) => ({ ...timed, collective })),
   ];
   return { ...plan, buckets: buckets.map((bucket, id) => ({ ...bucket, id, layer: id })) };
 }
@@ -173,8 +172,8 @@ export async function warmUp(
   settings: Settings,
   constants: LinkConstants,
 ): Promise<void> {
-  const plan = planOf(settings, 256 << 10, constants, candidates(settings.world));
-  await Promise.all(ranks.map((rank) => rank.ask({ kind: 'time', plan, repeats: 50 }, 'timed')));
+  const plan = planOf(settings, 256 << 10, constants, candidates(settings.worldSize));
+  await Promise.all(ranks.map((rank) => rank.request({ kind: 'time', plan, repeats: 50 }, 'timed')));
 }
 
 /** Measures every collective with a bucket of `bytes`. */
@@ -184,23 +183,23 @@ async function measure(
   constants: LinkConstants,
   bytes: number,
 ): Promise<Result[]> {
-  const { device, world, channels, repeats, transports } = settings;
+  const { device, worldSize, channels, repeats, transports } = settings;
   const sum = createHash('sha256')
-    .update(referenceSum(world, 0, 1, bytes / 4))
+    .update(referenceSum(worldSize, 0, 1, bytes / 4))
     .digest('hex');
   const chosen = planOf(settings, bytes, constants).buckets[1]!.collective;
-  const collectives = candidates(world);
+  const collectives = candidates(worldSize);
   const plan = planOf(settings, bytes, constants, collectives);
-  const answers = await Promise.all(ranks.map((rank) => rank.ask({ kind: 'time', plan, repeats }, 'timed')));
+  const responses = await Promise.all(ranks.map((rank) => rank.request({ kind: 'time', plan, repeats }, 'timed')));
   return collectives.map((collective, at) => {
-    const timed = answers.map(({ buckets }) => buckets[at]!);
+    const timed = responses.map(({ buckets }) => buckets[at]!);
     for (const [rank, { digest }] of timed.entries())
       if (digest !== sum) throw new Error(`rank ${rank} got an incorrect result with ${collective}`);
     const slowest = Array.from({ length: repeats }, (_, i) => Math.max(...timed.map((one) => one.seconds[i]!)));
     const seconds = median(slowest);
-    const cpuSeconds = timed.reduce((total, one) => total + one.cpuSeconds, 0) / world;
+    const cpuSeconds = timed.reduce((total, one) => total + one.cpuSeconds, 0) / worldSize;
     return {
-      world,
+      worldSize,
       bytes,
       transport: device === 'gpu' ? 'nccl' : (transports[0]!.toLowerCase() as Lowercase<TransportSetting>),
       channels,
@@ -208,7 +207,7 @@ async function measure(
       isChosen: collective === chosen,
       predictedSeconds: allReduceSeconds(collective, bytes, plan, constants),
       seconds,
-      busBytesPerSecond: (2 * (world - 1) * bytes) / world / seconds,
+      busBytesPerSecond: (2 * (worldSize - 1) * bytes) / worldSize / seconds,
       cpuSecondsPerGigabyte: cpuSeconds / ((repeats * bytes) / 1e9),
     };
   });
@@ -232,7 +231,7 @@ async function print(
     return;
   }
   const on = settings.device === 'gpu' ? (machine.gpu ?? 'a GPU') : `${machine.cores} cores of ${machine.cpu}`;
-  console.log(`${settings.world} ranks, ${settings.channels} channel(s) each, on ${on}`);
+  console.log(`${settings.worldSize} ranks, ${settings.channels} channel(s) each, on ${on}`);
   console.log(`medians of ${settings.repeats}, slowest rank; * selected by Auto\n`);
   const row = (...cells: string[]) =>
     console.log(cells.map((cell, i) => (i === 1 ? cell.padEnd(20) : cell.padStart(12))).join('  '));

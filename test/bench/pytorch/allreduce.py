@@ -1,7 +1,7 @@
-"""Seconds of PyTorch's all_reduce by size, over NCCL or Gloo: what `npm run bench -- allreduce` is compared with.
+"""Times PyTorch's all_reduce by size over NCCL or Gloo, as a baseline for `npm run bench -- allreduce`.
 
 python3 test/bench/pytorch/allreduce.py --world-size 2 --bytes 65536 16777216 --device cpu
-Options for ranks that share a GPU are those of ddp.py.
+See ddp.py for the GPU sharing options.
 """
 
 import argparse
@@ -10,23 +10,23 @@ import time
 
 import torch
 import torch.distributed as dist
-from ddp import add_rank_options, device_of, refuse_missing_gpus, start_ranks
+from ddp import add_rank_options, device_of, check_gpus, start_ranks
 from document import print_document
 
 
 def seconds_of(numbers, repeats):
-    """Median seconds by the GPU's clock, behind a barrier; the first ones warm up."""
+    """Median time in seconds, measured with CUDA events after a barrier. Excludes three warm-up runs."""
     measured = []
     if numbers.device.type == "cpu":
         return seconds_of_slowest(numbers, repeats)
     for _ in range(repeats + 3):
         dist.barrier()
-        before, behind = (torch.cuda.Event(enable_timing=True) for _ in range(2))
+        before, after = (torch.cuda.Event(enable_timing=True) for _ in range(2))
         before.record()
         dist.all_reduce(numbers)
-        behind.record()
-        behind.synchronize()
-        measured.append(before.elapsed_time(behind) / 1000)
+        after.record()
+        after.synchronize()
+        measured.append(before.elapsed_time(after) / 1000)
     return statistics.median(measured[3:])
 
 
@@ -43,14 +43,14 @@ def seconds_of_slowest(numbers, repeats):
     return statistics.median(slowest.tolist())
 
 
-def measure(rank, asked):
-    device = device_of(rank, asked)
+def measure(rank, options):
+    device = device_of(rank, options)
     results = []
-    for size in asked.bytes:
-        seconds = seconds_of(torch.zeros(size // 4, device=device), asked.repeats)
-        results.append({"engine": "pytorch", "world": asked.world_size, "bytes": size, "seconds": seconds})
+    for size in options.bytes:
+        seconds = seconds_of(torch.zeros(size // 4, device=device), options.repeats)
+        results.append({"engine": "pytorch", "worldSize": options.world_size, "bytes": size, "seconds": seconds})
     if rank == 0:
-        print_document("allreduce", {"sharedGpu": asked.share_gpu}, device, asked.repeats, results)
+        print_document("allreduce", {"sharedGpu": options.share_gpu}, device, options.repeats, results)
 
 
 def main():
@@ -59,10 +59,10 @@ def main():
     parser.add_argument("--repeats", type=int, default=10)
     parser.add_argument("--device", choices=["cuda", "cpu"], default="cuda")
     add_rank_options(parser)
-    asked = parser.parse_args()
-    if asked.device == "cuda":
-        refuse_missing_gpus(parser, asked)
-    start_ranks(measure, asked)
+    options = parser.parse_args()
+    if options.device == "cuda":
+        check_gpus(parser, options)
+    start_ranks(measure, options)
 
 
 if __name__ == "__main__":

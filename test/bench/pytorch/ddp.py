@@ -1,8 +1,8 @@
-"""What exchanging gradients adds to a training step in PyTorch: ranks that train alone at the same time, then with DistributedDataParallel.
+"""Measures PyTorch's all-reduce overhead: times concurrent independent ranks, then DistributedDataParallel.
 
 python3 test/bench/pytorch/ddp.py --model resnet50 --batch 64 --precision tf32 --layout NHWC --world-size 2
-Each rank takes one GPU, or all share the first with --share-gpu. That needs NCCL 2.30 or newer (--nccl names its libnccl.so.2, where PyTorch's
-own is older). Start NVIDIA's MPS before (nvidia-cuda-mps-control -d), or ranks that share a GPU take turns.
+Each rank uses one GPU, or all share the first with --share-gpu. Sharing needs NCCL 2.30 or newer (pass --nccl if
+PyTorch's is older). Start MPS first (nvidia-cuda-mps-control -d), or ranks that share a GPU are time-sliced.
 """
 
 import os
@@ -19,58 +19,59 @@ from train import checked, options_parser, runs, set_precision, training_step, w
 
 
 def add_rank_options(parser):
-    parser.add_argument("--world-size", type=int, default=2, help="ranks, each a process")
+    parser.add_argument("--world-size", type=int, default=2, help="number of ranks, one process each")
     parser.add_argument("--share-gpu", action="store_true", help="all ranks on the first GPU")
     parser.add_argument("--nccl", help="path of the libnccl.so.2 to use instead of PyTorch's")
 
 
-def refuse_missing_gpus(parser, asked):
-    if asked.world_size < 2:
-        parser.error("--world-size is 2 or more")
+def check_gpus(parser, options):
+    if options.world_size < 2:
+        parser.error("--world-size must be at least 2")
     found = torch.cuda.device_count()
-    if found < (1 if asked.share_gpu else asked.world_size):
-        parser.error(f"--world-size {asked.world_size} takes one GPU a rank, and there are {found}; add --share-gpu")
+    if found < (1 if options.share_gpu else options.world_size):
+        parser.error(f"--world-size {options.world_size} needs one GPU per rank, but found {found}; add --share-gpu")
 
 
-def start_ranks(run, asked):
-    """Calls run(rank, asked) in a process for each rank, once all are connected."""
-    if asked.share_gpu:
+def start_ranks(run, options):
+    """Calls run(rank, options) in a process for each rank, once all are connected."""
+    if options.share_gpu:
         os.environ |= {"NCCL_MULTI_RANK_GPU_ENABLE": "1", "NCCL_MAX_CTAS": os.environ.get("NCCL_MAX_CTAS", "8")}
-    if asked.nccl:
-        os.environ["LD_PRELOAD"] = os.path.abspath(asked.nccl)
-    with tempfile.TemporaryDirectory() as folder:
-        multiprocessing.spawn(connected, args=(run, asked, os.path.join(folder, "rendezvous")), nprocs=asked.world_size)
+    if options.nccl:
+        os.environ["LD_PRELOAD"] = os.path.abspath(options.nccl)
+    with tempfile.TemporaryDirectory() as directory:
+        rendezvous = os.path.join(directory, "rendezvous")
+        multiprocessing.spawn(connected, args=(run, options, rendezvous), nprocs=options.world_size)
 
 
-def connected(rank, run, asked, rendezvous):
-    device = device_of(rank, asked)
+def connected(rank, run, options, rendezvous):
+    device = device_of(rank, options)
     if device.type == "cuda":
         torch.cuda.set_device(device)
     backend = "nccl" if device.type == "cuda" else "gloo"
-    dist.init_process_group(backend, init_method=f"file://{rendezvous}", rank=rank, world_size=asked.world_size)
-    run(rank, asked)
+    dist.init_process_group(backend, init_method=f"file://{rendezvous}", rank=rank, world_size=options.world_size)
+    run(rank, options)
     dist.destroy_process_group()
 
 
-def device_of(rank, asked):
-    if getattr(asked, "device", "cuda") == "cpu":
+def device_of(rank, options):
+    if getattr(options, "device", "cuda") == "cpu":
         return torch.device("cpu")
-    return torch.device("cuda", 0 if asked.share_gpu else rank)
+    return torch.device("cuda", 0 if options.share_gpu else rank)
 
 
 def distributed(network):
     return DistributedDataParallel(network, gradient_as_bucket_view=True)
 
 
-def measure(asked, device, wrap):
-    """Median seconds of a step over all windows. All ranks start each window together."""
-    step = training_step(asked, device, fused=True, wrap=wrap)
-    for _ in range(asked.warm_up):
+def measure(options, device, wrap):
+    """Median seconds of per step on average windows. All ranks start each window with_ddp."""
+    step = training_step(options, device, fused=True, wrap=wrap)
+    for _ in range(options.warm_up):
         step()
     seconds = []
-    for _ in range(asked.windows):
+    for _ in range(options.windows):
         dist.barrier()
-        seconds.append(window(step, asked.steps, device)[0])
+        seconds.append(window(step, options.steps, device)[0])
     return statistics.median(seconds)
 
 
@@ -80,33 +81,33 @@ def slowest(seconds, device):
     return found.item()
 
 
-def train(rank, asked):
-    device = device_of(rank, asked)
+def train(rank, options):
+    device = device_of(rank, options)
     results = []
-    for one in runs(asked):
+    for one in runs(options):
         set_precision(one.precision)
-        alone = slowest(measure(one, device, wrap=lambda network: network), device)
-        together = slowest(measure(one, device, wrap=distributed), device)
-        told = {"model": one.model, "batch": one.batch, "precision": one.precision, "layout": one.layout}
-        results.append(told | {"aloneSeconds": alone, "stepSeconds": together, "ratio": together / alone})
+        baseline = slowest(measure(one, device, wrap=lambda network: network), device)
+        with_ddp = slowest(measure(one, device, wrap=distributed), device)
+        labels = {"model": one.model, "batch": one.batch, "precision": one.precision, "layout": one.layout}
+        results.append(labels | {"baselineSeconds": baseline, "stepSeconds": with_ddp, "ratio": with_ddp / baseline})
         if rank == 0:
-            times = f"{1000 * alone:.2f} ms alone, {1000 * together:.2f} ms with DDP"
-            print(*told.values(), times, file=sys.stderr, flush=True)
+            times = f"{1000 * baseline:.2f} ms without DDP, {1000 * with_ddp:.2f} ms with DDP"
+            print(*labels.values(), times, file=sys.stderr, flush=True)
     if rank == 0:
-        settings = {"engine": "pytorch", "world": asked.world_size, "sharedGpu": asked.share_gpu}
-        settings["imageSize"] = asked.image_size
+        settings = {"engine": "pytorch", "worldSize": options.world_size, "sharedGpu": options.share_gpu}
+        settings["imageSize"] = options.image_size
         if device.type == "cuda":
             settings["nccl"] = ".".join(map(str, torch.cuda.nccl.version()))
-        print_document("train-world", settings, device, asked.steps, results)
+        print_document("train-distributed", settings, device, options.steps, results)
 
 
 def main():
     parser = options_parser(__doc__)
     add_rank_options(parser)
-    asked = checked(parser)
-    if asked.device == "cuda":
-        refuse_missing_gpus(parser, asked)
-    start_ranks(train, asked)
+    options = checked(parser)
+    if options.device == "cuda":
+        check_gpus(parser, options)
+    start_ranks(train, options)
 
 
 if __name__ == "__main__":

@@ -11,26 +11,26 @@ from unittest.mock import MagicMock
 torch = MagicMock()
 torch.nn.Module = object
 torch.cuda.device_count.return_value = 1
-told = ["NCCL_MULTI_RANK_GPU_ENABLE", "NCCL_MAX_CTAS", "LD_PRELOAD"]
-torch.multiprocessing.spawn = lambda run, args, nprocs: print(nprocs, *[os.environ.get(name) for name in told])
+variables = ["NCCL_MULTI_RANK_GPU_ENABLE", "NCCL_MAX_CTAS", "LD_PRELOAD"]
+torch.multiprocessing.spawn = lambda run, args, nprocs: print(nprocs, *[os.environ.get(name) for name in variables])
 sys.modules["torch"] = torch
 for name in ["distributed", "nn", "nn.parallel"]:
     sys.modules["torch." + name] = eval("torch." + name)
 `;
 
 describe('pytorch/ddp.py @e2e', () => {
-  let folder: string;
+  let directory: string;
   before(() => {
-    folder = mkdtempSync(path.join(tmpdir(), 'hayate-torch-'));
-    writeFileSync(path.join(folder, 'torch.py'), torch);
+    directory = mkdtempSync(path.join(tmpdir(), 'hayate-torch-'));
+    writeFileSync(path.join(directory, 'torch.py'), torch);
   });
-  after(() => rmSync(folder, { recursive: true }));
+  after(() => rmSync(directory, { recursive: true }));
   const run = (...args: string[]) => {
-    const asked = ['--model', 'resnet50', '--batch', '64', ...args];
+    const options = ['--model', 'resnet50', '--batch', '64', ...args];
     const { LD_PRELOAD: _, NCCL_MAX_CTAS: __, ...env } = process.env;
-    return spawnSync('python3', ['-B', path.join(import.meta.dirname, 'ddp.py'), ...asked], {
+    return spawnSync('python3', ['-B', path.join(import.meta.dirname, 'ddp.py'), ...options], {
       encoding: 'utf8',
-      env: { ...env, PYTHONPATH: folder },
+      env: { ...env, PYTHONPATH: directory },
     });
   };
 
@@ -42,8 +42,8 @@ describe('pytorch/ddp.py @e2e', () => {
   it('rejects more ranks than GPUs, and a world size of 1', () => {
     assert.match(
       run('--world-size', '2').stderr,
-      /--world-size 2 takes one GPU a rank, and there are 1; add --share-gpu$/m,
+      /--world-size 2 needs one GPU per rank, but found 1; add --share-gpu$/m,
     );
-    assert.match(run('--world-size', '1', '--share-gpu').stderr, /--world-size is 2 or more$/m);
+    assert.match(run('--world-size', '1', '--share-gpu').stderr, /--world-size must be at least 2$/m);
   });
 });

@@ -1,4 +1,4 @@
-"""What the PyTorch benchmarks print: one JSON document, as test/bench/document.ts describes it."""
+"""JSON output of the PyTorch benchmarks, in the format of test/bench/document.ts."""
 
 import json
 import os

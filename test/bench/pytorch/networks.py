@@ -1,9 +1,9 @@
-"""The built-in programs alexnet, vgg16 and resnet50 (worker/program/builtin) as PyTorch modules: same layers, sizes and counts.
+"""PyTorch versions of the built-in alexnet, vgg16 and resnet50, with the same layers and parameter counts.
 
-TensorFlow's 'same' padding of a strided window is larger behind the image than before it, which PyTorch's windows
-cannot express. `exact` pads in front of them, and then computes the same function. Without it, windows are padded
-alike on both sides, to the same output size, as PyTorch users write it; that saves PyTorch the padding's time and
-memory, and is what step times are compared with.
+TensorFlow's 'same' padding can be asymmetric for strided windows, which PyTorch's layers cannot express. With
+`exact`, an explicit pad op makes the networks compute the same function. Otherwise padding is symmetric with the
+same output size, as is idiomatic in PyTorch. That avoids the pad op's time and memory, so step time comparisons
+use it.
 """
 
 import torch
@@ -16,31 +16,31 @@ LEARNING_RATE = {"alexnet": 0.001, "vgg16": 0.001, "resnet50": 0.01}
 
 
 def build(model, image_size, classes, exact):
-    """A network by name. Raises ValueError where its parameters are not as many as those of the built-in program."""
+    """Builds a network by name. Raises ValueError if its parameter count differs from the built-in program's."""
     make = {"alexnet": alexnet, "vgg16": vgg16, "resnet50": resnet50}[model]
     network = make(image_size, classes, exact)
     initialize(network)
     count = sum(parameter.numel() for parameter in network.parameters())
     if (image_size, classes) == (224, 1000) and count != PARAMETERS[model]:
-        raise ValueError(f"{model} has {count} parameters where the built-in program has {PARAMETERS[model]}")
+        raise ValueError(f"{model} has {count} parameters, but the built-in program has {PARAMETERS[model]}")
     return network
 
 
 def same_padding(size, kernel, stride):
-    """Pixels before and behind a row of `size`, as TensorFlow pads for ceil(size / stride) outputs."""
+    """TensorFlow's (before, after) padding for ceil(size / stride) outputs."""
     total = max(0, (-(-size // stride) - 1) * stride + kernel - size)
     return total // 2, total - total // 2
 
 
 class Window(nn.Module):
-    """A convolution or a maximum over windows with 'same' padding; `size` is height and width of its input."""
+    """A convolution or max pooling with 'same' padding. `size` is the input height and width."""
 
     def __init__(self, size, kernel, stride, make, exact, fill=0.0):
         super().__init__()
-        before, behind = same_padding(size, kernel, stride)
-        self.pads = (before, behind, before, behind) if exact and before != behind else None
+        before, after = same_padding(size, kernel, stride)
+        self.pads = (before, after, before, after) if exact and before != after else None
         self.fill = fill
-        self.inner = make(0 if self.pads else behind)
+        self.inner = make(0 if self.pads else after)
 
     def forward(self, x):
         return self.inner(x if self.pads is None else functional.pad(x, self.pads, value=self.fill))
@@ -95,7 +95,7 @@ def vgg16(size, classes, exact):
 def normalized(size, inputs, outputs, kernel, stride, exact):
     return nn.Sequential(
         convolution(size, inputs, outputs, kernel, stride, bias=False, exact=exact),
-        nn.BatchNorm2d(outputs, eps=1e-5, momentum=0.1),  # of the new value, where Keras counts the old one's 0.9
+        nn.BatchNorm2d(outputs, eps=1e-5, momentum=0.1),  # equivalent to momentum=0.9 in Keras
     )
 
 
@@ -129,7 +129,7 @@ def resnet50(size, classes, exact):
 
 @torch.no_grad()
 def initialize(network):
-    """As the built-in programs: He's uniform bounds, Glorot's for the last layer, biases 0, normalisations 1 and 0."""
+    """Matches the built-in programs: He uniform, Glorot uniform for the last layer, zero biases, default batch norm."""
     dense = [module for module in network.modules() if isinstance(module, nn.Linear)]
     for module in network.modules():
         if isinstance(module, (nn.Conv2d, nn.Linear)):

@@ -1,7 +1,7 @@
-"""Seconds and memory of a training step in PyTorch, eager: what `npm run bench -- train` is compared with.
+"""Measures step time and memory in eager PyTorch, as a baseline for `npm run bench -- train`.
 
 python3 test/bench/pytorch/train.py --model resnet50 --batch 64 --precision tf32 --layout NHWC
-Several models with a batch each, precisions and layouts run one after the other in one process, and end in one document:
+Multiple models (one batch size each), precisions and layouts run sequentially and produce one JSON document:
 python3 test/bench/pytorch/train.py --model alexnet vgg16 --batch 128 64 --precision tf32 float32 --layout NHWC NCHW
 """
 
@@ -26,24 +26,24 @@ def options_parser(description):
     parser.add_argument("--device", default="cuda", choices=["cuda", "cpu"])
     parser.add_argument("--image-size", type=int, default=224)
     parser.add_argument("--classes", type=int, default=1000)
-    parser.add_argument("--warm-up", type=int, default=10, help="steps that are not counted, at least 5")
-    parser.add_argument("--steps", type=int, default=20, help="steps of a window")
+    parser.add_argument("--warm-up", type=int, default=10, help="untimed steps, at least 5")
+    parser.add_argument("--steps", type=int, default=20, help="steps per timing window")
     parser.add_argument("--windows", type=int, default=3)
-    parser.add_argument("--exact-padding", action="store_true", help="the very function of the built-in program")
+    parser.add_argument("--exact-padding", action="store_true", help="pad exactly like the built-in program")
     return parser
 
 
 def checked(parser):
-    asked = parser.parse_args()
-    if len(asked.batch) != len(asked.model):
-        parser.error(f"--batch: {len(asked.batch)} for {len(asked.model)} models; give one for each")
-    if asked.warm_up < 5 or asked.steps < 1 or asked.windows < 1 or min(asked.batch) < 1:
-        parser.error("--warm-up is 5 or more; --steps, --windows and --batch are 1 or more")
-    if asked.device == "cuda" and not torch.cuda.is_available():
-        parser.error("PyTorch sees no GPU here; give --device cpu")
-    if asked.device == "cpu" and "tf32" in asked.precision:
-        parser.error("tf32 is a format of GPUs; give --precision float32")
-    return asked
+    options = parser.parse_args()
+    if len(options.batch) != len(options.model):
+        parser.error(f"--batch: {len(options.batch)} for {len(options.model)} models; give one for each")
+    if options.warm_up < 5 or options.steps < 1 or options.windows < 1 or min(options.batch) < 1:
+        parser.error("--warm-up must be at least 5; --steps, --windows and --batch must be at least 1")
+    if options.device == "cuda" and not torch.cuda.is_available():
+        parser.error("PyTorch found no GPU; use --device cpu")
+    if options.device == "cpu" and "tf32" in options.precision:
+        parser.error("tf32 requires a GPU; use --precision float32")
+    return options
 
 
 def set_precision(precision):
@@ -53,19 +53,19 @@ def set_precision(precision):
     torch.backends.cudnn.benchmark = True
 
 
-def training_step(asked, device, fused, wrap=lambda network: network):
-    """A function that trains one step on a batch that lies on the device, and returns the loss as a tensor there."""
+def training_step(options, device, fused, wrap=lambda network: network):
+    """Returns a function that runs one step on a device-resident batch and returns the loss tensor."""
     torch.manual_seed(42)
-    layout = torch.channels_last if asked.layout == "NHWC" else torch.contiguous_format
-    network = build(asked.model, asked.image_size, asked.classes, asked.exact_padding)
+    layout = torch.channels_last if options.layout == "NHWC" else torch.contiguous_format
+    network = build(options.model, options.image_size, options.classes, options.exact_padding)
     network = network.to(device=device, memory_format=layout).train()
     network = wrap(network)
-    shape = (asked.batch, 3, asked.image_size, asked.image_size)
+    shape = (options.batch, 3, options.image_size, options.image_size)
     x = torch.randn(shape, device=device).to(memory_format=layout)
-    y = torch.randint(asked.classes, (asked.batch,), device=device)
+    y = torch.randint(options.classes, (options.batch,), device=device)
     criterion = nn.CrossEntropyLoss()
-    chosen = {"fused": True} if fused else {}  # otherwise PyTorch's own choice, which is foreach on a GPU
-    optimizer = torch.optim.SGD(network.parameters(), lr=LEARNING_RATE[asked.model], momentum=0.9, **chosen)
+    chosen = {"fused": True} if fused else {}  # PyTorch defaults to foreach on a GPU
+    optimizer = torch.optim.SGD(network.parameters(), lr=LEARNING_RATE[options.model], momentum=0.9, **chosen)
 
     def step():
         optimizer.zero_grad(set_to_none=True)
@@ -78,7 +78,7 @@ def training_step(asked, device, fused, wrap=lambda network: network):
 
 
 def window(step, steps, device):
-    """Wall seconds of a step, over steps that are waited for at the end only, and the device's seconds of each."""
+    """Returns the mean wall time per step, synchronizing only at the end, and each step's device time, in seconds."""
     if device.type == "cpu":
         marks = [time.perf_counter()]
         for _ in range(steps):
@@ -97,35 +97,35 @@ def window(step, steps, device):
     return seconds, [a.elapsed_time(b) / 1000 for a, b in zip(events, events[1:])]
 
 
-def measure(asked, device, fused):
+def measure(options, device, fused):
     is_gpu = device.type == "cuda"
-    gc.collect()  # of an earlier network
+    gc.collect()  # free the previous network
     if is_gpu:
         torch.cuda.empty_cache()
-    step = training_step(asked, device, fused)
-    first = [step() for _ in range(asked.warm_up)]
+    step = training_step(options, device, fused)
+    first = [step() for _ in range(options.warm_up)]
     if is_gpu:
         torch.cuda.synchronize()
         torch.cuda.reset_peak_memory_stats()
-    windows = [window(step, asked.steps, device) for _ in range(asked.windows)]
+    windows = [window(step, options.steps, device) for _ in range(options.windows)]
     step_seconds = statistics.median(seconds for _, steps in windows for seconds in steps)
     window_seconds = statistics.median(seconds for seconds, _ in windows)
     return {
-        "model": asked.model,
-        "batch": asked.batch,
-        "imageSize": asked.image_size,
-        "world": 1,
+        "model": options.model,
+        "batch": options.batch,
+        "imageSize": options.image_size,
+        "worldSize": 1,
         "engine": "pytorch",
         "variant": "fused" if fused else "default",
         "device": "gpu" if is_gpu else "cpu",
-        "precision": asked.precision,
-        "layout": asked.layout,
-        "padding": "exact" if asked.exact_padding else "symmetric",
+        "precision": options.precision,
+        "layout": options.layout,
+        "padding": "exact" if options.exact_padding else "symmetric",
         "optimizer": "momentum",
         "residentBatch": True,
         "stepSeconds": step_seconds,
         "windowSeconds": window_seconds,
-        "samplesPerSecond": asked.batch / window_seconds,
+        "samplesPerSecond": options.batch / window_seconds,
         "predictedPeakBytes": None,
         "measuredPeakBytes": None,
         "allocatorPeakBytes": torch.cuda.max_memory_allocated() if is_gpu else None,
@@ -136,39 +136,39 @@ def measure(asked, device, fused):
     }
 
 
-def runs(asked):
-    """What is asked for, once for each model, precision and layout."""
-    for model, batch in zip(asked.model, asked.batch):
-        for precision in asked.precision:
-            for layout in asked.layout:
+def runs(options):
+    """Yields the options for each combination of model, precision and layout."""
+    for model, batch in zip(options.model, options.batch):
+        for precision in options.precision:
+            for layout in options.layout:
                 one = {"model": model, "batch": batch, "precision": precision, "layout": layout}
-                yield argparse.Namespace(**(vars(asked) | one))
+                yield argparse.Namespace(**(vars(options) | one))
 
 
 def measured(one, device, fused):
     result = measure(one, device, fused)
-    told = [one.model, one.batch, one.precision, one.layout, result["variant"]]
-    print(*told, f"{1000 * result['windowSeconds']:.2f} ms a step", file=sys.stderr, flush=True)
+    labels = [one.model, one.batch, one.precision, one.layout, result["variant"]]
+    print(*labels, f"{1000 * result['windowSeconds']:.2f} ms per step", file=sys.stderr, flush=True)
     return result
 
 
 def main():
-    asked = checked(options_parser(__doc__))
-    device = torch.device(asked.device)
+    options = checked(options_parser(__doc__))
+    device = torch.device(options.device)
     results = []
-    for one in runs(asked):
+    for one in runs(options):
         set_precision(one.precision)
         results += [measured(one, device, fused) for fused in (False, True)]
     settings = {
-        "model": asked.model,
-        "batch": asked.batch,
-        "imageSize": asked.image_size,
-        "classes": asked.classes,
-        "warmUpSteps": asked.warm_up,
-        "windows": asked.windows,
+        "model": options.model,
+        "batch": options.batch,
+        "imageSize": options.image_size,
+        "classes": options.classes,
+        "warmUpSteps": options.warm_up,
+        "windows": options.windows,
         "cudnnBenchmark": True,
     }
-    print_document("train", settings, device, asked.steps, results)
+    print_document("train", settings, device, options.steps, results)
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ import type { ScheduledBucket } from '../../../worker/communication/types.ts';
 import type { FromRank } from '../rank-messages.ts';
 import type { Policy } from './policies.ts';
 
-export interface EmulatedStep extends Pick<Policy, 'leaves' | 'awaits'> {
+export interface EmulatedStep extends Pick<Policy, 'submits' | 'awaits'> {
   /** Layers in forward order. Buckets number them from 1. */
   layers: readonly { forwardSeconds: number; backwardSeconds: number }[];
 }
@@ -20,21 +20,21 @@ export interface ToThread {
 
 parentPort?.on('message', ({ step, steps, shared }: ToThread) => {
   try {
-    const exchange = openAllReduce(shared);
+    const allReduce = openAllReduce(shared);
     const { buckets, worldSize } = shared.plan;
-    for (const { id } of buckets) exchange.outgoing(id).fill(shared.rank + 1);
-    for (const { id } of buckets) exchange.submit(id);
+    for (const { id } of buckets) allReduce.outgoing(id).fill(shared.rank + 1);
+    for (const { id } of buckets) allReduce.submit(id);
     const sum = (worldSize * (worldSize + 1)) / 2;
     for (const { id } of buckets) {
-      exchange.await(id);
-      if (exchange.reduced(id).some((value) => value !== sum))
+      allReduce.await(id);
+      if (allReduce.reduced(id).some((value) => value !== sum))
         throw new Error('the all-reduce returned an incorrect result');
       // Each result is the next step's input, so use zeros to avoid overflow.
-      exchange.outgoing(id).fill(0);
+      allReduce.outgoing(id).fill(0);
     }
     const device = new Device();
     const endedMs = Array.from({ length: steps }, () => {
-      emulate(step, buckets, exchange, device);
+      emulate(step, buckets, allReduce, device);
       return device.freeMs;
     });
     parentPort?.postMessage({ kind: 'emulated', endedMs } satisfies FromRank);
@@ -46,20 +46,20 @@ parentPort?.on('message', ({ step, steps, shared }: ToThread) => {
 
 /** Emulates a backward pass, and the forward pass of the next step. */
 function emulate(
-  { layers, leaves, awaits }: EmulatedStep,
+  { layers, submits, awaits }: EmulatedStep,
   buckets: readonly ScheduledBucket[],
-  exchange: AllReduce,
+  allReduce: AllReduce,
   device: Device,
 ): void {
   const ofLayer = (index: number) => buckets.filter(({ layer }) => layer === index + 1);
-  const awaitAll = (wanted: readonly ScheduledBucket[]) => {
-    for (const { id } of wanted) device.waited(exchange.await(id));
+  const awaitAll = (pending: readonly ScheduledBucket[]) => {
+    for (const { id } of pending) device.waited(allReduce.await(id));
   };
   for (const [index, { backwardSeconds }] of [...layers.entries()].toReversed()) {
     device.compute(backwardSeconds);
-    if (leaves === 'when ready') for (const { id } of ofLayer(index).toReversed()) exchange.submit(id);
+    if (submits === 'when ready') for (const { id } of ofLayer(index).toReversed()) allReduce.submit(id);
   }
-  if (leaves === 'after backward') for (const { id } of buckets.toReversed()) exchange.submit(id);
+  if (submits === 'after backward') for (const { id } of buckets.toReversed()) allReduce.submit(id);
   if (awaits === 'all') awaitAll(buckets);
   for (const [index, { forwardSeconds }] of layers.entries()) {
     if (awaits === 'each') awaitAll(ofLayer(index));

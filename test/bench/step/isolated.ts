@@ -8,14 +8,14 @@ import { profiles } from './profiles.ts';
 process.once('disconnect', () => process.exit());
 
 const settings = JSON.parse(process.argv[2]!) as Settings;
-const { world, channels, megabits } = settings;
+const { worldSize, channels, megabits } = settings;
 const shape = { bitsPerSecond: 1e6 * megabits };
 const ranks = await startRanks({
-  world,
+  worldSize,
   channels,
   timeoutMs: 120_000,
   script: new URL('./rank.ts', import.meta.url),
-  places: buildNetwork(world, shape),
+  placements: buildNetwork(worldSize, shape),
 });
 const layers = profiles[settings.profile]!();
 process.send!(await measureSteps(ranks, { ...settings, layers, bytesPerSecond: payloadBytesPerSecond(shape) }));

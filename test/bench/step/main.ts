@@ -8,7 +8,7 @@ import { profiles } from './profiles.ts';
 
 export interface Settings {
   profile: string;
-  world: number;
+  worldSize: number;
   /** See MeasureStepsOptions in measure.ts. */
   ratios: number[];
   policies: PolicyName[];
@@ -46,21 +46,21 @@ export function parse(argv: string[]): Settings {
     },
   });
   const problems: string[] = [];
-  const number = (option: string, text: string, least: number, most: number, isWhole = true): number => {
+  const number = (option: string, text: string, min: number, max: number, isInteger = true): number => {
     const value = Number(text);
-    if (text.trim() === '' || !(value >= least && value <= most) || (isWhole && !Number.isInteger(value)))
-      problems.push(`--${option} ${text}: a ${isWhole ? 'whole ' : ''}number from ${least} to ${most} is needed`);
+    if (text.trim() === '' || !(value >= min && value <= max) || (isInteger && !Number.isInteger(value)))
+      problems.push(`--${option} ${text}: expected ${isInteger ? 'an integer' : 'a number'} from ${min} to ${max}`);
     return value;
   };
   if (profiles[values.profile] === undefined)
-    problems.push(`--profile ${values.profile}: one of ${Object.keys(profiles).join(', ')} is needed`);
+    problems.push(`--profile ${values.profile}: expected one of ${Object.keys(profiles).join(', ')}`);
   const settings = {
     profile: values.profile,
-    world: number('world-size', values['world-size'], 2, 16),
+    worldSize: number('world-size', values['world-size'], 2, 16),
     ratios: values.ratio.split(',').map((text) => number('ratio', text, 0.01, 100, false)),
     policies: values.policy.split(',').flatMap((text) => {
       const known = policyNames.find((name) => name === text);
-      if (known === undefined) problems.push(`--policy ${text}: some of ${policyNames.join(', ')} are needed`);
+      if (known === undefined) problems.push(`--policy ${text}: expected one or more of ${policyNames.join(', ')}`);
       return known ?? [];
     }),
     steps: number('steps', values.steps, 1, 1000),
@@ -86,10 +86,10 @@ function print({ json, ...settings }: Settings, { results, ...measured }: Measur
     console.log(JSON.stringify(document));
     return;
   }
-  const { profile, world, scale, megabits, steps } = settings;
+  const { profile, worldSize, scale, megabits, steps } = settings;
   const { constants, serialSeconds } = measured;
   console.log(
-    `${profile}, ${Number((100 * scale).toPrecision(3))} % of its bytes; ${world} ranks on ${machine.cores} cores of ${machine.cpu}`,
+    `${profile}, ${Number((100 * scale).toPrecision(3))} % of its bytes; ${worldSize} ranks on ${machine.cores} cores of ${machine.cpu}`,
   );
   console.log(
     `${megabits} Mbit/s links (calibrated: ${(1e-6 / constants.betaSecondsPerByte).toFixed(0)} MB/s); a one-shot all-reduce of all gradients takes ${(1000 * serialSeconds).toFixed(0)} ms`,
@@ -97,7 +97,7 @@ function print({ json, ...settings }: Settings, { results, ...measured }: Measur
   console.log(`medians of ${steps} steps, slowest rank; D: step time / lower bound; speedup: over serial\n`);
   const row = (...cells: string[]) =>
     console.log(cells.map((cell, i) => (i === 1 ? cell.padEnd(12) : cell.padStart(9))).join('  '));
-  row('r', 'policy', 'ms', 'D', 'serial by');
+  row('r', 'policy', 'ms', 'D', 'speedup');
   for (const { ratio, policy, seconds, lowerBoundSeconds } of results) {
     const serial = results.find((one) => one.ratio === ratio && one.policy === 'serial');
     row(

@@ -7,7 +7,7 @@ import type { RankProcess } from '../ranks.ts';
 import { type Policy, type PolicyName, planPolicy, policies } from './policies.ts';
 import type { ProfiledLayer } from './profiles.ts';
 
-export interface StepsAsked {
+export interface MeasureStepsOptions {
   layers: readonly ProfiledLayer[];
   /** Scales the element count of every variable. */
   scale: number;
@@ -41,32 +41,35 @@ export interface MeasuredSteps {
 const warmupSteps = 3;
 
 /** Emulates one run on `ranks` for each ratio and policy, sequentially. */
-export async function measureSteps(ranks: readonly RankProcess[], asked: StepsAsked): Promise<MeasuredSteps> {
-  const { scale, steps } = asked;
-  const measured = await Promise.all(ranks.map((rank) => rank.ask({ kind: 'calibrate' }, 'constants')));
-  const constants = mergeConstants(measured.map((answer) => answer.constants));
-  const { bytesPerSecond = 1 / constants.betaSecondsPerByte } = asked;
-  const variables = variablesOf(asked.layers, scale);
+export async function measureSteps(
+  ranks: readonly RankProcess[],
+  options: MeasureStepsOptions,
+): Promise<MeasuredSteps> {
+  const { scale, steps } = options;
+  const measured = await Promise.all(ranks.map((rank) => rank.request({ kind: 'calibrate' }, 'constants')));
+  const constants = mergeConstants(measured.map((response) => response.constants));
+  const { bytesPerSecond = 1 / constants.betaSecondsPerByte } = options;
+  const variables = variablesOf(options.layers, scale);
   const worldSize = ranks.length;
   const secondsOf = async (policy: Policy, layers: readonly Layer[]): Promise<number> => {
     const plan = planPolicy(policy, variables, { worldSize, constants, scale });
-    const { leaves, awaits } = policy;
-    const order = { kind: 'emulate', plan, step: { layers, leaves, awaits }, steps: warmupSteps + steps } as const;
-    const answers = await Promise.all(ranks.map((rank) => rank.ask(order, 'emulated')));
-    const ends = answers[0]!.endedMs.map((_, step) => Math.max(...answers.map(({ endedMs }) => endedMs[step]!)));
+    const { submits, awaits } = policy;
+    const command = { kind: 'emulate', plan, step: { layers, submits, awaits }, steps: warmupSteps + steps } as const;
+    const responses = await Promise.all(ranks.map((rank) => rank.request(command, 'emulated')));
+    const ends = responses[0]!.endedMs.map((_, step) => Math.max(...responses.map(({ endedMs }) => endedMs[step]!)));
     return median(ends.slice(warmupSteps).map((end, i) => (end - ends[warmupSteps + i - 1]!) / 1000));
   };
-  const serialSeconds = await secondsOf(policies.serial, timed(asked.layers, variables, 0));
+  const serialSeconds = await secondsOf(policies.serial, timed(options.layers, variables, 0));
   const results: MeasuredPolicy[] = [];
-  for (const ratio of asked.ratios) {
+  for (const ratio of options.ratios) {
     const computeSeconds = serialSeconds / ratio;
-    const layers = timed(asked.layers, variables, computeSeconds);
+    const layers = timed(options.layers, variables, computeSeconds);
     const lowerBoundSeconds = lowerBoundForLink(
       layers,
       { worldSize, ranksPerHost: 1 },
       { ...constants, betaSecondsPerByte: 1 / bytesPerSecond },
     );
-    for (const policy of asked.policies)
+    for (const policy of options.policies)
       results.push({
         ratio,
         policy,

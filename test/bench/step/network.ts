@@ -1,14 +1,14 @@
 /** An emulated network with rate-limited links: one network namespace per rank, joined by a bridge. */
 import { execFileSync, fork, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import type { Place } from '../ranks.ts';
+import type { RankPlacement } from '../ranks.ts';
 
-const requirements: readonly { command: readonly [string, ...string[]]; sentence: string }[] = [
-  { command: ['ip', '-Version'], sentence: 'ip is not installed: apt-get install iproute2' },
-  { command: ['tc', '-Version'], sentence: 'tc is not installed: apt-get install iproute2' },
+const requirements: readonly { command: readonly [string, ...string[]]; message: string }[] = [
+  { command: ['ip', '-Version'], message: 'ip is not installed: apt-get install iproute2' },
+  { command: ['tc', '-Version'], message: 'tc is not installed: apt-get install iproute2' },
   {
     command: ['unshare', '--net', '--mount', 'true'],
-    sentence:
+    message:
       'no permission to create network namespaces: run as root (in a container, with CAP_SYS_ADMIN and CAP_NET_ADMIN)',
   },
 ];
@@ -16,7 +16,7 @@ const requirements: readonly { command: readonly [string, ...string[]]; sentence
 /** Returns one message per unmet requirement for network emulation. */
 export function missingForNetwork(): string[] {
   const succeeds = ([program, ...args]: readonly [string, ...string[]]) => spawnSync(program, args).status === 0;
-  return requirements.filter(({ command }) => !succeeds(command)).map(({ sentence }) => sentence);
+  return requirements.filter(({ command }) => !succeeds(command)).map(({ message }) => message);
 }
 
 /**
@@ -46,7 +46,7 @@ export interface LinkShape {
  * Creates the network and returns each rank's placement. Rank r gets the address 10.0.0.(r + 1). Call this only from a
  * module started by {@link runIsolated}.
  */
-export function buildNetwork(world: number, { bitsPerSecond }: LinkShape): Place[] {
+export function buildNetwork(worldSize: number, { bitsPerSecond }: LinkShape): RankPlacement[] {
   const run = (command: string) => {
     const [program, ...args] = command.split(' ') as [string, ...string[]];
     execFileSync(program, args);
@@ -56,7 +56,7 @@ export function buildNetwork(world: number, { bitsPerSecond }: LinkShape): Place
   run('ip link add switch type bridge');
   run('ip link set switch up');
   const shape = `root tbf rate ${bitsPerSecond}bit burst ${burstBytes} limit ${queueBytes}`;
-  return Array.from({ length: world }, (_, rank) => {
+  return Array.from({ length: worldSize }, (_, rank) => {
     const name = `rank${rank}`;
     const host = `10.0.0.${rank + 1}`;
     run(`ip netns add ${name}`);

@@ -13,7 +13,7 @@ export interface Policy {
   algorithm: AlgorithmSetting;
   order: AllReducePlan['order'];
   /** Whether each bucket is submitted as soon as it is ready, or all are submitted after the backward pass. */
-  leaves: 'when ready' | 'after backward';
+  submits: 'when ready' | 'after backward';
   /** Whether each layer of the next forward pass waits only for its own buckets, or the pass waits for all. */
   awaits: 'each' | 'all';
 }
@@ -24,7 +24,7 @@ export const policies: Readonly<Record<PolicyName, Policy>> = {
     buckets: 'ours',
     algorithm: 'OneShot',
     order: 'FIFO',
-    leaves: 'after backward',
+    submits: 'after backward',
     awaits: 'all',
   },
   'serial-auto': {
@@ -32,7 +32,7 @@ export const policies: Readonly<Record<PolicyName, Policy>> = {
     buckets: 'ours',
     algorithm: 'Auto',
     order: 'FIFO',
-    leaves: 'after backward',
+    submits: 'after backward',
     awaits: 'all',
   },
   ddp: {
@@ -40,7 +40,7 @@ export const policies: Readonly<Record<PolicyName, Policy>> = {
     buckets: 'ddp',
     algorithm: 'TwoShot',
     order: 'FIFO',
-    leaves: 'when ready',
+    submits: 'when ready',
     awaits: 'all',
   },
   fifo: {
@@ -48,7 +48,7 @@ export const policies: Readonly<Record<PolicyName, Policy>> = {
     buckets: 'ours',
     algorithm: 'Auto',
     order: 'FIFO',
-    leaves: 'when ready',
+    submits: 'when ready',
     awaits: 'each',
   },
   scheduled: {
@@ -56,7 +56,7 @@ export const policies: Readonly<Record<PolicyName, Policy>> = {
     buckets: 'ours',
     algorithm: 'Auto',
     order: 'Priority',
-    leaves: 'when ready',
+    submits: 'when ready',
     awaits: 'each',
   },
 };
@@ -81,8 +81,8 @@ export function planPolicy(
 }
 
 /**
- * PyTorch fills buckets from the last variable to the first, and closes one when it has reached its size: 1 MiB for the first, 25 MiB for the others
- * (torch/csrc/distributed/c10d/reducer.cpp, compute_bucket_assignment_by_size).
+ * PyTorch fills buckets from the last variable to the first, and closes one when it has reached its size: 1 MiB for the
+ * first, 25 MiB for the others (torch/csrc/distributed/c10d/reducer.cpp, compute_bucket_assignment_by_size).
  */
 function ddpBuckets(variables: readonly TrainedVariable[], scale: number): Bucket[] {
   const groups: TrainedVariable[][] = [];

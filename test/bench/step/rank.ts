@@ -8,10 +8,10 @@ import type { ToThread } from './emulate.ts';
 const thread = new Worker(new URL('./emulate.ts', import.meta.url));
 process.once('disconnect', () => void thread.terminate());
 
-await runRank(async (order, channels) => {
-  if (order.kind !== 'emulate') throw new Error(`the step benchmark does not support the ${order.kind} command`);
-  const { step, steps } = order;
-  thread.postMessage({ step, steps, shared: await channels.open(order.plan) } satisfies ToThread);
-  const [answer] = (await once(thread, 'message')) as [FromRank];
-  return answer;
+await runRank(async (command, channels) => {
+  if (command.kind !== 'emulate') throw new Error(`the step benchmark does not support the ${command.kind} command`);
+  const { step, steps } = command;
+  thread.postMessage({ step, steps, shared: await channels.open(command.plan) } satisfies ToThread);
+  const [response] = (await once(thread, 'message')) as [FromRank];
+  return response;
 });

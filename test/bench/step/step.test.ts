@@ -20,13 +20,13 @@ describe('bench step @e2e', function () {
 
   describe('over loopback', () => {
     let ranks: RankProcess[] = [];
-    afterEach(() => Promise.all(ranks.map((rank) => rank.end())));
+    afterEach(() => Promise.all(ranks.map((rank) => rank.kill())));
 
     it('emulates steps that take at least their compute time and reduce all gradients', async () => {
-      ranks = await startRanks({ world: 3, channels: 1, script: new URL('./rank.ts', import.meta.url) });
+      ranks = await startRanks({ worldSize: 3, channels: 1, script: new URL('./rank.ts', import.meta.url) });
       const layers = profiles['resnet50']!();
-      const asked = { layers, scale: 0.01, ratios: [1], policies: policyNames, steps: 2 };
-      const { results } = await measureSteps(ranks, asked);
+      const options = { layers, scale: 0.01, ratios: [1], policies: policyNames, steps: 2 };
+      const { results } = await measureSteps(ranks, options);
       assert.deepEqual(
         results.map(({ policy }) => policy),
         policyNames,

@@ -15,11 +15,11 @@ class AllocatorPeak : public tensorflow::OpKernel {
   explicit AllocatorPeak(tensorflow::OpKernelConstruction* context) : OpKernel(context) {}
 
   void Compute(tensorflow::OpKernelContext* context) override {
-    tensorflow::Tensor* told = nullptr;
-    OP_REQUIRES_OK(context, context->allocate_output(0, tensorflow::TensorShape({2}), &told));
+    tensorflow::Tensor* output = nullptr;
+    OP_REQUIRES_OK(context, context->allocate_output(0, tensorflow::TensorShape({2}), &output));
     tensorflow::Allocator* const allocator = context->device()->GetAllocator(tensorflow::AllocatorAttributes());
     const auto stats = allocator->GetStats();
-    auto numbers = told->vec<int32_t>();
+    auto numbers = output->vec<int32_t>();
     numbers(0) = stats ? static_cast<int32_t>(stats->bytes_in_use / kUnit) : -1;
     numbers(1) = stats ? static_cast<int32_t>(stats->peak_bytes_in_use / kUnit) : -1;
     allocator->ClearStats();

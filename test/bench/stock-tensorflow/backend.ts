@@ -4,7 +4,7 @@ import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import { type Tensor, type Tf, tf } from '../../../worker/engine/tf.ts';
-import { nodeBackendName as name, restoreRemoved } from '../../../worker/engine/tfjs/node-package.ts';
+import { nodeBackendName as name, polyfillNodeUtil } from '../../../worker/engine/tfjs/node-package.ts';
 import { type StockPaths, stockPaths } from './paths.ts';
 
 export interface StockBackend {
@@ -21,9 +21,9 @@ type NodeBackend = ReturnType<Tf['findBackend']> & {
 
 /** The backend imports tfjs-core either directly or through the union package. */
 const core = '@tensorflow/tfjs-core';
-const whole = '@tensorflow/tfjs';
+const unionPackage = '@tensorflow/tfjs';
 
-const sliceBytes = 256; // kUnit in allocator_peak.cc
+const unitBytes = 256; // kUnit in allocator_peak.cc
 
 /**
  * Opens the stock Node backend and registers it with this checkout's TensorFlow.js, because two copies of tfjs-core
@@ -32,7 +32,7 @@ const sliceBytes = 256; // kUnit in allocator_peak.cc
  */
 export function openStockBackend({ device, precision }: EngineSettings): StockBackend {
   const paths = stockPaths(process.env, device);
-  if (!existsSync(paths.folder)) {
+  if (!existsSync(paths.directory)) {
     throw new RangeError(`--engine stock-node is not installed; run npm run bench -- stock-setup --device ${device}`);
   }
   configure(precision);
@@ -54,17 +54,18 @@ function configure(precision: EngineSettings['precision']): void {
   else delete process.env['NVIDIA_TF32_OVERRIDE'];
 }
 
-function load({ folder, modules, binding }: StockPaths): NodeBackend {
+function load({ directory, modules, binding }: StockPaths): NodeBackend {
   const require = createRequire(new URL('../../../worker/engine/tf.ts', import.meta.url));
   const ourCore = require.resolve(core);
-  const inside = `${pathToFileURL(realpathSync(folder)).href}/`;
+  const inside = `${pathToFileURL(realpathSync(directory)).href}/`;
   registerHooks({
     resolve: (specifier, context, next) => {
-      const isCore = context.parentURL?.startsWith(inside) === true && (specifier === core || specifier === whole);
+      const isCore =
+        context.parentURL?.startsWith(inside) === true && (specifier === core || specifier === unionPackage);
       return next(isCore ? ourCore : specifier, context);
     },
   });
-  restoreRemoved();
+  polyfillNodeUtil();
   const dist = path.join(modules, '@tensorflow/tfjs-node', 'dist');
   require(path.join(dist, 'register_all_kernels.js'));
   type Constructor = new (binding: unknown, packageName: string) => NodeBackend;
@@ -75,8 +76,8 @@ function load({ folder, modules, binding }: StockPaths): NodeBackend {
 }
 
 function takePeakBytes(backend: NodeBackend): number | undefined {
-  const told = backend.executeSingleOutput('HayateBenchAllocatorPeak', [], []);
-  const [, peakUnits] = told.dataSync();
-  told.dispose();
-  return peakUnits === undefined || peakUnits <= 0 ? undefined : peakUnits * sliceBytes;
+  const stats = backend.executeSingleOutput('HayateBenchAllocatorPeak', [], []);
+  const [, peakUnits] = stats.dataSync();
+  stats.dispose();
+  return peakUnits === undefined || peakUnits <= 0 ? undefined : peakUnits * unitBytes;
 }

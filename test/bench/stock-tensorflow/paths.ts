@@ -8,7 +8,7 @@ export const stockVersion = '4.22.0';
 /** Paths of a tfjs-node installation built against the native engine's TensorFlow library. */
 export interface StockPaths {
   /** Created atomically when the installation is complete. */
-  folder: string;
+  directory: string;
   /** Contains tfjs-node and its dependency google-protobuf. */
   modules: string;
   /** The tfjs-node addon, compiled against `library`. */
@@ -25,11 +25,11 @@ export function stockPaths(env: Readonly<Record<string, string | undefined>>, de
   return stockPathsIn(path.join(root, `stock-tfjs-${stockVersion}-${device}`), library, release);
 }
 
-export function stockPathsIn(folder: string, library: string, release: Release): StockPaths {
+export function stockPathsIn(directory: string, library: string, release: Release): StockPaths {
   return {
-    folder,
-    modules: path.join(folder, 'node_modules'),
-    binding: path.join(folder, 'binding.node'),
+    directory,
+    modules: path.join(directory, 'node_modules'),
+    binding: path.join(directory, 'binding.node'),
     library,
     release,
   };

@@ -15,39 +15,39 @@ const packages = ['@tensorflow/tfjs-node', 'google-protobuf'];
 export async function run(argv: string[]): Promise<void> {
   const { values } = parseArgs({ args: argv, options: { device: { type: 'string', default: 'cpu' } } });
   const paths = stockPaths(process.env, deviceOption(values.device));
-  if (!existsSync(paths.folder)) await setUp(paths);
-  console.log(`stock TensorFlow.js ${stockVersion} is ready in ${paths.folder}; choose it with --engine stock-node`);
+  if (!existsSync(paths.directory)) await setUp(paths);
+  console.log(`stock TensorFlow.js ${stockVersion} is ready in ${paths.directory}; choose it with --engine stock-node`);
 }
 
 /** Installs and compiles the package atomically. Throws a RangeError that lists all missing prerequisites. */
 async function setUp(paths: StockPaths): Promise<void> {
-  const { nodeHeaders, compiler } = await inspectMachine(path.dirname(paths.folder), process.env);
+  const { nodeHeaders, compiler } = await inspectMachine(path.dirname(paths.directory), process.env);
   const problems = missingHeaders(paths);
   if (compiler === undefined) problems.push('g++ is missing; install a C++17 compiler (Debian: g++).');
   if (nodeHeaders === undefined) problems.push("Node's headers are missing; run npm install in this checkout.");
   if (nodeHeaders === undefined || problems.length > 0) throw new RangeError(problems.join('\n'));
-  const partial = stockPathsIn(`${paths.folder}.partial`, paths.library, paths.release);
-  await rm(partial.folder, { recursive: true, force: true });
+  const partial = stockPathsIn(`${paths.directory}.partial`, paths.library, paths.release);
+  await rm(partial.directory, { recursive: true, force: true });
   await install(partial);
   console.log('compiling the binding');
-  await compile(partial, nodeHeaders, path.relative(paths.folder, paths.library));
-  await rename(partial.folder, paths.folder);
+  await compile(partial, nodeHeaders, path.relative(paths.directory, paths.library));
+  await rename(partial.directory, paths.directory);
 }
 
 /** Returns one message per missing TensorFlow header. */
 function missingHeaders({ library, release }: StockPaths): string[] {
-  const stage = `run npx hayate native ${release.device}`;
-  if (!existsSync(library)) return [`TensorFlow's library for the ${release.device} is not installed here; ${stage}.`];
+  const advice = `run npx hayate native ${release.device}`;
+  if (!existsSync(library)) return [`TensorFlow's library for the ${release.device} is not installed here; ${advice}.`];
   const needed = ['c/eager/c_api.h', 'core/platform/ctstring_internal.h'];
   if (release.device === 'gpu') needed.push('core/framework/op_kernel.h');
   return needed
     .filter((name) => !existsSync(path.join(library, 'include', 'tensorflow', name)))
-    .map((name) => `tensorflow/${name} is missing; remove ${library} and ${stage}.`);
+    .map((name) => `tensorflow/${name} is missing; remove ${library} and ${advice}.`);
 }
 
 /** Skips the packages' install scripts, which would download a 2022 release of TensorFlow. */
-async function install({ folder, modules }: StockPaths): Promise<void> {
-  const everything = path.join(folder, 'npm');
+async function install({ directory, modules }: StockPaths): Promise<void> {
+  const everything = path.join(directory, 'npm');
   await mkdir(everything, { recursive: true });
   console.log(`installing @tensorflow/tfjs-node ${stockVersion}`);
   const options = ['--ignore-scripts', '--no-audit', '--no-fund', '--no-package-lock', '--prefix', everything];

@@ -6,7 +6,7 @@ import type { HostData } from '../../../worker/engine/tensor.ts';
 import mnist from '../../../worker/program/builtin/mnist.ts';
 import type { TrainingProgram } from '../../../worker/program/define.ts';
 import { withResidentBatch } from './resident-batch.ts';
-import { trainAlone } from './train-alone.ts';
+import { trainSingleRank } from './single-rank.ts';
 
 const parameters = { learningRate: 0.01 };
 
@@ -32,7 +32,7 @@ describe('a resident batch', () => {
     const { engine, uploaded } = watched(await openEngine('wasm'));
     const resident = withResidentBatch({ program: mnist as unknown as TrainingProgram, engine });
     const training = await buildTraining({ ...resident, parameters, batchSize: 16, seed: 1, recycling: true });
-    const { exact, losses, peakBytes } = await trainAlone(training, 20);
+    const { exact, losses, peakBytes } = await trainSingleRank(training, 20);
     assert.equal(exact, true);
     assert.equal(peakBytes, training.plan.peak.bytes);
     assert.equal(uploaded.filter((length) => length === 16 * 28 * 28).length, 1);

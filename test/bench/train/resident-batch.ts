@@ -26,20 +26,20 @@ export function withResidentBatch({ program, engine }: Resident): Resident {
     ArrayBuffer.isView(part) ? [part] : Object.values(part);
   const isOfBatch = (numbers: HostData) =>
     batch !== undefined && (numbers === batch.y || tensorsOf(batch.x).includes(numbers));
-  return { program: { ...program, data }, engine: keeping(engine, isOfBatch) };
+  return { program: { ...program, data }, engine: withResidentBuffers(engine, isOfBatch) };
 }
 
-interface Kept {
+interface ResidentBuffer {
   handle: Handle;
   bytes: number;
   /** Number of handles that the caller has not freed. At 0 the buffer is parked: allocated, but not counted. */
-  held: number;
+  refCount: number;
 }
 
 /** Wraps an engine so that matching data is uploaded once, counted only while referenced, and freed on dispose. */
-function keeping(engine: Engine, isKept: (data: HostData) => boolean): Engine {
-  const byData = new Map<HostData, Kept>();
-  const byBuffer = new Map<object, Kept>();
+function withResidentBuffers(engine: Engine, isKept: (data: HostData) => boolean): Engine {
+  const byData = new Map<HostData, ResidentBuffer>();
+  const byBuffer = new Map<object, ResidentBuffer>();
   let parkedBytes = 0;
   /** The peak up to the last time a buffer was parked or unparked. */
   let peakBytes = 0;
@@ -51,23 +51,23 @@ function keeping(engine: Engine, isKept: (data: HostData) => boolean): Engine {
     parkedBytes += bytes;
     engine.resetPeak();
   };
-  const hold = (handle: Handle) => {
+  const retain = (handle: Handle) => {
     const kept = byBuffer.get(handle.buffer);
     if (kept === undefined) return;
-    if (kept.held === 0) park(0 - kept.bytes);
-    kept.held += 1;
+    if (kept.refCount === 0) park(0 - kept.bytes);
+    kept.refCount += 1;
   };
-  const own: Partial<Engine> = {
+  const overrides: Partial<Engine> = {
     upload: (data, shape, dtype) => {
       const kept = byData.get(data);
       if (kept !== undefined) {
-        hold(kept.handle);
+        retain(kept.handle);
         return kept.handle;
       }
       const before = engine.liveBytes();
       const handle = engine.upload(data, shape, dtype);
       if (isKept(data)) {
-        const fresh: Kept = { handle, bytes: engine.liveBytes() - before, held: 1 };
+        const fresh: ResidentBuffer = { handle, bytes: engine.liveBytes() - before, refCount: 1 };
         byData.set(data, fresh);
         byBuffer.set(handle.buffer, fresh);
       }
@@ -75,15 +75,15 @@ function keeping(engine: Engine, isKept: (data: HostData) => boolean): Engine {
     },
     run: (node, inputs) => {
       const outputs = engine.run(node, inputs);
-      outputs.forEach(hold);
+      outputs.forEach(retain);
       return outputs;
     },
     free: (handle) => {
       const kept = byBuffer.get(handle.buffer);
       if (kept?.handle !== handle) engine.free(handle);
       if (kept === undefined) return;
-      kept.held -= 1;
-      if (kept.held === 0) park(kept.bytes);
+      kept.refCount -= 1;
+      if (kept.refCount === 0) park(kept.bytes);
     },
     liveBytes: () => engine.liveBytes() - parkedBytes,
     peakBytes: peakNow,
@@ -102,7 +102,7 @@ function keeping(engine: Engine, isKept: (data: HostData) => boolean): Engine {
   };
   return new Proxy(engine, {
     get: (target, name) => {
-      if (name in own) return Reflect.get(own, name);
+      if (name in overrides) return Reflect.get(overrides, name);
       const value: unknown = Reflect.get(target, name);
       return typeof value === 'function' ? value.bind(target) : value;
     },

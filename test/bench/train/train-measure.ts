@@ -4,13 +4,13 @@ import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import { stockPeakBytes } from '../../../worker/graph/stock/stock.ts';
 import type { Reuse } from '../../../worker/memory/measured-reuse.ts';
 import { median } from '../document.ts';
-import { openAsked } from '../engine-options.ts';
+import { openBenchEngine } from '../engine-options.ts';
 import { maxWasmBytes, type trainingOf } from '../models.ts';
 import { type Profile, Profiler } from '../profile.ts';
 import { runStockNode } from '../stock-node-run.ts';
 import { runStock } from '../stock-run.ts';
 import { withResidentBatch } from './resident-batch.ts';
-import { trainAlone } from './train-alone.ts';
+import { trainSingleRank } from './single-rank.ts';
 
 /**
  * `wasm` and `native` are Hayate's engines. The others use TensorFlow.js's gradient tape and optimizer: `stock` on
@@ -18,7 +18,7 @@ import { trainAlone } from './train-alone.ts';
  */
 export type EngineChoice = 'wasm' | 'native' | 'stock' | 'stock-node';
 
-export interface Asked extends Awaited<ReturnType<typeof trainingOf>>, EngineSettings {
+export interface TrainOptions extends Awaited<ReturnType<typeof trainingOf>>, EngineSettings {
   engine: EngineChoice;
   steps: number;
   warmupSteps: number;
@@ -53,38 +53,38 @@ export interface Measured {
 }
 
 /** Runs and times the steps. Throws RangeError if this machine does not support the options. */
-export function measure(asked: Asked): Promise<Measured> {
-  switch (asked.engine) {
+export function measure(options: TrainOptions): Promise<Measured> {
+  switch (options.engine) {
     case 'wasm':
     case 'native':
-      return ours(asked, asked.engine);
+      return ours(options, options.engine);
     case 'stock':
-      return stock(asked);
+      return stock(options);
     case 'stock-node':
-      return stockNode(asked);
+      return stockNode(options);
     default:
-      throw new RangeError(`unknown engine ${String(asked.engine satisfies never)}`);
+      throw new RangeError(`unknown engine ${String(options.engine satisfies never)}`);
   }
 }
 
-async function ours(asked: Asked, name: 'wasm' | 'native'): Promise<Measured> {
-  const real = await openAsked(name, asked);
-  const profiler = asked.isProfiling ? new Profiler(real) : undefined;
-  const opened = { program: asked.program, engine: profiler?.engine ?? real };
-  const { program, engine } = asked.isBatchResident ? withResidentBatch(opened) : opened;
-  const training = await buildTraining({ ...asked, program, engine, recycling: true, singleRank: true });
+async function ours(options: TrainOptions, name: 'wasm' | 'native'): Promise<Measured> {
+  const real = await openBenchEngine(name, options);
+  const profiler = options.isProfiling ? new Profiler(real) : undefined;
+  const opened = { program: options.program, engine: profiler?.engine ?? real };
+  const { program, engine } = options.isBatchResident ? withResidentBatch(opened) : opened;
+  const training = await buildTraining({ ...options, program, engine, recycling: true, singleRank: true });
   const { bytes } = training.plan.peak;
-  if (name === 'wasm') refuseTooLarge(bytes);
+  if (name === 'wasm') checkWasmLimit(bytes);
   const {
     peakBytes,
     allocatorPeakBytes = null,
     allocatorReservedBytes = null,
     reuse = null,
     ...measured
-  } = await trainAlone(
+  } = await trainSingleRank(
     training,
-    asked.steps,
-    asked.warmupSteps,
+    options.steps,
+    options.warmupSteps,
     profiler && { steps: profiledSteps, start: () => profiler.start(), stop: () => profiler.stop() },
   );
   const profile = profiler?.result(training.graph);
@@ -101,19 +101,19 @@ async function ours(asked: Asked, name: 'wasm' | 'native'): Promise<Measured> {
   };
 }
 
-async function stock(asked: Asked): Promise<Measured> {
-  const predictedPeakBytes = await stockPeakBytes(asked);
-  refuseTooLarge(predictedPeakBytes);
-  const { seconds, peakBytes } = await runStock(asked);
+async function stock(options: TrainOptions): Promise<Measured> {
+  const predictedPeakBytes = await stockPeakBytes(options);
+  checkWasmLimit(predictedPeakBytes);
+  const { seconds, peakBytes } = await runStock(options);
   const windowSeconds = seconds.reduce((sum, each) => sum + each, 0) / seconds.length;
   const none = { allocatorPeakBytes: null, allocatorReservedBytes: null, reuse: null };
   const peaks = { predictedPeakBytes, measuredPeakBytes: peakBytes, ...none };
   return { seconds, exposedSeconds: [0], windowSeconds, ...peaks };
 }
 
-async function stockNode(asked: Asked): Promise<Measured> {
-  const predictedPeakBytes = await stockPeakBytes(asked);
-  const { seconds, windowSeconds, allocatorPeakBytes } = await runStockNode(asked);
+async function stockNode(options: TrainOptions): Promise<Measured> {
+  const predictedPeakBytes = await stockPeakBytes(options);
+  const { seconds, windowSeconds, allocatorPeakBytes } = await runStockNode(options);
   const peaks = {
     predictedPeakBytes,
     measuredPeakBytes: null,
@@ -124,7 +124,7 @@ async function stockNode(asked: Asked): Promise<Measured> {
   return { seconds, exposedSeconds: [0], windowSeconds, ...peaks };
 }
 
-function refuseTooLarge(bytes: number): void {
+function checkWasmLimit(bytes: number): void {
   if (bytes <= maxWasmBytes) return;
   const gib = (size: number) => (size / 2 ** 30).toFixed(1);
   throw new RangeError(

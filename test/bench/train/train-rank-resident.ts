@@ -1,8 +1,8 @@
 import { parentPort } from 'node:worker_threads';
 import { serveCompute } from '../../../worker/rank/compute/serve.ts';
 import { withResidentBatch } from './resident-batch.ts';
-import { withoutEvaluation } from './without-evaluation.ts';
+import { withoutValidation } from './without-validation.ts';
 
 /** Compute thread entry point for a rank with a device-resident batch. */
 if (parentPort === null) throw new Error('this module must run in a worker thread');
-serveCompute(parentPort, (opened) => withResidentBatch(withoutEvaluation(opened)));
+serveCompute(parentPort, (opened) => withResidentBatch(withoutValidation(opened)));

@@ -6,9 +6,9 @@ import { ComputeLink } from '../../../worker/rank/compute-link.ts';
 import { FirstFailure } from '../../../worker/rank/first-failure.ts';
 import type { StepDone } from '../../../worker/step/messages.ts';
 import { runRank } from '../rank-main.ts';
-import type { FromRank, RankOrder, TrainedRank } from '../rank-messages.ts';
+import type { FromRank, RankCommand, TrainedRank } from '../rank-messages.ts';
 
-type Order<K extends RankOrder['kind']> = Extract<RankOrder, { kind: K }>;
+type Command<K extends RankCommand['kind']> = Extract<RankCommand, { kind: K }>;
 
 const failure = new FirstFailure();
 const done: { step: StepDone; endedMs: number }[] = [];
@@ -18,24 +18,24 @@ let built: BuildSummary | undefined;
 // Close only after all ranks have finished: closing an NCCL communicator aborts the peers' all-reduces.
 process.once('disconnect', () => void compute?.close());
 
-await runRank(async (order, channels) => {
-  switch (order.kind) {
+await runRank(async (command, channels) => {
+  switch (command.kind) {
     case 'build':
-      return failure.race(build(order));
+      return failure.race(build(command));
     case 'connect-gpus':
-      return failure.race(connectGpus(order));
+      return failure.race(connectGpus(command));
     case 'train':
-      return failure.race(train(order, channels));
+      return failure.race(train(command, channels));
     case 'steps':
     case 'emulate':
     case 'time':
-    case 'invite':
+    case 'get-unique-id':
     default:
-      throw new Error(`the training benchmark does not support the ${order.kind} command`);
+      throw new Error(`the training benchmark does not support the ${command.kind} command`);
   }
 });
 
-async function build({ config, engine, settings, isBatchResident }: Order<'build'>): Promise<FromRank> {
+async function build({ config, engine, settings, isBatchResident }: Command<'build'>): Promise<FromRank> {
   const entry = isBatchResident
     ? new URL('./train-rank-resident.ts', import.meta.url)
     : new URL('./train-rank-thread.ts', import.meta.url);
@@ -54,13 +54,13 @@ async function build({ config, engine, settings, isBatchResident }: Order<'build
   return { kind: 'built', buckets, planned, uniqueId: device?.uniqueId };
 }
 
-async function connectGpus({ uniqueId, timeoutMs }: Order<'connect-gpus'>): Promise<FromRank> {
+async function connectGpus({ uniqueId, timeoutMs }: Command<'connect-gpus'>): Promise<FromRank> {
   if (compute === undefined) throw new Error('connect-gpus must follow build');
   const { constants, planned } = await compute.connect(uniqueId, timeoutMs);
   return { kind: 'constants', constants, planned };
 }
 
-async function train({ plan }: Order<'train'>, channels: Channels): Promise<FromRank> {
+async function train({ plan }: Command<'train'>, channels: Channels): Promise<FromRank> {
   if (compute === undefined || built === undefined) throw new Error('train must follow build');
   channels.onFailure(failure.fail);
   const { state, loss, measuredPeakBytes } = await compute.train(

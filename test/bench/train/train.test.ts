@@ -16,10 +16,10 @@ async function bench(...args: string[]): Promise<BenchDocument<Row>> {
   return JSON.parse(stdout.trim().split('\n').at(-1)) as BenchDocument<Row>;
 }
 
-const refused = (args: string[], sentence: RegExp) =>
+const assertRejected = (args: string[], message: RegExp) =>
   assert.rejects(bench(...args), (error: unknown) => {
     const { code, stderr } = error as { code: number; stderr: string };
-    assert.match(stderr, sentence);
+    assert.match(stderr, message);
     assert.equal(stderr.trim().split('\n').length, 1, stderr);
     return code === 2;
   });
@@ -43,7 +43,7 @@ describe('bench train @e2e', () => {
         model: 'resnet50',
         batch: 4,
         imageSize: 32,
-        world: 1,
+        worldSize: 1,
         engine,
         device: 'cpu',
         precision: 'float32',
@@ -90,16 +90,16 @@ describe('bench train @e2e', () => {
 
   it('rejects unsupported options with a one-line error', async function () {
     this.timeout(30_000);
-    await refused(['train'], /--model: one of mnist, .*resnet50 is needed/);
-    await refused(['train', '--model', 'lenet'], /--model lenet/);
-    await refused(['train', '--model', 'alexnet', '--image-size', '20'], /imageSize.*57/);
-    await refused(['train', '--model', 'mnist', '--image-size', '20'], /one size/);
-    await refused(['train', ...small, '--engine', 'abacus'], /one of wasm, native, stock/);
-    await refused(['train', ...small, '--device', 'gpu'], /wasm computes on the CPU/);
-    await refused(['train', ...small, '--engine', 'native', '--precision', 'tf32'], /tf32 is for GPUs/);
-    await refused(['train', ...small, '--engine', 'stock', '--profile'], /nobody marks/);
-    await refused(['train', ...small, '--engine', 'stock', '--resident-batch'], /new batch every step/);
-    await refused(['train', '--model', 'vgg16', '--width', '0.125', '--batch', '512'], /GiB.*smaller --batch/);
+    await assertRejected(['train'], /--model: expected one of mnist, .*resnet50/);
+    await assertRejected(['train', '--model', 'lenet'], /--model lenet/);
+    await assertRejected(['train', '--model', 'alexnet', '--image-size', '20'], /imageSize.*57/);
+    await assertRejected(['train', '--model', 'mnist', '--image-size', '20'], /fixed input size/);
+    await assertRejected(['train', ...small, '--engine', 'abacus'], /one of wasm, native, stock/);
+    await assertRejected(['train', ...small, '--device', 'gpu'], /wasm computes on the CPU/);
+    await assertRejected(['train', ...small, '--engine', 'native', '--precision', 'tf32'], /tf32 is for GPUs/);
+    await assertRejected(['train', ...small, '--engine', 'stock', '--profile'], /does not support profiling/);
+    await assertRejected(['train', ...small, '--engine', 'stock', '--resident-batch'], /new batch every step/);
+    await assertRejected(['train', '--model', 'vgg16', '--width', '0.125', '--batch', '512'], /GiB.*smaller --batch/);
   });
 });
 

@@ -3,13 +3,12 @@ import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { defaultChannels } from '../../../worker/communication/channels.ts';
 import { reuseMessage } from '../../../worker/memory/measured-reuse.ts';
-import { type BenchDocument, wholeNumber } from '../document.ts';
+import { type BenchDocument, integerOption, machineWith } from '../document.ts';
 import { engineOptions, engineSettings } from '../engine-options.ts';
-import { machineWith } from '../gpu-machine.ts';
 import { chosenModels, type Model, modelOptions, models, trainingOf } from '../models.ts';
 import { profileLines } from '../profile.ts';
-import { type Asked, type EngineChoice, measure, summaryOf } from './train-measure.ts';
-import { runWorld } from './train-world-report.ts';
+import { runDistributed } from './distributed-report.ts';
+import { type EngineChoice, measure, summaryOf, type TrainOptions } from './train-measure.ts';
 
 const engines: readonly EngineChoice[] = ['wasm', 'native', 'stock', 'stock-node'];
 
@@ -18,10 +17,10 @@ interface Result extends ReturnType<typeof summaryOf> {
   batch: number;
   /** Image height and width; null if the model has a fixed input size. */
   imageSize: number | null;
-  world: number;
+  worldSize: number;
   engine: EngineChoice;
-  device: Asked['device'];
-  precision: Asked['precision'];
+  device: TrainOptions['device'];
+  precision: TrainOptions['precision'];
   residentBatch: boolean;
   optimizer: string;
   /** Peak resident set size. */
@@ -47,7 +46,7 @@ export async function run(argv: string[]): Promise<void> {
     },
   });
   if (values.model === undefined) {
-    throw new RangeError(`--model: one of ${models.map(({ name }) => name).join(', ')} is needed`);
+    throw new RangeError(`--model: expected one of ${models.map(({ name }) => name).join(', ')}`);
   }
   const [model] = chosenModels(values) as [Model];
   const engine = engineChoice(values.engine);
@@ -64,48 +63,48 @@ export async function run(argv: string[]): Promise<void> {
     throw new RangeError(`--engine ${engine} does not support profiling; omit --profile`);
   }
   const defaultWarmUp = engine === 'stock' ? '1' : settings.device === 'gpu' ? '10' : '2';
-  const asked: Asked = {
+  const options: TrainOptions = {
     ...(await trainingOf(model, values)),
     ...settings,
     engine,
-    steps: wholeNumber('steps', values.steps, 1, 100_000),
-    warmupSteps: wholeNumber('warm-up', values['warm-up'] ?? defaultWarmUp, 1, 1000),
+    steps: integerOption('steps', values.steps, 1, 100_000),
+    warmupSteps: integerOption('warm-up', values['warm-up'] ?? defaultWarmUp, 1, 1000),
     isBatchResident: values['resident-batch'],
     isProfiling: values.profile,
   };
-  const world = wholeNumber('world-size', values['world-size'], 1, 64);
-  const channels = wholeNumber('channels', values.channels ?? String(defaultChannels(availableParallelism())), 1, 16);
+  const worldSize = integerOption('world-size', values['world-size'], 1, 64);
+  const channels = integerOption('channels', values.channels ?? String(defaultChannels(availableParallelism())), 1, 16);
   const isGpuShared = values['share-gpu'];
-  if (isGpuShared && (world === 1 || settings.device === 'cpu')) {
+  if (isGpuShared && (worldSize === 1 || settings.device === 'cpu')) {
     throw new RangeError('--share-gpu is for several ranks on one GPU; add --device gpu --world-size 2');
   }
-  if (world > 1) return runWorld(model, asked, { world, channels, isGpuShared, json: values.json });
-  const measured = await measure(asked);
+  if (worldSize > 1) return runDistributed(model, options, { worldSize, channels, isGpuShared, json: values.json });
+  const measured = await measure(options);
   const result: Result = {
     model: model.name,
-    batch: asked.batchSize,
-    imageSize: (asked.parameters as { imageSize?: number }).imageSize ?? null,
-    world: 1,
+    batch: options.batchSize,
+    imageSize: (options.parameters as { imageSize?: number }).imageSize ?? null,
+    worldSize: 1,
     engine,
     ...settings,
-    residentBatch: asked.isBatchResident,
-    optimizer: asked.program.optimizer(asked.parameters).kind,
-    ...summaryOf(measured, asked.batchSize),
+    residentBatch: options.isBatchResident,
+    optimizer: options.program.optimizer(options.parameters).kind,
+    ...summaryOf(measured, options.batchSize),
     processPeakBytes: 1024 * process.resourceUsage().maxRSS,
   };
-  if (values.json) console.log(JSON.stringify(await documentOf(result, asked)));
-  else printResult(result, asked.steps);
+  if (values.json) console.log(JSON.stringify(await documentOf(result, options)));
+  else printResult(result, options.steps);
 }
 
 function engineChoice(text: string): EngineChoice {
   const choice = engines.find((name) => name === text);
-  if (choice === undefined) throw new RangeError(`--engine ${text}: one of ${engines.join(', ')} is needed`);
+  if (choice === undefined) throw new RangeError(`--engine ${text}: expected one of ${engines.join(', ')}`);
   return choice;
 }
 
-async function documentOf(result: Result, asked: Asked): Promise<BenchDocument<Result>> {
+async function documentOf(result: Result, options: TrainOptions): Promise<BenchDocument<Result>> {
   const { model, batch, engine, device, precision, residentBatch } = result;
-  const { parameters, seed, warmupSteps, steps } = asked;
+  const { parameters, seed, warmupSteps, steps } = options;
   return {
     bench: 'train',
     settings: { model, batch, engine, device, precision, residentBatch, parameters, seed, warmupSteps },
@@ -123,8 +122,8 @@ function printResult(result: Result, steps: number): void {
   const taken = reserved === null ? '' : ` (${mib(reserved)} reserved)`;
   console.log(`
 ${model}, batch ${batch}, ${optimizer}, engine ${engine} on the ${device} in ${precision}, median of ${steps} steps in one process
-  step     ${ms(stepSeconds)}, of which ${ms(result.exposedCommunicationSeconds)} waiting for sums; ${ms(windowSeconds)} a step over all
-  samples  ${samplesPerSecond.toPrecision(4)} a second
+  step     ${ms(stepSeconds)}, of which ${ms(result.exposedCommunicationSeconds)} exposed communication; ${ms(windowSeconds)} per step on average
+  samples  ${samplesPerSecond.toPrecision(4)} per second
   memory   ${mib(result.predictedPeakBytes)} predicted, ${mib(result.measuredPeakBytes)} measured, ${mib(result.allocatorPeakBytes)} by the allocator${taken}${reuseText(result.reuse)}${choicesText(result.choices)}`);
   if (result.profile !== undefined) for (const line of profileLines(result.profile)) console.log(line);
 }

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { contribute } from '../../../test/bench/allreduce/local-gradient.ts';
-import { treeSum } from '../../../test/bench/allreduce/reference.ts';
+import { fillLocalGradient, treeSum } from '../../../test/bench/allreduce/reference.ts';
 import { createKernel, scratchBytes, sharedMemory } from './kernel.ts';
 
 /** Sums `parts` with the kernel. `shift` misaligns the inputs by multiples of 4 bytes. */
@@ -36,7 +35,7 @@ describe('tree sum kernel', () => {
         (count, length, shift, seed) => {
           const parts = Array.from({ length: count }, (_, rank) => {
             const part = new Float32Array(length);
-            contribute(part, rank, seed, 0);
+            fillLocalGradient(part, rank, seed, 0);
             return part;
           });
           assert.deepEqual(bits(kernelSum(parts, shift)), bits(treeSum(parts)));
@@ -65,7 +64,7 @@ describe('tree sum kernel', () => {
   it('handles inputs that span several blocks', () => {
     const parts = Array.from({ length: 7 }, (_, rank) => {
       const part = new Float32Array(20_001);
-      contribute(part, rank, 0, 0);
+      fillLocalGradient(part, rank, 0, 0);
       return part;
     });
     assert.deepEqual(bits(kernelSum(parts, 0)), bits(treeSum(parts)));
@@ -83,7 +82,7 @@ describe('tree sum kernel', () => {
         const memory = sharedMemory(4 * length * count + scratchBytes(count));
         const parts = Array.from({ length: count }, (_, rank) => {
           const part = new Float32Array(memory.buffer, 4 * length * rank, length);
-          contribute(part, rank, 0, 0);
+          fillLocalGradient(part, rank, 0, 0);
           return part;
         });
         const sum = createKernel(memory, 4 * length * count).sum;

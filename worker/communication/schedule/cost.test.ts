@@ -73,7 +73,7 @@ describe('allReduceSeconds', () => {
           allReduceSeconds(collective, n, ranks, { ...nothing, localBetaSecondsPerByte: 1 }),
         ];
         const names = { P, g, n, h: Math.log2(P / g), l: Math.log2(g) };
-        const formulas = documented(collective, '| where _g_ ranks share a host');
+        const formulas = documented(collective, '| _g_ ranks per host');
         assertNear(
           seconds,
           formulas.map((formula) => valueOf(formula, names)),

@@ -11,9 +11,9 @@ import {
 import type { KernelAttrs } from '../kernel-call.ts';
 import type { HostData } from '../tensor.ts';
 import type { KernelInputs } from '../tfjs/device.ts';
-import { ownWasmKernels, runKernel } from '../tfjs/kernel-table.ts';
+import { customWasmKernels, runKernel } from '../tfjs/kernel-table.ts';
 import { ShapeBackend, shapeDevice } from '../tfjs/shape-backend.ts';
-import { loadWasmModule, withoutArithmetic } from '../tfjs/wasm-module.ts';
+import { dryRun, loadWasmModule } from '../tfjs/wasm-module.ts';
 
 import '../tfjs/cpu.ts';
 
@@ -50,7 +50,7 @@ export class CaptureBackend extends ShapeBackend {
   shapesOf(name: string, inputs: KernelInputs, attrs: KernelAttrs): TensorInfo | TensorInfo[] {
     this.inKernel = true;
     try {
-      return withoutArithmetic(() => runKernel(shapeDevice(this), name, inputs, attrs));
+      return dryRun(() => runKernel(shapeDevice(this), name, inputs, attrs));
     } finally {
       this.inKernel = false;
     }
@@ -110,7 +110,7 @@ async function register(): Promise<{ capture: CaptureBackend; stock: ShapeBacken
   const stock = new ShapeBackend();
   registerBackend(captureName, () => capture);
   registerBackend(stockName, () => stock);
-  const names = new Set([...getKernelsForBackend('wasm').map((kernel) => kernel.kernelName), ...ownWasmKernels]);
+  const names = new Set([...getKernelsForBackend('wasm').map((kernel) => kernel.kernelName), ...customWasmKernels]);
   for (const kernelName of names) {
     registerKernel({
       kernelName,
@@ -122,7 +122,7 @@ async function register(): Promise<{ capture: CaptureBackend; stock: ShapeBacken
       backendName: stockName,
       kernelFunc: ({ inputs, attrs }) => {
         const run = () => runKernel(shapeDevice(stock), kernelName, named(inputs), attrs ?? {});
-        return withoutArithmetic(run);
+        return dryRun(run);
       },
     });
   }

@@ -6,7 +6,7 @@ const hints =
   /^Orthogonal initializer|was passed non-serializable keyword arguments|already registered|^Platform node has already/;
 
 /** Runs `body` with those warnings suppressed. */
-export async function withoutHints<T>(body: () => Promise<T>): Promise<T> {
+export async function withoutTfjsWarnings<T>(body: () => Promise<T>): Promise<T> {
   const before = console.warn;
   console.warn = (...words: unknown[]) => {
     if (!hints.test(String(words[0]))) before(...words);

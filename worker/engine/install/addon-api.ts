@@ -172,7 +172,7 @@ export interface Addon {
    * that is on the host. Returns false for a non-finite gradient, except on a GPU, which reports it later through
    * {@link failed}.
    */
-  update(context: Context, request: Float64Array, sum?: Float32Array): boolean;
+  update(context: Context, request: Float64Array, reduced?: Float32Array): boolean;
   /** GPU only. Generates the same values as `fillUniform` in ../uniform.ts. */
   uniform(context: Context, shape: readonly number[], key: readonly number[], min: number, width: number): TensorId;
   /** GPU only. `dy2` may be 0. */

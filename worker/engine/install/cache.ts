@@ -10,13 +10,13 @@ export interface CachePaths {
   library: string;
   download: string;
   /** Build directory of the addon for this checkout's sources. The build is complete once `addon` exists. */
-  addonFolder: string;
+  addonDirectory: string;
   addon: string;
   device: Release['device'];
 }
 
 /** Root of the addon's C++ sources and include paths. */
-export const sourceFolder = path.resolve(import.meta.dirname, '../native/addon');
+export const sourceDirectory = path.resolve(import.meta.dirname, '../native/addon');
 
 /** FMA contraction is disabled so that results are bitwise identical on every machine. */
 export const compilerFlags: readonly string[] = [
@@ -38,13 +38,13 @@ export function cachePaths(env: Readonly<Record<string, string | undefined>>, re
   const home = env['HOME'];
   const caches = env['XDG_CACHE_HOME'] || (home ? path.join(home, '.cache') : '/var/cache');
   const root = path.join(caches, 'hayate', 'native');
-  const addonFolder = path.join(root, `addon-${addonKey(release)}`);
+  const addonDirectory = path.join(root, `addon-${addonKey(release)}`);
   return {
     root,
     library: path.join(root, release.name),
     download: path.join(root, `${release.name}.download`),
-    addonFolder,
-    addon: path.join(addonFolder, 'hayate.node'),
+    addonDirectory,
+    addon: path.join(addonDirectory, 'hayate.node'),
     device: release.device,
   };
 }
@@ -57,19 +57,19 @@ export function addonSources(device: Release['device']): { loader: string; engin
   const others = `${device === 'gpu' ? 'no-gpu' : 'gpu'}${path.sep}`;
   const files = filesOfAddon().filter((name) => name.endsWith('.cc') && !name.startsWith(others));
   const loader = path.join('node', 'loader.cc');
-  const engine = files.filter((name) => name !== loader).map((name) => path.join(sourceFolder, name));
-  return { loader: path.join(sourceFolder, loader), engine };
+  const engine = files.filter((name) => name !== loader).map((name) => path.join(sourceDirectory, name));
+  return { loader: path.join(sourceDirectory, loader), engine };
 }
 
-/** Paths of the addon's source files, relative to {@link sourceFolder}. */
+/** Paths of the addon's source files, relative to {@link sourceDirectory}. */
 export function filesOfAddon(): string[] {
-  const entries = readdirSync(sourceFolder, { recursive: true, withFileTypes: true });
+  const entries = readdirSync(sourceDirectory, { recursive: true, withFileTypes: true });
   const files = entries.filter((entry) => entry.isFile());
-  return files.map((file) => path.relative(sourceFolder, path.join(file.parentPath, file.name))).sort();
+  return files.map((file) => path.relative(sourceDirectory, path.join(file.parentPath, file.name))).sort();
 }
 
 function addonKey(release: Release): string {
   const hash = createHash('sha256').update(JSON.stringify([release.name, release.sha256, compilerFlags]));
-  for (const name of filesOfAddon()) hash.update(name).update(readFileSync(path.join(sourceFolder, name)));
+  for (const name of filesOfAddon()) hash.update(name).update(readFileSync(path.join(sourceDirectory, name)));
   return hash.digest('hex').slice(0, 16);
 }

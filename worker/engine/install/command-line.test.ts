@@ -45,7 +45,7 @@ describe('npm run native @native', function () {
     assert.equal(code, 1);
     const [use = ''] = out.split('\n').filter((line) => line.startsWith('GPU use'));
     for (const reason of [
-      /not used: 2 GPUs are visible where there must be one; set CUDA_VISIBLE_DEVICES=0/,
+      /not used: 2 GPUs are visible, but exactly one is required; set CUDA_VISIBLE_DEVICES=0/,
       /HAYATE_GPU_MEMORY_LIMIT_MIB is 50000 and the NVIDIA A100 has 40960 MiB/,
       /driver 515\.105\.01 is too old/,
       /CUDA libraries are missing: libcu/,

@@ -24,7 +24,7 @@ export function runCommand(
     child.once('close', (code, signal) => {
       if (code === 0) resolve();
       else
-        reject(new InstallError([`${command} ended with ${signal ?? code}:\n${printed.trim()}`], { retryable: true }));
+        reject(new InstallError([`${command} exited with ${signal ?? code}:\n${printed.trim()}`], { retryable: true }));
     });
   });
 }

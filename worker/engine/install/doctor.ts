@@ -1,11 +1,11 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { type CachePaths, cachePaths } from './cache.ts';
-import { ncclSentence } from './cuda/nccl.ts';
-import { gpuVerdict, neededCuda, visibleGpus } from './cuda/verdict.ts';
+import { checkGpuSupport, requiredCudaLibraries, visibleGpus } from './cuda/gpu-support.ts';
+import { describeNccl } from './cuda/nccl.ts';
 import type { Machine } from './hardware.ts';
-import { needsOf } from './install.ts';
-import { inspectMachine, missingFor } from './machine.ts';
+import { missingComponents } from './install.ts';
+import { inspectMachine, missingPrerequisites } from './machine.ts';
 import type { Probe } from './probe.ts';
 import { cpuRelease, gpuRelease, type Release } from './release.ts';
 
@@ -13,9 +13,9 @@ import { cpuRelease, gpuRelease, type Release } from './release.ts';
 export async function doctor(
   env: Readonly<Record<string, string | undefined>>,
   probe: (release: Release) => Promise<Probe>,
-  say: (line: string) => void,
+  log: (line: string) => void,
 ): Promise<boolean> {
-  const row = (what: string, found: string) => say(`${what.padEnd(9)} ${found}`);
+  const row = (what: string, found: string) => log(`${what.padEnd(9)} ${found}`);
   const { root } = cachePaths(env, cpuRelease);
   const machine = await inspectMachine(root, env);
   row('cache', root);
@@ -28,11 +28,12 @@ export async function doctor(
     const paths = cachePaths(env, release);
     const probed = await probe(release);
     isUsable ||= probed.problem === undefined;
-    say('');
+    log('');
     for (const [what, found] of releaseRows(release, paths, probed)) row(what, found);
     if (release.device === 'gpu') for (const [what, found] of gpuRows(machine, probed)) row(what, found);
     if (probed.problem !== undefined) {
-      for (const problem of missingFor(release, machine, await needsOf(release, paths))) row('missing', problem);
+      for (const problem of missingPrerequisites(release, machine, await missingComponents(release, paths)))
+        row('missing', problem);
     }
   }
   return isUsable;
@@ -52,15 +53,17 @@ function releaseRows({ device, name }: Release, paths: CachePaths, probed: Probe
 export function gpuRows(machine: Machine, probed: Probe): [string, string][] {
   const { gpus, cudaFiles } = machine;
   const described = gpus.map(({ name, driver, memoryMiB }) => `${name}, driver ${driver}, ${memoryMiB} MiB`);
-  const found = neededCuda.flatMap((soname) => cudaFiles.find((file) => path.basename(file) === soname) ?? []);
-  const folders = [...new Set(found.map((file) => path.dirname(file)))];
-  const where = found.length === 0 ? '' : ` in ${folders.join(', ')}`;
-  const { problems, notes } = gpuVerdict(machine);
+  const found = requiredCudaLibraries.flatMap(
+    (soname) => cudaFiles.find((file) => path.basename(file) === soname) ?? [],
+  );
+  const directories = [...new Set(found.map((file) => path.dirname(file)))];
+  const where = found.length === 0 ? '' : ` in ${directories.join(', ')}`;
+  const { problems, notes } = checkGpuSupport(machine);
   const all = [...problems, ...(probed.problem === undefined ? [] : ['the engine does not load'])];
   return [
     ['GPU', described.length > 0 ? described.join('; ') : 'none found'],
-    ['CUDA', `${found.length} of ${neededCuda.length} libraries found${where}`],
-    ...(probed.nccl === undefined ? [] : [['NCCL', ncclSentence(probed.nccl)] satisfies [string, string]]),
+    ['CUDA', `${found.length} of ${requiredCudaLibraries.length} libraries found${where}`],
+    ...(probed.nccl === undefined ? [] : [['NCCL', describeNccl(probed.nccl)] satisfies [string, string]]),
     ['GPU use', all.length > 0 ? `not used: ${all.join('; ')}` : `used: ${visibleGpus(machine)[0]?.name}`],
     ...notes.map((note): [string, string] => ['note', note]),
   ];

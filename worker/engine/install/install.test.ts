@@ -8,11 +8,11 @@ import { cachePaths } from './cache.ts';
 import type { Machine } from './hardware.ts';
 import { InstallError } from './install-error.ts';
 import { withLock } from './lock.ts';
-import { missingFor } from './machine.ts';
+import { missingPrerequisites } from './machine.ts';
 import { cpuRelease, gpuRelease, type Release } from './release.ts';
 import { installLibrary } from './wheel.ts';
 
-const able: Machine = {
+const readyMachine: Machine = {
   platform: 'linux-x64',
   glibc: '2.36',
   python: 'Python 3.11.2',
@@ -27,46 +27,58 @@ const able: Machine = {
 };
 const all = { library: true, addon: true };
 
-describe('missingFor @native', () => {
+describe('missingPrerequisites @native', () => {
   it('finds nothing missing on a machine that has everything', () => {
-    assert.deepEqual(missingFor(cpuRelease, able, all), []);
+    assert.deepEqual(missingPrerequisites(cpuRelease, readyMachine, all), []);
   });
 
   it('reports all missing prerequisites together', () => {
     const bare = {
-      ...able,
+      ...readyMachine,
       glibc: '2.17',
       python: undefined,
       pip: undefined,
       compiler: undefined,
       nodeHeaders: undefined,
     };
-    const problems = missingFor(cpuRelease, { ...bare, freeBytes: 1e6 }, all).join('\n');
+    const problems = missingPrerequisites(cpuRelease, { ...bare, freeBytes: 1e6 }, all).join('\n');
     for (const word of [/glibc 2\.27.* 2\.17/, /python3/, /1\.5 GB.*0\.0 GB/, /g\+\+/, /npm install/]) {
       assert.match(problems, word);
     }
   });
 
   it('reports missing pip and unsupported platforms', () => {
-    assert.match(missingFor(cpuRelease, { ...able, pip: undefined }, all).join(), /^pip is missing/);
-    assert.match(missingFor(cpuRelease, { ...able, platform: 'darwin-arm64' }, all).join(), /darwin-arm64/);
+    assert.match(missingPrerequisites(cpuRelease, { ...readyMachine, pip: undefined }, all).join(), /^pip is missing/);
+    assert.match(
+      missingPrerequisites(cpuRelease, { ...readyMachine, platform: 'darwin-arm64' }, all).join(),
+      /darwin-arm64/,
+    );
   });
 
   it('rejects musl', () => {
-    assert.match(missingFor(cpuRelease, { ...able, glibc: undefined }, all).join(), /another one/);
+    assert.match(
+      missingPrerequisites(cpuRelease, { ...readyMachine, glibc: undefined }, all).join(),
+      /a different C library/,
+    );
   });
 
   it('includes the disk space for the CUDA libraries', () => {
-    const tight = { ...able, freeBytes: 4e9 };
-    assert.deepEqual(missingFor(gpuRelease, tight, all), []);
-    assert.match(missingFor(gpuRelease, tight, { ...all, cudaBytes: 4.7e9 }).join(), /8\.2 GB.*4\.0 GB are free/);
+    const tight = { ...readyMachine, freeBytes: 4e9 };
+    assert.deepEqual(missingPrerequisites(gpuRelease, tight, all), []);
+    assert.match(
+      missingPrerequisites(gpuRelease, tight, { ...all, cudaBytes: 4.7e9 }).join(),
+      /8\.2 GB.*4\.0 GB are free/,
+    );
     const poor = { ...tight, python: undefined };
-    assert.match(missingFor(gpuRelease, poor, { library: false, addon: false, cudaBytes: 1 }).join(), /^python3/);
+    assert.match(
+      missingPrerequisites(gpuRelease, poor, { library: false, addon: false, cudaBytes: 1 }).join(),
+      /^python3/,
+    );
   });
 
   it('ignores the prerequisites of components that are already installed', () => {
-    const poor = { ...able, python: undefined, pip: undefined, freeBytes: 0 };
-    assert.deepEqual(missingFor(cpuRelease, poor, { library: false, addon: true }), []);
+    const poor = { ...readyMachine, python: undefined, pip: undefined, freeBytes: 0 };
+    assert.deepEqual(missingPrerequisites(cpuRelease, poor, { library: false, addon: true }), []);
   });
 });
 
@@ -137,20 +149,20 @@ describe('installLibrary @native', () => {
   let release: Release;
   const wheelText = 'a wheel';
   beforeEach(() => {
-    root = mkdtempSync(path.join(tmpdir(), 'hayate-stage-'));
+    root = mkdtempSync(path.join(tmpdir(), 'hayate-install-'));
     release = { ...cpuRelease, sha256: createHash('sha256').update(wheelText).digest('hex') };
   });
   afterEach(() => rmSync(root, { recursive: true }));
 
   /** Runs `body` with a fake python3. A download writes a wheel with `contents`, and unpacking creates a library. */
-  const withPython = async (brought: string, body: () => Promise<void>) => {
+  const withPython = async (contents: string, body: () => Promise<void>) => {
     const bin = path.join(root, 'bin');
     mkdirSync(bin);
     const script = `#!/bin/sh
 if [ "$1" = -c ]; then mkdir -p "$4/tensorflow/include" && exit; fi
 for last; do :; done
-echo "$@" >> ${root}/asked
-printf '${brought}' > "$last/some.whl"
+echo "$@" >> ${root}/requests
+printf '${contents}' > "$last/some.whl"
 `;
     writeFileSync(path.join(bin, 'python3'), script);
     chmodSync(path.join(bin, 'python3'), 0o755);
@@ -188,13 +200,13 @@ printf '${brought}' > "$last/some.whl"
     writeFileSync(path.join(paths.download, 'some.whl'), wheelText.slice(1));
     await withPython(wheelText, async () => {
       await installLibrary(release, paths, () => {});
-      assert.ok(existsSync(path.join(root, 'asked')));
-      rmSync(path.join(root, 'asked'));
+      assert.ok(existsSync(path.join(root, 'requests')));
+      rmSync(path.join(root, 'requests'));
       rmSync(paths.library, { recursive: true });
       mkdirSync(paths.download, { recursive: true });
       writeFileSync(path.join(paths.download, 'some.whl'), wheelText);
       await installLibrary(release, paths, () => {});
     });
-    assert.ok(!existsSync(path.join(root, 'asked')));
+    assert.ok(!existsSync(path.join(root, 'requests')));
   });
 });

@@ -31,13 +31,13 @@ describe('loading the addon @native', () => {
   const freshCache = (name: string) => {
     const cache = { XDG_CACHE_HOME: path.join(root, name) };
     const paths = cachePaths(cache, cpuRelease);
-    for (const folder of [paths.library, paths.addonFolder]) mkdirSync(folder, { recursive: true });
+    for (const directory of [paths.library, paths.addonDirectory]) mkdirSync(directory, { recursive: true });
     return { cache, paths };
   };
-  const refusal = (sentence: RegExp) => (error: unknown) => {
+  const isEngineMissing = (pattern: RegExp) => (error: unknown) => {
     const { name, code, message } = error as { name: string; code: string; message: string };
     assert.deepEqual([name, code], ['EngineError', 'engineMissing']);
-    assert.match(message, sentence);
+    assert.match(message, pattern);
     return true;
   };
 
@@ -48,11 +48,11 @@ describe('loading the addon @native', () => {
     try {
       await runCommand('g++', ['-shared', '-fPIC', source, '-o', paths.addon]);
     } catch (error) {
-      console.log(`      left out: ${(error as Error).message}`);
+      console.log(`      skipped: ${(error as Error).message}`);
       this.skip();
     }
     const advice = /NODE_MODULE_VERSION 1\.[\s\S]*; remove .*hayate\.node and run npx hayate native cpu$/;
-    assert.throws(() => loadAddon(cpuRelease, cache), refusal(advice));
+    assert.throws(() => loadAddon(cpuRelease, cache), isEngineMissing(advice));
   });
 
   it('rejects a file that is not a shared library', () => {
@@ -60,18 +60,18 @@ describe('loading the addon @native', () => {
     writeFileSync(paths.addon, 'half a downl');
     assert.throws(
       () => loadAddon(cpuRelease, cache),
-      refusal(/cannot be loaded \(.*\); remove .*hayate\.node and run/),
+      isEngineMissing(/cannot be loaded \(.*\); remove .*hayate\.node and run/),
     );
   });
 
   it('rejects the wrong TensorFlow version and reports the installed one', function () {
     const problem = installProblem(env);
     if (problem !== undefined) {
-      console.log(`      left out: ${problem}`);
+      console.log(`      skipped: ${problem}`);
       this.skip();
     }
-    const sentence =
-      /^the installed TensorFlow is 2\.21\.0 where 2\.20\.0 is expected; remove .* and run npx hayate native cpu$/;
-    assert.throws(() => loadAddon({ ...cpuRelease, version: '2.20.0' }, env), refusal(sentence));
+    const pattern =
+      /^the installed TensorFlow is 2\.21\.0, expected 2\.20\.0; remove .* and run npx hayate native cpu$/;
+    assert.throws(() => loadAddon({ ...cpuRelease, version: '2.20.0' }, env), isEngineMissing(pattern));
   });
 });

@@ -28,7 +28,7 @@ export function loadAddon(release: Release, env: Readonly<Record<string, string 
   if (loaded.version() !== release.version) {
     throw new EngineError(
       'engineMissing',
-      `the installed TensorFlow is ${loaded.version()} where ${release.version} is expected; remove ${library} and run npx hayate native ${release.device}`,
+      `the installed TensorFlow is ${loaded.version()}, expected ${release.version}; remove ${library} and run npx hayate native ${release.device}`,
     );
   }
   return loaded;

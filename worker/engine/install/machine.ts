@@ -2,14 +2,14 @@ import { execFile } from 'node:child_process';
 import { existsSync, statfsSync } from 'node:fs';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import { findCudaFiles } from './cuda/files.ts';
+import { isAtLeast } from './cuda/gpu-support.ts';
+import { findCudaFiles } from './cuda/install.ts';
 import { gpuMemoryLimitMib } from './cuda/memory-limit.ts';
-import { isAtLeast } from './cuda/verdict.ts';
 import type { Gpu, Machine } from './hardware.ts';
 import type { Release } from './release.ts';
 
 /** Components that are not installed yet. */
-export interface Needs {
+export interface MissingComponents {
   library: boolean;
   addon: boolean;
   /** Disk space required for the CUDA libraries. Undefined if they are installed or not needed. */
@@ -20,7 +20,7 @@ const run = promisify(execFile);
 
 /** Detects the prerequisites for installing into the given cache directory, which need not exist yet. */
 export async function inspectMachine(
-  folder: string,
+  directory: string,
   env: Readonly<Record<string, string | undefined>>,
 ): Promise<Machine> {
   const [python, pip, compiler, gpus, linker] = await Promise.all([
@@ -38,16 +38,16 @@ export async function inspectMachine(
     pip,
     compiler,
     nodeHeaders: nodeHeaders(),
-    freeBytes: freeBytes(folder),
+    freeBytes: freeBytes(directory),
     gpus,
     visibleDevices: env['CUDA_VISIBLE_DEVICES'],
     memoryLimitMib: gpuMemoryLimitMib(env),
-    cudaFiles: findCudaFiles(folder, env['LD_LIBRARY_PATH'], linker ?? ''),
+    cudaFiles: findCudaFiles(directory, env['LD_LIBRARY_PATH'], linker ?? ''),
   };
 }
 
 /** Returns one message per missing prerequisite for installing `needs`. */
-export function missingFor(release: Release, machine: Machine, needs: Needs): string[] {
+export function missingPrerequisites(release: Release, machine: Machine, needs: MissingComponents): string[] {
   const problems: string[] = [];
   const { platform, glibc, python, pip, compiler, nodeHeaders: headers, freeBytes: free } = machine;
   if (platform !== 'linux-x64') {
@@ -79,9 +79,10 @@ export function missingFor(release: Release, machine: Machine, needs: Needs): st
 /** Lists GPUs in nvidia-smi order. Empty if there is no driver. */
 export async function findGpus(): Promise<Gpu[]> {
   const fields = 'uuid,name,driver_version,memory.total';
-  const ask = (query: string) => printedBy('nvidia-smi', [`--query-gpu=${query}`, '--format=csv,noheader,nounits']);
+  const runQuery = (query: string) =>
+    printedBy('nvidia-smi', [`--query-gpu=${query}`, '--format=csv,noheader,nounits']);
   // Old drivers reject any query that includes compute_cap.
-  const printed = (await ask(`${fields},compute_cap`)) ?? (await ask(fields));
+  const printed = (await runQuery(`${fields},compute_cap`)) ?? (await runQuery(fields));
   return (printed ?? '').split('\n').flatMap(gpuOf);
 }
 
@@ -112,11 +113,11 @@ function nodeHeaders(): string | undefined {
   }
   return [...roots, path.resolve(process.execPath, '../..')]
     .map((root) => path.join(root, 'include', 'node'))
-    .find((folder) => existsSync(path.join(folder, 'node_api.h')));
+    .find((directory) => existsSync(path.join(directory, 'node_api.h')));
 }
 
-function freeBytes(folder: string): number {
-  let at = folder;
+function freeBytes(directory: string): number {
+  let at = directory;
   while (!existsSync(at)) at = path.dirname(at);
   const { bavail, bsize } = statfsSync(at);
   return bavail * bsize;

@@ -15,12 +15,12 @@ export interface Probe {
 }
 
 /** Loads the addon in this process. */
-export function probeHere(release: Release, env: Readonly<Record<string, string | undefined>>): Probe {
+export function probeInProcess(release: Release, env: Readonly<Record<string, string | undefined>>): Probe {
   try {
     const addon = loadAddon(release, env);
     return { version: addon.version(), ...(release.device === 'gpu' && { nccl: probeNccl(addon) }) };
   } catch (error) {
-    return { problem: sentenceOf(error) };
+    return { problem: messageOf(error) };
   }
 }
 
@@ -28,11 +28,11 @@ function probeNccl(addon: Addon): NcclProbe {
   try {
     return { version: addon.ncclVersion() };
   } catch (error) {
-    return { problem: sentenceOf(error) };
+    return { problem: messageOf(error) };
   }
 }
 
-function sentenceOf(error: unknown): string {
+function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
@@ -40,7 +40,7 @@ function sentenceOf(error: unknown): string {
  * Loads the addon in a subprocess. This isolates crashes, and keeps a second release from binding to the libraries of
  * the first.
  */
-export async function probeApart(release: Release): Promise<Probe> {
+export async function probeInSubprocess(release: Release): Promise<Probe> {
   try {
     const { stdout } = await promisify(execFile)(process.execPath, [import.meta.filename, release.device]);
     return JSON.parse(stdout.trim().split('\n').at(-1) ?? '') as Probe;
@@ -51,5 +51,5 @@ export async function probeApart(release: Release): Promise<Probe> {
 }
 
 if (import.meta.main) {
-  console.log(JSON.stringify(probeHere(releaseOf(process.argv[2] === 'gpu' ? 'gpu' : 'cpu'), process.env)));
+  console.log(JSON.stringify(probeInProcess(releaseOf(process.argv[2] === 'gpu' ? 'gpu' : 'cpu'), process.env)));
 }

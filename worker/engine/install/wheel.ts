@@ -9,9 +9,9 @@ import { InstallError } from './install-error.ts';
 import type { Release, Wheel } from './release.ts';
 
 /** Downloads TensorFlow, verifies its digest and unpacks the required files atomically. */
-export async function installLibrary(release: Release, paths: CachePaths, say: (line: string) => void): Promise<void> {
-  const wheel = await fetchWheel(release, paths.download, say);
-  say(`unpacking into ${paths.library}`);
+export async function installLibrary(release: Release, paths: CachePaths, log: (line: string) => void): Promise<void> {
+  const wheel = await fetchWheel(release, paths.download, log);
+  log(`unpacking into ${paths.library}`);
   const partial = `${paths.library}.partial`;
   await unpackWheel(wheel, partial, release.members);
   await rename(path.join(partial, 'tensorflow'), paths.library);
@@ -24,8 +24,8 @@ export async function installLibrary(release: Release, paths: CachePaths, say: (
  * an interrupted run.
  * @throws {@link InstallError} if pip fails or the digest does not match.
  */
-export async function fetchWheel(wheel: Wheel, folder: string, say: (line: string) => void): Promise<string> {
-  return (await verifiedWheel(wheel, folder)) ?? (await download(wheel, folder, say));
+export async function fetchWheel(wheel: Wheel, directory: string, log: (line: string) => void): Promise<string> {
+  return (await verifiedWheel(wheel, directory)) ?? (await download(wheel, directory, log));
 }
 
 /** Empties `target`, then unpacks the files whose paths start with one of `members`. */
@@ -37,43 +37,43 @@ export async function unpackWheel(file: string, target: string, members: readonl
 
 const unpacker = `
 import sys, zipfile
-wheel, target, *wanted = sys.argv[1:]
+wheel, target, *prefixes = sys.argv[1:]
 with zipfile.ZipFile(wheel) as archive:
     for name in archive.namelist():
-        if name.startswith(tuple(wanted)):
+        if name.startswith(tuple(prefixes)):
             archive.extract(name, target)
 `;
 
 /** Returns a complete wheel left by an interrupted run, if any. Removes other files along the way. */
-async function verifiedWheel(wheel: Wheel, folder: string): Promise<string | undefined> {
-  for (const name of await readdir(folder).catch(() => [])) {
-    const file = path.join(folder, name);
+async function verifiedWheel(wheel: Wheel, directory: string): Promise<string | undefined> {
+  for (const name of await readdir(directory).catch(() => [])) {
+    const file = path.join(directory, name);
     if (name.endsWith('.whl') && (await sha256(file)) === wheel.sha256) return file;
     await rm(file, { recursive: true });
   }
   return undefined;
 }
 
-async function download(wheel: Wheel, folder: string, say: (line: string) => void): Promise<string> {
+async function download(wheel: Wheel, directory: string, log: (line: string) => void): Promise<string> {
   const { package: name, version, pythonVersion, platform } = wheel;
-  say(`downloading ${name} ${version} (${(wheel.bytes / 1e6).toFixed(0)} MB)`);
-  const temporary = path.join(folder, 'pip');
+  log(`downloading ${name} ${version} (${(wheel.bytes / 1e6).toFixed(0)} MB)`);
+  const temporary = path.join(directory, 'pip');
   await mkdir(temporary, { recursive: true });
   const options = '-m pip download --quiet --disable-pip-version-check --no-cache-dir --no-deps --only-binary=:all:';
-  const wanted = `--implementation cp --python-version ${pythonVersion} --platform ${platform} ${name}==${version}`;
+  const requirement = `--implementation cp --python-version ${pythonVersion} --platform ${platform} ${name}==${version}`;
   try {
     await runPython(
-      [...`${options} ${wanted}`.split(' '), '--dest', folder],
+      [...`${options} ${requirement}`.split(' '), '--dest', directory],
       (reason) => `pip could not fetch ${name} ${version} (${reason}); retry, completed downloads are kept`,
       { TMPDIR: temporary }, // lets the next run clean up after a killed pip
     );
   } finally {
     await rm(temporary, { recursive: true, force: true });
-    await rmdir(folder).catch(() => {}); // only if it is empty
+    await rmdir(directory).catch(() => {}); // only if it is empty
   }
-  const [file] = (await readdir(folder).catch(() => [])).filter((entry) => entry.endsWith('.whl'));
+  const [file] = (await readdir(directory).catch(() => [])).filter((entry) => entry.endsWith('.whl'));
   if (file === undefined) throw new InstallError([`pip downloaded no wheel for ${name} ${version}; try again.`]);
-  const fetched = path.join(folder, file);
+  const fetched = path.join(directory, file);
   const found = await sha256(fetched);
   if (found === wheel.sha256) return fetched;
   await rm(fetched);
@@ -85,14 +85,14 @@ async function download(wheel: Wheel, folder: string, say: (line: string) => voi
 /** Runs Python. On failure, `formatError` receives the last line of the traceback. */
 async function runPython(
   args: readonly string[],
-  sentence: (reason: string) => string,
+  formatError: (reason: string) => string,
   env: Readonly<Record<string, string>> = {},
 ): Promise<void> {
   try {
     await runCommand('python3', args, env);
   } catch (cause) {
     const reason = (cause as Error).message.trim().split('\n').at(-1) ?? '';
-    throw new InstallError([`${sentence(reason)}.`], { retryable: true, cause });
+    throw new InstallError([`${formatError(reason)}.`], { retryable: true, cause });
   }
 }
 

@@ -3,7 +3,7 @@ import { Worker } from 'node:worker_threads';
 import * as fc from 'fast-check';
 import { type Addon, type Context, isAddonError } from '../install/addon-api.ts';
 import type { Handle } from '../tensor.ts';
-import { installedAddon } from '../testing/tested.ts';
+import { installedAddon } from '../testing/native-setup.ts';
 import { sessionConfig } from './session-config.ts';
 import { UpdateRequest } from './update-request.ts';
 
@@ -86,8 +86,8 @@ describe('native addon @native', () => {
       assert.throws(() => addon.send(context, x, wrong, into), isAddonError, `first ${wrong}`);
       assert.throws(() => addon.send(context, wrong < 5 ? 1000 : wrong, 0, into), isAddonError, `tensor ${wrong}`);
     }
-    const whole = addon.create(context, 3, [2], Int32Array.of(1, 2));
-    assert.throws(() => addon.send(context, whole, 0, into), /floats/);
+    const integers = addon.create(context, 3, [2], Int32Array.of(1, 2));
+    assert.throws(() => addon.send(context, integers, 0, into), /floats/);
     assert.throws(() => addon.send(context, x, 0, new Int32Array(2) as never), /floats/);
     assert.deepEqual([...into], [2, 3]);
     assert.equal(addon.send(context, x, 3, new Float32Array()), 0);

@@ -1,7 +1,7 @@
 import type { AttributeValue, FlatAttributes } from '../install/addon-api.ts';
 import type { DType } from '../tensor.ts';
 
-/** TensorFlow's numbers of element types. */
+/** TF_DataType values. */
 export const typeNumber: Readonly<Record<DType, number>> = { float32: 1, int32: 3, bool: 10 };
 
 /** An attribute of a TensorFlow op. The kinds are integer, float, bool, type, string, and list of integers. */

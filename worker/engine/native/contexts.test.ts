@@ -5,7 +5,7 @@ import { installProblem } from '../install/installed.ts';
 
 const module = (file: string) => JSON.stringify(new URL(file, import.meta.url).href);
 
-/** Trains mnist on an engine of its own, and sends a digest of all losses and the final weights. */
+/** Trains MNIST on its own engine and posts a digest of all losses and the final weights. */
 const training = `
   import { createHash } from 'node:crypto';
   import { parentPort, workerData } from 'node:worker_threads';
@@ -19,8 +19,8 @@ const training = `
   const engine = await openEngine('native');
   const program = await loadBuiltin('mnist');
   const parameters = parseParameters(program, {});
-  const asked = { program, parameters, batchSize: 32, seed };
-  const training = await buildTraining({ ...asked, recycling: true, engine });
+  const request = { program, parameters, batchSize: 32, seed };
+  const training = await buildTraining({ ...request, recycling: true, engine });
   const digest = createHash('sha256');
   const { state } = await runTraining({
     training,
@@ -45,22 +45,22 @@ function train(seed: number, threads: number): Promise<string> {
   return new Promise((resolve, reject) => {
     worker.once('message', resolve);
     worker.once('error', reject);
-    worker.once('exit', (code) => reject(new Error(`the training ended with ${code} and said nothing`)));
+    worker.once('exit', (code) => reject(new Error(`the thread exited with code ${code} before posting a result`)));
   });
 }
 
-describe('two contexts of the native engine in one process @native', () => {
+describe('two native engine contexts in one process @native', () => {
   for (const threads of [1, 2]) {
-    it(`train at once to the bits of a training alone, each on ${threads} thread(s)`, async function () {
+    it(`give bitwise identical results concurrently and sequentially, with ${threads} thread(s) each`, async function () {
       const problem = installProblem(env, 'cpu');
       if (problem !== undefined) {
-        console.log(`      left out: ${problem}`);
+        console.log(`      skipped: ${problem}`);
         this.skip();
       }
-      const alone = [await train(1, threads), await train(2, threads)];
-      assert.notEqual(alone[0], alone[1]);
-      assert.deepEqual(await Promise.all([train(1, threads), train(2, threads)]), alone);
-      assert.deepEqual(await Promise.all([train(1, threads), train(1, threads)]), [alone[0], alone[0]]);
+      const sequential = [await train(1, threads), await train(2, threads)];
+      assert.notEqual(sequential[0], sequential[1]);
+      assert.deepEqual(await Promise.all([train(1, threads), train(2, threads)]), sequential);
+      assert.deepEqual(await Promise.all([train(1, threads), train(1, threads)]), [sequential[0], sequential[0]]);
     });
   }
 });

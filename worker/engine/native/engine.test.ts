@@ -11,50 +11,50 @@ import { openEngine } from '../open.ts';
 import { generator } from '../random.ts';
 import type { HostData } from '../tensor.ts';
 import { engineContract } from '../testing/engine-contract.ts';
-import { tested } from '../testing/tested.ts';
+import { testSettings } from '../testing/native-setup.ts';
 import type { OptimizerStep } from '../updates.ts';
 import { slotNamesOf } from '../updates.ts';
 
 /**
- * Largest difference between the gradients of two engines, relative to the largest element or 0.02. The gradient of a bias before a batch
- * normalization is 0, so only rounding errors are computed for it.
+ * Gradient tolerance, relative to the largest element or 0.02, whichever is greater. The floor is needed because a bias
+ * before batch normalization has a zero gradient, which leaves only rounding noise.
  */
 const tolerance = 1e-4;
 
 const rates = { learningRate: 0.01, epsilon: 1e-7 };
 const moments = { ...rates, beta1: 0.9, beta2: 0.999, step: 3 };
-/** For each optimizer, its steps for one update. Some measure norms first. */
+/** The steps of one update for each optimizer. Some compute norms first. */
 const optimizers: Readonly<Record<string, readonly OptimizerStep[]>> = {
   sgd: [{ kind: 'sgd', learningRate: 0.1 }],
   momentum: [{ kind: 'momentum', learningRate: 0.1, momentum: 0.9, nesterov: false }],
-  'momentum as Nesterov has it': [{ kind: 'momentum', learningRate: 0.1, momentum: 0.9, nesterov: true }],
+  'Nesterov momentum': [{ kind: 'momentum', learningRate: 0.1, momentum: 0.9, nesterov: true }],
   rmsprop: [{ kind: 'rmsprop', ...rates, decay: 0.9, momentum: 0, centered: false }],
   'centred rmsprop with momentum': [{ kind: 'rmsprop', ...rates, decay: 0.9, momentum: 0.9, centered: true }],
   adagrad: [{ kind: 'adagrad', ...rates }],
   adam: [{ kind: 'adam', ...moments }],
-  'adamw with limited gradients': [
+  'adamw with norm clipping': [
     { kind: 'gradientNorm', starts: true },
     { kind: 'adam', ...moments, clipNorm: 1, weightDecay: 0.1 },
   ],
-  'sgd with limited elements and L2': [{ kind: 'sgd', learningRate: 0.1, clipValue: 0.2, l2: 0.01 }],
+  'sgd with value clipping and L2': [{ kind: 'sgd', learningRate: 0.1, clipValue: 0.2, l2: 0.01 }],
   lamb: [
     { kind: 'lambNorms', ...moments, weightDecay: 0.1, starts: true },
     { kind: 'lamb', ...moments, weightDecay: 0.1 },
   ],
 };
 
-describe(`native engine on the ${tested.device} @native`, () => {
+describe(`native engine on the ${testSettings.device} @native`, () => {
   before(function () {
-    const problem = installProblem(env, tested.device);
+    const problem = installProblem(env, testSettings.device);
     if (problem === undefined) return;
-    console.log(`      left out: ${problem}`);
+    console.log(`      skipped: ${problem}`);
     this.skip();
   });
 
-  engineContract(() => openEngine('native', tested));
+  engineContract(() => openEngine('native', testSettings));
 
   for (const [optimizer, steps] of Object.entries(optimizers)) {
-    it(`updates by ${optimizer} to the bits of the wasm engine`, async () => {
+    it(`matches the wasm engine bitwise for ${optimizer}`, async () => {
       const random = generator(9);
       const numbers = () => Float32Array.from({ length: 9003 }, () => random() * 4 - 2);
       const [start, sum, ...slots] = [
@@ -64,7 +64,7 @@ describe(`native engine on the ${tested.device} @native`, () => {
       ];
       const results: HostData[][] = [];
       for (const name of ['native', 'wasm'] as const) {
-        const engine = await openEngine(name, name === 'native' ? tested : undefined);
+        const engine = await openEngine(name, name === 'native' ? testSettings : undefined);
         const handles = [start, ...slots].map((data) => engine.upload(data, [data.length], 'float32'));
         for (const step of steps) assert.equal(engine.update(handles[0]!, handles.slice(1), sum, 0.25, step, 1), true);
         results.push(handles.map((handle) => engine.read(handle)));
@@ -74,8 +74,8 @@ describe(`native engine on the ${tested.device} @native`, () => {
     });
   }
 
-  it('refuses what was freed, and what lies on no engine of its kind', async () => {
-    const engine = await openEngine('native', tested);
+  it('rejects freed handles and use after dispose', async () => {
+    const engine = await openEngine('native', testSettings);
     const handle = engine.upload(Float32Array.of(1), [1], 'float32');
     engine.free(handle);
     assert.throws(() => engine.read(handle), { name: 'EngineError', code: 'kernelFailed' });
@@ -84,8 +84,8 @@ describe(`native engine on the ${tested.device} @native`, () => {
     assert.throws(() => engine.upload(Float32Array.of(1), [1], 'float32'), { name: 'EngineError' });
   });
 
-  it('holds nothing after a kernel that failed half-way', async () => {
-    const engine = await openEngine('native', tested);
+  it('leaks nothing when a kernel fails midway', async () => {
+    const engine = await openEngine('native', testSettings);
     const [a, b] = [
       [2, 3],
       [3, 2],
@@ -99,7 +99,7 @@ describe(`native engine on the ${tested.device} @native`, () => {
   });
 
   for (const [name, program] of Object.entries({ everything, rectified, mnist }) as [string, TrainingProgram][]) {
-    it(`gives the loss and the gradients of the wasm engine for ${name}`, async () => {
+    it(`matches the wasm engine's loss and gradients for ${name}`, async () => {
       const { graph, initial } = await captureTraining({ program, parameters: {}, batchSize: 4, seed: 7 });
       const [batch] = program.data(
         withTf({ parameters: {}, rank: 0, worldSize: 1, batchSize: 4, seed: 3, startStep: 0 }),
@@ -108,7 +108,7 @@ describe(`native engine on the ${tested.device} @native`, () => {
       const start = { variables: initial, feeds: { x, y }, seed: 1 };
       const [mine, theirs] = await Promise.all(
         (['native', 'wasm'] as const).map(async (engine) =>
-          runGraph(await openEngine(engine, engine === 'native' ? tested : undefined), graph, start),
+          runGraph(await openEngine(engine, engine === 'native' ? testSettings : undefined), graph, start),
         ),
       );
       assert.ok(Math.abs(mine!.loss! - theirs!.loss!) <= tolerance * Math.abs(theirs!.loss!));

@@ -1,6 +1,6 @@
 import type { ConvolutionChoices } from '../convolutions.ts';
 import type { DeviceAllReduce } from '../device-all-reduce.ts';
-import type { DeviceMemory, Place } from '../diagnostics.ts';
+import type { AddressRange, DeviceMemory } from '../diagnostics.ts';
 import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
 import type { ImageFormat } from '../formats.ts';
 import { ofType } from '../host-data.ts';
@@ -10,7 +10,8 @@ import type { DType, Handle, HostData } from '../tensor.ts';
 import { elementsOf } from '../tensor.ts';
 import type { Transfer, Transfers } from '../transfers.ts';
 import { fillUniform, type Uniform } from '../uniform.ts';
-import type { OptimizerStep, Sum } from '../updates.ts';
+import type { OptimizerStep, ReducedGradient } from '../updates.ts';
+import type { CustomOp } from './custom-ops.ts';
 import { attempt } from './errors.ts';
 import { NcclAllReduce } from './gpu/all-reduce.ts';
 import { GpuConvolutions } from './gpu/convolutions.ts';
@@ -18,17 +19,16 @@ import { GpuTransfers } from './gpu/transfers.ts';
 import type { Kernel, KernelInputs } from './kernel.ts';
 import { kernels } from './kernels/table.ts';
 import { Ops, type Tensor } from './ops.ts';
-import type { OwnOp } from './own-ops.ts';
 import { UpdateRequest } from './update-request.ts';
 
 const average = { kind: 'average' } as const;
 
-/** An {@link Engine} over libtensorflow. A kernel is one op of TensorFlow or a few, or a kernel of our own in the addon. */
+/** An {@link Engine} backed by libtensorflow. Each kernel maps to TensorFlow ops or to a custom kernel in the addon. */
 export class NativeEngine implements Engine {
   readonly name = 'native';
   readonly transfers: Transfers | undefined;
   readonly convolutions: ConvolutionChoices | undefined;
-  readonly exchange: DeviceAllReduce | undefined;
+  readonly allReduce: DeviceAllReduce | undefined;
   private readonly addon: Addon;
   private readonly context: Context;
   private readonly forwarding: ReadonlySet<string>;
@@ -38,8 +38,8 @@ export class NativeEngine implements Engine {
   private readonly device: EngineSettings['device'];
 
   /**
-   * @param forwarding ops that may reuse the memory of an input, see in-place.ts
-   * @param own see gpu/own-ops.ts
+   * @param forwarding ops that may reuse an input's buffer; see in-place.ts
+   * @param custom see custom-ops.ts
    */
   constructor(
     addon: Addon,
@@ -48,23 +48,23 @@ export class NativeEngine implements Engine {
     device: EngineSettings['device'] = 'cpu',
     imageFormats: readonly ImageFormat[] = [],
     deterministic = false,
-    own: ReadonlySet<OwnOp> = new Set(),
+    custom: ReadonlySet<CustomOp> = new Set(),
   ) {
     this.device = device;
     this.addon = addon;
     this.context = context;
     this.forwarding = forwarding;
-    this.ops = new Ops({ addon, context }, forwarding, device, deterministic, own);
+    this.ops = new Ops({ addon, context }, forwarding, device, deterministic, custom);
     if (device === 'cpu') return;
     this.transfers = new GpuTransfers(addon, context);
     this.convolutions = new GpuConvolutions(addon, context, this.ops, imageFormats);
-    this.exchange = new NcclAllReduce(addon, context, this.ops);
+    this.allReduce = new NcclAllReduce(addon, context, this.ops);
   }
 
   upload(data: HostData, shape: readonly number[], dtype: DType): Handle {
     if (data.length !== elementsOf(shape)) {
-      const made = `a tensor of shape [${shape.join(', ')}]`;
-      throw new EngineError('kernelFailed', `${data.length} elements do not make ${made}`);
+      const expected = `a tensor of shape [${shape.join(', ')}]`;
+      throw new EngineError('kernelFailed', `${data.length} elements do not match ${expected}`);
     }
     return this.ops.upload(ofType(data, dtype), { shape: [...shape], dtype });
   }
@@ -101,21 +101,21 @@ export class NativeEngine implements Engine {
   update(
     variable: Handle,
     slots: readonly Handle[],
-    sum: Sum,
+    reduced: ReducedGradient,
     scale: number,
     step: OptimizerStep,
     tag: number,
     first = 0,
   ): boolean {
     return attempt('update', () => {
-      const host = this.request.set(variable, slots, sum, scale, step, tag, first);
+      const host = this.request.set(variable, slots, reduced, scale, step, tag, first);
       return this.addon.update(this.context, this.request.numbers, host);
     });
   }
 
-  average(variable: Handle, sum: Sum, scale: number, tag: number, first = 0): boolean {
+  average(variable: Handle, reduced: ReducedGradient, scale: number, tag: number, first = 0): boolean {
     return attempt('average', () => {
-      const host = this.request.set(variable, [], sum, scale, average, tag, first);
+      const host = this.request.set(variable, [], reduced, scale, average, tag, first);
       return this.addon.update(this.context, this.request.numbers, host);
     });
   }
@@ -130,7 +130,7 @@ export class NativeEngine implements Engine {
     return { inUse, peak, limit, largest, reserved };
   }
 
-  placeOf(handle: Handle): Place {
+  addressRangeOf(handle: Handle): AddressRange {
     return attempt('place', () => {
       const tensor = idOf(handle);
       return { address: this.addon.address(this.context, tensor), bytes: this.addon.bytes(this.context, tensor) };
@@ -167,12 +167,12 @@ export class NativeEngine implements Engine {
   }
 
   runBytes(node: KernelCall, shapes: (id: number) => { shape: readonly number[]; dtype: DType }): number {
-    const counting = new Ops(undefined, this.forwarding, this.device, this.ops.deterministic, this.ops.ownOps);
-    const made = new Map<number, Tensor>();
+    const counting = new Ops(undefined, this.forwarding, this.device, this.ops.deterministic, this.ops.customOps);
+    const allocated = new Map<number, Tensor>();
     const tensorOf = (id: number): Tensor => {
       const { shape, dtype } = shapes(id);
-      const tensor = made.get(id) ?? counting.upload(new Float32Array(), { shape, dtype });
-      made.set(id, tensor);
+      const tensor = allocated.get(id) ?? counting.upload(new Float32Array(), { shape, dtype });
+      allocated.set(id, tensor);
       return tensor;
     };
     const inputs = mapInputs(node, tensorOf);
@@ -183,7 +183,7 @@ export class NativeEngine implements Engine {
   }
 
   dispose(): void {
-    this.exchange?.close();
+    this.allReduce?.close();
     this.addon.destroyContext(this.context);
   }
 }

@@ -6,9 +6,9 @@ import type { KernelCall } from '../kernel-call.ts';
 import { openEngine } from '../open.ts';
 import { generator } from '../random.ts';
 import { elementsOf } from '../tensor.ts';
-import { tested } from '../testing/tested.ts';
+import { testSettings } from '../testing/native-setup.ts';
 
-/** How to transpose images from NHWC and filters from HWIO. */
+/** Axis permutations from NHWC for images and from HWIO for filters. */
 const axesOf = { NHWC: [0, 1, 2, 3], NCHW: [0, 3, 1, 2], HWIO: [0, 1, 2, 3], OHWI: [3, 0, 1, 2], OIHW: [3, 2, 0, 1] };
 type Order = keyof typeof axesOf;
 
@@ -24,26 +24,27 @@ const formats = [
 
 const windows = [
   { what: '3 × 3', size: 12, filter: 3, strides: 1, pad: 'same' },
-  { what: '3 × 3, padded more behind', size: 12, filter: 3, strides: 2, pad: 'same' },
-  { what: '7 × 7, padded more behind', size: 17, filter: 7, strides: 2, pad: 'same' },
-  { what: '1 × 1, every other pixel', size: 12, filter: 1, strides: 2, pad: 'same' },
+  { what: '3 × 3, asymmetric padding', size: 12, filter: 3, strides: 2, pad: 'same' },
+  { what: '7 × 7, stride 2', size: 17, filter: 7, strides: 2, pad: 'same' },
+  { what: '1 × 1, stride 2', size: 12, filter: 1, strides: 2, pad: 'same' },
   { what: '5 × 5, valid', size: 13, filter: 5, strides: 1, pad: 'valid' },
   { what: '3 × 3, dilated', size: 13, filter: 3, strides: 1, pad: 'same', dilations: 2 },
 ] as const;
 
-describe(`formats of images and filters on a GPU @gpu`, () => {
+describe(`GPU image and filter formats @gpu`, () => {
   let gpu: Engine;
   let wasm: Engine;
   const random = generator(11);
   let worst = 0;
 
   before(async function () {
-    const problem = tested.device === 'cpu' ? 'HAYATE_TEST_DEVICE is not gpu' : installProblem(env, tested.device);
+    const problem =
+      testSettings.device === 'cpu' ? 'HAYATE_TEST_DEVICE is not gpu' : installProblem(env, testSettings.device);
     if (problem !== undefined) {
-      console.log(`      left out: ${problem}`);
+      console.log(`      skipped: ${problem}`);
       this.skip();
     }
-    gpu = await openEngine('native', tested);
+    gpu = await openEngine('native', testSettings);
     wasm = await openEngine('wasm');
   });
   after(() => {
@@ -61,7 +62,7 @@ describe(`formats of images and filters on a GPU @gpu`, () => {
     worst = Math.max(worst, off);
     assert.ok(off <= 1e-5, `off by ${off}`);
   };
-  /** Compares a kernel on the wasm engine with the GPU, where images and filters have another order. */
+  /** Compares a GPU kernel on permuted images and filters with the wasm engine. */
   const compare = (
     kernel: string,
     inputs: Readonly<Record<string, Operand & { order?: Order }>>,
@@ -85,7 +86,7 @@ describe(`formats of images and filters on a GPU @gpu`, () => {
   for (const own of formats) {
     const { dataFormat, filterFormat } = own;
     for (const { what, size, filter, strides, pad, ...rest } of windows) {
-      it(`convolve ${dataFormat} with ${filterFormat}, ${what}, and take both gradients`, () => {
+      it(`match for convolution and both gradients: ${dataFormat}, ${filterFormat}, ${what}`, () => {
         const attrs = { strides, pad, dataFormat: 'NHWC', dilations: 1, ...rest };
         const x = { ...numbers([3, size, size, 8]), order: dataFormat };
         const weights = { ...numbers([filter, filter, 8, 16]), order: filterFormat };
@@ -104,7 +105,7 @@ describe(`formats of images and filters on a GPU @gpu`, () => {
     }
 
     for (const filterSize of [2, 3]) {
-      it(`pool ${dataFormat} by windows of ${filterSize} × ${filterSize}, and take the gradients`, () => {
+      it(`match for ${filterSize} × ${filterSize} max pooling and its gradients: ${dataFormat}`, () => {
         const attrs = { filterSize, strides: 2, pad: filterSize === 2 ? 'valid' : 'same' };
         const x = { ...numbers([2, 14, 14, 5]), order: dataFormat };
         const [y] = run(wasm, 'MaxPool', { x }, attrs);
@@ -120,7 +121,7 @@ describe(`formats of images and filters on a GPU @gpu`, () => {
     }
   }
 
-  it('sum a bias gradient over images with their channels first', () => {
+  it('match for the bias gradient in NCHW', () => {
     for (const shape of [
       [3, 13, 13, 7],
       [3, 12, 14, 7],
@@ -132,7 +133,7 @@ describe(`formats of images and filters on a GPU @gpu`, () => {
     }
   });
 
-  it('know the algorithms of a convolution, and compute it by the one that is asked for, always to the same bits', () => {
+  it('list convolution algorithms and run each one deterministically', () => {
     const attrs = { strides: 1, pad: 'same', dataFormat: 'NCHW', filterFormat: 'OIHW' };
     const [x, filter] = [numbers([8, 64, 28, 28]), numbers([64, 64, 3, 3])];
     const node = nodeOf('Conv2D', ['x', 'filter'], attrs);
@@ -146,9 +147,9 @@ describe(`formats of images and filters on a GPU @gpu`, () => {
     assert.equal(new Set(algorithms.map(({ number }) => number)).size, algorithms.length);
     for (const { number: algorithm, workspaceBytes } of algorithms) {
       const compute = () => run(gpu, 'Conv2D', { x, filter }, { ...attrs, algorithm, workspaceBytes })[0]!.data;
-      const made = compute();
-      expect(made, freely!.data);
-      assert.ok(compute().every((value, at) => value === made[at]));
+      const output = compute();
+      expect(output, freely!.data);
+      assert.ok(compute().every((value, at) => value === output[at]));
     }
   });
 });

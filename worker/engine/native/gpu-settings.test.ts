@@ -3,7 +3,7 @@ import { gpuEnvironment, gpuSettings } from './gpu-settings.ts';
 import { sessionConfig } from './session-config.ts';
 
 describe('gpuSettings', () => {
-  it('takes memory of our own, and as much as it needs, where nothing is said', () => {
+  it('defaults to the custom allocator with no limit', () => {
     assert.deepEqual(gpuSettings('tf32', {}), {
       precision: 'tf32',
       deterministic: false,
@@ -14,12 +14,12 @@ describe('gpuSettings', () => {
     });
   });
 
-  it('leaves graphs plain where that is asked for, and refuses a layout that there is not', () => {
+  it('accepts the plain layout and rejects unknown layouts', () => {
     assert.deepEqual(gpuSettings('tf32', { HAYATE_GPU_LAYOUT: 'plain' }).imageFormats, []);
-    assert.throws(() => gpuSettings('tf32', { HAYATE_GPU_LAYOUT: 'nchw' }), /"nchw" is none of NHWC, NCHW, plain/);
+    assert.throws(() => gpuSettings('tf32', { HAYATE_GPU_LAYOUT: 'nchw' }), /"nchw" is not one of NHWC, NCHW, plain/);
   });
 
-  it('names everything at once that is not understood', () => {
+  it('reports all invalid values together', () => {
     const env = {
       HAYATE_GPU_MEMORY_LIMIT_MIB: '4 GB',
       HAYATE_GPU_ALLOCATOR: 'Pool',
@@ -29,24 +29,24 @@ describe('gpuSettings', () => {
     assert.throws(() => gpuSettings('tf32', env), {
       code: 'engineMissing',
       message:
-        'HAYATE_GPU_ALLOCATOR: "Pool" is none of own, driver, pool; HAYATE_GPU_DETERMINISTIC: "yes" is none of 0, 1; HAYATE_GPU_MEMORY_LIMIT_MIB: "4 GB" is no number of MiB above 0',
+        'HAYATE_GPU_ALLOCATOR: "Pool" is not one of own, driver, pool; HAYATE_GPU_DETERMINISTIC: "yes" is not one of 0, 1; HAYATE_GPU_MEMORY_LIMIT_MIB: "4 GB" is not a positive number of MiB',
     });
   });
 
-  it('keeps to a limit by memory of our own, or by the pool where the driver was asked for, which knows none', () => {
+  it('enforces a limit with the custom allocator, or with pool in place of driver', () => {
     assert.equal(gpuSettings('tf32', { HAYATE_GPU_MEMORY_LIMIT_MIB: '512' }).allocator, 'own');
     const env = { HAYATE_GPU_MEMORY_LIMIT_MIB: '512', HAYATE_GPU_ALLOCATOR: 'driver' };
     assert.equal(gpuSettings('tf32', env).allocator, 'pool');
   });
 
-  it('leaves the driver to TensorFlow where the memory is our own', () => {
+  it('gives TensorFlow the driver allocator alongside the custom allocator', () => {
     const settings = gpuSettings('float32', { HAYATE_GPU_ALLOCATOR: 'own' });
     assert.deepEqual([settings.allocator, settings.mayFallBack], ['own', false]);
     const driver = gpuSettings('float32', { HAYATE_GPU_ALLOCATOR: 'driver' });
     assert.deepEqual(gpuEnvironment(settings), gpuEnvironment(driver));
   });
 
-  it('takes all settings from the environment', () => {
+  it('reads all settings from the environment', () => {
     const env = {
       HAYATE_GPU_MEMORY_LIMIT_MIB: '1024',
       HAYATE_GPU_ALLOCATOR: 'pool',
@@ -71,18 +71,18 @@ describe('gpuSettings', () => {
 describe('sessionConfig', () => {
   const gpu = gpuSettings('float32', {});
 
-  it('names no GPU for the CPU, and one for a GPU that grows and does not wait for memory', () => {
+  it('configures no GPU for CPU use, and otherwise one with allow_growth and no allocation retries', () => {
     const cpu = [10, 7, 10, 3, 67, 80, 85, 16, 1, 10, 7, 10, 3, 71, 80, 85, 16];
     assert.deepEqual([...sessionConfig({ opThreads: 3 })], [...cpu, 0, 16, 3, 40, 1]);
     const grown = [50, 6, 32, 1, 74, 2, 96, 1];
     assert.deepEqual([...sessionConfig({ opThreads: 3, gpu })], [...cpu, 1, 16, 3, 40, 1, ...grown]);
   });
 
-  it('states a limit in MiB as a virtual device', () => {
+  it('encodes a memory limit as a virtual device', () => {
     const limited = sessionConfig({ opThreads: 1, gpu: { ...gpu, allocator: 'pool', memoryLimitMib: 1024 } });
     const mebibytes = [...new Uint8Array(Float32Array.of(1024).buffer)];
     assert.deepEqual([...limited].slice(-13), [50, 11, 74, 9, 10, 5, 13, ...mebibytes, 96, 1]);
-    // TensorFlow need not know of the limit, since our own allocator keeps to it.
+    // The custom allocator enforces the limit, so TensorFlow does not need it.
     const own = sessionConfig({ opThreads: 1, gpu: { ...gpu, allocator: 'own', memoryLimitMib: 1024 } });
     assert.deepEqual([...own], [...sessionConfig({ opThreads: 1, gpu: { ...gpu, allocator: 'own' } })]);
   });

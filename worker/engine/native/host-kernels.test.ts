@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import { type Addon, type Context, isAddonError, type TensorId } from '../install/addon-api.ts';
 import { generator } from '../random.ts';
 import { elementsOf } from '../tensor.ts';
-import { installedAddon } from '../testing/tested.ts';
+import { installedAddon } from '../testing/native-setup.ts';
 import { sessionConfig } from './session-config.ts';
 
 type Call = (addon: Addon, context: Context, tensors: readonly TensorId[]) => TensorId;
@@ -22,8 +22,8 @@ const pooling =
 const fiveByFive = [5, 5, 1, 1, 2, 2];
 
 const subjects: readonly Subject[] = [
-  { name: 'maxPool of quarters', shapes: [[5, 64, 64, 8]], call: pooling([2, 2, 2, 2, 0, 0], [32, 32]) },
-  { name: 'maxPool of windows that overlap', shapes: [[5, 64, 64, 8]], call: pooling([3, 3, 2, 2, 1, 1], [32, 32]) },
+  { name: '2 × 2 maxPool', shapes: [[5, 64, 64, 8]], call: pooling([2, 2, 2, 2, 0, 0], [32, 32]) },
+  { name: 'overlapping maxPool', shapes: [[5, 64, 64, 8]], call: pooling([3, 3, 2, 2, 1, 1], [32, 32]) },
   {
     name: 'smallConvolution',
     shapes: [[9, 28, 28, 3], [5, 5, 3, 21], [21]],
@@ -49,13 +49,13 @@ const subjects: readonly Subject[] = [
   },
 ];
 
-/** How many pixels of the image the first window has. */
+/** Number of image pixels, excluding padding, in the first window. */
 function onesMet(size: readonly number[], filter: readonly number[], margin: readonly number[]): number {
   const [down, right] = [0, 1].map((axis) => Math.max(0, Math.min(size[axis]!, filter[axis]! - margin[axis]!)));
   return down! * right!;
 }
 
-describe('kernels of our own on the host @native', () => {
+describe('custom CPU kernels @native', () => {
   let addon: Addon;
 
   before(function () {
@@ -81,7 +81,7 @@ describe('kernels of our own on the host @native', () => {
   };
 
   for (const { name, shapes, call } of subjects) {
-    it(`${name} gives the same bits whatever the number of threads`, () => {
+    it(`${name} is bitwise identical for any thread count`, () => {
       const results = [1, 2, 3, 7].map((threads) =>
         inContext(threads, (context) => {
           const tensors = shapes.map((shape, at) => {
@@ -100,7 +100,7 @@ describe('kernels of our own on the host @native', () => {
     });
   }
 
-  it('maxPool lets no NaN disappear', () => {
+  it('maxPool propagates NaN', () => {
     const holding = (at: number) => Float32Array.from({ length: 16 }, (_, i) => (i === at ? Number.NaN : -i));
     const found = (at: number, window: number[], size: number[]) =>
       inContext(1, (context) => {
@@ -113,7 +113,7 @@ describe('kernels of our own on the host @native', () => {
     }
   });
 
-  it('convolve images that fit the window, and refuse those that do not', () => {
+  it('convolve with valid windows and reject invalid ones', () => {
     const side = fc.integer({ min: 1, max: 6 });
     const call = fc.record({
       batch: fc.integer({ min: 1, max: 3 }),
@@ -127,12 +127,12 @@ describe('kernels of our own on the host @native', () => {
     inContext(2, (context) => {
       fc.assert(
         fc.property(call, ({ batch, size, out, filter, strides, margin, channels: [few, many] }) => {
-          const made = [
+          const allocated = [
             [batch, ...size, few],
             [...filter, few, many],
             [batch, ...out, many],
           ].map((shape) => upload(context, shape, new Float32Array(elementsOf(shape)).fill(1)));
-          const [x, weights, dy] = made as [number, number, number];
+          const [x, weights, dy] = allocated as [number, number, number];
           const window = [...filter, ...strides, ...margin];
           const isInside = margin.every((width, axis) => width < filter[axis]!);
           const isFine = strides.every((stride) => stride === 1);
@@ -142,11 +142,11 @@ describe('kernels of our own on the host @native', () => {
             [isInside && isFine, () => addon.smallConvolutionInputGrad(context, dy, weights, window, size)],
           ];
           for (const [works, body] of calls) {
-            if (works) made.push(body());
+            if (works) allocated.push(body());
             else assert.throws(body, isAddonError);
           }
-          if (isInside) assert.deepEqual(valuesOf(context, made[3]!)[0], onesMet(size, filter, margin) * few);
-          for (const tensor of made) addon.delete(context, tensor);
+          if (isInside) assert.deepEqual(valuesOf(context, allocated[3]!)[0], onesMet(size, filter, margin) * few);
+          for (const tensor of allocated) addon.delete(context, tensor);
         }),
         { numRuns: 500, seed: 4 },
       );
@@ -154,7 +154,7 @@ describe('kernels of our own on the host @native', () => {
     });
   });
 
-  it('answer shapes and windows that do not fit with an error and go on', () => {
+  it('throw on invalid shapes and windows and stay usable', () => {
     const side = fc.integer({ min: 0, max: 6 });
     const shape = fc.array(side, { maxLength: 5 });
     const numbers = fc.array(fc.integer({ min: -1, max: 5 }), { maxLength: 7 });

@@ -2,7 +2,7 @@ import type { Addon, Context } from '../install/addon-api.ts';
 import { elementsOf } from '../tensor.ts';
 import { typeNumber } from './attributes.ts';
 
-/** Ops that get consumed inputs from our kernels, with the number of their inputs. */
+/** Ops that kernels call with consumed inputs, and their input counts. */
 const candidates: Readonly<Record<string, number>> = {
   AddV2: 2,
   BiasAdd: 2,
@@ -20,7 +20,7 @@ const candidates: Readonly<Record<string, number>> = {
   Tanh: 1,
 };
 
-/** Tries which ops write their output into the memory of their first input if that is consumed. Byte counts would be wrong without knowing it. */
+/** Probes which ops reuse the buffer of a consumed first input. Memory predictions depend on this. */
 export function opsInPlace(addon: Addon, context: Context): Set<string> {
   const inPlace = new Set<string>();
   for (const [op, count] of Object.entries(candidates)) {

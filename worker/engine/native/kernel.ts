@@ -4,8 +4,8 @@ import type { Ops, Tensor } from './ops.ts';
 export type KernelInputs = Readonly<Record<string, Tensor | readonly Tensor[] | undefined>>;
 
 /**
- * A kernel of TensorFlow.js, or of tfjs/lean-kernels, made of TensorFlow's ops. Returns new tensors or aliases, and releases everything
- * else that it makes.
+ * Implements a TensorFlow.js or tfjs/lean-kernels kernel with TensorFlow ops. Returns new tensors or aliases, and must
+ * release its temporaries.
  */
 export type Kernel = (ops: Ops, inputs: KernelInputs, attrs: KernelAttrs) => Tensor | Tensor[];
 

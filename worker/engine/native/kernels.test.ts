@@ -8,24 +8,24 @@ import { generator } from '../random.ts';
 import type { Handle } from '../tensor.ts';
 import { elementsOf } from '../tensor.ts';
 import { cases, type KernelCase, type Operand } from '../testing/kernel-cases.ts';
-import { tested } from '../testing/tested.ts';
+import { testSettings } from '../testing/native-setup.ts';
 import { kernels } from './kernels/table.ts';
 
 /** Largest difference between engines, relative to the largest element. */
 const tolerance = 1e-5;
 
-describe(`kernels of the native engine on the ${tested.device} @native`, () => {
+describe(`native kernels on the ${testSettings.device} @native`, () => {
   let native: Engine;
   let wasm: Engine;
   let worst = { kernel: '', off: 0 };
 
   before(async function () {
-    const problem = installProblem(env, tested.device);
+    const problem = installProblem(env, testSettings.device);
     if (problem !== undefined) {
-      console.log(`      left out: ${problem}`);
+      console.log(`      skipped: ${problem}`);
       this.skip();
     }
-    native = await openEngine('native', tested);
+    native = await openEngine('native', testSettings);
     wasm = await openEngine('wasm');
   });
   after(() => {
@@ -33,11 +33,11 @@ describe(`kernels of the native engine on the ${tested.device} @native`, () => {
   });
 
   for (const subject of cases) {
-    it(`${subject.kernel} ${subject.what ?? ''} gives what the wasm engine gives, in the bytes predicted`, () => {
-      const [mine, theirs] = [run(native, subject), run(wasm, subject)];
-      assert.equal(mine.length, theirs.length);
-      mine.forEach((output, at) => {
-        const other = theirs[at]!;
+    it(`${subject.kernel} ${subject.what ?? ''} matches the wasm engine and the predicted memory use`, () => {
+      const [actual, expected] = [run(native, subject), run(wasm, subject)];
+      assert.equal(actual.length, expected.length);
+      actual.forEach((output, at) => {
+        const other = expected[at]!;
         assert.deepEqual([output.shape, output.dtype], [other.shape, other.dtype]);
         const off = distance(output.values, other.values);
         if (off > worst.off) worst = { kernel: subject.kernel, off };
@@ -46,7 +46,7 @@ describe(`kernels of the native engine on the ${tested.device} @native`, () => {
     });
   }
 
-  it('are all compared', () => {
+  it('all have a test case', () => {
     const compared = new Set(cases.map(({ kernel }) => kernel));
     assert.deepEqual(
       [...kernels.keys()].filter((name) => !compared.has(name)),
@@ -73,11 +73,11 @@ function run(engine: Engine, { kernel, inputs, attrs }: KernelCase) {
   const outputs = engine.run(node, named);
   if (engine.name === 'native') {
     const shapes = (id: number) => ({ shape: handles[id]!.shape, dtype: handles[id]!.dtype });
-    assert.equal(engine.peakBytes() - before, engine.runBytes(node, shapes), 'peak is not what was predicted');
+    assert.equal(engine.peakBytes() - before, engine.runBytes(node, shapes), 'the peak differs from the prediction');
     const kept = new Map(outputs.map((handle) => [handle.buffer, handle]));
     const aliases = handles.filter(({ buffer }) => kept.has(buffer)).length;
     const bytes = [...kept.values()].reduce((sum, handle) => sum + bytesOf(handle), 0);
-    if (aliases === 0) assert.equal(engine.liveBytes() - before, bytes, 'a temporary is left');
+    if (aliases === 0) assert.equal(engine.liveBytes() - before, bytes, 'a temporary leaked');
   }
   const results = outputs.map((handle) => ({
     shape: [...handle.shape],
@@ -93,16 +93,16 @@ const bytesOf = ({ shape, dtype }: Handle) => elementsOf(shape) * (dtype === 'bo
 function upload(engine: Engine, operand: Operand, random: () => number): Handle {
   const { shape, dtype = 'float32', from = -1, to = 1, values } = operand;
   const length = elementsOf(shape);
-  const draw = (_: unknown, at: number) => {
+  const sample = (_: unknown, at: number) => {
     const value = values?.[at] ?? from + (to - from) * random();
     return dtype === 'float32' ? value : Math.floor(value);
   };
   const data =
     dtype === 'float32'
-      ? Float32Array.from({ length }, draw)
+      ? Float32Array.from({ length }, sample)
       : dtype === 'int32'
-        ? Int32Array.from({ length }, draw)
-        : Uint8Array.from({ length }, draw);
+        ? Int32Array.from({ length }, sample)
+        : Uint8Array.from({ length }, sample);
   return engine.upload(data, shape, dtype);
 }
 

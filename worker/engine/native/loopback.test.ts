@@ -10,16 +10,16 @@ import { singleRankReducer } from '../../step/loopback.ts';
 import { runTraining } from '../../step/run.ts';
 import { installProblem } from '../install/installed.ts';
 import { openEngine } from '../open.ts';
-import { tested } from '../testing/tested.ts';
+import { testSettings } from '../testing/native-setup.ts';
 
-/** Trains a small network for some steps. Gradients go through the exchange, with one rank, or with `alone` directly to the updates. */
+/** Trains a small network on one rank. Gradients go through a loopback all-reduce unless `singleRank` is set. */
 async function train(name: BuiltinName, imageSize: number, singleRank: boolean) {
   const program = await loadBuiltin(name);
   const parameters = parseParameters(program, { imageSize, width: 1 / 16, classes: 10 });
-  const engine = await openEngine('native', tested);
-  const asked = { program, parameters, batchSize: 2, seed: 7, recycling: true, engine, singleRank };
-  const training = await buildTraining(asked);
-  const said: FromCompute[] = [];
+  const engine = await openEngine('native', testSettings);
+  const request = { program, parameters, batchSize: 2, seed: 7, recycling: true, engine, singleRank };
+  const training = await buildTraining(request);
+  const messages: FromCompute[] = [];
   const { state } = await runTraining({
     training,
     reducer: singleRankReducer(training),
@@ -29,11 +29,11 @@ async function train(name: BuiltinName, imageSize: number, singleRank: boolean) 
     steps: 7,
     checkpointEverySteps: 1000,
     clock: () => performance.now(),
-    post: (message) => void said.push(message),
+    post: (message) => void messages.push(message),
     stopAfter: () => undefined,
   });
   engine.dispose();
-  const losses = said.flatMap((message) => (message.kind === 'step' ? [message.loss] : []));
+  const losses = messages.flatMap((message) => (message.kind === 'step' ? [message.loss] : []));
   return { digests: digestsOf(state), losses };
 }
 
@@ -42,15 +42,15 @@ function digestsOf({ tensors }: TrainingState): string[] {
   return tensors.map(({ name, data }) => `${name} ${createHash('sha256').update(data).digest('hex')}`);
 }
 
-describe(`a training on the ${tested.device} that exchanges its gradients with itself @native`, () => {
+describe(`loopback all-reduce on the ${testSettings.device} @native`, () => {
   const deterministic = env['HAYATE_GPU_DETERMINISTIC'];
   before(function () {
-    const problem = installProblem(env, tested.device);
+    const problem = installProblem(env, testSettings.device);
     if (problem !== undefined) {
-      console.log(`      left out: ${problem}`);
+      console.log(`      skipped: ${problem}`);
       this.skip();
     }
-    // Otherwise two trainings on a GPU may choose different algorithms, since they measure.
+    // Otherwise autotuning may pick different algorithms for the two runs.
     env['HAYATE_GPU_DETERMINISTIC'] = '1';
   });
   after(() => {
@@ -63,12 +63,12 @@ describe(`a training on the ${tested.device} that exchanges its gradients with i
     ['vgg16', 32],
     ['resnet50', 32],
   ] as const) {
-    it(`ends with the weights of ${name} trained without an exchange, to the bit`, async function () {
+    it(`gives bitwise identical weights to training ${name} without all-reduce`, async function () {
       this.timeout(120_000);
-      const [singleRank, markedReady] = [await train(name, imageSize, true), await train(name, imageSize, false)];
+      const [singleRank, loopback] = [await train(name, imageSize, true), await train(name, imageSize, false)];
       assert.equal(singleRank.losses.length, 7);
       assert.notEqual(singleRank.losses[0], singleRank.losses[6]);
-      assert.deepEqual(markedReady, singleRank);
+      assert.deepEqual(loopback, singleRank);
     });
   }
 });

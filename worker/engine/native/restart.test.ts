@@ -12,15 +12,15 @@ import { singleRankReducer } from '../../step/loopback.ts';
 import { runTraining } from '../../step/run.ts';
 import { installProblem } from '../install/installed.ts';
 import { openEngine } from '../open.ts';
-import { tested } from '../testing/tested.ts';
+import { testSettings } from '../testing/native-setup.ts';
 
 const steps = 6;
 
-/** Trains on an engine of its own, from the start or from a checkpoint. */
+/** Trains on a new engine, from scratch or from a checkpoint. */
 async function train(from?: TrainingState) {
   const program = await loadBuiltin('vgg16');
   const parameters = parseParameters(program, { imageSize: 32, width: 1 / 16, classes: 10 });
-  const engine = await openEngine('native', tested);
+  const engine = await openEngine('native', testSettings);
   const training = await buildTraining({
     program,
     parameters,
@@ -48,7 +48,7 @@ async function train(from?: TrainingState) {
   return { state, snapshots, convolver };
 }
 
-/** The state after it was written to a checkpoint and read again. */
+/** Round-trips the state through a checkpoint. */
 async function restored(state: TrainingState): Promise<TrainingState> {
   const { tensors } = await digestState(state);
   const bytes = Buffer.concat(encodeCheckpoint('job', state, tensors));
@@ -57,12 +57,12 @@ async function restored(state: TrainingState): Promise<TrainingState> {
   return read.value;
 }
 
-describe(`a training on the ${tested.device} that is restarted from its checkpoint @native`, () => {
-  it('ends with the weights of one that ran through, to the bit, whichever algorithms are faster then', async function () {
+describe(`resuming from a checkpoint on the ${testSettings.device} @native`, () => {
+  it('matches an uninterrupted run bitwise, even if autotuning would now choose differently', async function () {
     this.timeout(120_000);
-    const problem = installProblem(env, tested.device);
+    const problem = installProblem(env, testSettings.device);
     if (problem !== undefined) {
-      console.log(`      left out: ${problem}`);
+      console.log(`      skipped: ${problem}`);
       this.skip();
     }
     const through = await train();
@@ -71,7 +71,7 @@ describe(`a training on the ${tested.device} that is restarted from its checkpoi
     const expected = await digestState(through.state);
     assert.deepEqual(await digestState((await train(checkpoint)).state), expected);
     if (through.convolver !== 'an emulated GPU') return;
-    // Each emulated GPU that is opened measures another algorithm as the fastest.
+    // Each newly opened emulated GPU reports a different fastest algorithm.
     const { convolutions, ...unaware } = checkpoint;
     assert.ok(convolutions !== undefined);
     const anew = [await train(unaware), await train(unaware)];

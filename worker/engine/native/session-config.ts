@@ -1,17 +1,16 @@
 import { BinaryWriter, WireType } from '@bufbuild/protobuf/wire';
 import type { GpuSettings } from './gpu-settings.ts';
 
-/** How TensorFlow uses the machine. */
 export interface SessionSettings {
   /** Threads that one op may use. */
   opThreads: number;
-  /** Absent: only the CPU is used. */
+  /** If absent, only the CPU is used. */
   gpu?: GpuSettings;
 }
 
 /**
- * A serialized tensorflow.ConfigProto. Its fields: 1 device_count, 2 intra_op_parallelism_threads, 5 inter_op_parallelism_threads (1, since
- * ops run one after another), 6 gpu_options.
+ * Serializes a tensorflow.ConfigProto. Field numbers: 1 device_count, 2 intra_op_parallelism_threads, 5
+ * inter_op_parallelism_threads (always 1, because ops run sequentially), 6 gpu_options.
  */
 export function sessionConfig({ opThreads, gpu }: SessionSettings): Uint8Array {
   const config = new BinaryWriter();
@@ -29,8 +28,9 @@ export function sessionConfig({ opThreads, gpu }: SessionSettings): Uint8Array {
 }
 
 /**
- * GPUOptions. Its fields: 4 allow_growth; 9 experimental, with 1 virtual_devices, which has 1 memory_limit_mb, and 12
- * disallow_retry_on_allocation_failure. Without that TensorFlow waits ten seconds before it says that memory is missing.
+ * Serializes GPUOptions. Field numbers: 4 allow_growth, 9.1.1 experimental.virtual_devices.memory_limit_mb, 9.12
+ * experimental.disallow_retry_on_allocation_failure. Without the last, TensorFlow retries for ten seconds before
+ * reporting out of memory.
  */
 function gpuOptions({ memoryLimitMib, allocator }: GpuSettings): Uint8Array {
   const options = new BinaryWriter();

@@ -7,7 +7,7 @@ import { env, execPath } from 'node:process';
 import { promisify } from 'node:util';
 import { installProblem } from '../install/installed.ts';
 
-/** Computes the same matrix product many times, and prints the number of different results. */
+/** Repeats one matmul and prints the number of distinct results. */
 const products = `
   import { openNativeEngine } from ${JSON.stringify(new URL('./open.ts', import.meta.url).href)};
   const engine = openNativeEngine();
@@ -25,21 +25,21 @@ const products = `
   console.log(sums.size);`;
 
 describe('native engine under a profiler @native', () => {
-  it('computes the same, whatever signals come in', async function () {
+  it('gives identical results while signals arrive', async function () {
     const problem = installProblem(env, 'cpu');
     if (problem !== undefined) {
-      console.log(`      left out: ${problem}`);
+      console.log(`      skipped: ${problem}`);
       this.skip();
     }
-    const folder = await mkdtemp(path.join(tmpdir(), 'hayate-profile-'));
+    const directory = await mkdtemp(path.join(tmpdir(), 'hayate-profile-'));
     try {
-      const profiling = ['--cpu-prof', '--cpu-prof-interval', '200', '--cpu-prof-dir', folder];
+      const profiling = ['--cpu-prof', '--cpu-prof-interval', '200', '--cpu-prof-dir', directory];
       const script = ['--input-type=module', '--eval', products];
       const { stdout } = await promisify(execFile)(execPath, [...profiling, ...script], { env });
       assert.equal(stdout.trim(), '1');
-      assert.equal((await readdir(folder)).length, 1);
+      assert.equal((await readdir(directory)).length, 1);
     } finally {
-      await rm(folder, { recursive: true, force: true });
+      await rm(directory, { recursive: true, force: true });
     }
   });
 });

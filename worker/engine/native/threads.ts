@@ -6,14 +6,14 @@ import { configVariable } from '@hayate/crds/worker-config.ts';
  * cores. HAYATE_NATIVE_THREADS overrides the number.
  */
 export function opThreads(env: Readonly<Record<string, string | undefined>>, cores: number): number {
-  const wanted = Number(env['HAYATE_NATIVE_THREADS']);
-  if (Number.isInteger(wanted) && wanted > 0) return wanted;
+  const requested = Number(env['HAYATE_NATIVE_THREADS']);
+  if (Number.isInteger(requested) && requested > 0) return requested;
   const isShared = env['HAYATE_HOSTS_FILE'] !== undefined;
-  return Math.max(1, Math.floor(cores / ranksHere(env[configVariable], isShared)));
+  return Math.max(1, Math.floor(cores / localRankCount(env[configVariable], isShared)));
 }
 
-/** Number of ranks that share the cores, from the worker's configuration. If that cannot be read, others report it. */
-function ranksHere(document: string | undefined, isShared: boolean): number {
+/** Number of ranks that share the cores. An invalid configuration is tolerated here and reported elsewhere. */
+function localRankCount(document: string | undefined, isShared: boolean): number {
   try {
     const { worldSize, processesPerWorker = 1 } = JSON.parse(document ?? '') as Record<string, unknown>;
     const ranks = isShared ? worldSize : processesPerWorker;

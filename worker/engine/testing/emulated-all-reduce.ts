@@ -6,8 +6,8 @@ import type { DeviceAllReduce } from '../device-all-reduce.ts';
 import type { Engine } from '../engine.ts';
 import type { Handle } from '../tensor.ts';
 
-/** Is written over a gradient while it is summed, so that tests notice if somebody uses it. */
-const undefinedNumber = -123.25;
+/** Overwrites a gradient while its all-reduce is in flight, so that tests detect premature use. */
+const poisonValue = -123.25;
 
 /** A bucket that a rank has started and not joined yet. */
 interface Started {
@@ -17,21 +17,21 @@ interface Started {
 }
 
 /**
- * Exchanges gradients between ranks that all run in this thread, either as the host does it ({@link onHost}) or as GPUs do ({@link
- * attach}). Both add in the same order. All ranks must have submitted a bucket before one of them waits for its sum.
+ * An all-reduce between ranks that share one thread, with either the host interface ({@link onHost}) or the GPU
+ * interface ({@link attach}). Both reduce in the same order. All ranks must submit a bucket before any waits for it.
  */
 export class EmulatedAllReduce {
   /** Must be set before the first step. */
   buckets: readonly Bucket[] = [];
   readonly #worldSize: number;
-  /** The key is bucket and round, the index is the rank. */
+  /** Keyed by bucket and round, then indexed by rank. */
   readonly #gradients = new Map<string, Float32Array[]>();
 
   constructor(worldSize: number) {
     this.#worldSize = worldSize;
   }
 
-  /** The exchange of a rank, by the host. */
+  /** Returns a rank's host all-reduce. */
   onHost(rank: number): AllReduce {
     const outgoing = this.buckets.map(({ elements }) => new Float32Array(elements));
     const rounds = this.buckets.map(() => 0);
@@ -49,17 +49,17 @@ export class EmulatedAllReduce {
   }
 
   /**
-   * `engine` with an exchange as GPUs have it. Between `start` and `join` the contents of a gradient are undefined, and tests fail if
-   * somebody reads, writes or frees it.
+   * Adds a device all-reduce to `engine`. A gradient is poisoned between `start` and `join`, so reading, writing or
+   * freeing it fails the test.
    */
-  attach(engine: Engine, rank: number): Engine & { exchange: DeviceAllReduce } {
+  attach(engine: Engine, rank: number): Engine & { allReduce: DeviceAllReduce } {
     const started = new Map<number, Started>();
     let receiveBuffers: Handle[] = [];
     const write = (numbers: Float32Array, { tensor, first }: Started) => engine.average(tensor, numbers, 1, 1, first);
-    const exchange: DeviceAllReduce = {
+    const allReduce: DeviceAllReduce = {
       device: 'emulated',
       library: 'none',
-      invite: () => new Uint8Array(),
+      getUniqueId: () => new Uint8Array(),
       connect: () => {},
       prepare: ({ receiveElements: { urgent, bulk } }) => {
         for (const buffer of receiveBuffers) engine.free(buffer);
@@ -75,19 +75,19 @@ export class EmulatedAllReduce {
         const gradient = this.#read(engine, bucket, now);
         this.#submit({ bucket, round: now.round, rank }, gradient);
         started.set(bucket, now);
-        write(new Float32Array(gradient.length).fill(undefinedNumber), now);
+        write(new Float32Array(gradient.length).fill(poisonValue), now);
       },
       join: (bucket) => {
         const now = started.get(bucket) as Started;
-        const isUntouched = this.#read(engine, bucket, now).every((number) => number === undefinedNumber);
-        assert.ok(isUntouched, `something was written to bucket ${bucket} while it was summed`);
+        const isUntouched = this.#read(engine, bucket, now).every((number) => number === poisonValue);
+        assert.ok(isUntouched, `bucket ${bucket} was modified during its all-reduce`);
         write(this.#sumOf(bucket, now.round), now);
       },
       waitedSeconds: () => 0,
       check: () => {},
-      close: () => exchange.prepare({ receiveElements: { urgent: 0, bulk: 0 }, isOneHost: false, buckets: [] }),
+      close: () => allReduce.prepare({ receiveElements: { urgent: 0, bulk: 0 }, isOneHost: false, buckets: [] }),
     };
-    return Object.assign(Object.create(engine) as Engine, { exchange });
+    return Object.assign(Object.create(engine) as Engine, { allReduce });
   }
 
   #submit({ bucket, round, rank }: { bucket: number; round: number; rank: number }, gradient: Float32Array): void {

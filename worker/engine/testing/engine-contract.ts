@@ -11,7 +11,7 @@ export function engineContract(open: () => Promise<Engine>): void {
     engine = await open();
   });
   afterEach(() => {
-    assert.equal(engine.liveBytes(), 0, 'the test left buffers on the engine');
+    assert.equal(engine.liveBytes(), 0, 'the test leaked buffers');
   });
 
   const floats = (values: number[], shape = [values.length]) =>
@@ -20,7 +20,7 @@ export function engineContract(open: () => Promise<Engine>): void {
     for (const handle of handles) engine.free(handle);
   };
 
-  it('returns what was uploaded, and sends it into shared memory', () => {
+  it('reads back uploaded data and sends it to shared memory', () => {
     const handle = floats([1, 2, 3]);
     assert.deepEqual([...engine.read(handle)], [1, 2, 3]);
     const shared = new Float32Array(new SharedArrayBuffer(12));
@@ -30,7 +30,7 @@ export function engineContract(open: () => Promise<Engine>): void {
     engine.free(handle);
   });
 
-  it('keeps no tie to the data it was given or has handed out', () => {
+  it('copies data on upload and read', () => {
     const data = Float32Array.of(1, 2);
     const handle = engine.upload(data, [2], 'float32');
     data[0] = 9;
@@ -39,13 +39,13 @@ export function engineContract(open: () => Promise<Engine>): void {
     engine.free(handle);
   });
 
-  it('converts uploaded data to the type asked for', () => {
+  it('converts uploaded data to the requested dtype', () => {
     const handle = engine.upload(Int32Array.of(1, 2), [2], 'float32');
     assert.deepEqual([...engine.read(handle)], [1, 2]);
     engine.free(handle);
   });
 
-  it('refuses data that does not fill the shape', () => {
+  it('rejects data that does not match the shape', () => {
     assert.throws(() => engine.upload(Float32Array.of(1, 2), [3], 'float32'), EngineError);
   });
 
@@ -61,10 +61,10 @@ export function engineContract(open: () => Promise<Engine>): void {
     engine.free(view);
   });
 
-  it('says where a buffer lies, if anywhere: aliases in one place, others apart', () => {
+  it('reports equal address ranges for aliases and disjoint ones for other buffers, if supported', () => {
     const [left, right] = [floats([1, 2, 3, 4]), floats([5, 6])];
     const [view] = engine.run(node('Reshape', { x: 0 }, { shape: [2, 2] }), { x: left }) as [Handle];
-    const [place, alias, other] = [left, view, right].map((handle) => engine.placeOf(handle));
+    const [place, alias, other] = [left, view, right].map((handle) => engine.addressRangeOf(handle));
     freeAll([left, view, right]);
     assert.deepEqual(alias, place);
     if (place === undefined || other === undefined) return assert.deepEqual([place, other], [undefined, undefined]);
@@ -72,7 +72,7 @@ export function engineContract(open: () => Promise<Engine>): void {
     assert.ok(place.address + place.bytes <= other.address || other.address + other.bytes <= place.address);
   });
 
-  it('says how long the device took from one mark to another', () => {
+  it('measures device time between marks', () => {
     const [x, filter] = [
       floats(
         Array.from({ length: 65_536 }, () => 1),
@@ -99,7 +99,7 @@ export function engineContract(open: () => Promise<Engine>): void {
     freeAll([x, filter]);
   });
 
-  it('sees a weight that was updated in place in the next product and the next convolution', () => {
+  it('uses in-place weight updates in the next matmul and convolution', () => {
     const x = floats([1, 2, 3, 4], [1, 2, 2, 1]);
     const filter = floats([1], [1, 1, 1, 1]);
     const left = floats([1, 0, 0, 1], [2, 2]);
@@ -129,7 +129,7 @@ export function engineContract(open: () => Promise<Engine>): void {
     freeAll([x, filter, left, right]);
   });
 
-  it('gives back what is not in use, and goes on', () => {
+  it('trims unused memory and keeps live tensors', () => {
     const kept = floats([1, 2, 3]);
     engine.free(floats(Array.from({ length: 1 << 20 }, () => 1)));
     const reserved = engine.deviceMemory()?.reserved ?? 0;
@@ -141,7 +141,7 @@ export function engineContract(open: () => Promise<Engine>): void {
     freeAll([kept, again]);
   });
 
-  it('predicts the bytes that a kernel holds at its worst', () => {
+  it("predicts each kernel's peak memory", () => {
     for (const { kernel, attrs, inputs } of predicted) {
       const names = Object.keys(inputs);
       const handles = names.map((name) =>
@@ -161,7 +161,7 @@ export function engineContract(open: () => Promise<Engine>): void {
     }
   });
 
-  it('names the kernel it has not', () => {
+  it('names a missing kernel in the error', () => {
     assert.throws(
       () => engine.run(node('NoSuchKernel', {}, {}), {}),
       (error: unknown) =>
@@ -169,14 +169,14 @@ export function engineContract(open: () => Promise<Engine>): void {
     );
   });
 
-  it('steps down the gradient with sgd, times the scale', () => {
+  it('applies sgd with a scaled gradient', () => {
     const variable = floats([1, 2]);
     assert.equal(engine.update(variable, [], Float32Array.of(4, 8), 0.25, { kind: 'sgd', learningRate: 0.5 }, 1), true);
     assert.deepEqual([...engine.read(variable)], [0.5, 1]);
     engine.free(variable);
   });
 
-  it('gathers momentum, and looks ahead with Nesterov', () => {
+  it('applies classical and Nesterov momentum', () => {
     for (const [nesterov, expected] of [
       [false, 1 - 0.5 - 0.75],
       [true, 1 - 0.75 - 0.875],
@@ -200,7 +200,7 @@ export function engineContract(open: () => Promise<Engine>): void {
     freeAll([variable, m, v]);
   });
 
-  it('says when a gradient is not finite, at once or once everything is done', () => {
+  it('reports a non-finite gradient immediately or after synchronizing', () => {
     const variable = floats([1, 1]);
     for (const [at, bad] of [Number.NaN, Infinity, -Infinity].entries()) {
       const sgd = { kind: 'sgd', learningRate: 1 } as const;
@@ -212,7 +212,7 @@ export function engineContract(open: () => Promise<Engine>): void {
     engine.free(variable);
   });
 
-  it('takes a sum from a tensor as from the host', () => {
+  it('accepts gradients from a tensor or from the host', () => {
     const [variable, velocity, gradient] = [floats([1, 2]), floats([0, 0]), floats([4, 8])];
     const step = { kind: 'momentum', learningRate: 0.5, momentum: 0.5, nesterov: false } as const;
     assert.equal(engine.update(variable, [velocity], gradient, 0.25, step, 1), true);
@@ -224,7 +224,7 @@ export function engineContract(open: () => Promise<Engine>): void {
     freeAll([variable, velocity, gradient]);
   });
 
-  it('updates many variables one after the other, from sums that go at once', () => {
+  it('updates many variables from gradients that are freed immediately', () => {
     const lengths = Array.from({ length: 200 }, (_, at) => 1 + ((at * 997) % 9000));
     const variables = lengths.map((length) => floats(Array.from({ length }, () => 1)));
     const velocities = lengths.map((length) => floats(Array.from({ length }, () => 2)));
@@ -247,7 +247,7 @@ export function engineContract(open: () => Promise<Engine>): void {
     freeAll([...variables, ...velocities]);
   });
 
-  it('updates a variable that was itself updated or averaged just before, in this order', () => {
+  it('preserves the order of dependent updates', () => {
     const [first, second, sum] = [floats([1, 2]), floats([0, 0]), floats([2, 4])];
     const sgd = { kind: 'sgd', learningRate: 1 } as const;
     engine.update(first, [], sum, 1, sgd, 1);
@@ -276,7 +276,7 @@ const size = (shape: readonly number[]) => shape.reduce((a, b) => a * b, 1);
 const window = { strides: 1, pad: 'same', dataFormat: 'NHWC', dilations: 1 };
 const pooling = { filterSize: 2, strides: 2, pad: 'same' };
 
-/** Kernels that allocate more than their outputs, each for another reason. */
+/** Kernels that allocate scratch memory, each for a different reason. */
 const predicted: readonly { kernel: string; attrs: KernelCall['attrs']; inputs: Readonly<Record<string, number[]>> }[] =
   [
     { kernel: 'Conv2D', attrs: window, inputs: { x: [2, 7, 7, 3], filter: [3, 3, 3, 4] } },

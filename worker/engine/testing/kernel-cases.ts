@@ -18,8 +18,8 @@ export interface KernelCase {
 
 const t = (...shape: number[]): Operand => ({ shape });
 const positive = (...shape: number[]): Operand => ({ shape, from: 0.2, to: 2 });
-const whole = (to: number, ...shape: number[]): Operand => ({ shape, dtype: 'int32', from: 0, to });
-const truth = (...shape: number[]): Operand => ({ shape, dtype: 'bool', from: 0, to: 2 });
+const ints = (to: number, ...shape: number[]): Operand => ({ shape, dtype: 'int32', from: 0, to });
+const bools = (...shape: number[]): Operand => ({ shape, dtype: 'bool', from: 0, to: 2 });
 
 const window = (strides: number, pad: unknown) => ({ strides, pad, dataFormat: 'NHWC', dilations: 1 });
 const pooling = (filterSize: number, strides: number, pad: string) => ({ filterSize, strides, pad });
@@ -38,15 +38,15 @@ const elementwise: KernelCase[] = [
     'Add Multiply Sub Maximum Minimum SquaredDifference Atan2 Equal NotEqual Greater GreaterEqual Less LessEqual',
   ).map((kernel) => ({ kernel, what: 'with broadcasting', inputs: { a: t(2, 3, 4), b: t(3, 1) } })),
   ...split('RealDiv Pow Mod FloorDiv').map((kernel) => ({ kernel, inputs: { a: positive(3, 4), b: positive(4) } })),
-  ...split('LogicalAnd LogicalOr LogicalXor').map((kernel) => ({ kernel, inputs: { a: truth(3, 4), b: truth(3, 4) } })),
-  { kernel: 'Add', what: 'of integers', inputs: { a: whole(9, 6), b: whole(9, 6) } },
-  { kernel: 'LogicalNot', inputs: { x: truth(7) } },
+  ...split('LogicalAnd LogicalOr LogicalXor').map((kernel) => ({ kernel, inputs: { a: bools(3, 4), b: bools(3, 4) } })),
+  { kernel: 'Add', what: 'of integers', inputs: { a: ints(9, 6), b: ints(9, 6) } },
+  { kernel: 'LogicalNot', inputs: { x: bools(7) } },
   { kernel: 'AddN', inputs: { tensors: [t(3, 4), t(3, 4), t(3, 4)] } },
   { kernel: 'ClipByValue', inputs: { x: t(9) }, attrs: { clipValueMin: -0.3, clipValueMax: 0.4 } },
   {
     kernel: 'ClipByValue',
     what: 'of integers',
-    inputs: { x: whole(9, 9) },
+    inputs: { x: ints(9, 9) },
     attrs: { clipValueMin: 2, clipValueMax: 5 },
   },
   { kernel: 'LeakyRelu', inputs: { x: t(9) }, attrs: { alpha: 0.3 } },
@@ -55,14 +55,14 @@ const elementwise: KernelCase[] = [
   { kernel: 'Step', what: 'with a slope', inputs: { x: t(9) }, attrs: { alpha: 0.3 } },
   { kernel: 'EluGrad', inputs: { dy: t(9), y: t(9) } },
   { kernel: 'ReluGrad', inputs: { dy: t(9), y: t(9) } },
-  { kernel: 'ReluGrad', what: 'of two paths', inputs: { dy: t(3, 6), y: t(3, 6), dy2: t(3, 6) } },
+  { kernel: 'ReluGrad', what: 'with two upstream gradients', inputs: { dy: t(3, 6), y: t(3, 6), dy2: t(3, 6) } },
   {
     kernel: 'ReluGrad',
     what: 'of Relu6',
     inputs: { dy: t(20), y: { shape: [20], from: -3, to: 9 } },
     attrs: { limit: 6 },
   },
-  { kernel: 'Select', inputs: { condition: truth(3, 4), t: t(3, 4), e: t(3, 4) } },
+  { kernel: 'Select', inputs: { condition: bools(3, 4), t: t(3, 4), e: t(3, 4) } },
 ];
 
 const filters: KernelCase[] = [
@@ -107,7 +107,7 @@ const filters: KernelCase[] = [
   }),
 ];
 
-/** Convolutions that our own kernels compute on a CPU, and slightly larger ones, which are left to TensorFlow. */
+/** Convolutions handled by the custom CPU kernels, and slightly larger ones that fall back to TensorFlow. */
 const fewChannels: KernelCase[] = [
   { x: [19, 9, 11, 1], filter: [5, 5, 1, 8], strides: 1, pad: 'same' },
   { x: [3, 28, 28, 1], filter: [5, 5, 1, 6], strides: 1, pad: 'valid' },
@@ -152,7 +152,7 @@ const pools: KernelCase[] = [
 ].flatMap(({ attrs, size, out, channels = 3 }): KernelCase[] => {
   const [x, y] = [t(2, size, size, channels), t(2, out, out, channels)];
   const what = `${attrs.filterSize} × ${attrs.filterSize} of ${size} × ${channels}, ${attrs.pad}`;
-  // All elements of a window are equal, positive or negative. The gradient belongs to the first one.
+  // Produces ties, both positive and negative. The gradient must go to the first maximum.
   const steps = { ...x, values: Array.from({ length: 1024 }, (_, i) => Math.round(Math.sin(i * i) * 1.5)) };
   return [
     { kernel: 'MaxPool', what, inputs: { x }, attrs },
@@ -163,7 +163,7 @@ const pools: KernelCase[] = [
   ];
 });
 
-/** So large that several threads share the work. */
+/** Large enough to run on several threads. */
 const largePools: KernelCase[] = [
   { attrs: pooling(2, 2, 'valid'), out: 24 },
   { attrs: pooling(3, 2, 'valid'), out: 23 },
@@ -177,7 +177,7 @@ const largePools: KernelCase[] = [
   ];
 });
 
-const products: KernelCase[] = [
+const matmuls: KernelCase[] = [
   ...[false, true].flatMap((transposeA) =>
     [false, true].map(
       (transposeB): KernelCase => ({
@@ -189,7 +189,7 @@ const products: KernelCase[] = [
     ),
   ),
   { kernel: 'BatchMatMul', what: 'of batches', inputs: { a: t(3, 4, 5), b: t(3, 5, 6) }, attrs: {} },
-  { kernel: 'BatchMatMul', what: 'of one batch', inputs: { a: t(1, 4, 5), b: t(1, 5, 6) }, attrs: {} },
+  { kernel: 'BatchMatMul', what: 'with batch size 1', inputs: { a: t(1, 4, 5), b: t(1, 5, 6) }, attrs: {} },
   ...['linear', 'relu', 'sigmoid'].map((activation) => ({
     kernel: '_FusedMatMul',
     what: activation,
@@ -214,7 +214,7 @@ const reductions: KernelCase[] = [
     attrs: { axis: [...x.shape.keys()].slice(0, -1), keepDims: false },
   })),
   { kernel: 'Max', inputs: { x: t(3, 4, 5) }, attrs: { reductionIndices: [1, 2], keepDims: false } },
-  ...split('All Any').map((kernel) => ({ kernel, inputs: { x: truth(3, 2) }, attrs: { axis: [1], keepDims: false } })),
+  ...split('All Any').map((kernel) => ({ kernel, inputs: { x: bools(3, 2) }, attrs: { axis: [1], keepDims: false } })),
   ...split('ArgMax ArgMin').map((kernel) => ({ kernel, inputs: { x: t(3, 5) }, attrs: { axis: 1 } })),
 ];
 
@@ -222,12 +222,12 @@ const shapes: KernelCase[] = [
   ...['int32', 'bool'].map((dtype) => {
     return { kernel: 'Cast', what: `to ${dtype}`, inputs: { x: { shape: [9], from: -3, to: 3 } }, attrs: { dtype } };
   }),
-  { kernel: 'Cast', what: 'of truth', inputs: { x: truth(9) }, attrs: { dtype: 'float32' } },
-  { kernel: 'Cast', what: 'to the same', inputs: { x: t(9) }, attrs: { dtype: 'float32' } },
+  { kernel: 'Cast', what: 'from bool', inputs: { x: bools(9) }, attrs: { dtype: 'float32' } },
+  { kernel: 'Cast', what: 'to the same dtype', inputs: { x: t(9) }, attrs: { dtype: 'float32' } },
   { kernel: 'Concat', inputs: { tensors: [t(2, 3), t(2, 1), t(2, 2)] }, attrs: { axis: 1 } },
   { kernel: 'ExpandDims', inputs: { input: t(3, 4) }, attrs: { dim: 1 } },
   { kernel: 'Fill', inputs: {}, attrs: { shape: [3, 4], value: 1.5, dtype: 'float32' } },
-  { kernel: 'Fill', what: 'with truth', inputs: {}, attrs: { shape: [3], value: 1, dtype: 'bool' } },
+  { kernel: 'Fill', what: 'with bool', inputs: {}, attrs: { shape: [3], value: 1, dtype: 'bool' } },
   { kernel: 'Identity', inputs: { x: t(3) } },
   {
     kernel: 'MirrorPad',
@@ -266,19 +266,19 @@ const gathers: KernelCase[] = [
   { kernel: 'Cumprod', inputs: { x: t(3, 5) }, attrs: { axis: 1, exclusive: false, reverse: false } },
   { kernel: 'Diag', inputs: { x: t(4) } },
   ...[0, 1].map((axis) => {
-    const what = `with indices for each of ${axis} axes`;
+    const what = `with batchDims ${axis}`;
     return {
       kernel: 'GatherV2',
       what,
-      inputs: { x: t(4, 5, 3), indices: whole(4, 4, 2) },
+      inputs: { x: t(4, 5, 3), indices: ints(4, 4, 2) },
       attrs: { axis, batchDims: axis },
     };
   }),
   { kernel: 'LinSpace', inputs: {}, attrs: { start: 1, stop: 8, num: 5 } },
-  { kernel: 'OneHot', inputs: { indices: whole(5, 6) }, attrs: { depth: 5, onValue: 1, offValue: 0, dtype: 'int32' } },
+  { kernel: 'OneHot', inputs: { indices: ints(5, 6) }, attrs: { depth: 5, onValue: 1, offValue: 0, dtype: 'int32' } },
   { kernel: 'Range', inputs: {}, attrs: { start: 1, stop: 8, step: 2, dtype: 'float32' } },
   { kernel: 'TopK', inputs: { x: t(3, 6) }, attrs: { k: 2, sorted: true } },
-  { kernel: 'UnsortedSegmentSum', inputs: { x: t(6, 3), segmentIds: whole(4, 6) }, attrs: { numSegments: 4 } },
+  { kernel: 'UnsortedSegmentSum', inputs: { x: t(6, 3), segmentIds: ints(4, 6) }, attrs: { numSegments: 4 } },
 ];
 
 const statistics = { mean: t(3), variance: positive(3), scale: t(3), offset: t(3) };
@@ -308,7 +308,7 @@ const batchNorms = [t(2, 4, 4, 3), t(7, 3)].flatMap((x): KernelCase[] => [
     attrs: { epsilon: 1e-3 },
   },
 ]);
-/** Random numbers x, and y, their local response normalization. Gradients read both. */
+/** Generates an input x and its local response normalization y. The gradient kernel reads both. */
 function responses(shape: [number, number, number, number]): { x: Operand; y: Operand } {
   const { depthRadius, bias, alpha, beta } = response;
   const channels = shape[3];
@@ -326,7 +326,7 @@ const sampling = { alignCorners: false, halfPixelCenters: true, size: [7, 5] };
 
 const layers: KernelCase[] = [
   { kernel: 'Softmax', inputs: { logits: t(3, 5) }, attrs: { dim: 1 } },
-  ...[whole(5, 3), positive(3, 5)].flatMap((labels): KernelCase[] => [
+  ...[ints(5, 3), positive(3, 5)].flatMap((labels): KernelCase[] => [
     { kernel: 'SoftmaxCrossEntropy', inputs: { logits: t(3, 5), labels } },
     { kernel: 'SoftmaxCrossEntropyGrad', inputs: { dy: t(), logits: t(3, 5), labels } },
   ]),
@@ -374,14 +374,14 @@ const layers: KernelCase[] = [
   },
 ];
 
-/** Calls of every kernel of the native engine. */
+/** Test cases that cover every native kernel. */
 export const cases: readonly KernelCase[] = [
   ...elementwise,
   ...filters,
   ...fewChannels,
   ...pools,
   ...largePools,
-  ...products,
+  ...matmuls,
   ...reductions,
   ...shapes,
   ...gathers,

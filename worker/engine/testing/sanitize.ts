@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { cachePaths, compilerFlags } from '../install/cache.ts';
-import { compileElsewhere } from '../install/compile.ts';
+import { compileVariant } from '../install/compile.ts';
 import { inspectMachine } from '../install/machine.ts';
 import { cpuRelease } from '../install/release.ts';
 import { findingsOf } from './sanitizer-report.ts';
@@ -32,23 +32,23 @@ const flags = [
 
 const asanOptions = [
   'detect_leaks=1',
-  // Stacks tell which leaks are ours. Only slow unwinding gets past the frames of TensorFlow.
+  // Leaks are attributed by stack trace, and only slow unwinding gets past TensorFlow's frames.
   'fast_unwind_on_malloc=0',
   'malloc_context_size=20',
-  // V8 and TensorFlow release some memory by other functions than those that allocated it.
+  // V8 and TensorFlow mismatch some allocation and deallocation functions.
   'alloc_dealloc_mismatch=0',
   'handle_segv=1',
   'allow_user_segv_handler=1',
 ];
 
 /**
- * Turns off garbage collection of WebAssembly code. With it, Node 24 sometimes crashes if several threads use WebAssembly, with the message
- * `Check failed: jit_page_->allocations_.erase(addr) == 1` or none (nodejs/node#64500). These slow tests crashed in two of four runs with
- * it, and in none of three without.
+ * Disables WebAssembly code GC, which intermittently crashes Node 24 when several threads use WebAssembly, either
+ * silently or with `Check failed: jit_page_->allocations_.erase(addr) == 1` (nodejs/node#64500). These tests crashed in
+ * two of four runs with code GC, and in none of three without it.
  */
 const withoutCodeCollection = '--no-wasm-code-gc';
 
-/** Runs one of {@link runs}. Returns whether it has passed and nothing was found in our own code. */
+/** Runs one of {@link runs}. Returns true if it passes without sanitizer findings. */
 async function runSanitized(args: readonly string[], caches: string, preload: readonly string[]): Promise<boolean> {
   const log = path.join(caches, 'report');
   const child = spawn(process.execPath, [withoutCodeCollection, ...args], {
@@ -75,7 +75,7 @@ async function runSanitized(args: readonly string[], caches: string, preload: re
   const { errors, leaks } = findingsOf(reports.join('\n'));
   for (const problem of [...errors, ...leaks]) console.error(problem);
   console.log(
-    `${args.slice(0, 2).join(' ')}: ended with ${code}, ${errors.length} errors, ${leaks.length} leaks of ours`,
+    `${args.slice(0, 2).join(' ')}: exited with ${code}, ${errors.length} errors, ${leaks.length} addon leaks`,
   );
   return code === 0 && errors.length + leaks.length === 0;
 }
@@ -104,7 +104,7 @@ async function sanitize(): Promise<number> {
   if (preload === undefined) return skipCommand('g++ has no sanitizer runtimes (Debian: libasan, libubsan)');
   const caches = await mkdtemp(path.join(tmpdir(), 'hayate-sanitized-'));
   try {
-    await compileElsewhere(paths, cpuRelease, nodeHeaders, caches, { flags });
+    await compileVariant(paths, cpuRelease, nodeHeaders, caches, { flags });
     let passed = true;
     for (const args of runs) passed = (await runSanitized(args, caches, preload)) && passed;
     return passed ? 0 : 1;

@@ -1,8 +1,7 @@
-/** Problems in our own code that sanitizers have found. */
 export interface SanitizerFindings {
-  /** All errors except leaks, wherever they were noticed. */
+  /** All errors other than leaks, in any library. */
   errors: string[];
-  /** Memory that the addon has allocated, itself or by a call of TensorFlow, and not released. Leaks of V8 and TensorFlow are left out. */
+  /** Memory leaked by the addon, directly or through TensorFlow. Excludes V8's and TensorFlow's own leaks. */
   leaks: string[];
 }
 
@@ -10,7 +9,7 @@ export interface SanitizerFindings {
 const ours = /\bhayate::|\/native\/addon\/[\w/-]+\.(cc|h):\d/;
 /** A stack frame in Node, which keeps some memory for every object that a worker thread has not released. */
 const nodes = /\/bin\/node\+0x|\bnapi_/;
-/** A function that allocates once and never releases. */
+/** The thread pool is leaked on purpose. */
 const kept = /\bInParallel\b/;
 
 /** Reads the reports of AddressSanitizer, LeakSanitizer and UndefinedBehaviorSanitizer. */

@@ -4,7 +4,7 @@ import type { Handle } from '../tensor.ts';
 
 const sum = (numbers: readonly number[]) => numbers.reduce((a, b) => a + b, 0);
 
-/** The part of {@link engineContract} about copies to the host and about tensors with undefined contents. */
+/** The part of {@link engineContract} that covers device-to-host copies and uninitialized tensors. */
 export function transfersContract(opened: () => Engine): void {
   let engine: Engine;
   before(() => {
@@ -16,7 +16,7 @@ export function transfersContract(opened: () => Engine): void {
     for (const handle of handles) engine.free(handle);
   };
 
-  it('sends a part of a tensor, as long as the memory that it goes to, and refuses one that there is not', () => {
+  it('sends a slice the size of the target and rejects invalid slices', () => {
     const handle = floats(Array.from({ length: 100_000 }, (_, at) => at));
     const starts = [0, 16, 70_016, 99_999, 100_000];
     const target = new Float32Array(new SharedArrayBuffer(400_000)).fill(-1);
@@ -26,13 +26,13 @@ export function transfersContract(opened: () => Engine): void {
     assert.ok(target.every((value, at) => value === at));
     const wrong = [99_999, 100_001, -1, 2 ** 40].map((from) => () => engine.send(handle, new Float32Array(2), from));
     for (const send of wrong) assert.throws(send, EngineError);
-    const whole = engine.upload(Int32Array.of(1), [1], 'int32');
-    assert.throws(() => engine.send(whole, new Float32Array(1)), EngineError);
+    const integers = engine.upload(Int32Array.of(1), [1], 'int32');
+    assert.throws(() => engine.send(integers, new Float32Array(1)), EngineError);
     engine.transfers?.unpin(target);
-    freeAll([handle, whole]);
+    freeAll([handle, integers]);
   });
 
-  it('sends what a tensor holds at that time, whatever happens to it and its memory afterwards', () => {
+  it('sends the values as of the call, even if the tensor is then modified or freed', () => {
     const lengths = [1000, 100_000, 7, 1_200_000, 1000, 100_000, 3];
     const offsets = lengths.map((_, at) => 16 + sum(lengths.slice(0, at)));
     const target = new Float32Array(new SharedArrayBuffer(4 * (16 + sum(lengths))));
@@ -63,7 +63,7 @@ export function transfersContract(opened: () => Engine): void {
     engine.transfers?.unpin(target);
   });
 
-  it('makes tensors without contents, which count as long as they live, and updates a part of a variable from a part of one', () => {
+  it('counts uninitialized tensors as live, and updates a variable slice from a gradient slice', () => {
     const before = engine.liveBytes();
     const gradient = engine.empty(5);
     assert.equal(engine.liveBytes() - before, 20);

@@ -1,7 +1,7 @@
 import * as core from '@tensorflow/tfjs-core';
 import { patchedOps } from './patched-ops.ts';
 
-/** Ops that tensors have as methods of the same name: `x.abs()` is `tf.abs(x)`. */
+/** Ops exposed as tensor methods of the same name: `x.abs()` is `tf.abs(x)`. */
 const plain = `
   abs acos acosh add all any argMax argMin asin asinh atan atan2 atanh avgPool batchNorm batchToSpaceND
   broadcastTo cast ceil clipByValue conv1d conv2d conv2dTranspose cos cosh cumprod cumsum depthToSpace
@@ -40,7 +40,7 @@ const special: Readonly<Record<string, (self: T, ...args: never[]) => unknown>> 
     core.image.resizeNearestNeighbor(self as core.Tensor4D, ...args),
 };
 
-/** Adds the ops to tensors as methods, as in `x.relu()`. The build of TensorFlow.js's core for Node has none, and tf.layers calls them. */
+/** Registers chained ops such as `x.relu()`. tf.layers calls them, but the Node build of tfjs-core omits them. */
 export function chainOps(): void {
   const prototype = core.Tensor.prototype as unknown as Record<string, Op>;
   const ops = { ...core, ...patchedOps } as unknown as Record<string, Op | undefined>;

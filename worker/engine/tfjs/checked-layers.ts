@@ -1,16 +1,16 @@
 import { nearest } from '@hayate/crds/nearest.ts';
 import { initializers, layers } from '@tensorflow/tfjs-layers';
 
-type Make = (settings?: object, ...others: unknown[]) => unknown;
+type LayerFactory = (settings?: object, ...others: unknown[]) => unknown;
 
-/** Settings that no layer refuses: every layer has some of them, reads others only in some cases, and computes the same with the rest. */
+/** Settings accepted on every layer, because they are universal, read only conditionally, or do not affect results. */
 const common = new Set(
   'batchInputShape batchSize dtype implementation inputDType inputDim inputLength inputShape name recurrentActivation trainable unroll updatable weights'.split(
     ' ',
   ),
 );
 
-/** What can be named by a text, by what TensorFlow.js calls it in its errors. */
+/** Valid string identifiers, keyed by the category name in TensorFlow.js's errors. */
 const named: Readonly<Record<string, readonly string[]>> = {
   activation:
     'elu gelu gelu_new hardSigmoid linear logSoftmax mish relu relu6 selu sigmoid softmax softplus softsign swish tanh'.split(
@@ -21,22 +21,25 @@ const named: Readonly<Record<string, readonly string[]>> = {
   regularizer: ['l1l2', 'tf.regularizers.l1({ l1: … })', 'tf.regularizers.l2({ l2: … })'],
 };
 
-/** Adds the valid names to TensorFlow.js's error for an unknown activation, constraint, initializer or regularizer. Returns other errors unchanged. */
+/**
+ * Adds the valid names to TensorFlow.js's error for an unknown activation, constraint, initializer or regularizer.
+ * Returns other errors unchanged.
+ */
 function withNames(kind: string, error: unknown): unknown {
   const [, what = '', name = ''] = /^Unknown (\w+): (\w+)/.exec((error as Error).message) ?? [];
   const known = named[what];
   if (known === undefined) return error;
-  return new TypeError(`${kind}: there is no ${what} ${name}; there are ${known.join(', ')}`, { cause: error });
+  return new TypeError(`${kind}: unknown ${what} ${name}; expected one of ${known.join(', ')}`, { cause: error });
 }
 
-/** Shares of what is left out. TensorFlow.js leaves out nothing for 1 and above. */
-const shares = ['rate', 'dropout', 'recurrentDropout'];
+/** Settings that are dropout rates. TensorFlow.js silently disables dropout for rates of 1 or more. */
+const dropoutRates = ['rate', 'dropout', 'recurrentDropout'];
 
-/** Makes the layer. Throws TypeError if it has not read one of its settings, or cannot use one: TensorFlow.js would go on without it. */
+/** Wraps a layer factory to throw TypeError for unknown or invalid settings, which TensorFlow.js silently ignores. */
 const checked =
-  (kind: string, make: Make): Make =>
+  (kind: string, create: LayerFactory): LayerFactory =>
   (settings, ...others) => {
-    if (typeof settings !== 'object' || settings === null) return make(settings, ...others);
+    if (typeof settings !== 'object' || settings === null) return create(settings, ...others);
     const read = new Set<string>();
     const watched = new Proxy(settings, {
       get(target, name, receiver) {
@@ -46,30 +49,31 @@ const checked =
     });
     let layer: { trainable: boolean };
     try {
-      layer = make(watched, ...others) as typeof layer;
+      layer = create(watched, ...others) as typeof layer;
     } catch (error) {
       throw withNames(kind, error);
     }
-    // Layers that hold others forget this where it is a setting.
+    // Wrapper layers ignore the `trainable` setting.
     if ('trainable' in settings && settings.trainable === false) layer.trainable = false;
     const problems = Object.entries(settings).flatMap(([name, value]) => {
       if (value === undefined || value === null) return [];
-      if (shares.includes(name) && !(value >= 0 && value < 1))
+      if (dropoutRates.includes(name) && !(value >= 0 && value < 1))
         return [`${kind}: ${name} must be at least 0 and below 1, not ${value}`];
       if (read.has(name) || common.has(name)) return [];
-      const meant = nearest(name.replaceAll('_', ''), [...read]);
+      const suggestion = nearest(name.replaceAll('_', ''), [...read]);
       const own = [...read].filter((each) => !common.has(each));
-      const hint = meant === undefined ? `it has ${own.join(', ') || 'none of its own'}` : `did you mean ${meant}?`;
+      const hint =
+        suggestion === undefined ? `it has ${own.join(', ') || 'none of its own'}` : `did you mean ${suggestion}?`;
       return [`${kind} has no setting ${name}; ${hint}`];
     });
     if (problems.length > 0) throw new TypeError(problems.join('; '));
     return layer;
   };
 
-/** `tf.layers`, whose functions refuse settings that the layer does not have. */
+/** `tf.layers` with validation of layer settings. */
 export const checkedLayers = Object.fromEntries(
-  Object.entries(layers).map(([name, make]) => [
+  Object.entries(layers).map(([name, create]) => [
     name,
-    /^[a-z]/.test(name) && name !== 'input' ? checked(name, make as Make) : make,
+    /^[a-z]/.test(name) && name !== 'input' ? checked(name, create as LayerFactory) : create,
   ]),
 ) as unknown as typeof layers;

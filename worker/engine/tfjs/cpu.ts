@@ -7,7 +7,7 @@ import { bytesPerElement, elementsOf } from '../tensor.ts';
 import type { Device } from './device.ts';
 import { KernelEngine } from './kernel-engine.ts';
 
-/** TensorFlow.js's backend in plain JavaScript, which tests compare with. It is far too slow to train with. */
+/** TensorFlow.js's pure JavaScript backend. Tests use it as a reference; it is too slow for training. */
 export async function openCpuEngine(): Promise<Engine> {
   env().set('PROD', true);
   return new KernelEngine(
@@ -25,7 +25,7 @@ class MeteredCpu extends MathBackendCPU {
     const dataId = super.write(values, shape, dtype);
     const bytes = elementsOf(shape) * bytesPerElement(dtype);
     this.counted.set(dataId, bytes);
-    this.meter.hold(bytes);
+    this.meter.allocate(bytes);
     return dataId;
   }
 
@@ -47,16 +47,17 @@ function cpuDevice(): Device {
     backend,
     meter: backend.meter,
     computes: true,
-    make: (shape, dtype, values) => backend.makeTensorInfo([...shape], dtype, values?.slice() ?? zeros(shape, dtype)),
+    allocate: (shape, dtype, values) =>
+      backend.makeTensorInfo([...shape], dtype, values?.slice() ?? zeros(shape, dtype)),
     view: (info) => contents(backend, info),
     addressOf: () => undefined,
     retain: (info) => backend.incRef(info.dataId),
     release: (info) => void backend.disposeData(info.dataId),
-    withPart: () => {
-      throw new TypeError('parts of tensors are for kernels of the wasm engine');
+    withSlice: () => {
+      throw new TypeError('tensor slices are only supported by the wasm engine');
     },
-    withFactor: (info, body) => body(info),
-    touched: () => undefined,
+    withMatmulOperand: (info, body) => body(info),
+    invalidate: () => undefined,
   };
 }
 

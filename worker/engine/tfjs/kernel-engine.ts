@@ -1,5 +1,5 @@
 import type { TensorInfo } from '@tensorflow/tfjs-core';
-import type { Place } from '../diagnostics.ts';
+import type { AddressRange } from '../diagnostics.ts';
 import { type Engine, EngineError, type EngineName } from '../engine.ts';
 import { attempt, ofType } from '../host-data.ts';
 import { type KernelCall, mapInputs } from '../kernel-call.ts';
@@ -7,7 +7,7 @@ import type { DType, Handle, HostData } from '../tensor.ts';
 import { bytesPerElement, elementsOf } from '../tensor.ts';
 import type { Transfer } from '../transfers.ts';
 import { fillUniform, type Uniform } from '../uniform.ts';
-import type { OptimizerStep, Sum } from '../updates.ts';
+import type { OptimizerStep, ReducedGradient } from '../updates.ts';
 import { type Device, floats } from './device.ts';
 import { runKernel } from './kernel-table.ts';
 import { Norms } from './norms.ts';
@@ -15,7 +15,10 @@ import { applyMean, applyUpdate } from './optimizer.ts';
 
 type Inputs = Readonly<Record<string, Handle | readonly Handle[]>>;
 
-/** An {@link Engine} that calls the kernels of a TensorFlow.js backend directly, without Tensor objects, `tidy` or a tape. */
+/**
+ * An {@link Engine} that calls the kernels of a TensorFlow.js backend directly, without Tensor objects, `tidy` or a
+ * tape.
+ */
 export class KernelEngine implements Engine {
   readonly name: EngineName;
   private readonly device: Device;
@@ -25,7 +28,7 @@ export class KernelEngine implements Engine {
   private readonly norms = new Norms();
 
   /**
-   * @param measure runs `body` on another device of the same kind, for {@link runBytes}; if possible one that does not compute
+   * @param measure runs `body` on a scratch device for {@link runBytes}, as a dry run if possible
    * @param clock monotonic milliseconds
    */
   constructor(device: Device, measure: (body: (device: Device) => void) => void, clock: () => number) {
@@ -39,14 +42,14 @@ export class KernelEngine implements Engine {
     if (data.length !== elementsOf(shape)) {
       throw new EngineError(
         'kernelFailed',
-        `${data.length} elements do not make a tensor of shape [${shape.join(', ')}]`,
+        `${data.length} elements do not match a tensor of shape [${shape.join(', ')}]`,
       );
     }
-    return attempt('upload', () => handleOf(this.device.make(shape, dtype, ofType(data, dtype))));
+    return attempt('upload', () => handleOf(this.device.allocate(shape, dtype, ofType(data, dtype))));
   }
 
   uniform(shape: readonly number[], uniform: Uniform): Handle {
-    const handle = attempt('uniform', () => handleOf(this.device.make(shape, 'float32')));
+    const handle = attempt('uniform', () => handleOf(this.device.allocate(shape, 'float32')));
     fillUniform(uniform, floats(this.device, infoOf(handle)));
     return handle;
   }
@@ -66,36 +69,36 @@ export class KernelEngine implements Engine {
   }
 
   send(handle: Handle, target: Float32Array, first = 0): Transfer {
-    refusePart(handle, first, target.length);
+    checkSliceBounds(handle, first, target.length);
     target.set(this.partOf(handle, first, target.length));
     return 0;
   }
 
   empty(elements: number): Handle {
-    return attempt('empty', () => handleOf(this.device.make([elements], 'float32')));
+    return attempt('empty', () => handleOf(this.device.allocate([elements], 'float32')));
   }
 
   update(
     variable: Handle,
     slots: readonly Handle[],
-    sum: Sum,
+    reduced: ReducedGradient,
     scale: number,
     step: OptimizerStep,
     _tag: number,
     first = 0,
   ): boolean {
-    const numbers = this.numbersOf(sum);
+    const numbers = this.numbersOf(reduced);
     const views = slots.map((slot) => this.partOf(slot, first, numbers.length));
     const target = this.partOf(variable, first, numbers.length);
     const finite = applyUpdate(target, views, numbers, scale, step, this.norms);
-    this.device.touched(infoOf(variable));
+    this.device.invalidate(infoOf(variable));
     return finite;
   }
 
-  average(variable: Handle, sum: Sum, scale: number, _tag: number, first = 0): boolean {
-    const numbers = this.numbersOf(sum);
+  average(variable: Handle, reduced: ReducedGradient, scale: number, _tag: number, first = 0): boolean {
+    const numbers = this.numbersOf(reduced);
     const finite = applyMean(this.partOf(variable, first, numbers.length), numbers, scale);
-    this.device.touched(infoOf(variable));
+    this.device.invalidate(infoOf(variable));
     return finite;
   }
 
@@ -103,7 +106,7 @@ export class KernelEngine implements Engine {
     return undefined;
   }
 
-  placeOf(handle: Handle): Place | undefined {
+  addressRangeOf(handle: Handle): AddressRange | undefined {
     const address = this.device.addressOf(infoOf(handle));
     return address === undefined
       ? undefined
@@ -128,7 +131,7 @@ export class KernelEngine implements Engine {
 
   between(from: number, to: number): number {
     const [start, end] = [this.marks[from], this.marks[to]];
-    if (start === undefined || end === undefined) throw new EngineError('kernelFailed', 'there is no such mark');
+    if (start === undefined || end === undefined) throw new EngineError('kernelFailed', 'unknown timing mark');
     return end - start;
   }
 
@@ -139,13 +142,13 @@ export class KernelEngine implements Engine {
   runBytes(node: KernelCall, shapes: (id: number) => { shape: readonly number[]; dtype: DType }): number {
     let bytes = 0;
     this.measure((device) => {
-      const made = new Map<number, TensorInfo>();
+      const allocated = new Map<number, TensorInfo>();
       const infoFor = (id: number): TensorInfo => {
-        const known = made.get(id);
+        const known = allocated.get(id);
         if (known !== undefined) return known;
         const { shape, dtype } = shapes(id);
-        const info = device.make(shape, dtype);
-        made.set(id, info);
+        const info = device.allocate(shape, dtype);
+        allocated.set(id, info);
         return info;
       };
       const inputs = mapInputs(node, infoFor);
@@ -157,10 +160,10 @@ export class KernelEngine implements Engine {
     return bytes;
   }
 
-  private numbersOf(sum: Sum): Float32Array {
-    if (sum instanceof Float32Array) return sum;
-    if (!('handle' in sum)) return floats(this.device, infoOf(sum));
-    return this.partOf(sum.handle, sum.offset, sum.length);
+  private numbersOf(reduced: ReducedGradient): Float32Array {
+    if (reduced instanceof Float32Array) return reduced;
+    if (!('handle' in reduced)) return floats(this.device, infoOf(reduced));
+    return this.partOf(reduced.handle, reduced.offset, reduced.length);
   }
 
   private partOf(handle: Handle, first: number, length: number): Float32Array {
@@ -168,7 +171,7 @@ export class KernelEngine implements Engine {
   }
 
   dispose(): void {
-    // Each buffer goes with its last handle, and all engines of a process share the backend.
+    // Nothing to release: buffers are freed with their last handle, and the backend is shared by the process.
   }
 }
 
@@ -189,7 +192,7 @@ function infosOf(inputs: Inputs): Record<string, TensorInfo | TensorInfo[]> {
   return infos;
 }
 
-function refusePart({ shape, dtype }: Handle, first: number, length: number): void {
+function checkSliceBounds({ shape, dtype }: Handle, first: number, length: number): void {
   if (dtype === 'float32' && first >= 0 && first + length <= elementsOf(shape)) return;
-  throw new EngineError('kernelFailed', `a tensor has no ${length} floats from ${first} on`);
+  throw new EngineError('kernelFailed', `cannot read ${length} float32 elements at offset ${first} of this tensor`);
 }

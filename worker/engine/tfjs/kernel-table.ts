@@ -7,9 +7,9 @@ import { leanKernels } from './lean-kernels/table.ts';
 import { nodeBackendName } from './node-package.ts';
 import { cast, expandDims, identity, reshape } from './wasm-kernels/alias.ts';
 import { avgPoolGrad } from './wasm-kernels/avg-pool-grad.ts';
-import { refusedKernels, wasmKernels } from './wasm-kernels/table.ts';
+import { unsupportedKernels, wasmKernels } from './wasm-kernels/table.ts';
 
-const own: Record<Device['name'], ReadonlyMap<string, Kernel>> = {
+const custom: Record<Device['name'], ReadonlyMap<string, Kernel>> = {
   wasm: new Map([...wasmKernels, ...leanKernels]),
   cpu: new Map([['AvgPoolGrad', avgPoolGrad], ...leanKernels]),
   node: new Map([
@@ -22,12 +22,12 @@ const own: Record<Device['name'], ReadonlyMap<string, Kernel>> = {
   ]),
 };
 
-/** Names of all our own kernels for the WASM engine. */
-export const ownWasmKernels: readonly string[] = [...own.wasm.keys()];
+/** Names of the WASM engine's custom kernels. */
+export const customWasmKernels: readonly string[] = [...custom.wasm.keys()];
 
 /**
- * Runs a kernel: our own if there is one, otherwise that of TensorFlow.js. Throws {@link EngineError} `kernelMissing` if there is neither, or if
- * TensorFlow.js's is known to be wrong.
+ * Runs the custom kernel `name` if there is one, otherwise the stock kernel.
+ * @throws {@link EngineError} `kernelMissing` if neither exists or the stock kernel is known to be incorrect.
  */
 export function runKernel(
   device: Device,
@@ -35,14 +35,14 @@ export function runKernel(
   inputs: KernelInputs,
   attrs: KernelAttrs,
 ): TensorInfo | TensorInfo[] {
-  const kernel = own[device.name].get(name);
+  const kernel = custom[device.name].get(name);
   const context = { device, call: callStock };
   return kernel === undefined ? callStock(device, name, inputs, attrs) : kernel(context, inputs, attrs);
 }
 
 function callStock(device: Device, name: string, inputs: KernelInputs, attrs: KernelAttrs): TensorInfo | TensorInfo[] {
-  const refusal = device.name === 'wasm' ? refusedKernels.get(name) : undefined;
-  if (refusal !== undefined) throw new EngineError('kernelMissing', refusal);
+  const unsupported = device.name === 'wasm' ? unsupportedKernels.get(name) : undefined;
+  if (unsupported !== undefined) throw new EngineError('kernelMissing', unsupported);
   const stock = getKernel(name, device.name === 'node' ? nodeBackendName : device.name);
   if (stock === undefined) {
     throw new EngineError('kernelMissing', `the ${device.name} engine has no ${name}; write the model without it`);
@@ -51,5 +51,5 @@ function callStock(device: Device, name: string, inputs: KernelInputs, attrs: Ke
     const passed = (given['tensors'] ?? given) as never;
     return stock.kernelFunc({ inputs: passed, attrs: attrs as NamedAttrMap, backend: device.backend });
   };
-  return device.give === undefined ? call(inputs) : device.give(inputs, call);
+  return device.adaptInputs === undefined ? call(inputs) : device.adaptInputs(inputs, call);
 }

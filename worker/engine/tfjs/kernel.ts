@@ -4,11 +4,11 @@ import type { Device, KernelInputs } from './device.ts';
 
 export interface KernelContext {
   device: Device;
-  /** Runs TensorFlow.js's own kernel of that name. */
+  /** Runs a stock TensorFlow.js kernel. */
   call: (device: Device, name: string, inputs: KernelInputs, attrs: KernelAttrs) => TensorInfo | TensorInfo[];
 }
 
-/** Returns new tensors, or an input with one more reference. Does not change its inputs, and releases everything else that it allocates. */
+/** Returns new tensors or a retained input. Must not modify its inputs, and must release its temporaries. */
 export type Kernel = (context: KernelContext, inputs: KernelInputs, attrs: KernelAttrs) => TensorInfo | TensorInfo[];
 
 /** The input `name`. Throws TypeError if it is missing. */
@@ -18,7 +18,7 @@ export function input(inputs: KernelInputs, name: string): TensorInfo {
   return tensor as TensorInfo;
 }
 
-/** Runs a kernel of TensorFlow.js that has one output. */
+/** Runs a stock TensorFlow.js kernel with one output. */
 export function call(context: KernelContext, name: string, inputs: KernelInputs, attrs: KernelAttrs): TensorInfo {
   const result = context.call(context.device, name, inputs, attrs);
   return Array.isArray(result) ? (result[0] as TensorInfo) : result;

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import type { BackendWasm } from '@tensorflow/tfjs-backend-wasm';
 import { MeteredWasm } from './metered-wasm.ts';
 
-/** Takes the place of the WASM module. Returns `addresses` one after another, and writes down what is written where. */
+/** A fake WASM module that allocates `addresses` in order and records heap writes. */
 function moduleWith(addresses: number[]) {
   const writes: [number[], number][] = [];
   const nothing = () => undefined;
@@ -21,7 +21,7 @@ function moduleWith(addresses: number[]) {
 }
 
 describe('MeteredWasm', () => {
-  it('writes values where the module says, and counts them', () => {
+  it('writes values at the allocated address and counts their bytes', () => {
     const { wasm, writes } = moduleWith([64]);
     const backend = new MeteredWasm(wasm);
     backend.write(Int32Array.of(0, 1, 2).subarray(1), [2], 'int32');
@@ -29,7 +29,7 @@ describe('MeteredWasm', () => {
     assert.equal(backend.meter.live, 8);
   });
 
-  it('writes nothing and holds nothing where there is no memory left, and goes on', () => {
+  it('throws on out of memory without writing or leaking, and stays usable', () => {
     const { wasm, writes } = moduleWith([64, 0, 128]);
     const backend = new MeteredWasm(wasm);
     backend.write(new Float32Array(1), [1], 'float32');

@@ -14,10 +14,10 @@ interface Buffer {
   refCount: number;
 }
 
-/** Ids of tensors inside the WASM module. All backends of a process share the module, so they share these numbers. */
+/** Next tensor id in the WASM module. Global because all backends in a process share the module. */
 let nextId = 1;
 
-/** TensorFlow.js's WASM backend, which also counts the bytes of every buffer, including those that kernels hold only while they run. */
+/** TensorFlow.js's WASM backend with byte accounting for every buffer, including kernel temporaries. */
 export class MeteredWasm extends BackendWasm {
   readonly meter = new ByteMeter();
   private readonly counted = new Map<DataId, number>();
@@ -43,7 +43,7 @@ export class MeteredWasm extends BackendWasm {
     const bytes = elementsOf(shape) * bytesPerElement(dtype);
     const { memoryOffset } = this.bufferOf({ dataId });
     if (memoryOffset === 0 && bytes > 0) {
-      // 0 means that the memory is full. TensorFlow.js would take it for an address and write there.
+      // malloc failed. TensorFlow.js would write to the null pointer.
       super.disposeData(dataId, true);
       throw new RangeError(`allocation failed: ${bytes} bytes beside ${this.meter.live} in WebAssembly's memory`);
     }
@@ -53,7 +53,7 @@ export class MeteredWasm extends BackendWasm {
       heap.set(new Uint8Array(buffer, byteOffset, bytes), memoryOffset);
     }
     this.counted.set(dataId, bytes);
-    this.meter.hold(bytes);
+    this.meter.allocate(bytes);
   }
 
   override disposeData(dataId: DataId, force = false): boolean {
@@ -71,7 +71,7 @@ export class MeteredWasm extends BackendWasm {
     return this.bufferOf(info).memoryOffset;
   }
 
-  /** Gives the tensor a new id. XNNPACK keeps a packed copy of weights under the old one, and now packs them again. */
+  /** Assigns a new tensor id, which invalidates XNNPACK's cached copy of the packed weights. */
   renew(info: TensorInfo): void {
     const buffer = this.bufferOf(info);
     this.wasm.tfjs.disposeData(buffer.id);
@@ -79,13 +79,13 @@ export class MeteredWasm extends BackendWasm {
     this.wasm.tfjs.registerTensor(buffer.id, elementsOf(buffer.shape), buffer.memoryOffset);
   }
 
-  /** Whether the last two axes of `info` are those that its buffer was made with. */
-  isAsMade(info: TensorInfo): boolean {
+  /** Whether the last two dimensions match those that the buffer was allocated with. */
+  hasAllocatedShape(info: TensorInfo): boolean {
     return this.bufferOf(info).shape.slice(-2).join() === info.shape.slice(-2).join();
   }
 
-  /** See {@link Device.withPart}. */
-  withPart<T>(info: TensorInfo, start: number, shape: readonly number[], body: (part: TensorInfo) => T): T {
+  /** See {@link Device.withSlice}. */
+  withSlice<T>(info: TensorInfo, start: number, shape: readonly number[], body: (part: TensorInfo) => T): T {
     const offset = this.bufferOf(info).memoryOffset + start * bytesPerElement(info.dtype);
     const part = this.makeOutput([...shape], info.dtype, offset);
     try {

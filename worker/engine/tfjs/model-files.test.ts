@@ -6,31 +6,31 @@ import { pathToFileURL } from 'node:url';
 import './cpu.ts';
 import { tf } from '../tf.ts';
 
-describe('a model that a program loads from its files', () => {
-  let folder: string;
+describe('tf.loadLayersModel', () => {
+  let directory: string;
   before(async () => {
-    tf.env().set('PROD', true); // prints nothing
+    tf.env().set('PROD', true); // silence warnings
     await tf.setBackend('cpu');
-    folder = await mkdtemp(path.join(tmpdir(), 'hayate-model-'));
+    directory = await mkdtemp(path.join(tmpdir(), 'hayate-model-'));
     const config = { name: 'dense', units: 1, batch_input_shape: [null, 2] };
     const topology = { class_name: 'Sequential', config: { name: 'all', layers: [{ class_name: 'Dense', config }] } };
     const manifest = [
       { paths: ['a.bin'], weights: [{ name: 'dense/kernel', shape: [2, 1], dtype: 'float32' }] },
       { paths: ['b.bin'], weights: [{ name: 'dense/bias', shape: [1], dtype: 'float32' }] },
     ];
-    await writeFile(path.join(folder, 'a.bin'), Float32Array.of(2, 3));
-    await writeFile(path.join(folder, 'b.bin'), Float32Array.of(0.5));
+    await writeFile(path.join(directory, 'a.bin'), Float32Array.of(2, 3));
+    await writeFile(path.join(directory, 'b.bin'), Float32Array.of(0.5));
     for (const version of ['2.15.0', '3.5.0']) {
       const modelTopology = { keras_version: version, model_config: topology };
       const text = JSON.stringify({ modelTopology, weightsManifest: manifest });
-      await writeFile(path.join(folder, `${version}.json`), text);
+      await writeFile(path.join(directory, `${version}.json`), text);
     }
   });
-  after(() => rm(folder, { recursive: true }));
+  after(() => rm(directory, { recursive: true }));
 
-  const load = (name: string) => tf.loadLayersModel(pathToFileURL(path.join(folder, name)).href);
+  const load = (name: string) => tf.loadLayersModel(pathToFileURL(path.join(directory, name)).href);
 
-  it('has its layers and weights', async () => {
+  it('loads layers and weights from a file URL', async () => {
     const { weights } = await load('2.15.0.json');
     assert.deepEqual(
       weights.map((weight) => [...weight.read().dataSync()]),
@@ -38,11 +38,11 @@ describe('a model that a program loads from its files', () => {
     );
   });
 
-  it('is refused with what to write where it has no URL, or is of Keras 3', async () => {
+  it('rejects relative URLs and Keras 3 models with advice', async () => {
     await assert.rejects(
       tf.loadLayersModel('file://./model.json'),
       /write new URL\('\.\/model\.json', import\.meta\.url\)/,
     );
-    await assert.rejects(load('3.5.0.json'), /Keras 3\.5\.0 made .* take the weights by initialWeights/);
+    await assert.rejects(load('3.5.0.json'), /Keras 3\.5\.0 saved .* load the weights with initialWeights/);
   });
 });

@@ -4,29 +4,32 @@ import util from 'node:util';
 import { engine, findBackend, type KernelBackend, version_core } from '@tensorflow/tfjs-core';
 import { EngineError } from '../engine.ts';
 
-/** The name under which TensorFlow.js's Node packages register their backend and its kernels. */
+/** The backend name that tfjs-node registers. */
 export const nodeBackendName = 'tensorflow';
 
 const packages = ['@tensorflow/tfjs-node-gpu', '@tensorflow/tfjs-node'];
 
 /**
- * The backend of TensorFlow.js's Node package, which must be installed beside Hayate or in the current folder. Throws EngineError
- * `engineMissing` if it is not, or cannot be loaded.
+ * Returns the tfjs-node backend. The package must be installed next to Hayate or in the working directory.
+ * @throws EngineError `engineMissing` if it is missing or fails to load.
  */
 export function nodeBackend(): KernelBackend {
   const registered = findBackend(nodeBackendName) as KernelBackend | null;
   if (registered !== null) return registered;
   const { backendName, backendInstance } = current();
-  restoreRemoved();
+  polyfillNodeUtil();
   const name = loadPackage();
-  Object.assign(current(), { backendName, backendInstance }); // the package has made its own backend the current one
+  Object.assign(current(), { backendName, backendInstance }); // loading the package switched backends
   const backend = findBackend(nodeBackendName) as KernelBackend | null;
   if (backend !== null) return backend;
   const install = `npm install ${name}@${version_core}`;
-  throw new EngineError('engineMissing', `${name} brings a TensorFlow.js of its own; ${install} in Hayate's folder`);
+  throw new EngineError(
+    'engineMissing',
+    `${name} uses a separate copy of TensorFlow.js; run ${install} in Hayate's directory`,
+  );
 }
 
-/** Runs `body` with `backend` as TensorFlow.js's current one: kernels of the Node package call ops of TensorFlow.js. */
+/** Runs `body` with `backend` active, because tfjs-node kernels call back into TensorFlow.js ops. */
 export function onNodeBackend<T>(backend: KernelBackend, body: () => T): T {
   const { backendName, backendInstance } = current();
   Object.assign(current(), { backendName: nodeBackendName, backendInstance: backend });
@@ -37,8 +40,8 @@ export function onNodeBackend<T>(backend: KernelBackend, body: () => T): T {
   }
 }
 
-/** Functions that the Node package calls and that Node 23 has removed. */
-export function restoreRemoved(): void {
+/** Polyfills the node:util functions that tfjs-node calls and that Node 23 removed. */
+export function polyfillNodeUtil(): void {
   const old = util as unknown as Record<string, (value: unknown) => boolean>;
   old['isNullOrUndefined'] ??= (value) => value === null || value === undefined;
   old['isArray'] ??= Array.isArray;
@@ -69,7 +72,7 @@ function loadPackage(): string {
   );
 }
 
-/** TensorFlow.js's current backend. Its setBackend would go through all kernels each time. */
+/** Direct access to the active backend. setBackend would iterate over all kernels on every switch. */
 function current(): { backendName: string; backendInstance: KernelBackend } {
   return engine() as unknown as { backendName: string; backendInstance: KernelBackend };
 }

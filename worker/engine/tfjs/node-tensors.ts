@@ -2,10 +2,10 @@ import { type DataId, DataStorage, engine, type KernelBackend } from '@tensorflo
 import { ByteMeter } from '../byte-meter.ts';
 import { bytesPerElement, elementsOf, type HostData } from '../tensor.ts';
 
-/** What the backend of TensorFlow.js's Node package knows of a tensor. It lies on the host in `values`, or in TensorFlow under `id`. */
+/** tfjs-node's record of a tensor. The data is either in `values` on the host, or in TensorFlow under `id`. */
 export interface NodeTensor {
   shape: number[];
-  /** TensorFlow's number of the element type. */
+  /** A TF_DataType value. */
   dtype: number;
   values: HostData | null;
   id: number;
@@ -14,7 +14,7 @@ export interface NodeTensor {
 
 const typeNames: Readonly<Record<number, string>> = { 10: 'bool' };
 
-/** Takes the place of the backend's own list of tensors, and counts their bytes. */
+/** Replaces the backend's tensor map to add byte accounting. */
 export class NodeTensors extends DataStorage<NodeTensor> {
   meter = new ByteMeter();
   readonly #held = new Map<DataId, { meter: ByteMeter; bytes: number }>();
@@ -27,7 +27,7 @@ export class NodeTensors extends DataStorage<NodeTensor> {
     super.set(dataId, tensor);
     const bytes = elementsOf(tensor.shape) * bytesPerElement(typeNames[tensor.dtype] ?? '');
     this.#held.set(dataId, { meter: this.meter, bytes });
-    this.meter.hold(bytes);
+    this.meter.allocate(bytes);
   }
 
   override delete(dataId: DataId): boolean {
@@ -37,8 +37,8 @@ export class NodeTensors extends DataStorage<NodeTensor> {
     return super.delete(dataId);
   }
 
-  /** Runs `body`. Another meter counts the tensors that it makes. */
-  apart<T>(body: () => T, own = new ByteMeter()): T {
+  /** Runs `body` and counts its allocations on a separate meter. */
+  withMeter<T>(body: () => T, own = new ByteMeter()): T {
     const { meter } = this;
     this.meter = own;
     try {

@@ -7,15 +7,16 @@ import { KernelEngine } from './kernel-engine.ts';
 import { nodeBackend, onNodeBackend } from './node-package.ts';
 import { NodeTensors } from './node-tensors.ts';
 
-/** What is used of the Node package's backend. */
+/** The subset of the tfjs-node backend used here. */
 interface NodeBackend extends KernelBackend {
   tensorMap: unknown;
   binding: { deleteTensor(id: number): void };
 }
 
 /**
- * The backend of TensorFlow.js's Node package, for people who have that installed. Our own kernels compute in JavaScript there, so `native` is
- * faster. All engines of a process share one backend and its count of bytes. Throws EngineError `engineMissing` if there is no such package.
+ * Opens an engine on an existing tfjs-node installation. Custom kernels run in JavaScript here, so `native` is faster.
+ * All engines in a process share one backend and byte counter.
+ * @throws EngineError `engineMissing` if the package is not installed.
  */
 export async function openNodeEngine(): Promise<Engine> {
   const backend = nodeBackend() as NodeBackend;
@@ -25,14 +26,14 @@ export async function openNodeEngine(): Promise<Engine> {
   const device = nodeDevice(backend, tensors);
   const measure = (body: (on: Device) => void) => {
     const meter = new ByteMeter();
-    tensors.apart(() => body(device), meter);
+    tensors.withMeter(() => body(device), meter);
     for (const dataId of tensors.of(meter)) backend.disposeData(dataId, true);
   };
   return new KernelEngine(device, measure, () => performance.now());
 }
 
 function nodeDevice(backend: NodeBackend, tensors: NodeTensors): Device {
-  const make: Device['make'] = (shape, dtype, values) => {
+  const allocate: Device['allocate'] = (shape, dtype, values) => {
     const dataId = backend.write(values?.slice() ?? zeros(elementsOf(shape), dtype), [...shape], dtype);
     return { dataId, shape: [...shape], dtype };
   };
@@ -43,25 +44,25 @@ function nodeDevice(backend: NodeBackend, tensors: NodeTensors): Device {
       return tensors.meter;
     },
     computes: true,
-    make,
+    allocate,
     view: (info) => onHost(backend, tensors, info),
     addressOf: () => undefined,
     retain: (info) => backend.incRef(info.dataId),
     release: (info) => void backend.disposeData(info.dataId),
-    withPart: () => {
-      throw new TypeError('parts of tensors are for kernels of the wasm engine');
+    withSlice: () => {
+      throw new TypeError('tensor slices are only supported by the wasm engine');
     },
-    withFactor: (info, body) => body(info),
-    touched: () => undefined,
-    give: (inputs, kernel) => onNodeBackend(backend, () => give(backend, tensors, inputs, kernel)),
+    withMatmulOperand: (info, body) => body(info),
+    invalidate: () => undefined,
+    adaptInputs: (inputs, kernel) => onNodeBackend(backend, () => adaptInputs(backend, tensors, inputs, kernel)),
   };
 }
 
 /**
- * Runs a kernel of the package. It wants Tensor objects, but uses the shape that TensorFlow has stored, not that of the object. So a tensor that
- * shares its buffer with one of another shape is reshaped first.
+ * Calls a tfjs-node kernel. These take Tensor objects but use the shape stored in TensorFlow, so aliases with a
+ * different shape are reshaped first.
  */
-function give<T>(
+function adaptInputs<T>(
   backend: NodeBackend,
   tensors: NodeTensors,
   inputs: KernelInputs,
@@ -71,7 +72,7 @@ function give<T>(
   const tensorOf = (info: TensorInfo): TensorInfo => {
     const tensor = engine().makeTensorFromTensorInfo(info);
     if (tensors.get(info.dataId).shape.join() === info.shape.join()) return tensor;
-    const reshaped = tensors.apart(() => reshape(tensor, info.shape));
+    const reshaped = tensors.withMeter(() => reshape(tensor, info.shape));
     temporary.push(reshaped);
     return reshaped;
   };

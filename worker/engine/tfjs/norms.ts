@@ -1,9 +1,9 @@
-/** A GPU adds the squares of a block with this many threads, each a sum of its own. Here the same sums are made one after another. */
+/** Threads per block in the GPU reduction. The CPU computes the same partial sums sequentially. */
 const lanes = 256;
 
 /**
- * Sums of squares, for updates that need a norm. All engines add in the same order, within a block and from block to block, so they get the same
- * bits.
+ * Squared norms for gradient clipping and LAMB. All engines sum in the same order, within and across blocks, so their
+ * results are bitwise identical.
  */
 export class Norms {
   gradient = 0;
@@ -30,8 +30,8 @@ export class Norms {
   }
 }
 
-/** The factor that brings the norm of a gradient down to `most`, or 1. `squares` is the sum of the gradient's squares. */
-export function factorOf(squares: number, most: number): number {
+/** Returns the factor, at most 1, that clips a gradient with the squared norm `squares` to `maxNorm`. */
+export function clipFactor(squares: number, maxNorm: number): number {
   const norm = Math.sqrt(squares);
-  return norm > most ? most / norm : 1;
+  return norm > maxNorm ? maxNorm / norm : 1;
 }

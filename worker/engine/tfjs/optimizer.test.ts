@@ -27,7 +27,7 @@ const cases = {
   },
   'centred rmsprop with momentum': {
     ours: () => ({ kind: 'rmsprop', learningRate: 0.1, decay: 0.9, momentum: 0.9, centered: true, epsilon: 0.01 }),
-    // TensorFlow.js subtracts epsilon from the variance, where Keras adds it.
+    // TensorFlow.js subtracts epsilon from the variance, whereas Keras adds it.
     stock: () => tf.train.rmsprop(0.1, 0.9, 0.9, -0.01, true),
   },
   adagrad: {
@@ -42,7 +42,7 @@ describe('applyUpdate', () => {
   });
 
   for (const [name, { ours, stock }] of Object.entries(cases)) {
-    it(`follows TensorFlow.js's ${name} for ten steps`, () => {
+    it(`matches TensorFlow.js's ${name} for ten steps`, () => {
       const random = generator(3);
       const start = Float32Array.from({ length: 6 }, () => random() - 0.5);
       const variable = tf.variable(tf.tensor(start));
@@ -55,7 +55,7 @@ describe('applyUpdate', () => {
         optimizer.applyGradients([{ name: variable.name, tensor: tf.tensor(gradient) }]);
         assert.equal(applyUpdate(weights, slots, four, 0.25, ours(step)), true);
       }
-      // TensorFlow.js computes 1 − beta^step in float32, which leaves it about four digits in the first steps.
+      // TensorFlow.js computes 1 − beta^step in float32, which is accurate to only about four digits in early steps.
       variable.dataSync().forEach((expected, at) => {
         assert.ok(Math.abs(weights[at]! - expected) < 1e-5, `${weights[at]} is not ${expected}`);
       });
@@ -68,16 +68,16 @@ describe('applyUpdate', () => {
       assert.ok(Math.abs(value - expected[at]!) < 1e-6, `${value} is not ${expected[at]}`),
     );
 
-  it('limits a gradient by its norm, then each element, and only then adds the L2 penalty', () => {
+  it('clips by norm, then by value, then adds the L2 penalty', () => {
     const [variable, norms] = [Float32Array.of(1, 2), new Norms()];
-    const sum = Float32Array.of(60, 80); // times 0.1: a norm of 10
+    const sum = Float32Array.of(60, 80); // the norm is 10 after scaling by 0.1
     applyUpdate(variable, [], sum, 0.1, { kind: 'gradientNorm', starts: true }, norms);
     const limits = { clipNorm: 1, clipValue: 0.7, l2: 0.1 };
     applyUpdate(variable, [], sum, 0.1, { kind: 'sgd', learningRate: 1, ...limits }, norms);
     near(variable, [1 - 0.6 - 0.1, 2 - 0.7 - 0.2]);
   });
 
-  it('measures norms of more than one tensor, in any number of blocks', () => {
+  it('accumulates a norm across tensors and blocks', () => {
     const norms = new Norms();
     for (const [at, length] of [3, 4096, 9001].entries()) {
       const ones = new Float32Array(length).fill(1);
@@ -86,7 +86,7 @@ describe('applyUpdate', () => {
     assert.equal(norms.gradient, 4 * (3 + 4096 + 9001));
   });
 
-  it('decays beside the gradient with adamw: the first step is the rate, whatever the gradient', () => {
+  it('decouples weight decay from the gradient in adamw', () => {
     const variable = Float32Array.of(1, -2);
     const settings = { learningRate: 0.1, beta1: 0.9, beta2: 0.999, epsilon: 0, step: 1, weightDecay: 0.5 };
     const slots = [new Float32Array(2), new Float32Array(2)];
@@ -94,12 +94,12 @@ describe('applyUpdate', () => {
     near(variable, [0.95 - 0.1, -1.9 - 0.1]);
   });
 
-  it('moves by the share of its norm that the rate says with lamb', () => {
+  it('scales the lamb update to the learning rate times the weight norm', () => {
     const [variable, norms] = [Float32Array.of(3, 4), new Norms()];
     const settings = { learningRate: 0.1, beta1: 0.9, beta2: 0.999, epsilon: 0, step: 1, weightDecay: 0 };
     const slots = [new Float32Array(2), new Float32Array(2)];
     applyUpdate(variable, slots, Float32Array.of(7, -0.01), 1, { kind: 'lambNorms', starts: true, ...settings }, norms);
     applyUpdate(variable, slots, Float32Array.of(7, -0.01), 1, { kind: 'lamb', ...settings }, norms);
-    near(variable, [3 - 0.5 / Math.SQRT2, 4 + 0.5 / Math.SQRT2]); // a change of [1, -1], whose norm becomes 0.1 × 5
+    near(variable, [3 - 0.5 / Math.SQRT2, 4 + 0.5 / Math.SQRT2]); // the update [1, -1], scaled to norm 0.1 × 5
   });
 });

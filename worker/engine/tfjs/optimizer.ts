@@ -1,20 +1,20 @@
 import type { OptimizerStep } from '../updates.ts';
-import { factorOf, Norms } from './norms.ts';
+import { clipFactor, Norms } from './norms.ts';
 
 type Numbers = Float32Array | Float64Array;
 type StepOf<K extends OptimizerStep['kind']> = Extract<OptimizerStep, { kind: K }>;
 
-/** Elements of a block. The same as in native/addon/gpu/kernels/kernels.h, or sums of squares would have other bits. */
+/** Must match native/addon/gpu/kernels/kernels.h for norms to be bitwise identical. */
 const blockElements = 4096;
 
 /**
- * See `Updates.update`. Computes in float64, and gets the same bits as native/addon/gpu/kernels/formulas.cu. Returns false if the gradient
- * holds a NaN or an infinity.
+ * See `Updates.update`. Computes in float64 and matches native/addon/gpu/kernels/formulas.cu bitwise. Returns false for
+ * a non-finite gradient.
  */
 export function applyUpdate(
   variable: Float32Array,
   slots: readonly Float32Array[],
-  sum: Float32Array,
+  reduced: Float32Array,
   scale: number,
   step: OptimizerStep,
   norms: Norms = new Norms(),
@@ -24,37 +24,37 @@ export function applyUpdate(
   if (step.kind === 'lamb') return lamb(variable, slots, step, norms);
   const { clipNorm, clipValue, l2, weightDecay } = step;
   if (!measures && (clipNorm ?? clipValue ?? l2 ?? weightDecay) === undefined) {
-    return formula(variable, slots, sum, scale, step, norms);
+    return formula(variable, slots, reduced, scale, step, norms);
   }
-  const factor = clipNorm === undefined ? 1 : factorOf(norms.gradient, clipNorm);
+  const factor = clipNorm === undefined ? 1 : clipFactor(norms.gradient, clipNorm);
   const prepared = new Float64Array(Math.min(blockElements, variable.length));
   let finite = true;
   for (let first = 0; first < variable.length; first += blockElements) {
     const part = (whole: Float32Array) => whole.subarray(first, first + blockElements);
     const own = part(variable);
     const gradient = prepared.subarray(0, own.length);
-    finite = prepare(gradient, own, part(sum), scale, factor, step) && finite;
+    finite = prepare(gradient, own, part(reduced), scale, factor, step) && finite;
     formula(own, slots.map(part), gradient, 1, step, norms);
   }
   return finite;
 }
 
-/** `variable` becomes `sum` × `scale`. Returns false if that holds a NaN or an infinity. */
-export function applyMean(variable: Float32Array, sum: Float32Array, scale: number): boolean {
+/** Sets `variable` to `reduced` × `scale`. Returns false if the result is not finite. */
+export function applyMean(variable: Float32Array, reduced: Float32Array, scale: number): boolean {
   let check = 0;
   for (let i = 0; i < variable.length; i++) {
-    const mean = (sum[i] as number) * scale;
+    const mean = (reduced[i] as number) * scale;
     check += mean - mean;
     variable[i] = mean;
   }
   return check === 0;
 }
 
-/** Clips the gradient and applies l2 and weight decay. Writes the gradient for the formula to `target`. */
+/** Applies clipping, L2 and weight decay, and writes the resulting gradient to `target`. */
 function prepare(
   target: Float64Array,
   variable: Float32Array,
-  sum: Float32Array,
+  reduced: Float32Array,
   scale: number,
   factor: number,
   step: OptimizerStep,
@@ -65,7 +65,7 @@ function prepare(
   let check = 0;
   for (let i = 0; i < target.length; i++) {
     const own = variable[i] as number;
-    const gradient = (sum[i] as number) * scale;
+    const gradient = (reduced[i] as number) * scale;
     check += gradient - gradient;
     target[i] = Math.max(-clipValue, Math.min(clipValue, gradient * factor)) + l2 * own;
     if (kept !== 1) variable[i] = own * kept;
@@ -104,10 +104,10 @@ function formula(
   }
 }
 
-function sgd(variable: Float32Array, sum: Numbers, scale: number, rate: number): boolean {
+function sgd(variable: Float32Array, reduced: Numbers, scale: number, rate: number): boolean {
   let check = 0;
   for (let i = 0; i < variable.length; i++) {
-    const gradient = (sum[i] as number) * scale;
+    const gradient = (reduced[i] as number) * scale;
     check += gradient - gradient;
     variable[i] = (variable[i] as number) - rate * gradient;
   }
@@ -117,13 +117,13 @@ function sgd(variable: Float32Array, sum: Numbers, scale: number, rate: number):
 function momentum(
   variable: Float32Array,
   velocity: Float32Array,
-  sum: Numbers,
+  reduced: Numbers,
   scale: number,
   { learningRate, momentum, nesterov }: StepOf<'momentum'>,
 ): boolean {
   let check = 0;
   for (let i = 0; i < variable.length; i++) {
-    const gradient = (sum[i] as number) * scale;
+    const gradient = (reduced[i] as number) * scale;
     check += gradient - gradient;
     const next = momentum * (velocity[i] as number) + gradient;
     velocity[i] = next;
@@ -133,13 +133,13 @@ function momentum(
 }
 
 /**
- * As TensorFlow.js has it, except when it is centered. Then epsilon is added to the variance, as Keras does. TensorFlow.js subtracts it,
- * which turns a weight into NaN if its gradient stays 0.
+ * Matches TensorFlow.js, except that the centered variant adds epsilon to the variance, like Keras. TensorFlow.js
+ * subtracts it, which yields NaN for a weight whose gradient stays 0.
  */
 function rmsprop(
   variable: Float32Array,
   [squares, ...others]: readonly Float32Array[],
-  sum: Numbers,
+  reduced: Numbers,
   scale: number,
   { learningRate, decay, momentum, centered, epsilon }: StepOf<'rmsprop'>,
 ): boolean {
@@ -147,7 +147,7 @@ function rmsprop(
   const velocity = momentum > 0 ? others.at(-1) : undefined;
   let check = 0;
   for (let i = 0; i < variable.length; i++) {
-    const gradient = (sum[i] as number) * scale;
+    const gradient = (reduced[i] as number) * scale;
     check += gradient - gradient;
     let spread = decay * (squares?.[i] as number) + (1 - decay) * gradient * gradient;
     (squares as Float32Array)[i] = spread;
@@ -169,13 +169,13 @@ function rmsprop(
 function adagrad(
   variable: Float32Array,
   squares: Float32Array,
-  sum: Numbers,
+  reduced: Numbers,
   scale: number,
   { learningRate, epsilon }: StepOf<'adagrad'>,
 ): boolean {
   let check = 0;
   for (let i = 0; i < variable.length; i++) {
-    const gradient = (sum[i] as number) * scale;
+    const gradient = (reduced[i] as number) * scale;
     check += gradient - gradient;
     const next = (squares[i] as number) + gradient * gradient;
     squares[i] = next;
@@ -188,7 +188,7 @@ function adam(
   variable: Float32Array,
   first: Float32Array,
   second: Float32Array,
-  sum: Numbers,
+  reduced: Numbers,
   scale: number,
   { learningRate, beta1, beta2, epsilon, step }: StepOf<'adam'>,
 ): boolean {
@@ -196,7 +196,7 @@ function adam(
   const secondCorrection = 1 / (1 - beta2 ** step);
   let check = 0;
   for (let i = 0; i < variable.length; i++) {
-    const gradient = (sum[i] as number) * scale;
+    const gradient = (reduced[i] as number) * scale;
     check += gradient - gradient;
     const m = beta1 * (first[i] as number) + (1 - beta1) * gradient;
     const v = beta2 * (second[i] as number) + (1 - beta2) * gradient * gradient;
@@ -221,7 +221,7 @@ function moments(
   }
 }
 
-/** What lamb subtracts from each element, before it is scaled to the norm of the variable: the change of Adam, and the weight decay. */
+/** The LAMB update before scaling by the trust ratio: the Adam update plus weight decay. */
 function changeOf(
   variable: Float32Array,
   first: Float32Array,

@@ -3,7 +3,7 @@ import './cpu.ts';
 import { type Tensor, tf } from '../tf.ts';
 
 describe('dropout with a seed', () => {
-  it('leaves out other elements in each step', async () => {
+  it('samples a new mask in each step', async () => {
     await tf.setBackend('cpu');
     const layer = tf.layers.dropout({ rate: 0.5, seed: 3 });
     const [first, second] = [0, 1].map(() =>
@@ -13,8 +13,8 @@ describe('dropout with a seed', () => {
   });
 });
 
-describe('settings that a layer does not know', () => {
-  it('are refused, with those that may be meant', () => {
+describe('layer settings validation', () => {
+  it('rejects unknown or invalid settings and suggests alternatives', () => {
     const misspelled = { units: 2, use_bias: false };
     assert.throws(
       () => tf.layers.dense(misspelled),
@@ -25,21 +25,21 @@ describe('settings that a layer does not know', () => {
     assert.throws(() => tf.layers.dropout({ rate: 50 }), /dropout: rate must be at least 0 and below 1, not 50/);
     assert.throws(
       () => tf.layers.dense({ units: 2, activation: 'silu' as never }),
-      /dense: there is no activation silu; there are .*swish/,
+      /dense: unknown activation silu; expected one of .*swish/,
     );
     const unknown: object = { axis: 1 };
     assert.throws(() => tf.layers.add(unknown), /add has no setting axis; it has none of its own/);
   });
 
-  it('are not those that all layers have, or that only matter beside others', () => {
+  it('accepts common and conditionally used settings', () => {
     tf.layers.dense({ units: 2, name: 'last', inputShape: [3], dtype: 'float32' });
     tf.layers.dense({ units: 2, dtype: 'float32' });
     tf.layers.lstm({ units: 2, inputLength: 3, implementation: 1 });
   });
 });
 
-describe('layers that hold others', () => {
-  it('are not trained if their settings say so', () => {
+describe('wrapper layers', () => {
+  it('honour trainable: false', () => {
     const frozen = { inputShape: [3, 4], trainable: false };
     const both = [
       tf.layers.bidirectional({ ...frozen, layer: tf.layers.lstm({ units: 2 }), mergeMode: 'concat' }),
@@ -49,13 +49,13 @@ describe('layers that hold others', () => {
   });
 });
 
-describe('layers that merge masked values', () => {
+describe('merge layers with masks', () => {
   before(() => {
-    tf.env().set('PROD', true); // prints nothing
+    tf.env().set('PROD', true); // silence warnings
     return tf.setBackend('cpu');
   });
 
-  it('hide what one of the masks hides', () => {
+  it('combine masks with logical AND', () => {
     const x = tf.zeros([1, 4, 2]);
     const masks = [[1, 1, 0, 0], [1, 0, 1, 0], undefined].map((mask) =>
       mask === undefined ? null : tf.tensor([mask], [1, 4], 'bool'),
@@ -67,7 +67,7 @@ describe('layers that merge masked values', () => {
     }
   });
 
-  it('leave a recurrent layer behind them as it is without the padding', () => {
+  it('let a downstream recurrent layer ignore padding', () => {
     const modelOf = (length: number) => {
       const words = tf.input({ shape: [length] });
       const [masked, plain] = [true, false].map((maskZero, at) => {

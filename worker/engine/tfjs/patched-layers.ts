@@ -22,16 +22,16 @@ interface Merge {
 }
 
 /**
- * Corrects layers that do not do what their documentation says: reshape with a size of -1, conv1d with causal padding, dropout with a seed, and
- * add, multiply and others that merge masked values.
+ * Patches layers that deviate from their documentation: reshape with a dimension of -1, conv1d with causal padding,
+ * seeded dropout, and masking in merge layers such as add and multiply.
  */
 export function patchLayers(): void {
-  // With a seed dropout would leave out the same elements in every step, and never train them. The seed of the training decides instead.
+  // Seeded dropout would reuse one mask in every step and never train the dropped units. Use the job's seed instead.
   const dropout = Object.getPrototypeOf(layers.dropout({ rate: 0 })) as object;
   Object.defineProperty(dropout, 'seed', { get: () => undefined, set: () => {} });
 
   const merge = Object.getPrototypeOf(Object.getPrototypeOf(layers.add())) as Merge;
-  // Their own masks have an axis too many, and do not take all inputs into account.
+  // The stock mask has an extra axis and ignores some inputs.
   merge.computeMask = (_inputs, masks) => {
     const given = [masks].flat().filter((mask) => mask !== null && mask !== undefined);
     return given.length === 0 ? null : given.reduce((all, mask) => core.logicalAnd(all, mask));

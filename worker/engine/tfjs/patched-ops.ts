@@ -2,17 +2,19 @@ import * as core from '@tensorflow/tfjs-core';
 
 type Given = core.Tensor | core.TensorLike;
 
-/** With a seed TensorFlow.js would leave out the same elements in every step. The seed of the training decides instead. */
+/**
+ * Ignores the op's seed, with which TensorFlow.js would reuse one mask in every step. The job's seed applies instead.
+ */
 const dropout: typeof core.dropout = (x, rate, noiseShape) => core.dropout(x, rate, noiseShape);
 
-/** TensorFlow.js has no gradient for it. Where b is 0, that is 0 too. */
+/** Differentiable, unlike the stock op. The gradient is 0 for elements with b = 0. */
 function divNoNan(a: Given, b: Given): core.Tensor {
   const isZero = core.equal(b, 0);
   const quotient = core.div(a, core.where(isZero, core.onesLike(b), b));
   return core.where<core.Tensor>(isZero, core.zerosLike(quotient), quotient);
 }
 
-/** Padded by a number, TensorFlow.js adds that many rows, too. */
+/** With numeric padding, the stock op also pads the dummy height axis. */
 const conv1d: typeof core.conv1d = (x, filter, stride, pad, ...others) => {
   if (typeof pad !== 'number') return core.conv1d(x, filter, stride, pad, ...others);
   const given: core.Tensor = x instanceof core.Tensor ? x : core.tensor(x);
@@ -26,20 +28,20 @@ const conv1d: typeof core.conv1d = (x, filter, stride, pad, ...others) => {
 };
 
 /**
- * Numbers from 0 to 1 that are stretched, and rounded down for integers. A graph draws these anew in each step; it cannot tell the limits from one
- * or two numbers, nor from integers.
+ * Graph capture infers a random tensor's bounds from its values, so that it can resample it in every step. That fails
+ * for integers and for one or two values, so those are sampled in [0, 1) and rescaled with ops.
  */
-const randomUniform = ((shape, least = 0, most = 1, dtype = 'float32', seed) => {
-  const isTold = dtype === 'float32' && core.util.sizeFromShape(shape) > 2;
-  if (isTold || dtype === 'bool' || seed !== undefined) return core.randomUniform(shape, least, most, dtype, seed);
-  const stretched = core.add(core.mul(core.randomUniform(shape), most - least), least);
+const randomUniform = ((shape, min = 0, max = 1, dtype = 'float32', seed) => {
+  const canInferBounds = dtype === 'float32' && core.util.sizeFromShape(shape) > 2;
+  if (canInferBounds || dtype === 'bool' || seed !== undefined) return core.randomUniform(shape, min, max, dtype, seed);
+  const stretched = core.add(core.mul(core.randomUniform(shape), max - min), min);
   return core.cast(dtype === 'int32' ? core.floor(stretched) : stretched, dtype);
 }) as typeof core.randomUniform;
 
-const randomUniformInt: typeof core.randomUniformInt = (shape, least, most, seed) =>
-  seed === undefined ? randomUniform(shape, least, most, 'int32') : core.randomUniformInt(shape, least, most, seed);
+const randomUniformInt: typeof core.randomUniformInt = (shape, min, max, seed) =>
+  seed === undefined ? randomUniform(shape, min, max, 'int32') : core.randomUniformInt(shape, min, max, seed);
 
-/** Ops in place of those of TensorFlow.js that do not do what their documentation says. */
+/** Replacements for TensorFlow.js ops that deviate from their documentation. */
 export const patchedOps = {
   conv1d,
   divNoNan: divNoNan as typeof core.divNoNan,

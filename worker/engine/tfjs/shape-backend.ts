@@ -5,7 +5,7 @@ import { elementsOf } from '../tensor.ts';
 import type { Device } from './device.ts';
 import { MeteredWasm } from './metered-wasm.ts';
 
-/** Stands in for the WASM module. Every allocation gets the same address, and nothing is there. */
+/** A stub WASM module. Every allocation returns the same dummy address. */
 function emptyModule(): BackendWasm['wasm'] {
   const nothing = () => undefined;
   return {
@@ -23,7 +23,7 @@ function emptyModule(): BackendWasm['wasm'] {
   } as unknown as BackendWasm['wasm'];
 }
 
-/** A WASM backend that tracks shapes and bytes, and has no contents. Its kernels must run inside {@link withoutArithmetic}. */
+/** A WASM backend that tracks shapes and bytes but stores no data. Run its kernels inside {@link dryRun}. */
 export class ShapeBackend extends MeteredWasm {
   private zeros = new ArrayBuffer(0);
   private scratch = new ArrayBuffer(0);
@@ -53,7 +53,7 @@ function typed(buffer: ArrayBuffer, shape: readonly number[], dtype: string): Ho
   return dtype === 'bool' ? new Uint8Array(buffer, 0, elements) : new Float32Array(buffer, 0, elements);
 }
 
-/** Kernels allocate there, and do not compute. */
+/** A device on which kernels allocate but do not compute. */
 export function shapeDevice(backend: ShapeBackend): Device {
   return { ...wasmDevice(backend), computes: false };
 }
@@ -64,13 +64,14 @@ export function wasmDevice(backend: MeteredWasm): Device {
     backend,
     meter: backend.meter,
     computes: true,
-    make: (shape, dtype, values) => backend.makeOutput([...shape], dtype, undefined, values),
+    allocate: (shape, dtype, values) => backend.makeOutput([...shape], dtype, undefined, values),
     view: (info) => backend.typedArrayFromHeap(info),
     addressOf: (info) => backend.addressOf(info),
     retain: (info) => backend.incRef(info.dataId),
     release: (info) => void backend.disposeData(info.dataId),
-    withPart: (info, start, shape, body) => backend.withPart(info, start, shape, body),
-    withFactor: (info, body) => (backend.isAsMade(info) ? body(info) : backend.withPart(info, 0, info.shape, body)),
-    touched: (info) => backend.renew(info),
+    withSlice: (info, start, shape, body) => backend.withSlice(info, start, shape, body),
+    withMatmulOperand: (info, body) =>
+      backend.hasAllocatedShape(info) ? body(info) : backend.withSlice(info, 0, info.shape, body),
+    invalidate: (info) => backend.renew(info),
   };
 }

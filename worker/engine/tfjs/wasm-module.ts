@@ -10,8 +10,8 @@ let loading: Promise<WasmModule> | undefined;
 let dry = false;
 
 /**
- * Loads TensorFlow.js's WASM module, once a process. A kernel of TensorFlow.js has two halves: JavaScript allocates, and a
- * function of the module computes. Loading wraps these functions, so that {@link withoutArithmetic} can skip the arithmetic.
+ * Loads TensorFlow.js's WASM module once per process. Stock kernels allocate in JavaScript and compute in a module
+ * function. This wraps those functions so that {@link dryRun} can skip them.
  */
 export function loadWasmModule(): Promise<WasmModule> {
   loading ??= load();
@@ -37,8 +37,8 @@ async function load(): Promise<WasmModule> {
   return wasm;
 }
 
-/** Runs `body`. WASM kernels that it calls allocate their outputs and temporaries as always, and compute nothing. */
-export function withoutArithmetic<T>(body: () => T): T {
+/** Runs `body` as a dry run: WASM kernels allocate their outputs and temporaries, but compute nothing. */
+export function dryRun<T>(body: () => T): T {
   const before = dry;
   dry = true;
   try {

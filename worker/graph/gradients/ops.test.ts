@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import type { Tensor4D } from '@tensorflow/tfjs-core';
 import { shapeBackends } from '../../engine/capture/capture-backend.ts';
 import { openEngine } from '../../engine/open.ts';
-import { tested } from '../../engine/testing/tested.ts';
+import { testSettings } from '../../engine/testing/native-setup.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { captureTraining } from '../capture.ts';
@@ -304,7 +304,7 @@ for (const name of ['wasm', 'native'] as const) {
           return { loss: value.dataSync()[0] as number, gradient: grad.dataSync() };
         });
         const { graph } = await captureTraining({ program: programOf(subject), parameters: {}, batchSize: 2, seed: 1 });
-        const engine = await openEngine(name, tested);
+        const engine = await openEngine(name, testSettings);
         const feeds = { x: batch, y: new Float32Array(1) };
         const { loss, localGradients } = runGraph(engine, graph, { variables: [weight], feeds });
         assert.ok(

@@ -5,7 +5,7 @@ import type { ImageFormat } from '../../engine/formats.ts';
 import { fromStored, storedShape, toStored } from '../../engine/formats.ts';
 import { openEngine } from '../../engine/open.ts';
 import { generator } from '../../engine/random.ts';
-import { layingOut } from '../../engine/testing/laying-out.ts';
+import { withGpuLayouts } from '../../engine/testing/gpu-layouts.ts';
 import type { Tf } from '../../engine/tf.ts';
 import type { LossFunction, LossName, TrainingProgram } from '../../program/define.ts';
 import { type BuiltinName, loadBuiltin } from '../../program/load.ts';
@@ -226,7 +226,7 @@ const transposes = (graph: Graph) => graph.nodes.filter(({ kernel }) => kernel =
 describe('layOut', () => {
   let engine: Engine;
   before(async () => {
-    engine = layingOut(await openEngine('wasm'), formats);
+    engine = withGpuLayouts(await openEngine('wasm'), formats);
   });
 
   for (const images of formats) {

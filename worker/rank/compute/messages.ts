@@ -4,7 +4,7 @@ import type { TrainingState } from '../../checkpoint/state.ts';
 import type { SharedAllReduce } from '../../communication/all-reduce.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import type { BuildSummary, PlanSummary } from '../../compile/summary.ts';
-import type { AllReduceWatch } from '../../engine/device-all-reduce.ts';
+import type { AllReduceWatchdog } from '../../engine/device-all-reduce.ts';
 import type { EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
 import type { Finished, TrainingEvent } from '../../step/messages.ts';
@@ -24,7 +24,7 @@ export type ToCompute =
       convolutions?: Convolutions | undefined;
     }
   /** Connect this rank's GPU to its peers, concurrently on all ranks. The response is `connected`. */
-  | { kind: 'connect'; uniqueId: Uint8Array; watch: AllReduceWatch }
+  | { kind: 'connect'; uniqueId: Uint8Array; watch: AllReduceWatchdog }
   /** Train from `state`, which is bitwise identical on all ranks. */
   | { kind: 'start'; state: TrainingState; allReduce: GradientAllReduce }
   /**

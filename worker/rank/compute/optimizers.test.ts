@@ -7,7 +7,7 @@ import type { Engine } from '../../engine/engine.ts';
 import { installProblem } from '../../engine/install/installed.ts';
 import { openEngine } from '../../engine/open.ts';
 import { EmulatedAllReduce } from '../../engine/testing/emulated-all-reduce.ts';
-import { tested } from '../../engine/testing/tested.ts';
+import { testSettings } from '../../engine/testing/native-setup.ts';
 import type { OptimizerOptions, TrainingProgram } from '../../program/define.ts';
 import { singleRankReducer } from '../../step/loopback.ts';
 import { runTraining } from '../../step/run.ts';
@@ -102,12 +102,12 @@ for (const name of ['wasm', 'native'] as const) {
   describe(`runs on the ${name} engine${name === 'native' ? ' @native' : ''}`, () => {
     let engine: Engine;
     before(async function () {
-      const problem = name === 'native' ? installProblem(env, tested.device) : undefined;
+      const problem = name === 'native' ? installProblem(env, testSettings.device) : undefined;
       if (problem !== undefined) {
         console.log(`      skipped: ${problem}`);
         this.skip();
       }
-      engine = await openEngine(name, name === 'native' ? tested : undefined);
+      engine = await openEngine(name, name === 'native' ? testSettings : undefined);
     });
 
     const build = (settings: OptimizerOptions, changes: { singleRank?: boolean; bucketSizes?: BucketSizes } = {}) =>
@@ -138,7 +138,7 @@ for (const name of ['wasm', 'native'] as const) {
         const near = engine;
         const expected = bits((await run(await build(settings))).state);
         assert.deepEqual(bits((await run(await build(settings, { singleRank: true }))).state), expected);
-        if (near.exchange !== undefined) return; // the first run already reduced on the GPU
+        if (near.allReduce !== undefined) return; // the first run already reduced on the GPU
         const group = new EmulatedAllReduce(1);
         engine = group.attach(near, 0);
         const training = await build(settings);

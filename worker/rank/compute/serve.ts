@@ -112,12 +112,12 @@ class Compute {
       ranks: { worldSize, order: communication.order },
     });
     this.#built = { training: compiled, config, steps: totalSteps(training, compiled.data.samples) };
-    const { exchange } = compiled.request.engine;
+    const { allReduce } = compiled.request.engine;
     const built = await describeTraining(compiled);
     this.#post({
       ...built,
       ...(config.rank === 0 && rank0Info(compiled, built)),
-      ...(exchange !== undefined && worldSize > 1 && { device: describeDevice(compiled, exchange, config.rank) }),
+      ...(allReduce !== undefined && worldSize > 1 && { device: describeDevice(compiled, allReduce, config.rank) }),
     });
   }
 
@@ -215,7 +215,7 @@ function rank0Info(
 
 function describeDevice({ layout }: CompiledTraining, allReduce: DeviceAllReduce, rank: number): DeviceHandshake {
   const { device, library } = allReduce;
-  const invite = () => encodeBootstrap({ ncclIds: allReduce.invite(), convolutions: layout?.convolutions });
+  const invite = () => encodeBootstrap({ ncclIds: allReduce.getUniqueId(), convolutions: layout?.convolutions });
   return { device, library, uniqueId: rank === 0 ? invite() : new Uint8Array() };
 }
 
@@ -231,9 +231,9 @@ function openReducer(
   return new DeviceReducer(engine, device);
 }
 
-function deviceAllReduce({ name, exchange }: Engine): DeviceAllReduce {
-  if (exchange === undefined) throw new Error(`engine ${name} has no device all-reduce`);
-  return exchange;
+function deviceAllReduce({ name, allReduce }: Engine): DeviceAllReduce {
+  if (allReduce === undefined) throw new Error(`engine ${name} has no device all-reduce`);
+  return allReduce;
 }
 
 async function open(name: EngineName, settings: EngineSettings): Promise<Engine> {

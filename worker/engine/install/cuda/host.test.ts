@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readlinkSync, realpathSync, rmSync, symlinkSync
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { linkHostCuda } from './host.ts';
-import { cudaLibraryFolder } from './install.ts';
+import { cudaLibraryDirectory } from './install.ts';
 
 describe('linkHostCuda', () => {
   let root: string;
@@ -17,7 +17,7 @@ describe('linkHostCuda', () => {
   const put = (...names: string[]) => {
     for (const name of names) writeFileSync(path.join(host, 'deep', name), '');
   };
-  const linked = (name: string) => readlinkSync(path.join(cudaLibraryFolder(root), name));
+  const linked = (name: string) => readlinkSync(path.join(cudaLibraryDirectory(root), name));
 
   it('links another major version under both its own soname and the one TensorFlow expects', () => {
     put('libcublas.so.13', 'libcublas.so.9', 'libcublasLt.so.13', 'libcudnn.so.9', 'libcudnn.so.8', 'notes.txt');
@@ -30,7 +30,7 @@ describe('linkHostCuda', () => {
   });
 
   it('keeps a bundled library and terminates on symlink cycles', () => {
-    const own = cudaLibraryFolder(root);
+    const own = cudaLibraryDirectory(root);
     mkdirSync(own, { recursive: true });
     writeFileSync(path.join(own, 'libcudart.so.12'), '');
     symlinkSync(host, path.join(host, 'deep', 'again'));

@@ -1,8 +1,8 @@
 import { existsSync, lstatSync, mkdirSync, readdirSync, realpathSync, rmSync, statSync, symlinkSync } from 'node:fs';
 import path from 'node:path';
 import { InstallError } from '../install-error.ts';
-import { cudaLibraryFolder } from './install.ts';
-import { neededCuda } from './verdict.ts';
+import { requiredCudaLibraries } from './gpu-support.ts';
+import { cudaLibraryDirectory } from './install.ts';
 
 /**
  * Symlinks all libraries found under the given directories into the cache at `root`, keeping existing links. If a
@@ -10,28 +10,28 @@ import { neededCuda } from './verdict.ts';
  * usually works.
  * @returns the required libraries that were linked, with their targets, and those that are missing
  */
-export function linkHostCuda(folders: readonly string[], root: string) {
+export function linkHostCuda(directories: readonly string[], root: string) {
   if (lstatSync(path.join(root, 'nvidia'), { throwIfNoEntry: false })?.isSymbolicLink() === true) {
     throw new InstallError([
       `CUDA's libraries are installed in ${root} already; remove ${root}/nvidia to use the host's.`,
     ]);
   }
-  const target = cudaLibraryFolder(root);
+  const target = cudaLibraryDirectory(root);
   mkdirSync(target, { recursive: true });
   const found = new Map<string, string>();
-  for (const file of folders.flatMap((folder) => librariesBelow(folder, deepest))) {
+  for (const file of directories.flatMap((directory) => librariesBelow(directory, maxDepth))) {
     const name = path.basename(file);
     if (!found.has(name)) found.set(name, file);
   }
-  for (const [name, file] of found) place(file, path.join(target, name));
+  for (const [name, file] of found) ensureSymlink(file, path.join(target, name));
   const linked: [string, string][] = [];
   const missing: string[] = [];
-  for (const soname of neededCuda) {
+  for (const soname of requiredCudaLibraries) {
     const own = path.join(target, soname);
     const stem = soname.slice(0, soname.lastIndexOf('.') + 1);
     const others = [...found].filter(([name]) => name.startsWith(stem) && /^\d+$/.test(name.slice(stem.length)));
     const newest = others.sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true })).at(-1);
-    if (newest !== undefined) place(newest[1], own);
+    if (newest !== undefined) ensureSymlink(newest[1], own);
     if (existsSync(own)) linked.push([soname, realpathSync(own)]);
     else missing.push(soname);
   }
@@ -41,14 +41,14 @@ export function linkHostCuda(folders: readonly string[], root: string) {
 const library = /^lib[\w-]+\.so(\.\d+)*$/;
 
 /** Bounds the search, because symlinks may form cycles. */
-const deepest = 8;
+const maxDepth = 8;
 
 /** Follows symlinks and treats unreadable directories as empty. */
-function librariesBelow(folder: string, depth: number): string[] {
+function librariesBelow(directory: string, depth: number): string[] {
   if (depth === 0) return [];
   try {
-    return readdirSync(folder).flatMap((name) => {
-      const file = path.join(folder, name);
+    return readdirSync(directory).flatMap((name) => {
+      const file = path.join(directory, name);
       const found = statSync(file, { throwIfNoEntry: false });
       if (found?.isDirectory() === true) return librariesBelow(file, depth - 1);
       return found?.isFile() === true && library.test(name) ? [file] : [];
@@ -58,7 +58,7 @@ function librariesBelow(folder: string, depth: number): string[] {
   }
 }
 
-function place(file: string, link: string): void {
+function ensureSymlink(file: string, link: string): void {
   if (existsSync(link)) return;
   rmSync(link, { force: true }); // remove a dangling symlink
   symlinkSync(realpathSync(file), link);

@@ -13,11 +13,11 @@ import {
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { InstallError } from '../install-error.ts';
-import { findCudaFiles } from './files.ts';
 import {
   cudaDiskBytes,
-  cudaLibraryFolder,
+  cudaLibraryDirectory,
   cudaPaths,
+  findCudaFiles,
   installCuda,
   isCudaInstalled,
   linkedBesideLibrary,
@@ -63,7 +63,7 @@ if [ "$1" = -c ]; then
   exit
 fi
 for last; do case $last in *==1) name=\${last%==1};; esac; done
-echo "$name" >> ${root}/asked
+echo "$name" >> ${root}/requests
 if [ "$name" = "${failing}" ]; then echo "Traceback"; echo "the network is gone"; exit 1; fi
 printf "$name" > "$last/$name.whl"
 `;
@@ -82,19 +82,22 @@ printf "$name" > "$last/$name.whl"
 
   it("installs all libraries on TensorFlow's search path and cleans up", async () => {
     await withPython('', () => installCuda(cache(), library(), wheels, () => {}));
-    assert.deepEqual(readdirSync(cudaLibraryFolder(cache())), [
+    assert.deepEqual(readdirSync(cudaLibraryDirectory(cache())), [
       ...[...linkedBesideLibrary].sort(),
       'libone.so.1',
       'libone_more.so.1',
       'libtwo.so.2',
     ]);
     assert.match(readFileSync(path.join(library(), 'libnvrtc.so.12'), 'utf8'), /libnvrtc/);
-    assert.deepEqual(readdirSync(cache()).sort(), [path.basename(cudaPaths(cache(), wheels).folder), 'nvidia'].sort());
+    assert.deepEqual(
+      readdirSync(cache()).sort(),
+      [path.basename(cudaPaths(cache(), wheels).directory), 'nvidia'].sort(),
+    );
     assert.equal(await isCudaInstalled(cache(), library(), wheels), true);
   });
 
   it('reports a network failure in one line and resumes on the next run', async () => {
-    const { folder, link } = cudaPaths(cache(), wheels);
+    const { directory, link } = cudaPaths(cache(), wheels);
     await withPython('two', () =>
       assert.rejects(
         installCuda(cache(), library(), wheels, () => {}),
@@ -103,11 +106,11 @@ printf "$name" > "$last/$name.whl"
           /^pip could not fetch two 1 \(the network is gone\);[^\n]*$/.test(error.message),
       ),
     );
-    assert.deepEqual([existsSync(folder), existsSync(link)], [false, false]);
+    assert.deepEqual([existsSync(directory), existsSync(link)], [false, false]);
     assert.deepEqual(missingWheels(cache(), wheels), [wheels[1]]);
-    rmSync(path.join(root, 'asked'));
+    rmSync(path.join(root, 'requests'));
     await withPython('', () => installCuda(cache(), library(), wheels, () => {}));
-    assert.equal(readFileSync(path.join(root, 'asked'), 'utf8'), 'two\n');
+    assert.equal(readFileSync(path.join(root, 'requests'), 'utf8'), 'two\n');
     assert.equal(await isCudaInstalled(cache(), library(), wheels), true);
   });
 
@@ -129,7 +132,7 @@ printf "$name" > "$last/$name.whl"
       assert.equal(await isCudaInstalled(cache(), library(), next), false);
       await installCuda(cache(), library(), next, () => {});
     });
-    assert.deepEqual(readdirSync(cudaLibraryFolder(cache())), [...[...linkedBesideLibrary].sort(), 'libthree.so.3']);
+    assert.deepEqual(readdirSync(cudaLibraryDirectory(cache())), [...[...linkedBesideLibrary].sort(), 'libthree.so.3']);
   });
 });
 
@@ -154,8 +157,8 @@ describe('findCudaFiles @native', () => {
   it('searches LD_LIBRARY_PATH, then the cache, then the system paths', () => {
     const root = mkdtempSync(path.join(tmpdir(), 'hayate-cuda-'));
     const own = path.join(root, 'own');
-    const installed = cudaLibraryFolder(root);
-    for (const folder of [own, installed]) mkdirSync(folder, { recursive: true });
+    const installed = cudaLibraryDirectory(root);
+    for (const directory of [own, installed]) mkdirSync(directory, { recursive: true });
     writeFileSync(path.join(own, 'libcublas.so.13'), '');
     writeFileSync(path.join(installed, 'libcublas.so.12'), '');
     writeFileSync(path.join(installed, 'libother.so.1'), '');

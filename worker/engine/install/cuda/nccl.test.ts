@@ -1,22 +1,22 @@
 import assert from 'node:assert/strict';
-import { ncclSentence } from './nccl.ts';
+import { describeNccl } from './nccl.ts';
 
-describe('ncclSentence', () => {
+describe('describeNccl', () => {
   it('reports the version and multi-GPU support', () => {
-    assert.equal(ncclSentence({ version: 23_203 }), '2.32.3, for several GPUs');
+    assert.equal(describeNccl({ version: 23_203 }), '2.32.3, supports multi-GPU training');
   });
 
   it('reports the minimum version for GPU sharing', () => {
     assert.equal(
-      ncclSentence({ version: 22_907 }),
-      '2.29.7, for several GPUs; ranks that share one need 2.30.0 or newer',
+      describeNccl({ version: 22_907 }),
+      '2.29.7, supports multi-GPU training; GPU sharing needs 2.30.0 or newer',
     );
   });
 
   it('explains why NCCL is unavailable and how to install it', () => {
     assert.match(
-      ncclSentence({ problem: 'no such file' }),
-      /cannot train together: no such file; run npx hayate native/,
+      describeNccl({ problem: 'no such file' }),
+      /multi-GPU training is unavailable: no such file; run npx hayate native/,
     );
   });
 });

@@ -11,12 +11,12 @@ export const ncclAdvice =
 const oldestForSharing = 23_000;
 
 /** Describes the NCCL version and the features it supports. */
-export function ncclSentence(probed: NcclProbe): string {
-  if ('problem' in probed) return `several GPUs cannot train together: ${probed.problem}; ${ncclAdvice}`;
+export function describeNccl(probed: NcclProbe): string {
+  if ('problem' in probed) return `multi-GPU training is unavailable: ${probed.problem}; ${ncclAdvice}`;
   const { version } = probed;
   const own = versionText(version);
-  if (version >= oldestForSharing) return `${own}, for several GPUs`;
-  return `${own}, for several GPUs; ranks that share one need ${versionText(oldestForSharing)} or newer`;
+  if (version >= oldestForSharing) return `${own}, supports multi-GPU training`;
+  return `${own}, supports multi-GPU training; GPU sharing needs ${versionText(oldestForSharing)} or newer`;
 }
 
 function versionText(version: number): string {

@@ -55,7 +55,7 @@ class Device {
   // Returns a tensor's device or host memory without synchronizing.
   virtual Region RegionOf(TFE_TensorHandle* handle) const = 0;
   // False if the tensor is in host memory. TensorFlow keeps small integer tensors there even on a GPU.
-  virtual bool IsHere(TFE_TensorHandle* handle) const = 0;
+  virtual bool IsOnDevice(TFE_TensorHandle* handle) const = 0;
 
   // Allocates an uninitialized tensor.
   virtual TFE_TensorHandle* Allocate(TF_DataType type, const std::vector<int64_t>& shape) = 0;
@@ -83,7 +83,7 @@ class Device {
   virtual void Unpin(void*) {}
   // Blocks until all enqueued work has completed.
   virtual void Finish() {}
-  virtual GpuAllReduce& AllReduce() { RefuseHere(); }
+  virtual GpuAllReduce& AllReduce() { ThrowUnsupported(); }
   // Aborts the all-reduce, so that Finish cannot block on other ranks.
   virtual void Abandon() {}
 
@@ -98,9 +98,12 @@ class Device {
   virtual int Failed() = 0;
 
   // values[outer][channels][inner] += bias[channels], followed by an optional ReLU.
-  virtual void AddBias(float*, const float*, int64_t /*outer*/, int64_t /*channels*/, int64_t /*inner*/, bool /*relu*/) { RefuseHere(); }
+  virtual void AddBias(float*, const float*, int64_t /*outer*/, int64_t /*channels*/, int64_t /*inner*/,
+                       bool /*relu*/) {
+    ThrowUnsupported();
+  }
   // Reduces values[outer][channels][inner] to sums[channels].
-  virtual void PlaneSums(const float* /*values*/, float* /*sums*/, int64_t, int64_t, int64_t) { RefuseHere(); }
+  virtual void PlaneSums(const float* /*values*/, float* /*sums*/, int64_t, int64_t, int64_t) { ThrowUnsupported(); }
   // The GPU, library and precision that algorithm ids refer to. Empty if convolutions fall back to TensorFlow.
   virtual std::string Convolver() { return ""; }
   // Returns the algorithms, fastest first, benchmarking them on the first call. Empty on fallback to TensorFlow.
@@ -110,34 +113,47 @@ class Device {
   // Matmul. Returns false to fall back to TensorFlow. All dimensions must be nonzero.
   virtual bool Multiply(const MatrixProduct&, const float*, const float*, float*) { return false; }
   // target[i] = a[i] op b[i]. With `is_scalar`, b has one element. For unary ops b is null.
-  virtual void Apply(Elementwise, const float*, const float*, bool /*is_scalar*/, float*, int64_t) { RefuseHere(); }
+  virtual void Apply(Elementwise, const float*, const float*, bool /*is_scalar*/, float*, int64_t) {
+    ThrowUnsupported();
+  }
   // Mean softmax cross-entropy of logits[rows][classes]. NaN if a label is out of range.
-  virtual void CrossEntropy(const float*, const int32_t*, int64_t, int64_t, float*) { RefuseHere(); }
+  virtual void CrossEntropy(const float*, const int32_t*, int64_t, int64_t, float*) { ThrowUnsupported(); }
   // Gradient of CrossEntropy with respect to the logits, scaled by *dy.
-  virtual void CrossEntropyGrad(const float*, const float*, const int32_t*, int64_t, int64_t, float*) { RefuseHere(); }
-  virtual void MaxPool(const Window&, const float*, float*) { RefuseHere(); }
+  virtual void CrossEntropyGrad(const float*, const float*, const int32_t*, int64_t, int64_t, float*) {
+    ThrowUnsupported();
+  }
+  virtual void MaxPool(const Window&, const float*, float*) { ThrowUnsupported(); }
   virtual void MaxPoolGrad(const Window& window, const float* image, const float* dy, float* target, float floor) = 0;
   // See host/kernels.h.
   virtual void SmallConvolution(const Window&, int64_t, const float*, const float*, const float*, bool, float*) {
-    RefuseHere();
+    ThrowUnsupported();
   }
-  virtual void SmallConvolutionInputGrad(const Window&, int64_t, const float*, const float*, float*) { RefuseHere(); }
-  virtual void SmallConvolutionFilterGrad(const Window&, int64_t, const float*, const float*, float*) { RefuseHere(); }
+  virtual void SmallConvolutionInputGrad(const Window&, int64_t, const float*, const float*, float*) {
+    ThrowUnsupported();
+  }
+  virtual void SmallConvolutionFilterGrad(const Window&, int64_t, const float*, const float*, float*) {
+    ThrowUnsupported();
+  }
   // target = y > 0 ? dy + more : 0. `more` may be null.
-  virtual void ReluGrad(const float* /*dy*/, const float* /*more*/, const float* /*y*/, float*, int64_t) { RefuseHere(); }
-  // out: y, mean, variance, moving mean, moving variance. in: x, gamma, beta, moving mean, moving variance, and optionally a
-  // tensor that is added to y before the ReLU.
+  virtual void ReluGrad(const float* /*dy*/, const float* /*more*/, const float* /*y*/, float*, int64_t) {
+    ThrowUnsupported();
+  }
+  // out: y, mean, variance, moving mean, moving variance. in: x, gamma, beta, moving mean, moving variance, and
+  // optionally a tensor that is added to y before the ReLU.
   virtual void BatchNorm(const Normalisation&, double /*momentum*/, const std::vector<float*>& /*in*/,
                          const std::vector<float*>& /*out*/) {
-    RefuseHere();
+    ThrowUnsupported();
   }
   // out: dx, dgamma, dbeta; in: dy, x, gamma, beta, mean, variance.
-  virtual void BatchNormGrad(const Normalisation&, const std::vector<float*>& /*in*/, const std::vector<float*>& /*out*/) {
-    RefuseHere();
+  virtual void BatchNormGrad(const Normalisation&, const std::vector<float*>& /*in*/,
+                             const std::vector<float*>& /*out*/) {
+    ThrowUnsupported();
   }
 
   // Generates the same values as fillUniform in worker/engine/uniform.ts.
-  virtual void Uniform(float*, size_t, uint32_t /*first*/, uint32_t /*second*/, double /*min*/, double /*width*/) { RefuseHere(); }
+  virtual void Uniform(float*, size_t, uint32_t /*first*/, uint32_t /*second*/, double /*min*/, double /*width*/) {
+    ThrowUnsupported();
+  }
 
   // Records a timing mark in stream order and returns its id.
   virtual size_t Mark() = 0;
@@ -151,7 +167,9 @@ class Device {
   virtual void Trim() {}
 
  private:
-  [[noreturn]] static void RefuseHere() { Refuse("this kernel of our own is for another device"); }
+  [[noreturn]] static void ThrowUnsupported() {
+    ThrowInvalidArgument("this custom kernel does not support this device");
+  }
 };
 
 // Opens the CPU. Custom kernels use up to `threads` threads.

@@ -1,4 +1,4 @@
-// The exception that the addon throws. node/binding.cc turns it into an error of JavaScript.
+// The addon's exception type. node/call.h converts it to a JavaScript error.
 #pragma once
 
 #include <stdexcept>
@@ -9,7 +9,7 @@
 
 namespace hayate {
 
-// `code` is a status code of TensorFlow. `op` is the op that has failed, or empty.
+// `code` is a TensorFlow status code. `op` is the failed op, or empty.
 class Failure : public std::runtime_error {
  public:
   Failure(TF_Code code, const std::string& message, std::string op = "")
@@ -19,6 +19,8 @@ class Failure : public std::runtime_error {
   const std::string op;
 };
 
-[[noreturn]] inline void Refuse(const std::string& message) { throw Failure(TF_INVALID_ARGUMENT, message); }
+[[noreturn]] inline void ThrowInvalidArgument(const std::string& message) {
+  throw Failure(TF_INVALID_ARGUMENT, message);
+}
 
 }  // namespace hayate

@@ -18,9 +18,9 @@ const worlds = [1, 2, 3, 4, 5, 6, 7, 8].flatMap((worldSize) =>
     .map((perHost) => [worldSize, perHost] as const),
 );
 
-describe('gradients exchanged between devices @native', () => {
+describe('GPU all-reduce @native', () => {
   let program: Program | undefined;
-  let folder: string;
+  let directory: string;
   let ranks: Rank[];
 
   const isReal = env['HAYATE_TEST_DEVICE'] === 'gpu';
@@ -28,58 +28,63 @@ describe('gradients exchanged between devices @native', () => {
   before(async function () {
     this.timeout(180_000);
     if (isReal) return;
-    const own = ['exchange', 'open_windows', 'plan', 'shared_numbers', 'thread', 'watch', 'windows'].map(
+    const own = ['all_reduce', 'open_windows', 'plan', 'shared_counters', 'thread', 'watch', 'windows'].map(
       (name) => `gpu/all_reduce/${name}`,
     );
     const memory = ['best_fit', 'memory', 'range'].map((name) => `gpu/memory/${name}`);
     const files = [...own, ...memory, 'gpu/kernels/kernels', 'gpu/streams'];
-    program = await compileProgram('gpu-all-reduce', files, ['-w', '-ffp-contract=off', '-pthread'], async (made) => {
-      await writeKernels(made);
-    });
+    program = await compileProgram(
+      'gpu-all-reduce',
+      files,
+      ['-w', '-ffp-contract=off', '-pthread'],
+      async (buildDirectory) => {
+        await writeKernels(buildDirectory);
+      },
+    );
   });
   after(async () => program?.remove());
 
   beforeEach(async () => {
-    folder = await mkdtemp(path.join(tmpdir(), 'hayate-exchange-'));
+    directory = await mkdtemp(path.join(tmpdir(), 'hayate-all-reduce-'));
     ranks = [];
   });
   afterEach(async () => {
     for (const rank of ranks) rank.kill();
     await Promise.all(ranks.map((rank) => rank.end()));
-    await rm(folder, { recursive: true, force: true });
+    await rm(directory, { recursive: true, force: true });
   });
 
   const command = (): string[] => (isReal ? [execPath, engineRank] : [program?.file ?? '']);
 
   const all = (answer: string | number) => ranks.map(() => answer);
   const connect = async (worldSize: number, timeoutMs = 60_000): Promise<void> => {
-    ranks = Array.from({ length: worldSize }, (_, rank) => new Rank(rank, command(), folder));
+    ranks = Array.from({ length: worldSize }, (_, rank) => new Rank(rank, command(), directory));
     await Promise.all(ranks.map((rank) => rank.ask('hello')));
-    const uniqueId = await ranks[0]?.ask('invite');
-    const answers = ranks.map((rank) => rank.ask('connect', uniqueId as string, rank.rank, worldSize, timeoutMs));
-    assert.deepEqual(await Promise.all(answers), all('done'));
+    const uniqueId = await ranks[0]?.ask('unique-id');
+    const responses = ranks.map((rank) => rank.ask('connect', uniqueId as string, rank.rank, worldSize, timeoutMs));
+    assert.deepEqual(await Promise.all(responses), all('done'));
   };
 
-  /** Sums the buckets of `plan` once. `seed` decides the gradients. */
-  const expectSums = async (plan: AllReducePlan, seed: number): Promise<void> => {
+  /** All-reduces each bucket once, with gradients generated from `seed`, and checks the results. */
+  const expectReduced = async (plan: AllReducePlan, seed: number): Promise<void> => {
     const elements = plan.buckets.reduce((sum, bucket) => sum + bucket.elements, 0);
     const localGradients = ranks.map(({ rank }) => localGradientOf(rank + 100 * seed, elements));
     const expected = treeSum(localGradients);
-    const sums = await Promise.all(ranks.map((rank, at) => rank.sum(plan, localGradients[at] as Float32Array)));
-    for (const sum of sums) {
+    const results = await Promise.all(ranks.map((rank, at) => rank.sum(plan, localGradients[at] as Float32Array)));
+    for (const sum of results) {
       if (!(sum instanceof Float32Array)) assert.fail(JSON.stringify(sum));
       assert.equal(Buffer.compare(Buffer.from(sum.buffer), Buffer.from(expected.buffer)), 0, `in step ${seed}`);
     }
   };
   for (const [worldSize, ranksPerHost] of worlds) {
-    it(`are summed in the order of the tree by ${worldSize} ranks, ${ranksPerHost} on each host`, async function () {
+    it(`reduces in tree order with ${worldSize} ranks, ${ranksPerHost} per host`, async function () {
       this.timeout(120_000);
       await connect(worldSize);
       const plan = planOf([worldSize, ranksPerHost], ranksPerHost === 1 ? sizes : small, candidates(worldSize));
       assert.deepEqual(await Promise.all(ranks.map((rank) => rank.prepare(plan))), all('done'));
-      for (const step of [1, 2]) await expectSums(plan, step);
+      for (const step of [1, 2]) await expectReduced(plan, step);
       if (ranksPerHost === worldSize && worldSize > 1) {
-        for (const step of [3, 4]) await expectSums(plan, step);
+        for (const step of [3, 4]) await expectReduced(plan, step);
         assert.deepEqual(await Promise.all(ranks.map((rank) => rank.ask('windows'))), all('open'));
       }
       assert.deepEqual(await Promise.all(ranks.map((rank) => rank.ask('close'))), all('done'));
@@ -87,7 +92,7 @@ describe('gradients exchanged between devices @native', () => {
     });
   }
 
-  /** The last of `worldSize` ranks does not take part. */
+  /** Runs an all-reduce that the last rank never joins. */
   const failing = async (
     worldSize: number,
     { timeoutMs = 60_000, cancelledAfterMs = 0, hasWindows = false },
@@ -96,21 +101,21 @@ describe('gradients exchanged between devices @native', () => {
     await connect(worldSize, timeoutMs);
     const plan = planOf([worldSize, hasWindows ? worldSize : 1], sizes, candidates(worldSize));
     await Promise.all(ranks.map((rank) => rank.prepare(plan)));
-    if (hasWindows) for (const step of [1, 2, 3]) await expectSums(plan, step);
+    if (hasWindows) for (const step of [1, 2, 3]) await expectReduced(plan, step);
     if (cancelledAfterMs > 0) await Promise.all(ranks.map((rank) => rank.ask('cancel', cancelledAfterMs)));
     const elements = plan.buckets.reduce((sum, bucket) => sum + bucket.elements, 0);
-    const sums = ranks.slice(0, -1).map((rank) => rank.sum(plan, localGradientOf(rank.rank, elements)));
+    const results = ranks.slice(0, -1).map((rank) => rank.sum(plan, localGradientOf(rank.rank, elements)));
     await new Promise((resolve) => setTimeout(resolve, 300));
     during();
     const since = performance.now();
-    const failures = (await Promise.all(sums)) as Failed[];
+    const failures = (await Promise.all(results)) as Failed[];
     return { failures, seconds: (performance.now() - since) / 1000 };
   };
 
   for (const hasWindows of [false, true]) {
-    const way = hasWindows ? 'in the memory of all ranks' : 'in messages';
-    it(`end within two seconds for all others when a rank is killed in the middle: ${way}`, async () => {
-      // Between processes of one host NCCL does not notice that one is gone. There the heartbeats of the group do, and cancel the exchange.
+    const transport = hasWindows ? 'peer-to-peer windows' : 'send/recv';
+    it(`fails on all peers within two seconds if a rank is killed: ${transport}`, async () => {
+      // NCCL does not detect a dead peer on the same host. The group's heartbeats do, and cancel the all-reduce.
       const termination = { timeoutMs: 10_000, cancelledAfterMs: isReal || hasWindows ? 1000 : 0, hasWindows };
       const { failures, seconds } = await failing(3, termination, () => ranks[2]?.kill());
       assert.deepEqual(
@@ -121,7 +126,7 @@ describe('gradients exchanged between devices @native', () => {
     });
   }
 
-  it('end when they are cancelled', async () => {
+  it('fails when cancelled', async () => {
     const { failures } = await failing(2, { cancelledAfterMs: 1000 }, () => {});
     assert.deepEqual(
       failures.map(({ code }) => code),
@@ -129,7 +134,7 @@ describe('gradients exchanged between devices @native', () => {
     );
   });
 
-  it('end when a rank is too late', async () => {
+  it('fails if a rank times out', async () => {
     const { failures } = await failing(2, { timeoutMs: 2000 }, () => {});
     assert.deepEqual(
       failures.map(({ code }) => code),
@@ -137,37 +142,37 @@ describe('gradients exchanged between devices @native', () => {
     );
   });
 
-  it('end when a rank never connects', async () => {
-    const rank = new Rank(0, command(), folder);
+  it('fails if a rank never connects', async () => {
+    const rank = new Rank(0, command(), directory);
     ranks = [rank];
-    const uniqueId = await rank.ask('invite');
+    const uniqueId = await rank.ask('unique-id');
     const { code, message } = (await rank.ask('connect', uniqueId as string, 0, 2, 500)) as Failed;
     assert.equal(code, 'allReduceTimeout');
     assert.match(message, isReal ? /^the ranks did not connect .* within 0.5 s; let workers reach/ : /did not connect/);
   });
 
-  it('end for all when one rank ends its own, and nobody takes half a sum for a whole one', async () => {
+  it('fails on all ranks if one aborts, and never returns a partial result', async () => {
     await connect(3);
     const plan = planOf([3, 3], [1000, 65_537], ['two-shot']);
     await Promise.all(ranks.map((rank) => rank.prepare(plan)));
-    for (const step of [1, 2, 3]) await expectSums(plan, step);
+    for (const step of [1, 2, 3]) await expectReduced(plan, step);
     const [first, late, leaving] = ranks as [Rank, Rank, Rank];
     await leaving.ask('cancel', 500);
     const sum = (rank: Rank) => rank.sum(plan, localGradientOf(rank.rank, 66_537));
     const waiting = sum(first);
-    const answers = [await sum(leaving), await sum(late), await waiting];
+    const responses = [await sum(leaving), await sum(late), await waiting];
     assert.deepEqual(
-      answers.map((answer) => (answer as Failed).code),
+      responses.map((answer) => (answer as Failed).code),
       ['peerLost', 'peerLost', 'peerLost'],
     );
   });
 
-  it('are refused where the GPU has no memory to receive them @gpu', async function () {
-    if (!isReal) this.skip(); // the program for an emulated GPU uses memory of the host
+  it('fails if the receive buffers do not fit in GPU memory @gpu', async function () {
+    if (!isReal) this.skip(); // the emulated GPU uses host memory
     await connect(2);
-    const answers = await Promise.all(ranks.map((rank) => rank.prepare(planOf([2, 1], [2 ** 40], ['two-shot']))));
+    const responses = await Promise.all(ranks.map((rank) => rank.prepare(planOf([2, 1], [2 ** 40], ['two-shot']))));
     assert.deepEqual(
-      answers.map((answer) => (answer as Failed).code),
+      responses.map((answer) => (answer as Failed).code),
       ['outOfMemory', 'outOfMemory'],
     );
   });
@@ -175,7 +180,7 @@ describe('gradients exchanged between devices @native', () => {
 
 const scales = [1e-9, 1e-7, 1e-10, 1e-8, 1e-6];
 
-/** Numbers of very different sizes, so that the order of a sum changes its bits. */
+/** The magnitudes vary widely, so a different reduction order changes the result. */
 function localGradientOf(seed: number, elements: number): Float32Array {
   let state = seed * 2_654_435_761 + 1;
   return Float32Array.from({ length: elements }, (_, at) => {

@@ -1,31 +1,31 @@
 import { AllReduceError } from '../../../communication/all-reduce-error.ts';
 import type { DevicePlan } from '../../../communication/device/plan.ts';
+import type { DeviceStep } from '../../../communication/device/steps.ts';
 import type { Transfer } from '../../../communication/transfer-times.ts';
-import type { AllReduceWatch, DeviceAllReduce } from '../../device-all-reduce.ts';
+import type { AllReduceWatchdog, DeviceAllReduce } from '../../device-all-reduce.ts';
 import { EngineError } from '../../engine.ts';
 import { type Addon, type Context, isAddonError } from '../../install/addon-api.ts';
 import { ncclAdvice } from '../../install/cuda/nccl.ts';
 import type { Handle } from '../../tensor.ts';
-import type { SentPart } from '../../transfers.ts';
-import { engineErrorOf, exchanging } from '../errors.ts';
+import type { PackedSlice } from '../../transfers.ts';
+import { allReduceOperation, engineErrorOf } from '../errors.ts';
 import type { Ops, Tensor } from '../ops.ts';
-import { allReduceNumbers } from './all-reduce-numbers.ts';
 import { ncclProblem, reachAdvice } from './nccl-problems.ts';
 
-/** Two unique ids of NCCL, one for each communicator. */
+/** Two NCCL unique ids, one per communicator. */
 const uniqueIdBytes = 256;
 
-/** Keeps the memory that threads of the addon read from being garbage collected. */
-const watched = new Set<AllReduceWatch>();
+/** Keeps the cancellation flags that addon threads poll from being garbage collected. */
+const watched = new Set<AllReduceWatchdog>();
 
-/** The {@link DeviceAllReduce} by NCCL. A single rank needs neither NCCL nor {@link connect}. */
+/** The NCCL {@link DeviceAllReduce}. A single rank needs neither NCCL nor {@link connect}. */
 export class NcclAllReduce implements DeviceAllReduce {
   readonly #addon: Addon;
   readonly #context: Context;
   readonly #ops: Pick<Ops, 'empty' | 'release'>;
-  #hasToldOfWindows = false;
+  #hasLoggedWindows = false;
   #received: readonly Tensor[] = [];
-  #company: { rank: number; watch: AllReduceWatch } | undefined;
+  #membership: { rank: number; watch: AllReduceWatchdog } | undefined;
 
   constructor(addon: Addon, context: Context, ops: Pick<Ops, 'empty' | 'release'>) {
     this.#addon = addon;
@@ -41,20 +41,24 @@ export class NcclAllReduce implements DeviceAllReduce {
     return this.#attempt(() => this.#addon.allReduceNames(this.#context)[1]);
   }
 
-  /** Whether this GPU and those of all other ranks reach each other's memory. They do not know before the third step. */
+  /** Whether all ranks have peer-to-peer access to each other's memory. Always false before the third step. */
   get hasWindows(): boolean {
     return this.#attempt(() => this.#addon.allReduceHasWindows(this.#context));
   }
 
-  invite(): Uint8Array {
+  getUniqueId(): Uint8Array {
     const uniqueId = new Uint8Array(uniqueIdBytes);
     this.#attempt(() => this.#addon.allReduceUniqueId(uniqueId));
     return uniqueId;
   }
 
-  connect(uniqueId: Uint8Array, { rank, worldSize }: { rank: number; worldSize: number }, watch: AllReduceWatch): void {
+  connect(
+    uniqueId: Uint8Array,
+    { rank, worldSize }: { rank: number; worldSize: number },
+    watch: AllReduceWatchdog,
+  ): void {
     this.close();
-    this.#company = { rank, watch };
+    this.#membership = { rank, watch };
     watched.add(watch);
     const { cancelled, timeoutMs } = watch;
     this.#attempt(() => this.#addon.allReduceConnect(this.#context, uniqueId, rank, worldSize, cancelled, timeoutMs));
@@ -65,29 +69,27 @@ export class NcclAllReduce implements DeviceAllReduce {
     const { urgent, bulk } = plan.receiveElements;
     this.#received = [this.#ops.empty(urgent), this.#ops.empty(bulk)];
     const [first, second] = this.#received.map(idOf) as [number, number];
-    if (this.#company !== undefined) {
-      this.#attempt(() =>
-        this.#addon.allReducePrepare(this.#context, allReduceNumbers(plan), first, second, plan.isOneHost),
-      );
+    if (this.#membership !== undefined) {
+      this.#attempt(() => this.#addon.allReducePrepare(this.#context, encodePlan(plan), first, second, plan.isOneHost));
     } else if (plan.buckets.some(({ steps }) => steps.length > 0)) {
-      throw new EngineError('kernelFailed', 'gradients are exchanged with other ranks only after they have connected');
+      throw new EngineError('kernelFailed', 'call connect() before preparing a multi-rank all-reduce');
     }
   }
 
-  pack(parts: readonly SentPart[], buffer: Handle): void {
+  pack(parts: readonly PackedSlice[], buffer: Handle): void {
     const rows = parts.flatMap(({ handle, first, offset, length }) => [idOf(handle), first, offset, length]);
     this.#attempt(() => this.#addon.allReducePack(this.#context, Float64Array.from(rows), idOf(buffer)));
   }
 
   start(bucket: number, tensor: Handle, first: number, isTimed = false): Transfer | undefined {
-    if (this.#company === undefined) return undefined;
+    if (this.#membership === undefined) return undefined;
     const marks = this.#attempt(() => this.#addon.allReduceStart(this.#context, bucket, idOf(tensor), first, isTimed));
     const [started, ended] = marks ?? [];
     return started === undefined || ended === undefined ? undefined : { started, ended };
   }
 
   join(bucket: number): void {
-    if (this.#company === undefined) return;
+    if (this.#membership === undefined) return;
     this.#attempt(() => this.#addon.allReduceJoin(this.#context, bucket));
   }
 
@@ -96,19 +98,19 @@ export class NcclAllReduce implements DeviceAllReduce {
   }
 
   check(): void {
-    if (this.#company === undefined) return;
+    if (this.#membership === undefined) return;
     this.#attempt(() => this.#addon.allReduceCheck(this.#context));
-    if (this.#hasToldOfWindows || !this.hasWindows) return;
-    this.#hasToldOfWindows = true;
-    console.error("the ranks of this worker add gradients in each other's GPU memory");
+    if (this.#hasLoggedWindows || !this.hasWindows) return;
+    this.#hasLoggedWindows = true;
+    console.error('the ranks of this worker all-reduce through peer-to-peer GPU memory');
   }
 
   close(): void {
-    if (this.#company !== undefined) {
+    if (this.#membership !== undefined) {
       this.#attempt(() => this.#addon.allReduceClose(this.#context));
-      watched.delete(this.#company.watch);
+      watched.delete(this.#membership.watch);
     }
-    this.#company = undefined;
+    this.#membership = undefined;
     this.#release();
   }
 
@@ -121,25 +123,25 @@ export class NcclAllReduce implements DeviceAllReduce {
     try {
       return body();
     } catch (error) {
-      throw isAddonError(error) ? explained(error, this.#company) : error;
+      throw isAddonError(error) ? translateError(error, this.#membership) : error;
     }
   }
 }
 
-function explained(
+function translateError(
   error: Error & { code: string },
-  company: { rank: number; watch: AllReduceWatch } | undefined,
+  membership: { rank: number; watch: AllReduceWatchdog } | undefined,
 ): unknown {
   const { message, code } = error;
-  const rank = company?.rank ?? 0;
+  const rank = membership?.rank ?? 0;
   switch (code) {
     case 'FAILED_PRECONDITION':
       return new EngineError('engineMissing', `${message}; ${ncclAdvice}`, { cause: error });
     case 'CANCELLED':
-      return new AllReduceError('peerLost', `rank ${rank} no longer exchanges gradients: ${message}`, { cause: error });
+      return new AllReduceError('peerLost', `rank ${rank} aborted the all-reduce: ${message}`, { cause: error });
     case 'DEADLINE_EXCEEDED': {
-      // Without a rank: the one that gives up first is not to blame.
-      const seconds = (company?.watch.timeoutMs ?? 0) / 1000;
+      // Blame no rank: the first to time out is not the cause.
+      const seconds = (membership?.watch.timeoutMs ?? 0) / 1000;
       const advice = message.includes('connect')
         ? `${reachAdvice}, or raise communication.timeoutSeconds`
         : 'look at the logs of all ranks, or raise communication.timeoutSeconds if their steps take that long';
@@ -148,10 +150,39 @@ function explained(
     case 'ABORTED':
       return ncclProblem(message, rank);
     default:
-      return engineErrorOf(exchanging, error);
+      return engineErrorOf(allReduceOperation, error);
   }
 }
 
 function idOf(handle: Handle): number {
   return (handle as Tensor).ref;
+}
+
+/**
+ * Encodes a plan for addon/gpu/all_reduce/plan.cc. A bucket is its stream, element count, step count and steps. A
+ * transfer step is its message count and messages. A reduction step is 0 followed by its fields.
+ */
+export function encodePlan({ buckets }: DevicePlan): Float64Array {
+  return Float64Array.from(
+    buckets.flatMap(({ stream, elements, steps }) => [
+      stream === 'urgent' ? 0 : 1,
+      elements,
+      steps.length,
+      ...steps.flatMap(numbersOf),
+    ]),
+  );
+}
+
+function numbersOf(step: DeviceStep): number[] {
+  if (step.kind === 'add') return [0, step.offset, step.length, step.others, step.before, step.stride];
+  return [
+    step.messages.length,
+    ...step.messages.flatMap(({ kind, peer, place, offset, length }) => [
+      kind === 'send' ? 1 : 0,
+      peer,
+      place === 'bucket' ? 1 : 0,
+      offset,
+      length,
+    ]),
+  ];
 }

@@ -5,73 +5,73 @@ import { openOnGpu } from './context.ts';
 
 type Env = Parameters<typeof gpuSettings>[1];
 
-/** Opens a GPU. If `failure` is given, the driver fails like that for our own allocator, or with `always` for every one. */
+/** Fakes the addon. `failure` is thrown for the custom allocator or, with `always`, for every allocator. */
 function opened(env: Env, failure?: { code: string; message: string; always?: boolean }) {
-  const own: unknown[] = [];
-  const said: string[] = [];
+  const limits: unknown[] = [];
+  const logs: string[] = [];
   const addon: Pick<Addon, 'setEnvironment' | 'createContext'> = {
     setEnvironment: () => undefined,
     createContext: (...all) => {
-      own.push(all[5]);
+      limits.push(all[5]);
       if (failure !== undefined && (failure.always === true || all[5] !== undefined)) {
         throw Object.assign(new Error(failure.message), { code: failure.code, op: '' });
       }
-      return own.length as never;
+      return limits.length as never;
     },
   };
-  const open = () => openOnGpu(addon, gpuSettings('float32', env), 2, (line) => said.push(line));
-  return { open, own, said };
+  const open = () => openOnGpu(addon, gpuSettings('float32', env), 2, (line) => logs.push(line));
+  return { open, limits, logs };
 }
 
 const unmapped = { code: 'UNIMPLEMENTED', message: "this GPU's driver cannot map memory" };
 
 describe('openOnGpu', () => {
-  it('takes memory of our own where nothing is said, as much as a limit allows', () => {
+  it('uses the custom allocator by default and passes it the limit', () => {
     const free = opened({});
     free.open();
     const limited = opened({ HAYATE_GPU_MEMORY_LIMIT_MIB: '512' });
     limited.open();
-    assert.deepEqual([...free.own, ...limited.own], [2 ** 24, 512]);
+    assert.deepEqual([...free.limits, ...limited.limits], [2 ** 24, 512]);
     const driver = opened({ HAYATE_GPU_ALLOCATOR: 'driver' });
     driver.open();
-    assert.deepEqual(driver.own, [undefined]);
+    assert.deepEqual(driver.limits, [undefined]);
   });
 
-  it("falls back to the driver's allocator, and says so, where the driver cannot map memory", () => {
-    const { open, own, said } = opened({}, unmapped);
+  it('warns and falls back to the driver allocator if memory mapping is unsupported', () => {
+    const { open, limits, logs } = opened({}, unmapped);
     assert.equal(open(), 2);
-    assert.deepEqual(own, [2 ** 24, undefined]);
-    assert.deepEqual(said, [
-      "this GPU's driver cannot map memory; memory comes from the driver's allocator instead, which costs 1 to 2 % of a step's time",
+    assert.deepEqual(limits, [2 ** 24, undefined]);
+    assert.deepEqual(logs, [
+      "this GPU's driver cannot map memory; falling back to the driver allocator, which adds 1 to 2 % to the step time",
     ]);
   });
 
-  it('says what is wrong where the driver fails at that too', () => {
-    const { open, own } = opened({}, { ...unmapped, always: true });
+  it('reports the error if the fallback also fails', () => {
+    const { open, limits } = opened({}, { ...unmapped, always: true });
     assert.throws(open, { code: 'engineMissing', message: /^the GPU cannot be used: / });
-    assert.deepEqual(own, [2 ** 24, undefined]);
+    assert.deepEqual(limits, [2 ** 24, undefined]);
   });
 
-  it('refuses where it was asked for by name, or where a limit has to be kept', () => {
+  it('does not fall back if the user set the allocator or a limit', () => {
     for (const env of [{ HAYATE_GPU_ALLOCATOR: 'own' }, { HAYATE_GPU_MEMORY_LIMIT_MIB: '512' }]) {
-      const { open, said } = opened(env, unmapped);
+      const { open, logs } = opened(env, unmapped);
       assert.throws(open, {
         code: 'engineMissing',
         message:
-          "the GPU cannot be used: this GPU's driver cannot map memory; set HAYATE_GPU_ALLOCATOR=pool, which keeps to a limit too, or driver, which does not",
+          "the GPU cannot be used: this GPU's driver cannot map memory; set HAYATE_GPU_ALLOCATOR=pool, which also enforces a memory limit, or driver, which does not",
       });
-      assert.deepEqual(said, []);
+      assert.deepEqual(logs, []);
     }
   });
 
-  it('sends to the doctor for whatever else is wrong', () => {
+  it('suggests the doctor command for other errors', () => {
     for (const code of ['FAILED_PRECONDITION', 'UNIMPLEMENTED']) {
-      const { open, said } = opened({}, { code, message: 'TensorFlow cannot use the GPU', always: true });
+      const { open, logs } = opened({}, { code, message: 'TensorFlow cannot use the GPU', always: true });
       assert.throws(open, {
         code: 'engineMissing',
         message: /^the GPU cannot be used: TensorFlow cannot use the GPU; npx hayate native doctor/,
       });
-      assert.deepEqual(said, []);
+      assert.deepEqual(logs, []);
     }
   });
 });

@@ -1,22 +1,23 @@
 import { type Addon, type Context, isAddonError } from '../../install/addon-api.ts';
 import { type GpuSettings, gpuEnvironment } from '../gpu-settings.ts';
 import { sessionConfig } from '../session-config.ts';
-import { lacksMapping, unusableGpu } from './problems.ts';
+import { isMappingUnsupported, unusableGpu } from './problems.ts';
 
-/** No limit: more than any GPU has. */
-const everythingMib = 2 ** 24;
+/** Larger than any GPU's memory. */
+const unlimitedMib = 2 ** 24;
 
 const gpuName = '/job:localhost/replica:0/task:0/device:GPU:0';
 
 /**
- * Opens TensorFlow on the one visible GPU. If our own allocator cannot work there, the driver's is used, and `say` hears of it. Throws
- * EngineError `engineMissing` if the GPU cannot be used with these settings.
+ * Creates a TensorFlow context on the single visible GPU. If the custom allocator is unsupported, logs a warning and
+ * falls back to the driver's.
+ * @throws EngineError `engineMissing` if the GPU cannot be used with these settings.
  */
 export function openOnGpu(
   addon: Pick<Addon, 'setEnvironment' | 'createContext'>,
   gpu: GpuSettings,
   threads: number,
-  say: (line: string) => void,
+  log: (line: string) => void,
 ): Context {
   addon.setEnvironment(gpuEnvironment(gpu));
   const open = (allocator: GpuSettings['allocator']): Context =>
@@ -26,15 +27,15 @@ export function openOnGpu(
       threads,
       gpu.precision === 'tf32',
       gpu.deterministic,
-      allocator === 'own' ? (gpu.memoryLimitMib ?? everythingMib) : undefined,
+      allocator === 'own' ? (gpu.memoryLimitMib ?? unlimitedMib) : undefined,
     );
   const openOrExplain = (allocator: GpuSettings['allocator'], mayFallBack: boolean): Context => {
     try {
       return open(allocator);
     } catch (error) {
       if (!isAddonError(error)) throw error;
-      if (!(mayFallBack && lacksMapping(error))) throw unusableGpu(error);
-      say(`${error.message}; memory comes from the driver's allocator instead, which costs 1 to 2 % of a step's time`);
+      if (!(mayFallBack && isMappingUnsupported(error))) throw unusableGpu(error);
+      log(`${error.message}; falling back to the driver allocator, which adds 1 to 2 % to the step time`);
       return openOrExplain('driver', false);
     }
   };

@@ -2,11 +2,11 @@ import type { Algorithm, ConvolutionChoices } from '../../convolutions.ts';
 import type { ImageFormat } from '../../formats.ts';
 import type { Addon, Context } from '../../install/addon-api.ts';
 import type { KernelCall } from '../../kernel-call.ts';
-import { numbersOfNode } from '../convolution.ts';
+import { encodeConvolutionCall } from '../convolution.ts';
 import { attempt } from '../errors.ts';
 import type { Ops } from '../ops.ts';
 
-/** The layouts and algorithms of cuDNN on this GPU. */
+/** The cuDNN layouts and algorithms available on this GPU. */
 export class GpuConvolutions implements ConvolutionChoices {
   readonly imageFormats: readonly ImageFormat[];
   readonly #addon: Addon;
@@ -26,7 +26,7 @@ export class GpuConvolutions implements ConvolutionChoices {
 
   algorithms(call: KernelCall, shapes: (tensor: number) => { shape: readonly number[] }): readonly Algorithm[] {
     const shapeOf = (name: string) => shapes(call.inputs[name] as number).shape;
-    const numbers = numbersOfNode(call.kernel, shapeOf, call.attrs);
+    const numbers = encodeConvolutionCall(call.kernel, shapeOf, call.attrs);
     return numbers === undefined ? [] : attempt(call.kernel, () => this.#ops.algorithms(numbers));
   }
 }

@@ -5,7 +5,7 @@ import { filesOfAddon } from '../../install/cache.ts';
 import { kernelFiles, writeKernels } from '../../testing/emulated-gpu/kernel-sources.ts';
 import { compileProgram, type Program } from '../../testing/emulated-gpu/program.ts';
 
-/** Kernels that return the same bits as those for CPUs. The others add in another order, or use another library for exponentials. */
+/** Kernels that must match the CPU bitwise. The others differ in summation order or in their exp implementation. */
 const exact = new Set(
   'AddBias AddV2 Floor MaxPool MaxPoolGrad Mul RealDiv Relu ReluGrad adagrad adam add_few_ranks add_in_place add_ranks average lamb momentum copy_parts pad_rows rmsprop sgd uniform'.split(
     ' ',
@@ -14,7 +14,7 @@ const exact = new Set(
 const rounded = 'BatchNorm BatchNormGrad CrossEntropy CrossEntropyGrad PlaneSums'.split(' ');
 const tolerance = 3e-6;
 
-describe('kernels for GPUs, on an emulated one @native', () => {
+describe('GPU kernels on an emulated GPU @native', () => {
   let program: Program;
   let kernels: string[];
 
@@ -27,8 +27,8 @@ describe('kernels for GPUs, on an emulated one @native', () => {
       'host/optimizer',
       'host/parallel',
     ];
-    program = await compileProgram('gpu-kernels', files, ['-w', '-ffp-contract=off', '-pthread'], async (folder) => {
-      kernels = await writeKernels(folder);
+    program = await compileProgram('gpu-kernels', files, ['-w', '-ffp-contract=off', '-pthread'], async (directory) => {
+      kernels = await writeKernels(directory);
     });
   });
   after(async () => program?.remove());
@@ -38,7 +38,7 @@ describe('kernels for GPUs, on an emulated one @native', () => {
     assert.deepEqual((await kernelFiles()).toSorted(), there.toSorted());
   });
 
-  it('give what the host gives, in whatever order their threads come', async function () {
+  it('match the CPU under any thread order', async function () {
     this.timeout(120_000);
     const { stdout } = await promisify(execFile)(program.file);
     const [checked, started] = stdout.split('started:\n') as [string, string];
@@ -52,6 +52,6 @@ describe('kernels for GPUs, on an emulated one @native', () => {
     for (const [name, difference] of worst) {
       assert.ok(Number(difference) <= (exact.has(name) ? 0 : tolerance), `${name} is off by ${difference}`);
     }
-    assert.deepEqual(started.trim().split('\n').toSorted(), kernels.toSorted(), 'some kernel was not started');
+    assert.deepEqual(started.trim().split('\n').toSorted(), kernels.toSorted(), 'a kernel was never launched');
   });
 });

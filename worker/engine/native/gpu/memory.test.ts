@@ -12,10 +12,10 @@ import { parseParameters } from '../../../program/parameters.ts';
 import { compileProgram, type Program } from '../../testing/emulated-gpu/program.ts';
 
 /**
- * The state after a command. `calls` counts calls of the driver, `handles` and `chunks` what it has given and not got back. The other fields are
- * bytes.
+ * Allocator state after a command. `calls` counts driver calls, and `handles` and `chunks` count outstanding driver
+ * resources. The other fields are in bytes.
  */
-interface After {
+interface AllocatorState {
   answer: number;
   calls: number;
   taken: number;
@@ -36,12 +36,12 @@ const rounded = (bytes: number) => Math.ceil(bytes / 512) * 512;
 interface Take {
   take: number;
 }
-/** Releases one of the buffers that exist. */
+/** Frees a live buffer. */
 interface Give {
   give: number;
 }
 
-describe('memory of our own on a GPU @native', () => {
+describe('custom GPU allocator @native', () => {
   let program: Program;
 
   before(async function () {
@@ -52,13 +52,13 @@ describe('memory of our own on a GPU @native', () => {
   });
   after(async () => program?.remove());
 
-  const follow = (orders: readonly string[]): After[] => {
-    const input = `${orders.join('\n')}\n`;
+  const follow = (commands: readonly string[]): AllocatorState[] => {
+    const input = `${commands.join('\n')}\n`;
     const options = { input, encoding: 'utf8', maxBuffer: 1 << 26 } as const;
     const { status, stdout, stderr } = spawnSync(program.file, options);
     assert.equal(status, 0, stderr);
     const rows = stdout.trimEnd().split('\n');
-    assert.equal(rows.length, orders.length);
+    assert.equal(rows.length, commands.length);
     return rows.map((row) => Object.fromEntries(row.split(' ').map((text, at) => [fields[at], Number(text)])) as never);
   };
 
@@ -75,47 +75,50 @@ describe('memory of our own on a GPU @native', () => {
     { minLength: 1, maxLength: 120 },
   );
 
-  /** Commands for the program, with the numbers of the buffers. */
-  const withNumbers = (orders: readonly (Take | Give)[]): string[] => {
-    const alive: number[] = [];
+  /** Converts operations into test program commands with buffer ids. */
+  const withNumbers = (commands: readonly (Take | Give)[]): string[] => {
+    const live: number[] = [];
     let taken = 0;
-    const lines = orders.flatMap((order) => {
+    const lines = commands.flatMap((order) => {
       if ('take' in order) {
-        alive.push(taken++);
+        live.push(taken++);
         return [`take ${order.take}`];
       }
-      return alive.length === 0 ? [] : [`give ${alive.splice(order.give % alive.length, 1)[0]}`];
+      return live.length === 0 ? [] : [`give ${live.splice(order.give % live.length, 1)[0]}`];
     });
-    return [...lines, ...alive.map((number) => `give ${number}`)];
+    return [...lines, ...live.map((number) => `give ${number}`)];
   };
 
-  it('gives each buffer memory of its own, which the driver has given and gets back', () => {
+  it('allocates disjoint buffers and returns all memory to the driver', () => {
     fc.assert(
-      fc.property(someOrders, (orders) => {
-        const lines = withNumbers(orders);
+      fc.property(someOrders, (commands) => {
+        const lines = withNumbers(commands);
         const rows = follow([`gpu ${141 * gib}`, ...lines, 'trim', 'end']).slice(1);
         const buffers: { start: number; bytes: number }[] = [];
-        const alive = new Set<{ start: number; bytes: number }>();
+        const live = new Set<{ start: number; bytes: number }>();
         lines.forEach((line, at) => {
-          const { answer, taken, usable, reserved, handles, inUse } = rows[at] as After;
+          const { answer, taken, usable, reserved, handles, inUse } = rows[at] as AllocatorState;
           const [what, number] = line.split(' ') as [string, string];
           if (what === 'take') {
-            const made = { start: answer, bytes: Number(number) };
-            assert.equal(made.start % 512, 0);
-            for (const { start, bytes } of alive) {
-              assert.ok(start + bytes <= made.start || made.start + made.bytes <= start, `${line} is not alone`);
+            const buffer = { start: answer, bytes: Number(number) };
+            assert.equal(buffer.start % 512, 0);
+            for (const { start, bytes } of live) {
+              assert.ok(
+                start + bytes <= buffer.start || buffer.start + buffer.bytes <= start,
+                `${line} overlaps another buffer`,
+              );
             }
-            assert.ok(made.start + made.bytes <= usable);
-            buffers.push(made);
-            alive.add(made);
-          } else alive.delete(buffers[Number(number)] as never);
+            assert.ok(buffer.start + buffer.bytes <= usable);
+            buffers.push(buffer);
+            live.add(buffer);
+          } else live.delete(buffers[Number(number)] as never);
           assert.equal(
             inUse,
-            [...alive].reduce((sum, { bytes }) => sum + rounded(bytes), 0),
+            [...live].reduce((sum, { bytes }) => sum + rounded(bytes), 0),
           );
           assert.deepEqual([usable, reserved, handles], [taken, taken, 0]);
         });
-        const [trimmed, ended] = rows.slice(-2) as [After, After];
+        const [trimmed, ended] = rows.slice(-2) as [AllocatorState, AllocatorState];
         assert.deepEqual([trimmed.taken, trimmed.chunks, trimmed.inUse], [0, 0, 0]);
         assert.deepEqual([ended.answer, ended.addresses], [1, 0]);
       }),
@@ -123,7 +126,7 @@ describe('memory of our own on a GPU @native', () => {
     );
   });
 
-  it('says that there is no more, and goes on with what there is', () => {
+  it('reports out of memory and stays usable', () => {
     const rows = follow([
       `gpu ${100 << 20}`,
       `take ${60 << 20}`,
@@ -136,12 +139,12 @@ describe('memory of our own on a GPU @native', () => {
       rows.slice(1, 4).map(({ answer }) => answer),
       [0, -1, 60 << 20],
     );
-    // The last chunk is smaller than 8 MiB, which would not have fitted.
+    // The last chunk shrinks, because a full 8 MiB would not fit.
     assert.equal(rows[3]?.taken, 100 << 20);
     assert.equal(rows[4]?.inUse, 39 << 20);
   });
 
-  it('never takes more than it may', () => {
+  it('never exceeds its limit', () => {
     const rows = follow([
       `gpu ${gib} ${30 << 20}`,
       `take ${20 << 20}`,
@@ -160,29 +163,29 @@ describe('memory of our own on a GPU @native', () => {
     );
   });
 
-  it('keeps nothing that it could not make usable', () => {
+  it('releases memory that it fails to map', () => {
     const rows = follow([`gpu ${gib}`, 'unreachable 1', 'take 100', 'unreachable 0', 'take 100', 'end']);
-    const [refused, taken] = [rows[2], rows[4]] as [After, After];
-    assert.deepEqual([refused.answer, refused.taken, refused.handles, refused.chunks, refused.inUse], [-1, 0, 0, 0, 0]);
+    const [failed, taken] = [rows[2], rows[4]] as [AllocatorState, AllocatorState];
+    assert.deepEqual([failed.answer, failed.taken, failed.handles, failed.chunks, failed.inUse], [-1, 0, 0, 0, 0]);
     assert.deepEqual([taken.answer, taken.inUse], [0, 512]);
   });
 
-  it('gives back what lies behind all buffers, and only that', () => {
+  it('trims only the memory after the last live buffer', () => {
     const takes = [100, 50 << 20, 90 << 20].map((bytes) => `take ${bytes}`);
     const rows = follow([`gpu ${gib}`, ...takes, 'give 1', 'trim', 'give 2', 'trim', 'take 100', 'end']);
-    const [first, second, again] = [rows[5], rows[7], rows[8]] as [After, After, After];
+    const [first, second, again] = [rows[5], rows[7], rows[8]] as [AllocatorState, AllocatorState, AllocatorState];
     assert.equal(first.taken, rows[3]?.taken);
-    assert.equal(second.taken, 8 << 20); // chunks are released as a whole
+    assert.equal(second.taken, 8 << 20); // only entire chunks are released
     assert.equal(again.answer, 512);
   });
 
-  it("counts TensorFlow's own memory beside it, and both at their highest together", () => {
+  it("includes TensorFlow's memory in the current and peak usage", () => {
     const rows = follow([
       `gpu ${gib}`,
       'take 1024',
-      'theirs 5000', // beside 1,024
+      'theirs 5000', // plus 1,024 of ours
       'theirs 1000',
-      'take 2048', // beside 1,000
+      'take 2048', // plus 1,000 of TensorFlow's
       'give 0',
       'clear',
       'theirs 3000',
@@ -200,30 +203,30 @@ describe('memory of our own on a GPU @native', () => {
     ]);
   });
 
-  // Gradients that are still being summed when the next step begins lie between its buffers. The large ones of VGG-16 leave gaps.
+  // Gradients still in flight at the start of the next step fragment the pool, especially VGG-16's large ones.
   for (const [name, batchSize, percent] of [
     ['alexnet', 128, 3],
     ['vgg16', 64, 7],
     ['resnet50', 64, 3],
   ] as const) {
-    it(`reaches ${percent} % farther at most than what steps of ${name} hold, and then asks for nothing`, async () => {
+    it(`wastes at most ${percent} % on ${name} and stops calling the driver`, async () => {
       const program = await loadBuiltin(name);
       const request = { program, parameters: parseParameters(program, {}), batchSize, seed: 1, recycling: true };
       const { graph, plan } = await planTraining(request, outputBytes, true);
-      const orders = ordersOf(graph, plan.steady.events, 16);
-      const rows = follow([`gpu ${141 * gib}`, `take ${plan.baseBytes}`, ...orders.flat(), 'end']);
-      const last = rows[rows.length - 2] as After;
+      const commands = commandsOf(graph, plan.steady.events, 16);
+      const rows = follow([`gpu ${141 * gib}`, `take ${plan.baseBytes}`, ...commands.flat(), 'end']);
+      const last = rows[rows.length - 2] as AllocatorState;
       assert.ok(last.reserved <= (1 + percent / 100) * last.peak, `${last.reserved} bytes for ${last.peak}`);
-      const quiet = rows[rows.length - 2 - (orders.at(-1)?.length ?? 0)] as After;
+      const quiet = rows[rows.length - 2 - (commands.at(-1)?.length ?? 0)] as AllocatorState;
       assert.equal(last.calls, quiet.calls);
     });
   }
 });
 
-/** The buffers that several steps allocate and release, a list for each step. Buffer 0 exists already. */
-function ordersOf(graph: Graph, events: readonly Event[], steps: number): string[][] {
-  const alive = new RefCounts(graph);
-  for (const { value } of [...graph.variables, ...graph.constants]) alive.retain(value);
+/** Returns each step's allocate and free commands. Buffer 0 is preallocated. */
+function commandsOf(graph: Graph, events: readonly Event[], steps: number): string[][] {
+  const live = new RefCounts(graph);
+  for (const { value } of [...graph.variables, ...graph.constants]) live.retain(value);
   const numbers = new Map<string, number>();
   let taken = 1;
   const take = (what: string, bytes: number): string => {
@@ -240,15 +243,15 @@ function ordersOf(graph: Graph, events: readonly Event[], steps: number): string
     if (event.kind === 'pack') return [take(`bucket ${event.bucket}`, 4 * event.elements)];
     if (event.kind === 'release') return give(`bucket ${event.bucket}`);
     if (event.kind === 'free') {
-      // The first step would release buffers of a step before it.
-      const root = alive.release(event.value);
+      // The first step has no previous step's buffers to free.
+      const root = live.release(event.value);
       return root === undefined ? [] : give(`value ${root}`);
     }
     return definedBy(graph, event).flatMap((value) => {
-      const root = alive.retain(value);
+      const root = live.retain(value);
       return root === undefined ? [] : [take(`value ${root}`, bytesOf(root))];
     });
   };
-  for (const value of carriedBy(graph, events).values) alive.retain(value);
+  for (const value of carriedBy(graph, events).values) live.retain(value);
   return Array.from({ length: steps }, () => events.flatMap(ordersFor));
 }

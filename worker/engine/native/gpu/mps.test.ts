@@ -10,7 +10,7 @@ describe('startMps', () => {
     bin = mkdtempSync(path.join(tmpdir(), 'hayate-bin-'));
   });
   afterEach(() => rmSync(bin, { recursive: true }));
-  /** Takes the place of NVIDIA's program, and writes down its arguments and input. */
+  /** Installs a fake nvidia-cuda-mps-control that logs its arguments and input. */
   const withControl = (status: number) => {
     const script = `#!/bin/sh
 echo "$* $(cat) $CUDA_MPS_PIPE_DIRECTORY \${CUDA_VISIBLE_DEVICES-all}" >> ${bin}/calls\nexit ${status}\n`;
@@ -18,24 +18,24 @@ echo "$* $(cat) $CUDA_MPS_PIPE_DIRECTORY \${CUDA_VISIBLE_DEVICES-all}" >> ${bin}
     return { PATH: `${bin}:/usr/bin:/bin`, CUDA_VISIBLE_DEVICES: '1' };
   };
 
-  it('starts the service for all GPUs, and ends it', async () => {
+  it('starts the daemon for all GPUs and stops it', async () => {
     const mps = await startMps(withControl(0));
     assert.ok(mps !== undefined);
-    const folder = mps.environment['CUDA_MPS_PIPE_DIRECTORY'] as string;
-    assert.ok(existsSync(folder));
+    const directory = mps.environment['CUDA_MPS_PIPE_DIRECTORY'] as string;
+    assert.ok(existsSync(directory));
     await mps.stop();
-    assert.equal(existsSync(folder), false);
-    assert.equal(readFileSync(path.join(bin, 'calls'), 'utf8'), `-d  ${folder} all\n quit ${folder} all\n`);
+    assert.equal(existsSync(directory), false);
+    assert.equal(readFileSync(path.join(bin, 'calls'), 'utf8'), `-d  ${directory} all\n quit ${directory} all\n`);
   });
 
-  it('leaves alone one that runs already', async () => {
+  it('reuses a running daemon without stopping it', async () => {
     const mps = await startMps({ ...withControl(1), CUDA_MPS_PIPE_DIRECTORY: '/theirs' });
     assert.deepEqual(mps?.environment, {});
     await mps?.stop();
     assert.equal(existsSync(path.join(bin, 'calls')), false);
   });
 
-  it('does without where the driver has none, or it does not start', async () => {
+  it('returns undefined if MPS is missing or fails to start', async () => {
     assert.equal(await startMps({ PATH: bin }), undefined);
     assert.equal(await startMps(withControl(1)), undefined);
   });

@@ -6,32 +6,32 @@ import path from 'node:path';
 
 /** NVIDIA's Multi-Process Service (MPS), which lets processes share a GPU. */
 export interface Mps {
-  /** Processes with these environment variables use it. */
+  /** Environment variables for client processes. */
   environment: Readonly<Record<string, string>>;
-  /** To be called after these processes have ended. */
+  /** Call this after all clients have exited. */
   stop(): Promise<void>;
 }
 
 /**
- * Starts MPS, which comes with NVIDIA's driver. Without it, processes on one GPU take turns of some milliseconds, and a process whose
- * kernel waits for the gradients of another one wastes its turn. If `env` names an MPS that runs already (CUDA_MPS_PIPE_DIRECTORY), that
- * one is used. Returns undefined if MPS cannot be started.
+ * Starts MPS, which ships with the NVIDIA driver. Without it, processes time-slice the GPU, and a kernel that waits for
+ * another process's gradients wastes its slice of several milliseconds. Reuses a running daemon if `env` sets
+ * CUDA_MPS_PIPE_DIRECTORY. Returns undefined if MPS cannot be started.
  */
 export async function startMps(env: NodeJS.ProcessEnv): Promise<Mps | undefined> {
   if (env['CUDA_MPS_PIPE_DIRECTORY'] !== undefined) return { environment: {}, stop: async () => {} };
-  // MPS puts sockets there, whose paths must be short.
-  const folder = await mkdtemp(path.join(tmpdir(), 'hayate-mps-'));
-  const environment = { CUDA_MPS_PIPE_DIRECTORY: folder, CUDA_MPS_LOG_DIRECTORY: folder };
-  // MPS must see all GPUs. Each process chooses its own among them.
+  // MPS creates Unix sockets here, so the path must be short.
+  const directory = await mkdtemp(path.join(tmpdir(), 'hayate-mps-'));
+  const environment = { CUDA_MPS_PIPE_DIRECTORY: directory, CUDA_MPS_LOG_DIRECTORY: directory };
+  // The daemon must see all GPUs; each client selects its own.
   const { CUDA_VISIBLE_DEVICES: _, ...others } = env;
   const control = async (args: readonly string[], input: string) => {
     const child = spawn(program, args, { env: { ...others, ...environment }, stdio: ['pipe', 'ignore', 'ignore'] });
-    child.stdin.on('error', () => {}); // the program may end before it has read everything
+    child.stdin.on('error', () => {}); // ignore EPIPE if the program exits early
     child.stdin.end(input);
     const [code] = await once(child, 'exit').catch(() => [undefined]);
     return code === 0;
   };
-  const remove = () => rm(folder, { recursive: true, force: true });
+  const remove = () => rm(directory, { recursive: true, force: true });
   if (!(await control(['-d'], ''))) {
     await remove();
     return undefined;
@@ -45,8 +45,8 @@ export async function startMps(env: NodeJS.ProcessEnv): Promise<Mps | undefined>
   };
 }
 
-/** What people are told if there is no MPS. */
-export const withoutMps =
-  "the ranks share a GPU without NVIDIA's MPS (nvidia-cuda-mps-control), so they take turns: the exchange doubles the time of a step";
+/** Warning shown if MPS is unavailable. */
+export const noMpsWarning =
+  "the ranks share a GPU without NVIDIA's MPS (nvidia-cuda-mps-control), so they are time-sliced and the all-reduce doubles the step time";
 
 const program = 'nvidia-cuda-mps-control';

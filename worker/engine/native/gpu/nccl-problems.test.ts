@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { failureOf } from '../../../errors/classify.ts';
 import { ncclProblem } from './nccl-problems.ts';
 
-/** How a worker ends after these messages of NCCL. */
+/** Returns the worker failure that these NCCL messages cause. */
 const termination = (...words: string[]) => {
   const { class: cause, message, blamedRank } = failureOf(ncclProblem(words.join('\n'), 3), undefined);
   return { cause, message, blamedRank };
@@ -12,7 +12,7 @@ describe('ncclProblem', () => {
   const usage = 'invalid usage (run with NCCL_DEBUG=WARN for details)';
   const system = 'unhandled system error (run with NCCL_DEBUG=INFO for details)';
 
-  it('names the rank and the setting that helps, in the words of old and new versions', () => {
+  it('names the rank and the relevant setting for old and new NCCL messages', () => {
     const expected: [string[], string, RegExp][] = [
       [
         [usage, 'Duplicate GPU detected : rank 3 and rank 0 both on CUDA device 18000'],
@@ -51,7 +51,7 @@ describe('ncclProblem', () => {
     }
   });
 
-  it('blames nobody where a peer is gone, so that the group can say who', () => {
+  it('blames no rank for a lost peer, leaving that to the group', () => {
     const words = [
       'remote process exited or there was a network error',
       'cryptSocketProgressRaw: Connection closed by remote peer 10.0.0.7<41234>',
@@ -66,7 +66,7 @@ describe('ncclProblem', () => {
     }
   });
 
-  it('takes what it does not know of CUDA for a failed device, which another try may help', () => {
+  it('treats unknown CUDA errors as retryable device failures', () => {
     const { cause, message } = termination('unhandled cuda error', "Cuda failure 700 'an illegal memory access'");
     assert.equal(cause, 'deviceFailed');
     assert.match(message, /NCCL failed on rank 3: .*illegal memory access.*NCCL_DEBUG=INFO/);

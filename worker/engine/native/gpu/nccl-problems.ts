@@ -2,79 +2,80 @@ import { AllReduceError } from '../../../communication/all-reduce-error.ts';
 import { EngineError, type EngineErrorCode } from '../../engine.ts';
 
 interface Problem {
-  /** What NCCL 2.14 to 2.32 say. */
-  words: RegExp;
+  /** Matches the messages of NCCL 2.14 to 2.32. */
+  pattern: RegExp;
   code: EngineErrorCode;
-  what: string;
+  summary: string;
   advice: string;
 }
 
 const problems: readonly Problem[] = [
   {
-    words: /Duplicate GPU|Multiple Ranks are using the same GPU/,
+    pattern: /Duplicate GPU|Multiple Ranks are using the same GPU/,
     code: 'engineMissing',
-    what: 'shares its GPU with another rank',
-    advice:
-      'give each rank a GPU of its own, or try it out with HAYATE_SHARE_GPU=1 on one machine, whose ranks then share GPUs',
+    summary: 'shares its GPU with another rank',
+    advice: 'give each rank its own GPU, or set HAYATE_SHARE_GPU=1 to test with shared GPUs on one machine',
   },
   {
-    words: /no socket interface found|No usable listening interface|neither AF_INET/,
+    pattern: /no socket interface found|No usable listening interface|neither AF_INET/,
     code: 'engineMissing',
-    what: 'has no network interface that NCCL may use',
+    summary: 'has no network interface that NCCL may use',
     advice: 'correct NCCL_SOCKET_IFNAME, or remove it so that NCCL chooses',
   },
   {
-    words: /No space left on device/,
+    pattern: /No space left on device/,
     code: 'engineMissing',
-    what: 'has too little shared memory for NCCL',
+    summary: 'has too little shared memory for NCCL',
     advice: "raise the sizeLimit of its volume at /dev/shm, or its container's memory limit (docker run: --shm-size)",
   },
   {
-    words: /ibv_\w+ failed with error Cannot allocate memory/,
+    pattern: /ibv_\w+ failed with error Cannot allocate memory/,
     code: 'engineMissing',
-    what: 'may not lock enough memory for InfiniBand',
+    summary: 'may not lock enough memory for InfiniBand',
     advice: 'raise the limit of locked memory (ulimit -l) on its node, or set NCCL_IB_DISABLE=1 to use Ethernet',
   },
   {
-    words: /out of memory|Failed to CUDA calloc/,
+    pattern: /out of memory|Failed to CUDA calloc/,
     code: 'outOfMemory',
-    what: "has too little GPU memory left for NCCL's buffers",
+    summary: "has too little GPU memory left for NCCL's buffers",
     advice: 'lower globalBatchSize, use more workers, or set NCCL_BUFFSIZE to less than 4194304',
   },
   {
-    words: /Mismatched NCCL/,
+    pattern: /Mismatched NCCL/,
     code: 'engineMissing',
-    what: 'has another version of NCCL than its peers',
-    advice: 'run one worker image in all pods',
+    summary: 'runs a different NCCL version than its peers',
+    advice: 'use the same worker image in all pods',
   },
   {
-    words: /driver version is insufficient|Insufficient driver/,
+    pattern: /driver version is insufficient|Insufficient driver/,
     code: 'engineMissing',
-    what: 'has a driver that is too old for NCCL',
-    advice: 'npx hayate native doctor says which driver is needed',
+    summary: 'has a driver that is too old for NCCL',
+    advice: 'run npx hayate native doctor to see the required version',
   },
 ];
 
-/** For ranks that live and do not reach each other. */
+/** Advice for ranks that are running but cannot connect to each other. */
 export const reachAdvice = 'let workers reach each other on all ports, and check NCCL_SOCKET_IFNAME';
 
-/** What NCCL says of this rank's own GPU or calls. Anything else may come from another rank that has ended, or from the network. */
-const own = /unhandled cuda error|invalid (?:argument|usage)/;
+/** NCCL errors that are local to this rank. Any other error may be caused by a lost peer or the network. */
+const localErrors = /unhandled cuda error|invalid (?:argument|usage)/;
 
 /**
- * Why a call to NCCL failed, and what to do about it.
- * @param words everything that NCCL said: the text of the result code, the last error, and warnings
- * @param rank who called
- * @returns EngineError if this rank is at fault, else AllReduceError `peerLost` without a blamed rank: NCCL does not say which one is lost
+ * Converts an NCCL failure into an actionable error.
+ * @param output NCCL's result text, last error and warnings
+ * @param rank the calling rank
+ * @returns EngineError if this rank is at fault, otherwise AllReduceError `peerLost` with no blamed rank, because NCCL
+ *   does not identify the lost peer
  */
-export function ncclProblem(words: string, rank: number): EngineError | AllReduceError {
-  const said = words.trim().replaceAll(/\s*\n\s*/g, '; ');
-  const known = problems.find((problem) => problem.words.test(words));
-  if (known !== undefined) return new EngineError(known.code, `rank ${rank} ${known.what}; ${known.advice} (${said})`);
-  if (own.test(words)) {
-    const message = `NCCL failed on rank ${rank}: ${said}; with NCCL_DEBUG=INFO the worker's log says more`;
+export function ncclProblem(output: string, rank: number): EngineError | AllReduceError {
+  const detail = output.trim().replaceAll(/\s*\n\s*/g, '; ');
+  const known = problems.find((problem) => problem.pattern.test(output));
+  if (known !== undefined)
+    return new EngineError(known.code, `rank ${rank} ${known.summary}; ${known.advice} (${detail})`);
+  if (localErrors.test(output)) {
+    const message = `NCCL failed on rank ${rank}: ${detail}; set NCCL_DEBUG=INFO for details in the worker's log`;
     return new EngineError('kernelFailed', message, { retryable: true });
   }
   const advice = `if no rank has failed, ${reachAdvice}`;
-  return new AllReduceError('peerLost', `rank ${rank} can no longer exchange gradients: ${said}; ${advice}`);
+  return new AllReduceError('peerLost', `the all-reduce failed on rank ${rank}: ${detail}; ${advice}`);
 }

@@ -10,24 +10,24 @@ import { installProblem } from '../../install/installed.ts';
 
 const native = path.resolve(import.meta.dirname, '..');
 
-/** What rank 0 does before any GPU connects. It needs NCCL and a network, but no GPU. */
-const invite = `
+/** Creates an NCCL unique id, which needs NCCL and a network interface but no GPU. */
+const script = `
 import { loadAddon } from '${native}/../install/load.ts';
 import { gpuRelease } from '${native}/../install/release.ts';
 import { NcclAllReduce } from '${native}/gpu/all-reduce.ts';
-const said = { code: 'invited', message: '' };
+const result = { code: 'ok', message: '' };
 try {
-  new NcclAllReduce(loadAddon(gpuRelease, process.env)).invite();
+  new NcclAllReduce(loadAddon(gpuRelease, process.env)).getUniqueId();
 } catch ({ code, message }) {
-  Object.assign(said, { code, message });
+  Object.assign(result, { code, message });
 }
-console.log(JSON.stringify({ ...said, blocking: process.env.NCCL_COMM_BLOCKING }));
+console.log(JSON.stringify({ ...result, blocking: process.env.NCCL_COMM_BLOCKING }));
 process.exit();
 `;
 
-async function invited(more: Record<string, string>) {
+async function tryGetUniqueId(more: Record<string, string>) {
   const options = { env: { ...env, ...more } };
-  const { stdout } = await promisify(execFile)(execPath, ['--input-type=module', '-e', invite], options);
+  const { stdout } = await promisify(execFile)(execPath, ['--input-type=module', '-e', script], options);
   return JSON.parse(stdout.trim().split('\n').at(-1) ?? '') as { code: string; message: string; blocking: string };
 }
 
@@ -36,32 +36,32 @@ describe('the installed NCCL @gpu', function () {
   before(function () {
     const problem = installProblem(env, 'gpu');
     if (problem === undefined) return;
-    console.log(`      left out: ${problem}`);
+    console.log(`      skipped: ${problem}`);
     this.skip();
   });
 
-  it('never blocks a thread, whatever the environment says: such a thread could not end when a rank is lost', async () => {
-    const { code, blocking } = await invited({ NCCL_SOCKET_IFNAME: 'lo', NCCL_COMM_BLOCKING: '1' });
-    assert.deepEqual([code, blocking], ['invited', '0']);
+  it('stays nonblocking, and so abortable, regardless of NCCL_COMM_BLOCKING', async () => {
+    const { code, blocking } = await tryGetUniqueId({ NCCL_SOCKET_IFNAME: 'lo', NCCL_COMM_BLOCKING: '1' });
+    assert.deepEqual([code, blocking], ['ok', '0']);
   });
 
-  it('is said to lack a network interface where NCCL_SOCKET_IFNAME names none', async () => {
-    const { code, message } = await invited({ NCCL_SOCKET_IFNAME: 'none0' });
+  it('reports an NCCL_SOCKET_IFNAME that matches no interface', async () => {
+    const { code, message } = await tryGetUniqueId({ NCCL_SOCKET_IFNAME: 'none0' });
     assert.equal(code, 'engineMissing');
     assert.match(message, /^rank 0 has no network interface .*; correct NCCL_SOCKET_IFNAME/);
   });
 
-  it('is said to be too old if LD_LIBRARY_PATH has an older one, with its file', async function () {
-    const folder = mkdtempSync(path.join(tmpdir(), 'hayate-nccl-'));
+  it('reports the path of an outdated library in LD_LIBRARY_PATH', async function () {
+    const directory = mkdtempSync(path.join(tmpdir(), 'hayate-nccl-'));
     try {
-      const source = path.join(folder, 'old.cc');
+      const source = path.join(directory, 'old.cc');
       writeFileSync(source, 'extern "C" int ncclGetVersion(int* version) { *version = 21403; return 0; }');
-      await runCommand('g++', ['-shared', '-fPIC', source, '-o', path.join(folder, 'libnccl.so.2')]);
-      const { code, message } = await invited({ LD_LIBRARY_PATH: folder });
+      await runCommand('g++', ['-shared', '-fPIC', source, '-o', path.join(directory, 'libnccl.so.2')]);
+      const { code, message } = await tryGetUniqueId({ LD_LIBRARY_PATH: directory });
       assert.equal(code, 'engineMissing');
-      assert.match(message, new RegExp(`^NCCL 2.14.3 is too old, .*: ${folder}/libnccl.so.2; .* LD_LIBRARY_PATH$`));
+      assert.match(message, new RegExp(`^NCCL 2.14.3 is too old, .*: ${directory}/libnccl.so.2; .* LD_LIBRARY_PATH$`));
     } finally {
-      rmSync(folder, { recursive: true });
+      rmSync(directory, { recursive: true });
     }
   });
 });

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { compileProgram, type Program } from '../../testing/emulated-gpu/program.ts';
 
-describe('a probe of a convolution @native', () => {
+describe('convolution precision probe @native', () => {
   let program: Program;
 
   before(async () => {
@@ -14,7 +14,7 @@ describe('a probe of a convolution @native', () => {
   });
   after(async () => program?.remove());
 
-  it('tells float32 from factors that were rounded to TF32 or bfloat16, for any sizes and both layouts, and tries nothing without memory', () => {
+  it('distinguishes float32 from TF32 and bfloat16 for all sizes and layouts, and skips if out of memory', () => {
     const { stdout, stderr, status } = spawnSync(program.file, ['1'], { encoding: 'utf8' });
     assert.deepEqual([stderr, status], ['', 0]);
     const [tried, without] = stdout.trim().split(' ').map(Number) as [number, number];

@@ -1,10 +1,10 @@
-/** Share of the GPU's memory that is left to CUDA, its libraries and NCCL. */
+/** Fraction of GPU memory reserved for CUDA, its libraries and NCCL. */
 const shareOfLibraries = 0.2;
 
 /**
- * Environment variables for `ranks` processes that train together on one GPU, which is slow and meant for trying out. NCCL refuses it
- * without the first variable. With the second one its kernels leave a part of the GPU free: they wait for those of the other ranks, which
- * must be able to run meanwhile.
+ * Environment variables that let `ranks` processes share one GPU, which is slow and meant for testing.
+ * NCCL_MULTI_RANK_GPU_ENABLE permits sharing. NCCL_MAX_CTAS keeps NCCL's kernels from filling the GPU, because they
+ * wait for the other ranks' kernels, which must run concurrently.
  */
 export function sharedGpuEnvironment(ranks: number, gpu: { memoryMiB: number }): Readonly<Record<string, string>> {
   return {

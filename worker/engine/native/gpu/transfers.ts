@@ -2,7 +2,7 @@ import type { Addon, Context } from '../../install/addon-api.ts';
 import type { Transfer, Transfers } from '../../transfers.ts';
 import { attempt } from '../errors.ts';
 
-/** Copies from the GPU to the host, by the addon. */
+/** Asynchronous device-to-host copies. */
 export class GpuTransfers implements Transfers {
   readonly #addon: Addon;
   readonly #context: Context;

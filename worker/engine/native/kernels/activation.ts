@@ -13,7 +13,7 @@ const opOf: Readonly<Record<string, string>> = {
   leakyrelu: 'LeakyRelu',
 };
 
-/** Adds the bias of a fused kernel and applies its activation. `product` must not be used afterwards: its memory is reused, or it is released. */
+/** Applies a fused kernel's bias and activation. Consumes `product`. */
 export function finishFused(ops: Ops, product: Tensor, inputs: KernelInputs, attrs: KernelAttrs): Tensor {
   const bias = inputs['bias'] as Tensor | undefined;
   const activation = (attrs['activation'] as string | undefined) ?? 'linear';
@@ -37,7 +37,7 @@ export function finishFused(ops: Ops, product: Tensor, inputs: KernelInputs, att
     return activated;
   }
   const op = opOf[activation];
-  if (op === undefined) throw new TypeError(`there is no activation ${activation}`);
+  if (op === undefined) throw new TypeError(`unknown activation ${activation}`);
   const alpha = attrs['leakyreluAlpha'] as number | undefined;
   return ops.one(op, [out], out, op === 'LeakyRelu' ? { alpha: float(alpha ?? 0.2) } : {}, [out]);
 }

@@ -3,18 +3,18 @@ import type { KernelAttrs } from '../../kernel-call.ts';
 import { convWindow, type Window } from '../../window.ts';
 import { type Attributes, ints, text } from '../attributes.ts';
 import {
-  convolutionNumbers,
+  type ConvolutionPass,
   cudnnFilterFormat,
+  encodeConvolution,
   filterFormat,
   filterShape,
   imageFormat,
   imageShape,
-  type Product,
 } from '../convolution.ts';
 import { input, type Kernel } from '../kernel.ts';
 import type { Ops, Spec, Tensor } from '../ops.ts';
 import { finishFused } from './activation.ts';
-import { smallOr } from './small-convolution.ts';
+import { withSmallConvolution } from './small-convolution.ts';
 
 /** Strides, padding and dilations as attributes of TensorFlow's ops. */
 export function windowAttributes(window: Window, images: Format): Attributes {
@@ -34,32 +34,32 @@ export function windowAttributes(window: Window, images: Format): Attributes {
 }
 
 const isDepthwise = (kernel: string) => kernel.includes('Depthwise');
-const isOurs = (ops: Ops, kernel: string) => ops.device === 'gpu' && !isDepthwise(kernel);
+const usesCudnn = (ops: Ops, kernel: string) => ops.device === 'gpu' && !isDepthwise(kernel);
 const opFor = (kernel: string) => (isDepthwise(kernel) ? 'DepthwiseConv2dNative' : 'Conv2D');
 
 /** Calls cuDNN directly. Undefined if TensorFlow's op must be used. `image` and `filter` are logical shapes. */
-function byDevice(
+function convolveWithCudnn(
   ops: Ops,
-  product: Product,
+  pass: ConvolutionPass,
   [image, filter]: readonly [readonly number[], readonly number[]],
   attrs: KernelAttrs,
   given: readonly [Tensor, Tensor],
   out: Spec,
 ): Tensor | undefined {
   if (given.some(({ dtype }) => dtype !== 'float32')) return undefined;
-  const convolution = ops.prepared(attrs, image, filter, () => convolutionNumbers(product, image, filter, attrs));
+  const convolution = ops.prepared(attrs, image, filter, () => encodeConvolution(pass, image, filter, attrs));
   if (convolution === undefined) return undefined;
   return ops.convolve(convolution, given, out, attrs);
 }
 
-/** Runs `body` with the filter in format `to`. If it has another one, that is a transposed copy, which is released afterwards. */
+/** Runs `body` with the filter in format `to`, using a temporary transposed copy if necessary. */
 function withFilter<T>(ops: Ops, filter: Tensor, attrs: KernelAttrs, to: Format, body: (filter: Tensor) => T): T {
   const from = filterFormat(attrs);
   if (from === to) return body(filter);
   const copy = reordered(ops, filter, filterShape(filter.shape, attrs), from, to, []);
-  const made = body(copy);
+  const output = body(copy);
   ops.release(copy);
-  return made;
+  return output;
 }
 
 function reordered(
@@ -81,15 +81,15 @@ const forward =
     const shapes = [imageShape(x.shape, attrs), filterShape(filter.shape, attrs)] as const;
     const window = convWindow(...shapes, attrs, isDepthwise(kernel));
     const out = { shape: storedShape(window.outShape, imageFormat(attrs)), dtype: x.dtype };
-    const own = isOurs(ops, kernel)
+    const custom = usesCudnn(ops, kernel)
       ? withFilter(ops, filter, attrs, cudnnFilterFormat(attrs), (f) =>
-          byDevice(ops, 'forward', shapes, attrs, [x, f], out),
+          convolveWithCudnn(ops, 'forward', shapes, attrs, [x, f], out),
         )
       : undefined;
     const attributes = () => windowAttributes(window, imageFormat(attrs));
-    const made =
-      own ?? withFilter(ops, filter, attrs, 'plain', (f) => ops.one(opFor(kernel), [x, f], out, attributes()));
-    return finishFused(ops, made, inputs, attrs);
+    const output =
+      custom ?? withFilter(ops, filter, attrs, 'plain', (f) => ops.one(opFor(kernel), [x, f], out, attributes()));
+    return finishFused(ops, output, inputs, attrs);
   };
 
 const filterGradient =
@@ -99,15 +99,15 @@ const filterGradient =
     const shape = attrs['filterShape'] as number[];
     const shapes = [imageShape(x.shape, attrs), shape] as const;
     const specOf = (format: Format) => ({ shape: storedShape(shape, format), dtype: x.dtype });
-    const finished = (made: Tensor, format: Format) => {
-      const wanted = filterFormat(attrs);
-      return format === wanted ? made : reordered(ops, made, shape, format, wanted, [made]);
+    const finished = (output: Tensor, format: Format) => {
+      const target = filterFormat(attrs);
+      return format === target ? output : reordered(ops, output, shape, format, target, [output]);
     };
     const format = cudnnFilterFormat(attrs);
-    const own = isOurs(ops, kernel)
-      ? byDevice(ops, 'filterGradient', shapes, attrs, [x, dy], specOf(format))
+    const custom = usesCudnn(ops, kernel)
+      ? convolveWithCudnn(ops, 'filterGradient', shapes, attrs, [x, dy], specOf(format))
       : undefined;
-    if (own !== undefined) return finished(own, format);
+    if (custom !== undefined) return finished(custom, format);
     const attributes = windowAttributes(convWindow(...shapes, attrs, isDepthwise(kernel)), imageFormat(attrs));
     const sizes = ops.constant(shape, 'int32');
     return finished(ops.one(`${opFor(kernel)}BackpropFilter`, [x, sizes, dy], specOf('plain'), attributes), 'plain');
@@ -120,12 +120,12 @@ const inputGradient =
     const shape = attrs['inputShape'] as number[];
     const shapes = [shape, filterShape(filter.shape, attrs)] as const;
     const out = { shape: storedShape(shape, imageFormat(attrs)), dtype: dy.dtype };
-    const own = isOurs(ops, kernel)
+    const custom = usesCudnn(ops, kernel)
       ? withFilter(ops, filter, attrs, cudnnFilterFormat(attrs), (f) =>
-          byDevice(ops, 'inputGradient', shapes, attrs, [dy, f], out),
+          convolveWithCudnn(ops, 'inputGradient', shapes, attrs, [dy, f], out),
         )
       : undefined;
-    if (own !== undefined) return own;
+    if (custom !== undefined) return custom;
     const attributes = windowAttributes(convWindow(...shapes, attrs, isDepthwise(kernel)), imageFormat(attrs));
     const sizes = ops.constant(out.shape, 'int32');
     return withFilter(ops, filter, attrs, 'plain', (f) =>
@@ -140,7 +140,7 @@ const names = {
 };
 
 export const convolutions: ReadonlyMap<string, Kernel> = new Map([
-  ...names.forward.map((name) => [name, smallOr(name, forward(name))] as const),
-  ...names.filter.map((name) => [name, smallOr(name, filterGradient(name))] as const),
-  ...names.input.map((name) => [name, smallOr(name, inputGradient(name))] as const),
+  ...names.forward.map((name) => [name, withSmallConvolution(name, forward(name))] as const),
+  ...names.filter.map((name) => [name, withSmallConvolution(name, filterGradient(name))] as const),
+  ...names.input.map((name) => [name, withSmallConvolution(name, inputGradient(name))] as const),
 ]);

@@ -8,7 +8,7 @@ const unary =
   (op: string): Kernel =>
   (ops, inputs) => {
     const x = input(inputs, 'x');
-    return ops.eachElement(op, x, undefined, x) ?? ops.one(op, [x], x);
+    return ops.elementwise(op, x, undefined, x) ?? ops.one(op, [x], x);
   };
 
 const test =
@@ -24,14 +24,14 @@ const binary =
     const [a, b] = [input(inputs, 'a'), input(inputs, 'b')];
     const shape = broadcast_util.assertAndGetBroadcastShape([...a.shape], [...b.shape]);
     const out = { shape, dtype: logical ? ('bool' as const) : a.dtype };
-    return ops.eachElement(op, a, b, out) ?? ops.one(op, [a, b], out);
+    return ops.elementwise(op, a, b, out) ?? ops.one(op, [a, b], out);
   };
 
 const addN: Kernel = (ops, inputs) => {
   const tensors = inputList(inputs);
   const { shape, dtype } = tensors[0] as (typeof tensors)[number];
   const [a, b, ...more] = tensors as [Tensor, Tensor, ...Tensor[]];
-  const sum = b !== undefined && more.length === 0 ? ops.eachElement('AddV2', a, b, { shape, dtype }) : undefined;
+  const sum = b !== undefined && more.length === 0 ? ops.elementwise('AddV2', a, b, { shape, dtype }) : undefined;
   if (sum !== undefined) return sum;
   return ops.one('AddN', tensors, { shape, dtype }, { N: int(tensors.length), T: type(dtype) });
 };
@@ -47,7 +47,7 @@ const leakyRelu: Kernel = (ops, inputs, attrs) => {
   return ops.one('LeakyRelu', [x], x, { alpha: float(attrs['alpha'] as number) });
 };
 
-/** x where x is above 0, otherwise alpha · x. Computed as relu(x) − alpha · relu(−x). */
+/** x > 0 ? x : alpha · x, computed as relu(x) − alpha · relu(−x). */
 const prelu: Kernel = (ops, inputs) => {
   const [x, alpha] = [input(inputs, 'x'), input(inputs, 'alpha')];
   const negated = ops.one('Neg', [x], x);
@@ -59,7 +59,7 @@ const prelu: Kernel = (ops, inputs) => {
   return out;
 };
 
-/** 1 where x is above 0, otherwise alpha. */
+/** x > 0 ? 1 : alpha. */
 const step: Kernel = (ops, inputs, attrs) => {
   const x = input(inputs, 'x');
   const alpha = (attrs['alpha'] as number | undefined) ?? 0;
@@ -92,9 +92,8 @@ const select: Kernel = (ops, inputs) => {
   return ops.one('Select', [input(inputs, 'condition'), t, e], t);
 };
 
-/** Kernels that compute every element by itself. */
 export const elementwise: ReadonlyMap<string, Kernel> = new Map<string, Kernel>([
-  ...unaryKernels.map((name) => [name, unary(name)] as const), // they have the same names in TensorFlow
+  ...unaryKernels.map((name) => [name, unary(name)] as const), // same names in TensorFlow
   ...['IsFinite', 'IsInf', 'IsNan'].map((name) => [name, test(name)] as const),
   ...['Atan2', 'FloorDiv', 'Maximum', 'Minimum', 'Pow', 'RealDiv', 'SquaredDifference', 'Sub'].map(
     (name) => [name, binary(name)] as const,

@@ -49,7 +49,6 @@ const topK: Kernel = (ops, inputs, attrs) => {
   return ops.run('TopKV2', [x, ops.constant(k, 'int32')], outs, attributes, []);
 };
 
-/** Has no inputs, only attributes. */
 const range: Kernel = (ops, _inputs, attrs) => {
   const [start, stop, step] = [attrs['start'], attrs['stop'], attrs['step']] as [number, number, number];
   const dtype = (attrs['dtype'] as DType | undefined) ?? 'float32';
@@ -59,7 +58,6 @@ const range: Kernel = (ops, _inputs, attrs) => {
   return ops.upload(data, { shape: [length], dtype });
 };
 
-/** Has no inputs either. */
 const linSpace: Kernel = (ops, _inputs, attrs) => {
   const [start, stop, length] = [attrs['start'], attrs['stop'], attrs['num']] as [number, number, number];
   const step = length > 1 ? (stop - start) / (length - 1) : 0;
@@ -72,7 +70,7 @@ const diagonal: Kernel = (ops, inputs) => {
   return ops.one('Diag', [x], { shape: [...x.shape, ...x.shape], dtype: x.dtype });
 };
 
-/** Kernels that read or write elements by index, and cumulative ones. */
+/** Indexing and scan kernels. */
 export const gathers: ReadonlyMap<string, Kernel> = new Map([
   ['Cumprod', cumulative('Cumprod')],
   ['Cumsum', cumulative('Cumsum')],

@@ -11,14 +11,14 @@ import { sessionConfig } from '../session-config.ts';
 const logits = Float32Array.of(2, -1, 0.5, 0, 3, -2, 1, 1, 1);
 const labelsOf = {
   'class indices': [Int32Array.of(2, 0, 1), [3], 'int32'],
-  'rows of weights': [Float32Array.of(0, 0, 1, 1, 0, 0, 0, 0.5, 0.25), [3, 3], 'float32'],
+  'dense labels': [Float32Array.of(0, 0, 1, 1, 0, 0, 0, 0.5, 0.25), [3, 3], 'float32'],
 } as const;
 
-describe('cross entropy where every run must give the same bits @native', () => {
+describe('deterministic cross-entropy @native', () => {
   before(function () {
     const problem = installProblem(env);
     if (problem === undefined) return;
-    console.log(`      left out: ${problem}`);
+    console.log(`      skipped: ${problem}`);
     this.skip();
   });
 
@@ -35,9 +35,9 @@ describe('cross entropy where every run must give the same bits @native', () => 
     const before = engine.liveBytes();
     const values = ['SoftmaxCrossEntropy', 'SoftmaxCrossEntropyGrad'].flatMap((kernel) => {
       const node: KernelCall = { kernel, inputs: {}, attrs: {}, outputs: [] };
-      const [made] = engine.run(node, inputs);
-      const numbers = [...engine.read(made!)];
-      engine.free(made!);
+      const [output] = engine.run(node, inputs);
+      const numbers = [...engine.read(output!)];
+      engine.free(output!);
       return numbers;
     });
     assert.equal(engine.liveBytes(), before);
@@ -46,7 +46,7 @@ describe('cross entropy where every run must give the same bits @native', () => 
   }
 
   for (const [what, labels] of Object.entries(labelsOf)) {
-    it(`is what it is otherwise, for ${what}`, () => {
+    it(`matches the default implementation for ${what}`, () => {
       const [composed, usual] = [computed(true, labels), computed(false, labels)];
       assert.equal(composed.length, 10);
       composed.forEach((value, at) => {

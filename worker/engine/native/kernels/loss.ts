@@ -7,14 +7,14 @@ const softmax: Kernel = (ops, inputs) => {
   return ops.one('Softmax', [logits], logits);
 };
 
-/** The loss of each row, and its gradient for the logits. For the labels see tfjs/lean-kernels/softmax-cross-entropy.ts. */
+/** Returns per-row losses and the logits gradient. See tfjs/lean-kernels/softmax-cross-entropy.ts for the labels. */
 function crossEntropy(ops: Ops, logits: Tensor, labels: Tensor): [Tensor, Tensor] {
   const rows = { shape: logits.shape.slice(0, 1), dtype: logits.dtype };
   const op = labels.dtype === 'int32' ? 'SparseSoftmaxCrossEntropyWithLogits' : 'SoftmaxCrossEntropyWithLogits';
   return ops.run(op, [logits, labels], [rows, logits], {}, []) as [Tensor, Tensor];
 }
 
-/** Labels as a weight for each class. For int32 labels that is a new tensor, which the caller must release. */
+/** Returns dense labels. int32 labels are one-hot encoded into a new tensor, which the caller must release. */
 function weightsOf(ops: Ops, logits: Tensor, labels: Tensor): Tensor {
   if (labels.dtype !== 'int32') return labels;
   const [classes, one, zero] = [
@@ -25,14 +25,14 @@ function weightsOf(ops: Ops, logits: Tensor, labels: Tensor): Tensor {
   return ops.one('OneHot', [labels, classes, one, zero], logits, { axis: int(-1) });
 }
 
-/** The loss of each row, by ops that return the same bits in every run. */
+/** Computes per-row losses with deterministic ops only. */
 function composedLosses(ops: Ops, logits: Tensor, labels: Tensor): Tensor {
   const weights = weightsOf(ops, logits, labels);
   const logarithms = ops.one('LogSoftmax', [logits], logits);
-  const products = ops.one('Mul', [logarithms, weights], logits, {}, [logarithms]);
+  const matmuls = ops.one('Mul', [logarithms, weights], logits, {}, [logarithms]);
   if (weights !== labels) ops.release(weights);
   const rows = { shape: logits.shape.slice(0, 1), dtype: logits.dtype };
-  const sums = ops.one('Sum', [products, ops.constant([1], 'int32')], rows, {}, [products]);
+  const sums = ops.one('Sum', [matmuls, ops.constant([1], 'int32')], rows, {}, [matmuls]);
   return ops.one('Neg', [sums], sums, {}, [sums]);
 }
 
@@ -46,16 +46,16 @@ function lossesOf(ops: Ops, logits: Tensor, labels: Tensor): Tensor {
 /** Mean over the rows. */
 const softmaxCrossEntropy: Kernel = (ops, inputs) => {
   const [logits, labels] = [input(inputs, 'logits'), input(inputs, 'labels')];
-  const own = ops.crossEntropy(logits, labels);
-  if (own !== undefined) return own;
+  const custom = ops.crossEntropy(logits, labels);
+  if (custom !== undefined) return custom;
   const losses = lossesOf(ops, logits, labels);
   return ops.one('Mean', [losses, ops.constant([0], 'int32')], { shape: [], dtype: logits.dtype }, {}, [losses]);
 };
 
 const softmaxCrossEntropyGrad: Kernel = (ops, inputs) => {
   const [dy, logits, labels] = [input(inputs, 'dy'), input(inputs, 'logits'), input(inputs, 'labels')];
-  const own = ops.crossEntropyGrad(dy, logits, labels);
-  if (own !== undefined) return own;
+  const custom = ops.crossEntropyGrad(dy, logits, labels);
+  if (custom !== undefined) return custom;
   const scale = ops.one('Mul', [dy, ops.constant(1 / (logits.shape[0] as number), 'float32')], dy);
   const gradient = labels.dtype === 'int32' ? sparseGradient(ops, logits, labels) : denseGradient(ops, logits, labels);
   const out = ops.one('Mul', [gradient, scale], logits, {}, [gradient]);
@@ -75,7 +75,7 @@ function sparseGradient(ops: Ops, logits: Tensor, labels: Tensor): Tensor {
   return gradient;
 }
 
-/** The gradient for rows of weights. TensorFlow's own is right only if the weights of each row add up to 1. */
+/** Gradient for dense labels. TensorFlow's is only correct if each row of labels sums to 1. */
 function denseGradient(ops: Ops, logits: Tensor, labels: Tensor): Tensor {
   const masses = { shape: [logits.shape[0] as number, 1], dtype: logits.dtype };
   const mass = ops.one('Sum', [labels, ops.constant([1], 'int32')], masses, { keep_dims: bool(true) });

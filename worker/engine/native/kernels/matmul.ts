@@ -6,7 +6,7 @@ import { input, type Kernel, type KernelInputs } from '../kernel.ts';
 import type { Ops, Tensor } from '../ops.ts';
 import { finishFused } from './activation.ts';
 
-/** BatchMatMul and _FusedMatMul. A batch of one is multiplied as two matrices, which is faster. */
+/** BatchMatMul and _FusedMatMul. A batch of one uses the faster 2-D MatMul. */
 const matmul: Kernel = (ops, inputs, attrs) => {
   const [a, b] = [input(inputs, 'a'), input(inputs, 'b')];
   const outer = broadcast_util.assertAndGetBroadcastShape(a.shape.slice(0, -2), b.shape.slice(0, -2));
@@ -36,12 +36,12 @@ function matrixProduct(
   const out = { shape, dtype: a.dtype };
   const transposed = { transpose_a: bool(attrs['transposeA']), transpose_b: bool(attrs['transposeB']) };
   const product =
-    ops.product(a, b, attrs['transposeA'] === true, attrs['transposeB'] === true, out) ??
+    ops.matmul(a, b, attrs['transposeA'] === true, attrs['transposeB'] === true, out) ??
     ops.one('MatMul', [a, b], out, transposed);
   return finishFused(ops, product, inputs, attrs);
 }
 
-export const products: ReadonlyMap<string, Kernel> = new Map([
+export const matmuls: ReadonlyMap<string, Kernel> = new Map([
   ['BatchMatMul', matmul],
   ['_FusedMatMul', matmul],
 ]);

@@ -4,8 +4,8 @@ import { input, type Kernel } from '../kernel.ts';
 import type { Ops, Tensor } from '../ops.ts';
 
 /**
- * Batch normalization with given mean and variance, as in inference: x · factor + (offset − mean · factor), where factor = scale /
- * √(variance + epsilon).
+ * Inference-mode batch normalization: x · factor + (offset − mean · factor),
+ * with factor = scale / √(variance + epsilon).
  */
 const batchNorm: Kernel = (ops, inputs, attrs) => {
   const x = input(inputs, 'x');
@@ -33,7 +33,7 @@ function minus(ops: Ops, offset: Tensor | undefined, centre: Tensor): Tensor {
   return offset === undefined ? negative : ops.one('AddV2', [negative, offset], negative, {}, [negative]);
 }
 
-/** TensorFlow's op wants four axes: […, C] becomes [rows, 1, 1, C]. */
+/** Reshapes […, C] to [rows, 1, 1, C], because TensorFlow's op requires rank 4. */
 function asImages(ops: Ops, x: Tensor): Tensor {
   const channels = x.shape.at(-1) as number;
   return ops.alias(x, [elementsOf(x.shape.slice(0, -1)), 1, 1, channels]);
@@ -47,12 +47,12 @@ function plus(ops: Ops, rows: Tensor, images: Tensor): Tensor {
   return sum;
 }
 
-/** before − (before − batch) · (1 − momentum). */
-function moved(ops: Ops, before: Tensor, batch: Tensor, momentum: number): Tensor {
+/** Moving average update: before − (before − batch) · (1 − momentum). */
+function movingAverage(ops: Ops, before: Tensor, batch: Tensor, momentum: number): Tensor {
   const distance = ops.one('Sub', [before, batch], before);
-  const way = ops.one('Mul', [distance, ops.constant(1 - momentum, 'float32')], before, {}, [distance]);
-  const after = ops.one('Sub', [before, way], before);
-  ops.release(way);
+  const delta = ops.one('Mul', [distance, ops.constant(1 - momentum, 'float32')], before, {}, [distance]);
+  const after = ops.one('Sub', [before, delta], before);
+  ops.release(delta);
   return after;
 }
 
@@ -71,16 +71,16 @@ const batchNormTraining: Kernel = (ops, inputs, attrs) => {
   const attributes = { epsilon: float(attrs['epsilon'] as number), is_training: bool(true) };
   // The last outputs are for TensorFlow's gradient. On the CPU they are the mean and the biased variance.
   const outs = [flat, gamma, gamma, gamma, gamma, undefined];
-  const made = ops.run('FusedBatchNormV3', [flat, gamma, beta, none, none], outs, attributes, []);
-  const [rows, ofMoving, unbiased, mean, variance] = made as [Tensor, Tensor, Tensor, Tensor, Tensor];
+  const output = ops.run('FusedBatchNormV3', [flat, gamma, beta, none, none], outs, attributes, []);
+  const [rows, ofMoving, unbiased, mean, variance] = output as [Tensor, Tensor, Tensor, Tensor, Tensor];
   for (const tensor of [flat, ofMoving, unbiased]) ops.release(tensor);
   const summed = residual === undefined ? rows : plus(ops, rows, residual);
   const activated = attrs['activation'] === 'relu' ? ops.one('Relu', [summed], summed, {}, [summed]) : summed;
   const y = ops.alias(activated, x.shape);
   ops.release(activated);
   const momentum = attrs['momentum'] as number;
-  const movedMean = moved(ops, input(inputs, 'movingMean'), mean, momentum);
-  return [y, mean, variance, movedMean, moved(ops, input(inputs, 'movingVariance'), variance, momentum)];
+  const movedMean = movingAverage(ops, input(inputs, 'movingMean'), mean, momentum);
+  return [y, mean, variance, movedMean, movingAverage(ops, input(inputs, 'movingVariance'), variance, momentum)];
 };
 
 /** See tfjs/lean-kernels/batch-norm.ts. */
@@ -89,7 +89,7 @@ const batchNormTrainingGrad: Kernel = (ops, inputs, attrs) => {
   const result = inputs['y'] as Tensor | undefined;
   const statistics = [input(inputs, 'mean'), input(inputs, 'variance')];
   if (ops.device === 'gpu') {
-    // Whether y is above 0 is computed again from x, which is faster than reading y.
+    // Recomputing the ReLU mask from x is faster than reading y.
     const given = [upstream, x, gamma, result === undefined ? gamma : input(inputs, 'beta'), ...statistics];
     return ops.batchNormGrad(given, attrs['epsilon'] as number, result !== undefined);
   }

@@ -7,7 +7,7 @@ import { imageFormat, imageShape, isChannelsFirst } from '../convolution.ts';
 import { input, type Kernel } from '../kernel.ts';
 import type { Ops, Tensor } from '../ops.ts';
 import { windowAttributes } from './convolution.ts';
-import { windowNumbers } from './small-convolution.ts';
+import { encodeWindow } from './small-convolution.ts';
 
 /** `shape` is [n, h, w, c]. */
 function geometry(shape: readonly number[], attrs: KernelAttrs): { outShape: number[]; attributes: Attributes } {
@@ -29,44 +29,44 @@ const pool =
 
 const maxPool: Kernel = (ops, inputs, attrs) => {
   const x = input(inputs, 'x');
-  const isOwn = ops.device === 'cpu' || (ops.ownOps.has('maxPool') && elementsOf(x.shape) < 2 ** 31);
-  if (!isOwn || x.dtype !== 'float32') return pool('MaxPool')(ops, inputs, attrs);
+  const isCustom = ops.device === 'cpu' || (ops.customOps.has('maxPool') && elementsOf(x.shape) < 2 ** 31);
+  if (!isCustom || x.dtype !== 'float32') return pool('MaxPool')(ops, inputs, attrs);
   const window = poolWindow(imageShape(x.shape, attrs), attrs);
   const size = [window.outHeight, window.outWidth];
   const pooled = (image: Tensor, outShape: readonly number[]) =>
-    ops.own('MaxPool', { shape: outShape, dtype: image.dtype }, (addon, context) =>
-      addon.maxPool(context, image.ref, windowNumbers(window), size),
+    ops.custom('MaxPool', { shape: outShape, dtype: image.dtype }, (addon, context) =>
+      addon.maxPool(context, image.ref, encodeWindow(window), size),
     );
   if (!isChannelsFirst(attrs)) return pooled(x, window.outShape);
   const planes = asPlanes(ops, x);
-  const made = pooled(planes, [planes.shape[0] as number, ...size, 1]);
-  const result = ops.alias(made, storedShape(window.outShape, imageFormat(attrs)));
-  for (const tensor of [planes, made]) ops.release(tensor);
+  const output = pooled(planes, [planes.shape[0] as number, ...size, 1]);
+  const result = ops.alias(output, storedShape(window.outShape, imageFormat(attrs)));
+  for (const tensor of [planes, output]) ops.release(tensor);
   return result;
 };
 
-/** Gradients of windows whose largest element is not above `floor` are dropped. `floor` is 0 for pooling after a ReLU. */
+/** Drops the gradient of windows whose maximum is at most `floor`. A floor of 0 fuses a preceding ReLU. */
 const maxGradient =
   (floor: number): Kernel =>
   (ops, inputs, attrs) => {
     const [image, dy] = [input(inputs, 'input'), input(inputs, 'dy')];
     const shape = imageShape(image.shape, attrs);
-    const window = windowNumbers(poolWindow(shape, attrs));
+    const window = encodeWindow(poolWindow(shape, attrs));
     if (!isChannelsFirst(attrs)) return ops.maxPoolGrad(image, dy, window, floor);
     const planes = [image, dy].map((tensor) => asPlanes(ops, tensor)) as [Tensor, Tensor];
-    const made = ops.maxPoolGrad(...planes, window, floor);
-    const gradient = ops.alias(made, image.shape);
-    for (const tensor of [...planes, made]) ops.release(tensor);
+    const output = ops.maxPoolGrad(...planes, window, floor);
+    const gradient = ops.alias(output, image.shape);
+    for (const tensor of [...planes, output]) ops.release(tensor);
     return gradient;
   };
 
-/** Images in NCHW, each channel as an image of its own: [n · c, h, w, 1]. */
+/** Views NCHW images as single-channel NHWC images: [n · c, h, w, 1]. */
 function asPlanes(ops: Ops, tensor: Tensor): Tensor {
   const [n, c, h, w] = tensor.shape as [number, number, number, number];
   return ops.alias(tensor, [n * c, h, w, 1]);
 }
 
-/** Of the pooled tensor only the shape is needed, as the attribute `inputShape`; TensorFlow.js passes the tensor itself, as `input`. */
+/** Needs only the input's shape, from the `inputShape` attribute or from the `input` that TensorFlow.js passes. */
 const avgPoolGrad: Kernel = (ops, inputs, attrs) => {
   const dy = input(inputs, 'dy');
   const shape = (attrs['inputShape'] as number[] | undefined) ?? input(inputs, 'input').shape;

@@ -5,7 +5,7 @@ import { input, type Kernel } from '../kernel.ts';
 import type { Ops, Tensor } from '../ops.ts';
 
 function axesOf(x: Tensor, attrs: KernelAttrs): number[] {
-  // For Max TensorFlow.js has another name for the axes.
+  // TensorFlow.js calls the attribute `reductionIndices` for Max.
   const axes = attrs['axis'] ?? attrs['reductionIndices'];
   return util.parseAxisParam((axes ?? x.shape.map((_, axis) => axis)) as number[], [...x.shape]);
 }
@@ -24,7 +24,7 @@ const reduction =
   (ops, inputs, attrs) =>
     reduce(ops, op, input(inputs, 'x'), attrs, []);
 
-/** Reductions for which TensorFlow.js converts some element types first. */
+/** A reduction that first casts the dtypes in `from`, as TensorFlow.js does. */
 const converting =
   (op: string, from: readonly string[], to: 'int32' | 'float32'): Kernel =>
   (ops, inputs, attrs) => {
@@ -35,22 +35,22 @@ const converting =
   };
 
 /**
- * On a GPU, sums over all axes but one, as gradients of biases are, have a kernel of our own. TensorFlow would transpose images in NCHW
- * first.
+ * On a GPU, sums over all axes but one, such as bias gradients, use a custom kernel. TensorFlow would transpose NCHW
+ * images first.
  */
 const sum: Kernel = (ops, inputs, attrs) => {
   const x = input(inputs, 'x');
   const axes = new Set(axesOf(x, attrs));
   const isOverRest = (axis: number) => x.shape.every((_, at) => axes.has(at) !== (at === axis));
-  const isOwn = x.dtype === 'float32' && attrs['keepDims'] !== true;
-  const axis = isOwn ? leftBySums(ops, x).find(isOverRest) : undefined;
+  const isCustom = x.dtype === 'float32' && attrs['keepDims'] !== true;
+  const axis = isCustom ? customSumAxes(ops, x).find(isOverRest) : undefined;
   if (axis !== undefined) return ops.planeSums(x, axis);
   return converting('Sum', ['bool'], 'int32')(ops, inputs, attrs);
 };
 
-/** The axes that our own kernel can leave when it sums over all others. */
-function leftBySums(ops: Ops, x: Tensor): number[] {
-  const last = x.shape.length > 1 && ops.ownOps.has('columnSums') ? [x.shape.length - 1] : [];
+/** The axes that the custom sum kernel can keep. */
+function customSumAxes(ops: Ops, x: Tensor): number[] {
+  const last = x.shape.length > 1 && ops.customOps.has('columnSums') ? [x.shape.length - 1] : [];
   return ops.device === 'gpu' && x.shape.length === 4 ? [1, ...last] : last;
 }
 

@@ -127,7 +127,7 @@ const fill: Kernel = (ops, _inputs, attrs) => {
   });
 };
 
-/** Kernels that move elements and compute nothing. */
+/** Shape and data movement kernels. */
 export const shapes: ReadonlyMap<string, Kernel> = new Map([
   ['Cast', cast],
   ['Concat', concat],

@@ -6,12 +6,12 @@ import type { Ops, Tensor } from '../ops.ts';
 import { finishFused } from './activation.ts';
 
 /** The `window` of {@link Addon.maxPool}. */
-export function windowNumbers(window: Window): number[] {
+export function encodeWindow(window: Window): number[] {
   const { filterHeight, filterWidth, strideHeight, strideWidth, padInfo } = window;
   return [filterHeight, filterWidth, strideHeight, strideWidth, padInfo.top, padInfo.left];
 }
 
-/** Filters with at most so many elements fit into the first-level cache. With larger ones TensorFlow is at least as fast. */
+/** Largest filter, in elements, that fits in the L1 cache. TensorFlow is at least as fast for larger ones. */
 const maxWeights = 4096;
 const maxPixels = 128 * 128;
 
@@ -29,54 +29,54 @@ function isSmall(window: Window): boolean {
   );
 }
 
-type Way = (ops: Ops, inputs: KernelInputs, attrs: KernelAttrs) => Tensor | undefined;
+type SmallKernel = (ops: Ops, inputs: KernelInputs, attrs: KernelAttrs) => Tensor | undefined;
 
-const forward: Way = (ops, inputs, attrs) => {
+const forward: SmallKernel = (ops, inputs, attrs) => {
   const [x, filter] = [input(inputs, 'x'), input(inputs, 'filter')];
   const window = convWindow(x.shape, filter.shape, attrs);
   if (!isSmall(window)) return undefined;
   const { outShape, outHeight, outWidth, outChannels } = window;
   const activation = (attrs['activation'] as string | undefined) ?? 'linear';
   const bias = inputs['bias'] as Tensor | undefined;
-  const isAtOnce = bias?.shape.join() === String(outChannels) && (activation === 'linear' || activation === 'relu');
-  const end = [isAtOnce && activation === 'relu', isAtOnce ? bias.ref : undefined] as const;
-  const out = ops.own('Conv2D', { shape: outShape, dtype: x.dtype }, (addon, context) =>
-    addon.smallConvolution(context, x.ref, filter.ref, windowNumbers(window), [outHeight, outWidth], ...end),
+  const isFused = bias?.shape.join() === String(outChannels) && (activation === 'linear' || activation === 'relu');
+  const end = [isFused && activation === 'relu', isFused ? bias.ref : undefined] as const;
+  const out = ops.custom('Conv2D', { shape: outShape, dtype: x.dtype }, (addon, context) =>
+    addon.smallConvolution(context, x.ref, filter.ref, encodeWindow(window), [outHeight, outWidth], ...end),
   );
-  return isAtOnce ? out : finishFused(ops, out, inputs, attrs);
+  return isFused ? out : finishFused(ops, out, inputs, attrs);
 };
 
-const inputGradient: Way = (ops, inputs, attrs) => {
+const inputGradient: SmallKernel = (ops, inputs, attrs) => {
   const [dy, filter] = [input(inputs, 'dy'), input(inputs, 'filter')];
   const shape = attrs['inputShape'] as number[];
   const window = convWindow(shape, filter.shape, attrs);
   if (!isSmall(window) || window.strideHeight !== 1 || window.strideWidth !== 1) return undefined;
-  return ops.own('Conv2DBackpropInput', { shape, dtype: dy.dtype }, (addon, context) =>
-    addon.smallConvolutionInputGrad(context, dy.ref, filter.ref, windowNumbers(window), shape.slice(1, 3)),
+  return ops.custom('Conv2DBackpropInput', { shape, dtype: dy.dtype }, (addon, context) =>
+    addon.smallConvolutionInputGrad(context, dy.ref, filter.ref, encodeWindow(window), shape.slice(1, 3)),
   );
 };
 
-const filterGradient: Way = (ops, inputs, attrs) => {
+const filterGradient: SmallKernel = (ops, inputs, attrs) => {
   const [x, dy] = [input(inputs, 'x'), input(inputs, 'dy')];
   const shape = attrs['filterShape'] as number[];
   const window = convWindow(x.shape, shape, attrs);
   if (!isSmall(window)) return undefined;
-  return ops.own('Conv2DBackpropFilter', { shape, dtype: x.dtype }, (addon, context) =>
-    addon.smallConvolutionFilterGrad(context, x.ref, dy.ref, windowNumbers(window)),
+  return ops.custom('Conv2DBackpropFilter', { shape, dtype: x.dtype }, (addon, context) =>
+    addon.smallConvolutionFilterGrad(context, x.ref, dy.ref, encodeWindow(window)),
   );
 };
 
-const ways: Readonly<Record<string, Way>> = {
+const smallKernels: Readonly<Record<string, SmallKernel>> = {
   Conv2D: forward,
   FusedConv2D: forward,
   Conv2DBackpropInput: inputGradient,
   Conv2DBackpropFilter: filterGradient,
 };
 
-/** The kernel `name`: our own for small filters and images on a CPU, otherwise `other`. */
-export function smallOr(name: string, other: Kernel): Kernel {
-  const way = ways[name];
-  if (way === undefined) return other;
+/** Uses the custom CPU kernel for small filters and images, and `other` otherwise. */
+export function withSmallConvolution(name: string, other: Kernel): Kernel {
+  const kernel = smallKernels[name];
+  if (kernel === undefined) return other;
   return (ops, inputs, attrs) =>
-    (ops.device === 'cpu' ? way(ops, inputs, attrs) : undefined) ?? other(ops, inputs, attrs);
+    (ops.device === 'cpu' ? kernel(ops, inputs, attrs) : undefined) ?? other(ops, inputs, attrs);
 }

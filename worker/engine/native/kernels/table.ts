@@ -4,13 +4,13 @@ import { elementwise } from './elementwise.ts';
 import { gathers } from './gather.ts';
 import { images } from './image.ts';
 import { losses } from './loss.ts';
-import { products } from './matmul.ts';
+import { matmuls } from './matmul.ts';
 import { normalizations } from './normalization.ts';
 import { poolings } from './pooling.ts';
 import { reductions } from './reduction.ts';
 import { shapes } from './shape.ts';
 
-/** All kernels of the native engine, by the names of TensorFlow.js and of tfjs/lean-kernels. */
+/** All native kernels, keyed by their TensorFlow.js or tfjs/lean-kernels name. */
 export const kernels: ReadonlyMap<string, Kernel> = new Map([
   ...convolutions,
   ...elementwise,
@@ -19,7 +19,7 @@ export const kernels: ReadonlyMap<string, Kernel> = new Map([
   ...losses,
   ...normalizations,
   ...poolings,
-  ...products,
+  ...matmuls,
   ...reductions,
   ...shapes,
 ]);

@@ -1,4 +1,7 @@
-/** The program of a rank that exchanges gradients by the native engine, for all-reduce.test.ts. It knows the commands of gpu-all-reduce.cc. */
+/**
+ * The program of a rank that exchanges gradients by the native engine, for all-reduce.test.ts. It knows the commands of
+ * gpu-all-reduce.cc.
+ */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { Worker } from 'node:worker_threads';
@@ -9,7 +12,7 @@ import type { NcclAllReduce } from '../../native/gpu/all-reduce.ts';
 import { openNativeEngine } from '../../native/open.ts';
 
 const engine = openNativeEngine({ device: 'gpu', precision: 'float32' });
-const exchange = engine.exchange as NcclAllReduce;
+const allReduce = engine.allReduce as NcclAllReduce;
 
 function floatsOf(file: string): Float32Array {
   const bytes = readFileSync(file);
@@ -26,29 +29,29 @@ const cancelled = new Int32Array(new SharedArrayBuffer(4));
 
 function connect(uniqueId: string, [rank, worldSize, timeoutMs]: readonly number[]): void {
   const place = { rank: rank as number, worldSize: worldSize as number };
-  exchange.connect(Buffer.from(uniqueId, 'hex'), place, { cancelled, timeoutMs: timeoutMs as number });
+  allReduce.connect(Buffer.from(uniqueId, 'hex'), place, { cancelled, timeoutMs: timeoutMs as number });
 }
 
 function sum(from: string, to: string, sizes: readonly number[]): void {
   const localGradients = floatsOf(from);
   const tensor = engine.upload(localGradients, [localGradients.length], 'float32');
   const firstOf = (bucket: number) => sizes.slice(0, bucket).reduce((total, elements) => total + elements, 0);
-  for (const bucket of [...sizes.keys()].reverse()) exchange.start(bucket, tensor, firstOf(bucket));
-  for (const bucket of sizes.keys()) exchange.join(bucket);
+  for (const bucket of [...sizes.keys()].reverse()) allReduce.start(bucket, tensor, firstOf(bucket));
+  for (const bucket of sizes.keys()) allReduce.join(bucket);
   const sums = engine.read(tensor);
-  exchange.check();
+  allReduce.check();
   engine.free(tensor);
   writeFileSync(to, sums);
 }
 
 function follow([order, first = '', second = '', ...rest]: readonly string[]): string {
-  if (order === 'invite') return Buffer.from(exchange.invite()).toString('hex');
+  if (order === 'unique-id') return Buffer.from(allReduce.getUniqueId()).toString('hex');
   if (order === 'connect') connect(first, [second, ...rest].map(Number));
   else if (order === 'cancel') cancelLater(Number(first));
-  else if (order === 'prepare') exchange.prepare(JSON.parse(readFileSync(`${first}.json`, 'utf8')) as DevicePlan);
+  else if (order === 'prepare') allReduce.prepare(JSON.parse(readFileSync(`${first}.json`, 'utf8')) as DevicePlan);
   else if (order === 'sum') sum(first, second, rest.map(Number));
-  else if (order === 'windows') return exchange.hasWindows ? 'open' : 'closed';
-  else if (order === 'close') exchange.close();
+  else if (order === 'windows') return allReduce.hasWindows ? 'open' : 'closed';
+  else if (order === 'close') allReduce.close();
   return 'done';
 }
 

@@ -5,7 +5,7 @@ import { createInterface, type Interface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 import { planDeviceAllReduce } from '../../../communication/device/plan.ts';
 import type { AllReducePlan, Collective } from '../../../communication/types.ts';
-import { allReduceNumbers } from '../../native/gpu/all-reduce-numbers.ts';
+import { encodePlan } from '../../native/gpu/all-reduce.ts';
 
 /** The answer of a rank whose exchange has failed. */
 export interface Failed {
@@ -56,7 +56,7 @@ export class Rank {
 
   prepare(plan: AllReducePlan): Promise<string | Failed> {
     const device = planDeviceAllReduce(plan, this.rank);
-    writeFileSync(`${this.#name}.plan`, allReduceNumbers(device));
+    writeFileSync(`${this.#name}.plan`, encodePlan(device));
     writeFileSync(`${this.#name}.plan.json`, JSON.stringify(device));
     const { urgent, bulk } = device.receiveElements;
     return this.ask('prepare', `${this.#name}.plan`, urgent, bulk, Number(device.isOneHost));

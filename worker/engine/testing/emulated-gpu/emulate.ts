@@ -3,8 +3,8 @@ import { existsSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { addonSources, type CachePaths, cachePaths, compilerFlags, sourceFolder } from '../../install/cache.ts';
-import { compileElsewhere } from '../../install/compile.ts';
+import { addonSources, type CachePaths, cachePaths, compilerFlags, sourceDirectory } from '../../install/cache.ts';
+import { compileVariant } from '../../install/compile.ts';
 import { inspectMachine } from '../../install/machine.ts';
 import { gpuRelease } from '../../install/release.ts';
 import { skipCommand } from '../skip.ts';
@@ -33,7 +33,7 @@ const runs: readonly (readonly string[])[] = [
     '--timeout',
     '600000',
     '--grep',
-    'by 2 ranks|by 4 ranks, 2|end|refused',
+    'with 2 ranks|with 4 ranks, 2|fails',
     'worker/engine/native/gpu/all-reduce.test.ts',
   ],
   byTwo('alexnet', 67),
@@ -47,10 +47,10 @@ const real = ['gpu/cuda_driver.cc', 'gpu/open.cc', 'gpu/all_reduce/nccl.cc'];
 
 async function build(installed: CachePaths, nodeHeaders: string, caches: string): Promise<void> {
   await writeKernels(caches);
-  const engine = addonSources('gpu').engine.filter((file) => !real.includes(path.relative(sourceFolder, file)));
+  const engine = addonSources('gpu').engine.filter((file) => !real.includes(path.relative(sourceDirectory, file)));
   const device = path.join(import.meta.dirname, 'emulated-device.cc');
   const variant = { flags: [...flags, '-I', caches], engine: [...engine, device] };
-  await compileElsewhere(installed, gpuRelease, nodeHeaders, caches, variant);
+  await compileVariant(installed, gpuRelease, nodeHeaders, caches, variant);
 }
 
 /** Runs one of {@link runs}. Returns whether it has passed. */
@@ -72,8 +72,9 @@ async function runEmulated(args: readonly string[], caches: string): Promise<boo
 }
 
 /**
- * `npm run test:emulated-gpu`: compiles the addon for GPUs with an emulated one (emulated-device.cc), and runs its tests and a few
- * trainings. If TensorFlow for GPUs or g++ is not installed, it says so and does nothing. Returns the exit status.
+ * `npm run test:emulated-gpu`: compiles the addon for GPUs with an emulated one (emulated-device.cc), and runs its
+ * tests and a few trainings. If TensorFlow for GPUs or g++ is not installed, it says so and does nothing. Returns the
+ * exit status.
  */
 async function emulate(): Promise<number> {
   const paths = cachePaths(process.env, gpuRelease);

@@ -1,6 +1,6 @@
-// The device of an addon for GPUs on a machine without one, for emulate.ts. Takes the place of gpu/cuda_driver.cc, gpu/open.cc and
-// gpu/all_reduce/nccl.cc. Memory of the emulated GPU is that of the host, and convolutions are computed by their definition. Ops of
-// TensorFlow run on the CPU, at once, after everything that was enqueued before.
+// The device of an addon for GPUs on a machine without one, for emulate.ts. Takes the place of gpu/cuda_driver.cc,
+// gpu/open.cc and gpu/all_reduce/nccl.cc. Memory of the emulated GPU is that of the host, and convolutions are computed
+// by their definition. Ops of TensorFlow run on the CPU, at once, after everything that was enqueued before.
 #include <cstdlib>
 #include <string>
 
@@ -71,7 +71,8 @@ void MultiplyByDefinition(const MatrixProduct& p, const float* a, const float* b
     for (int64_t j = 0; j < p.columns; j++) {
       float sum = 0;
       for (int64_t k = 0; k < p.inner; k++) {
-        sum += a[p.transpose_a ? k * p.rows + i : i * p.inner + k] * b[p.transpose_b ? j * p.inner + k : k * p.columns + j];
+        sum += a[p.transpose_a ? k * p.rows + i : i * p.inner + k] *
+               b[p.transpose_b ? j * p.inner + k : k * p.columns + j];
       }
       result[i * p.columns + j] = sum;
     }
@@ -82,15 +83,15 @@ class EmulatedDevice : public GpuDevice {
  public:
   using GpuDevice::GpuDevice;
 
-  // Each device that is opened measures the other one of the two algorithms as the faster. For the first device, the environment variable
-  // EMULATED_GPU_FASTEST says which one, 0 or 1.
+  // Each device that is opened measures the other one of the two algorithms as the faster. For the first device, the
+  // environment variable EMULATED_GPU_FASTEST says which one, 0 or 1.
   void Measure(Precision precision) {
     const char* const first = std::getenv("EMULATED_GPU_FASTEST");
     static int64_t opened = first == nullptr ? 0 : std::atoi(first);
     fastest_ = precision.deterministic ? 0 : opened++ % 2;
   }
 
-  bool IsHere(TFE_TensorHandle*) const override { return true; }
+  bool IsOnDevice(TFE_TensorHandle*) const override { return true; }
   void Flush() override {
     GpuDevice::Flush();
     cuda::Load().stream_synchronize(stream_);
@@ -127,11 +128,11 @@ class EmulatedDevice : public GpuDevice {
 void ExpectGpu() {}
 
 std::unique_ptr<Device> OpenGpu(TFE_Context* context, std::string* placement, Precision precision, size_t own_bytes) {
-  if (own_bytes == 0) Refuse("an emulated GPU has memory of our own alone: HAYATE_GPU_ALLOCATOR=own");
+  if (own_bytes == 0) ThrowInvalidArgument("an emulated GPU has memory of our own alone: HAYATE_GPU_ALLOCATOR=own");
   *placement = "/job:localhost/replica:0/task:0/device:CPU:0";
   tensorflow::EagerContext* const eager = tensorflow::ContextFromInterface(tensorflow::unwrap(context));
   tensorflow::Device* device = nullptr;
-  if (!eager->FindDeviceFromName(placement->c_str(), &device).ok()) Refuse("TensorFlow has no CPU");
+  if (!eager->FindDeviceFromName(placement->c_str(), &device).ok()) ThrowInvalidArgument("TensorFlow has no CPU");
   cuda::Stream stream = nullptr;
   cuda::Load().stream_create(&stream, 0, 0);
   tensorflow::Allocator* const theirs = device->GetAllocator(tensorflow::AllocatorAttributes());

@@ -1,5 +1,5 @@
-// The parts of CUDA that the kernels use. Blocks run one after another. The threads of a block take turns, in an order that changes with each
-// launch and each barrier.
+// The parts of CUDA that the kernels use. Blocks run one after another. The threads of a block take turns, in an order
+// that changes with each launch and each barrier.
 #pragma once
 
 #include <ucontext.h>
@@ -64,7 +64,8 @@ inline void RunBlock(std::vector<Thread>& threads) {
     }
     const size_t before = order.size();
     order.erase(std::remove_if(order.begin(), order.end(), [](const Thread* t) { return t->is_over; }), order.end());
-    if (!order.empty() && order.size() != before) throw std::runtime_error("threads have ended beside others at a barrier");
+    if (!order.empty() && order.size() != before)
+      throw std::runtime_error("threads have ended beside others at a barrier");
   }
 }
 

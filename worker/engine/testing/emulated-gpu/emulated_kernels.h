@@ -1,4 +1,5 @@
-// The kernels of the addon for an emulated GPU. kernel-sources.ts writes the two files that are included here, from the .cu files.
+// The kernels of the addon for an emulated GPU. kernel-sources.ts writes the two files that are included here, from the
+// .cu files.
 #pragma once
 
 #include <map>
@@ -30,7 +31,9 @@ inline void* KernelNamed(const char* name) {
   return &found->second;
 }
 
-inline std::function<void()> Bound(void* kernel, void** arguments) { return (*static_cast<Kernel*>(kernel))(arguments); }
+inline std::function<void()> Bound(void* kernel, void** arguments) {
+  return (*static_cast<Kernel*>(kernel))(arguments);
+}
 
 }  // namespace emulated
 

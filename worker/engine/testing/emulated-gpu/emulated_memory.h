@@ -20,7 +20,9 @@ inline hayate::cuda::Driver MemoryDriver() {
     return *start = reinterpret_cast<cuda::Pointer>(made), made == MAP_FAILED ? 2 : 0;
   };
   d.addresses_free = [](cuda::Pointer start, size_t bytes) { return munmap(reinterpret_cast<void*>(start), bytes); };
-  d.memory_create = [](cuda::Memory* made, size_t, const cuda::MemoryKind*, unsigned long long) { return *made = 1, 0; };
+  d.memory_create = [](cuda::Memory* made, size_t, const cuda::MemoryKind*, unsigned long long) {
+    return *made = 1, 0;
+  };
   d.memory_release = [](cuda::Memory) { return 0; };
   d.memory_map = [](cuda::Pointer, size_t, size_t, cuda::Memory, unsigned long long) { return 0; };
   d.memory_access = [](cuda::Pointer start, size_t bytes, const cuda::Access*, size_t) {

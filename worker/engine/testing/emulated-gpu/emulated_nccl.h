@@ -1,5 +1,6 @@
-// NCCL for emulated GPUs. Ranks are processes or threads of one machine. Messages are files, in a folder that the unique id names. Everything arrives
-// as late as possible. If a rank aborts or ends, the others hang until they abort too.
+// NCCL for emulated GPUs. Ranks are processes or threads of one machine. Messages are files, in a folder that the
+// unique id names. Everything arrives as late as possible. If a rank aborts or ends, the others hang until they abort
+// too.
 #pragma once
 
 #include <fcntl.h>
@@ -66,12 +67,15 @@ inline thread_local std::vector<Message> group;
 
 inline void Write(const Message& message) {
   const fs::path partial = message.file.string() + ".partial";
-  std::ofstream(partial, std::ios::binary).write(reinterpret_cast<const char*>(message.place), message.length * sizeof(float));
+  std::ofstream(partial, std::ios::binary)
+      .write(reinterpret_cast<const char*>(message.place), message.length * sizeof(float));
   fs::rename(partial, message.file);
 }
 inline void Read(const Message& message) {
-  if (fs::file_size(message.file) != message.length * sizeof(float)) throw std::runtime_error("a message has another length");
-  std::ifstream(message.file, std::ios::binary).read(reinterpret_cast<char*>(message.place), message.length * sizeof(float));
+  if (fs::file_size(message.file) != message.length * sizeof(float))
+    throw std::runtime_error("a message has another length");
+  std::ifstream(message.file, std::ios::binary)
+      .read(reinterpret_cast<char*>(message.place), message.length * sizeof(float));
   fs::remove(message.file);
 }
 
@@ -106,8 +110,10 @@ inline hayate::nccl::Result EndGroup() {
   for (const Message& message : messages) {
     const auto run = [message, is_aborted] {
       if (*is_aborted) return;
-      if (message.is_sent) Write(message);
-      else Read(message);
+      if (message.is_sent)
+        Write(message);
+      else
+        Read(message);
     };
     const auto may = [message, is_aborted] { return message.is_sent || *is_aborted || fs::exists(message.file); };
     Add(message.stream, run, may, true);
@@ -124,8 +130,8 @@ inline hayate::nccl::Result StateOf(Communicator* c) {
   // The GPU goes on while the host sleeps.
   for (int things = 100; things > 0 && Advance(); things--) continue;
   for (int of = 0; of < c->ranks; of++) {
-    // NCCL often does not know that a rank is lost, only that something has failed. Between processes of one host, as those with windows
-    // are, it notices nothing.
+    // NCCL often does not know that a rank is lost, only that something has failed. Between processes of one host, as
+    // those with windows are, it notices nothing.
     if (c->windows == 0 && c->IsLost(of)) return last_words = "Socket recv failed while polling for opId=0x7f", 3;
   }
   if (c->pending) {
@@ -169,7 +175,9 @@ inline hayate::nccl::Library Nccl() {
   using hayate::nccl::UniqueId;
   hayate::nccl::Library l{};
   l.version = [](int* version) { return *version = 23203, 0; };
-  l.error_text = [](int result) { return result == 3 ? "internal error - please report this issue to the NCCL developers" : "invalid usage"; };
+  l.error_text = [](int result) {
+    return result == 3 ? "internal error - please report this issue to the NCCL developers" : "invalid usage";
+  };
   l.last_error = [](void*) { return last_words.c_str(); };
   l.unique_id = [](UniqueId* id) {
     const std::string name = fs::temp_directory_path() / "hayate-nccl-XXXXXX";
@@ -184,8 +192,8 @@ inline hayate::nccl::Library Nccl() {
       return last_words = problem, 2;
     }
     const auto none = static_cast<size_t>(ranks);
-    auto* const c = new Communicator{id.bytes, rank, ranks, std::vector<int>(none, -1), std::vector<size_t>(none),
-                                     std::vector<size_t>(none)};
+    auto* const c = new Communicator{
+        id.bytes, rank, ranks, std::vector<int>(none, -1), std::vector<size_t>(none), std::vector<size_t>(none)};
     const fs::path partial = c->folder / ("partial-" + std::to_string(rank));
     c->files[rank] = open(partial.c_str(), O_CREAT | O_RDWR | O_CLOEXEC, 0600);
     if (c->files[rank] < 0) return 2;

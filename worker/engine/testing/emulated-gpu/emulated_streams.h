@@ -1,5 +1,5 @@
-// Streams and events of an emulated GPU. It does everything as late as possible, and what may run at the same time in any order. All threads may use
-// them.
+// Streams and events of an emulated GPU. It does everything as late as possible, and what may run at the same time in
+// any order. All threads may use them.
 #pragma once
 
 #include <cstdint>
@@ -102,7 +102,8 @@ inline void AddCopy(hayate::cuda::Stream stream, void* to, const void* from, siz
   constexpr size_t kChunks = 3;
   for (size_t chunk = 0; chunk < kChunks; chunk++) {
     const size_t first = bytes * chunk / kChunks, last = bytes * (chunk + 1) / kChunks;
-    Add(stream, [=] { std::memcpy(static_cast<char*>(to) + first, static_cast<const char*>(from) + first, last - first); });
+    Add(stream,
+        [=] { std::memcpy(static_cast<char*>(to) + first, static_cast<const char*>(from) + first, last - first); });
   }
 }
 
@@ -202,8 +203,8 @@ inline hayate::cuda::Driver StreamDriver() {
   d.module_function = [](cuda::Function* function, cuda::Module, const char* name) {
     return *function = KernelNamed(name), *function == nullptr ? 500 : 0;
   };
-  d.launch = [](cuda::Function function, unsigned x, unsigned y, unsigned, unsigned threads_x, unsigned threads_y, unsigned,
-                unsigned, cuda::Stream stream, void** arguments, void**) {
+  d.launch = [](cuda::Function function, unsigned x, unsigned y, unsigned, unsigned threads_x, unsigned threads_y,
+                unsigned, unsigned, cuda::Stream stream, void** arguments, void**) {
     Add(stream, [=, kernel = Bound(function, arguments)] { Launch({x, y, 1}, {threads_x, threads_y, 1}, kernel); });
     return 0;
   };

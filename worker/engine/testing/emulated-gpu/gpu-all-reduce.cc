@@ -1,4 +1,5 @@
-// The exchange of one rank on an emulated GPU, for all-reduce.test.ts. Reads a command from each line of its input, and prints an answer.
+// The exchange of one rank on an emulated GPU, for all-reduce.test.ts. Reads a command from each line of its input, and
+// prints an answer.
 #include <fstream>
 #include <iostream>
 #include <iterator>
@@ -7,13 +8,11 @@
 #include "gpu/all_reduce/all_reduce.h"
 #include "emulated_nccl.h"
 
-hayate::cuda::Driver hayate::cuda::Emulated() {
-  return emulated::MemoryDriver();
-}
+hayate::cuda::Driver hayate::cuda::Emulated() { return emulated::MemoryDriver(); }
 
 namespace {
 
-using hayate::Refuse;
+using hayate::ThrowInvalidArgument;
 
 template <typename Number>
 std::vector<Number> NumbersOf(const std::string& file) {
@@ -61,14 +60,21 @@ class Rank {
   std::string Follow(std::istream& order) {
     std::string what;
     order >> what;
-    if (what == "invite") return HexOf(hayate::GpuAllReduce::GetUniqueId());
-    if (what == "connect") Connect(order);
-    else if (what == "cancel") CancelLater(order);
-    else if (what == "prepare") Prepare(order);
-    else if (what == "sum") Sum(order);
-    else if (what == "windows") return all_reduce_->HasWindows() ? "open" : "closed";
-    else if (what == "close") all_reduce_->Close();
-    else if (what != "hello") Refuse("there is no order " + what);
+    if (what == "unique-id") return HexOf(hayate::GpuAllReduce::GetUniqueId());
+    if (what == "connect")
+      Connect(order);
+    else if (what == "cancel")
+      CancelLater(order);
+    else if (what == "prepare")
+      Prepare(order);
+    else if (what == "sum")
+      Sum(order);
+    else if (what == "windows")
+      return all_reduce_->HasWindows() ? "open" : "closed";
+    else if (what == "close")
+      all_reduce_->Close();
+    else if (what != "hello")
+      ThrowInvalidArgument("there is no order " + what);
     return "done";
   }
 
@@ -104,11 +110,11 @@ class Rank {
     for (float* const buffer : received_) memory_.Give(buffer);
     received_ = {Take(urgent), Take(bulk)};
     all_reduce_->ranks().Prepare(hayate::AllReducePlanOf(plan.data(), plan.size(), world_size_, {urgent, bulk}),
-                               {received_[0], received_[1]}, is_one_host);
+                                 {received_[0], received_[1]}, is_one_host);
   }
 
-  // sum GRADIENTS SUMS ELEMENTS…: the files to read and to write, and the size of each bucket. The last bucket is started first, and the sum
-  // of the first one is needed first.
+  // sum GRADIENTS SUMS ELEMENTS…: the files to read and to write, and the size of each bucket. The last bucket is
+  // started first, and the sum of the first one is needed first.
   void Sum(std::istream& order) {
     std::string from, to;
     order >> from >> to;
@@ -118,7 +124,8 @@ class Rank {
     hayate::AllReduceThread& ranks = all_reduce_->ranks();
     std::vector<size_t> first{0};
     for (size_t elements; order >> elements;) first.push_back(first.back() + elements);
-    if (first.back() != sums.size() || first.size() != ranks.plan().size() + 1) Refuse("the plan has other buckets");
+    if (first.back() != sums.size() || first.size() != ranks.plan().size() + 1)
+      ThrowInvalidArgument("the plan has other buckets");
     for (size_t at = ranks.plan().size(); at-- > 0;) {
       const size_t start = first[at], bytes = (first[at + 1] - start) * sizeof(float);
       emulated::AddCopy(compute_, made + start, localGradients.data() + start, bytes);
@@ -131,7 +138,7 @@ class Rank {
     }
     driver_.stream_synchronize(compute_);
     ranks.ThrowIfFailed();
-    if (all_reduce_->Waited() < 0) Refuse("the GPU has waited for less than no time");
+    if (all_reduce_->Waited() < 0) ThrowInvalidArgument("the GPU has waited for less than no time");
     memory_.Give(made);
     std::ofstream(to, std::ios::binary).write(reinterpret_cast<const char*>(sums.data()), sums.size() * sizeof(float));
   }

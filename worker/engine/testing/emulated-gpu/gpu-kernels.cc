@@ -1,5 +1,6 @@
-// Runs our own kernels for GPUs on an emulated one, for gpu/kernels.test.ts. Each is tried with a few sizes. Results are compared with the
-// kernel for CPUs of the same name, or with sums in float64. Prints the worst difference of each, relative to the largest element.
+// Runs our own kernels for GPUs on an emulated one, for gpu/kernels.test.ts. Each is tried with a few sizes. Results
+// are compared with the kernel for CPUs of the same name, or with sums in float64. Prints the worst difference of each,
+// relative to the largest element.
 #include <cstdint>
 #include <cstdlib>
 #include <iostream>
@@ -36,7 +37,6 @@ Driver Emulated() {
   d.memory_free = [](Pointer memory) { return std::free(reinterpret_cast<void*>(memory)), 0; };
   return d;
 }
-
 
 }  // namespace hayate::cuda
 
@@ -121,7 +121,8 @@ void Losses(GpuKernels& gpu) {
       const bool is_class = labels[row] < classes;
       mean += is_class ? std::log(sum) - logits[row * classes + labels[row]] : NAN;
       for (int64_t c = 0; c < classes; c++) {
-        const double wrong = std::exp(static_cast<double>(logits[row * classes + c])) / sum - (c == labels[row] ? 1 : 0);
+        const double wrong =
+            std::exp(static_cast<double>(logits[row * classes + c])) / sum - (c == labels[row] ? 1 : 0);
         expected.push_back(is_class ? wrong * dy[0] / rows : NAN);
       }
     }
@@ -139,8 +140,8 @@ void Elements(GpuKernels& gpu) {
     const Floats a = Random(length, -3, 3), b = Random(length, 1, 2), target(length);
     std::vector<float> expected(length);
     const auto check = [&](Elementwise op, bool is_scalar, const char* name, auto of) {
-      gpu.Apply(op, a.data, op == Elementwise::kFloor || op == Elementwise::kRelu ? nullptr : b.data, is_scalar, target.data,
-                length);
+      gpu.Apply(op, a.data, op == Elementwise::kFloor || op == Elementwise::kRelu ? nullptr : b.data, is_scalar,
+                target.data, length);
       for (int64_t at = 0; at < length; at++) expected[at] = of(a[at], b[is_scalar ? 0 : at]);
       Compare(name, target, expected, length);
     };
@@ -160,8 +161,13 @@ void Elements(GpuKernels& gpu) {
 }
 
 void Sums(GpuKernels& gpu) {
-  for (const auto& [outer, channels, inner] :
-       {std::array<int64_t, 3>{9, 5, 1}, {4000, 6, 1}, {1500, 257, 1}, {130, 1, 1}, {3, 7, 12}, {2, 5, 301}, {1, 4, 4}}) {
+  for (const auto& [outer, channels, inner] : {std::array<int64_t, 3>{9, 5, 1},
+                                               {4000, 6, 1},
+                                               {1500, 257, 1},
+                                               {130, 1, 1},
+                                               {3, 7, 12},
+                                               {2, 5, 301},
+                                               {1, 4, 4}}) {
     const Floats values = Random(outer * channels * inner), sums(channels), bias = Random(channels);
     std::vector<double> expected(channels);
     for (int64_t at = 0; at < values.size; at++) expected[at / inner % channels] += values[at];
@@ -195,7 +201,8 @@ void Normalisations(GpuKernels& gpu) {
       gpu.BatchNorm(norm, 0.9, in, {y.data, mean.data, variance.data, next_mean.data, next_variance.data});
       gpu.BatchNormGrad(norm, {dy.data, x.data, gamma.data, beta.data, mean.data, variance.data},
                         {dx.data, dgamma.data, dbeta.data});
-      std::vector<double> means(channels), variances(channels), g(channels), b(channels), wanted(x.size), wanted_dx(x.size);
+      std::vector<double> means(channels), variances(channels), g(channels), b(channels), wanted(x.size),
+          wanted_dx(x.size);
       const auto each = [&, rows = rows, channels = channels](auto body) {
         for (int64_t at = 0; at < rows * channels; at++) body(at, at % channels);
       };
@@ -230,7 +237,8 @@ void Normalisations(GpuKernels& gpu) {
   }
 }
 
-// Updates several variables at once. The gradient of one is not finite. Tries all kinds, with and without clipping and decay.
+// Updates several variables at once. The gradient of one is not finite. Tries all kinds, with and without clipping and
+// decay.
 void Updates(GpuKernels& gpu) {
   using namespace hayate;
   int bad = 0;
@@ -251,7 +259,8 @@ void Updates(GpuKernels& gpu) {
       if (is_bad) all[2][4][77] = copies[2][4][77] = INFINITY;
       for (const UpdateKind kind : kinds) {
         for (size_t at = 0; at < 4; at++) {
-          UpdateRule own = kind == kGradientNorm ? UpdateRule{rule.scale, 0, 0, 0, 0, 0, 0, INFINITY, INFINITY, 0, 1} : rule;
+          UpdateRule own =
+              kind == kGradientNorm ? UpdateRule{rule.scale, 0, 0, 0, 0, 0, 0, INFINITY, INFINITY, 0, 1} : rule;
           if (kind == kGradientNorm || kind == kLambNorms) own.option = at == 0;
           updates.Add({kind, own, memory(all[at]), static_cast<size_t>(lengths[at]), static_cast<int>(at) + 1});
           Update(kind, own, memory(copies[at]), lengths[at], norms);
@@ -266,8 +275,19 @@ void Updates(GpuKernels& gpu) {
   };
   for (const bool prepares : {false, true}) {
     const double none = INFINITY;
-    const UpdateRule plain{0.25, 0.1, 0.9, 0.99, 0.01, 2, 3, prepares ? 0.5 : none, prepares ? 0.01 : none, prepares ? 0.1 : 0,
-                           prepares ? 0.9 : 1, 0.1, 0};
+    const UpdateRule plain{0.25,
+                           0.1,
+                           0.9,
+                           0.99,
+                           0.01,
+                           2,
+                           3,
+                           prepares ? 0.5 : none,
+                           prepares ? 0.01 : none,
+                           prepares ? 0.1 : 0,
+                           prepares ? 0.9 : 1,
+                           0.1,
+                           0};
     const auto with = [&](double momentum, double option) {
       UpdateRule rule = plain;
       rule.momentum = momentum, rule.option = option;
@@ -339,7 +359,8 @@ void AdditionsInPlace(GpuKernels& gpu) {
         for (int rank = 0; rank < ranks; rank++) {
           std::vector<float> expected(parts[rank].data, parts[rank].data + length);
           for (int64_t i = first; i < first + added; i++) expected[i] = TreeSum(parts, 0, ranks, i);
-          Compare("add_in_place", at.starts[rank] + (places[rank] & ((uint64_t{1} << kPlaceBits) - 1)), expected, length);
+          Compare("add_in_place", at.starts[rank] + (places[rank] & ((uint64_t{1} << kPlaceBits) - 1)), expected,
+                  length);
         }
       }
     }
@@ -376,7 +397,8 @@ void Copies(GpuKernels& gpu) {
     return hash ^ (hash >> 16);
   };
   std::vector<float> drawn(1000);
-  for (uint32_t i = 0; i < 1000; i++) drawn[i] = static_cast<float>(-1 + 3 * ((mixed(mixed(i ^ 5u) ^ 6u) >> 8) / 16777216.0));
+  for (uint32_t i = 0; i < 1000; i++)
+    drawn[i] = static_cast<float>(-1 + 3 * ((mixed(mixed(i ^ 5u) ^ 6u) >> 8) / 16777216.0));
   gpu.Uniform(to.data, 1000, 5, 6, -1, 3);
   Compare("uniform", to, drawn, 1000);
 }
@@ -385,7 +407,8 @@ void Copies(GpuKernels& gpu) {
 
 int main() {
   GpuKernels gpu(0, nullptr);
-  const auto checks = {Pooling, Losses, Elements, Sums, Normalisations, Updates, LocalGradients, AdditionsInPlace, Copies};
+  const auto checks = {Pooling, Losses,         Elements,         Sums,  Normalisations,
+                       Updates, LocalGradients, AdditionsInPlace, Copies};
   for (const auto check : checks) check(gpu);
   for (const auto& [name, difference] : worst) std::cout << name << ' ' << difference << '\n';
   std::cout << "started:\n";

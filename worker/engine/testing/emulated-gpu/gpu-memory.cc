@@ -1,5 +1,5 @@
-// Runs GpuMemory with a driver that only counts, for gpu/memory.test.ts. Reads a command from each line of its input, and prints the counts after
-// it.
+// Runs GpuMemory with a driver that only counts, for gpu/memory.test.ts. Reads a command from each line of its input,
+// and prints the counts after it.
 #include <algorithm>
 #include <iostream>
 #include <iterator>

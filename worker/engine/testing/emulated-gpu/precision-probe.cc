@@ -1,5 +1,6 @@
-// Tries GpuPrecision with convolutions of all kinds, for gpu/precision-probe.test.ts. They are computed in float32 and with rounded factors.
-// If it judges one wrongly, prints that and ends with 1. Otherwise prints the number of convolutions, and of those without a probe.
+// Tries GpuPrecision with convolutions of all kinds, for gpu/precision-probe.test.ts. They are computed in float32 and
+// with rounded factors. If it judges one wrongly, prints that and ends with 1. Otherwise prints the number of
+// convolutions, and of those without a probe.
 #include "gpu/convolutions/precision.h"
 
 #include <algorithm>
@@ -37,8 +38,8 @@ void Convolve(const Convolution& c, const hayate::ConvolutionTensors& tensors, i
             if (iy < 0 || iy >= c.in_height || ix < 0 || ix >= c.in_width) continue;
             for (int64_t i = 0; i < c.in_channels; i++)
               for (int64_t o = 0; o < c.out_channels; o++) {
-                const auto at = [first](int64_t group, int64_t row, int64_t column, int64_t channel, int64_t height, int64_t width,
-                                   int64_t channels) {
+                const auto at = [first](int64_t group, int64_t row, int64_t column, int64_t channel, int64_t height,
+                                        int64_t width, int64_t channels) {
                   return first ? ((group * channels + channel) * height + row) * width + column
                                : ((group * height + row) * width + column) * channels + channel;
                 };
@@ -46,9 +47,15 @@ void Convolve(const Convolution& c, const hayate::ConvolutionTensors& tensors, i
                 float& w = tensors.filter[at(o, fy, fx, i, c.filter_height, c.filter_width, c.in_channels)];
                 float& y = tensors.upstream[at(n, oy, ox, o, c.out_height, c.out_width, c.out_channels)];
                 switch (c.product) {
-                  case Product::kForward: add(y, x, w); break;
-                  case Product::kInputGradient: add(x, y, w); break;
-                  case Product::kFilterGradient: add(w, x, y); break;
+                  case Product::kForward:
+                    add(y, x, w);
+                    break;
+                  case Product::kInputGradient:
+                    add(x, y, w);
+                    break;
+                  case Product::kFilterGradient:
+                    add(w, x, y);
+                    break;
                 }
               }
           }
@@ -72,8 +79,8 @@ hayate::cuda::Driver HostAsGpu() {
 const hayate::cuda::Driver driver = HostAsGpu();
 std::set<void*> held;
 
-// What GpuPrecision says about an algorithm that rounds its factors to `bits` bits of mantissa, with memory for `most` tensors. `runs` is how often
-// the algorithm was run. With 0 bits it cannot be run.
+// What GpuPrecision says about an algorithm that rounds its factors to `bits` bits of mantissa, with memory for `most`
+// tensors. `runs` is how often the algorithm was run. With 0 bits it cannot be run.
 bool IsKept(const Convolution& c, int bits, size_t most, int* runs) {
   const hayate::Workspaces workspaces{
       [most](size_t bytes) { return held.size() == most ? nullptr : *held.insert(std::malloc(bytes)).first; },
@@ -118,7 +125,8 @@ int main(int, char** arguments) {
     for (const int bits : {23, 10, 7, 0}) {
       int runs = 0;
       if (IsKept(c, bits, 3, &runs) != (!has_probe || bits == 23) || runs != (has_probe ? 1 : 0)) {
-        return std::cerr << "product " << static_cast<int64_t>(c.product) << " with " << bits << " bits is misjudged\n", 1;
+        return std::cerr << "product " << static_cast<int64_t>(c.product) << " with " << bits << " bits is misjudged\n",
+               1;
       }
       if (!IsKept(c, bits, random() % 3, &runs) || runs != (has_probe ? 1 : 0)) {
         return std::cerr << "without memory something was tried\n", 1;

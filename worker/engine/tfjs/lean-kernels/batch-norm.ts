@@ -5,20 +5,20 @@ import { input, type Kernel } from '../kernel.ts';
 /**
  * Batch normalization in training, over all axes but the last (Ioffe and Szegedy, 2015).
  *
- * Inputs: x […, C]; gamma, beta, movingMean and movingVariance [C]; and optionally residual […, C], which is added to the result. The attribute
- * `activation` may be relu, which is applied last.
+ * Inputs: x […, C]; gamma, beta, movingMean and movingVariance [C]; and optionally residual […, C], which is added to
+ * the result. The attribute `activation` may be relu, which is applied last.
  *
  * Outputs: y […, C]; mean and biased variance of the batch [C], for the gradient; new moving mean and variance [C].
  */
 export const batchNormTraining: Kernel = ({ device }, inputs, attrs) => {
   const [x, gamma, beta] = [input(inputs, 'x'), input(inputs, 'gamma'), input(inputs, 'beta')];
   const moving = [input(inputs, 'movingMean'), input(inputs, 'movingVariance')] as const;
-  const perChannel = () => device.make(gamma.shape, 'float32');
-  const y = device.make(x.shape, 'float32');
+  const perChannel = () => device.allocate(gamma.shape, 'float32');
+  const y = device.allocate(x.shape, 'float32');
   const batch = [perChannel(), perChannel()] as const;
   const moved = [perChannel(), perChannel()] as const;
-  const made = [y, ...batch, ...moved];
-  if (!device.computes) return made;
+  const outputs = [y, ...batch, ...moved];
+  if (!device.computes) return outputs;
   const [source, target] = [floats(device, x), floats(device, y)];
   const { mean, variance } = statisticsOf(source, floats(device, gamma).length);
   const momentum = attrs['momentum'] as number;
@@ -41,21 +41,21 @@ export const batchNormTraining: Kernel = ({ device }, inputs, attrs) => {
       target[at + c] = rectified && value < 0 ? 0 : value;
     }
   }
-  return made;
+  return outputs;
 };
 
 /**
- * The gradients of {@link batchNormTraining}: dx, dgamma and dbeta, from dy, x, gamma, and mean and variance of the batch. With the input
- * `y`, a relu is differentiated too: dy counts only where y is above 0.
+ * Gradient of {@link batchNormTraining}: computes dx, dgamma and dbeta from dy, x, gamma and the batch statistics. If
+ * the input `y` is given, dy is first masked by y > 0 to differentiate the fused ReLU.
  */
 export const batchNormTrainingGrad: Kernel = ({ device }, inputs, attrs) => {
   const [dy, x, gamma] = [input(inputs, 'dy'), input(inputs, 'x'), input(inputs, 'gamma')];
   const [mean, variance] = [input(inputs, 'mean'), input(inputs, 'variance')];
-  const dx = device.make(x.shape, 'float32');
-  const dgamma = device.make(gamma.shape, 'float32');
-  const dbeta = device.make(gamma.shape, 'float32');
-  const made = [dx, dgamma, dbeta];
-  if (!device.computes) return made;
+  const dx = device.allocate(x.shape, 'float32');
+  const dgamma = device.allocate(gamma.shape, 'float32');
+  const dbeta = device.allocate(gamma.shape, 'float32');
+  const outputs = [dx, dgamma, dbeta];
+  if (!device.computes) return outputs;
   const result = inputs['y'] as TensorInfo | undefined;
   const [source, given, target] = [floats(device, x), floats(device, dy), floats(device, dx)];
   const mask = result === undefined ? undefined : floats(device, result);
@@ -88,10 +88,10 @@ export const batchNormTrainingGrad: Kernel = ({ device }, inputs, attrs) => {
   }
   floats(device, dbeta).set(sum);
   floats(device, dgamma).set(product.map((value, c) => value / Math.sqrt((spread[c] as number) + epsilon)));
-  return made;
+  return outputs;
 };
 
-/** Takes two passes. With one, the variance of numbers far from 0 would be lost in rounding. */
+/** Uses two passes, because the one-pass formula loses the variance to cancellation when the mean is large. */
 function statisticsOf(x: Float32Array, channels: number): { mean: Float64Array; variance: Float64Array } {
   const rows = x.length / channels;
   const mean = new Float64Array(channels);

@@ -3,13 +3,13 @@ import { floats } from '../device.ts';
 import { input, type Kernel } from '../kernel.ts';
 
 /**
- * Gradient of Relu from its output y, so that its input need not be kept: dy where y is above 0, otherwise 0. With `dy2`, dy + dy2 takes
- * the place of dy. For Relu6 the attribute `limit` is 6, and y must be below it.
+ * ReLU gradient, computed from the output so that the input need not be saved: y > 0 ? dy + dy2 : 0, with `dy2`
+ * optional. For Relu6, the `limit` attribute is 6 and the mask also requires y < limit.
  */
 export const reluGrad: Kernel = ({ device }, inputs, attrs) => {
   const dy = input(inputs, 'dy');
   const y = input(inputs, 'y');
-  const out = device.make(dy.shape, 'float32');
+  const out = device.allocate(dy.shape, 'float32');
   if (!device.computes) return out;
   const limit = attrs['limit'] as number | undefined;
   const dy2 = inputs['dy2'] as TensorInfo | undefined;
@@ -22,7 +22,7 @@ function sum(a: Float32Array, b: Float32Array): Float32Array {
   return a.map((value, at) => value + (b[at] as number));
 }
 
-/** Multiplies instead of branching. The signs of activations are hard to predict, and a wrong prediction costs as much as ten products. */
+/** Branch-free: activation signs are unpredictable, and a misprediction costs as much as ten multiplications. */
 function mask(dy: Float32Array, y: Float32Array, target: Float32Array, limit: number): void {
   for (let i = 0; i < target.length; i++) {
     const value = y[i] as number;

@@ -3,13 +3,13 @@ import { type Device, floats } from '../device.ts';
 import { input, type Kernel } from '../kernel.ts';
 
 /**
- * Cross entropy of softmax(logits) with the labels, averaged over the rows. logits: [rows, classes]. labels: the index of a class for each
- * row (int32, [rows]), or a weight for each class (float32, [rows, classes]).
+ * Mean softmax cross-entropy. `logits` is [rows, classes]. `labels` is sparse (int32 class indices, [rows]) or dense
+ * (float32 weights, [rows, classes]).
  */
 export const softmaxCrossEntropy: Kernel = ({ device }, inputs) => {
   const logits = input(inputs, 'logits');
   const labels = input(inputs, 'labels');
-  const out = device.make([], 'float32');
+  const out = device.allocate([], 'float32');
   if (!device.computes) return out;
   const x = floats(device, logits);
   const classes = logits.shape[1] as number;
@@ -26,13 +26,13 @@ export const softmaxCrossEntropy: Kernel = ({ device }, inputs) => {
   return out;
 };
 
-/** Gradient of {@link softmaxCrossEntropy} for the logits. Computes the softmax again, so that forward need not keep it. */
+/** Gradient of {@link softmaxCrossEntropy} with respect to the logits. Recomputes the softmax instead of saving it. */
 export const softmaxCrossEntropyGrad: Kernel = ({ device }, inputs) => {
   const dy = input(inputs, 'dy');
   const logits = input(inputs, 'logits');
   const labels = input(inputs, 'labels');
   const [rows, classes] = logits.shape as [number, number];
-  const out = device.make(logits.shape, 'float32');
+  const out = device.allocate(logits.shape, 'float32');
   if (!device.computes) return out;
   const x = floats(device, logits);
   const target = floats(device, out);

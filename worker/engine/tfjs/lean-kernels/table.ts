@@ -4,7 +4,7 @@ import { batchNormTraining, batchNormTrainingGrad } from './batch-norm.ts';
 import { reluGrad } from './relu-grad.ts';
 import { softmaxCrossEntropy, softmaxCrossEntropyGrad } from './softmax-cross-entropy.ts';
 
-/** Kernels that TensorFlow.js does not have. With them gradients keep fewer tensors and compute less than with its own. */
+/** Fused kernels that TensorFlow.js lacks. They save fewer activations and do less work than the stock gradients. */
 export const leanKernels: ReadonlyMap<string, Kernel> = new Map([
   ['BatchNormTraining', batchNormTraining],
   ['BatchNormTrainingGrad', batchNormTrainingGrad],

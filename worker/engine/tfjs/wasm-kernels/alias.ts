@@ -2,7 +2,7 @@ import { util } from '@tensorflow/tfjs-core';
 import { reshaped } from '../device.ts';
 import { call, input, type Kernel } from '../kernel.ts';
 
-/** Shares the buffer of its input. TensorFlow.js's own kernel copies it. */
+/** Aliases its input, which the stock kernel copies. */
 export const identity: Kernel = ({ device }, inputs) => {
   const x = input(inputs, 'x');
   device.retain(x);

@@ -3,15 +3,15 @@ import { floats } from '../device.ts';
 import { input, type Kernel } from '../kernel.ts';
 
 /**
- * Divides each gradient evenly among the elements that its window has covered. TensorFlow.js's own kernels divide by the size of the whole
- * window, which is wrong at the border, where padding is part of it. Of the pooled tensor only the shape is needed, as the attribute
- * `inputShape`; TensorFlow.js passes the tensor itself, as `input`.
+ * Distributes each gradient evenly over the non-padding elements of its window. The stock kernels divide by the full
+ * window size, which is wrong at padded borders. Only the input's shape is needed, from the `inputShape` attribute or
+ * from the `input` that TensorFlow.js passes.
  */
 export const avgPoolGrad: Kernel = ({ device }, inputs, attrs) => {
   const dy = input(inputs, 'dy');
   const inputShape = (attrs['inputShape'] as number[] | undefined) ?? input(inputs, 'input').shape;
   const window = poolWindow(inputShape, attrs);
-  const out = device.make(inputShape, 'float32');
+  const out = device.allocate(inputShape, 'float32');
   if (device.computes) spread(window, floats(device, dy), floats(device, out).fill(0));
   return out;
 };

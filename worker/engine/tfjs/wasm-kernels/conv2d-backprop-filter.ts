@@ -7,15 +7,15 @@ import { patches } from './conv2d-patches.ts';
 import { multiply } from './matmul.ts';
 import { copyRow, transpose } from './permute.ts';
 
-/** With at most so many channels, {@link byPatches} needs less memory than {@link byConvolution}, and is faster. */
+/** Up to this many input channels, {@link byPatches} is faster and uses less memory than {@link byConvolution}. */
 const fewChannels = 4;
 
-/** If temporaries would be larger than `bytes`, fewer images are computed at a time, but at least `images`, since fewer are slow. */
+/** The batch is split to keep temporaries under `bytes`, but groups smaller than `images` would be too slow. */
 const limits = { patches: { bytes: 2 ** 20, images: 1 }, convolution: { bytes: 2 ** 23, images: 16 } };
 
 /**
- * Gradient of Conv2D for its filter, which TensorFlow.js's WASM backend does not have. Groups of images are computed one after another and
- * added, so that temporaries do not grow with the batch.
+ * Conv2D filter gradient, which the stock WASM backend lacks. Accumulates over groups of images, so that temporaries do
+ * not grow with the batch size.
  */
 export const conv2dBackpropFilter: Kernel = (context, inputs, attrs) => {
   const { device } = context;
@@ -25,7 +25,7 @@ export const conv2dBackpropFilter: Kernel = (context, inputs, attrs) => {
   const window = convWindow(x.shape, filterShape, attrs);
   const group = imagesAtOnce(window);
   if (group >= window.batchSize) return gradient(context, x, dy, window, filterShape);
-  const out = device.make(filterShape, 'float32');
+  const out = device.allocate(filterShape, 'float32');
   if (device.computes) floats(device, out).fill(0);
   for (let n = 0; n < window.batchSize; n += group) {
     const part = { ...window, batchSize: Math.min(group, window.batchSize - n) };
@@ -56,7 +56,7 @@ function someImages<T>(
   body: (part: TensorInfo) => T,
 ): T {
   const imageShape = tensor.shape.slice(1);
-  return device.withPart(tensor, first * elementsOf(imageShape), [batchSize, ...imageShape], body);
+  return device.withSlice(tensor, first * elementsOf(imageShape), [batchSize, ...imageShape], body);
 }
 
 function accumulate(target: Float32Array, summand: Float32Array): void {
@@ -71,8 +71,8 @@ function gradient(context: KernelContext, x: TensorInfo, dy: TensorInfo, w: Wind
 }
 
 /**
- * The gradient as a convolution: the input, with batch and channels exchanged, is convolved with dy. The strides of the forward pass are
- * dilations here.
+ * Computes the gradient by convolving the input, with batch and channel axes swapped, with dy. The forward strides
+ * become dilations.
  */
 function byConvolution(context: KernelContext, x: TensorInfo, dy: TensorInfo, w: Window): TensorInfo {
   const { device } = context;
@@ -86,13 +86,13 @@ function byConvolution(context: KernelContext, x: TensorInfo, dy: TensorInfo, w:
   );
   device.release(image);
   device.release(filter);
-  const out = device.make([w.filterHeight, w.filterWidth, w.inChannels, w.outChannels], 'float32');
+  const out = device.allocate([w.filterHeight, w.filterWidth, w.inChannels, w.outChannels], 'float32');
   if (device.computes) channelsInside(device, convolved, out, w);
   device.release(convolved);
   return out;
 }
 
-/** The gradient as a matrix product: {@link patches} of the input times dy. */
+/** Computes the gradient as a matmul of the input's {@link patches} with dy. */
 function byPatches(context: KernelContext, x: TensorInfo, dy: TensorInfo, w: Window): TensorInfo {
   const matrix = patches(context.device, x, w);
   const gradient = reshaped(dy, [w.batchSize * w.outHeight * w.outWidth, w.outChannels]);
@@ -101,11 +101,11 @@ function byPatches(context: KernelContext, x: TensorInfo, dy: TensorInfo, w: Win
   return product;
 }
 
-/** [N, H, W, C] → [C, H', W', N]. H' and W' include the padding, and leave out what no window reads. */
+/** [N, H, W, C] → [C, H', W', N]. H' and W' include padding and exclude pixels that no window reads. */
 function channelsAsBatch(device: Device, x: TensorInfo, w: Window): TensorInfo {
   const height = (w.outHeight - 1) * w.strideHeight + w.filterHeight;
   const width = (w.outWidth - 1) * w.strideWidth + w.filterWidth;
-  const out = device.make([w.inChannels, height, width, w.batchSize], 'float32');
+  const out = device.allocate([w.inChannels, height, width, w.batchSize], 'float32');
   if (!device.computes) return out;
   const source = floats(device, x);
   const target = floats(device, out);
@@ -125,7 +125,7 @@ function channelsAsBatch(device: Device, x: TensorInfo, w: Window): TensorInfo {
 
 /** [N, OH, OW, C] → [OH, OW, N, C]. */
 function batchAsChannels(device: Device, dy: TensorInfo, w: Window): TensorInfo {
-  const out = device.make([w.outHeight, w.outWidth, w.batchSize, w.outChannels], 'float32');
+  const out = device.allocate([w.outHeight, w.outWidth, w.batchSize, w.outChannels], 'float32');
   if (!device.computes) return out;
   const source = floats(device, dy);
   const target = floats(device, out);

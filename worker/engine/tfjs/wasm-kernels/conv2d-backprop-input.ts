@@ -5,8 +5,8 @@ import { call, input, type Kernel } from '../kernel.ts';
 import { copyRow, transpose } from './permute.ts';
 
 /**
- * Gradient of Conv2D for its input: dy is convolved with the flipped filter. With strides above 1, zeros are put between the elements of dy.
- * TensorFlow.js's own kernel is a scalar loop, which is slow.
+ * Conv2D input gradient: convolves dy, dilated by the strides, with the flipped filter. The stock kernel is a slow
+ * scalar loop.
  */
 export const conv2dBackpropInput: Kernel = (context, inputs, attrs) => {
   const { device } = context;
@@ -43,7 +43,7 @@ export const conv2dBackpropInput: Kernel = (context, inputs, attrs) => {
 
 /** [KH, KW, C, O] → [KH, KW, O, C], with the elements along KH and KW in reverse order. */
 function flip(device: Device, filter: TensorInfo, w: Window): TensorInfo {
-  const out = device.make([w.filterHeight, w.filterWidth, w.outChannels, w.inChannels], 'float32');
+  const out = device.allocate([w.filterHeight, w.filterWidth, w.outChannels, w.inChannels], 'float32');
   if (!device.computes) return out;
   const source = floats(device, filter);
   const target = floats(device, out);
@@ -57,11 +57,11 @@ function flip(device: Device, filter: TensorInfo, w: Window): TensorInfo {
   return out;
 }
 
-/** dy with zeros around and between its elements, so that a convolution without padding gives the gradient. `before`: zeros above and on the left. */
+/** Dilates and zero-pads dy so that a VALID convolution yields the gradient. `before` is the top and left padding. */
 function spread(device: Device, dy: TensorInfo, w: Window, before: readonly [number, number]): TensorInfo {
   const height = w.inHeight + w.filterHeight - 1;
   const width = w.inWidth + w.filterWidth - 1;
-  const out = device.make([w.batchSize, height, width, w.outChannels], 'float32');
+  const out = device.allocate([w.batchSize, height, width, w.outChannels], 'float32');
   if (!device.computes) return out;
   const source = floats(device, dy);
   const target = floats(device, out).fill(0);

@@ -3,12 +3,12 @@ import type { Window } from '../../window.ts';
 import { type Device, floats } from '../device.ts';
 
 /**
- * What each element of the filter is multiplied with ("im2col"): a matrix [KH · KW · C, N · OH · OW], with zeros for padding. Its product with
- * dy is the gradient of the filter.
+ * im2col: returns a [KH · KW · C, N · OH · OW] matrix with zeros for padding. Multiplying it by dy gives the filter
+ * gradient.
  */
 export function patches(device: Device, x: TensorInfo, w: Window): TensorInfo {
   const positions = w.batchSize * w.outHeight * w.outWidth;
-  const out = device.make([w.filterHeight * w.filterWidth * w.inChannels, positions], 'float32');
+  const out = device.allocate([w.filterHeight * w.filterWidth * w.inChannels, positions], 'float32');
   if (!device.computes) return out;
   const source = floats(device, x);
   const target = floats(device, out);
@@ -29,7 +29,7 @@ export function patches(device: Device, x: TensorInfo, w: Window): TensorInfo {
   return out;
 }
 
-/** The part of a row of the matrix that belongs to one row of output positions. */
+/** Fills the segment of a matrix row that corresponds to one output row. */
 function fillRow(
   source: Float32Array,
   image: number,

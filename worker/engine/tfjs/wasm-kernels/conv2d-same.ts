@@ -2,8 +2,8 @@ import { convWindow } from '../../window.ts';
 import { call, input, type Kernel } from '../kernel.ts';
 
 /**
- * TensorFlow.js's convolution, without a mistake of it: with SAME padding and a stride larger than the filter it returns zeros. With the
- * same padding given in numbers it is right.
+ * Works around a stock kernel bug: SAME padding with a stride larger than the filter returns zeros. The equivalent
+ * explicit padding works.
  */
 export function convolution(kernel: string, depthwise: boolean): Kernel {
   return (context, inputs, attrs) => {

@@ -2,13 +2,13 @@ import { convWindow, type Window } from '../../window.ts';
 import { floats } from '../device.ts';
 import { input, type Kernel } from '../kernel.ts';
 
-/** Gradient of a depthwise convolution for its filter [height, width, channels, multiplier]. */
+/** Filter gradient of a depthwise convolution, with shape [height, width, channels, multiplier]. */
 export const depthwiseBackpropFilter: Kernel = ({ device }, inputs, attrs) => {
   const x = input(inputs, 'x');
   const dy = input(inputs, 'dy');
   const filterShape = attrs['filterShape'] as number[];
   const window = convWindow(x.shape, filterShape, attrs, true);
-  const out = device.make(filterShape, 'float32');
+  const out = device.allocate(filterShape, 'float32');
   if (!device.computes) return out;
   const image = floats(device, x);
   const gradient = floats(device, dy);
@@ -26,12 +26,12 @@ export const depthwiseBackpropFilter: Kernel = ({ device }, inputs, attrs) => {
   return out;
 };
 
-/** Gradient of a depthwise convolution for its input. */
+/** Input gradient of a depthwise convolution. */
 export const depthwiseBackpropInput: Kernel = ({ device }, inputs, attrs) => {
   const dy = input(inputs, 'dy');
   const filter = input(inputs, 'filter');
   const window = convWindow(attrs['inputShape'] as number[], filter.shape, attrs, true);
-  const out = device.make(attrs['inputShape'] as number[], 'float32');
+  const out = device.allocate(attrs['inputShape'] as number[], 'float32');
   if (!device.computes) return out;
   const weights = floats(device, filter);
   const gradient = floats(device, dy);
@@ -50,7 +50,7 @@ export const depthwiseBackpropInput: Kernel = ({ device }, inputs, attrs) => {
   return out;
 };
 
-/** Calls `visit` for every output position and every element of the filter that meets the image there, with the offsets of their first channels. */
+/** Calls `visit` with the channel 0 offsets for every output position and every filter tap inside the image. */
 function eachTap(w: Window, multiplier: number, visit: (xAt: number, dyAt: number, filterAt: number) => void): void {
   const channels = w.inChannels;
   for (let n = 0; n < w.batchSize; n++) {

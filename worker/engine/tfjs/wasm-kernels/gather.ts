@@ -1,7 +1,7 @@
 import { backend_util, util } from '@tensorflow/tfjs-core';
 import { input, type Kernel } from '../kernel.ts';
 
-/** Takes the slices of x at `indices`. TensorFlow.js's own kernel reads the wrong ones where each sample has indices of its own. */
+/** Gathers slices of x at `indices`. The stock kernel reads the wrong slices if batchDims > 0. */
 export const gather: Kernel = ({ device }, inputs, attrs) => {
   const [x, indices] = [input(inputs, 'x'), input(inputs, 'indices')];
   const [axis = 0] = util.parseAxisParam(attrs['axis'] as number, x.shape);
@@ -11,7 +11,7 @@ export const gather: Kernel = ({ device }, inputs, attrs) => {
     axis,
     attrs['batchDims'] as number,
   );
-  const out = device.make(outputShape, x.dtype as 'float32');
+  const out = device.allocate(outputShape, x.dtype as 'float32');
   if (!device.computes) return out;
   const [source, chosen, target] = [device.view(x), device.view(indices), device.view(out)];
   const each = chosen.length / batchSize;
@@ -21,7 +21,7 @@ export const gather: Kernel = ({ device }, inputs, attrs) => {
     for (let at = first; at < first + each; at++) {
       const index = chosen[at] as number;
       if (!(index >= 0 && index < dimSize)) {
-        const advice = 'an embedding needs an inputDim above all indices';
+        const advice = 'inputDim of an embedding must be greater than every index';
         throw new RangeError(`the index ${index} is not in 0 … ${dimSize - 1}; ${advice}`);
       }
       const from = (outer * dimSize + index) * sliceSize;

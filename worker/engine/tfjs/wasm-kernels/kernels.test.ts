@@ -89,7 +89,7 @@ const geometry = fc.record({
   seed: fc.integer({ min: 0, max: 1000 }),
 });
 
-describe('corrected wasm kernels', () => {
+describe('custom wasm kernels', () => {
   let wasm: Engine;
   let cpu: Engine;
   before(async () => {
@@ -106,7 +106,7 @@ describe('corrected wasm kernels', () => {
     actual.values.forEach((value, at) => near(value, expected.values[at]!, 10));
   }
 
-  it('differentiate a convolution for its filter and its input', () => {
+  it('compute the filter and input gradients of a convolution', () => {
     fc.assert(
       fc.property(geometry, ({ batch, height, width, channels, kernel, strides, pad, filters, seed }) => {
         const inputShape = [batch, height, width, channels];
@@ -141,7 +141,7 @@ describe('corrected wasm kernels', () => {
     );
   });
 
-  it('differentiate a convolution for its filter some images at a time', () => {
+  it("split the batch to bound the filter gradient's scratch memory", () => {
     for (const [channels, edge, limit] of [
       [1, 40, 2 ** 20],
       [6, 96, 2 ** 23],
@@ -162,7 +162,7 @@ describe('corrected wasm kernels', () => {
     }
   });
 
-  it('differentiate a depthwise convolution for its filter and its input', () => {
+  it('compute the filter and input gradients of a depthwise convolution', () => {
     fc.assert(
       fc.property(geometry, ({ batch, height, width, channels, kernel, strides, pad, filters, seed }) => {
         const inputShape = [batch, height, width, channels];
@@ -197,7 +197,7 @@ describe('corrected wasm kernels', () => {
     );
   });
 
-  it('differentiate average pooling, also where SAME padding cuts the window', () => {
+  it('differentiate average pooling, including at padded borders', () => {
     fc.assert(
       fc.property(geometry, ({ batch, height, width, channels, kernel, strides, pad, seed }) => {
         const inputShape = [batch, height, width, channels];
@@ -216,7 +216,7 @@ describe('corrected wasm kernels', () => {
     );
   });
 
-  it('differentiate max pooling where no element of a window is positive', () => {
+  it('differentiate max pooling over windows with no positive element', () => {
     fc.assert(
       fc.property(
         geometry,
@@ -241,7 +241,7 @@ describe('corrected wasm kernels', () => {
     );
   });
 
-  it('differentiate max pooling of even images by twos', () => {
+  it('differentiate 2 × 2 max pooling on the fast path', () => {
     const x = Float32Array.of(-3, -1, -2, -4, 0, 0, 0, 0, 5, 1, 6, 6, 2, 7, 6, 1);
     const call = {
       kernel: 'MaxPoolGrad',
@@ -279,7 +279,7 @@ describe('corrected wasm kernels', () => {
     );
   });
 
-  it('add a bias to each row of batches of products', () => {
+  it('add a bias to each row of a batched matmul', () => {
     for (const [batch, inner] of [
       [1, 5],
       [3, 5],
@@ -292,7 +292,7 @@ describe('corrected wasm kernels', () => {
     }
   });
 
-  it('multiply by one tensor in whatever shape it comes, and by what it holds by then', () => {
+  it('never use stale packed weights after a reshape or update', () => {
     const product = (engine: Engine, weight: Handle, shape: readonly number[], transposeB: boolean) => {
       const b = engine.run(nodeOf('Reshape', { shape }), { x: weight })[0]!;
       const inner = shape.at(transposeB ? -1 : -2)!;
@@ -336,7 +336,7 @@ describe('corrected wasm kernels', () => {
     }
   });
 
-  it('repeat a tensor along any axes', () => {
+  it('tile a tensor along any axes', () => {
     for (const reps of [
       [1, 1, 1],
       [2, 1, 3],
@@ -353,7 +353,7 @@ describe('corrected wasm kernels', () => {
     }
   });
 
-  it('gather slices by indices that each sample has for itself', () => {
+  it('gather with batch dimensions', () => {
     const x = wasm.upload(
       Float32Array.from({ length: 12 }, (_, at) => at),
       [2, 3, 2],
@@ -365,7 +365,7 @@ describe('corrected wasm kernels', () => {
     for (const handle of [x, indices, out]) wasm.free(handle);
   });
 
-  it('gather gradients of an embedding by its indices', () => {
+  it('accumulate embedding gradients by index', () => {
     const x = wasm.upload(Float32Array.of(1, 2, 3, 4, 5, 6), [3, 2], 'float32');
     const segmentIds = wasm.upload(Int32Array.of(2, 0, 2), [3], 'int32');
     const node: KernelCall = {
@@ -379,7 +379,7 @@ describe('corrected wasm kernels', () => {
     for (const handle of [x, segmentIds, sum]) wasm.free(handle);
   });
 
-  it('refuse what is wrong and not corrected, with a sentence', () => {
+  it('reject kernels that are known to be incorrect', () => {
     const node: KernelCall = {
       kernel: 'Dilation2DBackpropFilter',
       attrs: {},

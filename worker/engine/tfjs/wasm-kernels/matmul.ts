@@ -5,18 +5,18 @@ import { type Device, floats, type KernelInputs, reshaped } from '../device.ts';
 import { call, input, type Kernel, type KernelContext } from '../kernel.ts';
 import { transpose } from './permute.ts';
 
-/** With fewer multiplications TensorFlow.js's scalar loop is faster than preparing for XNNPACK. */
+/** Below this many multiplications, the stock scalar loop is faster than setting up XNNPACK. */
 const smallProduct = 4096;
 
 /**
- * BatchMatMul and _FusedMatMul. TensorFlow.js's own kernels are fast only for two matrices that are not transposed. So factors are
- * transposed first, and the matrices of a batch are multiplied one by one.
+ * BatchMatMul and _FusedMatMul. The stock kernels are only fast for one pair of untransposed matrices, so this
+ * materializes transposes and loops over the batch.
  */
 export function matmul(kernel: 'BatchMatMul' | '_FusedMatMul'): Kernel {
   return (context, inputs, attrs) => {
     const { device } = context;
-    const a = straight(device, input(inputs, 'a'), attrs['transposeA'] === true);
-    const b = straight(device, input(inputs, 'b'), attrs['transposeB'] === true);
+    const a = materializeTranspose(device, input(inputs, 'a'), attrs['transposeA'] === true);
+    const b = materializeTranspose(device, input(inputs, 'b'), attrs['transposeB'] === true);
     const out = product(context, kernel, { ...inputs, a: a.info, b: b.info }, attrs);
     if (a.temporary) device.release(a.info);
     if (b.temporary) device.release(b.info);
@@ -36,7 +36,7 @@ function product(
   const columns = b.shape.at(-1);
   const batches = [elementsOf(a.shape.slice(0, -2)), elementsOf(b.shape.slice(0, -2))] as const;
   const count = Math.max(...batches);
-  // With a bias the scalar loop is wrong: it adds other elements of it.
+  // The scalar loop indexes the bias incorrectly, so fused matmuls must avoid it.
   const isSmall = rows * inner * columns < smallProduct && kernel === 'BatchMatMul';
   if (count === 1 || isSmall) {
     if (kernel === 'BatchMatMul' || a.shape.length > 2) return multiply(context, kernel, inputs, attrs);
@@ -44,10 +44,10 @@ function product(
     return reshaped(multiply(context, kernel, flat, attrs), [rows, columns]);
   }
   const outer = broadcast_util.assertAndGetBroadcastShape(a.shape.slice(0, -2), b.shape.slice(0, -2));
-  const out = device.make([...outer, rows, columns], 'float32');
+  const out = device.allocate([...outer, rows, columns], 'float32');
   for (let i = 0; i < count; i++) {
-    const part = device.withPart(a, batches[0] === 1 ? 0 : i * rows * inner, [1, rows, inner], (left) =>
-      device.withPart(b, batches[1] === 1 ? 0 : i * inner * columns, [1, inner, columns], (right) =>
+    const part = device.withSlice(a, batches[0] === 1 ? 0 : i * rows * inner, [1, rows, inner], (left) =>
+      device.withSlice(b, batches[1] === 1 ? 0 : i * inner * columns, [1, inner, columns], (right) =>
         multiply(context, kernel, { ...inputs, a: left, b: right }, attrs),
       ),
     );
@@ -57,7 +57,7 @@ function product(
   return out;
 }
 
-/** Runs TensorFlow.js's kernel with factors that are not transposed. */
+/** Runs the stock kernel on untransposed operands. */
 export function multiply(
   context: KernelContext,
   kernel: string,
@@ -65,15 +65,19 @@ export function multiply(
   attrs: KernelAttrs,
 ): TensorInfo {
   const plain = { ...attrs, transposeA: false, transposeB: false };
-  return context.device.withFactor(inputs.b, (b) => call(context, kernel, { ...inputs, b }, plain));
+  return context.device.withMatmulOperand(inputs.b, (b) => call(context, kernel, { ...inputs, b }, plain));
 }
 
-function straight(device: Device, info: TensorInfo, transposed: boolean): { info: TensorInfo; temporary: boolean } {
+function materializeTranspose(
+  device: Device,
+  info: TensorInfo,
+  transposed: boolean,
+): { info: TensorInfo; temporary: boolean } {
   if (!transposed) return { info, temporary: false };
   const [rows, columns] = info.shape.slice(-2) as [number, number];
   const outer = info.shape.slice(0, -2);
   if (rows === 1 || columns === 1) return { info: reshaped(info, [...outer, columns, rows]), temporary: false };
-  const out = device.make([...outer, columns, rows], 'float32');
+  const out = device.allocate([...outer, columns, rows], 'float32');
   if (device.computes) {
     const source = floats(device, info);
     const target = floats(device, out);

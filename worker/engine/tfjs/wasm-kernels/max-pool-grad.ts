@@ -4,30 +4,27 @@ import { poolWindow, type Window } from '../../window.ts';
 import { floats, type KernelInputs } from '../device.ts';
 import { input, type Kernel, type KernelContext } from '../kernel.ts';
 
-/**
- * Adds each gradient to the largest element of its window, the first if there are several. TensorFlow.js's own kernel finds none if no
- * element is positive.
- */
+/** Routes each gradient to the first maximum of its window. The stock kernel drops it if no element is positive. */
 export const maxPoolGrad: Kernel = (context, inputs, attrs) => gradient(context, inputs, attrs, -Infinity);
 
-/** Gradient of max pooling after a ReLU, for the input of the ReLU. */
+/** Fused gradient of a ReLU followed by max pooling. */
 export const maxPoolReluGrad: Kernel = (context, inputs, attrs) => gradient(context, inputs, attrs, 0);
 
-/** Gradients of windows whose largest element is not above `floor` are dropped. */
+/** Drops the gradient of windows whose maximum is at most `floor`. */
 function gradient({ device }: KernelContext, inputs: KernelInputs, attrs: KernelAttrs, floor: number): TensorInfo {
   const image = input(inputs, 'input');
   const dy = input(inputs, 'dy');
   const window = poolWindow(image.shape, attrs);
-  const out = device.make(image.shape, 'float32');
+  const out = device.allocate(image.shape, 'float32');
   if (!device.computes) return out;
   const [source, upstream, target] = [floats(device, image), floats(device, dy), floats(device, out)];
-  if (isQuartering(window)) quarter(window, source, upstream, target, floor);
+  if (is2x2Stride2(window)) quarter(window, source, upstream, target, floor);
   else route(window, source, upstream, target.fill(0), floor);
   return out;
 }
 
-/** Windows of 2 × 2 with stride 2 on an image with even sides: every element is in exactly one window. */
-function isQuartering(w: Window): boolean {
+/** Fast path: 2 × 2 windows with stride 2 on even dimensions, so each element is in exactly one window. */
+function is2x2Stride2(w: Window): boolean {
   const sizes = [w.filterHeight, w.filterWidth, w.strideHeight, w.strideWidth];
   return sizes.every((size) => size === 2) && w.inHeight === 2 * w.outHeight && w.inWidth === 2 * w.outWidth;
 }

@@ -31,7 +31,7 @@ describe('OneHot', () => {
 
   for (const name of ['wasm', 'cpu'] as const) {
     for (const dtype of ['float32', 'int32'] as const) {
-      it(`marks the index of each row, and nothing for an index out of range (${name}, ${dtype})`, async () => {
+      it(`encodes each index, and out-of-range indices as zeros (${name}, ${dtype})`, async () => {
         assert.deepEqual(await rows(name, dtype), [0, 0, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0]);
       });
     }

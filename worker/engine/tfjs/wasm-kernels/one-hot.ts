@@ -2,8 +2,8 @@ import type { DType } from '../../tensor.ts';
 import { input, type Kernel } from '../kernel.ts';
 
 /**
- * A row for each index, with `onValue` at the index and `offValue` elsewhere. An index out of range gives a row of `offValue`.
- * TensorFlow.js's own kernel is wrong for float32: it writes the bits of an integer.
+ * One-hot encoding. An out-of-range index yields a row of `offValue`. The stock kernel writes integer bits into float32
+ * outputs.
  */
 export const oneHot: Kernel = ({ device }, inputs, attrs) => {
   const indices = input(inputs, 'indices');
@@ -13,7 +13,7 @@ export const oneHot: Kernel = ({ device }, inputs, attrs) => {
     offValue: number;
     dtype: DType;
   };
-  const out = device.make([...indices.shape, depth], dtype);
+  const out = device.allocate([...indices.shape, depth], dtype);
   if (!device.computes) return out;
   const target = device.view(out).fill(offValue);
   for (const [row, index] of device.view(indices).entries()) {

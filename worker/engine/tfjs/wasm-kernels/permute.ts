@@ -1,6 +1,6 @@
 /**
- * Copies a matrix transposed: `target[c][r] = source[r][c]`. Goes by tiles that fit into the first-level cache. The matrices may be parts
- * of larger tensors: each begins at element `at`, and its rows are `rowStride` elements apart.
+ * Transposes a matrix in tiles that fit in the L1 cache: `target[c][r] = source[r][c]`. Either matrix may be a strided
+ * view that starts at element `at`, with rows `rowStride` elements apart.
  */
 export function transpose(
   source: Float32Array,

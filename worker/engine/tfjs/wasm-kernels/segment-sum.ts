@@ -2,13 +2,13 @@ import { elementsOf } from '../../tensor.ts';
 import { floats } from '../device.ts';
 import { input, type Kernel } from '../kernel.ts';
 
-/** Adds up the slices of x that have the same segment id. Slices with an id out of range are left out, as in TensorFlow. */
+/** Sums the slices of x by segment id. Skips out-of-range ids, as TensorFlow does. */
 export const unsortedSegmentSum: Kernel = ({ device }, inputs, attrs) => {
   const x = input(inputs, 'x');
   const segmentIds = input(inputs, 'segmentIds');
   const segments = attrs['numSegments'] as number;
   const sliceShape = x.shape.slice(segmentIds.shape.length);
-  const out = device.make([segments, ...sliceShape], 'float32');
+  const out = device.allocate([segments, ...sliceShape], 'float32');
   if (!device.computes) return out;
   const size = elementsOf(sliceShape);
   const source = floats(device, x);

@@ -4,7 +4,7 @@ import { elementsOf } from '../../tensor.ts';
 import { type Device, floats } from '../device.ts';
 import { call, input, type Kernel } from '../kernel.ts';
 
-/** Sums over the first axes, as gradients of biases are, take one pass. TensorFlow.js's own kernel transposes the whole input first. */
+/** Sums over leading axes, as for bias gradients, in one pass. The stock kernel transposes the entire input first. */
 export const sum: Kernel = (context, inputs, attrs) => {
   const x = input(inputs, 'x');
   const axes = util.parseAxisParam(attrs['axis'] as number[], x.shape);
@@ -12,7 +12,7 @@ export const sum: Kernel = (context, inputs, attrs) => {
   if (!leading || axes.length === 0 || x.dtype !== 'float32') return call(context, 'Sum', inputs, attrs);
   const [outShape] = backend_util.computeOutAndReduceShapes(x.shape, axes);
   const shape = attrs['keepDims'] === true ? backend_util.expandShapeToKeepDim(outShape, axes) : outShape;
-  const out = context.device.make(shape, 'float32');
+  const out = context.device.allocate(shape, 'float32');
   if (context.device.computes) sumRows(context.device, x, out, elementsOf(outShape));
   return out;
 };

@@ -40,8 +40,8 @@ export const wasmKernels: ReadonlyMap<string, Kernel> = new Map([
   ['_FusedMatMul', matmul('_FusedMatMul')],
 ]);
 
-/** Kernels that are wrong in TensorFlow.js's WASM backend and that we do not have either, with the message for the author of the program. */
-export const refusedKernels: ReadonlyMap<string, string> = new Map([
+/** Incorrect stock WASM kernels that have no replacement, with their user-facing error messages. */
+export const unsupportedKernels: ReadonlyMap<string, string> = new Map([
   ['Dilation2D', 'dilation2d would give wrong results here; use pooling or a convolution'],
   ['Dilation2DBackpropInput', 'dilation2d would give wrong results here; use pooling or a convolution'],
   ['Dilation2DBackpropFilter', 'dilation2d would give wrong results here; use pooling or a convolution'],

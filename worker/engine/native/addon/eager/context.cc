@@ -27,7 +27,7 @@ void SetAttribute(TFE_Op* op, const Attribute& attribute) {
 }  // namespace
 
 Context::Context(const ContextOptions& options) : placement_(options.device), host_(OpenHost(options.threads)) {
-  const SignalsHeld held;
+  const ScopedSignalBlock held;
   const bool on_gpu = placement_.find("GPU") != std::string::npos;
   if (on_gpu) ExpectGpu();
   Status status;
@@ -69,11 +69,11 @@ TensorId Context::Keep(TFE_TensorHandle* handle) {
 
 TFE_TensorHandle* Context::Find(TensorId id) const {
   const auto found = tensors_.find(id);
-  if (found == tensors_.end()) Refuse("there is no tensor " + std::to_string(id));
+  if (found == tensors_.end()) ThrowInvalidArgument("there is no tensor " + std::to_string(id));
   return found->second;
 }
 
-Device& Context::DeviceOf(TFE_TensorHandle* handle) const { return device_->IsHere(handle) ? *device_ : *host_; }
+Device& Context::DeviceOf(TFE_TensorHandle* handle) const { return device_->IsOnDevice(handle) ? *device_ : *host_; }
 
 TensorId Context::Allocate(TF_DataType type, const std::vector<int64_t>& shape) {
   return Keep(device_->Allocate(type, shape));
@@ -87,7 +87,7 @@ std::vector<TensorId> Context::AllocateTogether(int64_t length, size_t count) {
 
 TensorId Context::Create(TF_DataType type, const std::vector<int64_t>& shape, const void* data, size_t bytes,
                          bool on_host) {
-  if (ElementsOf(shape) * ElementBytes(type) != bytes) Refuse("the data does not fill the shape");
+  if (ElementsOf(shape) * ElementBytes(type) != bytes) ThrowInvalidArgument("the data size does not match the shape");
   Device& device = on_host ? *host_ : *device_;
   Handle handle(device.Allocate(type, shape));
   if (bytes > 0) device.Fill(device.RegionOf(handle.get()), data);
@@ -99,7 +99,8 @@ TensorId Context::Alias(TensorId id, const std::vector<int64_t>& shape) {
   Status status;
   const int64_t elements = TFE_TensorHandleNumElements(handle, status);
   status.Check();
-  if (ElementsOf(shape) != static_cast<size_t>(elements)) Refuse("the shapes have not as many elements");
+  if (ElementsOf(shape) != static_cast<size_t>(elements))
+    ThrowInvalidArgument("the shapes have different element counts");
   return Keep(device_->View(handle, shape));
 }
 
@@ -120,7 +121,7 @@ size_t Context::Prepare(const Convolution& convolution) {
 }
 
 const Convolution& Context::Prepared(size_t number) const {
-  if (number >= convolutions_.size()) Refuse("there is no convolution " + std::to_string(number));
+  if (number >= convolutions_.size()) ThrowInvalidArgument("there is no convolution " + std::to_string(number));
   return convolutions_[number];
 }
 
@@ -132,14 +133,15 @@ std::vector<Output> Context::Execute(const std::string& name, const std::vector<
                                      const std::vector<TensorId>& inputs, const std::vector<bool>& consumed,
                                      int outputs) {
   device_->Flush();
-  const SignalsHeld held;
+  const ScopedSignalBlock held;
   std::vector<TFE_TensorHandle*> handles;
   std::vector<Region> regions;
   for (size_t at = 0; at < inputs.size(); at++) {
     handles.push_back(Find(inputs[at]));
     regions.push_back(RegionOf(handles.back()));
     for (size_t other = 0; other < at; other++) {
-      if (inputs[other] == inputs[at] && (consumed[other] || consumed[at])) Refuse("a consumed input is used twice");
+      if (inputs[other] == inputs[at] && (consumed[other] || consumed[at]))
+        ThrowInvalidArgument("a consumed input is used twice");
     }
   }
   Status status;
@@ -158,27 +160,27 @@ std::vector<Output> Context::Execute(const std::string& name, const std::vector<
     if (consumed[at]) Delete(inputs[at]);
   }
   std::vector<TFE_TensorHandle*> results(outputs + 1, nullptr);
-  int made = outputs + 1;
-  TFE_Execute(op.get(), results.data(), &made, status);
+  int output_count = outputs + 1;
+  TFE_Execute(op.get(), results.data(), &output_count, status);
   status.Check(name);
 
   std::vector<Handle> owned;
-  for (int at = 0; at < made; at++) owned.emplace_back(results[at]);
-  if (made != outputs) Refuse(name + " has " + std::to_string(made) + " outputs");
+  for (int at = 0; at < output_count; at++) owned.emplace_back(results[at]);
+  if (output_count != outputs) ThrowInvalidArgument(name + " has " + std::to_string(output_count) + " outputs");
   std::vector<Output> kept;
   for (Handle& handle : owned) {
-    const Region made_region = RegionOf(handle.get());
+    const Region output_region = RegionOf(handle.get());
     int forwarded = -1;
-    for (size_t at = 0; at < regions.size() && made_region.bytes > 0; at++) {
+    for (size_t at = 0; at < regions.size() && output_region.bytes > 0; at++) {
       const Region& region = regions[at];
-      if (made_region.start < region.start || made_region.start >= region.start + region.bytes) continue;
+      if (output_region.start < region.start || output_region.start >= region.start + region.bytes) continue;
       if (consumed[at]) {
         forwarded = static_cast<int>(at);
       } else {
         // Ops such as Slice and Split may alias their input, so make a copy.
         Device& device = DeviceOf(handle.get());
         Handle own(device.Allocate(TFE_TensorHandleDataType(handle.get()), ShapeOf(handle.get())));
-        device.Copy(device.RegionOf(own.get()), made_region.start);
+        device.Copy(device.RegionOf(own.get()), output_region.start);
         handle = std::move(own);
         forwarded = -1;
         break;

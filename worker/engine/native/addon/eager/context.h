@@ -73,8 +73,8 @@ class Context {
 
   void Delete(TensorId id);
 
-  // See Device::IsHere.
-  bool IsHere(TensorId id) const { return device_->IsHere(Find(id)); }
+  // See Device::IsOnDevice.
+  bool IsOnDevice(TensorId id) const { return device_->IsOnDevice(Find(id)); }
   Region Memory(TensorId id) const { return RegionOf(Find(id)); }
   // Synchronously copies a tensor to the host.
   void Read(TensorId id, void* to) const;

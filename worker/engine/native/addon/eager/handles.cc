@@ -3,11 +3,12 @@
 namespace hayate {
 
 size_t ElementsOf(const std::vector<int64_t>& shape) {
-  if (shape.size() > 254) Refuse("a tensor has at most 254 axes");
+  if (shape.size() > 254) ThrowInvalidArgument("a tensor has at most 254 axes");
   size_t elements = 1;
   for (const int64_t size : shape) {
-    if (size < 0) Refuse("the size of an axis is negative");
-    if (size != 0 && elements > (size_t{1} << 46) / static_cast<size_t>(size)) Refuse("the shape is too large");
+    if (size < 0) ThrowInvalidArgument("the size of an axis is negative");
+    if (size != 0 && elements > (size_t{1} << 46) / static_cast<size_t>(size))
+      ThrowInvalidArgument("the shape is too large");
     elements *= static_cast<size_t>(size);
   }
   return elements;
@@ -23,7 +24,7 @@ size_t ElementBytes(TF_DataType type) {
     case TF_BFLOAT16:
       return TF_DataTypeSize(type);
     default:
-      Refuse("this element type cannot be exchanged with the host");
+      ThrowInvalidArgument("this element type cannot be copied to or from the host");
   }
 }
 

@@ -1,6 +1,5 @@
-// Blocks signals while ops run. The matrix products of oneDNN for AVX2 and AVX-512 keep numbers below the end of the stack. That
-// is where the operating system puts the frame of a signal handler, such as a profiler's. Results would be wrong, and memory
-// would be damaged.
+// Blocks signals while ops run. oneDNN's AVX2 and AVX-512 matmuls store data below the stack pointer, where the kernel
+// places signal handler frames (a profiler's, for example). A signal would corrupt results and memory.
 #pragma once
 
 #include <pthread.h>
@@ -8,19 +7,19 @@
 
 namespace hayate {
 
-// Blocks the signals of this thread as long as it exists. Threads that are started meanwhile never get signals.
-class SignalsHeld {
+// Scope guard that blocks signals on this thread. Threads started within the scope inherit the mask.
+class ScopedSignalBlock {
  public:
-  SignalsHeld() {
+  ScopedSignalBlock() {
     sigset_t all;
     sigfillset(&all);
-    // These report faults of the thread itself, so they must not be blocked.
+    // Synchronous faults must not be blocked.
     for (const int fault : {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGABRT, SIGSYS}) sigdelset(&all, fault);
     pthread_sigmask(SIG_BLOCK, &all, &before_);
   }
-  ~SignalsHeld() { pthread_sigmask(SIG_SETMASK, &before_, nullptr); }
-  SignalsHeld(const SignalsHeld&) = delete;
-  SignalsHeld& operator=(const SignalsHeld&) = delete;
+  ~ScopedSignalBlock() { pthread_sigmask(SIG_SETMASK, &before_, nullptr); }
+  ScopedSignalBlock(const ScopedSignalBlock&) = delete;
+  ScopedSignalBlock& operator=(const ScopedSignalBlock&) = delete;
 
  private:
   sigset_t before_;

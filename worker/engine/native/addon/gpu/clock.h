@@ -16,26 +16,26 @@ class GpuClock {
   GpuClock(const GpuClock&) = delete;
   GpuClock& operator=(const GpuClock&) = delete;
 
-  // Returns the number of a mark.
+  // Records a timing event and returns its mark id.
   size_t Mark() {
     cuda::Event event = nullptr;
-    cuda::Check(driver_.event_create(&event, 0), "marking the time");
-    cuda::Check(driver_.event_record(event, stream_), "marking the time");
+    cuda::Check(driver_.event_create(&event, 0), "recording a timing event");
+    cuda::Check(driver_.event_record(event, stream_), "recording a timing event");
     marks_.push_back(event);
     return marks_.size() - 1;
   }
-  // A mark on another stream. The caller records `event` there.
+  // Allocates a mark whose `event` the caller records on another stream.
   size_t Reserve(cuda::Event* event) {
-    cuda::Check(driver_.event_create(event, 0), "marking the time");
+    cuda::Check(driver_.event_create(event, 0), "recording a timing event");
     marks_.push_back(*event);
     return marks_.size() - 1;
   }
-  // Milliseconds from one mark to another. Waits for both.
+  // Milliseconds between two marks. Blocks until both have completed.
   double Between(size_t from, size_t to) const {
-    if (from >= marks_.size() || to >= marks_.size()) Refuse("there is no such mark");
+    if (from >= marks_.size() || to >= marks_.size()) ThrowInvalidArgument("unknown timing mark");
     float milliseconds = 0;
     for (const size_t at : {from, to}) cuda::Check(driver_.event_synchronize(marks_[at]), "waiting for the GPU");
-    cuda::Check(driver_.event_elapsed(&milliseconds, marks_[from], marks_[to]), "reading the time");
+    cuda::Check(driver_.event_elapsed(&milliseconds, marks_[from], marks_[to]), "reading the elapsed time");
     return milliseconds;
   }
   void Clear() {

@@ -1,4 +1,4 @@
-// Our own kernels, cuBLAS and cuDNN behind the interface of Device.
+// Implements the Device kernels with custom CUDA kernels, cuBLAS and cuDNN.
 #pragma once
 
 #include <cstdint>
@@ -96,7 +96,7 @@ class GpuCompute : public Device {
         precision_(precision),
         convolver_(allocator_, kernels_, stream, precision, [this]() -> MatrixProducts& { return Products(); }) {}
 
-  // Must be called before the GPU is used: selects it for this thread, and starts delayed updates.
+  // Must precede any GPU work: makes the CUDA context current and launches deferred updates.
   virtual void Enter() = 0;
 
   tensorflow::Allocator* const allocator_;

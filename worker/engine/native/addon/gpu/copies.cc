@@ -9,7 +9,7 @@ namespace {
 using cuda::Check;
 
 constexpr size_t kStageBytes = 8 << 20;
-// Enough for the batch of a step, so that the host need not wait for the GPU.
+// Enough staging buffers for one batch, so that uploads do not block the host.
 constexpr size_t kMaxStages = 16;
 
 cuda::Pointer Of(const void* memory) { return reinterpret_cast<cuda::Pointer>(memory); }
@@ -45,7 +45,7 @@ const GpuTransfers::Stage& GpuTransfers::FreeStage() {
     void* memory = nullptr;
     Check(driver_.host_allocate(&memory, kStageBytes, cuda::kHostPortable), "allocating page-locked memory");
     cuda::Event copied = nullptr;
-    Check(driver_.event_create(&copied, cuda::kEventDisableTiming | cuda::kEventBlockingSync), "making an event");
+    Check(driver_.event_create(&copied, cuda::kEventDisableTiming | cuda::kEventBlockingSync), "creating an event");
     const size_t at = stages_.empty() ? 0 : next_stage_ % stages_.size();
     stages_.insert(stages_.begin() + static_cast<std::ptrdiff_t>(at), {static_cast<char*>(memory), copied});
     next_stage_ = at;
@@ -67,8 +67,8 @@ Ticket GpuTransfers::Send(const Region& from, void* to) {
 }
 
 bool GpuTransfers::Arrived(Ticket ticket) {
-  if (ticket > sent_) Refuse("there is no transfer " + std::to_string(ticket));
-  while (!sending_.empty() && events_.HasHappened(sending_.front())) {
+  if (ticket > sent_) ThrowInvalidArgument("there is no transfer " + std::to_string(ticket));
+  while (!sending_.empty() && events_.IsComplete(sending_.front())) {
     events_.GiveBack(sending_.front());
     sending_.pop_front();
   }

@@ -1,4 +1,4 @@
-// Copies between a GPU and the host, on the stream that computes, so they are made in the order of the calls.
+// Host-device copies. They run on the compute stream, so they are ordered with the kernels.
 #pragma once
 
 #include <deque>
@@ -13,14 +13,13 @@ namespace hayate {
 
 class GpuTransfers {
  public:
-  // `compute` is the stream that tensors are computed on.
   explicit GpuTransfers(cuda::Stream compute);
   ~GpuTransfers();
   GpuTransfers(const GpuTransfers&) = delete;
 
-  // Copies to the GPU. `from` may change as soon as this returns. Waits only if 128 MiB are still being copied.
+  // Copies to the GPU. `from` may be reused immediately. Blocks only if 128 MiB are already in flight.
   void Fill(const Region& to, const void* from);
-  // Copies to the host, and waits for that.
+  // Synchronous copy to the host.
   void Read(const Region& from, void* to);
 
   // See Device::Send.
@@ -28,19 +27,19 @@ class GpuTransfers {
   bool Arrived(Ticket ticket);
   void Wait(Ticket ticket);
 
-  // Page-locks memory of the host.
+  // Page-locks host memory.
   void Pin(void* memory, size_t bytes);
-  // No copy to that memory may be on its way.
+  // No copy to `memory` may be in flight.
   void Unpin(void* memory);
 
  private:
-  // Page-locked memory, and an event after the last copy from there.
+  // A pinned staging buffer and the completion event of its last copy.
   struct Stage {
     char* memory;
     cuda::Event copied;
   };
 
-  // A stage from which nothing is being copied.
+  // Returns an idle staging buffer, waiting if necessary.
   const Stage& FreeStage();
 
   const cuda::Driver& driver_;
@@ -48,7 +47,7 @@ class GpuTransfers {
   std::vector<Stage> stages_;
   size_t next_stage_ = 0;
   GpuEvents events_;
-  // Events after the copies to the host that are not known to have arrived, in order. The last one belongs to ticket `sent_`.
+  // Completion events of pending device-to-host copies, oldest first. The last belongs to ticket `sent_`.
   std::deque<cuda::Event> sending_;
   Ticket sent_ = 0;
   std::set<void*> pinned_;

@@ -1,5 +1,5 @@
-// The functions of the CUDA driver and of its run-time compiler that the engine needs. They are loaded when the first GPU is
-// opened. So the addon can be compiled without a CUDA toolkit, and loaded on machines without a driver.
+// The subset of the CUDA driver and NVRTC APIs that the engine uses. Loading them lazily lets the addon build without
+// the CUDA toolkit and load without a driver.
 #pragma once
 
 #include <cstddef>
@@ -28,7 +28,7 @@ inline constexpr int kOnDevice = 1;
 inline constexpr int kByFile = 1;  // CU_MEM_HANDLE_TYPE_POSIX_FILE_DESCRIPTOR
 inline constexpr int kReadWrite = 3;
 
-using Memory = unsigned long long;  // physical memory, which has no address
+using Memory = unsigned long long;  // CUmemGenericAllocationHandle
 struct Place {
   int type, device;
 };
@@ -61,7 +61,7 @@ struct Driver {
   Result (*stream_destroy)(Stream);
   Result (*stream_wait)(Stream, Event, unsigned);
   Result (*stream_synchronize)(Stream);
-  // Waits until the number at an address is `least` or more, as one of a circle of 2^64 numbers.
+  // cuStreamWaitValue64: waits until the value at an address is at least `least`, compared cyclically.
   Result (*wait_number)(Stream, Pointer, unsigned long long least, unsigned);
   Result (*write_number)(Stream, Pointer, unsigned long long, unsigned);
   Result (*event_create)(Event*, unsigned);
@@ -73,7 +73,7 @@ struct Driver {
   Result (*to_device)(Pointer, const void*, size_t, Stream);
   Result (*to_host)(void*, Pointer, size_t, Stream);
   Result (*on_device)(Pointer, Pointer, size_t, Stream);
-  Result (*fill)(Pointer, unsigned, size_t, Stream);  // the last size is a number of 32-bit words
+  Result (*fill)(Pointer, unsigned, size_t, Stream);  // the size counts 32-bit words
   Result (*memory_allocate)(Pointer*, size_t);
   Result (*memory_free)(Pointer);
   Result (*device_memory)(size_t*, Device);
@@ -89,7 +89,7 @@ struct Driver {
   Result (*host_free)(void*);
   Result (*host_register)(void*, size_t, unsigned);
   Result (*host_unregister)(void*);
-  Result (*host_address)(Pointer*, void*, unsigned);  // for the GPU
+  Result (*host_address)(Pointer*, void*, unsigned);  // cuMemHostGetDevicePointer
   Result (*module_load)(Module*, const void*);
   Result (*module_unload)(Module);
   Result (*module_function)(Function*, Module, const char*);
@@ -100,19 +100,19 @@ struct Driver {
 // Throws Failure FAILED_PRECONDITION if there is no driver.
 const Driver& Load();
 
-// Throws Failure if `result` is an error. `what` says what was tried.
+// Throws Failure if `result` is an error. `what` describes the operation.
 void Check(Result result, const char* what);
 
-// Name of the GPU, as 'NVIDIA H200'.
+// For example 'NVIDIA H200'.
 inline std::string DeviceName() {
   Device gpu = 0;
   char name[256] = "";
-  Check(Load().device_get(&gpu, 0), "asking for the GPU's name");
-  Check(Load().device_name(name, sizeof(name), gpu), "asking for the GPU's name");
+  Check(Load().device_get(&gpu, 0), "querying the GPU name");
+  Check(Load().device_name(name, sizeof(name), gpu), "querying the GPU name");
   return name;
 }
 
-// Compiles CUDA code for a GPU with this compute capability. Throws Failure with the messages of the compiler.
+// Compiles CUDA source for the given compute capability. Throws Failure with the compiler log.
 std::string Compile(const char* source, int major, int minor);
 
 }  // namespace hayate::cuda

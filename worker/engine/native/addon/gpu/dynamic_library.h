@@ -10,7 +10,7 @@
 
 namespace hayate {
 
-// `what` is the name of the library for messages.
+// `what` names the library in error messages.
 class DynamicLibrary {
  public:
   // Loads the first of `names` that exists. Throws Failure FAILED_PRECONDITION if none does.
@@ -22,14 +22,14 @@ class DynamicLibrary {
     throw Failure(TF_FAILED_PRECONDITION, std::string(what) + " cannot be loaded: " + dlerror());
   }
 
-  // Null if the library lacks it.
+  // Sets `function` to null if the symbol is missing.
   template <typename F>
-  void FindIfThere(const char* name, F* function) const {
+  void FindOptional(const char* name, F* function) const {
     *function = reinterpret_cast<F>(dlsym(library_, name));
   }
   template <typename F>
   void Find(const char* name, F* function) const {
-    FindIfThere(name, function);
+    FindOptional(name, function);
     if (*function == nullptr) throw Failure(TF_FAILED_PRECONDITION, std::string(what_) + " lacks " + name);
   }
 

@@ -1,5 +1,5 @@
-// Tensors on an NVIDIA GPU. Some things are missing in TensorFlow's C API: the address of a tensor without waiting for the GPU,
-// the compute stream, and the allocator. They come from internal classes of the one version for which the addon is compiled.
+// Tensors on an NVIDIA GPU. TensorFlow's C API does not expose the compute stream, the allocator, or tensor addresses
+// without synchronization, so this file uses internals of the pinned TensorFlow version.
 #pragma once
 
 #include <array>
@@ -28,7 +28,8 @@ class GpuDevice : public GpuCompute {
  public:
   GpuDevice(tensorflow::EagerContext* context, tensorflow::Device* device, cuda::Device gpu, cuda::Context cuda_context,
             cuda::Stream stream, Precision precision, OwnAllocator own)
-      : GpuCompute(own == nullptr ? device->GetAllocator(tensorflow::AllocatorAttributes()) : own.get(), gpu, stream, precision),
+      : GpuCompute(own == nullptr ? device->GetAllocator(tensorflow::AllocatorAttributes()) : own.get(), gpu, stream,
+                   precision),
         driver_(cuda::Load()),
         cuda_context_(cuda_context),
         context_(context),
@@ -49,8 +50,8 @@ class GpuDevice : public GpuCompute {
     driver_.host_free(bad_);
   }
 
-  // Selects the GPU for this thread.
-  void Current() const { cuda::Check(driver_.set_context(cuda_context_), "entering the GPU"); }
+  // Makes the CUDA context current on this thread.
+  void Current() const { cuda::Check(driver_.set_context(cuda_context_), "setting the CUDA context"); }
   void Enter() override {
     Current();
     StartUpdates();
@@ -61,28 +62,28 @@ class GpuDevice : public GpuCompute {
     return {const_cast<char*>(bytes.data()), bytes.size()};
   }
 
-  bool IsHere(TFE_TensorHandle* handle) const override { return Of(handle)->device() == device_; }
+  bool IsOnDevice(TFE_TensorHandle* handle) const override { return Of(handle)->device() == device_; }
 
   TFE_TensorHandle* Allocate(TF_DataType type, const std::vector<int64_t>& shape) override {
     return Local(Make(type, shape), device_);
   }
 
   std::vector<TFE_TensorHandle*> AllocateTogether(int64_t length, size_t count) override {
-    constexpr int64_t kAlignment = 64;  // in elements; the allocator aligns like this too
+    constexpr int64_t kAlignment = 64;  // in elements; matches the allocator
     const int64_t stride = (length + kAlignment - 1) / kAlignment * kAlignment;
-    const tensorflow::Tensor whole = Make(TF_FLOAT, {stride * static_cast<int64_t>(count)});
+    const tensorflow::Tensor base = Make(TF_FLOAT, {stride * static_cast<int64_t>(count)});
     std::vector<TFE_TensorHandle*> handles;
     for (size_t at = 0; at < count; at++) {
       const int64_t start = stride * static_cast<int64_t>(at);
-      handles.push_back(Local(whole.Slice(start, start + length), device_));
+      handles.push_back(Local(base.Slice(start, start + length), device_));
     }
     return handles;
   }
 
   TFE_TensorHandle* View(TFE_TensorHandle* handle, const std::vector<int64_t>& shape) override {
-    const tensorflow::Tensor& whole = TensorOf(handle);
-    tensorflow::Tensor view(whole.dtype());
-    if (!view.CopyFrom(whole, TensorShapeOf(shape))) Refuse("the shapes have not as many elements");
+    const tensorflow::Tensor& base = TensorOf(handle);
+    tensorflow::Tensor view(base.dtype());
+    if (!view.CopyFrom(base, TensorShapeOf(shape))) ThrowInvalidArgument("the shapes have different element counts");
     return Local(std::move(view), Of(handle)->device());
   }
 
@@ -96,9 +97,8 @@ class GpuDevice : public GpuCompute {
     cuda::Check(driver_.on_device(at(to.start), at(from), to.bytes, stream_), "copying on the GPU");
   }
   void Leave(TFE_TensorHandle* handle) override {
-    if (!IsHere(handle)) return;
-    // Delayed updates may still read the memory, so it is kept until they are started. Otherwise kernels that run before them
-    // could get it.
+    if (!IsOnDevice(handle)) return;
+    // Deferred updates may still read this buffer. Keep it until they launch, so that no earlier kernel reuses it.
     if (!updates_->IsEmpty()) held_.push_back(TensorOf(handle));
     Current();
     if (own_ != nullptr && !Owns(handle)) own_->memory().Watch();
@@ -129,7 +129,9 @@ class GpuDevice : public GpuCompute {
   }
   GpuAllReduce& AllReduce() override {
     Enter();
-    if (all_reduce_ == nullptr) all_reduce_ = std::make_unique<GpuAllReduce>(cuda_context_, stream_, kernels_, clock_, own_ ? &own_->memory() : nullptr);
+    if (all_reduce_ == nullptr)
+      all_reduce_ =
+          std::make_unique<GpuAllReduce>(cuda_context_, stream_, kernels_, clock_, own_ ? &own_->memory() : nullptr);
     return *all_reduce_;
   }
   void Abandon() override { all_reduce_.reset(); }
@@ -138,7 +140,7 @@ class GpuDevice : public GpuCompute {
     cuda::Check(driver_.stream_synchronize(stream_), "waiting for the GPU");
   }
 
-  // Delays an update until Flush at the latest. A sum on the host is copied to the GPU first.
+  // Defers the update until the next Flush at the latest. A gradient on the host is uploaded and applied immediately.
   bool Update(UpdateKind kind, const UpdateRule& rule, Updated memory, const float* host_sum, size_t length,
               int tag) override {
     if (length == 0) return true;
@@ -190,7 +192,7 @@ class GpuDevice : public GpuCompute {
   }
 
  protected:
-  // Whether our own allocator has allocated the tensor.
+  // Whether the tensor comes from the custom allocator.
   bool Owns(TFE_TensorHandle* handle) const { return own_ != nullptr && own_->memory().Holds(RegionOf(handle).start); }
 
  private:
@@ -223,11 +225,12 @@ class GpuDevice : public GpuCompute {
     return tensorflow::wrap(tensorflow::TensorHandle::CreateLocalHandle(std::move(tensor), device, device_, context_));
   }
 
-  // If memory is kept for delayed updates, they are started first.
+  // Launches deferred updates first, to release the buffers they retain.
   tensorflow::Tensor Make(TF_DataType type, const std::vector<int64_t>& shape) {
     Enter();
     const size_t bytes = ElementsOf(shape) * ElementBytes(type);
-    const tensorflow::AllocationAttributes once(/*retry_on_failure=*/false, /*allocation_will_be_logged=*/false, nullptr);
+    const tensorflow::AllocationAttributes once(/*retry_on_failure=*/false, /*allocation_will_be_logged=*/false,
+                                                nullptr);
     tensorflow::Tensor tensor(allocator_, static_cast<tensorflow::DataType>(type), TensorShapeOf(shape), once);
     if (bytes > 0 && !tensor.IsInitialized()) {
       throw Failure(TF_RESOURCE_EXHAUSTED, "no memory on the GPU for " + std::to_string(bytes) + " bytes");

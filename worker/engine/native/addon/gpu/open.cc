@@ -13,7 +13,7 @@ void ExpectGpu() {
   cuda::Check(driver.init(0), "starting the NVIDIA driver");
   cuda::Check(driver.device_count(&count), "counting GPUs");
   if (count != 1) {
-    throw Failure(TF_FAILED_PRECONDITION, std::to_string(count) + " GPUs are visible where there must be one");
+    throw Failure(TF_FAILED_PRECONDITION, std::to_string(count) + " GPUs are visible, but exactly one is required");
   }
 }
 

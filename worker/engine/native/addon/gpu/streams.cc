@@ -7,10 +7,10 @@ namespace hayate {
 using cuda::Check;
 
 GpuPriorityStream::GpuPriorityStream(int behind) : driver_(cuda::Load()) {
-  int least = 0, greatest = 0;  // the greatest priority is the lowest number
-  Check(driver_.priority_range(&least, &greatest), "making a stream");
+  int least = 0, greatest = 0;  // lower numbers mean higher priority
+  Check(driver_.priority_range(&least, &greatest), "creating a stream");
   const int priority = std::min(greatest + behind, least);
-  Check(driver_.stream_create(&stream_, cuda::kStreamNonBlocking, priority), "making a stream");
+  Check(driver_.stream_create(&stream_, cuda::kStreamNonBlocking, priority), "creating a stream");
 }
 
 GpuPriorityStream::~GpuPriorityStream() {
@@ -24,7 +24,7 @@ GpuEvents::~GpuEvents() {
 
 cuda::Event GpuEvents::Take() {
   if (spare_.empty()) {
-    Check(driver_.event_create(&made_.emplace_back(nullptr), flags_), "making an event");
+    Check(driver_.event_create(&made_.emplace_back(nullptr), flags_), "creating an event");
     return made_.back();
   }
   const cuda::Event event = spare_.back();
@@ -34,13 +34,13 @@ cuda::Event GpuEvents::Take() {
 
 cuda::Event GpuEvents::Record(cuda::Stream stream) {
   const cuda::Event event = Take();
-  Check(driver_.event_record(event, stream), "marking a place in the order of the GPU");
+  Check(driver_.event_record(event, stream), "recording an event");
   return event;
 }
 
-bool GpuEvents::HasHappened(cuda::Event event) const {
+bool GpuEvents::IsComplete(cuda::Event event) const {
   const cuda::Result result = driver_.event_query(event);
-  if (result != cuda::kNotReady) Check(result, "asking how far the GPU is");
+  if (result != cuda::kNotReady) Check(result, "querying an event");
   return result != cuda::kNotReady;
 }
 

@@ -1,4 +1,4 @@
-// Streams and events for work beside the compute stream.
+// Side streams and events.
 #pragma once
 
 #include <cstddef>
@@ -8,9 +8,8 @@
 
 namespace hayate {
 
-// A stream with a higher priority than the compute stream, since other ranks wait for its results. Streams of the same priority
-// may share a queue of the hardware, in which a stream that waits blocks the others. So each stream should have a priority of its
-// own.
+// A stream with higher priority than the compute stream, because peers wait for its results. Give each stream a
+// distinct priority: streams of equal priority may share a hardware queue and block each other.
 class GpuPriorityStream {
  public:
   // 0 is the highest priority, 1 the next.
@@ -25,7 +24,7 @@ class GpuPriorityStream {
   cuda::Stream stream_ = nullptr;
 };
 
-// Events that are reused.
+// A pool of reusable events.
 class GpuEvents {
  public:
   // For `flags` see gpu/cuda_driver.h.
@@ -37,7 +36,7 @@ class GpuEvents {
   // Records an event on the stream.
   cuda::Event Record(cuda::Stream stream);
   void GiveBack(cuda::Event event) { spare_.push_back(event); }
-  bool HasHappened(cuda::Event event) const;
+  bool IsComplete(cuda::Event event) const;
 
  private:
   const cuda::Driver& driver_;

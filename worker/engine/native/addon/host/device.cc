@@ -8,7 +8,7 @@
 namespace hayate {
 namespace {
 
-// Everything is done when a call returns.
+// All calls are synchronous.
 class HostDevice : public Device {
  public:
   explicit HostDevice(int threads) : threads_(threads) {}
@@ -21,7 +21,7 @@ class HostDevice : public Device {
     return {start, bytes};
   }
 
-  bool IsHere(TFE_TensorHandle*) const override { return true; }
+  bool IsOnDevice(TFE_TensorHandle*) const override { return true; }
 
   TFE_TensorHandle* Allocate(TF_DataType type, const std::vector<int64_t>& shape) override {
     const size_t bytes = ElementsOf(shape) * ElementBytes(type);
@@ -40,11 +40,11 @@ class HostDevice : public Device {
 
   TFE_TensorHandle* View(TFE_TensorHandle* handle, const std::vector<int64_t>& shape) override {
     Status status;
-    const Tensor whole(TFE_TensorHandleResolve(handle, status));  // shares the memory of a tensor on the host
+    const Tensor base(TFE_TensorHandleResolve(handle, status));  // zero-copy for host tensors
     status.Check();
     const Tensor view(TF_AllocateTensor(TF_FLOAT, nullptr, 0, sizeof(float)));
-    const TF_DataType type = TF_TensorType(whole.get());
-    TF_TensorBitcastFrom(whole.get(), type, view.get(), shape.data(), static_cast<int>(shape.size()), status);
+    const TF_DataType type = TF_TensorType(base.get());
+    TF_TensorBitcastFrom(base.get(), type, view.get(), shape.data(), static_cast<int>(shape.size()), status);
     status.Check();
     return HandleOf(view.get());
   }
@@ -84,7 +84,7 @@ class HostDevice : public Device {
     return marks_.size() - 1;
   }
   double Between(size_t from, size_t to) override {
-    if (from >= marks_.size() || to >= marks_.size()) Refuse("there is no such mark");
+    if (from >= marks_.size() || to >= marks_.size()) ThrowInvalidArgument("unknown timing mark");
     return std::chrono::duration<double, std::milli>(marks_[to] - marks_[from]).count();
   }
   void ClearMarks() override { marks_.clear(); }

@@ -1,4 +1,4 @@
-// Kernels for CPUs, for ops where TensorFlow is slow or needs several passes.
+// CPU kernels for ops that are slow or take several passes in TensorFlow.
 #pragma once
 
 #include <cstdint>
@@ -11,24 +11,22 @@ struct Window {
   int64_t filter_height, filter_width, stride_height, stride_width, top, left;
 };
 
-// The largest element of every window. NaN if a window has a NaN, which TensorFlow's own kernel drops; −∞ if the window is outside of the
-// image. Like all kernels here it uses up to `threads` threads, and its result does not depend on their number.
+// Max pooling. Unlike TensorFlow's kernel, it propagates NaN. A window outside the image yields −∞. All kernels here
+// use up to `threads` threads, and their results do not depend on the thread count.
 void MaxPool(const Window& window, const float* image, float* target, int threads);
 
-// Gradient of max pooling: adds each element of dy to the first largest element of its window. If that is not above `floor`, it
-// is dropped.
+// Max pooling gradient: routes each element of dy to the first maximum of its window, if that exceeds `floor`.
 void MaxPoolGrad(const Window& window, const float* image, const float* dy, float* target, float floor, int threads);
 
-// Convolution of NHWC images with a filter [height, width, channels, out_channels], then the bias (unless nullptr),
-// then, with `relu`, negative sums become 0.
+// Convolves NHWC images with an HWIO filter, then applies an optional bias and ReLU.
 void Convolve(const Window& window, int64_t out_channels, const float* x, const float* filter, const float* bias,
               bool relu, float* y, int threads);
 
-// Gradient of Convolve for the images. Only for strides of 1 and padding smaller than the filter.
+// Input gradient of Convolve. Requires stride 1 and padding smaller than the filter.
 void ConvolveInputGrad(const Window& window, int64_t out_channels, const float* dy, const float* filter, float* dx,
                        int threads);
 
-// Gradient of Convolve for the filter.
+// Filter gradient of Convolve.
 void ConvolveFilterGrad(const Window& window, int64_t out_channels, const float* x, const float* dy, float* target,
                         int threads);
 

@@ -4,13 +4,13 @@
 
 #include "host/parallel.h"
 
-// Inlined, so that it is compiled for the instruction set of its caller.
+// Forced inlining compiles each helper for its caller's instruction set.
 #define INLINE inline __attribute__((always_inline))
 
 namespace hayate {
 namespace {
 
-// The same as in worker/engine/tfjs/norms.ts and on GPUs.
+// Must match worker/engine/tfjs/norms.ts and the GPU kernels.
 constexpr size_t kBlock = 4096, kLanes = 256;
 
 template <int kKind, bool kPrepares>
@@ -63,7 +63,7 @@ INLINE bool Apply(const UpdateRule& r, const Updated& u, size_t length, const do
 
 }  // namespace
 
-// Compiled for several instruction sets. All give the same bits, since the addon is compiled without contraction of products and sums.
+// Compiled for several instruction sets. The results are bitwise identical because FMA contraction is disabled.
 HAYATE_WIDE bool Update(UpdateKind kind, const UpdateRule& r, const Updated& u, size_t length, double* norms) {
   switch (kind) {
     case kAverage:

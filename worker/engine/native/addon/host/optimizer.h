@@ -1,4 +1,4 @@
-// Steps of optimizers on a CPU.
+// Optimizer updates on the CPU.
 #pragma once
 
 #include <cmath>
@@ -10,7 +10,7 @@ namespace hayate {
 #include "gpu/kernels/formulas.cu"
 #undef FORMULA
 
-// Updates a variable in place. False if the gradient holds a NaN or an infinity. `norms` has three sums of squares, see
+// Updates a variable in place. Returns false for a non-finite gradient. `norms` holds three squared norms; see
 // gpu/kernels/formulas.cu.
 bool Update(UpdateKind kind, const UpdateRule& rule, const Updated& memory, size_t length, double* norms);
 

@@ -1,4 +1,4 @@
-// The threads of our own kernels for CPUs. They are started when first needed, and run until the process ends.
+// Thread pool for the custom CPU kernels. Threads start on demand and run until the process exits.
 #include "host/parallel.h"
 
 #include <atomic>
@@ -12,9 +12,9 @@
 namespace hayate {
 namespace {
 
-// How long a thread looks for work before it sleeps. The next kernel of a step comes sooner than that, and waking a thread takes
-// as long as many kernels run.
-constexpr std::chrono::microseconds kPatience(100);
+// How long an idle thread spins before sleeping. The next kernel usually arrives sooner, and a wakeup can cost as much
+// as a kernel.
+constexpr std::chrono::microseconds kSpinTime(100);
 
 inline void Pause() {
 #if defined(__x86_64__)
@@ -22,10 +22,10 @@ inline void Pause() {
 #endif
 }
 
-// Repeats `found` until it returns true or kPatience is over.
+// Spins until `found` returns true or kSpinTime elapses.
 template <typename Found>
-bool Look(const Found& found) {
-  const auto end = std::chrono::steady_clock::now() + kPatience;
+bool SpinUntil(const Found& found) {
+  const auto end = std::chrono::steady_clock::now() + kSpinTime;
   do {
     for (int i = 0; i < 50; i++) {
       if (found()) return true;
@@ -39,7 +39,7 @@ class Pool {
  public:
   void Run(int parts, const std::function<void(int)>& body) {
     const std::unique_lock<std::mutex> use(used_, std::try_to_lock);
-    if (!use.owns_lock()) {  // another thread uses the pool
+    if (!use.owns_lock()) {  // the pool is busy with another caller
       for (int part = 0; part < parts; part++) body(part);
       return;
     }
@@ -50,10 +50,10 @@ class Pool {
       left_ = parts;
       open_ = parts;
     }
-    // Threads that are still looking for work need not be woken.
-    for (int woken = looking_; woken < parts - 1; woken++) work_.notify_one();
+    // Spinning threads need no wakeup.
+    for (int woken = spinning_; woken < parts - 1; woken++) work_.notify_one();
     Work();
-    if (Look([this] { return left_ == 0; })) return;
+    if (SpinUntil([this] { return left_ == 0; })) return;
     std::unique_lock<std::mutex> lock(mutex_);
     done_.wait(lock, [this] { return left_ == 0; });
   }
@@ -61,11 +61,11 @@ class Pool {
  private:
   void Grow(int threads) {
     if (threads_ >= threads) return;
-    const SignalsHeld held;
+    const ScopedSignalBlock held;
     for (; threads_ < threads; threads_++) std::thread([this] { Serve(); }).detach();
   }
 
-  // Runs parts until none is open.
+  // Runs parts until all have been claimed.
   void Work() {
     for (;;) {
       std::unique_lock<std::mutex> lock(mutex_);
@@ -83,9 +83,9 @@ class Pool {
   void Serve() {
     for (;;) {
       Work();
-      looking_++;
-      const bool found = Look([this] { return open_ > 0; });
-      looking_--;
+      spinning_++;
+      const bool found = SpinUntil([this] { return open_ > 0; });
+      spinning_--;
       if (found) continue;
       std::unique_lock<std::mutex> lock(mutex_);
       work_.wait(lock, [this] { return open_ > 0; });
@@ -99,9 +99,9 @@ class Pool {
   std::condition_variable done_;
   const std::function<void(int)>* body_ = nullptr;
   int threads_ = 0;
-  // Parts that nobody has taken yet, and parts that are not done.
+  // Counts of unclaimed and of unfinished parts.
   std::atomic<int> open_{0}, left_{0};
-  std::atomic<int> looking_{0};
+  std::atomic<int> spinning_{0};
 };
 
 }  // namespace
@@ -111,7 +111,7 @@ void InParallel(int parts, const std::function<void(int)>& body) {
     if (parts == 1) body(0);
     return;
   }
-  static Pool* const pool = new Pool;  // never destroyed, since its threads run until the process ends
+  static Pool* const pool = new Pool;  // leaked on purpose: its threads run until the process exits
   pool->Run(parts, body);
 }
 

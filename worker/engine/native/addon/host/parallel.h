@@ -1,21 +1,21 @@
-// Helps kernels for CPUs to use wide registers and several cores.
+// SIMD and multithreading helpers for CPU kernels.
 #pragma once
 
 #include <algorithm>
 #include <cstdint>
 #include <functional>
 
-// Compiles a function for several instruction sets. To give the same bits with all of them, it may only compare, and multiply and
-// add in an order that the source fixes.
+// Compiles a function for several instruction sets. To stay bitwise reproducible across them, the function may only use
+// comparisons, and multiplications and additions in a fixed order.
 #define HAYATE_WIDE __attribute__((target_clones("avx512f", "avx2", "default")))
 
 namespace hayate {
 
-// Runs body(part) for every part of [0, parts), some of them on the calling thread. Returns when all are done. If two threads call
-// this at the same time, the second runs all its parts alone. `body` must not throw.
+// Runs body(part) for each part in [0, parts) on the pool and the calling thread, and waits for completion. A
+// concurrent second caller runs its parts serially. `body` must not throw.
 void InParallel(int parts, const std::function<void(int)>& body);
 
-// Least elements for each thread. With fewer, starting the thread takes longer than the work.
+// Minimum elements per thread. Below this, dispatch costs more than the work.
 constexpr int64_t kElementsPerThread = 1 << 16;
 
 // Runs body(first, last) for parts of [0, count) on several threads. Each of the `count` items has `size` elements.

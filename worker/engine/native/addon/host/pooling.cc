@@ -10,8 +10,8 @@
 namespace hayate {
 namespace {
 
-// Windows of 2 × 2 with stride 2 on an image with even sides: every element is in exactly one window.
-bool IsQuartering(const Window& w) {
+// Fast path: 2 × 2 windows with stride 2 on even dimensions, so each element is in exactly one window.
+bool Is2x2Stride2(const Window& w) {
   return w.filter_height == 2 && w.filter_width == 2 && w.stride_height == 2 && w.stride_width == 2 &&
          w.in_height == 2 * w.out_height && w.in_width == 2 * w.out_width;
 }
@@ -70,7 +70,7 @@ void RouteImage(const Window& w, const float* image, const float* dy, float* tar
   }
 }
 
-// The larger number, or NaN if one of them is.
+// NaN-propagating max.
 inline float LargerOf(float a, float b) {
   const float larger = a > b ? a : b;
   return a != a ? a : larger;
@@ -92,7 +92,7 @@ HAYATE_WIDE void KeepLarger(const float* values, float* largest, int64_t channel
   for (int64_t c = 0; c < channels; c++) largest[c] = LargerOf(values[c], largest[c]);
 }
 
-// One row of the result. `image` is the whole image.
+// Computes output row `oh`. `image` points to the start of the image.
 void LargestInRow(const Window& w, const float* image, float* target, int64_t oh) {
   const int64_t first_row = std::max<int64_t>(oh * w.stride_height - w.top, 0);
   const int64_t last_row = std::min(oh * w.stride_height - w.top + w.filter_height, w.in_height);
@@ -112,7 +112,7 @@ void LargestInRow(const Window& w, const float* image, float* target, int64_t oh
 
 void MaxPool(const Window& w, const float* image, float* target, int threads) {
   const int64_t row_in = w.in_width * w.channels, row_out = w.out_width * w.channels;
-  const bool quartering = IsQuartering(w);
+  const bool quartering = Is2x2Stride2(w);
   const int64_t size = row_out * w.filter_height * w.filter_width;
   Parallel(threads, w.batch * w.out_height, size, [&](int64_t first, int64_t last) {
     for (int64_t row = first; row < last; row++) {
@@ -129,7 +129,7 @@ void MaxPool(const Window& w, const float* image, float* target, int threads) {
 
 void MaxPoolGrad(const Window& w, const float* image, const float* dy, float* target, float floor, int threads) {
   const int64_t row_in = w.in_width * w.channels, row_out = w.out_width * w.channels;
-  if (IsQuartering(w)) {
+  if (Is2x2Stride2(w)) {
     Parallel(threads, w.batch * w.out_height, 2 * row_in, [&](int64_t first, int64_t last) {
       for (int64_t row = first; row < last; row++) {
         const int64_t upper = 2 * row * row_in, lower = upper + row_in;

@@ -1,6 +1,5 @@
-// Convolutions of small images with few channels, one image at a time. An image is copied into a buffer with zeros around
-// it, which fits into the first-level cache. The sums of several neighbouring pixels are in registers, with a channel of the
-// result in each lane.
+// Direct convolution for small images with few channels. Each image is copied into a zero-padded buffer that fits in
+// the L1 cache. Adjacent output pixels accumulate in registers, with one output channel per SIMD lane.
 #include <cmath>
 #include <cstring>
 #include <vector>
@@ -8,36 +7,36 @@
 #include "host/kernels.h"
 #include "host/parallel.h"
 
-// Allows to multiply and add with one rounding, as TensorFlow's convolutions do.
+// Enable FMA, as TensorFlow's convolutions do.
 #pragma GCC optimize("fp-contract=fast")
 
 namespace hayate {
 namespace {
 
-// Number of sums that are made at once, so that none waits for its last addition.
+// Number of independent accumulators, enough to hide FMA latency.
 constexpr int kTogether = 8;
-// The same for the gradient of the filter. Filters of 3 × 3 and 5 × 5 are divided into such groups with little rest.
+// Accumulators for the filter gradient. Groups of 9 waste little on 3 × 3 and 5 × 5 filters.
 constexpr int kTapsTogether = 9;
 
-// So many numbers leave room for others in the first-level cache.
-constexpr int64_t kNearNumbers = 1 << 12;
+// Tile size in floats, small enough to share the L1 cache with other data.
+constexpr int64_t kL1TileElements = 1 << 12;
 
-// Windows over an image with zeros around it. Distances are in elements.
-struct Margined {
+// Window geometry over a zero-padded image. Strides are in elements.
+struct PaddedGeometry {
   int64_t out_height, out_width, out_channels;
-  // Rows of a window, and elements of a row.
+  // Rows per window and elements per window row.
   int64_t rows, taps;
-  // Distances from a window to the next one, from a row to the next, and from a row of windows to the next.
+  // Strides between adjacent windows, image rows and rows of windows.
   int64_t step, row_step, down_step;
 };
 
-// The functions of host/small_convolution_sums.h.
+// Dispatch table for host/small_convolution_sums.h.
 struct ConvolutionSums {
   int64_t lanes;
-  void (*forward)(const Margined&, const float*, const float*, const float*, float, float*);
-  void (*forward_pairs)(const Margined&, const float*, const float*, const float*, float, float*);
-  void (*gather)(const Margined&, const float*, const float*, int64_t, float*);
-  void (*gather_pairs)(const Margined&, const float*, const float*, int64_t, float*);
+  void (*forward)(const PaddedGeometry&, const float*, const float*, const float*, float, float*);
+  void (*forward_pairs)(const PaddedGeometry&, const float*, const float*, const float*, float, float*);
+  void (*gather)(const PaddedGeometry&, const float*, const float*, int64_t, float*);
+  void (*gather_pairs)(const PaddedGeometry&, const float*, const float*, int64_t, float*);
 };
 
 namespace avx512 {
@@ -71,11 +70,11 @@ const ConvolutionSums& Sums() {
 
 int64_t RoundedUp(int64_t number, int64_t multiple) { return (number + multiple - 1) / multiple * multiple; }
 
-// A buffer for an image with zeros around it. It has room for all windows, including those beyond the last pixel that the last
-// group computes in vain.
-class Margin {
+// Layout of the zero-padded image buffer. It also covers the surplus windows that each row's last group computes and
+// discards.
+class PaddedImage {
  public:
-  Margin(const Window& w, int64_t out_channels) : w_(w) {
+  PaddedImage(const Window& w, int64_t out_channels) : w_(w) {
     const int64_t columns = (RoundedUp(w.out_width, kTogether) - 1) * w.stride_width + w.filter_width;
     const int64_t row_step = columns * w.channels;
     rows_ = (w.out_height - 1) * w.stride_height + w.filter_height;
@@ -86,27 +85,26 @@ class Margin {
     copied_columns_ = std::max<int64_t>(0, std::min(w.in_width, columns - w.left));
   }
 
-  const Margined& windows() const { return windows_; }
-  // One element more, which the last pair reads.
-  std::vector<float> Room() const { return std::vector<float>(rows_ * windows_.row_step + 1); }
+  const PaddedGeometry& windows() const { return windows_; }
+  // The last pair reads one extra element.
+  std::vector<float> NewBuffer() const { return std::vector<float>(rows_ * windows_.row_step + 1); }
 
-  void Place(const float* image, std::vector<float>* room) const {
+  void CopyImage(const float* image, std::vector<float>* buffer) const {
     const int64_t length = copied_columns_ * w_.channels;
     for (int64_t row = 0; row < copied_rows_; row++) {
-      float* const target = room->data() + (row + w_.top) * windows_.row_step + w_.left * w_.channels;
+      float* const target = buffer->data() + (row + w_.top) * windows_.row_step + w_.left * w_.channels;
       std::copy_n(image + row * w_.in_width * w_.channels, length, target);
     }
   }
 
  private:
   const Window w_;
-  Margined windows_;
+  PaddedGeometry windows_;
   int64_t rows_, copied_rows_, copied_columns_;
 };
 
-// The filter in the order in which the sums read it: for each group of channels all taps, for each tap the channels. With
-// `pairs`, the weights of two taps are next to each other for every channel.
-std::vector<float> Packed(const Margined& m, const float* filter, int64_t channels, bool pairs) {
+// Packs the filter in access order: [channel group][tap][channel]. With `pairs`, adjacent taps are interleaved.
+std::vector<float> Packed(const PaddedGeometry& m, const float* filter, int64_t channels, bool pairs) {
   const int64_t groups = (m.out_channels + channels - 1) / channels;
   const int64_t taps = RoundedUp(m.taps, pairs ? 2 : 1);
   std::vector<float> packed(groups * m.rows * taps * channels);
@@ -123,9 +121,9 @@ std::vector<float> Packed(const Margined& m, const float* filter, int64_t channe
   return packed;
 }
 
-// Gradients of one image with zeros added, so that the channels of a pixel fill whole registers. With `pairs`, those of two
-// pixels alternate.
-void Widen(const Margined& m, const float* dy, int64_t channels, bool pairs, std::vector<float>* wide) {
+// Zero-pads one image's gradient channels to a multiple of the SIMD width. With `pairs`, adjacent pixels are
+// interleaved.
+void Widen(const PaddedGeometry& m, const float* dy, int64_t channels, bool pairs, std::vector<float>* wide) {
   const int64_t width = pairs ? (m.out_width + 1) / 2 : m.out_width;
   for (int64_t row = 0; row < m.out_height; row++) {
     for (int64_t column = 0; column < m.out_width; column++, dy += m.out_channels) {
@@ -136,8 +134,8 @@ void Widen(const Margined& m, const float* dy, int64_t channels, bool pairs, std
   }
 }
 
-// Work for an image, as a number of elements for InParallel.
-int64_t SizeOf(const Margined& m) {
+// Estimates the work per image as an element count for Parallel.
+int64_t SizeOf(const PaddedGeometry& m) {
   return m.out_height * m.out_width * std::max<int64_t>(1, m.rows * m.taps * m.out_channels / 32);
 }
 
@@ -146,8 +144,8 @@ int64_t SizeOf(const Margined& m) {
 void Convolve(const Window& w, int64_t out_channels, const float* x, const float* filter, const float* bias, bool relu,
               float* y, int threads) {
   const ConvolutionSums& sums = Sums();
-  const Margin margin(w, out_channels);
-  Margined m = margin.windows();
+  const PaddedImage margin(w, out_channels);
+  PaddedGeometry m = margin.windows();
   const bool pairs = out_channels <= sums.lanes / 2;
   const std::vector<float> weights = Packed(m, filter, pairs ? sums.lanes / 2 : sums.lanes, pairs);
   if (pairs) m.taps = RoundedUp(m.taps, 2);
@@ -155,11 +153,11 @@ void Convolve(const Window& w, int64_t out_channels, const float* x, const float
   if (bias != nullptr) std::copy_n(bias, out_channels, added.data());
   const float lowest = relu ? 0.0f : -INFINITY;
   Parallel(threads, w.batch, SizeOf(m), [&](int64_t first, int64_t last) {
-    std::vector<float> room = margin.Room();
+    std::vector<float> buffer = margin.NewBuffer();
     for (int64_t n = first; n < last; n++) {
-      margin.Place(x + n * w.in_height * w.in_width * w.channels, &room);
+      margin.CopyImage(x + n * w.in_height * w.in_width * w.channels, &buffer);
       float* const target = y + n * w.out_height * w.out_width * out_channels;
-      (pairs ? sums.forward_pairs : sums.forward)(m, room.data(), weights.data(), added.data(), lowest, target);
+      (pairs ? sums.forward_pairs : sums.forward)(m, buffer.data(), weights.data(), added.data(), lowest, target);
     }
   });
 }
@@ -188,28 +186,28 @@ void ConvolveInputGrad(const Window& w, int64_t out_channels, const float* dy, c
 void ConvolveFilterGrad(const Window& w, int64_t out_channels, const float* x, const float* dy, float* target,
                         int threads) {
   const ConvolutionSums& sums = Sums();
-  const Margin margin(w, out_channels);
-  const Margined& m = margin.windows();
-  // Pairs need pixels with one channel.
+  const PaddedImage margin(w, out_channels);
+  const PaddedGeometry& m = margin.windows();
+  // Pairing requires one input channel and stride 1.
   const bool pairs = out_channels <= sums.lanes / 2 && m.step == 1;
   const int64_t channels = pairs ? sums.lanes : RoundedUp(out_channels, sums.lanes);
   const int64_t taps = m.rows * m.taps;
-  // The chunks are the same for any number of threads, so the sum has the same bits.
+  // Chunking is independent of the thread count, which keeps the result bitwise reproducible.
   const int64_t images = (w.batch + 15) / 16;
   const int64_t chunks = (w.batch + images - 1) / images;
   std::vector<float> gathered(chunks * taps * channels);
   Parallel(threads, chunks, images * SizeOf(m), [&](int64_t first, int64_t last) {
-    std::vector<float> room = margin.Room();
+    std::vector<float> buffer = margin.NewBuffer();
     std::vector<float> wide(m.out_height * (m.out_width + 1) * channels);
     for (int64_t n = first * images; n < std::min(last * images, w.batch); n++) {
-      margin.Place(x + n * w.in_height * w.in_width * w.channels, &room);
+      margin.CopyImage(x + n * w.in_height * w.in_width * w.channels, &buffer);
       const float* gradients = dy + n * w.out_height * w.out_width * out_channels;
       if (channels != out_channels) {
         Widen(m, gradients, channels, pairs, &wide);
         gradients = wide.data();
       }
       float* const chunk = gathered.data() + n / images * taps * channels;
-      (pairs ? sums.gather_pairs : sums.gather)(m, room.data(), gradients, channels, chunk);
+      (pairs ? sums.gather_pairs : sums.gather)(m, buffer.data(), gradients, channels, chunk);
     }
   });
   for (int64_t tap = 0; tap < taps; tap++) {

@@ -1,10 +1,10 @@
-// The inner loops of convolutions for one instruction set, HAYATE_TARGET, whose registers have kLanes lanes. Included once for
-// each instruction set, so there is no include guard.
+// Convolution inner loops for the instruction set HAYATE_TARGET, with kLanes SIMD lanes. Included once per instruction
+// set, so there is no include guard.
 
 typedef float Lanes __attribute__((vector_size(4 * kLanes), aligned(4), may_alias));
 typedef double PairLanes __attribute__((vector_size(4 * kLanes), aligned(4), may_alias));
 
-// All lanes have the same number, or with pairs, two numbers alternate.
+// Broadcasts one float to all lanes or, with kPairs, two alternating floats.
 template <bool kPairs>
 HAYATE_TARGET inline __attribute__((always_inline)) Lanes Spread(const float* x) {
   if (!kPairs) return *x - (Lanes){};
@@ -13,9 +13,9 @@ HAYATE_TARGET inline __attribute__((always_inline)) Lanes Spread(const float* x)
   return (Lanes)(both - (PairLanes){});
 }
 
-// For kTogether neighbouring pixels, the sum of their windows times the weights.
+// Computes the dot products of the weights with kTogether adjacent windows.
 template <bool kPairs>
-HAYATE_TARGET inline __attribute__((always_inline)) void Correlate(const Margined& m, const float* x,
+HAYATE_TARGET inline __attribute__((always_inline)) void Correlate(const PaddedGeometry& m, const float* x,
                                                                    const float* weights, Lanes* sums) {
   Lanes acc[kTogether] = {};
   for (int64_t row = 0; row < m.rows; row++, x += m.row_step) {
@@ -27,7 +27,7 @@ HAYATE_TARGET inline __attribute__((always_inline)) void Correlate(const Margine
   for (int p = 0; p < kTogether; p++) sums[p] = acc[p];
 }
 
-// Adds neighbouring lanes: first those of `a`, then those of `b`.
+// Horizontal add: the sums of adjacent lanes of `a`, followed by those of `b`.
 HAYATE_TARGET inline __attribute__((always_inline)) Lanes JoinPairs(Lanes a, Lanes b) {
   typedef int32_t Places __attribute__((vector_size(4 * kLanes)));
   Places even;
@@ -35,10 +35,10 @@ HAYATE_TARGET inline __attribute__((always_inline)) Lanes JoinPairs(Lanes a, Lan
   return __builtin_shuffle(a, b, even) + __builtin_shuffle(a, b, even + 1);
 }
 
-// The results for one image: the sums plus `bias`, and at least `lowest`.
+// Computes max(convolution + bias, lowest) for one image.
 template <bool kPairs>
-HAYATE_TARGET void ForwardImage(const Margined& m, const float* image, const float* weights, const float* bias,
-                                  float lowest, float* y) {
+HAYATE_TARGET void ForwardImage(const PaddedGeometry& m, const float* image, const float* weights, const float* bias,
+                                float lowest, float* y) {
   constexpr int kPixels = kPairs ? 2 : 1;
   constexpr int64_t kChannels = kLanes / kPixels;
   for (int64_t first = 0; first < m.out_channels; first += kChannels) {
@@ -52,7 +52,7 @@ HAYATE_TARGET void ForwardImage(const Margined& m, const float* image, const flo
       for (int64_t ow = 0; ow < m.out_width; ow += kTogether) {
         Lanes sums[kTogether];
         Correlate<kPairs>(m, image + oh * m.down_step + ow * m.step, weights, sums);
-        // A register has the results of one pixel, with pairs those of two.
+        // Each register holds one output pixel, or two with kPairs.
         for (int p = 0; p < kTogether / kPixels; p++) {
           const Lanes sum = (kPairs ? JoinPairs(sums[2 * p], sums[2 * p + 1]) : sums[p]) + added;
           sums[p] = sum < lowest ? lowest - (Lanes){} : sum;
@@ -75,9 +75,9 @@ HAYATE_TARGET void ForwardImage(const Margined& m, const float* image, const flo
   }
 }
 
-// GatherImage for rows [row, end) and the channels from `first` on that fill a register.
+// GatherImage for rows [row, end) and channels [first, first + kLanes).
 template <bool kPairs>
-HAYATE_TARGET inline void GatherBand(const Margined& m, const float* image, const float* dy, int64_t channels,
+HAYATE_TARGET inline void GatherBand(const PaddedGeometry& m, const float* image, const float* dy, int64_t channels,
                                      int64_t row, int64_t end, int64_t first, float* sums) {
   const int64_t taps = m.rows * m.taps;
   const int64_t width = kPairs ? (m.out_width + 1) / 2 : m.out_width;
@@ -103,15 +103,14 @@ HAYATE_TARGET inline void GatherBand(const Margined& m, const float* image, cons
   }
 }
 
-// The gradient of the filter for one image: sums[tap][c] += the element at that tap of every window × the gradient c of its
-// pixel. `channels` is filled up to whole registers. With pairs, the gradients of two pixels alternate, and `channels` counts
-// both.
+// Accumulates one image's filter gradient: sums[tap][c] += window[tap] × dy[c] for every output pixel. `channels` is
+// padded to the SIMD width. With kPairs, dy interleaves two pixels and `channels` counts both.
 template <bool kPairs>
-HAYATE_TARGET void GatherImage(const Margined& m, const float* image, const float* dy, int64_t channels,
-                                 float* sums) {
+HAYATE_TARGET void GatherImage(const PaddedGeometry& m, const float* image, const float* dy, int64_t channels,
+                               float* sums) {
   const int64_t width = kPairs ? (m.out_width + 1) / 2 : m.out_width;
-  // So many rows of gradients stay in the first-level cache until all taps are done.
-  const int64_t band = std::max<int64_t>(1, kNearNumbers / (width * channels));
+  // Process dy in bands that stay in the L1 cache across all taps.
+  const int64_t band = std::max<int64_t>(1, kL1TileElements / (width * channels));
   for (int64_t row = 0; row < m.out_height; row += band) {
     const int64_t end = std::min(row + band, m.out_height);
     for (int64_t first = 0; first < channels; first += kLanes) {
@@ -120,5 +119,4 @@ HAYATE_TARGET void GatherImage(const Margined& m, const float* image, const floa
   }
 }
 
-const ConvolutionSums kSums = {kLanes, ForwardImage<false>, ForwardImage<true>, GatherImage<false>,
-                               GatherImage<true>};
+const ConvolutionSums kSums = {kLanes, ForwardImage<false>, ForwardImage<true>, GatherImage<false>, GatherImage<true>};

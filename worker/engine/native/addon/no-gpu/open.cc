@@ -4,7 +4,7 @@
 
 namespace hayate {
 
-void ExpectGpu() { throw Failure(TF_UNIMPLEMENTED, "this engine was built for CPUs alone"); }
+void ExpectGpu() { throw Failure(TF_UNIMPLEMENTED, "this engine was built without GPU support"); }
 
 std::unique_ptr<Device> OpenGpu(TFE_Context*, std::string*, Precision, size_t) {
   ExpectGpu();

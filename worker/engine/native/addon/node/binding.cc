@@ -1,5 +1,5 @@
-// The functions that JavaScript calls, see ../../../install/addon-api.ts. A context is an object, and its tensors are numbers. Several worker
-// threads may use the addon at the same time, each with contexts of its own.
+// JavaScript bindings; see ../../../install/addon-api.ts. Contexts are opaque objects and tensors are integer ids.
+// Worker threads may use the addon concurrently, each with its own contexts.
 #include <cstdlib>
 
 #include "node/call.h"
@@ -17,18 +17,18 @@ void SetEnvironment(const Call& call) {
   }
 }
 
-// createContext(config: Uint8Array, device: string, threads, tf32: boolean, deterministic: boolean, MiB of memory of our own)
+// createContext(config: Uint8Array, device: string, threads, tf32: boolean, deterministic: boolean, ownMib)
 Napi::Value CreateContext(const Call& call) {
   const Napi::Uint8Array config = call.bytes(0);
   ContextOptions options;
   options.config.assign(reinterpret_cast<const char*>(config.Data()), config.ByteLength());
   options.device = Text(call[1]);
   const int64_t threads = Integer(call[2]);
-  if (threads < 1 || threads > 4096) Refuse("the number of threads is out of range");
+  if (threads < 1 || threads > 4096) ThrowInvalidArgument("the number of threads is out of range");
   options.threads = static_cast<int>(threads);
   options.precision = {call.flag(3), call.flag(4)};
   const int64_t own = call[5].IsUndefined() ? 0 : Integer(call[5]);
-  if (own < 0 || own > (1 << 30)) Refuse("the memory of our own is out of range");
+  if (own < 0 || own > (1 << 30)) ThrowInvalidArgument("the allocator limit is out of range");
   options.own_bytes = static_cast<size_t>(own) << 20;
   return ContextValue(call.info.Env(), options);
 }
@@ -46,9 +46,9 @@ TensorId Create(const Call& call) {
 // alias(context, tensor, shape) → tensor
 TensorId Alias(const Call& call) { return call.context().Alias(call.tensor(1), Integers(call[2])); }
 
-// Reads name, kind, value, name, kind, value and so on. For the kinds see ../../attributes.ts.
+// Parses flattened (name, kind, value) triples. See ../../attributes.ts for the kinds.
 std::vector<Attribute> Attributes(const Napi::Array& items) {
-  if (items.Length() % 3 != 0) Refuse("attributes come in threes: name, kind, value");
+  if (items.Length() % 3 != 0) ThrowInvalidArgument("attributes must be (name, kind, value) triples");
   std::vector<Attribute> attributes;
   for (uint32_t at = 0; at < items.Length(); at += 3) {
     Attribute attribute{Text(items.Get(at)), {}};
@@ -67,15 +67,15 @@ std::vector<Attribute> Attributes(const Napi::Array& items) {
     } else if (kind == "I") {
       attribute.value = Integers(given);
     } else {
-      Refuse("there is no attribute kind " + kind);
+      ThrowInvalidArgument("there is no attribute kind " + kind);
     }
     attributes.push_back(std::move(attribute));
   }
   return attributes;
 }
 
-// execute(context, op, attributes, inputs, consumed: boolean[], outputs) → number[]: for each output its tensor, type,
-// the consumed input whose memory it took over or -1, number of axes, and sizes
+// execute(context, op, attributes, inputs, consumed: boolean[], outputs) → number[]
+// Returns each output's id, dtype, index of the input whose buffer it reused (or -1), rank and dimensions.
 std::vector<double> Execute(const Call& call) {
   const std::string op = Text(call[1]);
   const std::vector<Attribute> attributes = Attributes(call[2].As<Napi::Array>());
@@ -85,7 +85,7 @@ std::vector<double> Execute(const Call& call) {
   for (uint32_t at = 0; at < flags.Length(); at++) consumed.push_back(Boolean(flags.Get(at)));
   consumed.resize(inputs.size(), false);
   const int64_t outputs = Integer(call[5]);
-  if (outputs < 0 || outputs > (1 << 16)) Refuse("the number of outputs is out of range");
+  if (outputs < 0 || outputs > (1 << 16)) ThrowInvalidArgument("the number of outputs is out of range");
   std::vector<double> numbers;
   for (const Output& output : call.context().Execute(op, attributes, inputs, consumed, static_cast<int>(outputs))) {
     numbers.push_back(static_cast<double>(output.id));
@@ -104,7 +104,8 @@ void Read(const Call& call) {
   const size_t bytes = call.context().Memory(call.tensor(1)).bytes;
   Napi::Uint8Array into = call.bytes(2);
   if (into.ByteLength() != bytes) {
-    Refuse(std::to_string(into.ByteLength()) + " bytes face a tensor of " + std::to_string(bytes));
+    ThrowInvalidArgument(std::to_string(into.ByteLength()) + " bytes do not match the tensor size of " +
+                         std::to_string(bytes));
   }
   call.context().Read(call.tensor(1), into.Data());
 }
@@ -137,9 +138,9 @@ Functions ContextFunctions() {
 
 extern "C" __attribute__((visibility("default"))) napi_value HayateEngine(napi_env env, napi_value exports) {
   using hayate::Functions;
-  for (const Functions& part : {hayate::ContextFunctions(), hayate::DeviceFunctions(), hayate::AllReduceFunctions(),
-                                hayate::KernelFunctions(),
-                                hayate::ConvolutionFunctions(), hayate::SmallConvolutionFunctions()}) {
+  for (const Functions& part :
+       {hayate::ContextFunctions(), hayate::DeviceFunctions(), hayate::AllReduceFunctions(), hayate::KernelFunctions(),
+        hayate::ConvolutionFunctions(), hayate::SmallConvolutionFunctions()}) {
     for (const auto& [name, make] : part) Napi::Object(env, exports).Set(name, make(env, name));
   }
   return exports;

@@ -36,8 +36,9 @@ const char* NameOf(TF_Code code) {
 
 }  // namespace
 
-int64_t Whole(double number) {
-  if (!(std::fabs(number) <= 9007199254740991.0) || number != std::floor(number)) Refuse("a whole number was expected");
+int64_t ToInteger(double number) {
+  if (!(std::fabs(number) <= 9007199254740991.0) || number != std::floor(number))
+    ThrowInvalidArgument("expected an integer");
   return static_cast<int64_t>(number);
 }
 
@@ -50,13 +51,14 @@ std::vector<int64_t> Integers(Napi::Value value) {
 
 Slot& Call::slot() const {
   const auto external = (*this)[0].As<Napi::External<Slot>>();
-  if (!external.IsExternal() || !external.CheckTypeTag(&kContextTag)) Refuse("the first argument must be a context");
+  if (!external.IsExternal() || !external.CheckTypeTag(&kContextTag))
+    ThrowInvalidArgument("the first argument must be a context");
   return *external.Data();
 }
 
 Context& Call::context() const {
   Slot& held = slot();
-  if (held == nullptr) Refuse("the context was destroyed");
+  if (held == nullptr) ThrowInvalidArgument("the context was destroyed");
   return *held;
 }
 

@@ -1,4 +1,4 @@
-// A call from JavaScript, over node-addon-api. Wrong arguments throw Failure or Napi::Error. Both become errors of JavaScript.
+// node-addon-api helpers. Invalid arguments throw Failure or Napi::Error, and both become JavaScript errors.
 #pragma once
 
 #include <napi.h>
@@ -15,13 +15,13 @@
 
 namespace hayate {
 
-// What the object of a context points to. Empty after it was destroyed.
+// Payload of a JavaScript context object. Empty after destroyContext.
 using Slot = std::unique_ptr<Context>;
 
-// A number that must be whole.
-int64_t Whole(double number);
+// Throws Failure unless `number` is a safe integer.
+int64_t ToInteger(double number);
 inline double Number(Napi::Value value) { return value.As<Napi::Number>().DoubleValue(); }
-inline int64_t Integer(Napi::Value value) { return Whole(Number(value)); }
+inline int64_t Integer(Napi::Value value) { return ToInteger(Number(value)); }
 inline bool Boolean(Napi::Value value) { return value.As<Napi::Boolean>().Value(); }
 inline std::string Text(Napi::Value value) { return value.As<Napi::String>().Utf8Value(); }
 std::vector<int64_t> Integers(Napi::Value value);
@@ -37,17 +37,18 @@ struct Call {
   TensorId tensor(size_t at) const { return Integer((*this)[at]); }
   // An optional boolean, false by default.
   bool flag(size_t at) const { return !(*this)[at].IsUndefined() && Boolean((*this)[at]); }
-  // A typed array of any kind. It may be over a SharedArrayBuffer.
+  // Any typed array, possibly backed by a SharedArrayBuffer.
   Napi::Uint8Array bytes(size_t at) const { return (*this)[at].As<Napi::Uint8Array>(); }
 };
 
-// An object of JavaScript for a new context.
+// Creates a context and wraps it in a JavaScript object.
 Napi::Value ContextValue(Napi::Env env, const ContextOptions& options);
 
-// Bytes before element `first` of a float32 tensor. Throws Failure unless `length` elements follow.
-size_t Skipped(const Context& context, TensorId tensor, int64_t first, size_t length);
+// Returns the byte offset of element `first` of a float32 tensor. Throws Failure unless `length` elements are in
+// bounds.
+size_t CheckedByteOffset(const Context& context, TensorId tensor, int64_t first, size_t length);
 
-// An error of JavaScript with the name of `code` and with `op`.
+// Creates a JavaScript error with `code` and `op` properties.
 Napi::Error ErrorOf(Napi::Env env, TF_Code code, const std::string& message, const std::string& op = "");
 
 template <typename T>
@@ -61,7 +62,7 @@ Napi::Value ValueOf(Napi::Env env, const std::vector<T>& values) {
   return list;
 }
 
-// Runs a function and returns its result to JavaScript.
+// Calls Body and converts its result or exception for JavaScript.
 template <auto Body>
 Napi::Value Guarded(const Napi::CallbackInfo& info) {
   const Napi::Env env = info.Env();
@@ -83,7 +84,7 @@ Napi::Value Guarded(const Napi::CallbackInfo& info) {
   }
 }
 
-// Functions by their names in JavaScript.
+// Function factories by JavaScript name.
 using Functions = std::vector<std::pair<const char*, Napi::Function (*)(Napi::Env, const char*)>>;
 
 template <auto Body>
@@ -91,7 +92,7 @@ Functions::value_type Function(const char* name) {
   return {name, [](Napi::Env env, const char* name) { return Napi::Function::New<Guarded<Body>>(env, name); }};
 }
 
-// The functions of each file.
+// The exports of each binding file.
 Functions DeviceFunctions();
 Functions AllReduceFunctions();
 Functions KernelFunctions();

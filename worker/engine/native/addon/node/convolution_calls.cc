@@ -1,4 +1,4 @@
-// Convolutions that the addon computes without an op of TensorFlow.
+// Bindings for convolutions that call cuDNN directly.
 #include <cstring>
 
 #include "node/kernel_arguments.h"
@@ -8,43 +8,43 @@ namespace {
 
 constexpr size_t kNumbers = sizeof(Convolution) / sizeof(int64_t);
 
-// Reads the fields of a Convolution, in the order of the structure.
+// Parses and validates the fields of a Convolution, in declaration order.
 Convolution Of(const std::vector<int64_t>& numbers) {
-  if (numbers.size() != kNumbers) Refuse("a convolution has " + std::to_string(kNumbers) + " numbers");
+  if (numbers.size() != kNumbers) ThrowInvalidArgument("a convolution has " + std::to_string(kNumbers) + " numbers");
   Convolution c;
   std::memcpy(static_cast<void*>(&c), numbers.data(), sizeof(c));
-  if (numbers[0] < 0 || numbers[0] > 2 || numbers[1] < 0 || numbers[1] > 1) Refuse("there is no such convolution");
+  if (numbers[0] < 0 || numbers[0] > 2 || numbers[1] < 0 || numbers[1] > 1)
+    ThrowInvalidArgument("there is no such convolution");
   for (size_t at = 2; at < kNumbers; at++) {
-    if (numbers[at] < (at < 15 ? 1 : 0) || numbers[at] > 1 << 24) Refuse("a convolution's size is out of range");
+    if (numbers[at] < (at < 15 ? 1 : 0) || numbers[at] > 1 << 24)
+      ThrowInvalidArgument("a convolution's size is out of range");
   }
   const auto outputs = [](int64_t in, int64_t pads, int64_t filter, int64_t dilation, int64_t stride) {
-    const int64_t room = in + pads - (filter - 1) * dilation - 1;
-    return room < 0 ? 0 : room / stride + 1;
+    const int64_t span = in + pads - (filter - 1) * dilation - 1;
+    return span < 0 ? 0 : span / stride + 1;
   };
   if (outputs(c.in_height, c.top + c.bottom, c.filter_height, c.dilation_height, c.stride_height) != c.out_height ||
       outputs(c.in_width, c.left + c.right, c.filter_width, c.dilation_width, c.stride_width) != c.out_width) {
-    Refuse("a convolution's sizes do not fit together");
+    ThrowInvalidArgument("a convolution's dimensions are inconsistent");
   }
-  constexpr double most = 1ll << 40;
+  constexpr double max_elements = 1ll << 40;
   for (const double elements : {1.0 * c.batch * c.in_height * c.in_width * c.in_channels,
                                 1.0 * c.batch * c.out_height * c.out_width * c.out_channels,
                                 1.0 * c.filter_height * c.filter_width * c.in_channels * c.out_channels}) {
-    if (elements > most) Refuse("a convolution's size is out of range");
+    if (elements > max_elements) ThrowInvalidArgument("a convolution's size is out of range");
   }
   return c;
 }
 
-const Convolution& Prepared(const Call& call) {
-  return call.context().Prepared(static_cast<size_t>(Integer(call[1])));
-}
+const Convolution& Prepared(const Call& call) { return call.context().Prepared(static_cast<size_t>(Integer(call[1]))); }
 
 // convolver(context) → see Device::Convolver
 std::string Convolver(const Call& call) { return call.context().device().Convolver(); }
 
-// prepareConvolution(context, numbers) → number of the convolution
+// prepareConvolution(context, descriptor) → convolution id
 size_t Prepare(const Call& call) { return call.context().Prepare(Of(Integers(call[1]))); }
 
-// convolutionCosts(context, convolution) → for each algorithm, fastest first: milliseconds, bytes of workspace, number
+// convolutionCosts(context, convolution) → (milliseconds, workspace bytes, algorithm) triples, fastest first
 std::vector<double> Costs(const Call& call) {
   std::vector<double> numbers;
   for (const Cost& cost : call.context().device().Algorithms(Prepared(call))) {
@@ -70,11 +70,12 @@ std::vector<int64_t> ResultShape(const Convolution& c) {
       if (first) return {c.out_channels, c.in_channels, c.filter_height, c.filter_width};
       return {c.out_channels, c.filter_height, c.filter_width, c.in_channels};
   }
-  Refuse("there is no such product of a convolution");
+  ThrowInvalidArgument("unknown convolution pass");
 }
 
-// convolve(context, convolution, a, b, algorithm or kFastest) → tensor, or 0 if it is left to TensorFlow. a and b: image and
-// filter for the convolution, dy and filter for the gradient of the image, image and dy for that of the filter.
+// convolve(context, convolution, a, b, algorithm or kFastest) → tensor, or 0 to fall back to TensorFlow
+// (a, b) is (image, filter) for the forward pass, (dy, filter) for the input gradient and (image, dy) for the filter
+// gradient.
 TensorId RunConvolution(const Call& call) {
   Context& context = call.context();
   const Convolution& c = Prepared(call);
@@ -96,7 +97,7 @@ TensorId RunConvolution(const Call& call) {
       break;
   }
   const bool done = context.device().Convolve(c, tensors, algorithm);
-  return done ? result.Kept() : 0;
+  return done ? result.Release() : 0;
 }
 
 }  // namespace

@@ -1,28 +1,29 @@
-// Copies, memory and time of the device.
+// Bindings for device transfers, memory statistics and timing.
 #include "node/call.h"
 
 namespace hayate {
 
-size_t Skipped(const Context& context, TensorId tensor, int64_t first, size_t length) {
-  if (context.Type(tensor) != TF_FLOAT) Refuse("floats alone are sent");
-  const size_t whole = context.Memory(tensor).bytes / sizeof(float);
-  if (first < 0 || static_cast<size_t>(first) > whole || length > whole - static_cast<size_t>(first)) {
-    Refuse("the tensor has no " + std::to_string(length) + " floats from " + std::to_string(first) + " on");
+size_t CheckedByteOffset(const Context& context, TensorId tensor, int64_t first, size_t length) {
+  if (context.Type(tensor) != TF_FLOAT) ThrowInvalidArgument("only floats can be sent");
+  const size_t total_elements = context.Memory(tensor).bytes / sizeof(float);
+  if (first < 0 || static_cast<size_t>(first) > total_elements ||
+      length > total_elements - static_cast<size_t>(first)) {
+    ThrowInvalidArgument(std::to_string(length) + " floats at offset " + std::to_string(first) + " are out of bounds");
   }
   return static_cast<size_t>(first) * sizeof(float);
 }
 
 namespace {
 
-// empty(context, elements) → float32 tensor with undefined contents
+// empty(context, elements) → uninitialized float32 tensor
 TensorId Empty(const Call& call) { return call.context().Allocate(TF_FLOAT, {Integer(call[1])}); }
 
-// send(context, tensor, first, into: Float32Array) → ticket, or 0 if the copy has arrived
+// send(context, tensor, first, into: Float32Array) → ticket, or 0 if the copy has completed
 Ticket Send(const Call& call) {
   auto into = call[3].As<Napi::Float32Array>();
-  if (into.TypedArrayType() != napi_float32_array) Refuse("floats alone are sent");
+  if (into.TypedArrayType() != napi_float32_array) ThrowInvalidArgument("only floats can be sent");
   const Context& context = call.context();
-  const size_t skipped = Skipped(context, call.tensor(1), Integer(call[2]), into.ElementLength());
+  const size_t skipped = CheckedByteOffset(context, call.tensor(1), Integer(call[2]), into.ElementLength());
   return context.Send(call.tensor(1), skipped, into.ByteLength(), into.Data());
 }
 
@@ -46,7 +47,7 @@ void Pin(const Call& call) {
 // failed(context) → tag, see Device::Failed
 int Failed(const Call& call) { return call.context().device().Failed(); }
 
-// memory(context, reset the peak: boolean) → bytes of a GPU: in use, peak, limit, largest, reserved
+// memory(context, resetPeak: boolean) → GPU bytes: in use, peak, limit, largest, reserved
 std::vector<int64_t> Memory(const Call& call) {
   Device& device = call.context().device();
   const MemoryStatistics s = device.Statistics();
@@ -57,7 +58,7 @@ std::vector<int64_t> Memory(const Call& call) {
 // trim(context), see Device::Trim
 void Trim(const Call& call) { call.context().device().Trim(); }
 
-// mark(context) → number of a mark
+// mark(context) → mark id
 size_t Mark(const Call& call) { return call.context().device().Mark(); }
 
 // between(context, mark, mark) → milliseconds

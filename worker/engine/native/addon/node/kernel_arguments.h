@@ -1,4 +1,4 @@
-// Reads arguments of our own kernels.
+// Argument parsing for the custom kernels.
 #pragma once
 
 #include <vector>
@@ -11,7 +11,7 @@ namespace hayate {
 // The memory of a tensor, which must have `length` float32 elements and be on the context's device.
 float* Floats(Context& context, TensorId id, size_t length);
 
-// A new float32 tensor for the result of a kernel. It is released if the kernel fails.
+// Owns a kernel's float32 output, and frees it if the kernel throws.
 class Result {
  public:
   Result(Context& context, const std::vector<int64_t>& shape);
@@ -20,8 +20,8 @@ class Result {
   Result& operator=(const Result&) = delete;
 
   float* numbers() const { return numbers_; }
-  // Hands the tensor over to JavaScript.
-  TensorId Kept() { return std::exchange(id_, 0); }
+  // Transfers ownership to JavaScript.
+  TensorId Release() { return std::exchange(id_, 0); }
 
  private:
   Context& context_;
@@ -29,11 +29,11 @@ class Result {
   float* numbers_;
 };
 
-// Argument `at`, a height and a width.
+// Parses argument `at` as [height, width].
 std::vector<int64_t> SizeOf(const Call& call, size_t at);
 
-// Argument `at`: height, width, vertical stride, horizontal stride, padding above and on the left. `in` and `out` are the shapes
-// of the images and the result.
+// Parses argument `at` as [height, width, vertical stride, horizontal stride, top padding, left padding]. `in` and
+// `out` are the input and output shapes.
 Window WindowOf(const Call& call, size_t at, const std::vector<int64_t>& in, const std::vector<int64_t>& out);
 
 }  // namespace hayate

@@ -1,5 +1,5 @@
-// The file that Node loads. It loads TensorFlow's libraries and then the engine. While they are loaded, TensorFlow prints
-// messages to stderr, which is the log of a worker, and nobody can turn that off. Only those messages are left out here.
+// The module that Node loads. It loads TensorFlow's libraries, then the engine. TensorFlow prints startup banners to
+// stderr that cannot be disabled, so this file filters them out of the worker's log.
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <node_api.h>
@@ -14,14 +14,14 @@ namespace {
 
 constexpr int kErrors = 2;  // absl::LogSeverityAtLeast::kError
 
-// Holds back what the process writes to stderr. The destructor writes the text to stderr, but for the messages that nobody should see.
-class HeldStderr {
+// Captures stderr. The destructor replays it without the startup banners.
+class CapturedStderr {
  public:
-  HeldStderr() : real_(fcntl(STDERR_FILENO, F_DUPFD_CLOEXEC, 3)), held_(memfd_create("stderr", MFD_CLOEXEC)) {
+  CapturedStderr() : real_(fcntl(STDERR_FILENO, F_DUPFD_CLOEXEC, 3)), held_(memfd_create("stderr", MFD_CLOEXEC)) {
     if (real_ >= 0 && held_ >= 0) dup2(held_, STDERR_FILENO);
   }
 
-  ~HeldStderr() {
+  ~CapturedStderr() {
     if (real_ >= 0 && held_ >= 0) {
       dup2(real_, STDERR_FILENO);
       Replay();
@@ -52,12 +52,12 @@ void StartTensorFlow() {
   setenv("TF_CPP_MIN_LOG_LEVEL", "2", 0);
   // On some processors TensorFlow does not use oneDNN by default, and convolutions take several times as long.
   setenv("TF_ENABLE_ONEDNN_OPTS", "1", 0);
-  // Each context gets threads of its own, as many as it asks for. By default all would share those of the first one.
+  // Give each context its own thread pool. By default, all share the first context's pool.
   setenv("TF_OVERRIDE_GLOBAL_THREADPOOL", "1", 0);
-  const HeldStderr held;
+  const CapturedStderr held;
   void* const framework = dlopen("libtensorflow_framework.so.2", RTLD_NOW | RTLD_LOCAL);
-  if (framework == nullptr) return;  // the engine cannot be loaded either, and says why
-  // absl::SetMinLogLevel, as the Abseil in TensorFlow 2.21 has it.
+  if (framework == nullptr) return;  // loading the engine will fail too and report the error
+  // The mangled name of absl::SetMinLogLevel in TensorFlow 2.21.
   void* const set_level = dlsym(framework, "_ZN4absl12lts_2025081414SetMinLogLevelENS0_18LogSeverityAtLeastE");
   if (set_level != nullptr) reinterpret_cast<void (*)(int)>(set_level)(kErrors);
 }

@@ -3,13 +3,14 @@
 namespace hayate {
 namespace {
 
-// A GPU needs 2 to 5 µs to note the time, and a step joins dozens of buckets. So only some steps are measured, and not the first ones,
-// which are slower.
-constexpr size_t kMeasuredEvery = 16, kMeasured = 5;
+// A timing event costs 2 to 5 µs and a step joins dozens of buckets, so sample only every 16th step. The offset skips
+// the slow warm-up steps.
+constexpr size_t kSamplePeriod = 16, kSampleOffset = 5;
 
 }  // namespace
 
-GpuAllReduce::GpuAllReduce(cuda::Context context, cuda::Stream compute, GpuKernels& kernels, GpuClock& clock, GpuMemory* memory)
+GpuAllReduce::GpuAllReduce(cuda::Context context, cuda::Stream compute, GpuKernels& kernels, GpuClock& clock,
+                           GpuMemory* memory)
     : driver_(cuda::Load()),
       context_(context),
       compute_(compute),
@@ -36,7 +37,7 @@ void GpuAllReduce::Connect(const AllReduceMembership& membership) {
 }
 
 AllReduceThread& GpuAllReduce::ranks() const {
-  if (thread_ == nullptr) Refuse("this GPU is not connected with those of other ranks");
+  if (thread_ == nullptr) ThrowInvalidArgument("the all-reduce is not connected");
   return *thread_;
 }
 
@@ -49,17 +50,17 @@ std::array<size_t, 2> GpuAllReduce::StartTimed(size_t bucket, float* numbers) {
 
 void GpuAllReduce::Join(size_t bucket) {
   if (bucket == 0) steps_++;
-  if (steps_ % kMeasuredEvery != kMeasured) return ranks().Join(bucket, compute_);
+  if (steps_ % kSamplePeriod != kSampleOffset) return ranks().Join(bucket, compute_);
   const cuda::Event before = events_.Record(compute_);
   ranks().Join(bucket, compute_);
   waits_.emplace_back(before, events_.Record(compute_));
 }
 
 double GpuAllReduce::Waited() {
-  while (!waits_.empty() && events_.HasHappened(waits_.front().second)) {
+  while (!waits_.empty() && events_.IsComplete(waits_.front().second)) {
     const auto [before, after] = waits_.front();
     float more = 0;
-    cuda::Check(driver_.event_elapsed(&more, before, after), "reading the time");
+    cuda::Check(driver_.event_elapsed(&more, before, after), "reading the elapsed time");
     measuring_ += more;
     events_.GiveBack(before);
     events_.GiveBack(after);

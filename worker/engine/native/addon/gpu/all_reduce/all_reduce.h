@@ -1,4 +1,4 @@
-// Adds gradients over the GPUs of all ranks. The compute thread calls this. It enqueues the work and never waits.
+// GPU gradient all-reduce, as seen by the compute thread. Enqueues work without waiting for the GPU.
 #pragma once
 
 #include <array>
@@ -14,10 +14,10 @@ namespace hayate {
 
 class GpuAllReduce {
  public:
-  // `compute` is the stream of the computing thread, of `kernels` and of `clock`. `memory` may be null.
+  // `compute` is the compute stream, shared by `kernels` and `clock`. `memory` may be null.
   GpuAllReduce(cuda::Context context, cuda::Stream compute, GpuKernels& kernels, GpuClock& clock, GpuMemory* memory);
 
-  // As 'NCCL 2.32.3'. Throws Failure FAILED_PRECONDITION if NCCL is missing or too old, as GetUniqueId and Connect do.
+  // For example 'NCCL 2.32.3'. Like GetUniqueId and Connect, throws FAILED_PRECONDITION if NCCL is missing or too old.
   std::string LibraryName() const;
 
   static UniqueIds GetUniqueId();
@@ -25,15 +25,15 @@ class GpuAllReduce {
   void Connect(const AllReduceMembership& membership);
   // Throws Failure if Connect was not called.
   AllReduceThread& ranks() const;
-  // Copies parts of tensors with one kernel.
+  // Copies tensor slices with a single kernel launch.
   void Pack(const std::vector<CopiedPart>& parts) { kernels_.CopyParts(parts); }
   // See AllReduceThread::Start.
   void Start(size_t bucket, float* numbers) { ranks().Start(bucket, numbers, compute_, {}); }
-  // The same. Returns marks of the clock: when the exchange of the bucket began, and when it ended.
+  // Like Start, but returns the timing marks for the start and end of the bucket's all-reduce.
   std::array<size_t, 2> StartTimed(size_t bucket, float* numbers);
   // See AllReduceThread::Join.
   void Join(size_t bucket);
-  // Milliseconds that the GPU waits in all calls of Join of a step, in the last one that was measured.
+  // Total milliseconds that the GPU stalled in Join during the last sampled step.
   double Waited();
   // See AllReduceThread::has_windows.
   bool HasWindows() const { return thread_ != nullptr && thread_->has_windows(); }
@@ -50,7 +50,7 @@ class GpuAllReduce {
   GpuEvents events_;
   size_t steps_ = 0;
   double waited_ = 0, measuring_ = 0;
-  // Events before and after each wait that is being measured.
+  // Event pairs around each sampled wait.
   std::deque<std::pair<cuda::Event, cuda::Event>> waits_;
 };
 

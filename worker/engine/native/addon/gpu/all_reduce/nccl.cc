@@ -11,7 +11,7 @@ namespace {
 constexpr int kOldest = 21700;
 
 Library FindAll() {
-  // NCCL would follow this variable rather than Config. A call that blocks could not be ended when a rank is lost.
+  // This variable overrides Config::blocking, and a blocking call could not be aborted when a rank is lost.
   setenv("NCCL_COMM_BLOCKING", "0", 1);
   const DynamicLibrary library({"libnccl.so.2"}, "NCCL");
   Library l{};
@@ -28,9 +28,9 @@ Library FindAll() {
   library.Find("ncclCommInitRankConfig", &l.connect);
   library.Find("ncclCommGetAsyncError", &l.state);
   library.Find("ncclCommAbort", &l.abort);
-  library.FindIfThere("ncclCommWindowRegister", &l.register_window);
-  library.FindIfThere("ncclCommWindowDeregister", &l.remove_window);
-  library.FindIfThere("ncclGetPeerDevicePointer", &l.peer_pointer);
+  library.FindOptional("ncclCommWindowRegister", &l.register_window);
+  library.FindOptional("ncclCommWindowDeregister", &l.remove_window);
+  library.FindOptional("ncclGetPeerDevicePointer", &l.peer_pointer);
   library.Find("ncclGroupStart", &l.group_start);
   library.Find("ncclGroupEnd", &l.group_end);
   library.Find("ncclSend", &l.send);

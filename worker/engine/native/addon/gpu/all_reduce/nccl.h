@@ -1,4 +1,4 @@
-// The functions of NCCL that the exchange needs. They are loaded with the first use.
+// The subset of the NCCL API that the all-reduce uses, loaded lazily.
 #pragma once
 
 #include <climits>
@@ -16,18 +16,18 @@ using Communicator = void*;
 inline constexpr Result kSuccess = 0, kInProgress = 7;
 inline constexpr int kFloat32 = 7;
 
-// Ranks with the same bytes connect.
+// ncclUniqueId
 struct UniqueId {
   char bytes[128];
 };
 
-// ncclConfig_t of NCCL 2.17, the first version in which the number of CTAs can be limited. Later versions accept it too.
+// ncclConfig_t as of NCCL 2.17, the first version that can limit the CTA count. Later versions also accept it.
 struct Config {
   size_t size = sizeof(Config);
   unsigned magic = 0xcafebeef;
   unsigned version = 21700;
   int blocking = 0;
-  int cluster_size = INT_MIN, min_ctas = INT_MIN, max_ctas = INT_MIN;  // INT_MIN: NCCL decides
+  int cluster_size = INT_MIN, min_ctas = INT_MIN, max_ctas = INT_MIN;  // INT_MIN selects NCCL's default
   const char* network = nullptr;
 };
 
@@ -39,7 +39,7 @@ struct Library {
   Result (*connect)(Communicator*, int ranks, UniqueId, int rank, Config*);
   Result (*state)(Communicator, Result*);
   Result (*abort)(Communicator);
-  // Null in versions before 2.29. All ranks register memory at the same time, then each asks where that of another one lies.
+  // Null before NCCL 2.29. Ranks register a window collectively, then look up their peers' pointers.
   Result (*register_window)(Communicator, void*, size_t, void** window, int flags);
   Result (*remove_window)(Communicator, void* window);
   Result (*peer_pointer)(void* window, size_t offset, int peer, void**);
@@ -52,7 +52,7 @@ struct Library {
 // Throws Failure FAILED_PRECONDITION if NCCL is missing or older than 2.17.
 const Library& Load();
 
-// Why a call has failed, in all of NCCL's words. The last message is that of the process, whatever communicator is asked.
+// Builds a Failure from NCCL's result text and last error. The last error is process-wide, so needs no communicator.
 inline Failure FailureOf(const Library& library, Result result) {
   return Failure(TF_ABORTED, std::string(library.error_text(result)) + "\n" + library.last_error(nullptr));
 }

@@ -13,12 +13,13 @@ class Reader {
   Reader(const double* numbers, size_t count) : next_(numbers), end_(numbers + count) {}
 
   bool IsAtEnd() const { return next_ == end_; }
-  // The next number. Throws Failure unless it is whole and at most `most`.
-  size_t Next(size_t most) {
-    if (IsAtEnd()) Refuse("the plan of the exchange ends too early");
+  // Reads the next value. Throws Failure unless it is an integer in [0, limit].
+  size_t Next(size_t limit) {
+    if (IsAtEnd()) ThrowInvalidArgument("the all-reduce plan is truncated");
     const double number = *next_++;
-    if (!(number >= 0 && number <= static_cast<double>(most)) || number != std::floor(number)) {
-      Refuse("the plan of the exchange has " + std::to_string(number) + " where " + std::to_string(most) + " is the most");
+    if (!(number >= 0 && number <= static_cast<double>(limit)) || number != std::floor(number)) {
+      ThrowInvalidArgument("the all-reduce plan contains " + std::to_string(number) + ", expected an integer up to " +
+                           std::to_string(limit));
     }
     return static_cast<size_t>(number);
   }
@@ -33,14 +34,14 @@ constexpr size_t kMax = size_t{1} << 52;
 }  // namespace
 
 std::vector<AllReduceBucket> AllReducePlanOf(const double* numbers, size_t count, int world_size,
-                                           const std::vector<size_t>& received) {
+                                             const std::vector<size_t>& received) {
   const auto ranks = static_cast<size_t>(world_size);
   std::vector<AllReduceBucket> buckets;
   for (Reader read(numbers, count); !read.IsAtEnd();) {
     AllReduceBucket& bucket = buckets.emplace_back();
     bucket.channel = read.Next(received.size() - 1);
     bucket.elements = read.Next(kMax);
-    const size_t room = received[bucket.channel];
+    const size_t capacity = received[bucket.channel];
     for (size_t steps = read.Next(kMax); steps > 0; steps--) {
       if (const size_t messages = read.Next(kMax); messages > 0) {
         Transfer transfer;
@@ -48,7 +49,7 @@ std::vector<AllReduceBucket> AllReducePlanOf(const double* numbers, size_t count
           const bool is_sent = read.Next(1) == 1;
           const int peer = static_cast<int>(read.Next(ranks - 1));
           const bool in_bucket = read.Next(1) == 1;
-          const size_t space = in_bucket ? bucket.elements : room;
+          const size_t space = in_bucket ? bucket.elements : capacity;
           const size_t offset = read.Next(space);
           transfer.push_back({is_sent, peer, in_bucket, offset, read.Next(space - offset)});
         }
@@ -56,8 +57,8 @@ std::vector<AllReduceBucket> AllReducePlanOf(const double* numbers, size_t count
       } else {
         const size_t offset = read.Next(bucket.elements), length = read.Next(bucket.elements - offset);
         const size_t others = read.Next(ranks - 1), before = read.Next(others);
-        const size_t stride = others == 0 ? 0 : read.Next(room / others);
-        if (length > stride) Refuse("localGradients of the exchange lie upon each other");
+        const size_t stride = others == 0 ? 0 : read.Next(capacity / others);
+        if (length > stride) ThrowInvalidArgument("received gradients overlap in the all-reduce plan");
         bucket.steps.emplace_back(Addition{offset, length, static_cast<int>(others), static_cast<int>(before), stride});
       }
     }

@@ -1,5 +1,5 @@
-// What the GPU of one rank does to add each bucket over all ranks. worker/communication/device/plan.ts plans it. Offsets and
-// lengths are in elements.
+// One rank's all-reduce schedule, as planned by worker/communication/device/plan.ts. Offsets and lengths are in
+// elements.
 #pragma once
 
 #include <cstddef>
@@ -14,7 +14,7 @@ struct AllReduceMessage {
   bool in_bucket;  // otherwise in the receive buffer
   size_t offset, length;
 };
-// Messages that are sent and received at the same time.
+// Sends and receives that run as one NCCL group.
 using Transfer = std::vector<AllReduceMessage>;
 
 // See DeviceStep in worker/communication/device/steps.ts.
@@ -30,9 +30,9 @@ struct AllReduceBucket {
   std::vector<std::variant<Transfer, Addition>> steps;
 };
 
-// Reads a plan that native/gpu/all-reduce-numbers.ts has written. Throws Failure if it does not fit the number of ranks or the
-// sizes of the receive buffers, one for each channel.
+// Decodes the output of encodePlan in native/gpu/all-reduce.ts. Throws Failure if it exceeds the world size or the
+// per-channel receive buffer sizes in `received`.
 std::vector<AllReduceBucket> AllReducePlanOf(const double* numbers, size_t count, int world_size,
-                                           const std::vector<size_t>& received);
+                                             const std::vector<size_t>& received);
 
 }  // namespace hayate

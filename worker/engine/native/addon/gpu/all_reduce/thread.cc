@@ -10,18 +10,18 @@ namespace {
 using cuda::Check;
 using std::chrono::milliseconds;
 
-// How often the thread looks whether a rank is lost.
+// Polling interval for detecting lost ranks.
 constexpr milliseconds kWatchInterval{5};
-// Most blocks of threads for NCCL's kernels of each channel. They leave the rest of the GPU to the kernels that compute. So few
-// always fit on the GPU together, also those of other ranks that share it. NCCL_MAX_CTAS overrides this.
+// CTA limit for NCCL's kernels on each channel. Small limits leave the GPU to compute kernels and let all NCCL kernels
+// be resident at once, even if ranks share the GPU. NCCL_MAX_CTAS overrides this.
 constexpr std::array<int, kAllReduceChannels> kMaxBlocks{4, 16};
-// The memory of a rank grows in the first two steps. In later ones its gradients lie where they lay before.
+// The memory pool grows during the first two steps. After that, gradient addresses are stable.
 constexpr size_t kStepsBeforeWindows = 2;
 
 }  // namespace
 
-AllReduceThread::AllReduceThread(const AllReduceMembership& membership, cuda::Context context, const GpuKernels& kernels,
-                               GpuMemory* memory)
+AllReduceThread::AllReduceThread(const AllReduceMembership& membership, cuda::Context context,
+                                 const GpuKernels& kernels, GpuMemory* memory)
     : nccl_(nccl::Load()),
       driver_(cuda::Load()),
       membership_(membership),
@@ -31,15 +31,15 @@ AllReduceThread::AllReduceThread(const AllReduceMembership& membership, cuda::Co
       channels_{Channel(0), Channel(1)},
       memory_(memory) {
   for (Channel& channel : channels_) channel.marker = events_.Take();
-  const SignalsHeld held;
+  const ScopedSignalBlock held;
   thread_ = std::thread([this] { Run(); });
-  std::unique_lock<std::mutex> alone(mutex_);
-  changed_.wait(alone, [this] { return is_connected_ || failure_.has_value(); });
+  std::unique_lock<std::mutex> lock(mutex_);
+  changed_.wait(lock, [this] { return is_connected_ || failure_.has_value(); });
 }
 
 AllReduceThread::~AllReduceThread() {
   {
-    const std::lock_guard<std::mutex> alone(mutex_);
+    const std::lock_guard<std::mutex> lock(mutex_);
     is_closed_ = true;
   }
   changed_.notify_all();
@@ -47,10 +47,10 @@ AllReduceThread::~AllReduceThread() {
 }
 
 void AllReduceThread::Prepare(std::vector<AllReduceBucket> plan, const std::array<float*, kAllReduceChannels>& received,
-                             bool opens_windows) {
-  const std::lock_guard<std::mutex> alone(mutex_);
+                              bool opens_windows) {
+  const std::lock_guard<std::mutex> lock(mutex_);
   for (const Bucket& bucket : buckets_) {
-    if (bucket.state != Bucket::State::kIdle) Refuse("a bucket of the plan before is still under way");
+    if (bucket.state != Bucket::State::kIdle) ThrowInvalidArgument("a bucket of the previous plan is still in flight");
   }
   plan_ = std::move(plan);
   while (buckets_.size() < plan_.size()) {
@@ -64,10 +64,11 @@ void AllReduceThread::Prepare(std::vector<AllReduceBucket> plan, const std::arra
 }
 
 void AllReduceThread::Start(size_t number, float* numbers, cuda::Stream compute, const BucketTimes& times) {
-  const std::lock_guard<std::mutex> alone(mutex_);
+  const std::lock_guard<std::mutex> lock(mutex_);
   Bucket& bucket = buckets_.at(number);
-  if (bucket.state != Bucket::State::kIdle) Refuse("bucket " + std::to_string(number) + " is under way already");
-  Check(driver_.event_record(bucket.ready, compute), "starting an exchange");
+  if (bucket.state != Bucket::State::kIdle)
+    ThrowInvalidArgument("bucket " + std::to_string(number) + " is already in flight");
+  Check(driver_.event_record(bucket.ready, compute), "starting an all-reduce");
   bucket.state = Bucket::State::kStarted;
   bucket.numbers = numbers;
   bucket.times = times;
@@ -76,26 +77,28 @@ void AllReduceThread::Start(size_t number, float* numbers, cuda::Stream compute,
 }
 
 void AllReduceThread::Join(size_t number, cuda::Stream compute) {
-  std::unique_lock<std::mutex> alone(mutex_);
+  std::unique_lock<std::mutex> lock(mutex_);
   Bucket& bucket = buckets_.at(number);
-  if (bucket.state == Bucket::State::kIdle) Refuse("bucket " + std::to_string(number) + " was not started");
-  changed_.wait(alone, [&] { return bucket.state == Bucket::State::kEnqueued || failure_.has_value(); });
-  if (bucket.state == Bucket::State::kEnqueued) Check(driver_.stream_wait(compute, bucket.added, 0), "waiting for a sum");
+  if (bucket.state == Bucket::State::kIdle)
+    ThrowInvalidArgument("bucket " + std::to_string(number) + " was not started");
+  changed_.wait(lock, [&] { return bucket.state == Bucket::State::kEnqueued || failure_.has_value(); });
+  if (bucket.state == Bucket::State::kEnqueued)
+    Check(driver_.stream_wait(compute, bucket.added, 0), "waiting for an all-reduce");
   bucket.state = Bucket::State::kIdle;
 }
 
 void AllReduceThread::ThrowIfFailed() {
-  const std::lock_guard<std::mutex> alone(mutex_);
+  const std::lock_guard<std::mutex> lock(mutex_);
   if (failure_.has_value()) throw Failure(*failure_);
-  if (numbers_ != nullptr && numbers_->Read(kEnded) != 0) throw Failure(TF_CANCELLED, "another rank has ended the exchange");
+  if (counters_ != nullptr && counters_->Read(kAbortFlag) != 0) throw Failure(TF_CANCELLED, "another rank aborted");
 }
 
 void AllReduceThread::Run() {
   try {
-    Check(driver_.set_context(context_), "entering the GPU");
+    Check(driver_.set_context(context_), "setting the CUDA context");
     for (size_t at = 0; at < kAllReduceChannels; at++) Connect(channels_[at], membership_.unique_id[at]);
     {
-      const std::lock_guard<std::mutex> alone(mutex_);
+      const std::lock_guard<std::mutex> lock(mutex_);
       is_connected_ = true;
     }
     changed_.notify_all();
@@ -104,7 +107,7 @@ void AllReduceThread::Run() {
       if (const std::optional<size_t> bucket = Next()) Enqueue(*bucket);
     }
   } catch (const Failure& failure) {
-    const std::lock_guard<std::mutex> alone(mutex_);
+    const std::lock_guard<std::mutex> lock(mutex_);
     failure_.emplace(failure);
   }
   changed_.notify_all();
@@ -118,8 +121,8 @@ void AllReduceThread::Connect(Channel& channel, const nccl::UniqueId& id) {
 }
 
 std::optional<size_t> AllReduceThread::Next() {
-  std::unique_lock<std::mutex> alone(mutex_);
-  changed_.wait_for(alone, kWatchInterval, [this] { return !started_.empty() || is_closed_; });
+  std::unique_lock<std::mutex> lock(mutex_);
+  changed_.wait_for(lock, kWatchInterval, [this] { return !started_.empty() || is_closed_; });
   if (started_.empty()) return std::nullopt;
   const size_t bucket = started_.front();
   started_.pop_front();
@@ -133,19 +136,21 @@ void AllReduceThread::Enqueue(size_t number) {
   Channel& channel = channels_[planned.channel];
   const cuda::Stream stream = channel.stream.get();
   const Bucket bucket = [&] {
-    const std::lock_guard<std::mutex> alone(mutex_);
+    const std::lock_guard<std::mutex> lock(mutex_);
     return buckets_[number];
   }();
-  Check(driver_.stream_wait(stream, bucket.ready, 0), "starting an exchange");
+  Check(driver_.stream_wait(stream, bucket.ready, 0), "starting an all-reduce");
   const auto [began, added] = bucket.times;
-  if (began != nullptr) Check(driver_.event_record(began, stream), "marking the time");
-  if (windows_ == nullptr) SendBucket(planned, channel, bucket.numbers);
-  else if (planned.elements > 0) AddInWindows(planned.channel, bucket.numbers, planned.elements);
-  Check(driver_.event_record(bucket.added, stream), "ending an exchange");
-  if (added != nullptr) Check(driver_.event_record(added, stream), "marking the time");
+  if (began != nullptr) Check(driver_.event_record(began, stream), "recording a timing event");
+  if (windows_ == nullptr)
+    SendBucket(planned, channel, bucket.numbers);
+  else if (planned.elements > 0)
+    AddInWindows(planned.channel, bucket.numbers, planned.elements);
+  Check(driver_.event_record(bucket.added, stream), "finishing an all-reduce");
+  if (added != nullptr) Check(driver_.event_record(added, stream), "recording a timing event");
   channel.has_more = true;
   {
-    const std::lock_guard<std::mutex> alone(mutex_);
+    const std::lock_guard<std::mutex> lock(mutex_);
     buckets_[number].state = Bucket::State::kEnqueued;
   }
   changed_.notify_all();
@@ -157,7 +162,8 @@ void AllReduceThread::SendBucket(const AllReduceBucket& bucket, Channel& channel
       Send(channel, numbers, *transfer);
     } else {
       const auto& [offset, length, others, before, stride] = std::get<Addition>(step);
-      kernels_.AddContributions(numbers + offset, channel.received, length, stride, others, before, channel.stream.get());
+      kernels_.AddContributions(numbers + offset, channel.received, length, stride, others, before,
+                                channel.stream.get());
     }
   }
 }
@@ -166,11 +172,11 @@ void AllReduceThread::Send(Channel& channel, float* numbers, const Transfer& tra
   const cuda::Stream stream = channel.stream.get();
   nccl::Result result = nccl_.group_start();
   for (const auto& [is_sent, peer, in_bucket, offset, length] : transfer) {
-    float* const place = (in_bucket ? numbers : channel.received) + offset;
-    const nccl::Result asked =
-        is_sent ? nccl_.send(place, length, nccl::kFloat32, peer, channel.communicator, stream)
-                : nccl_.receive(place, length, nccl::kFloat32, peer, channel.communicator, stream);
-    if (asked != nccl::kSuccess && asked != nccl::kInProgress) result = asked;
+    float* const address = (in_bucket ? numbers : channel.received) + offset;
+    const nccl::Result status =
+        is_sent ? nccl_.send(address, length, nccl::kFloat32, peer, channel.communicator, stream)
+                : nccl_.receive(address, length, nccl::kFloat32, peer, channel.communicator, stream);
+    if (status != nccl::kSuccess && status != nccl::kInProgress) result = status;
   }
   const nccl::Result ended = nccl_.group_end();
   Await(channel, result == nccl::kSuccess ? ended : result);

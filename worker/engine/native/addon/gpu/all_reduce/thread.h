@@ -1,5 +1,5 @@
-// The only thread that calls NCCL. It enqueues the work for each bucket, and meanwhile watches the other ranks. If one is lost,
-// it soon ends everything that the GPU waits for. No other thread of the process waits for ranks.
+// The communication thread, and the only thread that calls NCCL. It enqueues each bucket's all-reduce and acts as a
+// watchdog: if a rank is lost, it aborts all pending GPU waits. No other thread waits on peers.
 #pragma once
 
 #include <array>
@@ -27,45 +27,46 @@ namespace hayate {
 
 // Channel 0 is for urgent buckets, channel 1 for the others. Each has a communicator and a stream.
 inline constexpr size_t kAllReduceChannels = RankWindows::kChannels;
-// Where in the shared numbers a rank writes 1 before it gives up an exchange that is under way. Its GPU then signals that gradients
-// are added which are not, so the other ranks must not use their sums.
-inline constexpr size_t kEnded = RankWindows::kSignals;
+// Index of the shared abort flag. A rank sets it before aborting an in-flight all-reduce, because its GPU will then
+// signal completion for unreduced gradients, which peers must discard.
+inline constexpr size_t kAbortFlag = RankWindows::kSignals;
 using UniqueIds = std::array<nccl::UniqueId, kAllReduceChannels>;
 
 struct AllReduceMembership {
   UniqueIds unique_id;
   int rank, world_size;
-  // Another thread of JavaScript sets it to 1 to end the exchange.
+  // Set to 1 by another JavaScript thread to cancel the all-reduce.
   const volatile int32_t* cancelled;
   std::chrono::milliseconds timeout;
 };
 
-// Events to record when the exchange of a bucket begins and ends. Null if nobody asks for these times.
+// Events to record at the start and end of a bucket's all-reduce. Null if the bucket is not timed.
 struct BucketTimes {
   cuda::Event began = nullptr, added = nullptr;
 };
 
 class AllReduceThread {
  public:
-  // Blocks until all ranks have connected. `context` is that of the GPU. Ranks of the same host may use `memory`, if it is not null.
-  AllReduceThread(const AllReduceMembership& membership, cuda::Context context, const GpuKernels& kernels, GpuMemory* memory);
-  // Ends the exchange. It fails on ranks that still need something from this one.
+  // Blocks until all ranks have connected. If `memory` is not null, ranks on the same host may map it.
+  AllReduceThread(const AllReduceMembership& membership, cuda::Context context, const GpuKernels& kernels,
+                  GpuMemory* memory);
+  // Aborts the communicators. Peers that still depend on this rank fail.
   ~AllReduceThread();
   AllReduceThread(const AllReduceThread&) = delete;
 
-  // Replaces the plan. No bucket may be on its way. `received` has the receive buffer of each channel. If all ranks
-  // ask for it, they open windows for each other in the third step.
-  void Prepare(std::vector<AllReduceBucket> plan, const std::array<float*, kAllReduceChannels>& received, bool opens_windows);
-  // Whether other ranks may use the memory of this GPU.
+  // Replaces the plan. No bucket may be in flight. `received` holds each channel's receive buffer. If all ranks pass
+  // `opens_windows`, they switch to peer-to-peer windows in the third step.
+  void Prepare(std::vector<AllReduceBucket> plan, const std::array<float*, kAllReduceChannels>& received,
+               bool opens_windows);
+  // Whether peers have mapped this GPU's memory.
   bool has_windows() const { return has_windows_; }
   const std::vector<AllReduceBucket>& plan() const { return plan_; }
   int world_size() const { return membership_.world_size; }
-  // Adds the bucket at `numbers` over all ranks, in place. Begins when the work that was enqueued on `compute` before is done.
+  // All-reduces the bucket at `numbers` in address, after the work already enqueued on `compute`.
   void Start(size_t bucket, float* numbers, cuda::Stream compute, const BucketTimes& times);
-  // Makes `compute` wait until the bucket is added, or the exchange has failed.
+  // Makes `compute` wait until the bucket's all-reduce completes or fails.
   void Join(size_t bucket, cuda::Stream compute);
-  // Throws Failure if the exchange has failed: ABORTED with the messages of NCCL, CANCELLED, DEADLINE_EXCEEDED, or an error of
-  // the GPU.
+  // Throws the first failure: ABORTED with NCCL's message, CANCELLED, DEADLINE_EXCEEDED or a CUDA error.
   void ThrowIfFailed();
 
  private:
@@ -75,7 +76,7 @@ class AllReduceThread {
     GpuPriorityStream stream;
     nccl::Communicator communicator = nullptr;
     float* received = nullptr;
-    // An event after a bucket that is on its way, and when it was recorded.
+    // Watchdog event recorded after an in-flight bucket, and the time it was recorded.
     cuda::Event marker = nullptr;
     bool is_marked = false;
     Clock::time_point since;
@@ -91,27 +92,26 @@ class AllReduceThread {
 
   void Run();
   void Connect(Channel& channel, const nccl::UniqueId& id);
-  // Waits for the next bucket to enqueue. None if none has come for a while.
+  // Waits for the next started bucket. Returns nullopt after the polling interval.
   std::optional<size_t> Next();
   void Enqueue(size_t bucket);
-  // In messages, or in the windows.
+  // The two data paths: NCCL send/recv, and peer-to-peer windows.
   void SendBucket(const AllReduceBucket& bucket, Channel& channel, float* numbers);
   void AddInWindows(size_t channel, float* numbers, size_t elements);
   void OpenWindows();
   void CloseWindows();
-  // Asks all ranks a question, and waits for their answers.
-  uint64_t MinOverRanks(size_t question, uint64_t own);
+  // Blocking min-reduction over all ranks through shared memory. Each call needs its own `slot`.
+  uint64_t MinOverRanks(size_t slot, uint64_t own);
   void Send(Channel& channel, float* numbers, const Transfer& transfer);
-  // Waits for all that was enqueued on the channel.
+  // Waits for all work enqueued on the channel.
   void AwaitStream(const Channel& channel);
-  // Waits until the communicator has finished a call. Throws Failure if the call has failed.
+  // Polls a nonblocking NCCL call to completion. Throws Failure if it fails.
   void Await(const Channel& channel, nccl::Result result);
-  // Throws Failure if a rank is lost, if the exchange was cancelled, or if a bucket takes too long.
+  // Throws Failure on a lost rank, cancellation or timeout.
   void Watch();
-  // Throws Failure if the exchange was cancelled.
   void ThrowIfCancelled();
-  void ExpectInTime(Clock::time_point since, const char* what) const;
-  // Ends everything that the GPU waits for.
+  void ThrowIfTimedOut(Clock::time_point since, const char* what) const;
+  // Unblocks all pending GPU waits.
   void Abort();
 
   const nccl::Library& nccl_;
@@ -123,13 +123,13 @@ class AllReduceThread {
   std::array<Channel, kAllReduceChannels> channels_;
   std::vector<AllReduceBucket> plan_;
   GpuMemory* const memory_;
-  // Buckets of the plan that were enqueued so far.
+  // Number of buckets enqueued under the current plan.
   size_t enqueued_ = 0;
   bool opens_windows_ = false;
   void* window_ = nullptr;  // NCCL's handle
   size_t window_bytes_ = 0;
   size_t openings_ = 0;
-  std::unique_ptr<SharedNumbers> numbers_;
+  std::unique_ptr<SharedCounters> counters_;
   std::unique_ptr<RankWindows> windows_;
   std::atomic<bool> has_windows_{false};
 
@@ -140,7 +140,7 @@ class AllReduceThread {
   bool is_connected_ = false, is_closed_ = false;
   std::optional<Failure> failure_;
 
-  std::thread thread_;  // last, so that it ends before the other members are destroyed
+  std::thread thread_;  // declared last, so that it stops before the other members are destroyed
 };
 
 }  // namespace hayate

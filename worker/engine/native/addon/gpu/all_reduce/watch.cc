@@ -1,11 +1,11 @@
-// Ends an exchange, because it is closed or because a rank is lost.
+// The all-reduce watchdog: timeouts, cancellation and abort.
 #include "gpu/all_reduce/thread.h"
 
 namespace hayate {
 namespace {
 
-// Most calls of NCCL are done within the first time, in which the thread does not sleep, since it would wake up 50 µs late.
-constexpr std::chrono::microseconds kAwake{300}, kNap{50};
+// Spin for 300 µs before sleeping: most NCCL calls finish by then, and sleeping adds 50 µs of latency.
+constexpr std::chrono::microseconds kSpinDuration{300}, kSleepDuration{50};
 
 }  // namespace
 
@@ -13,9 +13,11 @@ void AllReduceThread::Await(const Channel& channel, nccl::Result result) {
   const auto since = Clock::now();
   while (result == nccl::kInProgress) {
     ThrowIfCancelled();
-    ExpectInTime(since, "the ranks did not connect to each other");
-    if (Clock::now() - since < kAwake) std::this_thread::yield();
-    else std::this_thread::sleep_for(kNap);
+    ThrowIfTimedOut(since, "the ranks did not connect to each other");
+    if (Clock::now() - since < kSpinDuration)
+      std::this_thread::yield();
+    else
+      std::this_thread::sleep_for(kSleepDuration);
     nccl_.state(channel.communicator, &result);
   }
   if (result != nccl::kSuccess) throw nccl::FailureOf(nccl_, result);
@@ -24,10 +26,10 @@ void AllReduceThread::Await(const Channel& channel, nccl::Result result) {
 void AllReduceThread::AwaitStream(const Channel& channel) {
   const cuda::Event event = events_.Record(channel.stream.get());
   const auto since = Clock::now();
-  while (!events_.HasHappened(event)) {
+  while (!events_.IsComplete(event)) {
     ThrowIfCancelled();
-    ExpectInTime(since, "gradients were not summed");
-    std::this_thread::sleep_for(kNap);
+    ThrowIfTimedOut(since, "the all-reduce did not complete");
+    std::this_thread::sleep_for(kSleepDuration);
   }
   events_.GiveBack(event);
 }
@@ -38,10 +40,10 @@ void AllReduceThread::Watch() {
     nccl::Result state = nccl::kSuccess;
     nccl_.state(channel.communicator, &state);
     if (state != nccl::kInProgress) Await(channel, state);
-    if (channel.is_marked) channel.is_marked = !events_.HasHappened(channel.marker);
-    if (channel.is_marked) ExpectInTime(channel.since, "gradients were not summed");
+    if (channel.is_marked) channel.is_marked = !events_.IsComplete(channel.marker);
+    if (channel.is_marked) ThrowIfTimedOut(channel.since, "the all-reduce did not complete");
     if (channel.is_marked || !channel.has_more) continue;
-    cuda::Check(driver_.event_record(channel.marker, channel.stream.get()), "watching an exchange");
+    cuda::Check(driver_.event_record(channel.marker, channel.stream.get()), "recording the watchdog event");
     channel.is_marked = true;
     channel.has_more = false;
     channel.since = Clock::now();
@@ -49,25 +51,24 @@ void AllReduceThread::Watch() {
 }
 
 void AllReduceThread::ThrowIfCancelled() {
-  if (*membership_.cancelled != 0) throw Failure(TF_CANCELLED, "the exchange was cancelled");
-  const std::lock_guard<std::mutex> alone(mutex_);
-  if (is_closed_) throw Failure(TF_CANCELLED, "the exchange was closed");
+  if (*membership_.cancelled != 0) throw Failure(TF_CANCELLED, "the operation was cancelled");
+  const std::lock_guard<std::mutex> lock(mutex_);
+  if (is_closed_) throw Failure(TF_CANCELLED, "the communicator was closed");
 }
 
-void AllReduceThread::ExpectInTime(Clock::time_point since, const char* what) const {
+void AllReduceThread::ThrowIfTimedOut(Clock::time_point since, const char* what) const {
   if (Clock::now() - since > membership_.timeout) throw Failure(TF_DEADLINE_EXCEEDED, what);
 }
 
-// Aborts both channels at the same time. Each releases memory, and for that the driver waits until the kernels of the other one have
-// ended too.
+// Aborts both channels concurrently. Each abort frees memory, which blocks until the other channel's kernels exit.
 void AllReduceThread::Abort() {
   if (windows_ != nullptr) {
     for (const Channel& channel : channels_) {
       driver_.event_record(channel.marker, channel.stream.get());
       while (driver_.event_query(channel.marker) == cuda::kNotReady) {
-        numbers_->Write(kEnded, 1);
+        counters_->Write(kAbortFlag, 1);
         windows_->Release();
-        std::this_thread::sleep_for(kNap);
+        std::this_thread::sleep_for(kSleepDuration);
       }
     }
   }
@@ -82,8 +83,8 @@ void AllReduceThread::Abort() {
   }
   for (std::thread& thread : aborting) thread.join();
   windows_.reset();
-  const std::lock_guard<std::mutex> alone(mutex_);
-  numbers_.reset();
+  const std::lock_guard<std::mutex> lock(mutex_);
+  counters_.reset();
 }
 
 }  // namespace hayate

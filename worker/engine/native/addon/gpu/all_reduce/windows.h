@@ -1,17 +1,17 @@
-// The memory of all ranks, as far as this GPU can read and write it. That is so for ranks of one host whose GPUs reach each other
-// over NVLink or PCIe, or are one and the same. Such ranks add a bucket where their gradients lie: each adds one part of it over all
-// ranks, and writes the sums to all of them. Compared with messages, nothing is copied before it is added, and no kernel waits for
+// Peer-to-peer all-reduce for ranks on one host whose GPUs are connected by NVLink or PCIe, or that share a GPU. A
+// window is a rank's memory as mapped by its peers. Each rank reduces one chunk of the bucket directly from all windows
+// and writes the result back to all of them. Unlike send/recv, this needs no staging copies, and no kernel spins on
 // other ranks.
 //
-// Before the additions each rank tells the others where its gradients lie, and waits until all have done so. After them all wait for
-// each other once more. The streams write and await these signals, without a kernel.
+// A barrier before the reduction publishes each rank's gradient offset, and a second barrier follows it. Both use
+// stream memory operations instead of kernels.
 #pragma once
 
 #include <array>
 #include <cstdint>
 
 #include "gpu/all_reduce/nccl.h"
-#include "gpu/all_reduce/shared_numbers.h"
+#include "gpu/all_reduce/shared_counters.h"
 #include "gpu/kernels/kernels.h"
 
 namespace hayate {
@@ -19,38 +19,38 @@ namespace hayate {
 class RankWindows {
  public:
   static constexpr size_t kChannels = 2;
-  // How many numbers all signals are.
+  // Number of shared counters used for signals.
   static constexpr size_t kSignals = kChannels * 2 * RankMemories::kMax * RankMemories::kMax;
 
-  // `own` begins with the window of this rank. `handle` is that of NCCL for all of them. The signals are 0 at first.
+  // `own` is the start of this rank's window and `handle` is the NCCL window handle. `signals` must start at 0.
   RankWindows(const nccl::Library& nccl, void* handle, float* own, int rank, int ranks, const GpuKernels& kernels,
-              SharedNumbers& signals);
+              SharedCounters& signals);
 
-  // Whether this GPU reaches the memory of all ranks.
-  bool AreReached() const;
-  // Adds a bucket over all ranks, in place. It begins at an element of this rank's memory. All ranks call this for the same buckets
-  // of a channel, in the same order.
+  // Whether this GPU has peer access to every rank's window.
+  bool HasPeerAccess() const;
+  // All-reduces a bucket in address. `first` is its element offset in this rank's window. All ranks must pass a
+  // channel's buckets in the same order.
   void Add(size_t channel, size_t first, size_t length, cuda::Stream stream);
-  // Ends what the streams wait for now. Other ranks may still signal, so call this until the streams have done everything.
-  // Buckets that are not added yet stay as they are.
+  // Unblocks the streams' current waits. Peers may overwrite the signals, so call this repeatedly until the streams
+  // drain. Pending buckets are left unreduced.
   void Release();
 
  private:
-  // Either all gradients of a rank are ready, or it has added its part.
+  // kReady: the sender's gradient is ready. kAdded: the sender has reduced its chunk.
   enum Signal : size_t { kReady, kAdded };
-  // The number of the signal that rank `to` gets from rank `from`.
+  // Counter index of a signal from rank `from` to rank `to`.
   static constexpr size_t Number(int to, int from, size_t channel, Signal signal) {
     return ((to * kChannels + channel) * 2 + signal) * RankMemories::kMax + from;
   }
-  void Meet(size_t channel, Signal signal, uint64_t number, cuda::Stream stream) const;
+  void Barrier(size_t channel, Signal signal, uint64_t number, cuda::Stream stream) const;
 
   const cuda::Driver& driver_;
   const GpuKernels& kernels_;
-  SharedNumbers& signals_;
+  SharedCounters& signals_;
   const int rank_, ranks_;
   RankMemories memories_{};
-  // Number of buckets that each channel has added.
-  std::array<uint64_t, kChannels> turns_{};
+  // Per-channel sequence number of the latest bucket.
+  std::array<uint64_t, kChannels> sequences_{};
 };
 
 }  // namespace hayate

@@ -66,7 +66,8 @@ Descriptor Operation(const Convolution& c) {
     operation.SetFloat(alpha, 1);
     operation.SetFloat(alpha + 1, 0);
     operation.SetDescriptor(alpha + 2, geometry);
-    for (size_t at = 0; at < tensors.size(); at++) operation.SetDescriptor(alpha + 3 + static_cast<int>(at), *tensors[at]);
+    for (size_t at = 0; at < tensors.size(); at++)
+      operation.SetDescriptor(alpha + 3 + static_cast<int>(at), *tensors[at]);
     operation.Finalize("describing a convolution");
     return operation;
   };
@@ -78,7 +79,7 @@ Descriptor Operation(const Convolution& c) {
     case Product::kFilterGradient:
       return describe(cudnn::kFilterGradientDescriptor, cudnn::kFilterGradientAlpha, {&filter, &image, &upstream});
   }
-  Refuse("there is no such product of a convolution");
+  ThrowInvalidArgument("unknown convolution pass");
 }
 
 // The proposals of cuDNN, best first.
@@ -144,7 +145,8 @@ std::vector<GpuConvolutions::Algorithm> GpuConvolutions::Propose(const Convoluti
   graph.Finalize("describing a convolution");
   std::vector<Algorithm> found;
   const auto is_wanted = [&](int64_t number) { return wanted == kFastest || wanted == number; };
-  if (IsMatrixProduct(convolution) && is_wanted(kByMatrixProduct)) found.push_back({{0, 0, kByMatrixProduct}, std::nullopt});
+  if (IsMatrixProduct(convolution) && is_wanted(kByMatrixProduct))
+    found.push_back({{0, 0, kByMatrixProduct}, std::nullopt});
   std::optional<GpuPrecision> float32;
   if (!precision_.tf32 && wanted == kFastest) float32.emplace(convolution, driver_, stream_, workspaces);
   int64_t number = kByMatrixProduct;
@@ -193,7 +195,7 @@ void GpuConvolutions::Time(const Convolution& convolution, std::vector<Algorithm
                            const Workspaces& workspaces) {
   constexpr float kNever = std::numeric_limits<float>::infinity();
   cuda::Event before = nullptr, after = nullptr;
-  for (cuda::Event* const event : {&before, &after}) cuda::Check(driver_.event_create(event, 0), "making an event");
+  for (cuda::Event* const event : {&before, &after}) cuda::Check(driver_.event_create(event, 0), "creating an event");
   const auto time = [&](const Algorithm& algorithm, void* workspace) {
     float milliseconds = kNever;
     driver_.event_record(before, stream_);
@@ -219,7 +221,8 @@ void GpuConvolutions::Time(const Convolution& convolution, std::vector<Algorithm
   const auto never = [](const Algorithm& algorithm) { return algorithm.cost.milliseconds == kNever; };
   algorithms->erase(std::remove_if(algorithms->begin(), algorithms->end(), never), algorithms->end());
   std::stable_sort(algorithms->begin(), algorithms->end(), [](const Algorithm& a, const Algorithm& b) {
-    return std::tie(a.cost.milliseconds, a.cost.workspace_bytes) < std::tie(b.cost.milliseconds, b.cost.workspace_bytes);
+    return std::tie(a.cost.milliseconds, a.cost.workspace_bytes) <
+           std::tie(b.cost.milliseconds, b.cost.workspace_bytes);
   });
 }
 

@@ -26,12 +26,13 @@ class GpuConvolutions {
 
   using Tensors = ConvolutionTensors;
 
-  // All algorithms, fastest first. The first call measures them with `tensors`, and overwrites the result there. If results must
-  // be deterministic, nothing is measured, and the order is cuDNN's. Empty if cuDNN has none.
+  // All algorithms, fastest first. The first call measures them with `tensors`, and overwrites the result there. If
+  // results must be deterministic, nothing is measured, and the order is cuDNN's. Empty if cuDNN has none.
   std::vector<Cost> Algorithms(const Convolution& convolution, const std::function<Tensors()>& tensors,
                                const Workspaces& workspaces);
 
-  // Runs an algorithm or kFastest. If cuDNN does not have the algorithm, the fastest takes its place. False if there is none at all.
+  // Runs an algorithm or kFastest. If cuDNN does not have the algorithm, the fastest takes its place. False if there is
+  // none at all.
   bool Run(const Convolution& convolution, const Tensors& tensors, int64_t algorithm, const Workspaces& workspaces);
 
  private:

@@ -5,8 +5,8 @@
 namespace hayate {
 namespace {
 
-// In float32, cuDNN 9.19 returns wrong gradients of filters if the padding differs between two sides. Then the images are padded
-// by a kernel of our own first.
+// In float32, cuDNN 9.19 returns wrong gradients of filters if the padding differs between two sides. Then the images
+// are padded by a kernel of our own first.
 bool IsPadded(const Convolution& c) {
   return c.product == Product::kFilterGradient && (c.top != c.bottom || c.left != c.right);
 }
@@ -72,8 +72,8 @@ bool GpuConvolver::Run(const Convolution& convolution, const ConvolutionTensors&
   const Scratch padded(allocator_, padded_bytes);
   auto* const image = static_cast<float*>(padded.memory());
   kernels_.Pad(convolution, tensors.image, image);
-  return Convolutions().Run(WithoutOddPadding(convolution), {image, tensors.filter, tensors.upstream},
-                            algorithm, workspaces_);
+  return Convolutions().Run(WithoutOddPadding(convolution), {image, tensors.filter, tensors.upstream}, algorithm,
+                            workspaces_);
 }
 
 }  // namespace hayate

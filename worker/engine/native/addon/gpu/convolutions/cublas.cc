@@ -59,9 +59,9 @@ MatrixProducts::~MatrixProducts() { Load().destroy(handle_); }
 bool MatrixProducts::Multiply(const MatrixProduct& p, const float* a, const float* b, float* result) const {
   const int rows = static_cast<int>(p.rows), columns = static_cast<int>(p.columns), inner = static_cast<int>(p.inner);
   const float one = 1, zero = 0;
-  return Load().product(handle_, p.transpose_b ? kTransposed : kAsIs, p.transpose_a ? kTransposed : kAsIs, columns, rows,
-                        inner, &one, b, p.transpose_b ? inner : columns, a, p.transpose_a ? rows : inner, &zero, result,
-                        columns) == 0;
+  return Load().product(handle_, p.transpose_b ? kTransposed : kAsIs, p.transpose_a ? kTransposed : kAsIs, columns,
+                        rows, inner, &one, b, p.transpose_b ? inner : columns, a, p.transpose_a ? rows : inner, &zero,
+                        result, columns) == 0;
 }
 
 bool MatrixProducts::Run(const Convolution& c, const ConvolutionTensors& tensors) const {

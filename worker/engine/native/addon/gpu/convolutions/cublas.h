@@ -1,4 +1,5 @@
-// Matrix products by cuBLAS, which is loaded at run time. Convolutions with a window of one pixel are matrix products too.
+// Matrix products by cuBLAS, which is loaded at run time. Convolutions with a window of one pixel are matrix products
+// too.
 #pragma once
 
 #include "convolution.h"

@@ -1,4 +1,5 @@
-// The part of cuDNN 9's graph API that convolutions need, loaded at run time. Names and numbers are those of cudnn_graph.h.
+// The part of cuDNN 9's graph API that convolutions need, loaded at run time. Names and numbers are those of
+// cudnn_graph.h.
 #pragma once
 
 #include <cstdint>
@@ -113,7 +114,9 @@ class Descriptor {
 
   Raw raw() const { return raw_; }
   void Set(Attribute name, AttributeType type, int64_t count, const void* values);
-  void SetInts(Attribute name, const std::vector<int64_t>& values) { Set(name, kInt64Value, values.size(), values.data()); }
+  void SetInts(Attribute name, const std::vector<int64_t>& values) {
+    Set(name, kInt64Value, values.size(), values.data());
+  }
   void SetInt(int name, int64_t value) { Set(static_cast<Attribute>(name), kInt64Value, 1, &value); }
   void SetFloat(int name, float value) { Set(static_cast<Attribute>(name), kFloatValue, 1, &value); }
   void SetDescriptor(int name, const Descriptor& value) {

@@ -10,12 +10,13 @@
 
 namespace hayate {
 
-// The notes of an algorithm cannot be relied on. cuDNN 9.28 has one for gradients of filters, for images with one channel, that
-// uses tensor cores without a note. In the first layer of mnist its results were off by 5e-4 of the largest one.
+// The notes of an algorithm cannot be relied on. cuDNN 9.28 has one for gradients of filters, for images with one
+// channel, that uses tensor cores without a note. In the first layer of mnist its results were off by 5e-4 of the
+// largest one.
 class GpuPrecision {
  public:
-  // Allocates the tensors of a convolution. If memory is missing, nothing is tried, and nothing fails: validation may have
-  // convolutions for which no memory was planned.
+  // Allocates the tensors of a convolution. If memory is missing, nothing is tried, and nothing fails: validation may
+  // have convolutions for which no memory was planned.
   GpuPrecision(const Convolution& convolution, const cuda::Driver& driver, cuda::Stream stream,
                const Workspaces& workspaces);
   GpuPrecision(const GpuPrecision&) = delete;

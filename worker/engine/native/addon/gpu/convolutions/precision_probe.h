@@ -8,8 +8,9 @@
 
 namespace hayate {
 
-// One factor is kProbed everywhere. The other one is 0, except for a single 1. Then one element of the result is exactly kProbed,
-// in whatever order sums are made. The factor with the 1 is the filter, or dy if the gradient of the filter is computed.
+// One factor is kProbed everywhere. The other one is 0, except for a single 1. Then one element of the result is
+// exactly kProbed, in whatever order sums are made. The factor with the 1 is the filter, or dy if the gradient of the
+// filter is computed.
 struct PrecisionProbe {
   // The element that is 1, and the element of the result to look at.
   int64_t one, result;
@@ -21,7 +22,8 @@ inline constexpr float kProbed = 1 + 0x1p-12f;
 // None if no window meets the image.
 std::optional<PrecisionProbe> ProbeOf(const Convolution& convolution);
 
-// Whether `result` is exact enough for float32. Algorithms that transform their factors, such as Winograd's, are off by about 1e-6.
+// Whether `result` is exact enough for float32. Algorithms that transform their factors, such as Winograd's, are off by
+// about 1e-6.
 bool IsFloat32(float result);
 
 }  // namespace hayate

@@ -1,4 +1,5 @@
-// Adds the gradients of several ranks, always in the order of worker/communication/schedule/tree.ts: ((0+1)+(2+3))+((4+5)+(6+7)).
+// Adds the gradients of several ranks, always in the order of worker/communication/schedule/tree.ts:
+// ((0+1)+(2+3))+((4+5)+(6+7)).
 
 __device__ __forceinline__ float Plus(float a, float b) { return a + b; }
 __device__ __forceinline__ float4 Plus(float4 a, float4 b) {
@@ -22,22 +23,30 @@ __device__ __forceinline__ auto SumFrom(int first, Of of) {
 template <typename Of>
 __device__ __forceinline__ auto SumOfFew(int count, Of of) {
   switch (count) {
-    case 1: return SumFrom<1>(0, of);
-    case 2: return SumFrom<2>(0, of);
-    case 3: return SumFrom<3>(0, of);
-    case 4: return SumFrom<4>(0, of);
-    case 5: return SumFrom<5>(0, of);
-    case 6: return SumFrom<6>(0, of);
-    case 7: return SumFrom<7>(0, of);
-    default: return SumFrom<8>(0, of);
+    case 1:
+      return SumFrom<1>(0, of);
+    case 2:
+      return SumFrom<2>(0, of);
+    case 3:
+      return SumFrom<3>(0, of);
+    case 4:
+      return SumFrom<4>(0, of);
+    case 5:
+      return SumFrom<5>(0, of);
+    case 6:
+      return SumFrom<6>(0, of);
+    case 7:
+      return SumFrom<7>(0, of);
+    default:
+      return SumFrom<8>(0, of);
   }
 }
 
 // There must be fewer than 2^TREE_LEVELS ranks.
 #define TREE_LEVELS 12
 
-// The same for any `count`, but slower, since the sums are not in registers. Works like a binary counter: sums[level] is the sum of
-// 2^level neighbours, and valid if the number of summands so far has that bit.
+// The same for any `count`, but slower, since the sums are not in registers. Works like a binary counter: sums[level]
+// is the sum of 2^level neighbours, and valid if the number of summands so far has that bit.
 template <typename Of>
 __device__ __forceinline__ auto TreeSum(int count, Of of) {
   using Number = decltype(of(0));
@@ -66,15 +75,19 @@ __device__ __forceinline__ auto TreeSum(int count, Of of) {
 
 template <bool ARE_FEW, typename Of>
 __device__ __forceinline__ auto SumOf(int count, Of of) {
-  if constexpr (ARE_FEW) return SumOfFew(count, of);
-  else return TreeSum(count, of);
+  if constexpr (ARE_FEW)
+    return SumOfFew(count, of);
+  else
+    return TreeSum(count, of);
 }
 
-// Adds the gradients of a rank and `others`. `own` is that of this rank, and becomes the sum. `received` has the others in the order of
-// their ranks, `stride` elements apart. `before` of them belong to ranks before this one.
+// Adds the gradients of a rank and `others`. `own` is that of this rank, and becomes the sum. `received` has the others
+// in the order of their ranks, `stride` elements apart. `before` of them belong to ranks before this one.
 template <bool ARE_FEW>
-__device__ __forceinline__ void AddReceived(float* own, const float* received, int64 length, int64 stride, int others, int before) {
-  const bool isAligned = ((unsigned long long)own | (unsigned long long)received) % sizeof(float4) == 0 && stride % 4 == 0;
+__device__ __forceinline__ void AddReceived(float* own, const float* received, int64 length, int64 stride, int others,
+                                            int before) {
+  const bool isAligned =
+      ((unsigned long long)own | (unsigned long long)received) % sizeof(float4) == 0 && stride % 4 == 0;
   const int64 wide = isAligned ? length / 4 : 0;
   FOR_EACH(int64, i, wide) {
     float4* const place = (float4*)own + i;
@@ -89,10 +102,12 @@ __device__ __forceinline__ void AddReceived(float* own, const float* received, i
     });
   }
 }
-extern "C" __global__ void add_few_ranks(float* own, const float* received, int64 length, int64 stride, int others, int before) {
+extern "C" __global__ void add_few_ranks(float* own, const float* received, int64 length, int64 stride, int others,
+                                         int before) {
   AddReceived<true>(own, received, length, stride, others, before);
 }
-extern "C" __global__ void add_ranks(float* own, const float* received, int64 length, int64 stride, int others, int before) {
+extern "C" __global__ void add_ranks(float* own, const float* received, int64 length, int64 stride, int others,
+                                     int before) {
   AddReceived<false>(own, received, length, stride, others, before);
 }
 
@@ -110,11 +125,11 @@ struct Wide {
 };
 __device__ __forceinline__ Wide Plus(Wide x, Wide y) { return {Plus(x.a, y.a), Plus(x.b, y.b)}; }
 
-// Adds `length` elements of a bucket, from `first` on, over all ranks, and writes the sums into the memory of all ranks. In each
-// memory the bucket begins at another element: the lower bits of its number in `places`. If the upper bits are not `turn`, the
-// exchange has been ended.
-extern "C" __global__ void add_in_place(RankMemories memories, const unsigned long long* places, unsigned long long turn, int ranks,
-                                        int64 first, int64 length) {
+// Adds `length` elements of a bucket, from `first` on, over all ranks, and writes the sums into the memory of all
+// ranks. In each memory the bucket begins at another element: the lower bits of its number in `places`. If the upper
+// bits are not `turn`, the exchange has been ended.
+extern "C" __global__ void add_in_place(RankMemories memories, const unsigned long long* places,
+                                        unsigned long long turn, int ranks, int64 first, int64 length) {
   __shared__ float* starts[FEW];
   for (int rank = threadIdx.x; rank < ranks; rank += blockDim.x) {
     const unsigned long long place = places[rank];

@@ -32,7 +32,8 @@ __device__ void Store(float* to, const float* from) {
 template <int V>
 struct Line {
   float mean[V], inverse[V], factor[V], shift[V];
-  __device__ Line(const Norm& n, const float* means, const float* variances, const float* gamma, const float* beta, int c) {
+  __device__ Line(const Norm& n, const float* means, const float* variances, const float* gamma, const float* beta,
+                  int c) {
     float variance[V], g[V], b[V];
     Load<V>(means + c, mean);
     Load<V>(variances + c, variance);
@@ -47,15 +48,17 @@ struct Line {
 };
 
 #define CHANNEL(V) ((blockIdx.x * blockDim.x + threadIdx.x) * V)
-#define FOR_ROWS(row, rows) \
-  _Pragma("unroll 4") for (int64 row = blockIdx.y * (int64)blockDim.y + threadIdx.y; row < rows; row += gridDim.y * (int64)blockDim.y)
+#define FOR_ROWS(row, rows)                                                                      \
+  _Pragma("unroll 4") for (int64 row = blockIdx.y * (int64)blockDim.y + threadIdx.y; row < rows; \
+                           row += gridDim.y * (int64)blockDim.y)
 
 // Begins with the last rows, since the previous kernel has read them last and they are still in the cache.
-#define FOR_ROWS_BACK(row, rows)                                                                              \
+#define FOR_ROWS_BACK(row, rows)                                                                            \
   _Pragma("unroll 4") for (int64 row = rows - 1 - (blockIdx.y * (int64)blockDim.y + threadIdx.y); row >= 0; \
                            row -= gridDim.y * (int64)blockDim.y)
 
-// Adds a[] and b[] over the thread rows of a block. Thread row 0 writes the sums to partial[blockIdx.y][0][channel] and [1][channel].
+// Adds a[] and b[] over the thread rows of a block. Thread row 0 writes the sums to partial[blockIdx.y][0][channel] and
+// [1][channel].
 template <int V>
 __device__ void WriteSums(float* a, float* b, float* partial, int channels, int c) {
   extern __shared__ float scratch[];
@@ -111,7 +114,8 @@ __device__ double Total(const float* partial, int blocks, int channels, int half
   __shared__ double sums[16][32];
   double sum = 0;
   if (c < channels) {
-    for (int block = threadIdx.y; block < blocks; block += blockDim.y) sum += partial[((int64)block * 2 + half) * channels + c];
+    for (int block = threadIdx.y; block < blocks; block += blockDim.y)
+      sum += partial[((int64)block * 2 + half) * channels + c];
   }
   __syncthreads();
   sums[threadIdx.y][threadIdx.x] = sum;
@@ -123,9 +127,10 @@ __device__ double Total(const float* partial, int blocks, int channels, int half
 }
 
 // Blocks of 32 × 16 threads. Each column of threads has a channel.
-extern "C" __global__ void batch_norm_statistics(Norm n, const float* partial, int blocks, const float* x, double momentum,
-                                                 const float* moving_mean, const float* moving_variance, float* mean,
-                                                 float* variance, float* next_mean, float* next_variance) {
+extern "C" __global__ void batch_norm_statistics(Norm n, const float* partial, int blocks, const float* x,
+                                                 double momentum, const float* moving_mean,
+                                                 const float* moving_variance, float* mean, float* variance,
+                                                 float* next_mean, float* next_variance) {
   const int c = blockIdx.x * blockDim.x + threadIdx.x;
   const double first = Total(partial, blocks, n.channels, 0, c), second = Total(partial, blocks, n.channels, 1, c);
   if (threadIdx.y != 0 || c >= n.channels) return;
@@ -200,7 +205,8 @@ extern "C" __global__ void batch_norm_grad_sums1(Norm n, const float* dy, const 
   GradientSums<1>(n, dy, x, mean, variance, gamma, beta, partial);
 }
 
-extern "C" __global__ void batch_norm_grad_totals(Norm n, const float* partial, int blocks, float* dgamma, float* dbeta) {
+extern "C" __global__ void batch_norm_grad_totals(Norm n, const float* partial, int blocks, float* dgamma,
+                                                  float* dbeta) {
   const int c = blockIdx.x * blockDim.x + threadIdx.x;
   const double first = Total(partial, blocks, n.channels, 0, c), second = Total(partial, blocks, n.channels, 1, c);
   if (threadIdx.y != 0 || c >= n.channels) return;

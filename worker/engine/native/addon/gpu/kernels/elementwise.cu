@@ -23,8 +23,10 @@ __device__ __forceinline__ const Entry& OwnEntry(const Entry* entries, int count
   int at = 0, end = count;
   while (end - at > 1) {
     const int middle = (at + end) / 2;
-    if (entries[middle].block <= blockIdx.x) at = middle;
-    else end = middle;
+    if (entries[middle].block <= blockIdx.x)
+      at = middle;
+    else
+      end = middle;
   }
   return entries[at];
 }
@@ -50,7 +52,8 @@ extern "C" __global__ void copy_parts(const CopiedParts all) {
 
 // ---- elementwise ops, numbered as in device.h
 
-extern "C" __global__ void elementwise(int op, const float* a, const float* b, int scalar, float* target, int64 length) {
+extern "C" __global__ void elementwise(int op, const float* a, const float* b, int scalar, float* target,
+                                       int64 length) {
   FOR_EACH(int64, i, length) {
     const float x = a[i], y = b == nullptr ? 0.0f : b[scalar ? 0 : i];
     target[i] = op == 0 ? x + y : op == 1 ? x * y : op == 2 ? x / y : op == 3 ? floorf(x) : x < 0.0f ? 0.0f : x;
@@ -82,7 +85,8 @@ extern "C" __global__ void add_bias(float* values, const float* bias, int64 leng
   const unsigned quarter = channels / 4;
   FOR_EACH(unsigned, i, length / 4) {
     const float4 v = wide[i], b = biases[i % quarter];
-    wide[i] = make_float4(Biased(v.x, b.x, relu), Biased(v.y, b.y, relu), Biased(v.z, b.z, relu), Biased(v.w, b.w, relu));
+    wide[i] =
+        make_float4(Biased(v.x, b.x, relu), Biased(v.y, b.y, relu), Biased(v.z, b.z, relu), Biased(v.w, b.w, relu));
   }
 }
 
@@ -91,7 +95,7 @@ extern "C" __global__ void add_bias(float* values, const float* bias, int64 leng
 extern "C" __global__ void max_pool_grad_quarter(Window w, const float* image, const float* dy, float* target,
                                                  float floor) {
   const unsigned channels = w.channels, columns = w.out_width, row_in = w.in_width * w.channels;
-  FOR_EACH(unsigned, i, w.batch * w.out_height * w.out_width * w.channels) {
+  FOR_EACH(unsigned, i, w.batch* w.out_height* w.out_width* w.channels) {
     const unsigned c = i % channels, place = i / channels, column = place % columns, row = place / columns;
     const int64 upper = 2 * (int64)row * row_in + 2 * column * channels + c, lower = upper + row_in;
     const float x0 = image[upper], x1 = image[upper + channels], x2 = image[lower], x3 = image[lower + channels];

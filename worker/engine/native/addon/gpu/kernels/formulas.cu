@@ -1,6 +1,6 @@
-// What an optimizer does to one element. The arithmetic is that of worker/engine/tfjs/optimizer.ts, in float64 and in the same
-// order, so all engines and machines get the same bits. host/optimizer.h compiles this file for CPUs. For GPUs it is compiled
-// together with the other kernels.
+// What an optimizer does to one element. The arithmetic is that of worker/engine/tfjs/optimizer.ts, in float64 and in
+// the same order, so all engines and machines get the same bits. host/optimizer.h compiles this file for CPUs. For GPUs
+// it is compiled together with the other kernels.
 #ifndef FORMULA
 #define FORMULA __device__ __forceinline__
 #endif
@@ -103,7 +103,8 @@ FORMULA void UpdateElement(const UpdateRule& r, const Updated& u, size_t i, doub
 
 // For kinds that measure: adds the squares of an element to the sums of a thread.
 template <int kKind>
-FORMULA void MeasureElement(const UpdateRule& r, const Updated& u, size_t i, double gradient, double* first, double* second) {
+FORMULA void MeasureElement(const UpdateRule& r, const Updated& u, size_t i, double gradient, double* first,
+                            double* second) {
   if (kKind == kGradientNorm) {
     *first += gradient * gradient;
   } else {

@@ -11,14 +11,22 @@ __asm__(
     ".global hayate_device_kernels\n"
     ".hidden hayate_device_kernels\n"
     "hayate_device_kernels:\n"
-    ".incbin \"" HAYATE_SOURCES "/gpu/kernels/elementwise.cu\"\n"
-    ".incbin \"" HAYATE_SOURCES "/gpu/kernels/formulas.cu\"\n"
-    ".incbin \"" HAYATE_SOURCES "/gpu/kernels/updates.cu\"\n"
-    ".incbin \"" HAYATE_SOURCES "/gpu/kernels/batch_norm.cu\"\n"
-    ".incbin \"" HAYATE_SOURCES "/gpu/kernels/planes.cu\"\n"
-    ".incbin \"" HAYATE_SOURCES "/gpu/kernels/pooling.cu\"\n"
-    ".incbin \"" HAYATE_SOURCES "/gpu/kernels/losses.cu\"\n"
-    ".incbin \"" HAYATE_SOURCES "/gpu/kernels/add_ranks.cu\"\n"
+    ".incbin \"" HAYATE_SOURCES
+    "/gpu/kernels/elementwise.cu\"\n"
+    ".incbin \"" HAYATE_SOURCES
+    "/gpu/kernels/formulas.cu\"\n"
+    ".incbin \"" HAYATE_SOURCES
+    "/gpu/kernels/updates.cu\"\n"
+    ".incbin \"" HAYATE_SOURCES
+    "/gpu/kernels/batch_norm.cu\"\n"
+    ".incbin \"" HAYATE_SOURCES
+    "/gpu/kernels/planes.cu\"\n"
+    ".incbin \"" HAYATE_SOURCES
+    "/gpu/kernels/pooling.cu\"\n"
+    ".incbin \"" HAYATE_SOURCES
+    "/gpu/kernels/losses.cu\"\n"
+    ".incbin \"" HAYATE_SOURCES
+    "/gpu/kernels/add_ranks.cu\"\n"
     ".byte 0\n"
     ".popsection\n");
 
@@ -105,7 +113,8 @@ void GpuKernels::Update(UpdateKind kind, UpdateBatch& batch, unsigned blocks) {
   Launch(kKernels[kind], {blocks, 1, kThreads, 1, 0}, {A(batch)});
   if (!measures) return;
   double* const norms = kind == kGradientNorm ? batch.norms : batch.norms + 1;
-  const int made = static_cast<int>(blocks), count = kind == kGradientNorm ? 1 : 2, starts = batch.rule.option != 0 ? 1 : 0;
+  const int made = static_cast<int>(blocks), count = kind == kGradientNorm ? 1 : 2,
+            starts = batch.rule.option != 0 ? 1 : 0;
   Launch("add_squares", {1, 1, kThreads, 1, 0}, {A(batch.squares), A(norms), A(made), A(count), A(starts)});
 }
 
@@ -125,28 +134,30 @@ void GpuKernels::CopyParts(const std::vector<CopiedPart>& parts) {
   start();
 }
 
-void GpuKernels::AddContributions(float* own, const float* received, int64_t length, int64_t stride, int others, int before,
-                                  cuda::Stream stream) const {
+void GpuKernels::AddContributions(float* own, const float* received, int64_t length, int64_t stride, int others,
+                                  int before, cuda::Stream stream) const {
   const Grid grid = Linear(Ceil(length, 4));
   void* arguments[] = {A(own), A(received), A(length), A(stride), A(others), A(before)};
   const cuda::Function kernel = others < RankMemories::kMax ? add_few_ranks_ : add_ranks_;
-  cuda::Check(driver_.launch(kernel, grid.x, 1, 1, grid.threads_x, 1, 1, 0, stream, arguments, nullptr), "adding gradients");
+  cuda::Check(driver_.launch(kernel, grid.x, 1, 1, grid.threads_x, 1, 1, 0, stream, arguments, nullptr),
+              "adding gradients");
 }
 
-void GpuKernels::AddInPlace(const RankMemories& memories, const uint64_t* places, uint64_t turn, int ranks, int64_t first,
-                            int64_t length, cuda::Stream stream) const {
+void GpuKernels::AddInPlace(const RankMemories& memories, const uint64_t* places, uint64_t turn, int ranks,
+                            int64_t first, int64_t length, cuda::Stream stream) const {
   // Few blocks, so that the kernels that compute keep most of the GPU.
   constexpr int64_t kMaxBlocks = 32;
   constexpr unsigned kWide = 512;
   const auto blocks = static_cast<unsigned>(std::clamp<int64_t>(Ceil(length, 8 * kWide), 1, kMaxBlocks));
   void* arguments[] = {A(memories), A(places), A(turn), A(ranks), A(first), A(length)};
-  cuda::Check(driver_.launch(add_in_place_, blocks, 1, 1, kWide, 1, 1, 0, stream, arguments, nullptr), "adding gradients");
+  cuda::Check(driver_.launch(add_in_place_, blocks, 1, 1, kWide, 1, 1, 0, stream, arguments, nullptr),
+              "adding gradients");
 }
 
 void GpuKernels::AddBias(float* values, const float* bias, int64_t outer, int64_t channels, int64_t inner, bool relu) {
   const int64_t length = outer * channels * inner, planes = outer * channels;
   if (length == 0) return;
-  if (length / 4 >= INT32_MAX) Refuse("the tensor is too large for its bias");
+  if (length / 4 >= INT32_MAX) ThrowInvalidArgument("the tensor is too large for its bias");
   const int width = static_cast<int>(channels), size = static_cast<int>(inner), flag = relu ? 1 : 0;
   if (inner == 1) {
     Launch("add_bias", Linear(length / 4), {A(values), A(bias), A(length), A(width), A(flag)});
@@ -187,7 +198,7 @@ void GpuKernels::PlaneSums(const float* values, float* sums, int64_t outer, int6
   const int64_t planes = outer * channels;
   if (channels == 0) return;
   if (inner == 1 && channels < INT32_MAX) return ColumnSums(values, sums, outer, channels);
-  if (inner >= INT32_MAX || channels >= INT32_MAX) Refuse("the planes are too large for their sums");
+  if (inner >= INT32_MAX || channels >= INT32_MAX) ThrowInvalidArgument("the planes are too large for their sums");
   const int width = static_cast<int>(channels), size = static_cast<int>(inner);
   float* partial = Partial(static_cast<size_t>(planes));
   if (planes > 0) Launch("plane_sums", OverPlanes(planes), {A(values), A(partial), A(planes), A(size)});
@@ -208,7 +219,7 @@ void GpuKernels::Pad(const Convolution& c, const float* image, float* padded) {
 void GpuKernels::MaxPool(const Window& w, const float* image, float* target) {
   const int64_t out = w.batch * w.out_height * w.out_width * w.channels;
   if (out == 0) return;
-  if (out >= INT32_MAX) Refuse("the image is too large for its pooling");
+  if (out >= INT32_MAX) ThrowInvalidArgument("the image is too large for its pooling");
   const bool fours = w.channels % 4 == 0;
   Launch(fours ? "max_pool4" : "max_pool1", Linear(fours ? out / 4 : out), {A(w), A(image), A(target)});
 }
@@ -235,14 +246,15 @@ void GpuKernels::MaxPoolGrad(const Window& w, const float* image, const float* d
   const int64_t in = w.batch * w.in_height * w.in_width * w.channels;
   const int64_t out = w.batch * w.out_height * w.out_width * w.channels;
   if (in == 0 || out == 0) return;
-  if (in >= INT32_MAX) Refuse("the image is too large for its pooling gradient");
+  if (in >= INT32_MAX) ThrowInvalidArgument("the image is too large for its pooling gradient");
   const bool quartering = w.filter_height == 2 && w.filter_width == 2 && w.stride_height == 2 && w.stride_width == 2 &&
                           w.in_height == 2 * w.out_height && w.in_width == 2 * w.out_width;
   if (quartering) {
     Launch("max_pool_grad_quarter", Linear(out), {A(w), A(image), A(dy), A(target), A(floor)});
     return;
   }
-  if (w.filter_height * w.filter_width >= UINT16_MAX) Refuse("the window is too large for its pooling gradient");
+  if (w.filter_height * w.filter_width >= UINT16_MAX)
+    ThrowInvalidArgument("the window is too large for its pooling gradient");
   const bool triples = w.filter_height == 3 && w.filter_width == 3 && w.stride_height == 2 && w.stride_width == 2;
   const bool fours = triples && w.channels % 4 == 0;
   Launch(fours ? "max_pool_winners_3_2" : "max_pool_winners", Linear(fours ? out / 4 : out),
@@ -253,7 +265,8 @@ void GpuKernels::MaxPoolGrad(const Window& w, const float* image, const float* d
 
 float* GpuKernels::Partial(size_t floats) {
   if (floats > partial_floats_) {
-    if (partial_ != 0) cuda::Check(driver_.memory_free(partial_), "releasing a workspace");  // the driver waits for kernels that use it
+    if (partial_ != 0)
+      cuda::Check(driver_.memory_free(partial_), "releasing a workspace");  // the driver waits for kernels that use it
     partial_ = 0;
     partial_floats_ = std::max<size_t>(floats, 1 << 18);
     cuda::Check(driver_.memory_allocate(&partial_, partial_floats_ * sizeof(float)), "allocating a workspace");

@@ -78,8 +78,8 @@ class GpuKernels {
                         cuda::Stream stream) const;
 
   // Adds a part of a bucket in the memory of all ranks, see gpu/kernels/add_ranks.cu. May be called by any thread.
-  void AddInPlace(const RankMemories& memories, const uint64_t* places, uint64_t turn, int ranks, int64_t first, int64_t length,
-                  cuda::Stream stream) const;
+  void AddInPlace(const RankMemories& memories, const uint64_t* places, uint64_t turn, int ranks, int64_t first,
+                  int64_t length, cuda::Stream stream) const;
 
   // See Device::Apply.
   void Apply(Elementwise op, const float* a, const float* b, bool is_scalar, float* target, int64_t length);

@@ -1,5 +1,5 @@
-// Cross entropy of softmax. Compiled together with gpu/kernels/elementwise.cu. A block of 256 threads for each row. Results have
-// the same bits in every run.
+// Cross entropy of softmax. Compiled together with gpu/kernels/elementwise.cu. A block of 256 threads for each row.
+// Results have the same bits in every run.
 
 // Combines the `own` of all threads of a block. All get the result.
 template <typename Combine>
@@ -33,7 +33,8 @@ __device__ Exponentials OfRow(const float* logits, int classes) {
 }
 
 // If a label is not a class, the loss and the gradient of its row are NaN.
-extern "C" __global__ void cross_entropy(const float* logits, const int* labels, float* losses, int64 rows, int classes) {
+extern "C" __global__ void cross_entropy(const float* logits, const int* labels, float* losses, int64 rows,
+                                         int classes) {
   FOR_PLANES(row, rows) {
     const float* const own = logits + row * classes;
     const Exponentials e = OfRow(own, classes);

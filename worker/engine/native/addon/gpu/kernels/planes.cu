@@ -1,5 +1,5 @@
-// Sums and padding of values[outer][channels][inner], which are planes of `inner` elements, and gradients of ReLU. Compiled
-// together with gpu/kernels/elementwise.cu.
+// Sums and padding of values[outer][channels][inner], which are planes of `inner` elements, and gradients of ReLU.
+// Compiled together with gpu/kernels/elementwise.cu.
 
 // A block for each plane.
 #define FOR_PLANES(plane, planes) for (int64 plane = blockIdx.x; plane < planes; plane += gridDim.x)
@@ -75,8 +75,8 @@ extern "C" __global__ void column_sums(const float* __restrict__ values, float* 
 }
 
 // Copies planes of rows × width elements into larger ones with zeros around them. A block for each row of the target.
-extern "C" __global__ void pad_rows(const float* __restrict__ source, float* __restrict__ target, int64 planes, int rows,
-                                    int width, int padded_rows, int padded_width, int top, int left) {
+extern "C" __global__ void pad_rows(const float* __restrict__ source, float* __restrict__ target, int64 planes,
+                                    int rows, int width, int padded_rows, int padded_width, int top, int left) {
   FOR_PLANES(line, planes * padded_rows) {
     const int64 plane = line / padded_rows;
     const int row = (int)(line % padded_rows) - top;

@@ -1,4 +1,5 @@
-// Max pooling with windows of any size, and its gradient in two passes. Compiled together with gpu/kernels/elementwise.cu.
+// Max pooling with windows of any size, and its gradient in two passes. Compiled together with
+// gpu/kernels/elementwise.cu.
 
 // The larger number, or NaN if one of them is.
 __device__ float Larger(float a, float b) {
@@ -11,7 +12,7 @@ template <int V>
 __device__ void MaxPool(const Window& w, const float* __restrict__ image, float* __restrict__ target) {
   const unsigned parts = w.channels / V, columns = w.out_width, rows = w.out_height;
   const int height = w.in_height, width = w.in_width;
-  FOR_EACH(unsigned, i, w.batch * w.out_height * w.out_width * parts) {
+  FOR_EACH(unsigned, i, w.batch* w.out_height* w.out_width* parts) {
     const unsigned part = i % parts, place = i / parts, line = place / columns;
     const int y = (int)(line % rows * w.stride_height - w.top), x = (int)(place % columns * w.stride_width - w.left);
     const int first_row = max(y, 0), last_row = min(y + (int)w.filter_height, height);
@@ -39,7 +40,7 @@ extern "C" __global__ void max_pool1(Window w, const float* __restrict__ image, 
 // winner[output] = 1 + index of the largest element in its window, row by row; 0 if that is not above `floor`
 extern "C" __global__ void max_pool_winners(Window w, const float* image, unsigned short* winner, float floor) {
   const unsigned channels = w.channels, columns = w.out_width, rows = w.out_height;
-  FOR_EACH(unsigned, i, w.batch * w.out_height * w.out_width * w.channels) {
+  FOR_EACH(unsigned, i, w.batch* w.out_height* w.out_width* w.channels) {
     const unsigned c = i % channels, place = i / channels;
     const int ow = place % columns, oh = place / columns % rows, n = place / columns / rows;
     const int y = oh * (int)w.stride_height - (int)w.top, x = ow * (int)w.stride_width - (int)w.left;
@@ -62,7 +63,7 @@ extern "C" __global__ void max_pool_winners(Window w, const float* image, unsign
 
 extern "C" __global__ void max_pool_gather(Window w, const unsigned short* winner, const float* dy, float* target) {
   const unsigned channels = w.channels, columns = w.in_width, rows = w.in_height;
-  FOR_EACH(unsigned, i, w.batch * w.in_height * w.in_width * w.channels) {
+  FOR_EACH(unsigned, i, w.batch* w.in_height* w.in_width* w.channels) {
     const unsigned c = i % channels, place = i / channels;
     const int x = place % columns + (int)w.left, y = place / columns % rows + (int)w.top, n = place / columns / rows;
     const int first_oh = y < (int)w.filter_height ? 0 : (y - (int)w.filter_height) / (int)w.stride_height + 1;
@@ -87,7 +88,7 @@ extern "C" __global__ void max_pool_winners_3_2(Window w, const float* __restric
                                                 unsigned short* __restrict__ winner, float floor) {
   const unsigned quarters = w.channels / 4, columns = w.out_width, rows = w.out_height;
   const int height = w.in_height, width = w.in_width;
-  FOR_EACH(unsigned, i, w.batch * w.out_height * w.out_width * quarters) {
+  FOR_EACH(unsigned, i, w.batch* w.out_height* w.out_width* quarters) {
     const unsigned quarter = i % quarters, place = i / quarters, line = place / columns;
     const int y = 2 * (int)(line % rows) - (int)w.top, x = 2 * (int)(place % columns) - (int)w.left;
     const float* const own = image + (int64)(line / rows) * height * width * w.channels + 4 * quarter;
@@ -116,7 +117,7 @@ extern "C" __global__ void max_pool_gather_3_2(Window w, const unsigned short* _
                                                const float* __restrict__ dy, float* __restrict__ target) {
   const unsigned quarters = w.channels / 4, columns = w.in_width, rows = w.in_height;
   const int out_height = w.out_height, out_width = w.out_width;
-  FOR_EACH(unsigned, i, w.batch * w.in_height * w.in_width * quarters) {
+  FOR_EACH(unsigned, i, w.batch* w.in_height* w.in_width* quarters) {
     const unsigned quarter = i % quarters, place = i / quarters, line = place / columns;
     const int y = (int)(line % rows) + (int)w.top, x = (int)(place % columns) + (int)w.left;
     const int first_oh = max(0, (y - 1) >> 1), last_oh = min(y >> 1, out_height - 1);

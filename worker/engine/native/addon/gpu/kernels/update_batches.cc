@@ -25,8 +25,8 @@ bool NeedsNorms(const GpuUpdates::Request& r) {
 
 }  // namespace
 
-// Updates that are started together run in any order, so none may use memory that another one writes. That includes the norms,
-// which one kind measures and another one reads.
+// Updates that are started together run in any order, so none may use memory that another one writes. That includes the
+// norms, which one kind measures and another one reads.
 bool GpuUpdates::Fits(const Request& r) const {
   if (NeedsNorms(r) && measuring_ != -1 && measuring_ != r.kind) return false;
   for (const float* const memory : MemoryOf(r.memory)) {

@@ -1,5 +1,5 @@
-// Collects updates of variables and starts them together. Launching hundreds of small ones would take the host longer than the
-// GPU needs for them.
+// Collects updates of variables and starts them together. Launching hundreds of small ones would take the host longer
+// than the GPU needs for them.
 #pragma once
 
 #include <array>

@@ -44,7 +44,8 @@ __device__ __forceinline__ void Update(const Updates& all) {
   });
 }
 
-// Each of the 256 threads of a block adds up its own squares. Then one half adds those of the other half to its own, and so on.
+// Each of the 256 threads of a block adds up its own squares. Then one half adds those of the other half to its own,
+// and so on.
 template <int kKind>
 __device__ __forceinline__ void Measure(const Updates& all) {
   __shared__ double sums[2][256];
@@ -74,8 +75,8 @@ extern "C" __global__ void update_lamb(const Updates all) { Update<kLamb>(all); 
 extern "C" __global__ void measure_gradients(const Updates all) { Measure<kGradientNorm>(all); }
 extern "C" __global__ void measure_lamb(const Updates all) { Measure<kLambNorms>(all); }
 
-// Adds the squares of the blocks to `count` norms, one after another. So the result does not depend on which variables were
-// measured together. For one block.
+// Adds the squares of the blocks to `count` norms, one after another. So the result does not depend on which variables
+// were measured together. For one block.
 extern "C" __global__ void add_squares(const double* squares, double* norms, int blocks, int count, int starts) {
   __shared__ double loaded[512];
   double sum = starts || (int)threadIdx.x >= count ? 0 : norms[threadIdx.x];

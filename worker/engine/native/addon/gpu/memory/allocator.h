@@ -20,7 +20,8 @@ inline MemoryStatistics StatisticsOf(tensorflow::Allocator* allocator, bool forg
 
 class GpuAllocator : public tensorflow::Allocator {
  public:
-  // Takes up to `max_bytes`. `theirs` is TensorFlow's allocator, which its ops use. Throws Failure if the driver cannot map memory.
+  // Takes up to `max_bytes`. `theirs` is TensorFlow's allocator, which its ops use. Throws Failure if the driver cannot
+  // map memory.
   GpuAllocator(tensorflow::Allocator* theirs, const cuda::Driver& driver, cuda::Device gpu, size_t max_bytes)
       : memory_([theirs] { return StatisticsOf(theirs, true); }, driver, gpu, max_bytes) {}
 

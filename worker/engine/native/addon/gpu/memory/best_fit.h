@@ -9,9 +9,9 @@
 
 namespace hayate {
 
-// A buffer gets the smallest gap that is large enough, or the place after all others. Large buffers get the front of a gap and
-// small ones its back, which keeps gaps in one chunk. In this way AlexNet, VGG-16 and ResNet-50 need 2 to 3 % more memory than is
-// alive at their peak. Not thread-safe.
+// A buffer gets the smallest gap that is large enough, or the place after all others. Large buffers get the front of a
+// gap and small ones its back, which keeps gaps in one chunk. In this way AlexNet, VGG-16 and ResNet-50 need 2 to 3 %
+// more memory than is alive at their peak. Not thread-safe.
 class BestFit {
  public:
   // Offsets and sizes of buffers are multiples of this.

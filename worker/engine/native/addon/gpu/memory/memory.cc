@@ -53,7 +53,8 @@ void GpuMemory::Watch() {
   watched_ = true;
 }
 
-// Adds the peaks of both allocators. That is exact only if ours did not change in between, so this is called before it does.
+// Adds the peaks of both allocators. That is exact only if ours did not change in between, so this is called before it
+// does.
 void GpuMemory::Notice() {
   if (!watched_) return;
   watched_ = false;

@@ -12,15 +12,16 @@
 
 namespace hayate {
 
-// Memory belongs to the order of the compute stream: it may be released while kernels that use it have not run yet. What is taken
-// from the driver is kept until Trim. The statistics include the memory of TensorFlow's own allocator, which its ops use.
+// Memory belongs to the order of the compute stream: it may be released while kernels that use it have not run yet.
+// What is taken from the driver is kept until Trim. The statistics include the memory of TensorFlow's own allocator,
+// which its ops use.
 class GpuMemory {
  public:
   // Returns the statistics of TensorFlow's allocator, and resets its peak.
   using Theirs = std::function<MemoryStatistics()>;
 
-  // Takes up to `max_bytes`. Throws Failure if the driver cannot map memory. The context of the GPU must be current, also for
-  // Take and Trim.
+  // Takes up to `max_bytes`. Throws Failure if the driver cannot map memory. The context of the GPU must be current,
+  // also for Take and Trim.
   GpuMemory(Theirs theirs, const cuda::Driver& driver, cuda::Device gpu, size_t max_bytes);
 
   // Null if there is not enough memory.

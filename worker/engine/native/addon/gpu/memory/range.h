@@ -11,8 +11,8 @@ namespace hayate {
 // The context of the GPU must be current for all calls.
 class GpuRange {
  public:
-  // Reserves addresses for `max_bytes`, or for all memory of the GPU if that is less. Allocates no memory yet. Throws Failure
-  // UNIMPLEMENTED if the driver cannot do that.
+  // Reserves addresses for `max_bytes`, or for all memory of the GPU if that is less. Allocates no memory yet. Throws
+  // Failure UNIMPLEMENTED if the driver cannot do that.
   GpuRange(const cuda::Driver& driver, cuda::Device gpu, size_t max_bytes);
   // Nothing may use the memory any more.
   ~GpuRange();

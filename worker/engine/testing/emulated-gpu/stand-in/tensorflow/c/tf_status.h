@@ -1,5 +1,5 @@
-// TensorFlow's names that the addon's headers mention. Programs that use none of TensorFlow are compiled with this file, without
-// TensorFlow itself.
+// TensorFlow's names that the addon's headers mention. Programs that use none of TensorFlow are compiled with this
+// file, without TensorFlow itself.
 #pragma once
 
 enum TF_Code {

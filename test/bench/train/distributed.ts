@@ -1,0 +1,184 @@
+/** `npm run bench -- train --world-size N`: trains with N processes, with or without all-reduce. */
+import { availableParallelism } from 'node:os';
+import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { mergeConstants } from '../../../worker/communication/calibrate.ts';
+import { planAllReduce, sizes } from '../../../worker/communication/schedule/plan.ts';
+import type { AllReducePlan } from '../../../worker/communication/types.ts';
+import type { PlanSummary } from '../../../worker/compile/summary.ts';
+import type { EngineSettings } from '../../../worker/engine/engine.ts';
+import type { ProgramSource } from '../../../worker/program/load.ts';
+import { gpuOf } from '../../../worker/rank/processes/gpu.ts';
+import type { ToRank, TrainedRank } from '../rank-messages.ts';
+import { RankError, type RankProcess, startRanks } from '../ranks.ts';
+
+export interface DistributedOptions extends EngineSettings {
+  source: ProgramSource;
+  parameters: unknown;
+  /** Batch size of one rank. */
+  batchSize: number;
+  seed: number;
+  worldSize: number;
+  channels: number;
+  engine: 'wasm' | 'native';
+  steps: number;
+  warmupSteps: number;
+  isBatchResident: boolean;
+  /** All ranks use the first GPU. */
+  isGpuShared: boolean;
+}
+
+export interface DistributedResult {
+  predictedPeakBytes: number;
+  plan: AllReducePlan;
+  ranks: readonly TrainedRank[];
+}
+
+const timeoutSeconds = 120;
+
+/** Trains with one process per rank. Throws RangeError if a rank has no engine or no GPU. */
+export async function trainDistributed(
+  options: DistributedOptions,
+  env: NodeJS.ProcessEnv,
+): Promise<DistributedResult> {
+  const [measured] = await trainGroups(options, [options.worldSize], env);
+  return measured as DistributedResult;
+}
+
+/** Trains in `count` concurrent processes without communication. Throws like {@link trainDistributed}. */
+export function trainIndependent(
+  options: DistributedOptions,
+  count: number,
+  env: NodeJS.ProcessEnv,
+): Promise<DistributedResult[]> {
+  return trainGroups(
+    options,
+    Array.from({ length: count }, () => 1),
+    env,
+  );
+}
+
+/** Trains one process group per entry of `sizes`. The groups start together once all have compiled. */
+async function trainGroups(
+  options: DistributedOptions,
+  sizes: readonly number[],
+  env: NodeJS.ProcessEnv,
+): Promise<DistributedResult[]> {
+  const script = new URL('./train-rank.ts', import.meta.url);
+  const processes = sizes.reduce((sum, size) => sum + size, 0);
+  const groups: { ranks: readonly RankProcess[]; options: DistributedOptions }[] = [];
+  try {
+    for (const worldSize of sizes) {
+      const before = groups.flatMap(({ ranks }) => ranks).length;
+      const envOf = (rank: number) =>
+        rankEnvironment({ ...options, worldSize: processes }, before + rank, env, availableParallelism());
+      const ranks = await startRanks({
+        worldSize,
+        channels: options.channels,
+        timeoutMs: 1000 * timeoutSeconds,
+        script,
+        envOf,
+      });
+      groups.push({ ranks, options: { ...options, worldSize } });
+    }
+    const built = await Promise.all(groups.map((group) => build(group.ranks, group.options)));
+    return await Promise.all(groups.map(({ ranks }, at) => trainOn(ranks, built[at] as BuiltGroup)));
+  } catch (error) {
+    if (!(error instanceof RankError) || error.code !== 'EngineMissing') throw error;
+    const each =
+      options.device === 'gpu' && !options.isGpuShared
+        ? '; --world-size needs one GPU per rank, or add --share-gpu'
+        : '';
+    throw new RangeError(`--engine ${options.engine}: ${error.message}${each}`, { cause: error });
+  } finally {
+    await Promise.all(groups.flatMap(({ ranks }) => ranks.map((rank) => rank.kill())));
+  }
+}
+
+type BuiltGroup = Pick<DistributedResult, 'plan' | 'predictedPeakBytes'>;
+
+async function build(ranks: readonly RankProcess[], options: DistributedOptions): Promise<BuiltGroup> {
+  const { engine, device, precision, isBatchResident, worldSize } = options;
+  const settings = { device, precision };
+  const built = await Promise.all(
+    ranks.map((rank, r) =>
+      rank.request({ kind: 'build', config: configOf(options, r), engine, settings, isBatchResident }, 'built'),
+    ),
+  );
+  const { buckets, uniqueId } = built[0]!;
+  const connect: ToRank =
+    uniqueId === undefined
+      ? { kind: 'calibrate' }
+      : { kind: 'connect-gpus', uniqueId, timeoutMs: 1000 * timeoutSeconds };
+  const connected = await Promise.all(ranks.map((rank) => rank.request(connect, 'constants')));
+  const [first, ...others] = built.map((each, rank) => connected[rank]?.planned ?? each.planned) as [
+    PlanSummary,
+    ...PlanSummary[],
+  ];
+  if (others.some(({ planHash }) => planHash !== first.planHash)) {
+    throw new Error('the ranks compiled different step plans');
+  }
+  const constants = mergeConstants(connected.map((response) => response.constants));
+  const { order, algorithm } = communication;
+  const ranksPerHost = device === 'gpu' ? worldSize : 1;
+  const plan = planAllReduce({ buckets, worldSize, ranksPerHost, constants, order, algorithm, ...sizes[device] });
+  return { plan, predictedPeakBytes: first.predictedPeakBytes };
+}
+
+async function trainOn(ranks: readonly RankProcess[], built: BuiltGroup): Promise<DistributedResult> {
+  const trained = await Promise.all(ranks.map((rank) => rank.request({ kind: 'train', plan: built.plan }, 'trained')));
+  await Promise.all(ranks.map((rank) => rank.request({ kind: 'close' }, 'closed')));
+  return { ...built, ranks: trained.map(({ result }) => result) };
+}
+
+/**
+ * Returns a rank's environment. Rank r gets the r-th visible GPU, or the first if the GPU is shared. CPU cores are
+ * divided evenly among the ranks.
+ */
+export function rankEnvironment(
+  { device, worldSize, isGpuShared }: Pick<DistributedOptions, 'device' | 'worldSize' | 'isGpuShared'>,
+  rank: number,
+  env: NodeJS.ProcessEnv,
+  cores: number,
+): NodeJS.ProcessEnv {
+  const threads = env['HAYATE_NATIVE_THREADS'] ?? String(Math.max(1, Math.floor(cores / worldSize)));
+  return {
+    ...env,
+    HAYATE_NATIVE_THREADS: threads,
+    ...(device === 'gpu' && { CUDA_VISIBLE_DEVICES: gpuOf(isGpuShared ? 0 : rank, env) ?? '' }),
+  };
+}
+
+const communication = {
+  order: 'Priority',
+  algorithm: 'Auto',
+  transport: 'Auto',
+  port: 29_600,
+  timeoutSeconds,
+} as const;
+
+/** A worker configuration. Only the fields that the compute thread reads are meaningful. */
+function configOf(options: DistributedOptions, rank: number): WorkerConfig {
+  const { source, parameters, batchSize, seed, worldSize, device, precision, steps, warmupSteps } = options;
+  return {
+    job: { uid: 'bench', namespace: 'default', name: 'bench', attempt: 1 },
+    rank,
+    worldSize,
+    processesPerWorker: 1,
+    peers: [],
+    device,
+    training: {
+      program: source,
+      parameters: parameters as WorkerConfig['training']['parameters'],
+      globalBatchSize: worldSize * batchSize,
+      // The last step is untimed because it also applies its own update. Independent processes run extra steps to keep
+      // the hardware loaded until all have finished their timed steps.
+      steps: warmupSteps + steps + 1 + (worldSize === 1 ? warmupSteps : 0),
+      seed,
+      precision: precision === 'tf32' ? 'TF32' : 'Float32',
+    },
+    communication,
+    memory: { recycling: true },
+    checkpoint: { everySteps: 2 ** 31 - 1, keep: 1, directory: 'checkpoints' },
+    startupSeconds: timeoutSeconds,
+  };
+}

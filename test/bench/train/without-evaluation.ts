@@ -1,6 +1,0 @@
-import type { ProgramAndEngine } from '../../../worker/rank/compute/serve.ts';
-
-export function withoutEvaluation({ program: loaded, engine }: ProgramAndEngine): ProgramAndEngine {
-  const { validation: _, ...program } = loaded;
-  return { program, engine };
-}
