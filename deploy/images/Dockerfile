@@ -7,7 +7,7 @@
 # To pin the base, add its digest: --build-arg NODE_IMAGE=node:24.21.0-bookworm-slim@sha256:…
 ARG NODE_IMAGE=docker.io/library/node:24.21.0-bookworm-slim
 
-# The npm packages are platform-independent, so this stage runs on the build platform, without emulation.
+# npm can install packages for any platform, so this stage runs on the build platform, without emulation.
 FROM --platform=$BUILDPLATFORM ${NODE_IMAGE} AS manifests
 WORKDIR /app
 COPY LICENSE package.json package-lock.json .npmrc ./
@@ -22,6 +22,7 @@ FROM manifests AS operator-packages
 RUN sh /install-packages.sh operator
 
 FROM manifests AS worker-packages
+ARG TARGETARCH
 RUN sh /install-packages.sh worker
 
 # TensorFlow and the CUDA libraries (a 3.9 GB download), and the native engine, compiled against them.

@@ -30,6 +30,14 @@ describe('training.epochs @e2e', function () {
     assert.match(await run({ epochs: 4, attempt: 2 }), /from step 19 to 25/);
   });
 
+  it('trains on each sample once if the job resumes with another batch size', async () => {
+    const visits = { program: { module: path.resolve(import.meta.dirname, 'programs/visits.ts') }, worldSize: 1 };
+    await run({ ...visits, globalBatchSize: 2, steps: 5 });
+    const output = await run({ ...visits, globalBatchSize: 7, epochs: 1, attempt: 2 });
+    assert.match(output, /from step 5 to 7/);
+    assert.match(output, /"once":1[,}]/);
+  });
+
   it('is a configuration error if the size of the dataset is unknown', async () => {
     const output = await run({ program: small, worldSize: 1, epochs: 1 }, exitCodes.configuration);
     assert.match(output, /training.epochs needs the size of the dataset/);

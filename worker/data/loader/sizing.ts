@@ -1,4 +1,4 @@
-import { ranksSharingCores } from '../../engine/native/threads.ts';
+import { localRankCount } from '../../engine/native/threads.ts';
 
 type Variables = Record<string, string | undefined>;
 
@@ -13,7 +13,7 @@ export interface LoaderLimits {
 
 /** @param cores `os.availableParallelism()`, which honours CPU affinity and the cgroup's CPU limit */
 export function loaderLimits(env: Readonly<Variables>, cores: number): LoaderLimits {
-  const ranks = ranksSharingCores(env);
+  const ranks = localRankCount(env);
   const fixed = env['HAYATE_LOADER_THREADS'] ?? '';
   const threads = /^\d+$/.test(fixed) ? Number(fixed) : undefined;
   return { ranks, cores: Math.max(1, Math.floor(cores / ranks)), threads };

@@ -6,13 +6,13 @@ import { configVariable } from '@hayate/crds/worker-config.ts';
  * cores. HAYATE_NATIVE_THREADS overrides the number.
  */
 export function opThreads(env: Readonly<Record<string, string | undefined>>, cores: number): number {
-  const wanted = Number(env['HAYATE_NATIVE_THREADS']);
-  if (Number.isInteger(wanted) && wanted > 0) return wanted;
-  return Math.max(1, Math.floor(cores / ranksSharingCores(env)));
+  const requested = Number(env['HAYATE_NATIVE_THREADS']);
+  if (Number.isInteger(requested) && requested > 0) return requested;
+  return Math.max(1, Math.floor(cores / localRankCount(env)));
 }
 
-/** Number of ranks that share the cores, from the worker's configuration. If that cannot be read, others report it. */
-export function ranksSharingCores(env: Readonly<Record<string, string | undefined>>): number {
+/** Number of ranks that share the cores. An invalid configuration is tolerated here and reported elsewhere. */
+export function localRankCount(env: Readonly<Record<string, string | undefined>>): number {
   const isShared = env['HAYATE_HOSTS_FILE'] !== undefined;
   try {
     const { worldSize, processesPerWorker = 1 } = JSON.parse(env[configVariable] ?? '') as Record<string, unknown>;

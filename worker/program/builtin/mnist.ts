@@ -45,19 +45,21 @@ export default defineTraining({
   },
 });
 
-function* trainingBatches({ rank, worldSize, batchSize, seed, startStep }: DataContext<unknown>): Generator<Batch> {
+function* trainingBatches({ rank, worldSize, batchSize, seed, startStep, startSample }: DataContext<unknown>): Generator<Batch> {
   const digits = allDigits();
   const training = permutation(digits.count, 0).subarray(validationSize);
   const globalBatch = batchSize * worldSize;
   const stepsPerEpoch = Math.floor(training.length / globalBatch);
   if (stepsPerEpoch === 0) throw new Error(`globalBatchSize exceeds the ${training.length} training digits; lower it`);
-  let order = new Uint32Array();
-  for (let step = startStep; ; step++) {
-    const offset = step % stepsPerEpoch;
-    if (offset === 0 || order.length === 0)
-      order = permutation(training.length, seed, Math.floor(step / stepsPerEpoch));
-    const first = offset * globalBatch + rank * batchSize;
-    const chosen = Array.from(order.subarray(first, first + batchSize), (index) => training[index] as number);
+  const epochSamples = stepsPerEpoch * globalBatch;
+  let shuffled = { epoch: -1, order: new Uint32Array() };
+  const digitAt = (position: number) => {
+    const epoch = Math.floor(position / epochSamples);
+    if (epoch !== shuffled.epoch) shuffled = { epoch, order: permutation(training.length, seed, epoch) };
+    return training[shuffled.order[position % epochSamples] as number] as number;
+  };
+  for (let step = startStep, first = startSample + rank * batchSize; ; step++, first += globalBatch) {
+    const chosen = Array.from({ length: batchSize }, (_, i) => digitAt(first + i));
     yield pick(digits, chosen, (i) => shiftOf(generator(seed, step, rank * batchSize + i)));
   }
 }

@@ -1,0 +1,85 @@
+import assert from 'node:assert/strict';
+import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { generator } from '../../engine/random.ts';
+import { SampleError } from '../sample-error.ts';
+import { createScope, withScope } from '../scope.ts';
+import { imageFolder } from './folder.ts';
+import { listImages, pathAt } from './listing.ts';
+import reference from './testing/reference.json' with { type: 'json' };
+import { transforms as T } from './transforms.ts';
+
+const stripes = path.resolve(import.meta.dirname, '../../../crds/examples/stripes/training');
+
+describe('imageFolder', () => {
+  let root: string;
+  beforeEach(() => {
+    root = mkdtempSync(path.join(tmpdir(), 'hayate-images-'));
+  });
+  afterEach(() => rmSync(root, { recursive: true }));
+  const add = (file: string, fixture = 'rgb.jpg') =>
+    cpSync(path.join(import.meta.dirname, 'testing', fixture), path.join(root, file));
+
+  it('reads JPEG and PNG files at the requested size, labeled by directory', async () => {
+    const { numSamples, classes, getItem } = imageFolder(stripes, { transforms: [T.resize([8, 10])] });
+    assert.deepEqual([numSamples, classes], [36, ['diagonal', 'horizontal', 'vertical']]);
+    for (const index of [0, 1, 12, 35]) {
+      const { x, y } = await getItem(index);
+      assert.deepEqual([x.length, y], [8 * 10 * 3, Int32Array.of(Math.floor(index / 12))]);
+      assert.ok(new Set(x).size > 3);
+    }
+  });
+
+  it('finds the files and labels of torchvision, survives link cycles, and summarizes ignored files once', () => {
+    for (const file of reference.files) add(file);
+    symlinkSync('b/a', path.join(root, 'link'));
+    symlinkSync('..', path.join(root, 'b/cycle'));
+    const warnings: string[] = [];
+    const scope = createScope(0, (message) => warnings.push(message));
+    for (const _ of [1, 2]) assert.deepEqual(withScope(scope, () => imageFolder(root)).classes, reference.classes);
+    const listing = listImages(root, reference.classes);
+    assert.deepEqual(Array.from(listing.labels, (label, at) => `${label} ${pathAt(listing, at)}`), reference.samples);
+    assert.deepEqual(warnings, [`${root}: ignored 2 entries that are not images of a class, such as top.png, b/notes.txt`]);
+  });
+
+  it('labels later folders with the classes of the first', async () => {
+    for (const file of ['train/a', 'train/b', 'test/b', 'other/c']) add(`${file}/1.jpg`);
+    const scope = createScope();
+    const open = (name: string) => withScope(scope, () => imageFolder(path.join(root, name)));
+    open('train');
+    assert.deepEqual((await open('test').getItem(0)).y, Int32Array.of(1));
+    assert.throws(() => open('other'), /classes that the training data lacks: c/);
+  });
+
+  it('reports invalid images and explains the expected directory layout', async () => {
+    mkdirSync(path.join(root, 'cats'));
+    assert.throws(() => imageFolder(root), /needs one subdirectory per class, with image files; it has cats/);
+    writeFileSync(path.join(root, 'cats/text.png'), 'hello');
+    await assert.rejects(imageFolder(root).getItem(0), SampleError);
+    await assert.rejects(imageFolder(root).getItem(0), /cats\/text\.png \(sample 0\): .*unsupported image format/);
+    assert.throws(() => imageFolder(path.join(root, 'dogs')), /dogs cannot be read: .*ENOENT/);
+    mkdirSync(path.join(root, '.stray'));
+    assert.throws(() => imageFolder(root), /has no images in \.stray/);
+    assert.equal(imageFolder(root, { classes: ['cats'] }).numSamples, 1);
+  });
+
+  it('caches up to cacheBytes, and augments cached images like uncached ones', async () => {
+    for (const [at, fixture] of ['exif.jpg', 'alpha.png', 'rgb.jpg'].entries()) add(`a/${at}.jpg`, fixture);
+    const transforms = [T.randomResizedCrop(8), T.randomHorizontalFlip()];
+    const cached = imageFolder(root, { transforms, cacheBytes: 2.5 * 17 * 23 * 3 });
+    const plain = imageFolder(root, { transforms });
+    for (let seed = 0; seed < 12; seed++)
+      assert.deepEqual(await cached.getItem(seed % 3, generator(seed)), await plain.getItem(seed % 3, generator(seed)));
+    rmSync(path.join(root, 'a'), { recursive: true });
+    await cached.getItem(1, generator(0));
+    await assert.rejects(cached.getItem(2, generator(0)), /ENOENT/);
+  });
+
+  it('does not let a program edit the cache', async () => {
+    const { getItem } = imageFolder(stripes, { cacheBytes: 1e6 });
+    const expected = [...(await getItem(0)).x];
+    (await getItem(0)).x.fill(0);
+    assert.deepEqual([...(await getItem(0)).x], expected);
+  });
+});
