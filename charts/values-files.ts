@@ -33,10 +33,11 @@ function describe(node: unknown, schema: Schema, isRoot: boolean): void {
   }
 }
 
-/** Formats a description with one sentence per line. */
+/** Formats a description with each sentence on a new line, wrapped to fit 120 columns when indented. */
 function comment(description: string): string {
   return description
     .split(/(?<=\.) /)
-    .map((sentence) => ` ${sentence}`)
+    .flatMap((sentence) => sentence.match(/\S.{0,109}(?= |$)|\S+/g) ?? [])
+    .map((line) => ` ${line}`)
     .join('\n');
 }

@@ -5,7 +5,7 @@ import { type Pod, podResource, type Service, serviceResource } from './kube/cor
 import { ApiError, isConflict } from './kube/errors.ts';
 import { EventRecorder } from './kube/events.ts';
 import { controllerOf, type KubeObject, keyOf, type Resource } from './kube/object.ts';
-import { Reflector } from './kube/reflector.ts';
+import { Reflector, type ReflectorOptions } from './kube/reflector.ts';
 import { type Reconcile, Runner } from './kube/runner.ts';
 import type { OperatorMetrics } from './metrics.ts';
 import { describeApiError } from './preflight.ts';
@@ -160,7 +160,7 @@ function jobKeyOf(object: KubeObject): string | undefined {
   return owner?.kind === 'TrainingJob' ? `${object.metadata.namespace ?? ''}/${owner.name}` : undefined;
 }
 
-function reflectorOptions(options: ControllerOptions, resource: Resource) {
+function reflectorOptions(options: ControllerOptions, resource: Resource): ReflectorOptions<KubeObject> {
   const { client, namespace, clock, random, log, metrics, problems } = options;
   const source = `watching ${resource.plural}`;
   let failures = 0;
@@ -170,8 +170,8 @@ function reflectorOptions(options: ControllerOptions, resource: Resource) {
     clock,
     random,
     resource,
-    onRound: (kind: 'list' | 'watch' | 'gone') => metrics.round(resource.plural, kind),
-    onAnswer: () => {
+    onRound: (kind) => metrics.round(resource.plural, kind),
+    onResponse: () => {
       failures = 0;
       problems.set(source, undefined);
     },

@@ -39,9 +39,9 @@ describe('startOperator', () => {
     });
   };
 
-  const start = async () => {
+  const start = async (log = pino({ level: 'silent' })) => {
     const kubeconfig = await api.listen();
-    operator = await startOperator({ kubeconfig, workerImage: 'w:1', log: pino({ level: 'silent' }) });
+    operator = await startOperator({ kubeconfig, workerImage: 'w:1', log });
     api.put(jobPath, {
       apiVersion: 'hayate.dev/v1alpha1',
       kind: 'TrainingJob',
@@ -67,6 +67,18 @@ describe('startOperator', () => {
     const events = () => api.find('/events/').map((event) => (event as { reason?: string }).reason);
     await until('its event', () => events().length === 3);
     assert.deepEqual(events(), ['Started', 'Running', 'Succeeded']);
+  });
+
+  it('clears a watch problem once the API server responds again', async () => {
+    api.fault = ({ url }, response) => {
+      if (!url.pathname.endsWith('/services') || !url.searchParams.has('watch')) return false;
+      api.fault = undefined;
+      response.writeHead(403).end();
+      return true;
+    };
+    const resolved = Promise.withResolvers<string>();
+    await start(pino({}, { write: (line) => line.includes('resolved: ') && resolved.resolve(line) }));
+    assert.match(await resolved.promise, /"source":"watching services"/);
   });
 
   it('records the final progress of a pod that is deleted right after it exits', async () => {

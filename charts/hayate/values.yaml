@@ -11,13 +11,15 @@ images:
   # Pull policy of the operator image.
   pullPolicy: IfNotPresent
   # Names of Secrets in the release's namespace for pulling the operator's image.
-  # For workers, set imagePullSecrets in the job's workers.template or in the service account of the job's namespace.
+  # For workers, set imagePullSecrets in the job's workers.template or in the service account of the job's
+  # namespace.
   pullSecrets: []
 
 # What to install.
-# cluster: the CRD and an operator that watches all namespaces; requires a cluster administrator. namespace: only an
-# operator for the release namespace; requires no permissions outside it, but the CRD must already be installed. crd:
-# only the TrainingJob CRD and its RBAC roles; requires a cluster administrator.
+# cluster: the CRD and an operator that watches all namespaces; requires a cluster administrator.
+# namespace: only an operator for the release namespace; requires no permissions outside it, but the CRD must
+# already be installed.
+# crd: only the TrainingJob CRD and its RBAC roles; requires a cluster administrator.
 scope: cluster
 
 crds:

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { globSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import cluster from '../cluster/mocha.json' with { type: 'json' };
 import { tiers } from './tiers.ts';
 

@@ -11,6 +11,7 @@
 #include "gpu/kernels/update_batches.h"
 #include "host/kernels.h"
 #include "host/optimizer.h"
+#include "aligned_floats.h"
 #include "emulated_kernels.h"
 
 namespace hayate::cuda {
@@ -44,27 +45,6 @@ namespace {
 
 using hayate::GpuKernels;
 using hayate::Window;
-
-// Memory that begins at a multiple of 64 bytes, as on a GPU.
-struct Floats {
-  explicit Floats(int64_t count, float value = 0) : size(count) {
-    data = static_cast<float*>(std::aligned_alloc(64, (count * 4 + 64) / 64 * 64));
-    std::fill(data, data + count, value);
-  }
-  Floats(const Floats& other) : Floats(other.size) { std::copy(other.data, other.data + size, data); }
-  ~Floats() { std::free(data); }
-  float& operator[](int64_t at) const { return data[at]; }
-  int64_t size;
-  float* data;
-};
-
-std::mt19937 random_numbers(7);
-Floats Random(int64_t count, float low = -1, float high = 1) {
-  Floats made(count);
-  std::uniform_real_distribution<float> number(low, high);
-  for (int64_t at = 0; at < count; at++) made[at] = number(random_numbers);
-  return made;
-}
 
 std::map<std::string, double> worst;
 template <typename Found, typename Expected>
