@@ -5,6 +5,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   allreduce: () => import('./allreduce/allreduce.ts'),
   compare: () => import('./compare.ts'),
   data: () => import('./data/main.ts'),
+  shards: () => import('./data/shards.ts'),
   memory: () => import('./memory.ts'),
   step: () => import('./step/main.ts'),
   'stock-setup': () => import('./stock-tensorflow/setup.ts'),

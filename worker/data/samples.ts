@@ -29,7 +29,7 @@ export function datasetSize(data: Dataset): number | undefined {
 type Shard = Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize'>;
 type ShuffledShard = Shard & Pick<DataContext<unknown>, 'seed' | 'startSample'>;
 
-interface BatchIndices {
+export interface BatchIndices {
   /** Position of the batch in the global sample stream. */
   first: number;
   indices: number[];
@@ -65,10 +65,11 @@ export function* sequentialIndices(numSamples: number, { rank, worldSize, batchS
 export async function* batchesOfSamples(
   data: ArrayDataset | IndexedDataset,
   shard: ShuffledShard,
+  order: Iterable<BatchIndices> = shuffledIndices(data.numSamples, shard),
 ): AsyncGenerator<Batch, void, undefined> {
   checkLengths(data);
   const { skip } = dataScope();
-  for (const { first, indices } of shuffledIndices(data.numSamples, shard)) {
+  for (const { first, indices } of order) {
     if ('getItem' in data) {
       const load = (index: number, at: number) =>
         loadSample(data, index, { seed: shard.seed, position: first + at, skip, replace: true });

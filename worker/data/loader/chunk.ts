@@ -4,6 +4,8 @@ import type { PreparedBatch } from '../queue.ts';
 import { emptyFeeds, firstSamples, specsForBatchSize } from '../rows.ts';
 import type { SkippedSample } from '../sample-error.ts';
 import { loadSample } from '../samples.ts';
+import type { RawSample } from '../shards/block-reader.ts';
+import { ShardedDataset } from '../shards/sharded-dataset.ts';
 
 export type DataPart = 'data' | 'validation.data';
 
@@ -15,17 +17,22 @@ export interface Chunk {
   seed: number;
   /** Position of the first sample in the global stream. */
   first: number;
+  /** Distance between the samples in the global stream. Default: 1. */
+  stride?: number;
+  /** The samples of a sharded dataset, as the data thread read them. */
+  raw?: readonly RawSample[];
 }
 
 /** Loads and checks the samples. A corrupt one is replaced in training, and omitted in validation. */
 export async function loadChunk(
   dataset: IndexedDataset,
-  { part, specs, indices, seed, first }: Chunk,
+  { part, specs, indices, seed, first, stride = 1, raw = [] }: Chunk,
   skip: (sample: SkippedSample) => void,
 ): Promise<PreparedBatch> {
   const replace = part === 'data';
+  const source = dataset instanceof ShardedDataset ? dataset.preloaded(indices, raw) : dataset;
   const items = await Promise.all(
-    indices.map((index, at) => loadSample(dataset, index, { seed, position: first + at, skip, replace })),
+    indices.map((index, at) => loadSample(source, index, { seed, position: first + at * stride, skip, replace })),
   );
   const single = specsForBatchSize(specs, 1);
   const feeds = emptyFeeds(specs, indices.length);

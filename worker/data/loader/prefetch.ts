@@ -1,6 +1,7 @@
 import type { IndexedDataset } from '../../program/define.ts';
 import type { PreparedBatch } from '../queue.ts';
 import { emptyFeeds, firstSamples, perSample } from '../rows.ts';
+import type { ShardedBatch } from '../shards/sharded-dataset.ts';
 import type { Chunk } from './chunk.ts';
 import type { LoaderPool } from './pool.ts';
 
@@ -16,7 +17,7 @@ export async function* prefetchBatches(
   pool: LoaderPool,
   dataset: IndexedDataset,
   { batchSize, ...common }: Pick<Chunk, 'part' | 'specs' | 'seed'> & { batchSize: number },
-  batches: Iterable<Pick<Chunk, 'first' | 'indices'>>,
+  batches: Iterable<Pick<Chunk, 'first' | 'indices'> & Partial<ShardedBatch>>,
 ): AsyncGenerator<PreparedBatch, void, undefined> {
   const feeds = emptyFeeds(common.specs, batchSize);
   const sizes = common.specs.map(perSample);
@@ -25,10 +26,11 @@ export async function* prefetchBatches(
   const depth = Math.max(Math.ceil(batchSize / chunkSamples), chunksPerCore * pool.cores);
 
   function* submit() {
-    for (const { first, indices } of batches) {
+    for (const { first, indices, stride = 1, raw = [] } of batches) {
       for (let at = 0; at < indices.length; at += chunkSamples) {
-        const chunk = { ...common, first: first + at, indices: indices.slice(at, at + chunkSamples) };
-        const loading = pool.load(dataset, chunk);
+        const chunk = { ...common, first: first + at * stride, stride, indices: indices.slice(at, at + chunkSamples) };
+        const reading = Promise.all(raw.slice(at, at + chunkSamples));
+        const loading = reading.then((read) => pool.load(dataset, { ...chunk, raw: read }));
         loading.catch(() => {}); // awaited when its turn comes
         yield { loading, endsBatch: at + chunkSamples >= indices.length };
       }

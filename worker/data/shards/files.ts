@@ -1,0 +1,121 @@
+import { createReadStream, globSync, statSync } from 'node:fs';
+import path from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { adviceOnPath, ProgramError, textOf } from '../../program/program-error.ts';
+import { dataScope, sharedAcrossThreads } from '../scope.ts';
+import { HttpFile } from './http.ts';
+
+/** Paths, globs, directories or HTTP(S) URLs, with optional ranges such as `train-{000..127}.tar`. */
+export type DataFiles = string | URL | readonly (string | URL)[];
+
+export interface FileOptions {
+  /** Sent with every HTTP request for the data files, for example `authorization`. */
+  headers?: Readonly<Record<string, string>>;
+}
+
+/** A local or remote file. IO errors are ProgramErrors, so they are never mistaken for corrupt samples. */
+export interface DataFile {
+  readonly name: string;
+  size(): Promise<number>;
+  /** The bytes from `start` to `end` (exclusive), or to the end of the file. */
+  stream(start?: number, end?: number): AsyncIterable<Uint8Array>;
+}
+
+export const isRemote = (location: string | URL): boolean => /^https?:\/\//i.test(String(location));
+
+const locationOf = (file: string | URL) => (String(file).startsWith('file:') ? fileURLToPath(file) : String(file));
+
+export function openFile(file: string | URL, { headers }: FileOptions = {}): DataFile {
+  if (isRemote(file)) return new HttpFile(new URL(file), { headers, warn: dataScope().warn });
+  const name = locationOf(file);
+  const unreadable = (cause: unknown) =>
+    new ProgramError('badBatch', `cannot read ${name}: ${textOf(cause)}${adviceOnPath(cause)}`, { cause });
+  const size = async () => {
+    try {
+      const stats = statSync(name);
+      // Opening a FIFO would block.
+      if (!stats.isFile()) throw new Error('it is not a regular file');
+      return stats.size;
+    } catch (error) {
+      throw unreadable(error);
+    }
+  };
+  async function* stream(start = 0, end = Infinity): AsyncGenerator<Uint8Array> {
+    const last = Math.min(end, await size()) - 1;
+    try {
+      if (start <= last) yield* createReadStream(name, { start, end: last, highWaterMark: 1 << 20 });
+    } catch (error) {
+      throw unreadable(error);
+    }
+  }
+  return { name, size, stream };
+}
+
+/** @param extensions selects the files of a directory */
+export function openFiles(files: DataFiles, extensions: RegExp, options: FileOptions): DataFile[] {
+  const patterns = [files].flat().map(locationOf);
+  if (patterns.length === 0) throw new ProgramError('badBatch', 'the list of data files is empty');
+  const locations = sharedAcrossThreads(JSON.stringify(['files', patterns, extensions.source]), () =>
+    patterns.flatMap(expandRanges).flatMap((each) => (isRemote(each) ? each : matches(each, extensions))),
+  );
+  return locations.map((location) => openFile(location, options));
+}
+
+const maxFiles = 1_000_000;
+
+function expandRanges(pattern: string): string[] {
+  // URL objects percent-encode braces.
+  const [, before, from, to, after = ''] = /^(.*?)(?:\{|%7B)(\d+)\.\.(\d+)(?:\}|%7D)(.*)$/.exec(pattern) ?? [];
+  if (from === undefined) return [pattern];
+  const length = Number(to) - Number(from) + 1;
+  const suffixes = expandRanges(after);
+  if (length < 1 || length * suffixes.length > maxFiles)
+    throw new ProgramError('badBatch', `the range {${from}..${to}} must name from 1 to ${maxFiles} files`);
+  const numbers = Array.from({ length }, (_, at) => String(Number(from) + at).padStart(from.length, '0'));
+  return numbers.flatMap((number) => suffixes.map((suffix) => `${before}${number}${suffix}`));
+}
+
+function matches(pattern: string, extensions: RegExp): string[] {
+  const stats = statSync(pattern, { throwIfNoEntry: false });
+  if (stats === undefined ? !/[*?[{]/.test(pattern) : !stats.isDirectory()) return [pattern];
+  const found = stats === undefined ? globSync(pattern) : filesBelow(pattern, extensions);
+  if (found.length === 0) throw new ProgramError('badBatch', `no data files match ${path.resolve(pattern)}`);
+  return found.sort();
+}
+
+function filesBelow(directory: string, extensions: RegExp): string[] {
+  const all = globSync('**', { cwd: directory, withFileTypes: true })
+    .filter((entry) => !entry.isDirectory())
+    .map(({ parentPath, name }) => path.join(parentPath, name));
+  const ignored = all.filter((name) => !extensions.test(name));
+  if (ignored.length > 0)
+    dataScope().warn(`${directory}: ignored ${ignored.length} files of other formats, such as ${ignored[0]}`);
+  return all.filter((name) => extensions.test(name));
+}
+
+/** Throws if the file does not have the whole range. */
+export async function readRange(file: DataFile, start: number, end: number): Promise<Uint8Array<ArrayBuffer>> {
+  const bytes = new Uint8Array(end - start);
+  let filled = 0;
+  for await (const chunk of file.stream(start, end)) {
+    bytes.set(chunk, filled);
+    filled += chunk.length;
+  }
+  if (filled < bytes.length) throw new Error(`the file ends before byte ${end}`);
+  return bytes;
+}
+
+const maxOpenFiles = 8;
+
+/** Like `Promise.all(files.map(read))`, with bounded concurrency. */
+export async function mapFiles<T>(files: readonly DataFile[], read: (file: DataFile) => Promise<T>): Promise<T[]> {
+  const results: T[] = [];
+  for (let at = 0; at < files.length; at += maxOpenFiles)
+    results.push(...(await Promise.all(files.slice(at, at + maxOpenFiles).map(read))));
+  return results;
+}
+
+export function emptyDataset(files: readonly DataFile[]): ProgramError {
+  const others = files.length > 1 ? ` or the ${files.length - 1} other files` : '';
+  return new ProgramError('badBatch', `the dataset is empty: there are no samples in ${files[0]?.name}${others}`);
+}

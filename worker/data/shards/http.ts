@@ -1,0 +1,111 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { NetworkError } from '../../errors/network-error.ts';
+import { ProgramError, textOf } from '../../program/program-error.ts';
+
+export interface RetryPolicy {
+  /** Consecutive requests without progress. */
+  attempts: number;
+  /** Delay before the first retry; it doubles with each one. */
+  backoffMs: number;
+  /** Longest wait for the response headers or for the next bytes. */
+  timeoutMs: number;
+}
+
+const defaultRetry: RetryPolicy = { attempts: 8, backoffMs: 250, timeoutMs: 15_000 };
+const maxRetryAfterMs = 30_000;
+
+interface HttpOptions {
+  headers?: Readonly<Record<string, string>> | undefined;
+  warn: (message: string) => void;
+  retry?: RetryPolicy;
+}
+
+/** A file that is read with range requests (RFC 9110, section 14). */
+export class HttpFile {
+  /** Omits the query, which may hold a signature. */
+  readonly name: string;
+  readonly #url: URL;
+  readonly #options: HttpOptions;
+  #sizeBytes: number | undefined;
+
+  constructor(url: URL, options: HttpOptions) {
+    this.name = url.origin + url.pathname;
+    this.#url = url;
+    this.#options = options;
+    if (url.username || url.password) throw this.#invalid('pass credentials in headers, not in the URL');
+  }
+
+  async size(): Promise<number> {
+    // Not HEAD, because a presigned URL is valid for one method only.
+    if (this.#sizeBytes === undefined) await Array.fromAsync(this.stream(0, 1));
+    if (this.#sizeBytes === undefined) throw this.#invalid('the server sends neither Content-Range nor Content-Length');
+    return this.#sizeBytes;
+  }
+
+  /** After a network error, continues at the first byte that was not received. */
+  async *stream(start = 0, end = Infinity): AsyncGenerator<Uint8Array> {
+    const { attempts, backoffMs, timeoutMs } = this.#options.retry ?? defaultRetry;
+    let offset = start;
+    let failures = 0;
+    while (offset < Math.min(end, this.#sizeBytes ?? Infinity)) {
+      const abort = new AbortController();
+      const timed = <T>(pending: Promise<T>) => {
+        const timer = setTimeout(() => abort.abort(new Error(`timed out after ${timeoutMs} ms`)), timeoutMs);
+        return pending.finally(() => clearTimeout(timer));
+      };
+      let retryAfterMs = 0;
+      try {
+        const headers = { ...this.#options.headers, range: `bytes=${offset}-${end === Infinity ? '' : end - 1}` };
+        const response = await timed(fetch(this.#url, { headers, signal: abort.signal }));
+        retryAfterMs = Math.min(maxRetryAfterMs, 1000 * Number(response.headers.get('retry-after')) || 0);
+        let position = this.#accept(response, offset);
+        if (response.status === 416 || response.body === null) return;
+        const reader: ReadableStreamDefaultReader<Uint8Array> = response.body.getReader();
+        // Reading a range to its end keeps the connection reusable.
+        while (position <= end) {
+          const { done, value } = await timed(reader.read());
+          if (done) break;
+          const wanted = value.subarray(offset - position, end - position);
+          position += value.length;
+          offset += wanted.length;
+          if (wanted.length === 0) continue;
+          failures = 0;
+          yield wanted;
+        }
+        if (offset >= Math.min(end, this.#sizeBytes ?? 0)) return;
+        throw new Error('the response ended early');
+      } catch (error) {
+        if (error instanceof ProgramError) throw error;
+        const reason = textOf((error as Error).cause ?? error);
+        if (++failures >= attempts)
+          throw new NetworkError(`cannot read ${this.name} (byte ${offset}) in ${attempts} attempts: ${reason}`, error);
+        this.#options.warn(`retrying requests to ${this.#url.origin}: ${reason}`);
+      } finally {
+        abort.abort();
+      }
+      // Jitter keeps the ranks from retrying in lockstep.
+      await sleep(Math.max(retryAfterMs, backoffMs * 2 ** (failures - 1) * (0.75 + Math.random() / 2)));
+    }
+  }
+
+  /** Returns the file offset of the response body. Only a ProgramError is permanent. */
+  #accept({ status, headers }: Response, offset: number): number {
+    if (status === 408 || status === 429 || status >= 500) throw new Error(`HTTP ${status}`);
+    if (![200, 206, 416].includes(status)) throw this.#invalid(`HTTP ${status}; check the URL and headers`);
+    const [, first = 0, total] = /^bytes (?:(\d+)-\d+|\*)\/(\d+)?/.exec(headers.get('content-range') ?? '') ?? [];
+    const length = headers.has('content-encoding') ? undefined : (headers.get('content-length') ?? undefined);
+    const size = status === 200 ? length : total;
+    if (size !== undefined) {
+      this.#sizeBytes ??= Number(size);
+      if (this.#sizeBytes !== Number(size)) throw this.#invalid('it changed while it was being read');
+    }
+    if (status === 206 && Number(first) !== offset) throw this.#invalid('the server sent the wrong range');
+    if (status === 200 && offset > 0)
+      this.#options.warn(`${this.#url.origin} ignores range requests, so every read starts at the beginning of a file`);
+    return Number(first);
+  }
+
+  #invalid(problem: string): ProgramError {
+    return new ProgramError('badBatch', `cannot read ${this.name}: ${problem}`);
+  }
+}

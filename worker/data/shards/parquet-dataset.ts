@@ -1,0 +1,41 @@
+import type { IndexedDataset } from '../../program/define.ts';
+import { rejectUnknownKeys } from '../samples.ts';
+import { sharedAcrossThreads } from '../scope.ts';
+import { type DataFiles, emptyDataset, type FileOptions, mapFiles, openFiles } from './files.ts';
+import { checkMap, type MapFunction, ShardedDataset } from './sharded-dataset.ts';
+
+export interface ParquetDatasetOptions<Row> extends FileOptions {
+  /** Gets a row by column name. Binary values are a Uint8Array; int64 is a number, or a bigint beyond 2^53. */
+  map: MapFunction<Row>;
+  /** The columns to read. Default: all. */
+  columns?: readonly string[];
+}
+
+/**
+ * Streams Parquet files, like Hugging Face's `load_dataset('parquet', streaming=True).map(…)` for PyTorch. Hayate
+ * shuffles them every epoch, and each rank reads only its share of the row groups. Rejects if a file or a column is
+ * missing, a row group exceeds 512 MiB, or there are no rows.
+ * @example
+ * const data = () =>
+ *   parquetDataset('/data/train-*.parquet', {
+ *     map: (row: { input: number[]; label: number }) => ({
+ *       x: Float32Array.from(row.input),
+ *       y: Int32Array.of(row.label),
+ *     }),
+ *   });
+ */
+export async function parquetDataset<Row = Record<string, unknown>>(
+  dataFiles: DataFiles,
+  options: ParquetDatasetOptions<Row>,
+): Promise<IndexedDataset> {
+  checkMap('parquetDataset', options);
+  rejectUnknownKeys('the second argument of parquetDataset', options, ['map', 'columns', 'headers']);
+  const files = openFiles(dataFiles, /\.parquet$/, options);
+  const { readFooter, rowGroups } = await import('./row-groups.ts');
+  const footers = await sharedAcrossThreads(JSON.stringify(['parquetDataset', dataFiles, options.columns]), () =>
+    mapFiles(files, (file) => readFooter(file, options.columns)),
+  );
+  const blocks = files.flatMap((file, at) => [...rowGroups(file, footers[at])]);
+  if (blocks.length === 0) throw emptyDataset(files);
+  return new ShardedDataset(blocks, options.map);
+}

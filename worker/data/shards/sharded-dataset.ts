@@ -1,0 +1,95 @@
+import type { Batch, IndexedDataset } from '../../program/define.ts';
+import { ProgramError } from '../../program/program-error.ts';
+import { SampleError } from '../sample-error.ts';
+import type { BatchIndices } from '../samples.ts';
+import type { DataShard } from '../source.ts';
+import { type Block, BlockReader, type RawSample } from './block-reader.ts';
+import { BlockLayout, type SampleAddress, trainingOrder, validationOrder } from './order.ts';
+
+/** Converts a stored sample to a batch of one. If it throws, the sample is corrupt. `random` is that of `getItem`. */
+export type MapFunction<T> = (sample: T, random: () => number) => Batch | Promise<Batch>;
+
+export function checkMap(caller: string, options: { map?: unknown } | undefined): void {
+  if (typeof options?.map !== 'function')
+    throw new ProgramError('badBatch', `${caller} needs the option map: (sample) => ({ x, y })`);
+}
+
+export interface ShardedBatch extends BatchIndices {
+  /** Distance between the batch's samples in the global stream. */
+  stride: number;
+  raw: Promise<RawSample>[];
+}
+
+/**
+ * A dataset that is stored in blocks. `getItem` reads a whole block, so the loader uses it only for the first batch and
+ * to replace corrupt samples. Otherwise the data thread reads in block order, and the loader pool runs `map`.
+ */
+export class ShardedDataset implements IndexedDataset {
+  readonly numSamples: number;
+  readonly #blocks: readonly Block[];
+  readonly #layout: BlockLayout;
+  readonly #map: MapFunction<never>;
+  readonly #randomAccess: BlockReader;
+
+  constructor(blocks: readonly Block[], map: MapFunction<never>) {
+    this.#blocks = blocks;
+    this.#layout = new BlockLayout(blocks.map(({ numSamples }) => numSamples));
+    this.#map = map;
+    this.#randomAccess = new BlockReader(blocks);
+    this.numSamples = this.#layout.numSamples;
+  }
+
+  readonly getItem = async (index: number, random: () => number): Promise<Batch> => {
+    const address = { ...this.#layout.locate(index), stream: 0, nextBlock: undefined };
+    return this.#decode(await this.#randomAccess.read(address), random);
+  };
+
+  /** The same dataset, with the samples at `indices` already read. */
+  preloaded(indices: readonly number[], raw: readonly RawSample[]): IndexedDataset {
+    const getItem: IndexedDataset['getItem'] = (index, random) => {
+      const sample = raw[indices.indexOf(index)];
+      return sample === undefined ? this.getItem(index, random) : this.#decode(sample, random);
+    };
+    return { numSamples: this.numSamples, getItem };
+  }
+
+  /** A batch that is cheap to read, from which to infer shapes. */
+  exampleBatch(batchSize: number): BatchIndices {
+    return { first: 0, indices: Array.from({ length: batchSize }, (_, at) => at % this.numSamples) };
+  }
+
+  *trainingBatches(shard: DataShard & { startSample: number }): Generator<ShardedBatch> {
+    let first = shard.startSample + shard.rank;
+    for (const batch of this.#read(trainingOrder(this.#layout, shard), shard.batchSize)) {
+      yield { ...batch, first, stride: shard.worldSize };
+      first += shard.batchSize * shard.worldSize;
+    }
+  }
+
+  *validationBatches(shard: DataShard): Generator<ShardedBatch> {
+    for (const batch of this.#read(validationOrder(this.#layout, shard), shard.batchSize))
+      yield { ...batch, first: batch.indices[0] as number, stride: 1 };
+  }
+
+  *#read(order: Iterable<SampleAddress>, batchSize: number): Generator<Pick<ShardedBatch, 'indices' | 'raw'>> {
+    const reader = new BlockReader(this.#blocks);
+    const indices: number[] = [];
+    const raw: Promise<RawSample>[] = [];
+    for (const address of order) {
+      const reading = reader.read(address);
+      reading.catch(() => {}); // awaited with its chunk
+      indices.push(this.#layout.start(address.block) + address.offset);
+      if (raw.push(reading) === batchSize) yield { indices: indices.splice(0), raw: raw.splice(0) };
+    }
+    if (raw.length > 0) yield { indices, raw };
+  }
+
+  async #decode(sample: RawSample, random: () => number): Promise<Batch> {
+    if ('error' in sample) throw new SampleError(sample.file, sample.position, sample.error);
+    try {
+      return await this.#map(sample.value as never, random);
+    } catch (error) {
+      throw error instanceof ProgramError ? error : new SampleError(sample.file, sample.position, error);
+    }
+  }
+}

@@ -1,0 +1,91 @@
+import { randomUUID } from 'node:crypto';
+import { existsSync, renameSync, writeFileSync } from 'node:fs';
+import { json } from 'node:stream/consumers';
+import { z } from 'zod';
+import { ProgramError, textOf } from '../../program/program-error.ts';
+import { dataScope } from '../scope.ts';
+import { type DataFile, type FileOptions, isRemote, mapFiles, openFile } from './files.ts';
+import { tarSamples } from './tar.ts';
+
+const count = z.int().nonnegative();
+const shardIndex = z.object({
+  /** Without the directory, so that the dataset can be moved. */
+  name: z.string(),
+  sizeBytes: count,
+  /** Start offset, end offset and number of samples. */
+  blocks: z.array(z.tuple([count, count, count])),
+  corrupt: z.array(z.object({ position: z.string(), reason: z.string() })),
+  ignored: z.object({ count, example: z.string() }),
+});
+export type ShardIndex = z.infer<typeof shardIndex>;
+
+const maxBlockBytes = 4 << 20;
+/** Lets the ranks divide small datasets, too. */
+const minBlocksPerShard = 16;
+const maxSampleBytes = 256 << 20;
+
+const baseName = ({ name }: DataFile) => name.slice(name.lastIndexOf('/') + 1);
+
+/** Reads the index at `location`. If there is none, scans the shards and saves it there. */
+export async function loadIndex(
+  shards: readonly DataFile[],
+  location: string | URL | undefined,
+  options: FileOptions,
+): Promise<ShardIndex[]> {
+  const { warn } = dataScope();
+  if (location === undefined) {
+    warn(`every rank scans all shards (${shards[0]?.name}, …) at every start; set the index option to avoid this`);
+    return mapFiles(shards, scan);
+  }
+  const file = openFile(location, options);
+  if (isRemote(location) || existsSync(file.name)) return readIndex(file, shards);
+  const index = await mapFiles(shards, scan);
+  try {
+    // Several ranks may write at once.
+    const temporary = `${file.name}.${randomUUID()}`;
+    writeFileSync(temporary, JSON.stringify(index));
+    renameSync(temporary, file.name);
+  } catch (error) {
+    warn(`cannot save the index ${file.name}, so the next start scans the shards again: ${textOf(error)}`);
+  }
+  return index;
+}
+
+async function readIndex(file: DataFile, shards: readonly DataFile[]): Promise<ShardIndex[]> {
+  const document = await json(file.stream()).catch((error: unknown) => {
+    if (error instanceof ProgramError) throw error;
+  });
+  const index = z.array(shardIndex).safeParse(document).data;
+  if (index?.length === shards.length && shards.every((shard, at) => baseName(shard) === index[at]?.name)) return index;
+  throw new ProgramError('badBatch', `${file.name} is not an index of these shards; delete it or choose another path`);
+}
+
+async function scan(file: DataFile): Promise<ShardIndex> {
+  if (/\.(t?gz|zst|xz|bz2)$/.test(file.name))
+    throw new ProgramError('badBatch', `${file.name} is compressed and cannot be read in ranges; decompress it`);
+  const sizeBytes = await file.size();
+  const blockBytes = Math.min(maxBlockBytes, sizeBytes / minBlocksPerShard);
+  const index: ShardIndex = { name: baseName(file), sizeBytes, blocks: [], corrupt: [], ignored: { count: 0, example: '' } };
+  const ignore = (example: string) => {
+    index.ignored = { count: index.ignored.count + 1, example };
+  };
+  let scanned = 0;
+  try {
+    if (sizeBytes === 0) throw new Error('the file is empty');
+    for await (const { key, start, end } of tarSamples(file.stream(), ignore)) {
+      // tar-stream accepts an archive that was cut between two entries.
+      if (end === sizeBytes) throw new Error('the end-of-archive marker is missing');
+      scanned = end;
+      const last = index.blocks.at(-1);
+      if (end - start > maxSampleBytes)
+        index.corrupt.push({ position: `${key} at byte ${start}`, reason: `it exceeds ${maxSampleBytes >> 20} MiB` });
+      else if (last !== undefined && end - last[0] <= blockBytes) [last[1], last[2]] = [end, last[2] + 1];
+      else index.blocks.push([start, end, 1]);
+    }
+  } catch (error) {
+    if (error instanceof ProgramError) throw error;
+    const reason = `the shard is truncated or corrupt, and its last ${sizeBytes - scanned} bytes are unreadable`;
+    index.corrupt.push({ position: `byte ${scanned}`, reason: `${reason}: ${textOf(error)}` });
+  }
+  return index;
+}

@@ -1,0 +1,49 @@
+import { pipeline } from 'node:stream/promises';
+import type { DataFile } from './files.ts';
+
+/** Consecutive tar entries whose paths are equal up to the first dot of the file name. */
+export interface TarSample {
+  key: string;
+  /** Offsets in the tar file, including headers and padding. */
+  start: number;
+  end: number;
+  /** Offsets of each entry's contents, by extension. */
+  fields: Map<string, readonly [start: number, end: number]>;
+}
+
+const recordBytes = 512;
+
+/**
+ * Locates the samples in `bytes`, without keeping their contents. If the archive is corrupt, the sample in progress may
+ * be incomplete and is not yielded.
+ */
+export async function* tarSamples(
+  bytes: ReturnType<DataFile['stream']> | Iterable<Uint8Array>,
+  ignore: (name: string) => void = () => {},
+): AsyncGenerator<TarSample> {
+  const { extract } = await import('tar-stream');
+  const entries = extract();
+  const feeding = pipeline(bytes, entries as unknown as NodeJS.WritableStream);
+  feeding.catch(() => {}); // also fails the loop
+  let sample: TarSample | undefined;
+  let end = 0;
+  for await (const entry of entries) {
+    entry.resume();
+    const { name, type, size } = entry.header;
+    const [start, contents] = [end, entry.offset + recordBytes];
+    end = contents + (type === 'directory' ? 0 : Math.ceil(size / recordBytes) * recordBytes);
+    const [, key, extension] = /^((?:.*\/)?[^./]+)\.([^/]+)$/.exec(name) ?? [];
+    if (type !== 'file' || key === undefined || extension === undefined) {
+      if (type !== 'directory') ignore(name);
+      continue;
+    }
+    if (sample?.key !== key) {
+      if (sample !== undefined) yield sample;
+      sample = { key, start, end, fields: new Map() };
+    }
+    sample.end = end;
+    sample.fields.set(extension.toLowerCase(), [contents, contents + size]);
+  }
+  await feeding;
+  if (sample !== undefined) yield sample;
+}

@@ -1,0 +1,113 @@
+import type { IndexedDataset } from '../../program/define.ts';
+import { ProgramError } from '../../program/program-error.ts';
+import { SampleError } from '../sample-error.ts';
+import { rejectUnknownKeys } from '../samples.ts';
+import { dataScope, sharedAcrossThreads } from '../scope.ts';
+import type { Block, LoadedBlock } from './block-reader.ts';
+import { type DataFile, type DataFiles, emptyDataset, type FileOptions, openFiles, readRange } from './files.ts';
+import { checkMap, type MapFunction, ShardedDataset } from './sharded-dataset.ts';
+import { type TarSample, tarSamples } from './tar.ts';
+import type { ShardIndex } from './tar-index.ts';
+
+/** The files of one sample by extension. Reading a missing `cls` throws; other missing files are undefined. */
+export interface WebDatasetSample {
+  __key__: string;
+  cls: number;
+  txt: string;
+  json: unknown;
+  jpg: Uint8Array;
+  png: Uint8Array;
+  [extension: string]: unknown;
+}
+
+export interface WebDatasetOptions<Sample> extends FileOptions {
+  /** Gets a sample's files by extension: `cls` as a number, `txt` as a string, `json` parsed, and others as bytes. */
+  map: MapFunction<Sample>;
+  /** Path or URL of the index of sample offsets. A missing local file is created. Default: scan at every start. */
+  index?: string | URL;
+}
+
+/**
+ * Streams uncompressed tar shards, like `webdataset.WebDataset(urls).decode().map(…)` in PyTorch. Hayate shuffles them
+ * every epoch, and each rank reads only its share. Rejects if a shard is missing or there are no samples.
+ * @example
+ * const data = () =>
+ *   webDataset('/data/train-{000..127}.tar', {
+ *     index: '/data/train.index.json',
+ *     map: async ({ jpg, cls }) => ({ x: await decodeImage(jpg), y: Int32Array.of(cls) }),
+ *   });
+ */
+export async function webDataset<Sample = WebDatasetSample>(
+  shards: DataFiles,
+  options: WebDatasetOptions<Sample>,
+): Promise<IndexedDataset> {
+  checkMap('webDataset', options);
+  rejectUnknownKeys('the second argument of webDataset', options, ['map', 'index', 'headers']);
+  const { skip, warn } = dataScope();
+  const files = openFiles(shards, /\.tar$/, options);
+  const { loadIndex } = await import('./tar-index.ts');
+  const key = JSON.stringify(['webDataset', shards]);
+  const index = await sharedAcrossThreads(key, () => loadIndex(files, options.index, options));
+  const blocks = files.flatMap((file, at) => {
+    const shard = index[at] as ShardIndex;
+    for (const { position, reason } of shard.corrupt) skip(new SampleError(file.name, position, reason));
+    return [...blocksOf(file, shard)];
+  });
+  const partial = index.filter(({ ignored }) => ignored.count > 0);
+  if (partial[0] !== undefined) {
+    const total = partial.reduce((sum, { ignored }) => sum + ignored.count, 0);
+    const example = `${partial[0].ignored.example} in ${partial[0].name}`;
+    warn(`ignored ${total} tar entries that are not files named KEY.EXTENSION, such as ${example}`);
+  }
+  if (blocks.length === 0) throw emptyDataset(files);
+  return new ShardedDataset(blocks, (sample: Encoded, random) => options.map(decode(sample) as Sample, random));
+}
+
+interface Encoded {
+  key: string;
+  fields: (readonly [extension: string, contents: Uint8Array])[];
+}
+
+function* blocksOf(file: DataFile, { blocks, sizeBytes }: ShardIndex): Generator<Block> {
+  let first = 0;
+  for (const [start, end, numSamples] of blocks) {
+    const read = async (): Promise<LoadedBlock> => {
+      if ((await file.size()) !== sizeBytes)
+        throw new ProgramError('badBatch', `${file.name} has changed since it was indexed; delete the index`);
+      const bytes = await readRange(file, start, end);
+      const samples = await Array.fromAsync(tarSamples([Buffer.from(bytes.buffer)]));
+      if (samples.length !== numSamples) throw new Error(`bytes ${start} to ${end} do not match the index`);
+      return (offset) => {
+        const { key, fields, start: at } = samples[offset] as TarSample;
+        // Copies, because posting a view to a thread would clone the whole block.
+        const value: Encoded = { key, fields: Array.from(fields, ([name, range]) => [name, bytes.slice(...range)]) };
+        return { file: file.name, position: `${key} at byte ${start + at}`, value };
+      };
+    };
+    yield { file: file.name, first, numSamples, sizeBytes: end - start, read };
+    first += numSamples;
+  }
+}
+
+const utf8 = new TextDecoder('utf-8', { fatal: true });
+
+function decode({ key, fields }: Encoded): object {
+  const sample = { __key__: key, ...Object.fromEntries(fields.map(([name, bytes]) => [name, decodeField(name, bytes)])) };
+  if ('cls' in sample) return sample;
+  // Int32Array.of(undefined) would silently be class 0.
+  return Object.defineProperty(sample, 'cls', {
+    get() {
+      throw new Error(`${key}.cls is missing; the files of a sample must be adjacent in the shard`);
+    },
+  });
+}
+
+function decodeField(name: string, bytes: Uint8Array): unknown {
+  const format = name.slice(name.lastIndexOf('.') + 1);
+  if (format === 'txt') return utf8.decode(bytes);
+  if (format === 'json') return JSON.parse(utf8.decode(bytes));
+  if (format !== 'cls') return bytes;
+  const label = utf8.decode(bytes).trim();
+  if (!/^-?\d+$/.test(label)) throw new Error(`${name} is not an integer`);
+  return Number(label);
+}

@@ -1,0 +1,93 @@
+import { ProgramError, textOf } from '../../program/program-error.ts';
+import { rejectUnknownKeys } from '../samples.ts';
+import { sharedAcrossThreads } from '../scope.ts';
+import { type DataFile, type DataFiles, emptyDataset, type FileOptions, openFiles } from '../shards/files.ts';
+import { type DocumentOptions, readDocuments, textExtensions } from './documents.ts';
+import { checkSequenceLength, packedCount, type SequenceDataset, toSequence } from './sequence.ts';
+import { loadTokenizer } from './tokenizer.ts';
+
+export interface TextDatasetOptions extends DocumentOptions, FileOptions {
+  /** Path or URL of a `tokenizer.json`. */
+  tokenizer: string | URL;
+  /** Tokens per sample. */
+  sequenceLength: number;
+  /** Whether to concatenate the documents. If false, each is one sample, truncated or padded. Default: true. */
+  packing?: boolean;
+  /** Appended to each document, for example `<|endoftext|>`. Default: none. */
+  eosToken?: string;
+  /** Pads `x`. Default: the token with id 0. */
+  padToken?: string;
+}
+
+const optionNames = ['tokenizer', 'sequenceLength', 'packing', 'eosToken', 'padToken', 'column', 'sampleBy', 'headers'];
+
+/**
+ * Tokenizes `.txt`, JSONL or Parquet files into memory for next-token prediction, like Hugging Face's `run_clm.py` for
+ * PyTorch. `x` is `[sequenceLength]` token ids, and `y` the following token of each, or -100 for padding. Rejects if a
+ * file is missing, a document is corrupt, or there are no tokens or more than 2^28.
+ * @example
+ * const data = () => textDataset('/data/train.jsonl', { tokenizer: '/data/tokenizer.json', sequenceLength: 256 });
+ */
+export async function textDataset(dataFiles: DataFiles, options: TextDatasetOptions): Promise<SequenceDataset> {
+  if (typeof options?.tokenizer !== 'string' && !(options?.tokenizer instanceof URL))
+    throw new ProgramError('badBatch', 'textDataset needs the option tokenizer: the path or URL of a tokenizer.json');
+  rejectUnknownKeys('the second argument of textDataset', options, optionNames);
+  const { sequenceLength, packing = true, sampleBy = 'line' } = options;
+  checkSequenceLength(sequenceLength);
+  if (!['line', 'document'].includes(sampleBy))
+    throw new ProgramError('badBatch', `sampleBy must be line or document, not ${textOf(sampleBy)}`);
+  const files = openFiles(dataFiles, textExtensions, options);
+  const key = JSON.stringify(['textDataset', dataFiles, options]);
+  const { tokens, ends, padId } = await sharedAcrossThreads(key, () => tokenize(files, options));
+  const numSamples = packing ? packedCount(tokens.length, sequenceLength) : ends.length;
+  if (numSamples === 0) throw emptyDataset(files);
+  const tokensOf = (index: number) =>
+    packing
+      ? tokens.subarray(index * sequenceLength, (index + 1) * sequenceLength + 1)
+      : tokens.subarray(ends[index - 1] ?? 0, ends[index]);
+  return { numSamples, getItem: async (index) => toSequence(tokensOf(index), sequenceLength, padId) };
+}
+
+async function tokenize(files: readonly DataFile[], options: TextDatasetOptions) {
+  const { sequenceLength, packing = true, eosToken, padToken } = options;
+  // The headers may hold credentials, which are not for other hosts.
+  const origin = `${URL.parse(String(options.tokenizer))?.origin}/`;
+  const tokenizer = await loadTokenizer(options.tokenizer, files[0]?.name.startsWith(origin) ? options : {});
+  const eosId = eosToken === undefined ? undefined : tokenizer.tokenToId(eosToken);
+  const padId = padToken === undefined ? 0 : tokenizer.tokenToId(padToken);
+  const [tokens, ends] = [new SharedList(), new SharedList()];
+  for (const file of files) {
+    for await (const document of readDocuments(file, options)) {
+      if (document === '') continue;
+      const ids = tokenizer.encode(document);
+      if (eosId !== undefined && ids.at(-1) !== eosId) ids.push(eosId);
+      if (packing) tokens.append(ids);
+      // A single token has no label.
+      else if (ids.length > 1) ends.append([tokens.append(ids.slice(0, sequenceLength + 1))]);
+    }
+  }
+  return { tokens: tokens.values(), ends: ends.values(), padId };
+}
+
+const maxTokens = 2 ** 28;
+
+/** Integers in shared memory that grows in place. */
+class SharedList {
+  readonly #buffer = new SharedArrayBuffer(4096, { maxByteLength: 4 * maxTokens });
+  #length = 0;
+
+  /** Returns the new length. */
+  append(values: readonly number[]): number {
+    const length = this.#length + values.length;
+    if (length > maxTokens)
+      throw new ProgramError('badBatch', `the text exceeds ${maxTokens} tokens; pre-tokenize it and use tokenDataset`);
+    if (4 * length > this.#buffer.byteLength) this.#buffer.grow(4 * Math.min(maxTokens, 2 * length));
+    new Uint32Array(this.#buffer, 4 * this.#length, values.length).set(values);
+    this.#length = length;
+    return length;
+  }
+
+  values(): Uint32Array {
+    return new Uint32Array(this.#buffer, 0, this.#length);
+  }
+}

@@ -1,0 +1,59 @@
+import { ProgramError, textOf } from '../../program/program-error.ts';
+import { SampleError } from '../sample-error.ts';
+import { rejectUnknownKeys } from '../samples.ts';
+import { dataScope, sharedAcrossThreads } from '../scope.ts';
+import { type DataFile, type DataFiles, emptyDataset, type FileOptions, mapFiles, openFiles, readRange } from '../shards/files.ts';
+import { BlockLayout } from '../shards/order.ts';
+import { checkSequenceLength, packedCount, type SequenceDataset, toSequence } from './sequence.ts';
+
+export interface TokenDatasetOptions extends FileOptions {
+  /** Tokens per sample. */
+  sequenceLength: number;
+  /** Type of the little-endian token ids. It has no default, because a wrong one cannot be detected. */
+  dtype: 'uint16' | 'uint32';
+}
+
+/**
+ * Reads packed sequences on demand from files of raw token ids, like nanoGPT's `np.memmap('train.bin')` for PyTorch.
+ * `x` is `[sequenceLength]` token ids, and `y` the following token of each, or -100 after the end of a file. Rejects if
+ * a file is missing or ends within a token, or there are no tokens.
+ * @example
+ * const data = () => tokenDataset('/data/train-*.bin', { dtype: 'uint16', sequenceLength: 1024 });
+ */
+export async function tokenDataset(dataFiles: DataFiles, options: TokenDatasetOptions): Promise<SequenceDataset> {
+  const Tokens = { uint16: Uint16Array, uint32: Uint32Array }[options?.dtype];
+  if (Tokens === undefined)
+    throw new ProgramError('badBatch', `tokenDataset needs the dtype uint16 or uint32, not ${textOf(options?.dtype)}`);
+  rejectUnknownKeys('the second argument of tokenDataset', options, ['sequenceLength', 'dtype', 'headers']);
+  const { sequenceLength, dtype } = options;
+  checkSequenceLength(sequenceLength);
+  const tokenBytes = Tokens.BYTES_PER_ELEMENT;
+  const files = openFiles(dataFiles, /\.bin$/, options);
+  const lengths = await sharedAcrossThreads(JSON.stringify(['tokenDataset', dataFiles, dtype]), () =>
+    mapFiles(files, (file) => countTokens(file, tokenBytes)),
+  );
+  const layout = new BlockLayout(lengths.map((length) => packedCount(length, sequenceLength)));
+  if (layout.numSamples === 0) throw emptyDataset(files);
+  const getItem = async (index: number) => {
+    const { block, offset } = layout.locate(index);
+    const file = files[block] as DataFile;
+    const start = tokenBytes * offset * sequenceLength;
+    const end = tokenBytes * Math.min((offset + 1) * sequenceLength + 1, lengths[block] as number);
+    try {
+      return toSequence(new Tokens((await readRange(file, start, end)).buffer), sequenceLength);
+    } catch (error) {
+      throw error instanceof ProgramError ? error : new SampleError(file.name, `byte ${start}`, error);
+    }
+  };
+  return { numSamples: layout.numSamples, getItem };
+}
+
+async function countTokens(file: DataFile, tokenBytes: number): Promise<number> {
+  if (/\.np[yz]$/.test(file.name))
+    throw new ProgramError('badBatch', `${file.name} has a NumPy header; write raw token ids with array.tofile`);
+  const sizeBytes = await file.size();
+  const count = Math.floor(sizeBytes / tokenBytes);
+  if (sizeBytes % tokenBytes !== 0)
+    dataScope().skip(new SampleError(file.name, `byte ${count * tokenBytes}`, 'the last token is truncated'));
+  return count;
+}
