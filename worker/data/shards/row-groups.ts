@@ -1,10 +1,10 @@
-import { brotliDecompressSync, gunzipSync, zstdDecompressSync } from 'node:zlib';
-import { type AsyncBuffer, type Compressors, type FileMetaData, parquetMetadataAsync, parquetReadObjects, parquetSchema } from 'hyparquet';
+import { type AsyncBuffer, type FileMetaData, parquetMetadataAsync, type RowGroup, parquetSchema } from 'hyparquet';
 import { ProgramError } from '../../program/program-error.ts';
 import { SampleError } from '../sample-error.ts';
 import { dataScope } from '../scope.ts';
 import type { Block, LoadedBlock } from './block-reader.ts';
 import { type DataFile, readRange } from './files.ts';
+import { type DecodeRequest, decodeRowGroup } from './parquet-decoder.ts';
 
 /** The metadata of a Parquet file, reduced to what reading `columns` needs. */
 export interface Footer {
@@ -51,14 +51,11 @@ export function* rowGroups(file: DataFile, footer: Footer | undefined): Generato
       throw new ProgramError('badBatch', `${problem}; select fewer columns, or write it with a smaller row_group_size`);
     }
     const read = async (): Promise<LoadedBlock> => {
-      const isLz4 = group.columns.some(({ meta_data }) => meta_data?.codec.startsWith('LZ4'));
-      const rows = await parquetReadObjects({
-        file: bufferOf(file, footer.sizeBytes),
-        metadata: { ...footer.metadata, row_groups: [group], num_rows: group.num_rows },
-        columns: footer.columns,
-        compressors: { ...(isLz4 && (await import('hyparquet-compressors')).compressors), ...zlibCodecs },
-        utf8: false, // binary columns stay bytes
-      });
+      const buffer = bufferOf(file, footer.sizeBytes);
+      const ranges: DecodeRequest['ranges'] = [];
+      for (const { start, end } of rangesOf(group)) ranges.push({ start, bytes: await buffer.slice(start, end) });
+      const metadata = { ...footer.metadata, row_groups: [group], num_rows: group.num_rows };
+      const rows = await decodeRowGroup({ ...footer, metadata, ranges });
       if (rows.length !== numSamples) throw new Error(`its row group has ${rows.length} of ${numSamples} rows`);
       return (offset) => ({ file: file.name, position: `row ${first + offset}`, value: copyOf(rows[offset]) });
     };
@@ -67,17 +64,18 @@ export function* rowGroups(file: DataFile, footer: Footer | undefined): Generato
   }
 }
 
-const bounded =
-  (decompress: (input: Uint8Array, options: { maxOutputLength: number }) => Uint8Array) =>
-  (input: Uint8Array, length: number) =>
-    new Uint8Array(decompress(input, { maxOutputLength: Math.min(maxRowGroupBytes, Math.max(1, length)) }));
-
-/** hyparquet itself decodes Snappy. */
-const zlibCodecs: Compressors = {
-  GZIP: bounded(gunzipSync),
-  BROTLI: bounded(brotliDecompressSync),
-  ZSTD: bounded(zstdDecompressSync),
-};
+/** The byte ranges of the column chunks, with adjacent ones merged. */
+function rangesOf({ columns }: RowGroup): { start: number; end: number }[] {
+  const ranges: { start: number; end: number }[] = [];
+  for (const { meta_data } of columns) {
+    const start = Number(meta_data?.dictionary_page_offset || meta_data?.data_page_offset);
+    const end = start + Number(meta_data?.total_compressed_size);
+    const last = ranges.at(-1);
+    if (last?.end === start) last.end = end;
+    else ranges.push({ start, end });
+  }
+  return ranges;
+}
 
 function bufferOf(file: DataFile, byteLength: number): AsyncBuffer {
   const slice = async (start: number, end = byteLength) => {

@@ -28,7 +28,8 @@ async function read(data: TrainingProgram['data'], options: Partial<typeof defau
   return { samples, ids: values.filter((_, at) => at % 2 === 0), warnings };
 }
 
-describe('Sharded datasets', () => {
+describe('Sharded datasets', function () {
+  this.timeout(60_000);
   let server: DataServer;
   beforeEach(async () => {
     server = await DataServer.start();
@@ -135,8 +136,16 @@ describe('Sharded datasets', () => {
     assert.deepEqual((await read(data, { maxSkippedSamples: 11 })).ids, range(24).slice(10));
   });
 
-  it('runs map on loader threads @integration', async function () {
-    this.timeout(60_000);
+  it('stops decoding a corrupt Parquet page that would never finish @integration', async () => {
+    const file = server.write('a.parquet', readFileSync(fixture('none.parquet')).fill(0, 797, 801));
+    const data = await parquetDataset(file, { map });
+    const results = await Promise.allSettled([0, 10, 20].map(async (index) => data.getItem(index, Math.random)));
+    const errors = results.flatMap((result) => (result.status === 'rejected' ? String(result.reason) : []));
+    assert.equal(errors.length, 1);
+    assert.match(errors.join(), /a\.parquet \(sample \d+\).*CPU time/);
+  });
+
+  it('runs map on loader threads @integration', async () => {
     await writeShards(40);
     server.write(
       'program.ts',
