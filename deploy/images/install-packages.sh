@@ -4,11 +4,11 @@
 set -eu
 part=$1
 if [ "$part" = worker ]; then
-  # sharp's binaries are optional dependencies, one per platform. The image may not be for the build platform.
+  # The image decoders are optional dependencies, one per platform. The image may not be for the build platform.
   cpu=$(echo "${TARGETARCH:-$(node -p process.arch)}" | sed s/amd64/x64/)
   export npm_config_cpu="$cpu"
   npm ci --omit=dev --workspace=crds --workspace=worker
-  rm -rf node_modules/@img/*musl*
+  rm -rf node_modules/@img/*musl* node_modules/@napi-rs/*musl*
   test -d "node_modules/@img/sharp-libvips-linux-$cpu"
 else
   npm ci --omit=dev --omit=optional --workspace=crds --workspace="$part"

@@ -32,7 +32,15 @@ export async function runStockNode(run: StockNodeRun) {
     x: tf.tensor(ArrayBuffer.isView(batch.x) ? batch.x : [], input),
     loss: stockLossOf({ program, batchSize }, model, batch),
   });
-  const batches = openBatches(program, { parameters, rank: 0, worldSize: 1, batchSize, seed, startStep: 0, startSample: 0 });
+  const batches = openBatches(program, {
+    parameters,
+    rank: 0,
+    worldSize: 1,
+    batchSize,
+    seed,
+    startStep: 0,
+    startSample: 0,
+  });
   const next = iteratorOf(batches);
   const resident = run.isBatchResident ? load(await next()) : undefined;
   const losses: Tensor[] = [];

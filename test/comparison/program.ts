@@ -38,7 +38,10 @@ function lossOf({ loss, lossSettings, second }: TestCase): Loss {
 /** A full batch followed by a batch of one sample. */
 export function validationDataOf(testCase: TestCase): Batch[] {
   const { batchSize } = testCase;
-  const first = mapBatch(batchOf(testCase, 1001), (array) => array.subarray(0, array.length / batchSize) as typeof array);
+  const first = mapBatch(
+    batchOf(testCase, 1001),
+    (array) => array.subarray(0, array.length / batchSize) as typeof array,
+  );
   return [batchOf(testCase, 1000), first];
 }
 

@@ -19,7 +19,7 @@ const [fullProgram = '', ...parts] = [...guide.matchAll(/^```ts\n(.*?)^```$/gms)
 const withPart = (part: string) => `
   import { z } from 'zod';
   import program from './whole.ts';
-  import { defineTraining, imageFolder } from 'hayate';
+  import { defineTraining, imageFolder, transforms } from 'hayate';
   export default { ...program, ...defineTraining({ ${part} }) };`;
 
 describe('The guide to training programs', () => {

@@ -151,9 +151,7 @@ export function maxCheckpointBytes(initial: TrainingState): number {
 function jobMismatch({ jobUid, step, samples }: Layout, requirements: CheckpointRequirements): string | undefined {
   if (jobUid !== requirements.jobUid) return `it belongs to another job (${jobUid})`;
   const steps = typeof requirements.steps === 'number' ? requirements.steps : requirements.steps({ step, samples });
-  return step > steps
-    ? `it is from step ${step}, beyond the job's ${steps} steps`
-    : undefined;
+  return step > steps ? `it is from step ${step}, beyond the job's ${steps} steps` : undefined;
 }
 
 type Named = Pick<StateTensor, 'name' | 'shape'>;

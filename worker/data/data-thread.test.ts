@@ -68,7 +68,9 @@ describe('the data thread @integration', () => {
       [6, 7],
       [10, 11],
     ]);
-    assert.deepEqual(await read(data.training(specs, { ...shard, startStep: 7, startSample: 28, steps: 8 })), [[30, 31]]);
+    assert.deepEqual(await read(data.training(specs, { ...shard, startStep: 7, startSample: 28, steps: 8 })), [
+      [30, 31],
+    ]);
     await data.close();
   });
 

@@ -10,7 +10,13 @@ import type { PreparedBatch } from './queue.ts';
 import { SampleError } from './sample-error.ts';
 
 const context = { rank: 0, worldSize: 1, batchSize: 4, seed: 5, startStep: 0, startSample: 0 };
-const spec = (part: 'x' | 'y', ...shape: number[]): FeedSpec => ({ part, name: part, shape, dtype: 'float32', classes: undefined });
+const spec = (part: 'x' | 'y', ...shape: number[]): FeedSpec => ({
+  part,
+  name: part,
+  shape,
+  dtype: 'float32',
+  classes: undefined,
+});
 const inputs = (batches: AsyncIterable<PreparedBatch>) => collect(batches, ({ feeds }) => [...(feeds[0] ?? [])]);
 
 async function collect<T>(batches: AsyncIterable<PreparedBatch>, read: (batch: PreparedBatch) => T[]): Promise<T[]> {
@@ -53,12 +59,18 @@ describe('an indexed dataset', () => {
   it('fails beyond maxSkippedSamples, and if every sample is corrupt', async () => {
     await assert.rejects(async () => train(await open((index) => index === 3), {}), /\(row 3\): truncated; .* is 0/);
     await assert.rejects(async () => train(await open((index) => index < 2, 1), {}), /maxSkippedSamples, which is 1/);
-    await assert.rejects(open(() => true, 1000), /100 random others are corrupt/);
+    await assert.rejects(
+      open(() => true, 1000),
+      /100 random others are corrupt/,
+    );
   });
 
   it('rejects validation data with other classes', async () => {
     const data = await open(() => false, 0, ['b']);
-    await assert.rejects(data.validationData([spec('x', 4, 1)], context).next(), /label 0 is b in validation.data, but a/);
+    await assert.rejects(
+      data.validationData([spec('x', 4, 1)], context).next(),
+      /label 0 is b in validation.data, but a/,
+    );
   });
 
   it('prefetches a bounded number of samples', async () => {
@@ -109,7 +121,8 @@ describe('loader threads @integration', function () {
     const preprocessing = data.example?.metadata?.preprocessing?.['x'] ?? assert.fail('no preprocessing');
     const specs = [{ ...spec('x', 4, 2, 2, 3), preprocessing }, spec('y', 4)];
     const read = async (part: string) => {
-      const batches = part === 'training' ? data.training(specs, { ...context, steps: 10 }) : data.validationData(specs, context);
+      const batches =
+        part === 'training' ? data.training(specs, { ...context, steps: 10 }) : data.validationData(specs, context);
       const all = await collect(batches, ({ feeds }) => [feeds.map((feed) => [...feed])]);
       return { pixels: all.map(([x]) => x), isFromLoaders: all.every(([, y]) => !y?.includes(0)) };
     };

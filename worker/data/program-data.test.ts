@@ -21,7 +21,15 @@ interface ReadOptions {
 
 async function open(data: () => Dataset, { rank = 0, worldSize = 1, batchSize = 4 }: ReadOptions = {}) {
   const program = { data, validation: { data } } as unknown as TrainingProgram;
-  return await ProgramData.open(program, { parameters: {}, rank, worldSize, batchSize, seed: 5, startStep: 0, startSample: 0 });
+  return await ProgramData.open(program, {
+    parameters: {},
+    rank,
+    worldSize,
+    batchSize,
+    seed: 5,
+    startStep: 0,
+    startSample: 0,
+  });
 }
 
 /** The labels of each batch. */
@@ -32,7 +40,15 @@ async function labelsOf(
 ) {
   const { rank = 0, worldSize = 1, batchSize = 4, startStep = 0, steps = 6 } = options;
   const opened = await open(data, options);
-  const shard = { rank, worldSize, batchSize, seed: 5, startStep, startSample: startStep * worldSize * batchSize, steps };
+  const shard = {
+    rank,
+    worldSize,
+    batchSize,
+    seed: 5,
+    startStep,
+    startSample: startStep * worldSize * batchSize,
+    steps,
+  };
   const labels: number[][] = [];
   for await (const { feeds } of opened[part](specsForBatchSize(batchSize), shard)) {
     const [x, y] = feeds as [Float32Array, Float32Array];

@@ -1,6 +1,13 @@
 import { generator } from '../engine/random.ts';
 import { type Example, exampleOf } from '../graph/example.ts';
-import type { Batch, DataContext, Dataset, IndexedDataset, IterableDataset, TrainingProgram } from '../program/define.ts';
+import type {
+  Batch,
+  DataContext,
+  Dataset,
+  IndexedDataset,
+  IterableDataset,
+  TrainingProgram,
+} from '../program/define.ts';
 import { asProgramError, ProgramError } from '../program/program-error.ts';
 import { withTf } from '../program/with-tf.ts';
 import { batchesOf, type FeedSpec, feedsOf } from './batch.ts';
@@ -89,7 +96,12 @@ export class ProgramData implements DataSource {
       this.#opened = undefined;
       const order = shuffledIndices(this.#dataset.numSamples, shard).take(Math.max(0, steps - startStep));
       try {
-        return yield* prefetchBatches(this.#pool, this.#dataset, { part: 'data', specs, seed: shard.seed, batchSize }, order);
+        return yield* prefetchBatches(
+          this.#pool,
+          this.#dataset,
+          { part: 'data', specs, seed: shard.seed, batchSize },
+          order,
+        );
       } catch (error) {
         throw asProgramError('data', error);
       }
@@ -111,7 +123,9 @@ export class ProgramData implements DataSource {
     const { parameters, seed } = this.#context;
     const { batchSize } = shard;
     try {
-      const data = this.#validationData ?? (await withScope(this.#scope, () => this.#program.validation?.data(withTf({ parameters, seed }))));
+      const data =
+        this.#validationData ??
+        (await withScope(this.#scope, () => this.#program.validation?.data(withTf({ parameters, seed }))));
       if (data === undefined) return;
       if (isMapStyle(data) || isTfDataset(data) || Array.isArray(data)) this.#validationData = data;
       checkClasses(this.#scope.classes, classesOf(data));

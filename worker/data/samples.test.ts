@@ -31,7 +31,13 @@ describe('in-memory samples', () => {
         const labels = async (rank: number, ranks: number, size: number, start: number): Promise<number[][]> =>
           (
             await take(
-              batchesOfSamples(data(numSamples), { rank, worldSize: ranks, batchSize: size, seed, startSample: start * ranks * size }),
+              batchesOfSamples(data(numSamples), {
+                rank,
+                worldSize: ranks,
+                batchSize: size,
+                seed,
+                startSample: start * ranks * size,
+              }),
               steps - start,
             )
           ).map(({ x, y }) => {
@@ -63,7 +69,10 @@ describe('in-memory samples', () => {
   it('get fresh random numbers each epoch, independent of the world size and of restarts', async () => {
     const getItem = (index: number, random: () => number) => ({ x: Float32Array.of(index, random(), random()) });
     const from = (rank: number, worldSize: number, batchSize: number, startStep: number) =>
-      batchesOfSamples({ numSamples: 4, getItem }, { rank, worldSize, batchSize, seed: 3, startSample: startStep * worldSize * batchSize });
+      batchesOfSamples(
+        { numSamples: 4, getItem },
+        { rank, worldSize, batchSize, seed: 3, startSample: startStep * worldSize * batchSize },
+      );
     const numbers = (batches: readonly Batch[]) => batches.flatMap(({ x }) => [...(x as Float32Array)]);
     const full = numbers(await take(from(0, 1, 4, 0), 3));
     const drawn = full.filter((_, at) => at % 3 !== 0);

@@ -116,7 +116,10 @@ export async function loadSample(
       if (!replace) return undefined;
     }
   }
-  throw new ProgramError('badBatch', `sample ${index} and ${maxReplacements} random others are corrupt; check the dataset`);
+  throw new ProgramError(
+    'badBatch',
+    `sample ${index} and ${maxReplacements} random others are corrupt; check the dataset`,
+  );
 }
 
 export function gather(data: ArrayDataset, chosen: readonly number[]): Batch {

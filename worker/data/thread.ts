@@ -20,9 +20,14 @@ const failed = (error: unknown) =>
 /** Opens the program's data, and then fills the queues that the compute thread sends. */
 async function serveData(): Promise<void> {
   const loaded = await loadProgram(program, directory);
-  const data = await ProgramData.open(loaded, { ...context, parameters: parseParameters(loaded, rawParameters) }, {
- warn: (message) => post({ kind: 'warning', message }),
- pool: { request, limits: loaderLimits(process.env, availableParallelism()) } });
+  const data = await ProgramData.open(
+    loaded,
+    { ...context, parameters: parseParameters(loaded, rawParameters) },
+    {
+      warn: (message) => post({ kind: 'warning', message }),
+      pool: { request, limits: loaderLimits(process.env, availableParallelism()) },
+    },
+  );
   const { example, samples } = data;
   post({ kind: 'opened', example: example && withoutInput(example), samples });
   port.on('message', (order: ToData) => {

@@ -24,7 +24,10 @@ export function exampleOf(batch: Batch, classes: readonly string[] | undefined):
     inputs.push([name, array.preprocessing]);
     return array;
   });
-  const metadata = { ...(classes && { classes }), ...(inputs.length > 0 && { preprocessing: Object.fromEntries(inputs) }) };
+  const metadata = {
+    ...(classes && { classes }),
+    ...(inputs.length > 0 && { preprocessing: Object.fromEntries(inputs) }),
+  };
   return { ...(hasImages ? converted : batch), ...(Object.keys(metadata).length > 0 && { metadata }) };
 }
 

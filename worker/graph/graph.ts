@@ -1,7 +1,7 @@
-import type { Preprocessing } from '../program/pixels.ts';
 import type { Format } from '../engine/formats.ts';
 import type { KernelCall } from '../engine/kernel-call.ts';
 import type { DType } from '../engine/tensor.ts';
+import type { Preprocessing } from '../program/pixels.ts';
 
 /** Index into {@link Graph.values}. */
 export type ValueId = number;

@@ -60,7 +60,15 @@ export async function predict(
     onRunning(undefined);
     const program = instrument(loaded, onRunning);
     const parameters = parseParameters(program, training.parameters);
-    const context = { parameters, rank: 0, worldSize: ranks, batchSize, seed: training.seed, startStep: 0, startSample: 0 };
+    const context = {
+      parameters,
+      rank: 0,
+      worldSize: ranks,
+      batchSize,
+      seed: training.seed,
+      startStep: 0,
+      startSample: 0,
+    };
     const needsData = needsExample(program.loss) || (training.epochs ?? program.validation?.everyEpochs) !== undefined;
     if (needsData) onRunning('data');
     const data = needsData ? await dataOf(loaded, context) : undefined;

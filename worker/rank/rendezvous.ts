@@ -54,7 +54,8 @@ export async function rendezvous(
   const plan = planAllReduce({ buckets, worldSize, ranksPerHost, constants, order, algorithm, ...backend.sizes });
   const allReduce = await backend.open(plan);
 
-  const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) => totalSteps(config.training, built.datasetSize, start);
+  const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
+    totalSteps(config.training, built.datasetSize, start);
   const requirements = { jobUid: config.job.uid, initial: built.initial, steps };
   const { state: found, outcome, unusable, isFromOtherJob, history } = await restore(context, built.initial, steps);
   const first = found === built.initial ? await firstState(context, built) : { state: found };
@@ -78,7 +79,8 @@ export async function rendezvous(
     finished: outcome !== undefined,
   });
   const common = { built, plan, constants, allReduce, isFinished: start.finished };
-  if (!start.fetching.includes(config.rank)) return { ...common, steps: steps(local), state: local, outcome, history, initialWeights };
+  if (!start.fetching.includes(config.rank))
+    return { ...common, steps: steps(local), state: local, outcome, history, initialWeights };
 
   log.info(`fetching rank 0's state of step ${start.step}: the local state differs`);
   const bytes = await member.fetchState(maxCheckpointBytes(built.initial));

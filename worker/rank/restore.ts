@@ -6,7 +6,12 @@ import { digestState } from '../checkpoint/digest.ts';
 import { disk } from '../checkpoint/directory.ts';
 import type { History } from '../checkpoint/history.ts';
 import { earlierJob, missingJobMessage } from '../checkpoint/jobs.ts';
-import { type CheckpointRequirements, type CheckpointSearch, readConvolutions, readNewest } from '../checkpoint/read.ts';
+import {
+  type CheckpointRequirements,
+  type CheckpointSearch,
+  readConvolutions,
+  readNewest,
+} from '../checkpoint/read.ts';
 import { type RunResult, readResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { changesBetween } from '../program/source-files.ts';
@@ -36,7 +41,11 @@ export interface Restored {
  * `initial`. Rank 0 is authoritative, and ranks with a different state later fetch it. Rank 0 throws WorkerError if the
  * checkpoint does not match the program or model, or if resumeFrom has no checkpoint.
  */
-export async function restore(context: Context, initial: TrainingState, steps: CheckpointRequirements['steps']): Promise<Restored> {
+export async function restore(
+  context: Context,
+  initial: TrainingState,
+  steps: CheckpointRequirements['steps'],
+): Promise<Restored> {
   const { config, log } = context;
   const own = await findCheckpoint(context, initial, steps, config.job.uid);
   const unusable = own.skipped.map(({ file }) => file);

@@ -9,7 +9,8 @@ const [target = '/tmp/fashion-mnist', source = '/usr/share/datasets/fashion-mnis
 const classes = ['t-shirt', 'trouser', 'pullover', 'dress', 'coat', 'sandal', 'shirt', 'sneaker', 'bag', 'ankle-boot'];
 const raw = { height: 28, width: 28, channels: 1 } as const;
 const imageBytes = raw.height * raw.width;
-const read = (name: string, headerBytes: number) => gunzipSync(readFileSync(path.join(source, name))).subarray(headerBytes);
+const read = (name: string, headerBytes: number) =>
+  gunzipSync(readFileSync(path.join(source, name))).subarray(headerBytes);
 
 sharp.cache(false);
 for (const [split, prefix] of Object.entries({ train: 'train', test: 't10k' })) {

@@ -60,5 +60,7 @@ export async function run(argv: string[]): Promise<void> {
   const baseline = Math.max(...results.slice(0, -2).map(({ imagesPerSecond }) => imagesPerSecond));
   console.log(`JPEG, random resized crop to 224, flip; ${cores} cores; median of ${repeats}`);
   for (const { loader, imagesPerSecond: rate, runs } of results)
-    console.log(`${loader.padEnd(20)} ${rate.toFixed(0).padStart(6)} images/s  ${(rate / baseline).toFixed(2)}×  (${runs.join(', ')})`);
+    console.log(
+      `${loader.padEnd(20)} ${rate.toFixed(0).padStart(6)} images/s  ${(rate / baseline).toFixed(2)}×  (${runs.join(', ')})`,
+    );
 }

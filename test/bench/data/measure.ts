@@ -16,7 +16,14 @@ const data = await DataThread.open(
 const preprocessing = data.example?.metadata?.preprocessing?.['x'];
 assert.ok(preprocessing);
 const specs: FeedSpec[] = [
-  { part: 'x', name: 'x', shape: [batchSize, ...preprocessing.shape], dtype: 'float32', classes: undefined, preprocessing },
+  {
+    part: 'x',
+    name: 'x',
+    shape: [batchSize, ...preprocessing.shape],
+    dtype: 'float32',
+    classes: undefined,
+    preprocessing,
+  },
   { part: 'y', name: 'y', shape: [batchSize], dtype: 'int32', classes: undefined },
 ];
 const batches = data.training(specs, { ...context, steps: 2 ** 30 });

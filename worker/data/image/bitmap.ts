@@ -1,4 +1,3 @@
-// Operations that only move bytes. A libvips pipeline takes longer to set up than these take to run.
 import type { Region, Size } from './geometry.ts';
 
 /** A decoded image, channels last. Never modified, since `data` may be in the cache. */
@@ -7,10 +6,13 @@ export interface Bitmap extends Size {
   data: Uint8Array;
 }
 
+/** Pillow's threshold for decompression bombs: 256 MiB of RGB. */
+export const maxPixels = 89_478_485;
+
 /** Pixels outside of the image are black. */
-export function crop(image: Bitmap, { top, left, height, width }: Region): Bitmap {
+export function crop(image: Bitmap, { top, left, height, width }: Region, into?: Uint8Array): Bitmap {
   const { channels } = image;
-  const data = new Uint8Array(height * width * channels);
+  const data = into ?? new Uint8Array(height * width * channels);
   const first = Math.max(0, left);
   const rowBytes = (Math.min(image.width, left + width) - first) * channels;
   for (let row = Math.max(0, top); row < Math.min(image.height, top + height); row++) {
@@ -33,6 +35,13 @@ export function flipHorizontally(image: Bitmap): Bitmap {
     }
   }
   return { ...image, data };
+}
+
+export function toRgb(image: Bitmap): Bitmap {
+  if (image.channels === 3) return image;
+  const data = new Uint8Array(3 * image.data.length);
+  for (let at = 0; at < data.length; at++) data[at] = image.data[(at / 3) | 0] as number;
+  return { ...image, channels: 3, data };
 }
 
 export function toGrayscale(image: Bitmap): Bitmap {

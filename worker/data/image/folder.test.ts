@@ -39,8 +39,13 @@ describe('imageFolder', () => {
     const scope = createScope(0, (message) => warnings.push(message));
     for (const _ of [1, 2]) assert.deepEqual(withScope(scope, () => imageFolder(root)).classes, reference.classes);
     const listing = listImages(root, reference.classes);
-    assert.deepEqual(Array.from(listing.labels, (label, at) => `${label} ${pathAt(listing, at)}`), reference.samples);
-    assert.deepEqual(warnings, [`${root}: ignored 2 entries that are not images of a class, such as top.png, b/notes.txt`]);
+    assert.deepEqual(
+      Array.from(listing.labels, (label, at) => `${label} ${pathAt(listing, at)}`),
+      reference.samples,
+    );
+    assert.deepEqual(warnings, [
+      `${root}: ignored 2 entries that are not images of a class, such as top.png, b/notes.txt`,
+    ]);
   });
 
   it('labels later folders with the classes of the first', async () => {

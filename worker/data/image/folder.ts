@@ -8,7 +8,7 @@ import { SampleError } from '../sample-error.ts';
 import { rejectUnknownKeys } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { createCache, readCache, writeCache } from './cache.ts';
-import { withDecoderSlot } from './libvips.ts';
+import { withDecoderSlot } from './decode.ts';
 import { type Listing, listImages, pathAt, subdirectories } from './listing.ts';
 import { applyTransforms, checkTransforms, toPixels } from './pipeline.ts';
 
@@ -92,7 +92,8 @@ function scan(root: string, given: readonly string[] | undefined): { classes: re
   if (classes === found && listing.empty.length > 0)
     throw invalid(`has no images in ${names(listing.empty)}; remove these directories or set classes`);
   const { count, examples } = listing.ignored;
-  if (count > 0) scope.warn(`${root}: ignored ${count} entries that are not images of a class, such as ${names(examples)}`);
+  if (count > 0)
+    scope.warn(`${root}: ignored ${count} entries that are not images of a class, such as ${names(examples)}`);
   scope.classes ??= classes;
   return { classes, listing };
 }

@@ -19,24 +19,32 @@ export function resizedSize({ height, width }: Size, size: number | Pair): Size 
 
 /** The region extends beyond an image that is too small. */
 export function centerRegion(image: Size, [height, width]: Pair): Region {
-  // Python rounds halves to even.
-  const offset = (margin: number) => Math.trunc(margin / 2) + (margin % 4 === 3 ? 1 : 0);
+  const offset = (margin: number) => round(margin / 2);
   return { top: offset(image.height - height), left: offset(image.width - width), height, width };
 }
 
 /** The crop of Szegedy et al. 2015: ten random attempts, then the largest central region with an allowed ratio. */
-export function randomRegion(image: Size, { scale, ratio }: { scale: Pair; ratio: Pair }, random: () => number): Region {
+export function randomRegion(
+  image: Size,
+  { scale, ratio }: { scale: Pair; ratio: Pair },
+  random: () => number,
+): Region {
   const uniform = (min: number, max: number) => min + (max - min) * random();
   for (let attempt = 0; attempt < 10; attempt++) {
     const area = image.height * image.width * uniform(...scale);
     const aspect = Math.exp(uniform(Math.log(ratio[0]), Math.log(ratio[1])));
-    const height = Math.round(Math.sqrt(area / aspect));
-    const width = Math.round(Math.sqrt(area * aspect));
+    const height = round(Math.sqrt(area / aspect));
+    const width = round(Math.sqrt(area * aspect));
     if (height < 1 || width < 1 || height > image.height || width > image.width) continue;
     const top = Math.floor(uniform(0, image.height - height + 1));
     return { top, left: Math.floor(uniform(0, image.width - width + 1)), height, width };
   }
-  const height = Math.min(image.height, Math.max(1, Math.round(image.width / ratio[0])));
-  const width = Math.min(image.width, Math.max(1, Math.round(image.height * ratio[1])));
+  const height = Math.min(image.height, Math.max(1, round(image.width / ratio[0])));
+  const width = Math.min(image.width, Math.max(1, round(image.height * ratio[1])));
   return { top: (image.height - height) >> 1, left: (image.width - width) >> 1, height, width };
+}
+
+/** Rounds halves to even, like Python. */
+function round(value: number): number {
+  return value % 2 === 0.5 ? Math.floor(value) : Math.round(value);
 }

@@ -9,25 +9,28 @@ import { transforms as T } from './transforms.ts';
 
 const read = (file: string) => readFileSync(new URL(`testing/${file}`, import.meta.url));
 
-/** The transforms of make-reference.py, and the allowed mean absolute error out of 255. */
-const cases: Record<string, [Transform[], number]> = {
-  'resize 8': [[T.resize(8)], 2],
-  upscale: [[T.resize([22, 30])], 2],
-  crop: [[T.centerCrop(6)], 0],
-  pad: [[T.centerCrop([20, 3])], 0],
-  flip: [[T.randomHorizontalFlip(1), T.centerCrop(4)], 0],
-  grayscale: [[T.grayscale(), T.randomHorizontalFlip(1), T.resize(8)], 2],
-  'fallback crop': [[T.randomResizedCrop(6, { scale: [2, 2], ratio: [2, 2] })], 2],
+/** The transforms of make-reference.py. */
+const cases: Record<string, Transform[]> = {
+  'resize 8': [T.resize(8)],
+  upscale: [T.resize([22, 30])],
+  crop: [T.centerCrop(6)],
+  pad: [T.centerCrop([20, 3])],
+  flip: [T.randomHorizontalFlip(1), T.centerCrop(4)],
+  grayscale: [T.grayscale(), T.randomHorizontalFlip(1), T.resize(8)],
+  'fallback crop': [T.randomResizedCrop(6, { scale: [2, 2], ratio: [2, 2] })],
 };
 
 describe('decodeImage', () => {
   for (const { file, name, shape, pixels } of reference.images) {
     it(`matches torchvision: ${file}, ${name}`, async () => {
-      const [steps, tolerance] = cases[name] ?? assert.fail(name);
+      const steps = cases[name] ?? assert.fail(name);
+      // Out of 255. libvips converts CMYK with a press profile, and Pillow by subtraction.
+      const tolerance = file === 'cmyk.jpg' ? 20 : 1.5;
       const image = await decodeImage(read(file), steps, generator(1));
       assert.deepEqual(image.preprocessing.shape, shape);
       const expected = Buffer.from(pixels, 'base64');
-      const error = expected.reduce((sum, value, at) => sum + Math.abs(value - (image[at] as number)), 0) / image.length;
+      const error =
+        expected.reduce((sum, value, at) => sum + Math.abs(value - (image[at] as number)), 0) / image.length;
       assert.ok(error <= tolerance, `mean absolute error ${error}`);
     });
   }

@@ -1,8 +1,9 @@
 import type { Pixels, Transform } from '../../program/pixels.ts';
 import { ProgramError } from '../../program/program-error.ts';
 import { type Bitmap, crop, flipHorizontally, toGrayscale } from './bitmap.ts';
+import { decodeAny, decodePlain, withDecoderSlot } from './decode.ts';
 import { centerRegion, randomRegion, resizedSize } from './geometry.ts';
-import { decode, type Image, resample, withDecoderSlot } from './libvips.ts';
+import { resize } from './resize.ts';
 
 /**
  * Decodes a JPEG, PNG, WebP or TIFF file to RGB, applies its EXIF orientation and then `transforms`, like torchvision's
@@ -42,33 +43,28 @@ export function checkTransforms(transforms: readonly Transform[]): void {
   }
 }
 
+/** `source` is the bytes of an image file, or its pixels. */
 export async function applyTransforms(
-  source: Image,
+  source: Uint8Array | Bitmap,
   transforms: readonly Transform[],
   random: () => number = missingRandom,
 ): Promise<Bitmap> {
-  let image = source;
-  for (const transform of transforms) image = await apply(image, transform, random);
-  return decode(image);
+  const decoded = source instanceof Uint8Array ? (decodePlain(source) ?? (await decodeAny(source))) : source;
+  return transforms.reduce((image, transform) => apply(image, transform, random), decoded);
 }
 
-async function apply(image: Image, transform: Transform, random: () => number): Promise<Image> {
+function apply(image: Bitmap, transform: Transform, random: () => number): Bitmap {
   switch (transform.kind) {
     case 'resize':
-      return resample(image, (from) => ({ size: resizedSize(from, transform.size) }));
+      return resize(image, resizedSize(image, transform.size));
     case 'randomResizedCrop':
-      return resample(image, (from) => ({
-        region: randomRegion(from, transform, random),
-        size: resizedSize(from, transform.size),
-      }));
-    case 'centerCrop': {
-      const bitmap = await decode(image);
-      return crop(bitmap, centerRegion(bitmap, transform.size));
-    }
+      return resize(image, resizedSize(image, transform.size), randomRegion(image, transform, random));
+    case 'centerCrop':
+      return crop(image, centerRegion(image, transform.size));
     case 'randomHorizontalFlip':
-      return random() < transform.p ? flipHorizontally(await decode(image)) : image;
+      return random() < transform.p ? flipHorizontally(image) : image;
     case 'grayscale':
-      return toGrayscale(await decode(image));
+      return toGrayscale(image);
     case 'normalize':
       return image;
   }

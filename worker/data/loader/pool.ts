@@ -17,7 +17,7 @@ export interface PoolOptions {
 
 const intervalMs = 400;
 /** Memory of a thread outside of its heap, and of buffers that await garbage collection. */
-const threadOverheadBytes = 64 << 20;
+const threadOverheadBytes = 192 << 20;
 
 /** Loads chunks of indexed datasets: on the calling thread at first, and on loader threads if that is too slow. */
 export class LoaderPool {

@@ -8,7 +8,10 @@ describe('the size of the loader pool', () => {
   const added = (load: Partial<LoaderLoad>, cores = 24) => threadsToAdd({ ...busy, ...load }, loaderLimits(env, cores));
 
   it("doubles up to the rank's share of the cores", () => {
-    assert.deepEqual([0, 2, 4, 6].map((threads) => added({ threads })), [2, 2, 2, 0]);
+    assert.deepEqual(
+      [0, 2, 4, 6].map((threads) => added({ threads })),
+      [2, 2, 2, 0],
+    );
     assert.equal(added({}, 4), 0);
   });
 
@@ -18,7 +21,10 @@ describe('the size of the loader pool', () => {
   });
 
   it("sets libuv's pool size, unless the user has", () => {
-    for (const [given, expected] of [[undefined, '12'], ['3', '3']]) {
+    for (const [given, expected] of [
+      [undefined, '6'],
+      ['3', '3'],
+    ]) {
       const variables = { ...env, UV_THREADPOOL_SIZE: given };
       sizeLibuvPool(variables, 24);
       assert.equal(variables.UV_THREADPOOL_SIZE, expected);

@@ -24,8 +24,7 @@ export function loaderLimits(env: Readonly<Variables>, cores: number): LoaderLim
  * reads the variable once, so the main thread must call this before its first asynchronous file operation.
  */
 export function sizeLibuvPool(env: Variables, cores: number): void {
-  // A decoder idles while it hands work to libvips's own thread, so one per core would not fill the cores.
-  env['UV_THREADPOOL_SIZE'] ??= String(Math.min(128, Math.max(4, 2 * loaderLimits(env, cores).cores)));
+  env['UV_THREADPOOL_SIZE'] ??= String(Math.min(128, Math.max(4, loaderLimits(env, cores).cores)));
 }
 
 /** Measurements of the loader over a short interval. */

@@ -11,6 +11,8 @@ export function uploadUint8(ops: Ops, data: Uint8Array, shape: readonly number[]
     const bytes = ops.own('upload', { shape, dtype: 'bool' }, (addon, context) =>
       addon.create(context, uint8, shape, data, false),
     );
-    return ops.one('Cast', [bytes], { shape, dtype: 'float32' }, { SrcT: ['t', uint8], DstT: type('float32') }, [bytes]);
+    return ops.one('Cast', [bytes], { shape, dtype: 'float32' }, { SrcT: ['t', uint8], DstT: type('float32') }, [
+      bytes,
+    ]);
   });
 }

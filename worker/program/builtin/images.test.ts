@@ -103,7 +103,15 @@ describe('built-in image programs @integration', () => {
     const parameters = parseParameters(program, { imageSize: 32, classes: 7 });
     const take = (rank: number, worldSize: number, batchSize: number, startStep: number, count: number) => {
       const batches = program.data(
-        withTf({ parameters, rank, worldSize, batchSize, seed: 3, startStep, startSample: startStep * worldSize * batchSize }),
+        withTf({
+          parameters,
+          rank,
+          worldSize,
+          batchSize,
+          seed: 3,
+          startStep,
+          startSample: startStep * worldSize * batchSize,
+        }),
       ) as Iterable<Batch>;
       const taken: Batch[] = [];
       for (const batch of batches) if (taken.push(batch) === count) break;

@@ -8,7 +8,14 @@ import mnist from './mnist.ts';
 const context = withTf({ parameters: { learningRate: 0.01 }, seed: 3 });
 function batches(rank: number, worldSize: number, batchSize: number, startStep: number, count: number): Batch[] {
   const taken: Batch[] = [];
-  for (const batch of mnist.data({ ...context, rank, worldSize, batchSize, startStep, startSample: startStep * worldSize * batchSize }) as Iterable<Batch>) {
+  for (const batch of mnist.data({
+    ...context,
+    rank,
+    worldSize,
+    batchSize,
+    startStep,
+    startSample: startStep * worldSize * batchSize,
+  }) as Iterable<Batch>) {
     taken.push(batch);
     if (taken.length === count) break;
   }

@@ -45,7 +45,14 @@ export default defineTraining({
   },
 });
 
-function* trainingBatches({ rank, worldSize, batchSize, seed, startStep, startSample }: DataContext<unknown>): Generator<Batch> {
+function* trainingBatches({
+  rank,
+  worldSize,
+  batchSize,
+  seed,
+  startStep,
+  startSample,
+}: DataContext<unknown>): Generator<Batch> {
   const digits = allDigits();
   const training = permutation(digits.count, 0).subarray(validationSize);
   const globalBatch = batchSize * worldSize;

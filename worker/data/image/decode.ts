@@ -1,0 +1,44 @@
+import type { SharpOptions } from 'sharp';
+import { type Bitmap, maxPixels, toRgb } from './bitmap.ts';
+import { plainHeader } from './header.ts';
+import { imageRs, libvips } from './libraries.ts';
+
+/** Decodes an ordinary JPEG or PNG file to RGB on this thread. Undefined if it needs {@link decodeAny}. */
+export function decodePlain(bytes: Uint8Array): Bitmap | undefined {
+  const header = plainHeader(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length));
+  if (header === undefined) return undefined;
+  const { height, width } = header;
+  if (height * width > maxPixels) return undefined;
+  const { Transformer } = imageRs();
+  try {
+    const data = new Transformer(bytes).rawPixelsSync();
+    const channels = data.length / (height * width);
+    return channels === 1 || channels === 3 ? toRgb({ height, width, channels, data }) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** Like Pillow, ignores ICC profiles and the decoder warnings that many valid photographs cause. */
+const options: SharpOptions = { autoOrient: true, ignoreIcc: true, failOn: 'error', limitInputPixels: maxPixels };
+
+/** Decodes to upright RGB on libuv's pool. Rejects if the file is corrupt or too large. */
+export async function decodeAny(bytes: Uint8Array): Promise<Bitmap> {
+  const { data, info } = await libvips()(bytes, options).removeAlpha().raw().toBuffer({ resolveWithObject: true });
+  return toRgb({ data, height: info.height, width: info.width, channels: info.channels as Bitmap['channels'] });
+}
+
+/** Enough to keep libuv's pool busy. */
+let freeSlots = Number(process.env['UV_THREADPOOL_SIZE']) || 4;
+const waiting: (() => void)[] = [];
+
+/** Limits the number of full-size images that this thread holds, however many samples are prefetched. */
+export async function withDecoderSlot<T>(body: () => Promise<T>): Promise<T> {
+  if (freeSlots-- <= 0) await new Promise<void>((resolve) => waiting.push(resolve));
+  try {
+    return await body();
+  } finally {
+    freeSlots++;
+    waiting.shift()?.();
+  }
+}

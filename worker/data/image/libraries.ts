@@ -1,0 +1,29 @@
+// Both libraries are native addons, loaded on first use. docs/adr/0020-data-loader.md explains why there are two.
+import { createRequire } from 'node:module';
+import type * as ImageRs from '@napi-rs/image';
+import type Sharp from 'sharp';
+import { ProgramError, textOf } from '../../program/program-error.ts';
+
+const require = createRequire(import.meta.url);
+
+export const imageRs = lazily(() => require('@napi-rs/image') as typeof ImageRs);
+
+export const libvips = lazily(() => {
+  const sharp = require('sharp') as typeof Sharp;
+  // Images are decoded in parallel, and no operation is repeated.
+  sharp.concurrency(1);
+  sharp.cache(false);
+  return sharp;
+});
+
+function lazily<T>(load: () => T): () => T {
+  let library: T | undefined;
+  return () => {
+    try {
+      library ??= load();
+      return library;
+    } catch (cause) {
+      throw new ProgramError('moduleFailed', `an image library cannot be loaded: ${textOf(cause)}`, { cause });
+    }
+  };
+}

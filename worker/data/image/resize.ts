@@ -1,0 +1,34 @@
+import { type Bitmap, crop, maxPixels } from './bitmap.ts';
+import type { Region, Size } from './geometry.ts';
+import { imageRs } from './libraries.ts';
+
+/** FastResizeFilter.Bilinear and ResizeFit.Fill, which are const enums. */
+const bilinearFill = { filter: 1, fit: 1 };
+/** Reused for regions that fit, since fresh pages are slow to touch. */
+let scratch: Buffer | undefined;
+
+/** Resizes a region within the image: bilinear with antialiasing, like Pillow. */
+export function resize(image: Bitmap, size: Size, region: Region = { ...image, top: 0, left: 0 }): Bitmap {
+  if (size.height * size.width > maxPixels)
+    throw new RangeError(`resizing it to ${size.height} × ${size.width} exceeds the pixel limit`);
+  const { channels } = image;
+  // The library accepts pixels without alpha only as a file. A Netpbm file is a header and the raw pixels.
+  const header = `P${channels === 1 ? 5 : 6} ${region.width} ${region.height} 255\n`;
+  const bytes = header.length + region.height * region.width * channels;
+  scratch ??= Buffer.alloc(4 << 20);
+  const file = bytes <= scratch.length ? scratch.subarray(0, bytes) : Buffer.alloc(bytes);
+  crop(image, region, file.subarray(file.write(header)));
+  const { Transformer } = imageRs();
+  const rgba = new Transformer(file).fastResize({ ...size, ...bilinearFill }).rawPixelsSync();
+  return { ...size, channels, data: dropChannels(rgba, channels) };
+}
+
+/** Keeps the first `channels` of four, in place. */
+function dropChannels(rgba: Uint8Array, channels: number): Uint8Array {
+  const { length } = rgba;
+  const view = new DataView(rgba.buffer, rgba.byteOffset, length);
+  // Each write of four bytes ends before the next read begins, and the next write replaces its excess.
+  for (let from = 0, to = 0; from < length; from += 4, to += channels)
+    view.setInt32(to, view.getInt32(from, true), true);
+  return rgba.subarray(0, (length / 4) * channels);
+}

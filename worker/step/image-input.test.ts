@@ -1,0 +1,90 @@
+import assert from 'node:assert/strict';
+import path from 'node:path';
+import { digestState } from '../checkpoint/digest.ts';
+import { encodeCheckpoint } from '../checkpoint/format.ts';
+import { buildTraining, peakBytes } from '../compile/build.ts';
+import { imageFolder } from '../data/image/folder.ts';
+import { transforms } from '../data/image/transforms.ts';
+import type { Engine } from '../engine/engine.ts';
+import { openEngine } from '../engine/open.ts';
+import { decodeModel } from '../model-files/read-model.ts';
+import { filesOf } from '../model-files/write-model.ts';
+import { defineTraining, type IndexedDataset } from '../program/define.ts';
+import { trainSingleRank } from './testing/train-single-rank.ts';
+
+const stripes = path.resolve(import.meta.dirname, '../../crds/examples/stripes/training');
+const mean = [0.4, 0.5, 0.6];
+const std = [0.2, 0.3, 0.4];
+const resize = transforms.resize([4, 6]);
+const images = () => imageFolder(stripes, { transforms: [resize, transforms.normalize(mean, std)] });
+
+function normalizedByHand(): IndexedDataset {
+  const { numSamples, getItem } = images();
+  const normalize = (value: number, at: number) => (value / 255 - (mean[at % 3] as number)) / (std[at % 3] as number);
+  return {
+    numSamples,
+    getItem: (index) => getItem(index).then(({ x, y }) => ({ x: Float32Array.from(x, normalize), y })),
+  };
+}
+
+for (const [name, tag] of [
+  ['cpu', '@integration'],
+  ['wasm', '@integration'],
+  ['native', '@native'],
+] as const) {
+  describe(`uint8 images on the ${name} engine ${tag}`, function () {
+    this.timeout(60_000);
+    let engine: Engine;
+    beforeEach(async () => {
+      engine = await openEngine(name);
+    });
+    afterEach(() => engine.dispose());
+
+    function build(data: () => IndexedDataset, validationData = data) {
+      const program = defineTraining({
+        model: (tf) =>
+          tf.sequential({
+            layers: [tf.layers.conv2d({ inputShape: [4, 6, 3], filters: 3, kernelSize: [4, 6] }), tf.layers.flatten()],
+          }),
+        loss: 'sparseSoftmaxCrossEntropy',
+        optimizer: () => ({ kind: 'sgd', learningRate: 0.01 }),
+        data,
+        validation: { data: validationData },
+      });
+      return buildTraining({ program, parameters: {}, batchSize: 5, seed: 1, recycling: true, engine });
+    }
+
+    it('train like images that were normalized on the host, within the planned memory', async () => {
+      const training = await build(images);
+      assert.deepEqual(training.graph.feeds[0]?.preprocessing?.mean, mean);
+      const actual = await trainSingleRank(training);
+      assert.equal(actual.finished.measuredPeakBytes, peakBytes(training));
+      const expected = await trainSingleRank(await build(normalizedByHand));
+      const [found, wanted] = [actual, expected].map(({ measured }) => measured[0]?.metrics['loss']);
+      assert.ok(Math.abs(Number(found) - Number(wanted)) < 1e-5, `${found}, ${wanted}`);
+    });
+
+    if (name !== 'cpu') return;
+
+    it('must have the same size and normalization in validation', async () => {
+      const validateOn = async (options: object) =>
+        trainSingleRank(await build(images, () => imageFolder(stripes, options)));
+      await assert.rejects(validateOn({ transforms: [resize] }), /mean \[0, 0, 0\].*training uses mean \[0.4/);
+      await assert.rejects(
+        validateOn({ transforms: [transforms.resize([6, 4])] }),
+        /sample 0 .*the model needs \[4, 6, 3\]/,
+      );
+    });
+
+    it('leave their classes and preprocessing in checkpoints and exports', async () => {
+      const { initial, model } = await build(images);
+      const checkpoint = encodeCheckpoint('uid', initial, (await digestState(initial)).tensors, { model });
+      const saved = decodeModel('checkpoint', Buffer.concat(checkpoint)).model;
+      const head = (format: 'tfjs' | 'safetensors') => Buffer.from(filesOf(saved, format).at(-1)?.chunks[0] ?? []);
+      const classes = ['diagonal', 'horizontal', 'vertical'];
+      const preprocessing = { x: { shape: [4, 6, 3], transforms: [resize], mean, std } };
+      assert.deepEqual(JSON.parse(head('tfjs').toString()).userDefinedMetadata, { classes, preprocessing });
+      assert.equal(JSON.parse(head('safetensors').toString('utf8', 8)).__metadata__.classes, JSON.stringify(classes));
+    });
+  });
+}
