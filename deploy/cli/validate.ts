@@ -23,6 +23,7 @@ export async function validate(
     } else {
       const but = unchecked === undefined ? (result?.skipped ?? []) : [`its program was not checked: ${unchecked}`];
       const messages = [[`${job.file}: ${job.name} is valid`, ...but].join('; '), ...(result?.initialWeights ?? [])];
+      messages.push(...(result?.warnings ?? []).map((warning) => `warning: ${warning}`));
       terminal.write(`${messages.join('\n  ')}\n`);
     }
   }

@@ -43,15 +43,21 @@ export function referenceLoop(
   const update = referenceOptimizer(settings, allSteps);
   for (const variable of weights.values()) assign(variable, numbersOf(variable));
   const losses: number[] = [];
+  const windowLosses: number[] = [];
   let first: Gradients | undefined;
   let accumulated: Gradients = new Map();
   for (let step = 0; step < steps; step++) {
     const { loss, gradients } = gradientsAt(step);
-    losses.push(loss);
+    windowLosses.push(loss);
     const before = accumulated;
     accumulated = new Map([...gradients].map(([name, gradient]) => [name, tf.add(gradient, before.get(name) ?? 0)]));
     const count = (step % gradientAccumulationSteps) + 1;
-    if (count < gradientAccumulationSteps && step + 1 < allSteps) continue;
+    const accumulates = count < gradientAccumulationSteps && step + 1 < allSteps;
+    const meanLoss = windowLosses.reduce((sum, each) => sum + each) / count;
+    // Between updates, the loss of the last one is reported.
+    losses.push(accumulates && first !== undefined ? (losses.at(-1) as number) : meanLoss);
+    if (accumulates) continue;
+    windowLosses.length = 0;
     first ??= accumulated;
     const updated = [...accumulated].map(([name, sum]): Updated => {
       const variable = weights.get(name) as Variable;

@@ -23,6 +23,8 @@ export interface Bucket {
   layer: number;
   elements: number;
   parts: readonly BucketPart[];
+  /** The bucket has no parts and holds the counts of the loss terms. See step/loss-scales.ts. */
+  holdsCounts?: boolean;
 }
 
 /** Cost model parameters (Hockney, LogGP). Calibrated at startup and identical on all ranks. */

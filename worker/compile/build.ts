@@ -26,6 +26,7 @@ import { initialState } from './initial-state.ts';
 import { checkOptimizer } from './optimizer/check-optimizer.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
 import { checkWeightDecayPatterns, passesOf } from './optimizer/optimizer-steps.ts';
+import { allBuckets, type CountPlan, planCounts } from './plan-counts.ts';
 import { type EvaluationPlan, planEvaluation } from './plan-evaluation.ts';
 import { planHash } from './plan-hash.ts';
 import type { BuildSummary, PlanSummary } from './summary.ts';
@@ -61,6 +62,8 @@ export interface CompiledTraining extends LaidOut {
   optimizerCosts: readonly string[];
   data: DataSource;
   buckets: readonly Bucket[];
+  /** Set if the count of a loss term varies with the batch. */
+  counts: CountPlan | undefined;
   plan: Plan;
   initial: TrainingState;
   model: SavedModel;
@@ -109,13 +112,17 @@ export async function planTraining(
 ): Promise<Omit<CompiledTraining, 'request' | 'data'>> {
   const { program, parameters, recycling, singleRank = false, ranks = { worldSize: 1, order: 'Priority' } } = request;
   const optimizer = checkOptimizer(callProgram('optimizer', () => program.optimizer(parameters)));
-  const { graph: captured, initial, described, objective } = await captureTraining(request);
+  const { graph: captured, initial, described, objective, countGraph } = await captureTraining(request);
   const sizes = captured.variables.map(({ index, layer }) => ({ index, layer, elements: initial[index]?.length ?? 0 }));
   const buckets = singleRank ? [] : planBuckets(sizes, request.bucketSizes);
   checkWeightDecayPatterns(optimizer, captured);
   const optimizerSlots = slotNamesOf(optimizer).length;
-  const received = receiveBuffers(buckets, ranks.worldSize, ranks.order);
-  const gpu = isOnGpu ? { receiveBytes: 4 * (received.urgent + received.bulk) } : undefined;
+  const counts = countGraph && planCounts(countGraph, bytesOf(countGraph), buckets);
+  const received = receiveBuffers(allBuckets({ buckets, counts }), ranks.worldSize, ranks.order);
+  // One all-reduce of counts is always in flight, so its buffer is resident too.
+  const gpu = isOnGpu
+    ? { receiveBytes: 4 * (received.urgent + received.bulk + (counts?.bucket?.elements ?? 0)) }
+    : undefined;
   const planOf = (graph: Graph, passes = passesOf(optimizer)) =>
     planStep({
       graph,
@@ -144,10 +151,19 @@ export async function planTraining(
     graph,
     plan,
     buckets,
+    counts,
     initial: { ...initialState(captured, initial, optimizer), frozen: described.frozen },
     model: described.model,
     objective,
-    ...(evaluation && { validation: { evaluation, monitor: monitorOf(validation, evaluation.names) } }),
+    ...(evaluation && {
+      validation: {
+        evaluation,
+        monitor: monitorOf(
+          validation,
+          evaluation.metrics.map(({ name }) => name),
+        ),
+      },
+    }),
   };
 }
 
@@ -179,10 +195,10 @@ export function outputBytes(graph: Graph): (node: Node) => number {
 
 /** Builds the summary that is sent to the main thread and the other ranks. */
 export async function describeTraining(training: CompiledTraining): Promise<BuildSummary> {
-  const { request, graph, buckets, initial, optimizer } = training;
+  const { request, graph, initial, optimizer } = training;
   return {
     kind: 'built',
-    buckets,
+    buckets: allBuckets(training),
     initial,
     ...describePlan(training),
     stockPeakBytes: await stockPeakBytes({ ...request, example: training.data.example }),

@@ -26,7 +26,7 @@ export async function planEvaluation(
   bytesOf: (graph: Graph) => (node: Node) => number,
   algorithms?: ConvolutionChoices['algorithms'],
 ): Promise<EvaluationPlan> {
-  const { graph: captured, names } = await captureEvaluation({ ...request, variables: trained.variables });
+  const { graph: captured, metrics } = await captureEvaluation({ ...request, variables: trained.variables });
   const graph =
     layout === undefined
       ? captured
@@ -39,7 +39,7 @@ export async function planEvaluation(
   const shared = sharedConstants(graph, trained);
   const resident = [...graph.variables.map(({ value }) => value), ...shared.keys()];
   const residentBytes = resident.reduce((sum, value) => sum + (graph.values[value]?.bytes ?? 0), 0);
-  return { graph, names, schedule: plan.steady, shared, extraBytes: plan.peak.bytes - residentBytes };
+  return { graph, metrics, schedule: plan.steady, shared, extraBytes: plan.peak.bytes - residentBytes };
 }
 
 type Chosen = Readonly<Record<string, unknown>>;

@@ -18,7 +18,7 @@ export interface PlanSummary {
 /** Sent by the compute thread after compilation. Only `choices` and the predicted peak may differ between ranks. */
 export interface BuildSummary extends PlanSummary {
   kind: 'built';
-  /** Gradient buckets in layer order. The all-reduce plan is built from them. */
+  /** Gradient buckets in layer order, then any bucket of counts. The all-reduce plan is built from them. */
   buckets: readonly Bucket[];
   /** State at step 0, sampled from training.seed: variables and initial optimizer slots. */
   initial: TrainingState;

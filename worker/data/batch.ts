@@ -1,6 +1,6 @@
 import { elementsOf, type HostData } from '../engine/tensor.ts';
-import type { Feed, Graph, Value } from '../graph/graph.ts';
-import { dataOf } from '../graph/loss/objective.ts';
+import { batchFeeds, type Feed, type Graph, type Value } from '../graph/graph.ts';
+import { dataOf, defaultIgnoreIndex } from '../graph/loss/objective.ts';
 import type { Batch, IterableDataset } from '../program/define.ts';
 import { asProgramError, ProgramError, textOf } from '../program/program-error.ts';
 import { rejectUnknownKeys } from './samples.ts';
@@ -47,13 +47,15 @@ function notBatches(part: string, dataset: unknown): ProgramError {
 export interface FeedSpec extends Pick<Feed, 'part' | 'name'>, Pick<Value, 'shape' | 'dtype'> {
   /** Number of classes, if this feed holds the class indices for a built-in loss. */
   classes: number | undefined;
+  /** A label that is valid even if it is not a class. */
+  ignoreIndex?: number | undefined;
 }
 
 /** Returns one spec per feed of `graph`, in order. */
 export function feedSpecs(graph: Graph): FeedSpec[] {
-  return graph.feeds.map(({ part, name, value }) => {
+  return batchFeeds(graph).map(({ part, name, value, labels }) => {
     const { shape, dtype } = graph.values[value] as Value;
-    return { part, name, shape, dtype, classes: dtype === 'int32' ? classesOf(graph, value) : undefined };
+    return { part, name, shape, dtype, ...(labels ?? oneHotLabels(graph, value)) };
   });
 }
 
@@ -104,8 +106,13 @@ function problemsOf(feed: FeedSpec, data: unknown): string[] {
       dtype === 'int32' && data instanceof Float32Array ? data.find((x) => !Number.isInteger(x)) : undefined;
     return broken === undefined ? [] : [`${name} must contain integers, but has ${broken}`];
   }
-  const wrong = data.find((label) => !(Number.isInteger(label) && label >= 0 && label < classes));
-  return wrong === undefined ? [] : [`${name} has class ${wrong}, but the model's classes are 0 … ${classes - 1}`];
+  const wrong = data.find(
+    (label) => label !== feed.ignoreIndex && !(Number.isInteger(label) && label >= 0 && label < classes),
+  );
+  if (wrong === undefined) return [];
+  const advice =
+    wrong < 0 ? `; to ignore it, write loss: { fn: 'sparseSoftmaxCrossEntropy', ignoreIndex: ${wrong} }` : '';
+  return [`${name} has class ${wrong}, but the model's classes are 0 … ${classes - 1}${advice}`];
 }
 
 /**
@@ -120,13 +127,9 @@ function adviceOn({ part, shape, classes }: FeedSpec, ratio: number): string {
   return ratio * (shape.at(-1) ?? 1) === 1 ? '; for class indices, write sparseSoftmaxCrossEntropy' : '';
 }
 
-/** Number of classes, if `value` holds the class indices for a built-in loss. */
-function classesOf(graph: Graph, value: number): number | undefined {
+/** The valid labels, if the program passes `value` to tf.oneHot, which encodes an ignored label as zeros. */
+function oneHotLabels(graph: Graph, value: number): Pick<FeedSpec, 'classes' | 'ignoreIndex'> {
   const root = (id: unknown) => graph.values[id as number]?.aliasOf ?? id;
-  for (const { kernel, inputs, attrs } of graph.nodes) {
-    if (kernel === 'SoftmaxCrossEntropy' && root(inputs['labels']) === value)
-      return graph.values[inputs['logits'] as number]?.shape.at(-1);
-    if (kernel === 'OneHot' && root(inputs['indices']) === value) return attrs['depth'] as number;
-  }
-  return undefined;
+  const node = graph.nodes.find(({ kernel, inputs }) => kernel === 'OneHot' && root(inputs['indices']) === value);
+  return node ? { classes: node.attrs['depth'] as number, ignoreIndex: defaultIgnoreIndex } : { classes: undefined };
 }

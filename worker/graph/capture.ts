@@ -20,10 +20,14 @@ import { padding } from './gradients/padding.ts';
 import type { Constant, Feed, Graph, Value, ValueId, Variable } from './graph.ts';
 import { asGraphError, GraphError } from './graph-error.ts';
 import { addLayerNameToErrors, rejectUntrackedWeights } from './layers.ts';
-import { scoresOf } from './loss/logits.ts';
-import { fusedLoss, lossOf, regularized } from './loss/loss.ts';
-import { computeMetrics, meanOf, yOf } from './loss/metrics.ts';
+import { meanStatistics } from './loss/builtin-metrics.ts';
+import { endsWithSigmoid, scoresOf } from './loss/logits.ts';
+import { fusedLoss, lossTerms, regularized } from './loss/loss.ts';
+import { withOutputMasks } from './loss/masks.ts';
+import { computeMetrics, packStatistics, yOf } from './loss/metrics.ts';
+import { normalizeLoss } from './loss/normalize.ts';
 import { type Objective, objectiveOf } from './loss/objective.ts';
+import type { MetricLayout } from './loss/statistics.ts';
 import { buildModel, type CaptureRequest, exampleFor, outputsOf, weightOrigins } from './model.ts';
 import { prune } from './prune.ts';
 import { type RecordedWeight, Recording } from './recording.ts';
@@ -36,6 +40,8 @@ export interface CapturedTraining {
   /** Topology and frozen weights, for checkpoints and exports. */
   described: DescribedModel;
   objective: Objective;
+  /** Computes the counts for the `lossScale` feeds from a batch. Undefined if there are no such feeds. */
+  countGraph: Graph | undefined;
 }
 
 /**
@@ -47,12 +53,13 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
     const { recording, model, backend } = session;
     const feeds = inputFeeds(session, request.batchSize);
     const run = forward(session, () => {
-      const predictions = predict(session, feeds.tensors, true);
+      const { predictions, masks } = predict(session, feeds.tensors, true);
       const objective = objectiveOf(request.program.loss, outputsOf(model, predictions), exampleFor(request, model));
       const fed = feedTargets(session, objective, feeds);
-      const total = lossOf(objective, fed, scoresOf(recording, predictions, objective), fusedLoss);
+      const scores = scoresOf(recording, predictions, objective);
+      const normalized = normalizeLoss(recording, lossTerms(objective, fed, { scores, masks }, fusedLoss), feeds.list);
       rejectUntrackedWeights(recording);
-      return { objective, loss: regularized(model, total) };
+      return { ...normalized, objective, loss: regularized(model, normalized.loss) };
     });
     const loss = recording.valueOf(run.result.loss);
     const trainable = recording.weights.filter((weight) => weight.trainable);
@@ -69,11 +76,14 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
     if (!variables.some(({ kind }) => kind === 'trained')) {
       throw new GraphError('noGradient', 'the loss depends on no trainable weight of the model');
     }
-    const graph = finish(session, { variables, feeds: feeds.list, loss, outputs: [] });
+    const { objective, scales, counts } = run.result;
+    const graph = finish(session, { variables, feeds: [...feeds.list, ...scales], loss, outputs: [] });
+    const countGraph =
+      counts && finish(session, { variables: [], feeds: feeds.list, outputs: [recording.valueOf(counts)] });
     const initial = variables.map(
       ({ name }) => recording.weights.find((weight) => weight.name === name)?.initial ?? new Float32Array(),
     );
-    return { graph, initial, described: session.describe(variables), objective: run.result.objective };
+    return { graph, initial, described: session.describe(variables), objective, countGraph };
   });
 }
 
@@ -81,10 +91,10 @@ type ForwardRequest<P> = CaptureRequest<P> & { variables: readonly Variable[] };
 
 /** A graph that evaluates a model on one validation batch. */
 export interface EvaluationGraph {
-  /** Its only output holds two numbers per metric: the sum and the count. */
+  /** Its only output holds the statistics of all metrics, concatenated. */
   graph: Graph;
-  /** Names of the metrics. The first is the loss. */
-  names: readonly string[];
+  /** The first is the loss. */
+  metrics: readonly MetricLayout[];
 }
 
 /**
@@ -96,35 +106,39 @@ export async function captureEvaluation<P>(request: ForwardRequest<P>): Promise<
     const { recording, model } = session;
     const feeds = inputFeeds(session, request.batchSize);
     const { result } = forward(session, () => {
-      const { predictions, objective, scores } = infer(session, request, feeds);
+      const { predictions, masks, objective, scores } = infer(session, request, feeds);
       const fed = feedTargets(session, objective, feeds);
       const outputs = outputsOf(model, predictions).map(({ name }, output) => ({
         name,
         prediction: predictions[output] as Tensor,
         y: yOf(objective, fed, output, name),
-        loss: objective.terms.find((term) => term.output === output)?.fn,
+        mask: masks[output],
+        term: objective.terms.find((term) => term.output === output),
+        endsWithSigmoid: endsWithSigmoid(recording, predictions[output] as Tensor),
         scoreFor: (fn: BuiltinLoss) => {
           const metricObjective = { terms: [{ fn, output, y: undefined }], targets: [] };
           return scoresOf(recording, predictions, metricObjective)[output] as Tensor;
         },
       }));
-      const loss = meanOf('loss', lossOf(objective, fed, scores, fusedLoss), request.batchSize);
-      const measures = [loss, ...computeMetrics(request.program.validation?.metrics, { outputs, objective, fed })];
-      const numbers = measures.flatMap(({ sum, count }) => [sum, count].map((each) => tf.cast(each, 'float32')));
-      return { names: measures.map(({ name }) => name), numbers: tf.stack(numbers) };
+      const terms = lossTerms(objective, fed, { scores, masks }, fusedLoss);
+      const loss = { name: 'loss', ...meanStatistics(terms, request.batchSize) };
+      return packStatistics([
+        loss,
+        ...computeMetrics(request.program.validation?.metrics, { outputs, objective, fed }),
+      ]);
     });
-    return { graph: inference(session, request, feeds, [result.numbers]), names: result.names };
+    return { graph: inference(session, request, feeds, [result.numbers]), metrics: result.metrics };
   });
 }
 
 function infer<P>(session: Session, request: CaptureRequest<P>, feeds: Feeds) {
-  const predictions = predict(session, feeds.tensors, false);
+  const { predictions, masks } = predict(session, feeds.tensors, false);
   const objective = objectiveOf(
     request.program.loss,
     outputsOf(session.model, predictions),
     exampleFor(request, session.model),
   );
-  return { predictions, objective, scores: scoresOf(session.recording, predictions, objective) };
+  return { predictions, masks, objective, scores: scoresOf(session.recording, predictions, objective) };
 }
 
 function inference<P>(session: Session, request: ForwardRequest<P>, feeds: Feeds, outputs: readonly Tensor[]): Graph {
@@ -243,8 +257,11 @@ interface Taping {
   state: { activeTape: TapeNode[] };
 }
 
-function predict({ model }: Session, inputs: Tensor[], training: boolean): Tensor[] {
-  return [model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training }) as Tensor | Tensor[]].flat();
+function predict({ model }: Session, inputs: Tensor[], training: boolean) {
+  return withOutputMasks(
+    model,
+    () => model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training }) as Tensor | Tensor[],
+  );
 }
 
 /** New values of the weights that the forward pass assigned, such as moving averages, by weight name. */

@@ -77,6 +77,13 @@ export interface Feed {
   /** The key within that part of the batch, or the part's name if it is a single array. */
   name: string;
   value: ValueId;
+  /** Set for the class indices of a built-in loss. */
+  labels?: { classes: number; ignoreIndex: number | undefined };
+}
+
+/** A scalar that normalizes a loss term by its global count. See loss/normalize.ts. */
+export interface LossScaleFeed extends Pick<Feed, 'name' | 'value'> {
+  part: 'lossScale';
 }
 
 /**
@@ -89,8 +96,8 @@ export interface Graph {
   variables: readonly Variable[];
   constants: readonly Constant[];
   randomInputs: readonly RandomInput[];
-  /** Ordered x, y, sampleWeight. */
-  feeds: readonly Feed[];
+  /** Ordered x, y, sampleWeight, lossScale. */
+  feeds: readonly (Feed | LossScaleFeed)[];
   loss?: ValueId;
   outputs: readonly ValueId[];
   /** Layers are numbered from 1 to layerCount. */
@@ -105,4 +112,18 @@ export function rootOf(graph: Pick<Graph, 'values'>, id: ValueId): ValueId {
 /** All values that a node reads, in input order. */
 export function inputsOf(node: Node): ValueId[] {
   return Object.values(node.inputs).flatMap((input) => (typeof input === 'number' ? [input] : [...input]));
+}
+
+/** The feeds that the data loader supplies. */
+export function batchFeeds(graph: Pick<Graph, 'feeds'>): Feed[] {
+  return graph.feeds.filter((feed) => feed.part !== 'lossScale');
+}
+
+/** The sources and all values that are computed from them. */
+export function dependentsOf(nodes: readonly Node[], sources: readonly { value: ValueId }[]): Set<ValueId> {
+  const reached = new Set(sources.map(({ value }) => value));
+  for (const node of nodes) {
+    if (inputsOf(node).some((id) => reached.has(id))) for (const id of node.outputs) reached.add(id);
+  }
+  return reached;
 }

@@ -23,7 +23,7 @@ type MemoryPrediction = Pick<
   | 'stockPeakBytes'
 >;
 
-type Planned = Awaited<ReturnType<typeof planTraining>>;
+export type Planned = Awaited<ReturnType<typeof planTraining>>;
 
 /**
  * Plans a step and predicts its memory. Without an engine, only kernel outputs are counted and `isOnGpu` selects the
@@ -54,11 +54,18 @@ export async function predictMemory(
       moreBytes > 0
         ? `validation, which needs ${formatBytes(moreBytes)} more than a step`
         : describeEvent(graph, plan.steady.events[plan.peak.event]),
-    readAheadBytes: queueSize(feedSpecs(graph)).bytes,
+    readAheadBytes: readAheadBytes(planned),
     allocatedBytes,
     reusedBytes: plannedBytes,
     choices: layout?.reasons ?? [],
     optimizerCosts,
     stockPeakBytes: await stockPeakBytes(request),
   };
+}
+
+/** The prefetch queue, and the two accumulation windows that are held to count the loss terms ahead. */
+function readAheadBytes({ graph, counts, optimizer }: Planned): number {
+  const { slots, bytes } = queueSize(feedSpecs(graph));
+  const heldBatches = counts === undefined ? 0 : 2 * (optimizer.gradientAccumulationSteps ?? 1);
+  return bytes + (heldBatches * bytes) / slots;
 }

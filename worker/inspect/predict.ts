@@ -16,9 +16,10 @@ import { loadProgram, moduleFile } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { checkEpochs } from '../validation/schedule.ts';
 import { checkInputs, type InputCheck } from './check-inputs.ts';
-import { predictMemory } from './memory.ts';
+import { type Planned, predictMemory } from './memory.ts';
 import { DryRunError, type DryRunOptions, type Prediction } from './prediction.ts';
 import { predictScaling } from './scaling.ts';
+import { splitWarnings } from './split-warnings.ts';
 
 type Env = Readonly<Record<string, string | undefined>>;
 
@@ -36,6 +37,8 @@ export type OnRunning = (part: string | undefined) => void;
 
 export interface DryRunReport extends InputCheck {
   prediction: Prediction;
+  /** Reasons why results depend on how the global batch is split. Empty unless inputs are checked. */
+  warnings: readonly string[];
 }
 
 /**
@@ -80,7 +83,9 @@ export async function predict(
     };
     const isOnGpu = settings.device === 'gpu';
     let files: InputCheck = { skipped: [] };
-    const checkRead = async (planned: Parameters<typeof checkInputs>[1]) => {
+    let warnings: readonly string[] = [];
+    const checkRead = async (planned: Planned) => {
+      warnings = splitWarnings(planned, context);
       const module = moduleFile(training.program, directory);
       const places = {
         program: module === undefined ? directory : dirname(module),
@@ -116,7 +121,7 @@ export async function predict(
       ...(duration && { duration }),
       ...(scaling && { scaling }),
     };
-    return { prediction, ...files };
+    return { prediction, warnings, ...files };
   } catch (error) {
     const message =
       error instanceof DryRunError

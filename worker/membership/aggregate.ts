@@ -1,8 +1,8 @@
+import { type Formula, metricValue } from '../graph/loss/statistics.ts';
 import type { MetricSum } from './generated/control.ts';
 
 /**
- * Averages the per-rank losses. All ranks have the same batch size, so the result is also the mean over the global
- * batch.
+ * Averages the per-rank losses. Each is scaled so that the result is the loss of the global batch.
  */
 export class MeanLoss {
   /** For each rank, its losses by step. Steps that all ranks have reported are removed. */
@@ -35,9 +35,11 @@ export function aggregateMetrics(ranks: readonly (readonly MetricSum[])[]): Reco
   const byName = Map.groupBy(ranks.flat(), ({ name }) => name);
   return Object.fromEntries(
     [...byName].map(([name, parts]) => {
-      const total = (of: 'sum' | 'count') => parts.reduce((all, part) => all + part[of], 0);
-      // As in Keras, precision is 0 if there are no predicted positives.
-      return [name, total('count') === 0 ? 0 : total('sum') / total('count')];
+      const [{ formula, rows, sums }] = parts as [MetricSum];
+      const totals = sums.map((_, at) => parts.reduce((total, part) => total + (part.sums[at] ?? 0), 0));
+      const columns = totals.length / rows;
+      const matrix = Array.from({ length: rows }, (_, row) => totals.slice(row * columns, (row + 1) * columns));
+      return [name, metricValue(formula as Formula, matrix)];
     }),
   );
 }

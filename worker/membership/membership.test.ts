@@ -149,7 +149,12 @@ describe('membership over gRPC', () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     await start(members);
-    const measure = (rank: number) => ({ name: 'accuracy', sum: rank, count: rank === 0 ? 0 : 4 });
+    const measure = (rank: number) => ({
+      name: 'accuracy',
+      formula: 'mean',
+      rows: 1,
+      sums: [rank, rank === 0 ? 0 : 4],
+    });
     members.forEach(({ member }, rank) =>
       member.reportValidation({ step: 7, measures: rank === 0 ? [] : [measure(rank)] }),
     );

@@ -1,7 +1,7 @@
 import { isAsyncFunction } from 'node:util/types';
 import { nearest } from '@hayate/crds/nearest.ts';
 import { z } from 'zod';
-import { builtinLosses, isCrossEntropy, isLossName, lossNames } from './loss-names.ts';
+import { builtinLoss, builtinLosses, isCrossEntropy, isLossName, lossNames } from './loss-names.ts';
 import { always, didYouMean, isRecord, matching, mustBe, nonNegative, options, select } from './options.ts';
 
 /** Names in PyTorch and `tf.losses`, without "loss". Only suggested, since their inputs or defaults may differ. */
@@ -31,7 +31,11 @@ const withOptions = options({
     (value) => byClass.safeParse(value).success,
     mustBe('numbers of at least 0 by class index, such as { 0: 1, 1: 5 }'),
   ).optional(),
+  ignoreIndex: z.int(mustBe('an integer')).optional(),
 }).superRefine((loss, context) => {
+  const isSparse = isLossName(loss.fn) && builtinLoss(loss.fn) === 'sparseSoftmaxCrossEntropy';
+  if (loss.ignoreIndex !== undefined && !isSparse)
+    context.addIssue({ code: 'custom', path: ['ignoreIndex'], message: 'needs a sparse cross entropy' });
   for (const key of isCrossEntropy(loss.fn) ? [] : ['fromLogits', 'labelSmoothing', 'classWeight'])
     if (loss[key] !== undefined) context.addIssue({ code: 'custom', path: [key], message: 'needs a cross entropy' });
 }, always);

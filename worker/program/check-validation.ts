@@ -3,11 +3,28 @@ import { z } from 'zod';
 import { builtinLosses, isLossName } from './loss-names.ts';
 import { always, callable, integer, isRecord, matching, mustBe, nonNegative, options, select } from './options.ts';
 
-const names = ['accuracy', 'top5Accuracy', 'precision', 'recall', 'f1Score', ...builtinLosses];
+const names = [
+  'accuracy',
+  'top5Accuracy',
+  'precision',
+  'recall',
+  'f1Score',
+  'macroPrecision',
+  'macroRecall',
+  'macroF1Score',
+  'auc',
+  'perplexity',
+  ...builtinLosses,
+];
 const isKnown = (name: string) => names.includes(name) || isLossName(name) || /^top[1-9]\d*Accuracy$/.test(name);
 
 function withHint(name: string): string {
-  const keras = Object.entries({ top5Accuracy: /top_?k/i, accuracy: /acc(uracy)?$/i, f1Score: /^f1/i });
+  const keras = Object.entries({
+    top5Accuracy: /top_?k/i,
+    accuracy: /acc(uracy)?$/i,
+    f1Score: /^f1/i,
+    auc: /auc|roc/i,
+  });
   const suggestion = nearest(name, names) ?? keras.find(([, pattern]) => pattern.test(name))?.[0];
   return suggestion === undefined ? name : `${name} (did you mean ${suggestion}?)`;
 }

@@ -22,6 +22,7 @@ export type Tensor = TfTensor;
  *   `CrossEntropyLoss` and `BCEWithLogitsLoss`. If the model ends with that activation, they use its input.
  * - Keras's names work in camelCase and snake_case. Its cross entropies take probabilities: a model that does not end
  *   with a softmax (binary: sigmoid) is rejected unless {@link LossOptions.fromLogits} is true.
+ * - Positions that a Keras mask hides (`maskZero`, `masking`) do not count, nor does {@link LossOptions.ignoreIndex}.
  * - `huber` (delta 1) and `cosineDistance` are those of `tf.losses`.
  * @example
  * const loss: LossName = 'categorical_crossentropy';
@@ -29,12 +30,29 @@ export type Tensor = TfTensor;
 export type LossName = BuiltinLoss | KerasLossName;
 
 /**
+ * A mean whose denominator varies with the batch, like the state of torchmetrics' `MeanMetric`. Both parts are summed
+ * over all ranks, accumulation steps and validation batches before they are divided. A total count of 0 gives 0.
+ * @example
+ * const ofPositives: MetricFunction = (tf, y, p): SumAndCount => ({ sum: tf.sum(tf.mul(y, p)), count: tf.sum(y) });
+ */
+export interface SumAndCount {
+  /** A scalar: the sum over this batch. */
+  sum: Tensor;
+  /**
+   * A scalar of at least 0, such as the number of unmasked tokens. In training, a count that depends on weights or
+   * random numbers is not summed, and `hayate validate` warns.
+   */
+  count: Tensor | number;
+}
+
+/**
  * A custom loss, like Keras's `loss(y_true, y_pred)` but already reduced. It must be synchronous and use only tf ops.
  * @param y has the shape of the prediction if it has as many elements, otherwise `[batchSize]` or `[batchSize, n]`; a
  * record if the batch's `y` is one
  * @param prediction `[batchSize, …]`; an array if the model has several outputs
  * @param sampleWeight `[batchSize]`; if batches have it, a function without this parameter is rejected
- * @returns a scalar, the mean over the batch; more than one element is rejected
+ * @returns the scalar mean over the samples, a {@link SumAndCount} for any other mean, or a list of such terms, which
+ * are added; a tensor of more than one element is rejected
  * @example
  * const l1: LossFunction = (tf, y, prediction) => tf.mean(tf.abs(tf.sub(y, prediction)));
  */
@@ -43,7 +61,7 @@ export type LossFunction<Y = Tensor, Prediction = Tensor> = (
   y: Y,
   prediction: Prediction,
   sampleWeight: Tensor,
-) => Tensor;
+) => Tensor | SumAndCount | readonly (Tensor | SumAndCount)[];
 
 /**
  * A loss with options, like an instance of a Keras loss class. `fromLogits`, `labelSmoothing` and `classWeight` are
@@ -62,6 +80,11 @@ export interface LossOptions {
   labelSmoothing?: number;
   /** Factor of a sample's loss by class index, as Keras's `class_weight`. Default: 1 for each class. */
   classWeight?: Readonly<Record<number, number>>;
+  /**
+   * A label that a sparse cross entropy and the built-in metrics skip, as PyTorch's `ignore_index`. Default: -100 for
+   * labels per token or pixel, and none for one label per sample.
+   */
+  ignoreIndex?: number;
 }
 
 /**
@@ -168,21 +191,41 @@ export type IterableDataset = (AsyncIterable<Batch> | Iterable<Batch>) & {
 export type Dataset = IterableDataset | ArrayDataset | IndexedDataset | TfDataset;
 
 /**
- * A built-in metric, from 0 to 1, or any loss. As in Keras, `accuracy` is binary, categorical or sparse to match the
- * loss. `top5Accuracy` (or another k) is rejected unless there are more than k classes. `precision`, `recall` and
- * `f1Score` are micro-averaged with a threshold of 0.5.
+ * A built-in metric or any loss, over the whole validation set without masked positions and ignored labels.
+ *
+ * - As in Keras, `accuracy` is binary, categorical or sparse to match the loss. `top5Accuracy` (or another k) is
+ *   rejected unless there are more than k classes.
+ * - `precision`, `recall` and `f1Score` are scikit-learn's with `average='binary'` for two classes, `'macro'` for more,
+ *   and `'micro'` for multi-label outputs. The `macro` variants always average over classes.
+ * - `auc` is the area under the ROC curve, from histograms, macro-averaged one-vs-rest over at most 256 classes.
+ * - `perplexity` is exp of the mean cross entropy, without weights or label smoothing.
  * @example
  * const metric: MetricName = 'top3Accuracy';
  */
-export type MetricName = 'accuracy' | `top${number}Accuracy` | 'precision' | 'recall' | 'f1Score' | LossName;
+export type MetricName =
+  | 'accuracy'
+  | `top${number}Accuracy`
+  | 'precision'
+  | 'recall'
+  | 'f1Score'
+  | 'macroPrecision'
+  | 'macroRecall'
+  | 'macroF1Score'
+  | 'auc'
+  | 'perplexity'
+  | LossName;
 
 /**
  * A custom metric, like Keras's `metric(y_true, y_pred)`, with the shapes and restrictions of a {@link LossFunction}.
- * It returns the mean over the batch as a scalar. Batches are weighted by their size.
+ * It returns the scalar mean over the samples, or a {@link SumAndCount} for any other mean.
  * @example
  * const bias: MetricFunction = (tf, y, prediction) => tf.mean(tf.sub(prediction, y));
  */
-export type MetricFunction<Y = Tensor, Prediction = Tensor> = (tf: Tf, y: Y, prediction: Prediction) => Tensor;
+export type MetricFunction<Y = Tensor, Prediction = Tensor> = (
+  tf: Tf,
+  y: Y,
+  prediction: Prediction,
+) => Tensor | SumAndCount;
 
 /**
  * Built-in metrics and named functions, as `metrics` of Keras's `compile`. A function named `loss` is rejected.

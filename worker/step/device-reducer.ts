@@ -8,7 +8,7 @@ import type { BucketRegion, GradientReducer } from './gradient-reducer.ts';
 
 /**
  * All-reduces gradients in place, directly between GPUs. A gradient that has its buckets to itself is not copied. The
- * parts of any other bucket are first packed into one buffer. All calls only enqueue work and never block.
+ * parts of any other bucket are first packed into one buffer. Only `awaitCounts` blocks the host.
  */
 export class DeviceReducer implements GradientReducer {
   readonly clock: StepClock;
@@ -68,6 +68,23 @@ export class DeviceReducer implements GradientReducer {
 
   release(bucket: number): void {
     this.#engine.free(this.#storageOf(bucket).handle);
+  }
+
+  submitCounts(bucket: number, counts: Float32Array): void {
+    const { length } = counts;
+    const uploaded = this.#engine.upload(counts, [length], 'float32');
+    this.markReady({ bucket, first: 0, offset: 0, length }, uploaded);
+    this.pack(bucket, length);
+    this.#engine.free(uploaded);
+    this.submit(bucket);
+  }
+
+  awaitCounts(bucket: number): Float32Array {
+    this.await(bucket);
+    const counts = this.#engine.read(this.#storageOf(bucket).handle) as Float32Array;
+    this.release(bucket);
+    this.check();
+    return counts;
   }
 
   check(): void {

@@ -3,6 +3,7 @@ import { type CompiledTraining, nodeBytes } from '../compile/build.ts';
 import { type EvaluationPlan, planEvaluation } from '../compile/plan-evaluation.ts';
 import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
+import { type MetricLayout, splitStatistics } from '../graph/loss/statistics.ts';
 import type { MetricSum } from '../membership/generated/control.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { readNow } from './readers.ts';
@@ -75,7 +76,7 @@ export class Evaluator {
         }
         const { planned, context } = opened;
         const { read } = trainStep(planned.schedule, context, feeds, 0);
-        addTo(totals, planned.names, read[0]?.data as Float32Array);
+        addTo(totals, planned.metrics, read[0]?.data as Float32Array);
         count += samples;
         if (!isLong && clock() - startedMs > longMs) {
           isLong = true;
@@ -150,13 +151,13 @@ interface Opened {
 
 const advice = 'check validation.data for NaN, and custom metrics for a division by 0';
 
-/** `numbers` holds the sum and count of each metric. Throws {@link ProgramError} if a sum is not finite. */
-function addTo(totals: Map<string, MetricSum>, names: readonly string[], numbers: Float32Array): void {
-  names.forEach((name, at) => {
-    const before = totals.get(name) ?? { sum: 0, count: 0 };
-    const [sum, count] = numbers.subarray(2 * at) as unknown as [number, number];
-    if (!Number.isFinite(sum))
+/** Adds the statistics of a batch. Throws {@link ProgramError} if one is not finite. */
+function addTo(totals: Map<string, MetricSum>, metrics: readonly MetricLayout[], numbers: Float32Array): void {
+  for (const metric of splitStatistics(metrics, numbers)) {
+    const { name, sums } = metric;
+    if (!sums.every(Number.isFinite))
       throw new ProgramError('badBatch', `${name} on validation samples is NaN or infinite; ${advice}`);
-    totals.set(name, { name, sum: before.sum + sum, count: before.count + count });
-  });
+    const before = totals.get(name)?.sums;
+    totals.set(name, { ...metric, sums: sums.map((sum, at) => sum + (before?.[at] ?? 0)) });
+  }
 }

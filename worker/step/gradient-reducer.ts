@@ -34,6 +34,10 @@ export interface GradientReducer {
   reducedGradient(part: BucketRegion): Sum;
   /** Frees the buffer allocated by {@link pack}. */
   release(bucket: number): void;
+  /** Starts the all-reduce of a bucket that holds the counts of the loss terms. */
+  submitCounts(bucket: number, counts: Float32Array): void;
+  /** Blocks until the counts are summed over all ranks. Synchronizes with a GPU. Throws AllReduceError. */
+  awaitCounts(bucket: number): Float32Array;
   /**
    * Throws AllReduceError if an all-reduce has failed. Call it after reading from a GPU, since the data may be invalid.
    */

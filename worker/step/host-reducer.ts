@@ -44,6 +44,16 @@ export class HostReducer implements GradientReducer {
 
   release(): void {}
 
+  submitCounts(bucket: number, counts: Float32Array): void {
+    this.#allReduce.outgoing(bucket).set(counts);
+    this.submit(bucket);
+  }
+
+  awaitCounts(bucket: number): Float32Array {
+    this.await(bucket);
+    return this.#allReduce.reduced(bucket).slice();
+  }
+
   check(): void {} // `await` already throws on failure
 
   waitedSeconds(): number {

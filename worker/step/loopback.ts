@@ -2,6 +2,7 @@ import type { AllReduce } from '../communication/all-reduce.ts';
 import { planDeviceAllReduce } from '../communication/device/plan.ts';
 import type { Bucket } from '../communication/types.ts';
 import type { CompiledTraining } from '../compile/build.ts';
+import { allBuckets } from '../compile/plan-counts.ts';
 import { DeviceReducer } from './device-reducer.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
 import { HostReducer } from './host-reducer.ts';
@@ -19,10 +20,9 @@ export function loopback(buckets: readonly Bucket[]): AllReduce {
 }
 
 /** A reducer for world size 1, on the host or the GPU. */
-export function singleRankReducer({
-  buckets,
-  request: { engine },
-}: Pick<CompiledTraining, 'buckets' | 'request'>): GradientReducer {
+export function singleRankReducer(training: Pick<CompiledTraining, 'buckets' | 'counts' | 'request'>): GradientReducer {
+  const { engine } = training.request;
+  const buckets = allBuckets(training);
   if (engine.exchange === undefined) return new HostReducer(engine, loopback(buckets));
   const scheduled = buckets.map((bucket) => ({ ...bucket, collective: 'one-shot' as const, reason: 'one rank' }));
   const plan = { worldSize: 1, ranksPerHost: 1, order: 'Priority' as const, chunkBytes: 0, buckets: scheduled };

@@ -11,7 +11,10 @@ export interface StepDone {
   kind: 'step';
   /** Completed steps. */
   step: number;
-  /** The loss on this rank's batch. */
+  /**
+   * This rank's loss for the last complete accumulation window, or a running mean during the first one. The mean over
+   * all ranks is the loss of the global batch.
+   */
   loss: number | undefined;
   /** Learning rate of the update that uses the step's gradients. */
   learningRate: number;

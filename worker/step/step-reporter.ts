@@ -13,6 +13,8 @@ import type { Weights } from './weights.ts';
 export interface InFlightStep {
   /** Completed steps, including this one. */
   step: number;
+  /** The step is not the last of its accumulation window. */
+  accumulates: boolean;
   startedMs: number;
   dataSeconds: number;
   exposedSeconds: number;
@@ -35,13 +37,16 @@ export interface StepReporterOptions {
 export class StepReporter {
   readonly #options: StepReporterOptions;
   #loss: number | undefined;
+  /** The losses of the current accumulation window. */
+  #window: number[] = [];
+  #isFirstWindow = true;
   #lastMs = -Infinity;
 
   constructor(options: StepReporterOptions) {
     this.#options = options;
   }
 
-  /** This rank's loss for the last completed step. */
+  /** See {@link StepDone.loss}. */
   get loss(): number | undefined {
     return this.#loss;
   }
@@ -51,18 +56,19 @@ export class StepReporter {
    * @throws NonFiniteError or AllReduceError
    */
   end(
-    { step, startedMs, dataSeconds, exposedSeconds, loss: reading, reuse }: InFlightStep,
+    { step, accumulates, startedMs, dataSeconds, exposedSeconds, loss: reading, reuse }: InFlightStep,
     pending: number | undefined,
   ): void {
     const { training, reducer, weights, deviations, clock, post } = this.#options;
     const { engine } = training.request;
     if (reading !== undefined) engine.transfers?.wait(reading.transfer);
     reducer.check();
-    this.#loss = reading?.data[0];
-    if (!Number.isFinite(this.#loss)) {
+    const loss = reading?.data[0] ?? Number.NaN;
+    if (!Number.isFinite(loss)) {
       if (pending !== undefined) this.#awaitAllReduce(pending);
       throw new NonFiniteError(step - 1, 'the loss');
     }
+    this.#record(loss, accumulates);
     const measuredPeakBytes = engine.peakBytes();
     const device = engine.deviceMemory();
     const warning = deviations.warning({ peakBytes: measuredPeakBytes, device, reuse });
@@ -84,6 +90,15 @@ export class StepReporter {
     // Check only after reporting. The group blames the rank that reported the fewest steps, which must be the one whose
     // own loss is not finite.
     weights.check(step - 1);
+  }
+
+  #record(loss: number, accumulates: boolean): void {
+    this.#window.push(loss);
+    if (!accumulates || this.#isFirstWindow)
+      this.#loss = this.#window.reduce((sum, each) => sum + each) / this.#window.length;
+    if (accumulates) return;
+    this.#window = [];
+    this.#isFirstWindow = false;
   }
 
   /**

@@ -8,6 +8,7 @@ import { afterStep } from './after-step.ts';
 import { Constraints } from './constraints.ts';
 import { DataStallDetector } from './data-stall.ts';
 import { Deviations } from './deviations.ts';
+import { LossScales } from './loss-scales.ts';
 import type { Finished, RunRequest } from './messages.ts';
 import { StepReader } from './readers.ts';
 import type { StepContext } from './step-context.ts';
@@ -26,12 +27,15 @@ export class Trainer {
   readonly context: StepContext;
   readonly #request: RunRequest;
   readonly #batches: AsyncIterator<PreparedBatch>;
+  readonly #lossScales: LossScales | undefined;
   readonly #losses: StepReader;
   readonly #constraints: Constraints;
   readonly #reporter: StepReporter;
   readonly #recordings: Recordings | undefined;
   readonly #dataStalls = new DataStallDetector();
   #completedSteps: number;
+  /** Time that the current step has waited for the data loader. */
+  #dataMs = 0;
   /** The gradients of the last step have not been applied yet. */
   #hasPendingUpdate = false;
   /** The step whose loss has not been read from the device yet. */
@@ -56,6 +60,7 @@ export class Trainer {
     this.#recordings = openRecordings(request);
     const shard = { rank, worldSize, batchSize, seed, startStep: state.step, steps };
     this.#batches = training.data.training(feedSpecs(graph), shard);
+    this.#lossScales = training.counts && new LossScales(training.counts, request, this, () => this.#load());
     engine.trim?.();
     engine.resetPeak();
   }
@@ -81,7 +86,7 @@ export class Trainer {
     const accumulates = step % gradientAccumulationSteps !== 0 && step < steps;
 
     const { feeds, ...timing } = await this.#nextBatch();
-    const current = { step, ...timing, ...this.#forwardBackward(feeds, accumulates) };
+    const current = { step, accumulates, ...timing, ...this.#forwardBackward(feeds, accumulates) };
     this.#completedSteps = step;
     this.#reportInFlight();
     this.#inFlight = current;
@@ -114,6 +119,7 @@ export class Trainer {
   /** Takes the final snapshot and frees device memory. */
   async finish(): Promise<Finished> {
     const { graph, engine, ledger } = this.context;
+    this.#lossScales?.close();
     await this.#batches.return?.();
     const measuredPeakBytes = engine.peakBytes();
     const state = this.snapshot();
@@ -127,11 +133,19 @@ export class Trainer {
   async #nextBatch() {
     const { clock, post } = this.#request;
     const startedMs = clock();
-    const { feeds } = (await this.#batches.next()).value as PreparedBatch;
-    const readyMs = clock();
-    const warning = this.#dataStalls.ready(startedMs, readyMs);
+    this.#dataMs = 0;
+    const feeds = await (this.#lossScales?.next() ?? this.#load());
+    const warning = this.#dataStalls.ready(startedMs, startedMs + this.#dataMs);
     if (warning !== undefined) post({ kind: 'warning', message: warning });
-    return { feeds, startedMs, dataSeconds: (readyMs - startedMs) / 1000 };
+    return { feeds, startedMs, dataSeconds: this.#dataMs / 1000 };
+  }
+
+  async #load(): Promise<PreparedBatch['feeds']> {
+    const { clock } = this.#request;
+    const startedMs = clock();
+    const { feeds } = (await this.#batches.next()).value as PreparedBatch;
+    this.#dataMs += clock() - startedMs;
+    return feeds;
   }
 
   #forwardBackward(feeds: PreparedBatch['feeds'], accumulates: boolean) {

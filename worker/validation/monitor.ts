@@ -11,7 +11,7 @@ export interface Monitor {
   minDelta: number;
 }
 
-const higherIsBetter = /(^|_)(accuracy|top\d+Accuracy|precision|recall|f1Score)$/;
+const higherIsBetter = /(^|_)(accuracy|top\d+Accuracy|precision|recall|f1Score|macro(Precision|Recall|F1Score)|auc)$/;
 
 /**
  * @param names the available metrics

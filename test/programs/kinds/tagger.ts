@@ -17,7 +17,7 @@ export default defineTraining({
   },
   loss: (tf, { labels, weights }: { labels: Tensor; weights: Tensor }, scores: Tensor) => {
     const likely = tf.sum(tf.mul(tf.logSoftmax(scores), tf.oneHot(tf.cast(labels, 'int32'), tags)), -1);
-    return tf.neg(tf.div(tf.sum(tf.mul(likely, weights)), tf.sum(weights)));
+    return { sum: tf.neg(tf.sum(tf.mul(likely, weights))), count: tf.sum(weights) };
   },
   optimizer: () => ({ kind: 'adam', learningRate: 0.02, clip: { norm: 0.5 } }),
   data: (context) =>

@@ -115,8 +115,12 @@ export const gradientRules: ReadonlyMap<string, GradientRule> = new Map<string, 
   ['Tile', tile],
   [
     'SoftmaxCrossEntropy',
-    ({ dy, input }) => ({
-      logits: () => run('SoftmaxCrossEntropyGrad', { dy, logits: input('logits'), labels: input('labels') }),
+    ({ dy, input, inputShape }) => ({
+      logits: () => {
+        const gradient = run('SoftmaxCrossEntropyGrad', { dy, logits: input('logits'), labels: input('labels') });
+        const hasMask = inputShape('mask').length > 0;
+        return hasMask ? tf.mul(gradient, tf.reshape(input('mask'), [-1, 1])) : gradient;
+      },
     }),
   ],
 ]);

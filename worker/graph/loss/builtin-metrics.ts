@@ -2,108 +2,195 @@ import { type Tensor, tf } from '../../engine/tf.ts';
 import type { MetricName } from '../../program/define.ts';
 import { type BuiltinLoss, builtinLoss, isLossName } from '../../program/loss-names.ts';
 import { GraphError } from '../graph-error.ts';
-import { oneHot, stockLoss } from './loss.ts';
-import type { Term } from './objective.ts';
+import { fusedLoss, oneHot } from './loss.ts';
+import { type Mask, masked, maskedLabels, maskIgnored } from './masks.ts';
+import { type Mean, maskedMean, toRatio } from './mean.ts';
+import { defaultIgnoreIndex, type Term } from './objective.ts';
+import type { Formula } from './statistics.ts';
 
 /** The prediction and target of one output. */
 export interface MetricInput {
   /** Has the prediction's shape, or that shape without the last axis if it holds class indices. */
   y: Tensor;
   prediction: Tensor;
+  mask: Mask;
   /** The loss for which this output is trained. */
-  loss: Term['fn'] | undefined;
+  term: Term | undefined;
+  endsWithSigmoid: boolean;
   /** Returns logits for a cross-entropy loss, otherwise the prediction. */
   scoreFor: (loss: BuiltinLoss) => Tensor;
 }
 
-interface Ratio {
-  sum: Tensor;
-  count: Tensor;
+/** The additive statistics of a metric for one batch. See {@link Formula} for the layout of the matrix `sums`. */
+export interface Statistics {
+  formula: Formula;
+  sums: Tensor;
 }
 
 type TopAccuracy = Extract<MetricName, `top${string}`>;
 
 const isTop = (metric: MetricName): metric is TopAccuracy => metric.startsWith('top');
+const macroFormulas = { macroPrecision: 'precision', macroRecall: 'recall', macroF1Score: 'f1Score' } as const;
 
-/** Computes a metric as a sum and a count, so that it can be aggregated across batches. */
-export function builtinMetric(metric: MetricName, input: MetricInput): Ratio {
-  if (isLossName(metric)) return meanLoss(builtinLoss(metric), input);
-  if (isTop(metric)) return fractionTrue(isInTopK(metric, input));
-  if (metric === 'accuracy') return fractionTrue(isCorrect(input));
-  const { truth, predicted } = positives(input);
-  const correct = tf.sum(tf.mul(truth, predicted));
+export function builtinMetric(metric: MetricName, given: MetricInput): Statistics {
+  const input = withoutIgnoredLabels(given);
+  const [samples = 1] = input.prediction.shape;
+  if (isLossName(metric)) return meanStatistics(meanLoss(builtinLoss(metric), input), samples);
+  if (isTop(metric)) return meanStatistics([maskedMean(isInTopK(metric, input), input.mask)], samples);
   switch (metric) {
+    case 'accuracy':
+      return meanStatistics([maskedMean(isCorrect(input), input.mask)], samples);
+    case 'perplexity': {
+      const loss = isBinary(input) ? 'sigmoidCrossEntropy' : 'sparseSoftmaxCrossEntropy';
+      return { ...meanStatistics(meanLoss(loss, input), samples), formula: metric };
+    }
     case 'precision':
-      return { sum: correct, count: tf.sum(predicted) };
     case 'recall':
-      return { sum: correct, count: tf.sum(truth) };
     case 'f1Score':
-      return { sum: tf.mul(2, correct), count: tf.add(tf.sum(truth), tf.sum(predicted)) };
+      return { formula: metric, sums: defaultCounts(input) };
+    case 'macroPrecision':
+    case 'macroRecall':
+    case 'macroF1Score':
+      return { formula: macroFormulas[metric], sums: macroCounts(input) };
+    case 'auc':
+      return { formula: metric, sums: scoreHistograms(input) };
   }
 }
 
-function meanLoss(fn: BuiltinLoss, input: MetricInput): Ratio {
-  const { y, prediction, scoreFor } = input;
-  const target = hasSparseLabels(input) && fn !== 'sparseSoftmaxCrossEntropy' ? oneHot(y, prediction) : y;
-  const [samples = 1] = prediction.shape;
-  const mean = stockLoss({ fn, output: 0, y: 0 }, target, scoreFor(fn), undefined);
-  return { sum: tf.mul(mean, samples), count: tf.scalar(samples) };
+export function meanStatistics(terms: readonly Mean[], samples: number): Statistics {
+  const numbers = terms.map((term) => toRatio(term, samples)).flatMap(({ sum, count }) => [sum, count]);
+  return { formula: 'mean', sums: tf.reshape(tf.stack(numbers), [-1, 2]) };
 }
 
 const hasSparseLabels = ({ y, prediction }: MetricInput) => y.rank < prediction.rank;
+const classCount = ({ prediction }: MetricInput) => prediction.shape.at(-1) ?? 1;
+const labelsOf = (input: MetricInput) => (hasSparseLabels(input) ? input.y : tf.argMax(input.y, -1));
+const float = (x: Tensor) => tf.cast(x, 'float32');
 
-/** The fraction of elements that are true. */
-function fractionTrue(correct: Tensor): Ratio {
-  return { sum: tf.sum(tf.cast(correct, 'float32')), count: tf.scalar(correct.size) };
+/** Moves ignored labels into the mask, so that all class indices are valid. */
+function withoutIgnoredLabels(input: MetricInput): MetricInput {
+  if (!hasSparseLabels(input)) return input;
+  const { term, prediction } = input;
+  const labels = tf.reshape(input.y, prediction.shape.slice(0, -1));
+  const mask = maskIgnored(input.mask, labels, typeof term?.fn === 'string' ? term.ignoreIndex : defaultIgnoreIndex);
+  return { ...input, mask, y: maskedLabels(labels, mask) };
 }
 
-/** Losses whose labels are −1 and 1. */
-const hingeLosses: ReadonlySet<unknown> = new Set(['hinge', 'squaredHinge']);
+function meanLoss(fn: BuiltinLoss, input: MetricInput): Mean[] {
+  const { y, prediction, mask, scoreFor } = input;
+  const sparse = fn === 'sparseSoftmaxCrossEntropy' ? y : undefined;
+  const target = hasSparseLabels(input) ? (sparse ?? oneHot(y, prediction)) : float(y);
+  return fusedLoss({ fn, output: 0, y: 0 }, { y: target, scores: scoreFor(fn), weight: undefined, mask });
+}
 
-type SoftmaxLoss = 'sparseSoftmaxCrossEntropy' | 'softmaxCrossEntropy';
+/** Hinge losses have the labels −1 and 1. */
+const isHinge = ({ term }: MetricInput) => term?.fn === 'hinge' || term?.fn === 'squaredHinge';
 
-const isSoftmax = (loss: MetricInput['loss']): loss is SoftmaxLoss =>
-  loss === 'sparseSoftmaxCrossEntropy' || loss === 'softmaxCrossEntropy';
+/** Whether each unit is a separate binary decision, as opposed to one class of several. */
+function isBinary(input: MetricInput): boolean {
+  if (hasSparseLabels(input)) return false;
+  const { term, endsWithSigmoid } = input;
+  return term?.fn === 'sigmoidCrossEntropy' || endsWithSigmoid || isHinge(input) || classCount(input) === 1;
+}
 
 /** Whether each prediction is correct: by argmax for multiclass outputs, by threshold for binary ones. */
 function isCorrect(input: MetricInput): Tensor {
-  const { y, prediction, loss } = input;
-  const isBinary = loss === 'sigmoidCrossEntropy' || hingeLosses.has(loss) || prediction.shape.at(-1) === 1;
-  if (isBinary && !isSoftmax(loss) && !hasSparseLabels(input)) {
-    const predicted = predictsPositive(input);
-    if (hingeLosses.has(loss)) return tf.equal(isPositive(input), predicted);
-    // As in Keras, a target other than 0 or 1, such as a regression target, never matches.
-    return tf.equal(tf.cast(y, 'float32'), tf.cast(predicted, 'float32'));
+  if (!isBinary(input)) return tf.equal(tf.argMax(input.prediction, -1), labelsOf(input));
+  // As in Keras, a target other than 0 or 1, such as a regression target, never matches.
+  return tf.equal(isHinge(input) ? actualPositives(input) : float(input.y), predictedPositives(input));
+}
+
+const actualPositives = (input: MetricInput) => float(tf.greater(float(input.y), isHinge(input) ? 0 : 0.5));
+const predictedPositives = (input: MetricInput) => float(tf.greater(binaryScores(input), 0));
+
+/** Scores whose decision threshold is 0. */
+function binaryScores(input: MetricInput): Tensor {
+  const { prediction, term, endsWithSigmoid, scoreFor } = input;
+  if (isHinge(input)) return prediction;
+  return term?.fn === 'sigmoidCrossEntropy' || endsWithSigmoid
+    ? scoreFor('sigmoidCrossEntropy')
+    : tf.sub(prediction, 0.5);
+}
+
+/** Binary decisions are pooled, two classes are scored by class 1, and more classes are macro-averaged. */
+function defaultCounts(input: MetricInput): Tensor {
+  if (isBinary(input)) return binaryCounts(actualPositives(input), predictedPositives(input), input.mask, 1);
+  const counts = multiclassCounts(input);
+  return classCount(input) === 2 ? tf.slice(counts, [1, 0]) : counts;
+}
+
+function macroCounts(input: MetricInput): Tensor {
+  if (!isBinary(input)) return multiclassCounts(input);
+  const [actual, predicted] = [actualPositives(input), predictedPositives(input)];
+  const counts = binaryCounts(actual, predicted, input.mask, classCount(input));
+  if (classCount(input) > 1) return counts;
+  // A single unit stands for two classes.
+  return tf.concat([binaryCounts(tf.sub(1, actual), tf.sub(1, predicted), input.mask, 1), counts]);
+}
+
+/** True, predicted and actual positives, `[labels, 3]`. */
+function binaryCounts(actual: Tensor, predicted: Tensor, mask: Mask, labels: number): Tensor {
+  const count = (positives: Tensor) => tf.sum(tf.reshape(masked(positives, mask), [-1, labels]), 0);
+  return tf.stack([tf.mul(actual, predicted), predicted, actual].map(count), 1);
+}
+
+/** True, predicted and actual positives, `[classes, 3]`. */
+function multiclassCounts(input: MetricInput): Tensor {
+  const [actual, predicted] = [labelsOf(input), tf.argMax(input.prediction, -1)];
+  const count = (classes: Tensor, weights = tf.ones(classes.shape)) =>
+    histogram(classes, masked(weights, input.mask), classCount(input));
+  return tf.stack([count(actual, float(tf.equal(actual, predicted))), count(predicted), count(actual)], 1);
+}
+
+function histogram(bins: Tensor, weights: Tensor, size: number): Tensor {
+  return tf.unsortedSegmentSum(tf.reshape(weights, [-1]), tf.reshape(bins, [-1]) as never, size);
+}
+
+/** Bins per class. All classes together are limited, because every rank sends its histograms to rank 0. */
+const aucBins = { min: 96, max: 8192, total: 24_576 };
+
+/** One-vs-rest histograms of the scores of negatives and positives, `[classes, 2 × bins]`. */
+function scoreHistograms(input: MetricInput): Tensor {
+  const classes = classCount(input);
+  const bins = Math.min(aucBins.max, Math.floor(aucBins.total / classes));
+  if (bins < aucBins.min) {
+    const why = `validation.metrics has auc, which supports ${aucBins.total / aucBins.min} classes, not ${classes}`;
+    throw new GraphError('unsupported', `${why}; use macroF1Score`);
   }
-  return tf.equal(tf.argMax(prediction, -1), hasSparseLabels(input) ? tf.cast(y, 'int32') : tf.argMax(y, -1));
+  const [scores, actual] = isBinary(input)
+    ? [binaryScores(input), actualPositives(input)]
+    : [logOdds(input.scoreFor('softmaxCrossEntropy')), oneHot(labelsOf(input), input.prediction)];
+  // Softsign saturates slowly, so it separates the tiny probabilities of a rare class, unlike evenly spaced thresholds.
+  const finite = tf.clipByValue(scores, -1e5, 1e5);
+  const softsign = tf.div(finite, tf.add(tf.abs(finite), 4));
+  const bin = tf.floor(tf.mul(tf.add(softsign, 1), bins / 2));
+  const rowStarts = tf.tensor1d(Array.from({ length: classes }, (_, row) => 2 * bins * row));
+  const index = tf.cast(tf.add(tf.add(bin, tf.mul(actual, bins)), rowStarts), 'int32');
+  return tf.reshape(histogram(index, masked(tf.ones(index.shape), input.mask), 2 * bins * classes), [classes, -1]);
 }
 
-const isPositive = ({ y, loss }: MetricInput) => tf.greater(y, hingeLosses.has(loss) ? 0 : 0.5);
-
-/** Whether each element is predicted positive, that is, with a probability above 0.5. */
-function predictsPositive({ prediction, loss, scoreFor }: MetricInput): Tensor {
-  if (loss === 'sigmoidCrossEntropy') return tf.greater(scoreFor(loss), 0);
-  return tf.greater(prediction, hingeLosses.has(loss) ? 0 : 0.5);
+/** log(p / (1 − p)) of each class. For the top class, 1 − p is summed from the others to avoid cancellation. */
+function logOdds(logits: Tensor): Tensor {
+  const logP = tf.logSoftmax(logits);
+  const p = tf.exp(logP);
+  const isFirst = oneHot(tf.argMax(logits, -1), logits);
+  const isOther = tf.sub(1, isFirst);
+  const rest = tf.add(tf.mul(isFirst, tf.sum(tf.mul(p, isOther), -1, true)), tf.mul(isOther, tf.sub(1, p)));
+  return tf.sub(logP, tf.log(rest));
 }
 
-/** 0/1 masks of the actual and the predicted positives. */
-function positives(input: MetricInput): { truth: Tensor; predicted: Tensor } {
-  const { y, prediction, loss, scoreFor } = input;
-  const predicted = isSoftmax(loss) ? tf.greater(tf.softmax(scoreFor(loss)), 0.5) : predictsPositive(input);
-  const truth = hasSparseLabels(input) ? oneHot(y, prediction) : tf.cast(isPositive(input), 'float32');
-  return { truth, predicted: tf.cast(predicted, 'float32') };
-}
-
-/** Whether the true class is among the top k predictions. k is parsed from the metric's name. */
+/** Whether the true class is among the top k predictions. As in argmax, the lower class index wins a tie. */
 function isInTopK(metric: TopAccuracy, input: MetricInput): Tensor {
   const k = Number.parseInt(metric.slice('top'.length), 10);
-  const { y, prediction } = input;
-  const classes = prediction.shape.at(-1) ?? 1;
+  const { prediction } = input;
+  const classes = classCount(input);
   if (classes <= k) {
     const why = `validation.metrics has ${metric}, which is always 1 for a model with ${classes} classes`;
     throw new GraphError('unsupported', `${why}; use accuracy`);
   }
-  const rows = hasSparseLabels(input) ? oneHot(y, prediction) : y;
-  const ofRight = tf.sum(tf.mul(rows, prediction), -1, true);
-  return tf.less(tf.sum(tf.cast(tf.greater(prediction, ofRight), 'float32'), -1), k);
+  const labels = labelsOf(input);
+  const labelScore = tf.sum(tf.mul(oneHot(labels, prediction), prediction), -1, true);
+  const indices = tf.tensor1d(Array.from({ length: classes }, (_, index) => index));
+  const winsTie = tf.logicalAnd(tf.equal(prediction, labelScore), tf.less(indices, tf.expandDims(float(labels), -1)));
+  return tf.less(tf.sum(float(tf.logicalOr(tf.greater(prediction, labelScore), winsTie)), -1), k);
 }

@@ -79,6 +79,10 @@ function scoreOf(recording: Recording, prediction: Tensor, loss: BuiltinLoss, fr
   );
 }
 
+export function endsWithSigmoid(recording: Recording, prediction: Tensor): boolean {
+  return originsOf(recording).get(recording.valueOf(prediction)) === 'Sigmoid';
+}
+
 function originsOf(recording: Recording): Map<ValueId, Origin> {
   const origins = new Map<ValueId, Origin>();
   for (const { value } of [...recording.constants, ...recording.randomInputs]) origins.set(value, 'neutral');

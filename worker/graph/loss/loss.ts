@@ -1,23 +1,30 @@
 import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
 import type { LossFunction } from '../../program/define.ts';
 import type { BuiltinLoss } from '../../program/loss-names.ts';
-import { textOf } from '../../program/program-error.ts';
 import { asGraphError, GraphError } from '../graph-error.ts';
+import { type Mask, masked, maskedLabels, maskIgnored, unmaskedCount } from './masks.ts';
+import { type Mean, maskedMean, parseMeans } from './mean.ts';
 import type { Objective, Term } from './objective.ts';
 
-/**
- * Computes the scalar loss of one output. `scores` are logits for cross-entropy losses, otherwise the prediction.
- * `weight` has one value per sample.
- */
-export type LossOfTerm = (term: Term, y: Tensor | undefined, scores: Tensor, weight: Tensor | undefined) => Tensor;
+interface TermInput {
+  y: Tensor | undefined;
+  /** Logits for cross-entropy losses, otherwise the prediction. */
+  scores: Tensor;
+  /** One value per sample. */
+  weight: Tensor | undefined;
+  mask: Mask;
+}
 
-/** The training loss without regularization penalties. `fed` holds the objective's targets, in order. */
-export function lossOf(
+/** Computes the loss of one output. Only a custom loss can have several means. */
+export type LossOfTerm = (term: Term, input: TermInput) => Mean[];
+
+/** The weighted terms of the loss, without regularization penalties. `fed` holds the objective's targets, in order. */
+export function lossTerms(
   { jointLoss, terms, targets }: Objective,
   fed: readonly Tensor[],
-  scores: readonly Tensor[],
+  { scores, masks }: { scores: readonly Tensor[]; masks: readonly Mask[] },
   ofTerm: LossOfTerm,
-): Tensor {
+): Mean[] {
   const weight = targets.at(-1)?.part === 'sampleWeight' ? fed.at(-1) : undefined;
   if (jointLoss !== undefined) {
     const names = targets.flatMap(({ part, name }) => (part === 'y' ? [name] : []));
@@ -25,17 +32,25 @@ export function lossOf(
     const y = isSingle ? fed[0] : Object.fromEntries(names.map((name, at) => [name, fed[at]]));
     return customLoss(jointLoss, names.length === 0 ? undefined : y, scores.length === 1 ? scores[0] : scores, weight);
   }
-  const losses = terms.map((term) => {
-    const loss = ofTerm(term, term.y === undefined ? undefined : fed[term.y], scores[term.output] as Tensor, weight);
-    return term.weight === undefined || term.weight === 1 ? loss : tf.mul(loss, term.weight);
+  return terms.flatMap((term) => {
+    const y = term.y === undefined ? undefined : fed[term.y];
+    const mask = y && maskIgnored(masks[term.output], y, term.ignoreIndex);
+    const means = ofTerm(term, { y, scores: scores[term.output] as Tensor, weight, mask });
+    return means.map((mean) => scaled(mean, term.weight));
   });
-  return losses.reduce((total, loss) => tf.add(total, loss));
+}
+
+function scaled(mean: Mean, factor = 1): Mean {
+  if (factor === 1) return mean;
+  return mean instanceof tf.Tensor ? tf.mul(mean, factor) : { ...mean, sum: tf.mul(mean.sum, factor) };
 }
 
 /** Uses Hayate's fused kernel for softmax cross entropy and TensorFlow.js ops for all other losses. */
-export const fusedLoss: LossOfTerm = (term, y, scores, weight) => {
+export const fusedLoss: LossOfTerm = (term, input) => {
+  const { scores, weight, mask } = input;
   const isSoftmax = term.fn === 'softmaxCrossEntropy' || term.fn === 'sparseSoftmaxCrossEntropy';
-  if (!isSoftmax || y === undefined) return stockLoss(term, y, scores, weight);
+  if (!isSoftmax || input.y === undefined) return stockLoss(term, input);
+  const y = mask !== undefined && input.y.dtype === 'int32' ? maskedLabels(input.y, mask) : input.y;
   const classes = scores.shape.at(-1) as number;
   const factor = factorOf(term, y, scores, weight);
   const isPlain = factor === undefined && (term.labelSmoothing ?? 0) === 0;
@@ -46,17 +61,21 @@ export const fusedLoss: LossOfTerm = (term, y, scores, weight) => {
   const inputs = {
     logits: tf.reshape(scores, [-1, classes]),
     labels: tf.reshape(labels, labels.dtype === 'int32' ? [-1] : [-1, classes]),
+    ...(mask && { mask: tf.reshape(masked(tf.ones(scores.shape.slice(0, -1)), mask), [-1]) }),
   };
-  return tf.engine().runKernel<Tensor>('SoftmaxCrossEntropy', inputs, {});
+  const mean = tf.engine().runKernel<Tensor>('SoftmaxCrossEntropy', inputs, {});
+  const rows = scores.size / classes;
+  return [mask === undefined ? mean : { sum: tf.mul(mean, rows), count: unmaskedCount(rows, mask) }];
 };
 
 /** Computes the loss with TensorFlow.js ops only. */
-export const stockLoss: LossOfTerm = (term, y, scores, weight) => {
+export const stockLoss: LossOfTerm = (term, { y, scores, weight, mask }) => {
   if (typeof term.fn === 'function') return customLoss(term.fn, y, scores, weight);
   const targets = y as Tensor;
   const losses = lossesByName[term.fn](targets, scores, term);
   const factor = factorOf(term, targets, scores, weight);
-  return tf.losses.computeWeightedLoss(factor === undefined ? losses : tf.mul(losses, factor));
+  const weighted = factor === undefined ? losses : tf.mul(losses, factor);
+  return [mask === undefined ? tf.losses.computeWeightedLoss(weighted) : maskedMean(weighted, mask)];
 };
 
 type Losses = (y: Tensor, prediction: Tensor, term: Term) => Tensor;
@@ -143,8 +162,8 @@ function classFactors(given: NonNullable<Term['classWeight']>, fn: Term['fn'], y
   return tf.sum(tf.mul(oneHot(y, scores), tf.tensor1d(factors)), -1);
 }
 
-/** Calls a user-defined loss. Throws {@link GraphError} if it does not return a scalar. */
-function customLoss(loss: LossFunction, y: unknown, prediction: unknown, weight: Tensor | undefined): Tensor {
+/** Calls a user-defined loss. Throws {@link GraphError} if it fails or its result is invalid. */
+function customLoss(loss: LossFunction, y: unknown, prediction: unknown, weight: Tensor | undefined): Mean[] {
   if (weight !== undefined && loss.length > 0 && loss.length < 4) {
     throw new GraphError(
       'unsupported',
@@ -157,7 +176,7 @@ function customLoss(loss: LossFunction, y: unknown, prediction: unknown, weight:
   } catch (error) {
     throw asGraphError(`loss, whose y ${describeShape(y)},`, error, adviceOnArguments(loss));
   }
-  return scalarOf('loss', returned);
+  return parseMeans('loss', returned);
 }
 
 /**
@@ -170,15 +189,6 @@ export function adviceOnArguments(called: { name: string; length: number }): str
   return stock === undefined
     ? '; write it as (tf, y, prediction) => …'
     : `; write (tf, y, prediction) => tf.losses.${stock}(y, prediction)`;
-}
-
-/** Reshapes a user function's result to a scalar. Throws {@link GraphError} unless it is a one-element tensor. */
-export function scalarOf(what: string, returned: unknown): Tensor {
-  if (!(returned instanceof tf.Tensor))
-    throw new GraphError('modelFailed', `${what} must return a tensor that holds one number, not ${textOf(returned)}`);
-  if (returned.size === 1) return tf.reshape(returned, []);
-  const shape = returned.shape.join(', ');
-  throw new GraphError('unsupported', `${what} must be one number; it has shape [${shape}]: return tf.mean of it`);
 }
 
 function describeShape(y: unknown): string {

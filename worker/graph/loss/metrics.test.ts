@@ -5,8 +5,10 @@ import { aggregateMetrics } from '../../membership/aggregate.ts';
 import type { MetricSum } from '../../membership/generated/control.ts';
 import type { Batch, LossName, TrainingProgram, ValidationOptions } from '../../program/define.ts';
 import { captureEvaluation } from '../capture.ts';
+import { batchFeeds } from '../graph.ts';
 import { runGraph } from '../testing/run-graph.ts';
 import { dataOf } from './objective.ts';
+import { splitStatistics } from './statistics.ts';
 
 type MetricsOption = ValidationOptions['metrics'];
 
@@ -31,10 +33,12 @@ async function measured(subject: TrainingProgram, batches: readonly (readonly [s
   const parts: MetricSum[][] = [];
   for (const [batchSize, example] of batches) {
     const request = { program: subject, parameters: {}, batchSize, seed: 1, example, variables: [] };
-    const { graph, names } = await captureEvaluation(request);
-    const feeds = Object.fromEntries(graph.feeds.map((feed) => [feed.name, dataOf(example, feed) as Float32Array]));
+    const { graph, metrics } = await captureEvaluation(request);
+    const feeds = Object.fromEntries(
+      batchFeeds(graph).map((feed) => [feed.name, dataOf(example, feed) as Float32Array]),
+    );
     const [numbers = []] = runGraph(engine, graph, { variables: [], feeds }).outputs;
-    parts.push(names.map((name, at) => ({ name, sum: numbers[2 * at] ?? 0, count: numbers[2 * at + 1] ?? 0 })));
+    parts.push(splitStatistics(metrics, numbers));
   }
   return aggregateMetrics(parts);
 }
@@ -45,20 +49,20 @@ const near = (found: Readonly<Record<string, number>>, expected: Readonly<Record
 };
 
 describe('metrics', () => {
-  // Probabilities above 0.5: class 2 in the first row, class 0 in the second, none in the third.
+  // The predicted classes are 2, 0 and 0.
   const logits = Float32Array.of(0, 1, 5, 4, 0, 1, 1, 0.9, 0.8);
   const classes = Int32Array.of(2, 1, 1);
 
-  it('match Keras for sparse and one-hot labels', async () => {
+  it('are the same for sparse and one-hot labels', async () => {
     const metrics: MetricsOption = ['accuracy', 'top2Accuracy', 'precision', 'recall', 'f1Score', 'meanAbsoluteError'];
     const rows = Float32Array.of(0, 0, 1, 0, 1, 0, 0, 1, 0);
     const meanAbsoluteError = (0 + 1 + 4 + 4 + 1 + 1 + 1 + 0.1 + 0.8) / 9;
     const expected = {
       accuracy: 1 / 3,
       top2Accuracy: 2 / 3,
-      precision: 1 / 2,
+      precision: 1 / 3,
       recall: 1 / 3,
-      f1Score: 2 / 5,
+      f1Score: 1 / 3,
       meanAbsoluteError,
     };
     const given: [LossName, Batch['y']][] = [

@@ -1,15 +1,14 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
 import type { MetricFunction, Metrics, ValidationOptions } from '../../program/define.ts';
 import { asGraphError, GraphError } from '../graph-error.ts';
-import { builtinMetric, type MetricInput } from './builtin-metrics.ts';
-import { adviceOnArguments, scalarOf } from './loss.ts';
+import { builtinMetric, type MetricInput, meanStatistics, type Statistics } from './builtin-metrics.ts';
+import { adviceOnArguments } from './loss.ts';
+import { parseMeans } from './mean.ts';
 import type { Objective } from './objective.ts';
+import type { MetricLayout } from './statistics.ts';
 
-/** The metric's value is `sum` / `count`. Both are summed across batches before dividing. */
-export interface MetricTensors {
+interface MetricTensors extends Statistics {
   name: string;
-  sum: Tensor;
-  count: Tensor;
 }
 
 /** The predictions and targets of a validation batch. */
@@ -55,9 +54,18 @@ export function computeMetrics(metrics: ValidationOptions['metrics'], inputs: Me
   });
 }
 
-/** Converts a batch mean to a sum and a count. */
-export function meanOf(name: string, mean: Tensor, samples: number): MetricTensors {
-  return { name, sum: tf.mul(tf.cast(mean, 'float32'), samples), count: tf.scalar(samples) };
+/** A rank reports its statistics as doubles in one control message of at most 1 MiB. */
+const maxStatistics = 128_000;
+
+/** Concatenates the statistics of all metrics. Throws {@link GraphError} if there are too many to report. */
+export function packStatistics(all: readonly MetricTensors[]): { metrics: MetricLayout[]; numbers: Tensor } {
+  const numbers = tf.concat(all.map(({ sums }) => tf.reshape(sums, [-1])));
+  if (numbers.size > maxStatistics)
+    throw metricsError(
+      `needs ${numbers.size} counters, but the limit is ${maxStatistics}; remove an auc or a per-class metric`,
+    );
+  const metrics = all.map(({ sums, ...metric }) => ({ ...metric, rows: sums.shape[0] as number, size: sums.size }));
+  return { metrics, numbers };
 }
 
 const isList = (metrics: NonNullable<ValidationOptions['metrics']>): metrics is Metrics => Array.isArray(metrics);
@@ -107,6 +115,6 @@ function customMetrics(
     } catch (error) {
       throw asGraphError(`metric ${name}`, error, adviceOnArguments(metric));
     }
-    return meanOf(`${prefix}${name}`, scalarOf(`the metric ${name}`, returned), samples);
+    return { name: `${prefix}${name}`, ...meanStatistics(parseMeans(`the metric ${name}`, returned), samples) };
   });
 }

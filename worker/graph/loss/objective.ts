@@ -5,6 +5,9 @@ import { ProgramError } from '../../program/program-error.ts';
 import type { Feed } from '../graph.ts';
 import { GraphError } from '../graph-error.ts';
 
+/** As in PyTorch's `CrossEntropyLoss`. */
+export const defaultIgnoreIndex = -100;
+
 /** An output of a model for one batch. */
 export interface Output {
   /** The name of the output layer. */
@@ -61,7 +64,12 @@ export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Ba
       typeof settings.fn === 'function'
         ? targetForData(feed.name, data, samples, [shape])
         : targetForLoss(settings.fn, shape);
-    return { ...settings, output, y: targets.push({ ...feed, ...like }) - 1 };
+    if (settings.fn !== 'sparseSoftmaxCrossEntropy')
+      return { ...settings, output, y: targets.push({ ...feed, ...like }) - 1 };
+    // With one label per sample there is no padding, so a classifier all-reduces counts only if it opts in.
+    const ignoreIndex = settings.ignoreIndex ?? (shape.length > 2 ? defaultIgnoreIndex : undefined);
+    const y = targets.push({ ...feed, ...like, labels: { classes: shape.at(-1) as number, ignoreIndex } }) - 1;
+    return { ...settings, ...(ignoreIndex !== undefined && { ignoreIndex }), output, y };
   });
   return { terms, targets: [...targets, ...weight] };
 }

@@ -1,6 +1,8 @@
 import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
 import type { Batch, Loss } from '../../program/define.ts';
-import { lossOf, stockLoss } from '../loss/loss.ts';
+import { lossTerms, stockLoss } from '../loss/loss.ts';
+import type { Mask } from '../loss/masks.ts';
+import { divideLocally, sumOfMeans } from '../loss/mean.ts';
 import { dataOf, objectiveOf } from '../loss/objective.ts';
 import { outputsOf } from '../model.ts';
 
@@ -9,7 +11,7 @@ export interface StockLoss {
   /** The batch's targets, on the current backend. */
   fed: readonly Tensor[];
   /** Takes the model's outputs (logits for cross-entropy losses). Excludes regularization penalties. */
-  of: (outputs: Tensor | Tensor[]) => Tensor;
+  of: (outputs: Tensor | Tensor[], masks?: readonly Mask[]) => Tensor;
 }
 
 /** If `batch` is omitted, the targets are zeros. */
@@ -25,5 +27,9 @@ export function stockLossOf(
     const data = batch === undefined ? undefined : dataOf(batch, target);
     return data === undefined ? tf.zeros(shape, target.dtype) : tf.tensor(data, shape, target.dtype);
   });
-  return { fed, of: (outputs) => lossOf(objective, fed, [outputs].flat(), stockLoss) };
+  return {
+    fed,
+    of: (outputs, masks = []) =>
+      sumOfMeans(lossTerms(objective, fed, { scores: [outputs].flat(), masks }, stockLoss), divideLocally),
+  };
 }

@@ -168,11 +168,12 @@ export interface ValidationReport {
   readonly measures: readonly MetricSum[];
 }
 
-/** A metric is `sum` / `count`, each summed over all members. */
+/** A metric's statistics, which are summed over all members. See graph/loss/statistics.ts. */
 export interface MetricSum {
   readonly name: string;
-  readonly sum: number;
-  readonly count: number;
+  readonly formula: string;
+  readonly rows: number;
+  readonly sums: readonly number[];
 }
 
 /** Global validation metrics and the early-stopping decision. */
@@ -1476,7 +1477,7 @@ export const ValidationReport: MessageFns<ValidationReport> = {
 };
 
 function createBaseMetricSum(): MetricSum {
-  return { name: "", sum: 0, count: 0 };
+  return { name: "", formula: "", rows: 0, sums: [] };
 }
 
 export const MetricSum: MessageFns<MetricSum> = {
@@ -1484,11 +1485,18 @@ export const MetricSum: MessageFns<MetricSum> = {
     if (message.name !== "") {
       writer.uint32(10).string(message.name);
     }
-    if (message.sum !== 0) {
-      writer.uint32(17).double(message.sum);
+    if (message.formula !== "") {
+      writer.uint32(18).string(message.formula);
     }
-    if (message.count !== 0) {
-      writer.uint32(25).double(message.count);
+    if (message.rows !== 0) {
+      writer.uint32(24).uint32(message.rows);
+    }
+    if (message.sums.length !== 0) {
+      writer.uint32(34).fork();
+      for (const v of message.sums) {
+        writer.double(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -1515,20 +1523,38 @@ export const MetricSum: MessageFns<MetricSum> = {
             continue;
           }
           case 2: {
-            if (tag !== 17) {
+            if (tag !== 18) {
               break;
             }
 
-            message.sum = reader.double();
+            message.formula = reader.string();
             continue;
           }
           case 3: {
-            if (tag !== 25) {
+            if (tag !== 24) {
               break;
             }
 
-            message.count = reader.double();
+            message.rows = reader.uint32();
             continue;
+          }
+          case 4: {
+            if (tag === 33) {
+              message.sums.push(reader.double());
+
+              continue;
+            }
+
+            if (tag === 34) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.sums.push(reader.double());
+              }
+
+              continue;
+            }
+
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {

@@ -100,10 +100,16 @@ export function withStep(run: Run, done: StepDone): Run {
 /** Number of recorded steps that are kept. */
 const maxRecorded = 6;
 
+/** Omits the bucket of loss counts, which is all-reduced ahead of the step. */
+function gradientPlan(plan: AllReducePlan): AllReducePlan {
+  return { ...plan, buckets: plan.buckets.filter(({ holdsCounts }) => holdsCounts !== true) };
+}
+
 export function withRecorded(run: Run, step: RecordedStep): Run {
   const { agreed, built, rank, worldSize } = run;
   if (agreed === undefined || built?.work === undefined) return run;
-  const { plan, constants } = agreed;
+  const { constants } = agreed;
+  const plan = gradientPlan(agreed.plan);
   // Drop steps recorded by an earlier attempt, which had a different plan.
   const before = run.timeline?.constants === constants ? run.timeline.steps : [];
   const timeline: Timeline = {
@@ -260,7 +266,8 @@ export function stepTimeBounds({
   if (built?.work === undefined || agreed === undefined || trained.steps === 0 || agreed.plan.worldSize === 1) {
     return undefined;
   }
-  const { plan, constants } = agreed;
+  const { constants } = agreed;
+  const plan = gradientPlan(agreed.plan);
   const computeSeconds = (trained.seconds - exposedSeconds) / trained.steps;
   const layers = built.work.map(({ forwardSeconds, backwardSeconds, gradientBytes }) => {
     return {

@@ -45,10 +45,12 @@ function lossesOf(ops: Ops, logits: Tensor, labels: Tensor): Tensor {
 
 /** Mean over the rows. */
 const softmaxCrossEntropy: Kernel = (ops, inputs) => {
+  const mask = inputs['mask'] && input(inputs, 'mask');
   const [logits, labels] = [input(inputs, 'logits'), input(inputs, 'labels')];
-  const own = ops.crossEntropy(logits, labels);
+  const own = mask === undefined ? ops.crossEntropy(logits, labels) : undefined;
   if (own !== undefined) return own;
-  const losses = lossesOf(ops, logits, labels);
+  const all = lossesOf(ops, logits, labels);
+  const losses = mask === undefined ? all : ops.one('Mul', [all, mask], all, {}, [all]);
   return ops.one('Mean', [losses, ops.constant([0], 'int32')], { shape: [], dtype: logits.dtype }, {}, [losses]);
 };
 

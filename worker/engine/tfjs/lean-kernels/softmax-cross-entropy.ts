@@ -14,8 +14,11 @@ export const softmaxCrossEntropy: Kernel = ({ device }, inputs) => {
   const x = floats(device, logits);
   const classes = logits.shape[1] as number;
   const weightOf = weights(device, labels, classes);
+  // Rows for which the optional mask is 0 have a loss of 0.
+  const mask = inputs['mask'] && floats(device, input(inputs, 'mask'));
   let total = 0;
   for (let at = 0; at < x.length; at += classes) {
+    if (mask?.[at / classes] === 0) continue;
     const logSum = logSumExp(x, at, classes);
     for (let c = 0; c < classes; c++) {
       const weight = weightOf(at, c);

@@ -1,0 +1,145 @@
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { Worker } from 'node:worker_threads';
+import * as fc from 'fast-check';
+import type { EngineName } from '../../worker/engine/engine.ts';
+import { aggregateMetrics } from '../../worker/membership/aggregate.ts';
+import { programSpecs } from './programs.ts';
+import type { Job, RankResult } from './rank-thread.ts';
+
+const threads: Worker[] = [];
+let jobs = 0;
+
+async function train(job: Job) {
+  const id = jobs++;
+  const results = await Promise.all(
+    Array.from({ length: job.worldSize ?? 1 }, async (_, rank) => {
+      threads[rank] ??= new Worker(new URL('./rank-thread.ts', import.meta.url), { workerData: rank });
+      threads[rank].postMessage({ id, job });
+      const [result] = (await once(threads[rank], 'message')) as [RankResult | Error];
+      if (result instanceof Error) throw result;
+      return result;
+    }),
+  );
+  const [{ state, losses, warnings }] = results as [RankResult];
+  for (const other of results) assert.deepEqual(other.state, state);
+  return {
+    state,
+    warnings,
+    weights: state.tensors.flatMap(({ data }) => [...data]),
+    losses: losses.map((_, update) => results.reduce((sum, each) => sum + each.losses[update]!, 0) / results.length),
+    metrics: aggregateMetrics(results.map(({ measures }) => measures)),
+  };
+}
+
+function assertClose(actual: object, expected: object, tolerance = 1e-4): void {
+  const found = new Map<string, number>(Object.entries(actual));
+  for (const [key, value] of Object.entries(expected) as [string, number][]) {
+    const error = Math.abs((found.get(key) ?? Number.NaN) - value);
+    assert.ok(error <= tolerance * Math.max(1, Math.abs(value)), `${key} is ${found.get(key)}, expected ${value}`);
+  }
+}
+
+/** Ways to split 6 samples. */
+const splits = fc.constantFrom([2, 1], [3, 1], [1, 2], [1, 6], [2, 3], [3, 2]);
+
+/** The seed is fixed, because rounding could move a score across a threshold of a metric. */
+async function checkRandomPrograms(engine: EngineName, numRuns: number): Promise<void> {
+  const reducers = engine === 'wasm' ? fc.constantFrom('host', 'device') : fc.constant('host');
+  const property = fc.asyncProperty(
+    programSpecs,
+    splits,
+    reducers,
+    async (program, [worldSize, accumulation], reducer) => {
+      const job = { program, samples: 6, updates: 4 };
+      const whole = await train(job);
+      const split = await train({ ...job, worldSize, accumulation, reducer, engine });
+      assertClose(split.losses, whole.losses);
+      assertClose(split.weights, whole.weights); // includes the momentum, and so the gradients
+      assertClose(split.metrics, whole.metrics);
+      assert.deepEqual([...whole.warnings, ...split.warnings], []);
+    },
+  );
+  await fc.assert(property, { numRuns, seed: 1, endOnFailure: true });
+}
+
+describe('splitting the global batch over ranks, accumulation steps and validation batches', () => {
+  after(() => Promise.all(threads.splice(0).map((thread) => thread.terminate())));
+
+  it('does not change the losses, gradients or metrics of random programs', () => checkRandomPrograms('wasm', 12));
+  it('does not change them on the native engine @native', () => checkRandomPrograms('native', 12));
+  it('does not change them for 200 programs @long', () => checkRandomPrograms('wasm', 200)).timeout(600_000);
+
+  for (const program of ['tokenMean', 'sumAndCount', 'kerasMask'] as const) {
+    it(`weights every token equally: ${program}`, async () => {
+      const entropy = -0.9 * Math.log(0.9) - 0.1 * Math.log(0.1);
+      for (const split of [{}, { worldSize: 2 }, { accumulation: 2 }]) {
+        const { losses, metrics, warnings } = await train({ program, samples: 2, updates: 30, ...split });
+        assertClose(losses.slice(-1), [entropy]);
+        assertClose(metrics, { loss: entropy, p1: 0.9, accuracy: 0.9, perplexity: Math.exp(entropy) });
+        assert.deepEqual(warnings, []);
+      }
+    });
+  }
+
+  it('lets a rank or a whole batch without tokens contribute zero', async () => {
+    const job = { samples: 2, updates: 2, worldSize: 2 };
+    // The first update moves the biases to −1 and 1.
+    assertClose((await train({ ...job, program: 'emptyRank' })).losses, [Math.LN2, Math.log1p(Math.exp(-2))]);
+    const { losses, metrics } = await train({ ...job, program: 'emptyBatch' });
+    assertClose([...losses, metrics['p1']], [0, 0, 0.5], 0);
+  });
+
+  it('normalizes an incomplete last accumulation window by its own count', async () => {
+    const partial = await train({ program: 'tokenMean', samples: 4, updates: 1.5, accumulation: 4 });
+    assertClose(partial.weights, (await train({ program: 'tokenMean', samples: 2, updates: 2 })).weights);
+  });
+
+  for (const reducer of ['host', 'device'] as const) {
+    it(`stops with counts in flight and resumes to identical weights: ${reducer} reducer`, async () => {
+      const program = {
+        ...fc.sample(programSpecs, { seed: 1 })[0]!,
+        heads: ['tokens' as const],
+        ignoredFraction: 0.5 as const,
+      };
+      const job = { program, samples: 6, updates: 4, worldSize: 2, accumulation: 3, reducer };
+      const { state } = await train({ ...job, stopAfter: 4 });
+      assert.equal(state.step, 6);
+      assert.deepEqual((await train({ ...job, state })).weights, (await train(job)).weights);
+    });
+  }
+
+  it('reports an F1 score of 0 for a model that never finds the rare class', async () => {
+    const { metrics } = await train({ program: 'rareClass', samples: 60, updates: 5, worldSize: 2 });
+    assertClose(metrics, { accuracy: 0.95, precision: 0, recall: 0, f1Score: 0, macroF1Score: 95 / 195, auc: 0.5 });
+  });
+
+  it('accepts the label -100 in a custom loss, and warns if that divides by its own count', async () => {
+    const { losses, warnings } = await train({ program: 'ownCount', samples: 2, updates: 1 });
+    assertClose(losses, [Math.log(3)]);
+    assert.match(warnings.join(), /^the loss divides by a sum over the batch .* return \{ sum, count \}/);
+  });
+
+  it('warns that batch normalization uses the biased variance of each rank', async () => {
+    for (const worldSize of [1, 2]) {
+      const { metrics, warnings } = await train({ program: 'batchNorm', samples: 4, updates: 400, worldSize });
+      const n = 4 / worldSize;
+      assertClose(metrics, { loss: n / (n - 1) }, 0.1);
+      assert.match(warnings.join(), worldSize === 1 ? /^$/ : /^batch normalization .* 2 of the 4 samples/);
+    }
+  });
+
+  it('warns that a contrastive loss sees only the negatives of its rank', async () => {
+    for (const worldSize of [1, 2]) {
+      const { losses, warnings } = await train({ program: 'contrastive', samples: 8, updates: 1, worldSize });
+      assertClose(losses, [Math.log(8 / worldSize)]);
+      assert.match(warnings.join(), worldSize === 1 ? /^$/ : /^samples are compared .* only 4 of the 8 samples/);
+    }
+  });
+
+  it('rejects a negative count, and an ignored sample without ignoreIndex', async () => {
+    const job = { samples: 2, updates: 1 };
+    await assert.rejects(train({ ...job, program: 'negativeCount' }), /step 1: the count of the loss is -791;/);
+    await assert.rejects(train({ ...job, program: 'ignoredSample' }), /to ignore it, write .* ignoreIndex: -100/);
+  });
+});

@@ -1,0 +1,158 @@
+// Runs the training loop of one rank for each job that it receives. The ranks all-reduce over a BroadcastChannel.
+import { BroadcastChannel, parentPort, receiveMessageOnPort, workerData } from 'node:worker_threads';
+import type { TrainingState } from '../../worker/checkpoint/state.ts';
+import { planDeviceAllReduce } from '../../worker/communication/device/plan.ts';
+import { buildTraining } from '../../worker/compile/build.ts';
+import { allBuckets } from '../../worker/compile/plan-counts.ts';
+import type { DeviceAllReduce } from '../../worker/engine/device-all-reduce.ts';
+import type { Engine, EngineName } from '../../worker/engine/engine.ts';
+import { openEngine } from '../../worker/engine/open.ts';
+import { EmulatedAllReduce } from '../../worker/engine/testing/emulated-all-reduce.ts';
+import { splitWarnings } from '../../worker/inspect/split-warnings.ts';
+import type { MetricSum } from '../../worker/membership/generated/control.ts';
+import type { TrainingProgram } from '../../worker/program/define.ts';
+import { DeviceReducer } from '../../worker/step/device-reducer.ts';
+import { HostReducer } from '../../worker/step/host-reducer.ts';
+import { runTraining } from '../../worker/step/run.ts';
+import { cases } from './cases.ts';
+import { type ProgramSpec, randomProgram } from './programs.ts';
+
+export interface Job {
+  program: ProgramSpec | keyof typeof cases;
+  /** Samples per optimizer update. */
+  samples: number;
+  updates: number;
+  worldSize?: number;
+  accumulation?: number;
+  engine?: EngineName;
+  reducer?: 'host' | 'device';
+  stopAfter?: number;
+  state?: TrainingState;
+}
+
+export interface RankResult {
+  state: TrainingState;
+  /** One per optimizer update. */
+  losses: number[];
+  measures: readonly MetricSum[];
+  /** Those of `hayate validate`, and deviations from the memory plan. */
+  warnings: string[];
+}
+
+interface Message {
+  id: number;
+  from: number;
+  bucket: number;
+  data: Float32Array;
+}
+
+const rank = workerData as number;
+const channel = new BroadcastChannel('all-reduce');
+const inbox: Message[] = [];
+channel.addEventListener('message', (event) => inbox.push((event as MessageEvent).data as Message));
+const sleeper = new Int32Array(new SharedArrayBuffer(4));
+
+/** Mirrors the buckets of the other threads into `group`. */
+function connect(group: EmulatedAllReduce, id: number, worldSize: number) {
+  const peers = Array.from({ length: worldSize }, (_, peer) => group.onHost(peer));
+  const rounds = group.buckets.map(() => peers.map(() => 0));
+  const send = (bucket: number, data: Float32Array) => {
+    rounds[bucket]![rank]! += 1;
+    channel.postMessage({ id, from: rank, bucket, data } satisfies Message);
+  };
+  const receive = (bucket: number) => {
+    while (Math.min(...rounds[bucket]!) < rounds[bucket]![rank]!) {
+      const message = receiveMessageOnPort(channel as never)?.message as Message | undefined;
+      if (message !== undefined) inbox.push(message);
+      if (inbox.length === 0) Atomics.wait(sleeper, 0, 0, 0.2);
+      for (const each of inbox.splice(0).filter((received) => received.id === id)) {
+        peers[each.from]!.outgoing(each.bucket).set(each.data);
+        peers[each.from]!.submit(each.bucket);
+        rounds[each.bucket]![each.from]! += 1;
+      }
+    }
+  };
+  return { send, receive };
+}
+
+function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, worldSize: number) {
+  const { send, receive } = connect(group, id, worldSize);
+  const device = engine.exchange;
+  if (device === undefined) {
+    const host = group.onHost(rank);
+    const submit = (bucket: number) => {
+      send(bucket, host.outgoing(bucket));
+      host.submit(bucket);
+    };
+    const wait = (bucket: number) => {
+      receive(bucket);
+      return 0;
+    };
+    return new HostReducer(engine, { ...host, submit, await: wait });
+  }
+  const buckets = group.buckets.map((bucket) => ({ ...bucket, collective: 'two-shot' as const, reason: '' }));
+  device.prepare(planDeviceAllReduce({ worldSize, ranksPerHost: 1, order: 'Priority', chunkBytes: 0, buckets }, rank));
+  const start: DeviceAllReduce['start'] = (bucket, tensor, first) => {
+    send(bucket, engine.read(tensor).slice(first, first + buckets[bucket]!.elements) as Float32Array);
+    return device.start(bucket, tensor, first);
+  };
+  const join = (bucket: number) => {
+    receive(bucket);
+    device.join(bucket);
+  };
+  return new DeviceReducer(engine, { ...device, start, join });
+}
+
+async function train(id: number, job: Job, opened: Engine): Promise<RankResult> {
+  const { worldSize = 1, accumulation = 1 } = job;
+  const program: TrainingProgram = typeof job.program === 'string' ? cases[job.program] : randomProgram(job.program);
+  const group = new EmulatedAllReduce(worldSize);
+  const engine = job.reducer === 'device' ? group.attach(opened, rank) : opened;
+  const batchSize = job.samples / worldSize / accumulation;
+  const training = await buildTraining({
+    program: { ...program, optimizer: () => ({ ...program.optimizer({}), gradientAccumulationSteps: accumulation }) },
+    parameters: {},
+    batchSize,
+    seed: 1,
+    recycling: true,
+    engine,
+    rank,
+    singleRank: worldSize === 1,
+    ranks: { worldSize, order: 'Priority' },
+  });
+  group.buckets = allBuckets(training);
+  let measures: RankResult['measures'] = [];
+  const warnings = splitWarnings(training, { batchSize, worldSize });
+  const losses: number[] = [];
+  const { state } = await runTraining({
+    training,
+    reducer: openReducer(engine, group, id, worldSize),
+    state: job.state ?? training.initial,
+    rank,
+    worldSize,
+    steps: job.updates * accumulation,
+    checkpointEverySteps: 5,
+    clock: () => 0,
+    post: (event) => {
+      if (event.kind !== 'step') return;
+      if (event.step % accumulation === 0) losses.push(event.loss ?? Number.NaN);
+      if (event.warning !== undefined) warnings.push(event.warning);
+    },
+    stopAfter: () => job.stopAfter,
+    reportValidation: async (report) => {
+      ({ measures } = report);
+      return { isBest: false };
+    },
+  });
+  engine.exchange?.close();
+  return { state, losses, measures, warnings };
+}
+
+async function respond({ id, job }: { id: number; job: Job }): Promise<void> {
+  const engine = await openEngine(job.engine ?? 'wasm');
+  const result = await train(id, job, engine).catch((error: unknown) => error);
+  engine.dispose();
+  parentPort?.postMessage(result);
+}
+
+parentPort?.on('message', (message: { id: number; job: Job }) => void respond(message));

@@ -1,0 +1,35 @@
+import type { Bucket } from '../communication/types.ts';
+import type { Graph, Node } from '../graph/graph.ts';
+import type { Schedule } from '../memory/event.ts';
+import { planStep } from '../memory/plan.ts';
+
+/** Computes the counts of the loss terms, such as unmasked tokens, from a batch alone. */
+export interface CountPlan {
+  /** Its only output holds one count per term. */
+  graph: Graph;
+  schedule: Schedule;
+  terms: number;
+  /** All-reduces the counts. It follows the gradient buckets. Undefined for a single rank. */
+  bucket: Bucket | undefined;
+}
+
+export function planCounts(graph: Graph, nodeBytes: (node: Node) => number, gradients: readonly Bucket[]): CountPlan {
+  const { steady } = planStep({ graph, nodeBytes, buckets: [], optimizerSlots: 0, recycling: true });
+  const terms = graph.values[graph.outputs[0] as number]?.shape[0] as number;
+  const bucket =
+    gradients.length === 0
+      ? undefined
+      : { id: gradients.length, layer: 1, elements: terms, parts: [], holdsCounts: true };
+  return { graph, schedule: steady, terms, bucket };
+}
+
+/** The buckets of the all-reduce plan: gradients, then counts. */
+export function allBuckets({
+  buckets,
+  counts,
+}: {
+  buckets: readonly Bucket[];
+  counts: CountPlan | undefined;
+}): readonly Bucket[] {
+  return counts?.bucket === undefined ? buckets : [...buckets, counts.bucket];
+}

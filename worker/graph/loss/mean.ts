@@ -1,0 +1,59 @@
+import { type Tensor, tf } from '../../engine/tf.ts';
+import { textOf } from '../../program/program-error.ts';
+import { GraphError } from '../graph-error.ts';
+import { type Mask, masked, unmaskedCount } from './masks.ts';
+
+/** Two float32 scalars. Each is summed over the global batch before they are divided. */
+export interface Ratio {
+  sum: Tensor;
+  count: Tensor;
+}
+
+/** A loss term or metric of one batch: a scalar mean if all samples count equally, otherwise a ratio. */
+export type Mean = Tensor | Ratio;
+
+export function maskedMean(values: Tensor, mask: Mask): Ratio {
+  return { sum: tf.sum(masked(tf.cast(values, 'float32'), mask)), count: unmaskedCount(values.size, mask) };
+}
+
+/** A scalar mean is weighted by the batch size. */
+export function toRatio(mean: Mean, samples: number): Ratio {
+  if (!(mean instanceof tf.Tensor)) return mean;
+  return { sum: tf.mul(tf.cast(mean, 'float32'), samples), count: tf.scalar(samples) };
+}
+
+/** Divides by the count of this batch alone. A count of 0 gives 0. */
+export function divideLocally({ sum, count }: Ratio): Tensor {
+  const isEmpty = tf.cast(tf.equal(count, 0), 'float32');
+  return tf.div(tf.mul(sum, tf.sub(1, isEmpty)), tf.add(count, isEmpty));
+}
+
+export function sumOfMeans(means: readonly Mean[], normalize: (ratio: Ratio) => Tensor): Tensor {
+  return means
+    .map((mean) => (mean instanceof tf.Tensor ? mean : normalize(mean)))
+    .reduce((total, mean) => tf.add(total, mean));
+}
+
+/**
+ * Checks the result of a custom loss or metric and returns its terms.
+ * @throws GraphError unless it is a scalar, `{ sum, count }` or a list of these
+ */
+export function parseMeans(what: string, returned: unknown): Mean[] {
+  const terms: unknown[] = Array.isArray(returned) && returned.length > 0 ? returned : [returned];
+  return terms.map((term) => {
+    const isRatio = term instanceof Object && !(term instanceof tf.Tensor) && ('sum' in term || 'count' in term);
+    if (!isRatio) return scalarOf(what, term, 'mean');
+    const { sum, count } = term as { sum?: unknown; count?: unknown };
+    const part = (name: string, value: unknown) =>
+      tf.cast(scalarOf(`${what}, as its ${name},`, value, 'sum'), 'float32');
+    return { sum: part('sum', sum), count: typeof count === 'number' ? tf.scalar(count) : part('count', count) };
+  });
+}
+
+function scalarOf(what: string, returned: unknown, reduction: 'mean' | 'sum'): Tensor {
+  if (!(returned instanceof tf.Tensor))
+    throw new GraphError('modelFailed', `${what} must return a tensor that holds one number, not ${textOf(returned)}`);
+  if (returned.size === 1) return tf.reshape(returned, []);
+  const problem = `${what} must be one number; it has shape [${returned.shape.join(', ')}]`;
+  throw new GraphError('unsupported', `${problem}: return tf.${reduction} of it`);
+}

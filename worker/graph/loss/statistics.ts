@@ -1,0 +1,68 @@
+/**
+ * How a metric is computed from statistics that are summed over batches and ranks. The statistics are a row-major
+ * matrix with one row per loss term or class:
+ *
+ * - `mean` and `perplexity`: sum and count.
+ * - `precision`, `recall` and `f1Score`: true positives, predicted positives and actual positives.
+ * - `auc`: a histogram of the scores of negatives, then one of positives.
+ */
+export type Formula = 'mean' | 'perplexity' | 'precision' | 'recall' | 'f1Score' | 'auc';
+
+type Row = readonly number[];
+
+/** Describes a metric's matrix of `size` statistics. */
+export interface MetricLayout {
+  name: string;
+  formula: Formula;
+  rows: number;
+  size: number;
+}
+
+/** Splits the concatenated statistics of several metrics. */
+export function splitStatistics(metrics: readonly MetricLayout[], numbers: Iterable<number>) {
+  const remaining = [...numbers];
+  return metrics.map(({ size, ...metric }) => ({ ...metric, sums: remaining.splice(0, size) }));
+}
+
+const total = (values: Row) => values.reduce((sum, value) => sum + value, 0);
+/** As scikit-learn's `zero_division=0`. */
+const divide = (sum = 0, count = 0) => (count === 0 ? 0 : sum / count);
+const average = (values: Row) => divide(total(values), values.length);
+
+export function metricValue(formula: Formula, rows: readonly Row[]): number {
+  switch (formula) {
+    case 'mean':
+      return total(rows.map(([sum, count]) => divide(sum, count)));
+    case 'perplexity':
+      return Math.min(Math.exp(metricValue('mean', rows)), Number.MAX_VALUE); // JSON has no infinity
+    case 'precision':
+      return macroAverage(rows, ([correct, predicted]) => divide(correct, predicted));
+    case 'recall':
+      return macroAverage(rows, ([correct, , actual]) => divide(correct, actual));
+    case 'f1Score':
+      return macroAverage(rows, ([correct = 0, predicted = 0, actual = 0]) => divide(2 * correct, predicted + actual));
+    case 'auc':
+      return average(rows.flatMap((row) => areaUnderRoc(row) ?? []));
+  }
+}
+
+/** As in scikit-learn, classes that occur in neither labels nor predictions are omitted. */
+function macroAverage(rows: readonly Row[], score: (row: Row) => number): number {
+  return average(rows.filter((row) => total(row) > 0).map(score));
+}
+
+/**
+ * The probability that a positive outscores a negative, with ties counting half (the Mann–Whitney statistic). Undefined
+ * unless there are both.
+ */
+function areaUnderRoc(histograms: Row): number | undefined {
+  const positives = histograms.slice(histograms.length / 2);
+  let [negatives, wins] = [0, 0];
+  for (const [bin, count] of positives.entries()) {
+    const tied = histograms[bin] as number;
+    wins += count * (negatives + tied / 2);
+    negatives += tied;
+  }
+  const pairs = negatives * total(positives);
+  return pairs === 0 ? undefined : wins / pairs;
+}

@@ -1,0 +1,103 @@
+import type { CountPlan } from '../compile/plan-counts.ts';
+import type { PreparedBatch } from '../data/queue.ts';
+import type { HostData } from '../engine/tensor.ts';
+import { ProgramError } from '../program/program-error.ts';
+import type { RunRequest } from './messages.ts';
+import { readNow } from './readers.ts';
+import type { StepContext } from './step-context.ts';
+import { trainStep } from './train-step.ts';
+import { openLedger, type Weights } from './weights.ts';
+
+type Feeds = readonly HostData[];
+
+/** The batches of one optimizer update on this rank, and the total count of each loss term in them. */
+interface Window {
+  batches: Feeds[];
+  counts: Float32Array;
+}
+
+/**
+ * Supplies each batch with the scales that normalize its loss terms by their counts over all ranks and the accumulation
+ * window. Counts are all-reduced one window ahead, so they never queue behind the gradients that the forward pass
+ * overlaps with. From the first step until {@link close}, exactly one such all-reduce is in flight. See ADR 21.
+ */
+export class LossScales {
+  readonly #plan: CountPlan;
+  readonly #request: RunRequest;
+  readonly #trainer: { context: StepContext; weights: Weights };
+  readonly #load: () => Promise<PreparedBatch['feeds']>;
+  /** The one-based step of the last batch that was loaded. */
+  #loadedStep: number;
+  /** The remaining batches of the current window, with their scales. */
+  #ready: Feeds[] = [];
+  #ahead: Window | undefined;
+
+  constructor(
+    plan: CountPlan,
+    request: RunRequest,
+    trainer: { context: StepContext; weights: Weights },
+    load: () => Promise<PreparedBatch['feeds']>,
+  ) {
+    this.#plan = plan;
+    this.#request = request;
+    this.#trainer = trainer;
+    this.#load = load;
+    this.#loadedStep = request.state.step;
+  }
+
+  /** The feeds of the next step: its batch, followed by one scale per term. */
+  async next(): Promise<Feeds> {
+    if (this.#ready.length === 0) {
+      const window = this.#ahead ?? (await this.#submitWindow());
+      // The optimizer averages gradients over these micro-batches, which the scale cancels.
+      const microBatches = this.#request.worldSize * window.batches.length;
+      const scales = Array.from(this.#globalCounts(window), (count) =>
+        Float32Array.of(count === 0 ? 0 : microBatches / count),
+      );
+      this.#ready = window.batches.map((feeds) => [...feeds, ...scales]);
+      this.#ahead = await this.#submitWindow();
+    }
+    return this.#ready.shift() as Feeds;
+  }
+
+  /** Completes the last all-reduce. All ranks stop after the same step, so all have submitted it. */
+  close(): void {
+    if (this.#ahead !== undefined) this.#globalCounts(this.#ahead);
+  }
+
+  /** The window after the last step is empty. */
+  async #submitWindow(): Promise<Window> {
+    const { training, steps, reducer } = this.#request;
+    const { gradientAccumulationSteps: size = 1 } = training.optimizer;
+    const lastStep = Math.min(steps, (Math.floor(this.#loadedStep / size) + 1) * size);
+    const batches: Feeds[] = [];
+    let counts = new Float32Array(this.#plan.terms);
+    while (this.#loadedStep < lastStep) {
+      const feeds = (await this.#load()).map((feed) => feed.slice()); // the loader reuses its buffers
+      this.#loadedStep += 1;
+      batches.push(feeds);
+      const batchCounts = this.#count(feeds);
+      counts = counts.map((count, term) => count + (batchCounts[term] as number));
+    }
+    if (this.#plan.bucket !== undefined) reducer.submitCounts(this.#plan.bucket.id, counts);
+    return { batches, counts };
+  }
+
+  #globalCounts({ counts }: Window): Float32Array {
+    const { bucket } = this.#plan;
+    return bucket === undefined ? counts : this.#request.reducer.awaitCounts(bucket.id);
+  }
+
+  #count(feeds: Feeds): Float32Array {
+    const { graph, schedule } = this.#plan;
+    const { context, weights } = this.#trainer;
+    const ledger = openLedger(context.engine, graph, weights);
+    const { read } = trainStep(schedule, { ...context, graph, ledger, reader: readNow(context.engine) }, feeds, 0);
+    for (const { value } of graph.constants) ledger.release(value);
+    const counts = read[0]?.data as Float32Array;
+    const invalid = counts.find((count) => !Number.isFinite(count) || count < 0);
+    if (invalid === undefined) return counts;
+    const problem = `the count of the loss is ${invalid}; it must be finite and at least 0, so check the masks`;
+    throw new ProgramError('badBatch', `the batch of step ${this.#loadedStep}: ${problem}`);
+  }
+}
