@@ -13,10 +13,9 @@ let jobs = 0;
 async function train(job: Job) {
   const id = jobs++;
   const results = await Promise.all(
-    Array.from({ length: job.worldSize ?? 1 }, async (_, rank) => {
-      threads[rank] ??= new Worker(new URL('./rank-thread.ts', import.meta.url), { workerData: rank });
-      threads[rank].postMessage({ id, job });
-      const [result] = (await once(threads[rank], 'message')) as [RankResult | Error];
+    threads.slice(0, job.worldSize ?? 1).map(async (thread) => {
+      thread.postMessage({ id, job });
+      const [result] = (await once(thread, 'message')) as [RankResult | Error];
       if (result instanceof Error) throw result;
       return result;
     }),
@@ -64,6 +63,10 @@ async function checkRandomPrograms(engine: EngineName, numRuns: number): Promise
 }
 
 describe('splitting the global batch over ranks, accumulation steps and validation batches', () => {
+  before(async () => {
+    threads.push(...[0, 1, 2].map((rank) => new Worker(new URL('./rank-thread.ts', import.meta.url), { workerData: rank })));
+    await Promise.all(threads.map((thread) => once(thread, 'message')));
+  });
   after(() => Promise.all(threads.splice(0).map((thread) => thread.terminate())));
 
   it('does not change the losses, gradients or metrics of random programs', () => checkRandomPrograms('wasm', 12));

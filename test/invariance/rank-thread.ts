@@ -156,3 +156,4 @@ async function respond({ id, job }: { id: number; job: Job }): Promise<void> {
 }
 
 parentPort?.on('message', (message: { id: number; job: Job }) => void respond(message));
+parentPort?.postMessage('ready');
