@@ -77,7 +77,7 @@ function connect(group: EmulatedAllReduce, id: number, worldSize: number) {
 
 function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, worldSize: number) {
   const { send, receive } = connect(group, id, worldSize);
-  const device = engine.exchange;
+  const device = engine.allReduce;
   if (device === undefined) {
     const host = group.onHost(rank);
     const submit = (bucket: number) => {
@@ -144,7 +144,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
       return { isBest: false };
     },
   });
-  engine.exchange?.close();
+  engine.allReduce?.close();
   return { state, losses, measures, warnings };
 }
 

@@ -23,9 +23,9 @@ export function loopback(buckets: readonly Bucket[]): AllReduce {
 export function singleRankReducer(training: Pick<CompiledTraining, 'buckets' | 'counts' | 'request'>): GradientReducer {
   const { engine } = training.request;
   const buckets = allBuckets(training);
-  if (engine.exchange === undefined) return new HostReducer(engine, loopback(buckets));
+  if (engine.allReduce === undefined) return new HostReducer(engine, loopback(buckets));
   const scheduled = buckets.map((bucket) => ({ ...bucket, collective: 'one-shot' as const, reason: 'one rank' }));
   const plan = { worldSize: 1, ranksPerHost: 1, order: 'Priority' as const, chunkBytes: 0, buckets: scheduled };
-  engine.exchange.prepare(planDeviceAllReduce(plan, 0));
-  return new DeviceReducer(engine, engine.exchange);
+  engine.allReduce.prepare(planDeviceAllReduce(plan, 0));
+  return new DeviceReducer(engine, engine.allReduce);
 }
