@@ -147,7 +147,7 @@ function histogram(bins: Tensor, weights: Tensor, size: number): Tensor {
 }
 
 /** Bins per class. All classes together are limited, because every rank sends its histograms to rank 0. */
-const aucBins = { min: 96, max: 8192, total: 24_576 };
+const aucBins = { min: 96, max: 4096, total: 24_576 };
 
 /** One-vs-rest histograms of the scores of negatives and positives, `[classes, 2 × bins]`. */
 function scoreHistograms(input: MetricInput): Tensor {

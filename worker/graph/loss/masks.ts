@@ -43,7 +43,7 @@ export function withOutputMasks(
 }
 
 /** Layers that propagate masks in Keras, but not in TensorFlow.js. */
-const activationLayers = new Set(['Softmax', 'LeakyReLU', 'ELU', 'ThresholdedReLU']);
+const activationLayers = new Set(['LeakyReLU', 'ELU', 'ThresholdedReLU']);
 
 function propagate(layer: Layer, inputs: Tensor[], masks: (Tensor | null)[]): (Tensor | null)[] {
   if (activationLayers.has(layer.getClassName())) return masks;
