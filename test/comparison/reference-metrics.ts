@@ -1,5 +1,6 @@
 import { type LayersModel, type Tensor, tf } from '../../worker/engine/tf.ts';
 import { oneHot } from '../../worker/graph/loss/loss.ts';
+import { withOutputMasks } from '../../worker/graph/loss/masks.ts';
 import { stockLossOf } from '../../worker/graph/stock/stock-loss.ts';
 import type { BatchData } from '../../worker/program/define.ts';
 import { programOf, validationDataOf } from './program.ts';
@@ -19,7 +20,8 @@ export function referenceMetrics(testCase: TestCase, model: LayersModel): Record
   const batches = validationDataOf(testCase);
   const together = (part: 'x' | 'y') => batches.flatMap((batch) => Array.from(batch[part] as BatchData));
   const x = tf.tensor(together('x'), [batchSize + 1, ...input], indicesBelow === undefined ? 'float32' : 'int32');
-  const predictions = model.apply(x, { training: false }) as Tensor;
+  const outputs = withOutputMasks(model, () => model.apply(x, { training: false }) as Tensor);
+  const [predictions, mask] = [outputs.predictions[0] as Tensor, outputs.masks[0]];
   const isOfClasses = loss === 'sparseSoftmaxCrossEntropy';
   const labels = together('y');
   const { shape } = predictions;
@@ -31,7 +33,7 @@ export function referenceMetrics(testCase: TestCase, model: LayersModel): Record
     const program = programOf(isOfClasses ? { ...testCase, loss: 'softmaxCrossEntropy' } : testCase);
     const [samples = 1] = prediction.shape;
     const batch = { x: new Float32Array(), y: yTrue.dataSync() as Float32Array };
-    return stockLossOf({ program, batchSize: samples }, model, batch).of(scores(testCase, prediction));
+    return stockLossOf({ program, batchSize: samples }, model, batch).of(scores(testCase, prediction), [mask]);
   };
   const isBinary = loss === 'sigmoidCrossEntropy';
   const accuracy = (yTrue: Tensor, prediction: Tensor) =>
@@ -39,8 +41,14 @@ export function referenceMetrics(testCase: TestCase, model: LayersModel): Record
       ? tf.metrics.binaryAccuracy(yTrue, tf.sigmoid(scores(testCase, prediction)))
       : tf.metrics.categoricalAccuracy(yTrue, prediction);
   const { meanSquaredError, meanAbsoluteError } = tf.metrics;
-  model.compile({ optimizer: 'sgd', loss: lossOfBatch, metrics: [accuracy, meanSquaredError, meanAbsoluteError] });
-  const found = [model.evaluate(x, y, { batchSize })].flat().map((value) => value.dataSync()[0] as number);
+  const metrics = [accuracy, meanSquaredError, meanAbsoluteError];
+  model.compile({ optimizer: 'sgd', loss: lossOfBatch, metrics });
+  // `evaluate` ignores masks.
+  const results =
+    mask === undefined
+      ? [model.evaluate(x, y, { batchSize })].flat()
+      : [lossOfBatch(y, predictions), ...metrics.map((metric) => meanOfUnmasked(metric(y, predictions), mask))];
+  const found = results.map((value) => value.dataSync()[0] as number);
   const [meanLoss = 0, right = 0, squared = 0, absolute = 0] = found;
   const isClear =
     isBinary || loss.endsWith('oftmaxCrossEntropy') ? !isClose(scores(testCase, predictions), isBinary) : false;
@@ -50,6 +58,11 @@ export function referenceMetrics(testCase: TestCase, model: LayersModel): Record
     meanAbsoluteError: absolute,
     ...(isClear && { accuracy: right }),
   };
+}
+
+function meanOfUnmasked(values: Tensor, mask: Tensor): Tensor {
+  const perPosition = tf.mean(tf.reshape(values, [...mask.shape, -1]), -1);
+  return tf.div(tf.sum(tf.mul(perPosition, mask)), tf.maximum(tf.sum(mask), 1));
 }
 
 /** Whether rounding could change any predicted class. */

@@ -3,6 +3,7 @@ import { withRandom } from '../../worker/engine/random.ts';
 import { type LayersModel, type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
 import { patchNormalizations } from '../../worker/graph/gradients/batch-norm.ts';
 import { regularized } from '../../worker/graph/loss/loss.ts';
+import { withOutputMasks } from '../../worker/graph/loss/masks.ts';
 import { buildModel } from '../../worker/graph/model.ts';
 import { sampleInto } from '../../worker/graph/random-input.ts';
 import { stockLossOf } from '../../worker/graph/stock/stock-loss.ts';
@@ -94,12 +95,18 @@ function finiteDifferences(reference: Reference, step: number): LossAndGradients
 }
 
 function lossOf({ testCase, model, randomInputs }: Reference, step: number, batch: Batch): Tensor {
-  const prediction = withRandomInputs(randomInputs, { seed: testCase.seed, step, rank: 0 }, () =>
-    predict(testCase, model, batch, true),
+  const { predictions, masks } = withRandomInputs(randomInputs, { seed: testCase.seed, step, rank: 0 }, () =>
+    withOutputMasks(model, () => predict(testCase, model, batch, true)),
   );
   const loss = stockLossOf({ program: programOf(testCase), batchSize: testCase.batchSize }, model, batch);
   const each = [testCase, secondOf(testCase) ?? []].flat();
-  return regularized(model, loss.of(each.map((one, at) => scores(one, [prediction].flat()[at] as Tensor))));
+  return regularized(
+    model,
+    loss.of(
+      each.map((one, at) => scores(one, predictions[at] as Tensor)),
+      masks,
+    ),
+  );
 }
 
 function predict({ input, batchSize, indicesBelow }: TestCase, model: LayersModel, { x }: Batch, training: boolean) {

@@ -29,6 +29,9 @@ describe('a masked loss on two workers @e2e', function () {
     stopped[1]!.signal('SIGTERM');
     await assertExit(stopped, [10, 143]);
     await assertExit(rig.start({ ...job, attempt: 2 }), [0, 0]);
-    assert.deepEqual(rig.reports(2).map(({ weightsDigest }) => weightsDigest), expected);
+    assert.deepEqual(
+      rig.reports(2).map(({ weightsDigest }) => weightsDigest),
+      expected,
+    );
   });
 });

@@ -59,7 +59,9 @@ export const cases = {
     ...tokenMean,
     model: (tf) => {
       const embedding = tf.layers.embedding({ inputDim: 2, outputDim: 2, inputLength: 9, maskZero: true });
-      return tf.sequential({ layers: [tf.sequential({ layers: [embedding] }), tf.layers.activation({ activation: 'softmax' })] });
+      return tf.sequential({
+        layers: [tf.sequential({ layers: [embedding] }), tf.layers.activation({ activation: 'softmax' })],
+      });
     },
     data: zeroPadded,
     validation: {

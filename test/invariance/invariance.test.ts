@@ -64,7 +64,9 @@ async function checkRandomPrograms(engine: EngineName, numRuns: number): Promise
 
 describe('splitting the global batch over ranks, accumulation steps and validation batches', () => {
   before(async () => {
-    threads.push(...[0, 1, 2].map((rank) => new Worker(new URL('./rank-thread.ts', import.meta.url), { workerData: rank })));
+    threads.push(
+      ...[0, 1, 2].map((rank) => new Worker(new URL('./rank-thread.ts', import.meta.url), { workerData: rank })),
+    );
     await Promise.all(threads.map((thread) => once(thread, 'message')));
   });
   after(() => Promise.all(threads.splice(0).map((thread) => thread.terminate())));

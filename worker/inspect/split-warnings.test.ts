@@ -7,7 +7,11 @@ import { splitWarnings } from './split-warnings.ts';
 // Equal to the number of outputs, so that shapes alone do not identify the batch axis.
 const batchSize = 3;
 const plan = (changes: Partial<TrainingProgram>) =>
-  planTraining({ program: { ...plain, ...changes }, parameters: {}, batchSize, seed: 1, recycling: true }, outputBytes, false);
+  planTraining(
+    { program: { ...plain, ...changes }, parameters: {}, batchSize, seed: 1, recycling: true },
+    outputBytes,
+    false,
+  );
 const warnings = async (changes: Partial<TrainingProgram>, worldSize = 2) =>
   splitWarnings(await plan(changes), { batchSize, worldSize }).join('\n');
 
@@ -24,14 +28,25 @@ describe('splitWarnings', () => {
     ['a per-sample ratio', (tf, y, p) => tf.mean(tf.div(p, tf.sum(y, -1, true))), /^$/],
     ['attention within samples', (tf, y, p) => tf.mean(tf.matMul(tf.expandDims(p, 2), tf.expandDims(y, 1))), /^$/],
     ['RMSE', (tf, y, p) => tf.sqrt(tf.losses.meanSquaredError(y, p)), /^the loss divides/],
-    ['a count of predictions', (tf, _, p) => ({ sum: tf.sum(p), count: tf.sum(tf.greater(p, 0)) }), /^the loss divides/],
-    ['pairwise distances', (tf, _, p) => tf.mean(tf.squaredDifference(tf.expandDims(p, 1), p)), /^samples are compared/],
+    [
+      'a count of predictions',
+      (tf, _, p) => ({ sum: tf.sum(p), count: tf.sum(tf.greater(p, 0)) }),
+      /^the loss divides/,
+    ],
+    [
+      'pairwise distances',
+      (tf, _, p) => tf.mean(tf.squaredDifference(tf.expandDims(p, 1), p)),
+      /^samples are compared/,
+    ],
   ];
   for (const [name, loss, expected] of losses)
     it(`classifies ${name}`, async () => assert.match(await warnings({ loss }), expected));
 
   it('finds a metric that divides by its own count', async () => {
-    const validation: TrainingProgram['validation'] = { data: () => [], metrics: [{ ratio: (tf, y, p) => tf.div(tf.sum(p), tf.sum(y)) }] };
+    const validation: TrainingProgram['validation'] = {
+      data: () => [],
+      metrics: [{ ratio: (tf, y, p) => tf.div(tf.sum(p), tf.sum(y)) }],
+    };
     assert.match(await warnings({ validation }, 1), /^a custom metric divides/);
   });
 

@@ -19,8 +19,8 @@ describe('validationSchema', () => {
 
   it('lists the supported metrics and suggests the closest', () => {
     assert.match(
-      problemsOf({ metrics: ['f1', 'accuracy', 'mean_square_error', 'auc'] }),
-      /has f1 \(did you mean f1Score\?\), mean_square_error \(did you mean meanSquaredError\?\), auc; there are accuracy, /,
+      problemsOf({ metrics: ['f1', 'accuracy', 'mean_square_error', 'bleu'] }),
+      /has f1 \(did you mean f1Score\?\), mean_square_error \(did you mean meanSquaredError\?\), bleu; there are accuracy, /,
     );
     assert.match(problemsOf({ metrics: ['sparse_categorical_accuracy'] }), /did you mean accuracy\?/);
     assert.match(problemsOf({ metrics: ['acuracy'] }), /did you mean accuracy\?/);
