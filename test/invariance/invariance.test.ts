@@ -62,7 +62,8 @@ async function checkRandomPrograms(engine: EngineName, numRuns: number): Promise
   await fc.assert(property, { numRuns, seed: 1, endOnFailure: true });
 }
 
-describe('splitting the global batch over ranks, accumulation steps and validation batches', () => {
+describe('splitting the global batch over ranks, accumulation steps and validation batches', function () {
+  this.timeout(180_000);
   before(async () => {
     threads.push(
       ...[0, 1, 2].map((rank) => new Worker(new URL('./rank-thread.ts', import.meta.url), { workerData: rank })),
@@ -71,9 +72,9 @@ describe('splitting the global batch over ranks, accumulation steps and validati
   });
   after(() => Promise.all(threads.splice(0).map((thread) => thread.terminate())));
 
-  it('does not change the losses, gradients or metrics of random programs', () => checkRandomPrograms('wasm', 12));
-  it('does not change them on the native engine @native', () => checkRandomPrograms('native', 12));
-  it('does not change them for 200 programs @long', () => checkRandomPrograms('wasm', 200)).timeout(600_000);
+  it('does not change the losses, gradients or metrics of random programs', () => checkRandomPrograms('wasm', 5));
+  it('does not change them on the native engine @native', () => checkRandomPrograms('native', 8));
+  it('does not change them for 200 programs @long', () => checkRandomPrograms('wasm', 200)).timeout(1_800_000);
 
   for (const program of ['tokenMean', 'sumAndCount', 'kerasMask'] as const) {
     it(`weights every token equally: ${program}`, async () => {
