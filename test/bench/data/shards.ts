@@ -6,7 +6,7 @@ import { parseArgs } from 'node:util';
 
 const options = {
   python: { type: 'string', default: 'python3' },
-  gigabytes: { type: 'string', default: '1,8' },
+  gigabytes: { type: 'string', default: '1,4' },
   json: { type: 'boolean', default: false },
 } as const;
 
