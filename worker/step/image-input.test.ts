@@ -7,6 +7,7 @@ import { imageFolder } from '../data/image/folder.ts';
 import { transforms } from '../data/image/transforms.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
+import { testSettings } from '../engine/testing/native-setup.ts';
 import { decodeModel } from '../model-files/read-model.ts';
 import { filesOf } from '../model-files/write-model.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
@@ -36,7 +37,7 @@ for (const [name, tag] of [
     this.timeout(60_000);
     let engine: Engine;
     beforeEach(async () => {
-      engine = await openEngine(name);
+      engine = await openEngine(name, name === 'native' ? testSettings : undefined);
     });
     afterEach(() => engine.dispose());
 

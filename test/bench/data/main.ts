@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { availableParallelism, tmpdir } from 'node:os';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
-import { type BenchDocument, median, thisMachine, wholeNumber } from '../document.ts';
+import { type BenchDocument, median, thisMachine, integerOption } from '../document.ts';
 
 interface Result {
   loader: string;
@@ -32,8 +32,8 @@ const execute = (command: string, ...args: (string | number)[]) =>
 /** Compares the image loader with PyTorch's DataLoader. They take turns on the same files and cores. */
 export async function run(argv: string[]): Promise<void> {
   const { values } = parseArgs({ args: argv, options });
-  const timing = (['batch', 'warmup', 'seconds'] as const).map((name) => wholeNumber(name, values[name], 1, 4096));
-  const repeats = wholeNumber('repeats', values.repeats, 1, 100);
+  const timing = (['batch', 'warmup', 'seconds'] as const).map((name) => integerOption(name, values[name], 1, 4096));
+  const repeats = integerOption('repeats', values.repeats, 1, 100);
   const cores = availableParallelism();
   const folder = values.folder ?? mkdtempSync(path.join(tmpdir(), 'hayate-bench-'));
   const loaders = [

@@ -8,7 +8,7 @@ const uint8 = 4;
 export function uploadUint8(ops: Ops, data: Uint8Array, shape: readonly number[]): Tensor {
   return ops.kernel(() => {
     // Counted as bool, which also has one byte per element.
-    const bytes = ops.own('upload', { shape, dtype: 'bool' }, (addon, context) =>
+    const bytes = ops.custom('upload', { shape, dtype: 'bool' }, (addon, context) =>
       addon.create(context, uint8, shape, data, false),
     );
     return ops.one('Cast', [bytes], { shape, dtype: 'float32' }, { SrcT: ['t', uint8], DstT: type('float32') }, [
