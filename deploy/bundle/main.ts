@@ -1,4 +1,4 @@
-import { globSync, rmSync } from 'node:fs';
+import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { cachePaths, filesOfAddon, sourceDirectory } from '../../worker/engine/install/cache.ts';
 import { releaseOf } from '../../worker/engine/install/release.ts';
@@ -18,8 +18,6 @@ const root = path.resolve(import.meta.dirname, '../..');
 const programApi = 'worker/api.ts';
 /** Needed at run time: the addon's cache directory is named after a hash of its sources. */
 const sourcesOfAddon = filesOfAddon().map((name) => path.join(path.relative(root, sourceDirectory), name));
-/** The dynamic linker loads it for sharp, so no import leads to it. */
-const libvips = globSync(`node_modules/@img/sharp-libvips-linux-${process.arch}/lib/*.so*`, { cwd: root });
 
 async function main(argv: readonly string[]): Promise<void> {
   const request = parseRequest(argv, process.cwd());
@@ -27,7 +25,7 @@ async function main(argv: readonly string[]): Promise<void> {
   const paths = cachePaths(process.env, release);
   refuse(await missingForBundle(request, paths));
   const entries = [...Object.values(commands).map((command) => command.split(' ')[0] as string), programApi];
-  const appFiles = [...loadedFiles(root, entries, resolveAsNode), ...sourcesOfAddon, ...libvips];
+  const appFiles = [...loadedFiles(root, entries, resolveAsNode), ...sourcesOfAddon];
   const cacheFiles = cacheFilesOf(paths);
   const packages = workspacePackages(root);
   const node = process.execPath;

@@ -1,5 +1,5 @@
 /**
- * One step of image preprocessing, as in `torchvision.transforms`. Create it with a function of `transforms`.
+ * One step of image preprocessing, as in PyTorch's torchvision. Create it with a function of `transforms`.
  * @example
  * const steps: Transform[] = [transforms.resize(256), transforms.centerCrop(224)];
  */
@@ -24,7 +24,7 @@ export interface Preprocessing {
 }
 
 /**
- * A decoded image, `[height, width, channels]` from 0 to 255, like the result of torchvision's `PILToTensor`. It is
+ * A decoded image, `[height, width, channels]` from 0 to 255, like the result of PyTorch's `PILToTensor`. It is
  * sent to the device as uint8 and normalized there. Edit it in place: a copy lacks `preprocessing` and fails the job.
  * @example
  * const invert = (image: Pixels) => image.forEach((value, at) => (image[at] = 255 - value));

@@ -29,7 +29,7 @@ export interface ImageFolder extends IndexedDataset {
 const maxFileBytes = 256 << 20;
 
 /**
- * A dataset of the images below `folder/CLASS/`, with the files and labels of torchvision's `ImageFolder`. `x` is the
+ * A dataset of the images below `folder/CLASS/`, with the files and labels of PyTorch's `ImageFolder`. `x` is the
  * result of `decodeImage`, and `y` the index into `classes`. Validation uses the classes of the training folder.
  * @throws ProgramError if the folder is unreadable or has no images; `getItem` rejects with a SampleError
  * @example

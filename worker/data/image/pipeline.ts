@@ -6,7 +6,7 @@ import { centerRegion, randomRegion, resizedSize } from './geometry.ts';
 import { resize } from './resize.ts';
 
 /**
- * Decodes a JPEG, PNG, WebP or TIFF file to RGB, applies its EXIF orientation and then `transforms`, like torchvision's
+ * Decodes a JPEG, PNG, WebP or TIFF file to RGB, applies its EXIF orientation and then `transforms`, like PyTorch's
  * `decode_image` and `Compose`. The model receives `[height, width, channels]`, from 0 to 1 unless it is normalized.
  * Rejects if the file is corrupt or has more than 89 million pixels.
  * @param random the generator that the dataset passes with each sample; required by random transforms

@@ -2,7 +2,7 @@ import type { Pair, Transform } from '../../program/pixels.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
 
 /**
- * Image transforms with the names, arguments and defaults of `torchvision.transforms`. A size is in pixels: a number or
+ * Image transforms with the names, arguments and defaults of PyTorch's torchvision. A size is in pixels: a number or
  * `[height, width]`. Resizing is bilinear with antialiasing. Invalid arguments throw.
  * @example
  * const augment = [transforms.randomResizedCrop(224), transforms.randomHorizontalFlip()];
