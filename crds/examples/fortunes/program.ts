@@ -21,7 +21,12 @@ export default defineTraining({
         tf.layers.embedding({ inputDim: vocabSize, outputDim: width, inputLength: sequenceLength }),
         tf.layers.reshape({ targetShape: [sequenceLength, 1, width] }),
         // Padding only on the left hides the later tokens.
-        tf.layers.zeroPadding2d({ padding: [[contextLength - 1, 0], [0, 0]] }),
+        tf.layers.zeroPadding2d({
+          padding: [
+            [contextLength - 1, 0],
+            [0, 0],
+          ],
+        }),
         tf.layers.conv2d({ filters: 128, kernelSize: [contextLength, 1], activation: 'tanh' }),
         tf.layers.reshape({ targetShape: [sequenceLength, 128] }),
         tf.layers.dense({ units: vocabSize }),

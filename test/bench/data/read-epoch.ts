@@ -11,7 +11,8 @@ const source = await ProgramData.open({ data } as TrainingProgram, context);
 const steps = (source.samples ?? 0) / context.batchSize;
 const opened = process.cpuUsage();
 let samples = 0;
-for await (const batch of source.training(pairSpecs(context.batchSize), { ...context, steps })) samples += batch.samples;
+for await (const batch of source.training(pairSpecs(context.batchSize), { ...context, steps }))
+  samples += batch.samples;
 const { user, system } = process.cpuUsage(opened);
 const peakMiB = Math.round(process.resourceUsage().maxRSS / 1024);
 console.log(JSON.stringify({ samples, peakMiB, samplesPerCpuSecond: Math.round((1e6 * samples) / (user + system)) }));

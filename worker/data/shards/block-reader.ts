@@ -29,7 +29,10 @@ export class BlockReader {
   }
 
   async read({ stream: id, block, offset, nextBlock = block }: SampleAddress): Promise<RawSample> {
-    const stream = this.#streams.get(id) ?? { loaded: new Map<number, Promise<LoadedBlock>>(), idle: Promise.resolve() };
+    const stream = this.#streams.get(id) ?? {
+      loaded: new Map<number, Promise<LoadedBlock>>(),
+      idle: Promise.resolve(),
+    };
     this.#streams.set(id, stream);
     const wanted = (this.#blocks[nextBlock] as Block).sizeBytes <= maxPrefetchBytes ? [block, nextBlock] : [block];
     for (const each of wanted) {

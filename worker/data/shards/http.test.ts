@@ -32,14 +32,22 @@ describe('HttpFile', () => {
   });
 
   it('times out stalled headers and stalled bodies', async () => {
-    server.faults.push(() => {}, (response, body) => response.write(body.subarray(0, 2)));
+    server.faults.push(
+      () => {},
+      (response, body) => response.write(body.subarray(0, 2)),
+    );
     assert.equal(await text(open('a', { timeoutMs: 150, attempts: 20 }).stream()), '0123456789');
   });
 
   it('backs off, then fails with a restartable error that omits the query', async () => {
     for (let at = 0; at < 4; at++) server.faults.push((response) => response.writeHead(500).end());
     const startedMs = performance.now();
-    const failure = failureOf(await open('a?secret', { backoffMs: 20 }).size().catch((error: unknown) => error), 0);
+    const failure = failureOf(
+      await open('a?secret', { backoffMs: 20 })
+        .size()
+        .catch((error: unknown) => error),
+      0,
+    );
     assert.ok(performance.now() - startedMs >= 100);
     assert.match(failure.message, /\/a \(byte 0\) in 4 attempts: .*HTTP 500/);
     assert.deepEqual([failure.class, failure.reason], ['allReduceTimeout', 'DataUnavailable']);

@@ -18,9 +18,15 @@ describe('The order of a sharded dataset', () => {
       fc.property(layouts, worldSizes, fc.nat(1e9), (layout, worldSize, epoch) => {
         const { numSamples } = layout;
         const training = globalStream(layout, worldSize, epoch * numSamples, numSamples);
-        assert.deepEqual(training.sort((a, b) => a - b), range(numSamples));
+        assert.deepEqual(
+          training.sort((a, b) => a - b),
+          range(numSamples),
+        );
         const validation = range(worldSize).flatMap((rank) => [...validationOrder(layout, { rank, worldSize })]);
-        assert.deepEqual(validation.map((address) => indexIn(layout, address)), range(numSamples));
+        assert.deepEqual(
+          validation.map((address) => indexIn(layout, address)),
+          range(numSamples),
+        );
       }),
     );
   });

@@ -56,7 +56,8 @@ export function* trainingOrder(
   { rank, worldSize, seed, startSample }: Rank & { seed: number; startSample: number },
 ): Generator<SampleAddress, never, undefined> {
   const streams = Math.ceil(minStreams / worldSize) * worldSize;
-  const startOf = (stream: number) => stream * Math.floor(numSamples / streams) + Math.min(stream, numSamples % streams);
+  const startOf = (stream: number) =>
+    stream * Math.floor(numSamples / streams) + Math.min(stream, numSamples % streams);
   for (let position = startSample + rank; ; ) {
     const epoch = Math.floor(position / numSamples);
     const blocks = permutation(counts.length, seed, epoch);

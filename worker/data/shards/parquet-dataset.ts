@@ -13,8 +13,8 @@ export interface ParquetDatasetOptions<Row> extends FileOptions {
 
 /**
  * Streams Parquet files, like Hugging Face's `load_dataset('parquet', streaming=True).map(…)` for PyTorch. Hayate
- * shuffles them every epoch, and each rank reads only its share of the row groups. Rejects if a file or a column is
- * missing, a row group exceeds 512 MiB, or there are no rows.
+ * shuffles them every epoch, and each rank reads only its share of the row groups.
+ * @throws ProgramError if a file or a column is missing, a row group exceeds 512 MiB, or there are no rows
  * @example
  * const data = () =>
  *   parquetDataset('/data/train-*.parquet', {

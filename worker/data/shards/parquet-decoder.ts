@@ -30,7 +30,9 @@ function ignore(): void {}
 
 /** A generous limit. It is in CPU time, so that a busy host does not make valid data corrupt. */
 function cpuLimitMs({ row_groups: [group] }: FileMetaData): number {
-  const costs = group?.columns.map(({ meta_data: chunk }) => Number(chunk?.total_uncompressed_size) / 2000 + Number(chunk?.num_values) / 100);
+  const costs = group?.columns.map(
+    ({ meta_data: chunk }) => Number(chunk?.total_uncompressed_size) / 2000 + Number(chunk?.num_values) / 100,
+  );
   return Math.ceil(2000 + (costs?.reduce((sum, cost) => sum + cost, 0) || 0));
 }
 
@@ -48,7 +50,10 @@ async function decode(request: DecodeRequest): Promise<unknown[]> {
   const watchdog = setInterval(() => void worker.cpuUsage().then(check, ignore), 200);
   let response: DecodeResponse;
   try {
-    worker.postMessage(request, request.ranges.map(({ bytes }) => bytes));
+    worker.postMessage(
+      request,
+      request.ranges.map(({ bytes }) => bytes),
+    );
     [response] = await Promise.race([once(worker, 'message'), exceeded.promise]);
   } catch (error) {
     thread = undefined;

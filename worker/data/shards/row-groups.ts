@@ -1,4 +1,4 @@
-import { type AsyncBuffer, type FileMetaData, parquetMetadataAsync, type RowGroup, parquetSchema } from 'hyparquet';
+import { type AsyncBuffer, type FileMetaData, parquetMetadataAsync, parquetSchema, type RowGroup } from 'hyparquet';
 import { ProgramError } from '../../program/program-error.ts';
 import { SampleError } from '../sample-error.ts';
 import { dataScope } from '../scope.ts';

@@ -22,7 +22,9 @@ async function read(data: TrainingProgram['data'], options: Partial<typeof defau
   const source = await ProgramData.open(program, { ...shard, parameters: {} }, { warn: (text) => warnings.push(text) });
   const specs = pairSpecs(shard.batchSize);
   const values: number[] = [];
-  for await (const { feeds } of steps ? source.training(specs, { ...shard, steps }) : source.validationData(specs, shard))
+  for await (const { feeds } of steps
+    ? source.training(specs, { ...shard, steps })
+    : source.validationData(specs, shard))
     values.push(...(feeds[0] ?? []));
   const samples = range(values.length / 2).map((at) => `${values[2 * at]} ${values[2 * at + 1]}`);
   return { samples, ids: values.filter((_, at) => at % 2 === 0), warnings };
@@ -44,21 +46,31 @@ describe('Sharded datasets', function () {
   }
   const shards = () => webDataset(server.directory, { map });
 
-  for (const [name, data] of Object.entries({ tar: shards, Parquet: () => parquetDataset(fixture('zstd.parquet'), { map }) }))
+  for (const [name, data] of Object.entries({
+    tar: shards,
+    Parquet: () => parquetDataset(fixture('zstd.parquet'), { map }),
+  }))
     it(`gives 1 and 8 ranks the same samples and augmentation from three uneven ${name} shards`, async () => {
       await writeShards(23, 0, 1);
-      const onRanks = (options: object) => Promise.all(range(8).map((rank) => read(data, { rank, worldSize: 8, ...options })));
+      const onRanks = (options: object) =>
+        Promise.all(range(8).map((rank) => read(data, { rank, worldSize: 8, ...options })));
       const single = await read(data, { batchSize: 16, steps: 3 });
       const resumed = await onRanks({ batchSize: 2, startSample: 16, steps: 1 });
       assert.deepEqual(resumed.flatMap(({ samples }) => samples).sort(), single.samples.slice(16, 32).sort());
-      assert.deepEqual((await onRanks({})).flatMap(({ ids }) => ids), range(24));
+      assert.deepEqual(
+        (await onRanks({})).flatMap(({ ids }) => ids),
+        range(24),
+      );
     });
 
   it("downloads only a rank's share, and only the rest of the epoch when resuming", async () => {
     await writeShards(...range(8).map(() => 64));
     await webDataset(server.path('*.tar'), { map, index: server.path('index.json') });
     const data = () => webDataset(server.url('{00..07}.tar'), { map, index: server.url('index.json') });
-    for (const [startSample, steps] of [[0, 32], [480, 2]] as const) {
+    for (const [startSample, steps] of [
+      [0, 32],
+      [480, 2],
+    ] as const) {
       server.sentBytes = 0;
       const { ids } = await read(data, { rank: 1, worldSize: 4, startSample, steps });
       assert.equal(new Set(ids).size, 4 * steps);
@@ -70,11 +82,17 @@ describe('Sharded datasets', function () {
     const seen: unknown[] = [];
     const data = await webDataset(fixture('pax.tar'), { map: (sample) => ({ x: Int32Array.of(seen.push(sample)) }) });
     for (const index of range(data.numSamples)) await data.getItem(index, Math.random);
-    assert.deepEqual(seen, ['v1.0/a', 'b'.repeat(120)].map((key) => ({ __key__: key, cls: 7, 'meta.json': [1], txt: '' })));
+    assert.deepEqual(
+      seen,
+      ['v1.0/a', 'b'.repeat(120)].map((key) => ({ __key__: key, cls: 7, 'meta.json': [1], txt: '' })),
+    );
   });
 
   it('names corrupt samples, skips them up to the limit, and summarizes ignored entries', async () => {
-    server.write('a.tar', await tarOf({ '0.cls': '0', '1.cls': 'cat', '2.txt': '', README: '', '._3.cls': '', '3.cls': '3' }));
+    server.write(
+      'a.tar',
+      await tarOf({ '0.cls': '0', '1.cls': 'cat', '2.txt': '', README: '', '._3.cls': '', '3.cls': '3' }),
+    );
     await assert.rejects(read(shards), /a\.tar \(1 at byte 1024\): cls is not an integer/);
     await assert.rejects(read(shards, { maxSkippedSamples: 1 }), /2\.cls is missing.*which is 1/);
     const { ids, warnings } = await read(shards, { maxSkippedSamples: 2 });
@@ -98,7 +116,10 @@ describe('Sharded datasets', function () {
   it('never skips an IO error or a stale index', async () => {
     await writeShards(5);
     const data = () => webDataset(server.url('00.tar'), { map, index: server.path('index.json') });
-    server.faults.push((response, body) => response.end(body), (response) => response.writeHead(403).end());
+    server.faults.push(
+      (response, body) => response.end(body),
+      (response) => response.writeHead(403).end(),
+    );
     await assert.rejects(read(data, { maxSkippedSamples: 99 }), /HTTP 403/);
     await data();
     await writeShards(6, 1);
@@ -119,14 +140,24 @@ describe('Sharded datasets', function () {
     it(`reads pyarrow's Parquet over HTTP with compression ${codec}`, async () => {
       server.write('a.parquet', readFileSync(fixture(`${codec}.parquet`)));
       const seen: unknown[] = [];
-      const data = await parquetDataset(server.url('a.parquet'), { map: (row) => ({ x: Int32Array.of(seen.push(row)) }) });
+      const data = await parquetDataset(server.url('a.parquet'), {
+        map: (row) => ({ x: Int32Array.of(seen.push(row)) }),
+      });
       for (const index of range(data.numSamples)) await data.getItem(index, Math.random);
-      const row = (id: number) => ({ id, text: `row ${id} é`, tokens: [id, id + 1], image: { bytes: Uint8Array.of(255, id) } });
+      const row = (id: number) => ({
+        id,
+        text: `row ${id} é`,
+        tokens: [id, id + 1],
+        image: { bytes: Uint8Array.of(255, id) },
+      });
       assert.deepEqual(seen, range(24).map(row));
     });
 
   it('names a missing column, a truncated Parquet file and a corrupt row group', async () => {
-    await assert.rejects(parquetDataset(fixture('gzip.parquet'), { map, columns: ['label'] }), /no column label; it has id/);
+    await assert.rejects(
+      parquetDataset(fixture('gzip.parquet'), { map, columns: ['label'] }),
+      /no column label; it has id/,
+    );
     const bytes = readFileSync(fixture('gzip.parquet'));
     const data = () => parquetDataset(server.directory, { map });
     server.write('a.parquet', bytes.subarray(0, 999));
@@ -162,7 +193,9 @@ describe('Sharded datasets', function () {
     const data = await opening;
     try {
       const threads = new Set<number | undefined>();
-      for await (const { feeds: [x = []] } of data.training(pairSpecs(40), { ...context, steps: 1e6 })) {
+      for await (const {
+        feeds: [x = []],
+      } of data.training(pairSpecs(40), { ...context, steps: 1e6 })) {
         assert.deepEqual(new Set(range(40).map((at) => x[2 * at])), new Set(range(40)));
         if (threads.add(x[1]).size === 2) break;
       }

@@ -65,7 +65,13 @@ async function scan(file: DataFile): Promise<ShardIndex> {
     throw new ProgramError('badBatch', `${file.name} is compressed and cannot be read in ranges; decompress it`);
   const sizeBytes = await file.size();
   const blockBytes = Math.min(maxBlockBytes, sizeBytes / minBlocksPerShard);
-  const index: ShardIndex = { name: baseName(file), sizeBytes, blocks: [], corrupt: [], ignored: { count: 0, example: '' } };
+  const index: ShardIndex = {
+    name: baseName(file),
+    sizeBytes,
+    blocks: [],
+    corrupt: [],
+    ignored: { count: 0, example: '' },
+  };
   const ignore = (example: string) => {
     index.ignored = { count: index.ignored.count + 1, example };
   };

@@ -29,7 +29,8 @@ export interface WebDatasetOptions<Sample> extends FileOptions {
 
 /**
  * Streams uncompressed tar shards, like `webdataset.WebDataset(urls).decode().map(…)` in PyTorch. Hayate shuffles them
- * every epoch, and each rank reads only its share. Rejects if a shard is missing or there are no samples.
+ * every epoch, and each rank reads only its share.
+ * @throws ProgramError if a shard is missing or there are no samples
  * @example
  * const data = () =>
  *   webDataset('/data/train-{000..127}.tar', {
@@ -92,7 +93,10 @@ function* blocksOf(file: DataFile, { blocks, sizeBytes }: ShardIndex): Generator
 const utf8 = new TextDecoder('utf-8', { fatal: true });
 
 function decode({ key, fields }: Encoded): object {
-  const sample = { __key__: key, ...Object.fromEntries(fields.map(([name, bytes]) => [name, decodeField(name, bytes)])) };
+  const sample = {
+    __key__: key,
+    ...Object.fromEntries(fields.map(([name, bytes]) => [name, decodeField(name, bytes)])),
+  };
   if ('cls' in sample) return sample;
   // Int32Array.of(undefined) would silently be class 0.
   return Object.defineProperty(sample, 'cls', {

@@ -23,8 +23,8 @@ const optionNames = ['tokenizer', 'sequenceLength', 'packing', 'eosToken', 'padT
 
 /**
  * Tokenizes `.txt`, JSONL or Parquet files into memory for next-token prediction, like Hugging Face's `run_clm.py` for
- * PyTorch. `x` is `[sequenceLength]` token ids, and `y` the following token of each, or -100 for padding. Rejects if a
- * file is missing, a document is corrupt, or there are no tokens or more than 2^28.
+ * PyTorch. `x` is `[sequenceLength]` token ids, and `y` the following token of each, or -100 for padding.
+ * @throws ProgramError if a file is missing, a document is corrupt, or there are no tokens or more than 2^28
  * @example
  * const data = () => textDataset('/data/train.jsonl', { tokenizer: '/data/tokenizer.json', sequenceLength: 256 });
  */

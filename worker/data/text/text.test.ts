@@ -9,7 +9,10 @@ import { type TextDatasetOptions, textDataset } from './text-dataset.ts';
 import { tokenDataset } from './token-dataset.ts';
 import { loadTokenizer } from './tokenizer.ts';
 
-const references = readFileSync(fixture('tokenizers.jsonl'), 'utf8').trim().split('\n').map((line) => JSON.parse(line));
+const references = readFileSync(fixture('tokenizers.jsonl'), 'utf8')
+  .trim()
+  .split('\n')
+  .map((line) => JSON.parse(line));
 
 /** Each sample as `x → y`. */
 async function samplesOf(opening: Promise<SequenceDataset>): Promise<string[]> {
@@ -38,8 +41,15 @@ describe('Text datasets', () => {
 
   it('packs, or truncates and pads', async () => {
     const file = server.write('a.txt', '\ufeffABCDE\r\n\r\nF');
-    assert.deepEqual(await samplesOf(textDataset(file, options)), ['33 34 35 → 34 35 36', '36 37 0 → 37 0 38', '38 0 0 → 0 -100 -100']);
-    assert.deepEqual(await samplesOf(textDataset(file, { ...options, packing: false, padToken: '!' })), ['33 34 35 → 34 35 36', '38 0 1 → 0 -100 -100']);
+    assert.deepEqual(await samplesOf(textDataset(file, options)), [
+      '33 34 35 → 34 35 36',
+      '36 37 0 → 37 0 38',
+      '38 0 0 → 0 -100 -100',
+    ]);
+    assert.deepEqual(await samplesOf(textDataset(file, { ...options, packing: false, padToken: '!' })), [
+      '33 34 35 → 34 35 36',
+      '38 0 1 → 0 -100 -100',
+    ]);
     assert.equal((await textDataset(file, { ...options, packing: false, sampleBy: 'document' })).numSamples, 1);
   });
 
@@ -58,7 +68,13 @@ describe('Text datasets', () => {
       server.write('b.txt.gz', gzipSync('ABC').subarray(0, 12)),
     ];
     const open = (limit: number) => withScope(createScope(limit), () => textDataset(files, options));
-    const errors = [/a\.jsonl \(line 1\): column text/, /line 2.*utf-8/, /line 3.*16 MiB/, /line 5/, /gz \(from line 1/];
+    const errors = [
+      /a\.jsonl \(line 1\): column text/,
+      /line 2.*utf-8/,
+      /line 3.*16 MiB/,
+      /line 5/,
+      /gz \(from line 1/,
+    ];
     for (const [limit, error] of errors.entries()) await assert.rejects(open(limit), error);
     assert.deepEqual(await samplesOf(open(5)), ['33 34 0 → 34 0 -100']);
   });
@@ -73,8 +89,10 @@ describe('Text datasets', () => {
   });
 
   it('reads pre-tokenized files', async () => {
-    for (const [at, ids] of [[1, 2, 3, 65535], [], [5, 6, 7]].entries()) server.write(`${at}.bin`, Uint16Array.from(ids));
-    const read = (files: string, dtype: 'uint16' | 'uint32') => samplesOf(tokenDataset(files, { dtype, sequenceLength: 2 }));
+    for (const [at, ids] of [[1, 2, 3, 65535], [], [5, 6, 7]].entries())
+      server.write(`${at}.bin`, Uint16Array.from(ids));
+    const read = (files: string, dtype: 'uint16' | 'uint32') =>
+      samplesOf(tokenDataset(files, { dtype, sequenceLength: 2 }));
     for (const files of [server.directory, server.url('{0..2}.bin')])
       assert.deepEqual(await read(files, 'uint16'), ['1 2 → 2 3', '3 65535 → 65535 -100', '5 6 → 6 7']);
     assert.deepEqual(await read(server.write('wide', Uint32Array.of(1, 70_000, 2)), 'uint32'), ['1 70000 → 70000 2']);

@@ -2,7 +2,15 @@ import { ProgramError, textOf } from '../../program/program-error.ts';
 import { SampleError } from '../sample-error.ts';
 import { rejectUnknownKeys } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
-import { type DataFile, type DataFiles, emptyDataset, type FileOptions, mapFiles, openFiles, readRange } from '../shards/files.ts';
+import {
+  type DataFile,
+  type DataFiles,
+  emptyDataset,
+  type FileOptions,
+  mapFiles,
+  openFiles,
+  readRange,
+} from '../shards/files.ts';
 import { BlockLayout } from '../shards/order.ts';
 import { checkSequenceLength, packedCount, type SequenceDataset, toSequence } from './sequence.ts';
 
@@ -15,8 +23,8 @@ export interface TokenDatasetOptions extends FileOptions {
 
 /**
  * Reads packed sequences on demand from files of raw token ids, like nanoGPT's `np.memmap('train.bin')` for PyTorch.
- * `x` is `[sequenceLength]` token ids, and `y` the following token of each, or -100 after the end of a file. Rejects if
- * a file is missing or ends within a token, or there are no tokens.
+ * `x` is `[sequenceLength]` token ids, and `y` the following token of each, or -100 after the end of a file.
+ * @throws ProgramError if a file is missing or ends within a token, or there are no tokens
  * @example
  * const data = () => tokenDataset('/data/train-*.bin', { dtype: 'uint16', sequenceLength: 1024 });
  */

@@ -22,7 +22,7 @@ interface HuggingFaceTokenizer {
 
 /**
  * Loads a Hugging Face `tokenizer.json` from a path or URL, like `tokenizers.Tokenizer.from_file` in a PyTorch program.
- * Rejects if the file is missing or is not a tokenizer.
+ * @throws ProgramError if the file is missing or is not a tokenizer
  * @example
  * const encode = async (text: string) => (await loadTokenizer('/data/tokenizer.json')).encode(text);
  */
