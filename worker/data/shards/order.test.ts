@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { BlockLayout, type SampleAddress, trainingOrder, validationOrder } from './order.ts';
 
 const layouts = fc.array(fc.integer({ min: 1, max: 20 }), { minLength: 1 }).map((counts) => new BlockLayout(counts));
