@@ -55,7 +55,7 @@ export function referenceLoop(
     const accumulates = count < gradientAccumulationSteps && step + 1 < allSteps;
     const meanLoss = windowLosses.reduce((sum, each) => sum + each) / count;
     // Between updates, the loss of the last one is reported.
-    losses.push(accumulates && first !== undefined ? (losses.at(-1) as number) : meanLoss);
+    losses.push(accumulates && first !== undefined ? (losses.at(-1) ?? meanLoss) : meanLoss);
     if (accumulates) continue;
     windowLosses.length = 0;
     first ??= accumulated;

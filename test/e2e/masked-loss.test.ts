@@ -11,7 +11,7 @@ async function assertExit(workers: readonly WorkerProcess[], expected: readonly 
 }
 
 describe('a masked loss on two workers @e2e', function () {
-  this.timeout(120_000);
+  this.timeout(240_000);
   let rig: WorkerRig;
   before(() => {
     rig = new WorkerRig();

@@ -103,7 +103,7 @@ export const cases = {
   },
   contrastive: {
     model: dense([1], 2),
-    loss: (tf, _y, z) => tf.losses.softmaxCrossEntropy(tf.eye(z.shape[0] as number), tf.matMul(z, z, false, true)),
+    loss: (tf, _y, z) => tf.losses.softmaxCrossEntropy(tf.eye(z.shape[0]), tf.matMul(z, z, false, true)),
     optimizer: sgd(0),
     data: () => ({ numSamples: 8, x: new Float32Array(8) }),
   },

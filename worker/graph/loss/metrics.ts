@@ -64,7 +64,7 @@ export function packStatistics(all: readonly MetricTensors[]): { metrics: Metric
     throw metricsError(
       `needs ${numbers.size} counters, but the limit is ${maxStatistics}; remove an auc or a per-class metric`,
     );
-  const metrics = all.map(({ sums, ...metric }) => ({ ...metric, rows: sums.shape[0] as number, size: sums.size }));
+  const metrics = all.map(({ sums, ...metric }) => ({ ...metric, rows: sums.shape[0], size: sums.size }));
   return { metrics, numbers };
 }
 
