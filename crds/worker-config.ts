@@ -227,7 +227,7 @@ export const finalReport = z.object({
     exposedSeconds: z.number(),
     /**
      * Lower bound and prediction of the mean step time, from measured compute and link times. See
-     * worker/rank/telemetry/limits.ts.
+     * `stepTimeBounds` in worker/rank/telemetry/report.ts.
      */
     limits: z
       .object({

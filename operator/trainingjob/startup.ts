@@ -20,7 +20,7 @@ export type Startup =
   | { kind: 'partiallyScheduled'; message: string }
   | { kind: 'timedOut'; termination: Termination };
 
-/** A kubelet tries to pull an image at least five times in this period. Shorter timeouts lead to a retry. */
+/** Time for at least five image pull attempts. If `startupSeconds` is shorter, the job restarts instead of failing. */
 const minImagePullSeconds = 300;
 
 /** Volumes usually mount within this time. After it, the job's condition reports the pending volumes. */
@@ -28,8 +28,8 @@ const mountingMs = 10_000;
 
 /**
  * Checks an attempt that is not training yet. The `limits.startupSeconds` timeout starts when the last worker is
- * scheduled. A partially scheduled job releases its nodes the same time after its first worker was scheduled. Otherwise
- * two jobs that each hold half of the nodes would deadlock.
+ * scheduled. A partially scheduled job releases its nodes `startupSeconds` after its first worker was scheduled.
+ * Otherwise two jobs that each hold half of the nodes would deadlock.
  */
 export function checkStartup(observed: Observed, job: Job, members: readonly Member[]): Startup {
   const attempt = observed.status.attempt ?? 0;

@@ -25,7 +25,7 @@ export interface Model {
   module?: string;
   /** Default batch size. */
   batch: number;
-  /** Whether it takes --image-size and --width. */
+  /** Whether the model accepts --image-size and --width. */
   isSized: boolean;
 }
 

@@ -48,7 +48,7 @@ export async function runStockNode(run: StockNodeRun) {
     const { x, loss } = resident ?? load(await next());
     const compute = () => {
       const prediction = model.apply(x, { training: true }) as Tensor;
-      return regularized(model, loss.of(prediction)) as never;
+      return regularized(model, loss.fn(prediction)) as never;
     };
     losses.push(minimizer.minimize(compute, true, variables) as Tensor);
     if (resident === undefined) tf.dispose([x, ...loss.fed]);

@@ -38,7 +38,7 @@ export async function runStock({ program, parameters, batchSize, seed, steps }: 
     const shape = [batchSize, ...(model.inputs[0]?.shape.slice(1) ?? [])] as number[];
     const x = tf.tensor(ArrayBuffer.isView(batch.x) ? batch.x : [], shape);
     const loss = stockLossOf({ program, batchSize }, model, batch);
-    minimizer.minimize(() => loss.of(model.apply(x, { training: true }) as Tensor) as never, false, variables);
+    minimizer.minimize(() => loss.fn(model.apply(x, { training: true }) as Tensor) as never, false, variables);
     tf.dispose([x, ...loss.fed]);
     seconds.push((performance.now() - started) / 1000);
     done += 1;

@@ -12,7 +12,7 @@ export type ComparisonResult =
   | { kind: 'different'; what: string }
   /** Hayate rejects the model; `why` is the error message. */
   | { kind: 'rejected'; why: string }
-  /** TensorFlow.js cannot train it either. */
+  /** TensorFlow.js cannot train the model either. */
   | { kind: 'impossible'; why: string }
   /**
    * No reliable reference: the TensorFlow.js gradients are wrong or fail and there are too many weights for finite

@@ -31,7 +31,7 @@ export function referenceMetrics(testCase: TestCase, model: LayersModel): Record
     const program = programOf(isOfClasses ? { ...testCase, loss: 'softmaxCrossEntropy' } : testCase);
     const [samples = 1] = prediction.shape;
     const batch = { x: new Float32Array(), y: yTrue.dataSync() as Float32Array };
-    return stockLossOf({ program, batchSize: samples }, model, batch).of(scores(testCase, prediction));
+    return stockLossOf({ program, batchSize: samples }, model, batch).fn(scores(testCase, prediction));
   };
   const isBinary = loss === 'sigmoidCrossEntropy';
   const accuracy = (yTrue: Tensor, prediction: Tensor) =>

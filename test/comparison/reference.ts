@@ -99,7 +99,7 @@ function lossOf({ testCase, model, randomInputs }: Reference, step: number, batc
   );
   const loss = stockLossOf({ program: programOf(testCase), batchSize: testCase.batchSize }, model, batch);
   const each = [testCase, secondOf(testCase) ?? []].flat();
-  return regularized(model, loss.of(each.map((one, at) => scores(one, [prediction].flat()[at] as Tensor))));
+  return regularized(model, loss.fn(each.map((one, at) => scores(one, [prediction].flat()[at] as Tensor))));
 }
 
 function predict({ input, batchSize, indicesBelow }: TestCase, model: LayersModel, { x }: Batch, training: boolean) {

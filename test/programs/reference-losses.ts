@@ -27,7 +27,7 @@ export async function referenceLosses(
       });
       const loss = stockLossOf({ program, batchSize }, model, batch);
       return tapeGradients(weights, () => {
-        return loss.of(model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training: true }) as Tensor);
+        return loss.fn(model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training: true }) as Tensor);
       });
     });
     return losses;

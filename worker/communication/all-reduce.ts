@@ -30,7 +30,7 @@ export interface AllReduce {
   outgoing(bucket: number): Float32Array;
   /** Sends a small bucket, or queues a large one for the channels. All ranks must submit buckets in the same order. */
   submit(bucket: number): void;
-  /** Blocks until the bucket is reduced. Returns the wait in seconds. Throws {@link AllReduceError}. */
+  /** Blocks until the bucket is reduced. Returns the wait in seconds. Throws `AllReduceError`. */
   await(bucket: number): number;
   /** The gradients summed over all ranks. Aliases `outgoing`, so it is valid until that buffer is refilled. */
   reduced(bucket: number): Float32Array;

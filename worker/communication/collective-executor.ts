@@ -56,7 +56,7 @@ export class CollectiveExecutor {
     });
   }
 
-  /** Executes one program step. Throws {@link AllReduceError}. */
+  /** Executes one program step. Throws `AllReduceError`. */
   execute(operation: Step, { bucket, first, step }: Part): void {
     if (operation.kind === 'flush') return this.chunks.flush(operation.maxPending);
     const offset = first + operation.offset;

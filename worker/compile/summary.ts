@@ -33,7 +33,7 @@ export interface BuildSummary extends PlanSummary {
   work?: readonly Layer[];
   /** Set if gradients are all-reduced directly between GPUs. */
   device?: DeviceHandshake;
-  /** Starts at layer 1. Rank 0 only. */
+  /** Index 0 holds the name of layer 1. Rank 0 only. */
   layerNames?: readonly string[];
   /** Only on rank 0, which writes checkpoints. */
   model?: SavedModel;

@@ -5,9 +5,9 @@ export class PortInUseError extends Error {
   readonly retryable = false;
 }
 
-/** @param setting advice on how to resolve the conflict */
-export function portInUse(host: string, port: number, setting: string, cause: unknown): PortInUseError {
+/** @param advice how to resolve the conflict */
+export function portInUse(host: string, port: number, advice: string, cause: unknown): PortInUseError {
   const taken = /EADDRINUSE|in use/.test(String(cause));
   const why = taken ? 'is in use by another program' : `cannot be opened (${String(cause)})`;
-  return new PortInUseError(`port ${port} on ${host} ${why}; ${setting}`, { cause });
+  return new PortInUseError(`port ${port} on ${host} ${why}; ${advice}`, { cause });
 }

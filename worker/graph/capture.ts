@@ -81,7 +81,7 @@ type ForwardRequest<P> = CaptureRequest<P> & { variables: readonly Variable[] };
 
 /** A graph that evaluates a model on one validation batch. */
 export interface EvaluationGraph {
-  /** Its only output holds two numbers per metric: the sum and the count. */
+  /** The graph's only output holds two numbers per metric: the sum and the count. */
   graph: Graph;
   /** Names of the metrics. The first is the loss. */
   names: readonly string[];

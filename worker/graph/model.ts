@@ -18,7 +18,7 @@ export interface CaptureRequest<P> {
   batchSize: number;
   /** Determines the initial weights. */
   seed: number;
-  /** See {@link objectiveOf}. */
+  /** See `objectiveOf`. */
   example?: Example | undefined;
 }
 

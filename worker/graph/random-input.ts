@@ -14,7 +14,7 @@ export function uniformOf({ distribution }: RandomInput, index: number, at: Rand
 }
 
 /**
- * Fills `target` with the random values for one step and rank. `index` is the position in {@link Graph.randomInputs}.
+ * Fills `target` with the random values for one step and rank. `index` is the position in `Graph.randomInputs`.
  * The result is deterministic, so a resumed run reproduces its dropout masks.
  */
 export function sampleInto(input: RandomInput, index: number, at: RandomKey, target: Float32Array): void {

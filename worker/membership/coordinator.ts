@@ -70,7 +70,7 @@ export class Coordinator {
   #state: readonly Uint8Array[] | undefined;
   port = 0;
 
-  /** Starts to listen. Throws {@link PortInUseError}. */
+  /** Starts to listen. Throws `PortInUseError`. */
   static async listen(options: CoordinatorOptions): Promise<Coordinator> {
     // gRPC would print errors to stderr, but the worker's log reports them already.
     grpc.setLogVerbosity(grpc.logVerbosity.NONE);

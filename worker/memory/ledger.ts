@@ -5,7 +5,7 @@ import type { Event } from './event.ts';
 
 /** A mismatch between the planned and the measured live bytes. */
 export interface Deviation {
-  /** The first event after which they differed. */
+  /** The first event after which the byte counts differed. */
   event: Event;
   predictedBytes: number;
   measuredBytes: number;

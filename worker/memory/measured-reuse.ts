@@ -24,7 +24,7 @@ export interface Reuse {
   hitBytes: number;
   /** The buffer with the most missed bytes. */
   worst?: { name: string; missedBytes: number };
-  /** The first one found. */
+  /** The first overlap in the trace. */
   overlap?: Overlap;
 }
 

@@ -13,7 +13,7 @@ export interface ProgramFile {
   imports: { specifier: string; target: string | undefined }[];
   /** Specifiers of imported npm packages that Hayate does not provide. */
   packages: string[];
-  /** Existing non-code files that it may read at run time. */
+  /** Existing non-code files that the source file may read at run time. */
   data: string[];
 }
 

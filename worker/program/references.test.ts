@@ -9,6 +9,12 @@ describe('referencesIn', () => {
     assert.deepEqual(specifiers(`import {\n  a, // it's first\n  /* b, */ c,\n} from './a.ts';`), ['./a.ts']);
   });
 
+  it('finds module-relative files with comments between the arguments', () => {
+    const source = `new URL('a.ts', // worker script
+      import.meta.url); new URL('b.ts' /* b */, import.meta.url); join(import.meta.dirname, /* not 'x' */ 'c.csv');`;
+    assert.deepEqual(referencesIn('/src/train.ts', source).files, ['/src/a.ts', '/src/b.ts', '/src/c.csv']);
+  });
+
   it('finds imports with non-ASCII names', () => {
     const source = `import { größe } from './größe.ts'; export { 層 } from './層.ts';`;
     assert.deepEqual(specifiers(source), ['./größe.ts', './層.ts']);

@@ -6,7 +6,7 @@ import type { Reference } from './resolution.ts';
 /** The dependencies found in one source file. */
 export interface References {
   modules: { reference: Reference; specifier: string }[];
-  /** Files that it may read or run, resolved against its directory. They may not exist. */
+  /** Paths of data files and scripts, resolved against the source file's directory. They may not exist. */
   files: string[];
 }
 
@@ -16,6 +16,11 @@ const commentLine = /^\s*(?:\/\/|\/?\*[\s*]).*$/gm;
 
 /** Also matches standard library modules, whose paths will not exist next to the script. */
 const pythonImport = /^(?:from|import) (\w+)/gm;
+
+/** Whitespace and comments between two tokens. */
+const trivia = String.raw`(?:\s|//.*[\r\n]|/\*(?:[^*]|\*(?!/))*\*/)*`;
+const moduleUrlArgument = new RegExp(String.raw`^${trivia},${trivia}import\.meta\.url\b`);
+const pathAfterDirname = new RegExp(String.raw`^\.dirname${trivia},${trivia}['"]([^'"\n]+)['"]`);
 
 /** Scans JavaScript, TypeScript or Python source for references. Type-only imports load nothing and are omitted. */
 export function referencesIn(file: string, source: string): References {
@@ -27,17 +32,17 @@ export function referencesIn(file: string, source: string): References {
   const code = stripTypes(file, source);
   const [imports = []] = lex(code) ?? [];
   const imported = [...imports.flatMap(constantSpecifier), ...firstArguments(code, /\bimport\.meta\.resolve\b/g)];
-  // Includes a spread operator, since the lexer reads `...import(…)` as a method call.
+  // The pattern consumes a leading `...`, which would make the lexer treat the call as a method call.
   const required = firstArguments(code, /(?:\.\.\.\s*)?\brequire(?:\.resolve)?(?=\s*\()/g);
   const modules = [
     ...imported.map((specifier) => ({ reference: 'import' as const, specifier })),
     ...required.map((specifier) => ({ reference: 'require' as const, specifier })),
   ];
   const names = [
-    ...firstArguments(code, /\bnew URL\b/g, /^\s*,\s*import\.meta\.url\b/),
+    ...firstArguments(code, /\bnew URL\b/g, moduleUrlArgument),
     ...imports
       .filter(({ type }) => type === 'import-meta')
-      .flatMap(({ end }) => /^\.dirname,\s*['"]([^'"\n]+)['"]/.exec(code.slice(end))?.[1] ?? []),
+      .flatMap(({ end }) => pathAfterDirname.exec(code.slice(end))?.[1] ?? []),
     ...[...code.replace(commentLine, '').matchAll(data)].map(([, name]) => name as string),
   ];
   return { modules, files: names.map((name) => path.join(path.dirname(file), name)) };

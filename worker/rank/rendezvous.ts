@@ -28,7 +28,7 @@ export interface RendezvousResult {
   state: TrainingState;
   /** Whether an earlier attempt already finished training. */
   isFinished: boolean;
-  /** That attempt's result. Set on rank 0 only. */
+  /** Result of the attempt that finished training. Set on rank 0 only. */
   outcome?: RunResult | undefined;
   /** Set if `state` was restored from a checkpoint. */
   history?: History | undefined;

@@ -11,7 +11,7 @@ export interface BucketRegion {
 }
 
 /**
- * All-reduces gradients, like the `Reducer` of PyTorch DDP: {@link HostReducer} in host memory, {@link DeviceReducer}
+ * All-reduces gradients, like the `Reducer` of PyTorch DDP: `HostReducer` in host memory, `DeviceReducer`
  * between GPUs. For each bucket, call `markReady` for every part and then `submit`. In the next step, call `await` and
  * then `reducedGradient` for every part. All ranks must submit buckets in the same order.
  */

@@ -73,7 +73,7 @@ export class Trainer {
     this.#stop = { stopped: earlyStoppingReason === undefined, stoppedEarly: earlyStoppingReason };
   }
 
-  /** Trains on the next batch and returns what is due. If anything is, the weights are up to date. */
+  /** Trains on the next batch. Drains the pipeline if validation or a checkpoint is due, and returns which. */
   async step(isValidationDue?: (step: number) => boolean): Promise<{ validation: boolean; checkpoint: boolean }> {
     const { training, steps, checkpointEverySteps, stopAfter } = this.#request;
     const { gradientAccumulationSteps = 1 } = training.optimizer;

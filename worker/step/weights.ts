@@ -35,7 +35,7 @@ export class Weights {
   readonly #handles: readonly (readonly Handle[])[];
   readonly #frozen: ReadonlyMap<string, StateTensor>;
 
-  /** Uploads `state`, which must have the same tensors as {@link initialState}. `steps` is the job's total. */
+  /** Uploads `state`, which must have the same tensors as `initialState`. `steps` is the job's total. */
   constructor(
     engine: Engine,
     variables: readonly Variable[],

@@ -7,7 +7,7 @@ export interface JobState {
   namespace: string;
   workers: number;
   globalBatchSize: number;
-  /** With `epochs`, 0 until rank 0 has reported. */
+  /** If the job sets `epochs`, this is 0 until the first report from rank 0. */
   totalSteps: number;
   epochs?: number | undefined;
   phase: Phase;

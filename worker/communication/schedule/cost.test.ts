@@ -7,7 +7,7 @@ import { allReduceSeconds, minSeconds } from './cost.ts';
 
 const guide = readFileSync(new URL('../../../docs/algorithms.md', import.meta.url), 'utf8');
 
-/** Formulas in the row of `collective` in a table under a heading that contains `heading`. */
+/** Reads the cost formulas of `collective` from the documentation table that follows `heading`. */
 function documented(collective: Collective, heading: string): string[] {
   const lines = guide.slice(guide.indexOf(heading)).split('\n');
   const row = lines.find((line) => line.startsWith(`| ${collective} `)) ?? '';

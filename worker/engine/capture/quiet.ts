@@ -5,7 +5,7 @@
 const hints =
   /^Orthogonal initializer|was passed non-serializable keyword arguments|already registered|^Platform node has already/;
 
-/** Runs `body` with those warnings suppressed. */
+/** Runs `body` and suppresses the warnings that match {@link hints}. */
 export async function withoutTfjsWarnings<T>(body: () => Promise<T>): Promise<T> {
   const before = console.warn;
   console.warn = (...words: unknown[]) => {

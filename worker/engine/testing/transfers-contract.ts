@@ -4,7 +4,7 @@ import type { Handle } from '../tensor.ts';
 
 const sum = (numbers: readonly number[]) => numbers.reduce((a, b) => a + b, 0);
 
-/** The part of {@link engineContract} that covers device-to-host copies and uninitialized tensors. */
+/** The part of `engineContract` that covers device-to-host copies and uninitialized tensors. */
 export function transfersContract(opened: () => Engine): void {
   let engine: Engine;
   before(() => {

@@ -84,7 +84,7 @@ export class MeteredWasm extends BackendWasm {
     return this.bufferOf(info).shape.slice(-2).join() === info.shape.slice(-2).join();
   }
 
-  /** See {@link Device.withSlice}. */
+  /** See `Device.withSlice`. */
   withSlice<T>(info: TensorInfo, start: number, shape: readonly number[], body: (part: TensorInfo) => T): T {
     const offset = this.bufferOf(info).memoryOffset + start * bytesPerElement(info.dtype);
     const part = this.makeOutput([...shape], info.dtype, offset);

@@ -23,7 +23,7 @@ function emptyModule(): BackendWasm['wasm'] {
   } as unknown as BackendWasm['wasm'];
 }
 
-/** A WASM backend that tracks shapes and bytes but stores no data. Run its kernels inside {@link dryRun}. */
+/** A WASM backend that tracks shapes and bytes but stores no data. Run its kernels inside `dryRun`. */
 export class ShapeBackend extends MeteredWasm {
   private zeros = new ArrayBuffer(0);
   private scratch = new ArrayBuffer(0);

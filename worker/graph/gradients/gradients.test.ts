@@ -264,7 +264,7 @@ async function stockGradients(
         : closing === 'sigmoid'
           ? tf.log(tf.div(prediction, tf.sub(1, prediction)))
           : prediction;
-    return loss.of(logits) as never;
+    return loss.fn(logits) as never;
   }, variables);
   const gradients = new Map(
     variables.map((variable, at) => [ordered[at]!, result.grads[variable.name]!.dataSync().slice() as Float32Array]),

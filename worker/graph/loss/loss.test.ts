@@ -14,7 +14,7 @@ const shares = Float32Array.from({ length: rows * classes }, () => 0.1 + 0.8 * r
 function lossOf(loss: Loss, batch: Omit<Batch, 'x'>, prediction: Tensor = tf.tensor(shares, [rows, classes])): number {
   const model = tf.sequential({ layers: [tf.layers.dense({ inputShape: [4], units: classes })] });
   const scores = stockLossOf({ program: { loss }, batchSize: rows }, model, { x: new Float32Array(), ...batch });
-  return scores.of(prediction).dataSync()[0] as number;
+  return scores.fn(prediction).dataSync()[0] as number;
 }
 
 const near = (actual: number, expected: number) =>

@@ -9,7 +9,7 @@ export interface StockLoss {
   /** The batch's targets, on the current backend. */
   fed: readonly Tensor[];
   /** Takes the model's outputs (logits for cross-entropy losses). Excludes regularization penalties. */
-  of: (outputs: Tensor | Tensor[]) => Tensor;
+  fn: (outputs: Tensor | Tensor[]) => Tensor;
 }
 
 /** If `batch` is omitted, the targets are zeros. */
@@ -25,5 +25,5 @@ export function stockLossOf(
     const data = batch === undefined ? undefined : dataOf(batch, target);
     return data === undefined ? tf.zeros(shape, target.dtype) : tf.tensor(data, shape, target.dtype);
   });
-  return { fed, of: (outputs) => lossOf(objective, fed, [outputs].flat(), stockLoss) };
+  return { fed, fn: (outputs) => lossOf(objective, fed, [outputs].flat(), stockLoss) };
 }

@@ -27,7 +27,7 @@ export async function stockPeakBytes<P>(request: CaptureRequest<P>): Promise<num
         minimizer.minimize(
           () => {
             const applied = model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training: true });
-            return regularized(model, loss.of(applied as Tensor | Tensor[])) as never;
+            return regularized(model, loss.fn(applied as Tensor | Tensor[])) as never;
           },
           false,
           variables,

@@ -19,7 +19,7 @@ export class RankProcess {
   readonly rank: number;
   readonly ended: Promise<ProcessExit>;
   readonly #kill: (signal: NodeJS.Signals) => void;
-  /** The process sends it over the IPC channel once it listens. */
+  /** Received over IPC once the process's telemetry server is listening. */
   #telemetryPort: number | undefined;
   #isRunning = true;
   #isLeftover = false;

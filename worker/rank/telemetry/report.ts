@@ -18,7 +18,7 @@ export interface Run {
   rank: number;
   worldSize: number;
   globalBatchSize: number;
-  /** With training.epochs, 0 until the size of the dataset is known. */
+  /** If the job sets training.epochs, this is 0 until the size of the dataset is known. */
   totalSteps: number;
   step: number;
   engine: EngineName;

@@ -26,7 +26,7 @@ export interface Applied {
 /**
  * Server-side apply (KEP-555). Sets the fields of `config`, and removes those that this manager applied before but now
  * omits, unless another manager owns them. Throws 409 on conflicts unless `force` is set. `live` and `config` must be
- * reduced by {@link ownable}.
+ * reduced by `ownable`.
  */
 export function applyConfiguration(
   live: JsonObject,

@@ -8,8 +8,8 @@ import type { ReadSource } from './configuration.ts';
 export type ProgramFiles = ReadonlyMap<string, string>;
 
 /**
- * Reads the ConfigMap that contains a pod's training program. If it is missing, returns the message of a real kubelet.
- * `files` is undefined if the pod has no such volume.
+ * Reads the ConfigMap that contains a pod's training program. A missing ConfigMap yields the same error message as on
+ * Kubernetes. `files` is undefined if the pod has no such volume.
  */
 export async function readProgram(
   { spec }: Pick<Pod, 'spec'>,

@@ -5,7 +5,7 @@ import { input, type Kernel, type KernelInputs } from '../kernel.ts';
 import type { Ops, Tensor } from '../ops.ts';
 import { finishFused } from './activation.ts';
 
-/** The `window` of {@link Addon.maxPool}. */
+/** The `window` of `Addon.maxPool`. */
 export function encodeWindow(window: Window): number[] {
   const { filterHeight, filterWidth, strideHeight, strideWidth, padInfo } = window;
   return [filterHeight, filterWidth, strideHeight, strideWidth, padInfo.top, padInfo.left];

@@ -29,20 +29,21 @@ inline constexpr int kByFile = 1;  // CU_MEM_HANDLE_TYPE_POSIX_FILE_DESCRIPTOR
 inline constexpr int kReadWrite = 3;
 
 using Memory = unsigned long long;  // CUmemGenericAllocationHandle
-struct Place {
+// CUmemLocation
+struct Location {
   int type, device;
 };
 // CUmemAllocationProp
 struct MemoryKind {
   int pinned, shareable;
-  Place place;
+  Location place;
   void* windows;
   unsigned char flags[8];
 };
 static_assert(sizeof(MemoryKind) == 32);
 // CUmemAccessDesc
 struct Access {
-  Place place;
+  Location place;
   int permissions;
 };
 
