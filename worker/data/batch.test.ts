@@ -112,3 +112,13 @@ describe('feedsOf', () => {
     assert.throws(() => feedsOf([ofIndices], { x, y: oneHot }, 'batch 1'), /write softmaxCrossEntropy$/);
   });
 });
+
+describe('targets of a multi-output model', () => {
+  it('must be keyed by name, even if the losses are a list', () => {
+    const spec = { part: 'y', shape: [1], dtype: 'float32', classes: undefined } as const;
+    const specs = ['box', 'label'].map((name) => ({ ...spec, name }));
+    const x = Float32Array.of(1);
+    for (const y of [[x, x], { 0: x, 1: x }])
+      assert.throws(() => feedsOf(specs, { x, y } as never, 'batch'), /y must be \{ box, label \}.*not a list/);
+  });
+});

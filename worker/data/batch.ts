@@ -76,13 +76,17 @@ export function feedsOf(specs: readonly FeedSpec[], batch: Batch, which: string)
   return feeds;
 }
 
-/** Reports a single array given for several inputs or outputs, and sample weights that the first batch did not have. */
+/** Reports several inputs or outputs that are not keyed by name, and sample weights that the first batch lacked. */
 function* problemsOfParts(feeds: readonly FeedSpec[], batch: Batch): Iterable<string> {
   for (const part of ['x', 'y'] as const) {
     const names = feeds.filter((feed) => feed.part === part).map(({ name }) => name);
-    if (names.length < 2 || !ArrayBuffer.isView(batch[part])) continue;
+    const isSingle = ArrayBuffer.isView(batch[part]);
+    // mapBatch converts a list to a record keyed by index.
+    const isList = Object.hasOwn(batch[part] ?? {}, 0) && !names.includes('0');
+    if (names.length < 2 || !(isSingle || isList)) continue;
+    const given = isSingle ? 'one for all' : 'a list';
     const whose = part === 'x' ? 'input' : 'output';
-    yield `${part} must be { ${names.join(', ')} }, an array for each ${whose} of the model, not one for all`;
+    yield `${part} must be { ${names.join(', ')} }, an array for each ${whose} of the model, not ${given}`;
   }
   const isTraining = feeds.some(({ part }) => part !== 'x');
   if (isTraining && batch.sampleWeight !== undefined && !feeds.some(({ part }) => part === 'sampleWeight'))
