@@ -102,7 +102,7 @@ function lossOf({ testCase, model, randomInputs }: Reference, step: number, batc
   const each = [testCase, secondOf(testCase) ?? []].flat();
   return regularized(
     model,
-    loss.of(
+    loss.fn(
       each.map((one, at) => scores(one, predictions[at] as Tensor)),
       masks,
     ),
