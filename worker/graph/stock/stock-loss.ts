@@ -11,7 +11,7 @@ export interface StockLoss {
   /** The batch's targets, on the current backend. */
   fed: readonly Tensor[];
   /** Takes the model's outputs (logits for cross-entropy losses). Excludes regularization penalties. */
-  of: (outputs: Tensor | Tensor[], masks?: readonly Mask[]) => Tensor;
+  fn: (outputs: Tensor | Tensor[], masks?: readonly Mask[]) => Tensor;
 }
 
 /** If `batch` is omitted, the targets are zeros. */
@@ -29,7 +29,7 @@ export function stockLossOf(
   });
   return {
     fed,
-    of: (outputs, masks = []) =>
+    fn: (outputs, masks = []) =>
       sumOfMeans(lossTerms(objective, fed, { scores: [outputs].flat(), masks }, stockLoss), divideLocally),
   };
 }
