@@ -30,7 +30,7 @@ export type Tensor = TfTensor;
 export type LossName = BuiltinLoss | KerasLossName;
 
 /**
- * A mean whose denominator varies with the batch, like the state of torchmetrics' `MeanMetric`. Both parts are summed
+ * A mean whose denominator varies with the batch, like the state of Keras's `Mean` metric. Both parts are summed
  * over all ranks, accumulation steps and validation batches before they are divided. A total count of 0 gives 0.
  * @example
  * const ofPositives: MetricFunction = (tf, y, p): SumAndCount => ({ sum: tf.sum(tf.mul(y, p)), count: tf.sum(y) });
