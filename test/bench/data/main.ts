@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { availableParallelism, tmpdir } from 'node:os';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
-import { type BenchDocument, median, thisMachine, integerOption } from '../document.ts';
+import { type BenchDocument, integerOption, median, thisMachine } from '../document.ts';
 
 interface Result {
   loader: string;

@@ -11,7 +11,12 @@ const [folder, ...numbers] = process.argv.slice(2);
 const [cacheBytes = 0, batchSize = 0, warmupSeconds = 0, seconds = 0] = numbers.map(Number);
 const context = { rank: 0, worldSize: 1, batchSize, seed: 1, startStep: 0, startSample: 0 };
 const data = await DataThread.open(
-  { program: { module: path.join(import.meta.dirname, 'program.ts') }, directory: import.meta.dirname, rawParameters: { folder, cacheBytes }, context },
+  {
+    program: { module: path.join(import.meta.dirname, 'program.ts') },
+    directory: import.meta.dirname,
+    rawParameters: { folder, cacheBytes },
+    context,
+  },
   { openMs: 600_000, batchMs: 60_000, slowMs: 60_000, warn: console.error },
 );
 const preprocessing = data.example?.metadata?.preprocessing?.['x'];

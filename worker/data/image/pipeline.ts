@@ -8,7 +8,7 @@ import { resize } from './resize.ts';
 /**
  * Decodes a JPEG, PNG, WebP or TIFF file to RGB, applies its EXIF orientation and then `transforms`, like PyTorch's
  * `decode_image` and `Compose`. The model receives `[height, width, channels]`, from 0 to 1 unless it is normalized.
- * Rejects if the file is corrupt or has more than 89 million pixels.
+ * @throws if the file is corrupt or has more than 89 million pixels.
  * @param random the generator that the dataset passes with each sample; required by random transforms
  * @example
  * const toSample = async (jpeg: Uint8Array, random: () => number): Promise<Batch> => ({
@@ -32,7 +32,7 @@ function missingRandom(): never {
 /** Throws {@link ProgramError} if the transforms cannot be composed. */
 export function checkTransforms(transforms: readonly Transform[]): void {
   const invalid = (problem: string) => new ProgramError('badBatch', problem);
-  if (transforms?.every?.((each) => typeof each?.kind === 'string') !== true)
+  if (!transforms?.every?.((each) => typeof each?.kind === 'string'))
     throw invalid('transforms must be a list such as [transforms.resize(256), transforms.centerCrop(224)]');
   const channels = transforms.some(({ kind }) => kind === 'grayscale') ? 1 : 3;
   for (const [at, each] of transforms.entries()) {

@@ -1,9 +1,10 @@
+import type { FastResizeOptions } from '@napi-rs/image';
 import { type Bitmap, crop, maxPixels } from './bitmap.ts';
 import type { Region, Size } from './geometry.ts';
 import { imageRs } from './libraries.ts';
 
 /** FastResizeFilter.Bilinear and ResizeFit.Fill, which are const enums. */
-const bilinearFill = { filter: 1, fit: 1 };
+const bilinearFill = { filter: 1, fit: 1 } as unknown as Pick<FastResizeOptions, 'filter' | 'fit'>;
 /** Reused for regions that fit, since fresh pages are slow to touch. */
 let scratch: Buffer | undefined;
 

@@ -3,7 +3,7 @@ import { ProgramError, textOf } from '../../program/program-error.ts';
 
 /**
  * Image transforms with the names, arguments and defaults of PyTorch's torchvision. A size is in pixels: a number or
- * `[height, width]`. Resizing is bilinear with antialiasing. Invalid arguments throw.
+ * `[height, width]`. Resizing is bilinear with antialiasing. An invalid argument throws.
  * @example
  * const augment = [transforms.randomResizedCrop(224), transforms.randomHorizontalFlip()];
  */
