@@ -1,4 +1,4 @@
-/** The most similar of `words`, if `word` may be a misspelling of it. Ignores case. */
+/** Returns the entry of `words` closest to `word`, if it is close enough to suggest a typo. Ignores case. */
 export function nearest(word: string, words: readonly string[]): string | undefined {
   let best: { word: string; edits: number } | undefined;
   for (const candidate of words) {

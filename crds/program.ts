@@ -2,8 +2,8 @@ import { z } from 'zod';
 import { type CelRule, cel } from './cel-rule.ts';
 
 /**
- * The program's ConfigMap is mounted at `path`, which is passed to workers in the environment variable `variable`. The
- * local kubelet writes the files elsewhere and sets the variable accordingly.
+ * The program's ConfigMap is mounted at `path`. Workers read that path from the environment variable named by
+ * `variable`. The local kubelet writes the files elsewhere and sets the variable accordingly.
  */
 export const programMount = { volume: 'hayate-program', path: '/app/program', variable: 'HAYATE_PROGRAM' } as const;
 

@@ -161,7 +161,7 @@ export const trainingJobSpec = z
   .refine((s) => s.training.globalBatchSize % worldSizeOf(s.workers) === 0, {
     message: batchSizeDivisible.message,
     path: ['training', 'globalBatchSize'],
-    // Run even if another field is invalid, so that all problems are reported at once.
+    // Run this check even if another field is invalid, so that all problems are reported at once.
     when: ({ value }) => divisibleParts.safeParse(value).success,
   })
   .refine((s) => s.training.precision !== 'TF32' || acceleratorOf(s.workers) !== '', {

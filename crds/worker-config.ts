@@ -22,7 +22,7 @@ export const maxNamespaceJobs = 500;
 const namespaceJobs = z.strictObject({
   /** UID of the kube-system namespace. It identifies the cluster, since clusters may share a volume. */
   clusterUid: z.string().min(1),
-  /** Creation time of this worker's job. A newer job may be unlisted because it was created after the list. */
+  /** Creation time of this worker's job. Newer jobs may be missing from the list without having been deleted. */
   createdTime: z.iso.datetime(),
   jobUids: z.array(z.string()).max(maxNamespaceJobs),
 });
@@ -246,8 +246,8 @@ export const finalReport = z.object({
     /** Peak of the GPU allocator, including library workspaces. Unset on the CPU. */
     devicePeakBytes: z.number().optional(),
     /**
-     * Bytes per step allocated in memory freed earlier in that step: planned, and measured from buffer addresses. Unset
-     * if no step was profiled.
+     * Planned and measured memory reuse: the bytes allocated from memory freed earlier in the same step. The
+     * measurement uses buffer addresses. Unset if no step was profiled.
      */
     plannedReuseBytes: z.number().optional(),
     measuredReuseBytes: z.number().optional(),

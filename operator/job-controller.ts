@@ -123,7 +123,7 @@ export function jobController(options: ControllerOptions): Controller {
   return {
     isReady: () => reflectors.every((reflector) => reflector.synced),
     async start() {
-      // Jobs first. If pods were listed before their job's status, a new pod could look as if it had vanished.
+      // Sync jobs before pods. If the pod cache were older than a job's status, a newly created pod would appear lost.
       for (const reflector of reflectors) {
         reflector.start();
         await reflector.waitForSync();

@@ -76,8 +76,8 @@ export class Leadership {
       this.#state = 'standby';
       this.#election = this.#candidate(lease);
       if (!(await this.#election.acquire(signal))) break;
-      // Another release may have started at the same moment. Now that both have a lease, at least one of them sees the
-      // other's.
+      // Check again, since another release may have started concurrently. Both now hold a lease, so at least one
+      // detects the conflict.
       if (!(await this.#isBlocked())) {
         log.info({ lease }, 'acquired leadership');
         this.#watchOtherReleases();

@@ -10,7 +10,9 @@ const settings = {
   files: '--block-size=224MiB --lzma2=preset=9e,dict=192MiB',
 } as const;
 
-/** Compresses `file` with xz. Results are cached by content hash, because the libraries take ten minutes. */
+/**
+ * Compresses `file` with xz. Results are cached by content hash, because compressing the libraries takes ten minutes.
+ */
 export async function compressed(
   file: string,
   kind: keyof typeof settings,

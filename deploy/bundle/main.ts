@@ -14,7 +14,7 @@ import { planBundle } from './plan.ts';
 /** Entry point of `npm run bundle -- cpu|gpu`: a self-contained archive of the worker and the benchmarks. */
 const log = (line: string): void => console.log(line);
 const root = path.resolve(import.meta.dirname, '../..');
-/** A separate entry, because only user programs import it. */
+/** The program API is a separate entry point, because only user programs import it. */
 const programApi = 'worker/api.ts';
 /** Needed at run time: the addon's cache directory is named after a hash of its sources. */
 const sourcesOfAddon = filesOfAddon().map((name) => path.join(path.relative(root, sourceDirectory), name));

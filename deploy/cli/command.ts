@@ -4,7 +4,7 @@ import { version } from '@hayate/crds/version.ts';
 import type { Terminal } from './output.ts';
 
 export const defaultDirectory = '.hayate';
-/** Fixed, so that a kubeconfig stays valid when `hayate up` restarts. */
+/** The port is fixed, so that a kubeconfig stays valid when `hayate up` restarts. */
 const defaultPort = 7080;
 const maxWorldSize = 1024;
 

@@ -14,7 +14,7 @@ export function watchLaunchers(launchers: readonly number[], onGone: () => void)
   const timer = setInterval(() => {
     // Check the parent chain, not just the PIDs: orphans are reparented, and PIDs can be reused.
     const isIntact = launchers.every((pid, i) => (i === 0 ? process.ppid : parentOf(launchers[i - 1] ?? 0)) === pid);
-    // Wait for a second miss: this process may have received the same signal as the launcher, and handles that first.
+    // Act only after two failed checks, so that a signal sent to both the launcher and this process is handled first.
     missed = isIntact ? 0 : missed + 1;
     if (missed < 2) return;
     clearInterval(timer);
@@ -25,8 +25,9 @@ export function watchLaunchers(launchers: readonly number[], onGone: () => void)
 }
 
 /**
- * Whether `nohup` started this process. Node resets the ignored SIGHUP, but nohup leaves other traces: most shells put
- * its path into the variable `_`, and nohup replaces a terminal as standard input by a write-only /dev/null.
+ * Whether `nohup` started this process. Node resets the SIGHUP disposition, so this checks two other signs: the
+ * variable `_`, which most shells set to the command's path, and stdin, which nohup redirects from a terminal to a
+ * write-only /dev/null.
  */
 export function isUnderNohup(env: NodeJS.ProcessEnv): boolean {
   if (env['_']?.endsWith('/nohup') === true) return true;

@@ -111,7 +111,7 @@ function messageOf(error: unknown, command: ParsedCommand): string {
   const { code, message, path, stack } = error as NodeJS.ErrnoException;
   if (error instanceof CommandError || code === undefined)
     return (code === undefined ? stack : message) ?? String(error);
-  // A failed write may have no path, but the CLI writes only to the run directory.
+  // A write error may not include a path. The CLI writes only to the run directory, so that disk must be the full one.
   if (code === 'ENOSPC' || code === 'EDQUOT') return diskProblem(path ?? directoryOf(command), error as Error);
   return message;
 }

@@ -1,7 +1,7 @@
 import * as dashboard from '@grafana/grafana-foundation-sdk/dashboard';
 import { datasource } from './panels.ts';
 
-/** Fixed, so that links and bookmarks survive an upgrade. */
+/** Dashboard UIDs are fixed, so that links and bookmarks survive an upgrade. */
 export const uids = { fleet: 'hayate-fleet', job: 'hayate-job', operator: 'hayate-operator' } as const;
 
 /** A dashboard without panels, with links to the others. */

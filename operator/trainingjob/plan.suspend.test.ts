@@ -178,7 +178,7 @@ describe('planJob: progress', () => {
     const cluster = runningCluster();
     cluster.report = { ...report(1), validation: { step: 1, metrics: { loss: 0.5, accuracy: 0.75 } } };
     cluster.reconcile();
-    // An API server sorts the keys.
+    // Reorder the keys as an API server would. That must not count as a status change.
     const { validation } = cluster.status.progress ?? {};
     assert.deepEqual(validation?.metrics, { loss: '0.5', accuracy: '0.75' });
     if (validation !== undefined) validation.metrics = { accuracy: '0.75', loss: '0.5' };

@@ -280,15 +280,18 @@ export type RestartDecision =
   | { kind: 'restart'; counted: boolean; failures: Failure[]; delaySeconds: number; reason: string; message: string }
   | { kind: 'fail'; failures: Failure[]; reason: string; message: string };
 
-/** Causes that begin with a SIGTERM: all workers then stop after the same step, and rank 0 needs time to save it. */
+/**
+ * Failure causes that start with SIGTERM. All workers stop after the same step, and rank 0 needs time to save a
+ * checkpoint.
+ */
 const gracefulCauses: ReadonlySet<string> = new Set<CauseClass>(['terminated', 'podDeleted', 'podFailed', 'evicted']);
 
 /** After a failure, the other workers need about 4 s to notice it, agree on its cause and exit. */
 const survivorGraceSeconds = 5;
 
 /**
- * Grace period for deleting a pod, given the latest failure. Undefined means the template's value. After a crash there
- * is nothing left to save, and a hung worker would use up the entire period.
+ * Grace period for deleting a pod, given the latest failure. Undefined means the template's value. The period is
+ * shortened after a crash, because there is no checkpoint to save and a hung worker would delay the restart.
  */
 export function graceSeconds(pod: Pod, last: Failure | undefined): number | undefined {
   if (last === undefined || last.attempt !== attemptOf(pod) || gracefulCauses.has(last.class)) return undefined;

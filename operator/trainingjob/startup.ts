@@ -20,7 +20,10 @@ export type Startup =
   | { kind: 'partiallyScheduled'; message: string }
   | { kind: 'timedOut'; termination: Termination };
 
-/** Time for at least five image pull attempts. If `startupSeconds` is shorter, the job restarts instead of failing. */
+/**
+ * Minimum time before image pull errors fail a job, enough for five pulls. If `startupSeconds` is shorter, the job
+ * restarts instead.
+ */
 const minImagePullSeconds = 300;
 
 /** Volumes usually mount within this time. After it, the job's condition reports the pending volumes. */

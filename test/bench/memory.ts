@@ -43,7 +43,7 @@ interface Result {
   planSeconds: number;
   peakOp: string;
   /**
-   * `leanGraphBytes` are saved by a graph that keeps fewer tensors, `recyclingBytes` by freeing tensors within the
+   * Savings by source: `leanGraphBytes` from retaining fewer tensors, `recyclingBytes` from freeing tensors within the
    * step.
    */
   savings: { percent: number; leanGraphBytes: number; recyclingBytes: number };

@@ -51,7 +51,7 @@ const gradient: KernelFunc = ({ inputs, attrs, backend }) => {
     const coordinates = depths.flatMap((d) => rows.flatMap((r) => columns.map((c) => [n, d, r, c, channel])));
     const values = coordinates.map((coordinate) => x.get(...coordinate));
     const first = coordinates[values.indexOf(Math.max(...values))];
-    if (first === undefined) continue; // NaN
+    if (first === undefined) continue; // the window contains NaN
     result.set(result.get(...first) + upstream.get(n, depth, row, column, channel), ...first);
   }
   return reference.makeTensorInfo(input.shape, 'float32', result.values);

@@ -86,7 +86,7 @@ class RunQueueMonitor {
   }
 }
 
-/** Returns undefined if the process has exited. */
+/** Total run-queue wait of a process, or undefined if it has exited. */
 function waitedMs(pid: number): number | undefined {
   try {
     return Number(readFileSync(`/proc/${pid}/schedstat`, 'utf8').split(' ')[1]) / 1e6;

@@ -46,7 +46,7 @@ async function mkdirIfMissing(directory: string, storage: Storage): Promise<void
     await storage.mkdir(directory);
   } catch (cause) {
     if (codeOf(cause) !== 'EEXIST') throw cause;
-    await storage.lstat(`${directory}/.`); // throws if it is a file
+    await storage.lstat(`${directory}/.`); // throws if the path is not a directory
   }
 }
 

@@ -198,7 +198,7 @@ describe('checkpoint storage', () => {
         const shortPath = path.join(directory, 'socket');
         const server = createServer().listen(shortPath, () => {
           renameSync(shortPath, file);
-          // Closing would remove the file.
+          // Leave the server open, because closing it would remove the socket file.
           server.unref();
           resolve();
         });

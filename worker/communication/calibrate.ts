@@ -67,8 +67,8 @@ export function calibrate(probe: Probe | undefined, worldSize: number, seconds: 
     });
   const stream = () => probe.next(streamMessages, streamMessageBytes);
   measure(stream); // warms up
-  // A single message may arrive before this rank waits for it. In a series, each is sent only after the previous one
-  // has arrived.
+  // Time a series of messages, each sent after the previous one has arrived. A single message could arrive before this
+  // rank starts waiting, which would hide the latency.
   const one = median(measure(() => probe.next(1, 0), trips));
   const all = median(measure(() => probe.allToAll(), trips));
   // With two ranks both times are equal. Only α + 2o is then known, which is all that the cost model needs.

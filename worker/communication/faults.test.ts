@@ -57,7 +57,7 @@ describe('all-reduce with a faulty rank @integration', function () {
     ranks[2]!.child.kill('SIGSTOP');
     const others = ranks.slice(0, 2);
     for (const rank of others) rank.send({ kind: 'calibrate' });
-    // By then the calibration threads are usually blocked.
+    // Give the calibration threads time to block on the stopped rank.
     await new Promise((resolve) => setTimeout(resolve, 500));
     const exits = others.map(({ child }) => once(child, 'exit'));
     for (const rank of others) rank.send({ kind: 'close' });

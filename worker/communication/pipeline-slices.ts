@@ -16,7 +16,8 @@ export function* pipelineSlices(parts: readonly Part[]): Generator<{ operation: 
   for (const { offset, program } of parts) {
     const steps = program.map((operation) => ({ operation, offset }));
     const first = firstMessages(program);
-    // Sends must not move ahead of a flush. It would wait for them, but peers read them only after their own flush.
+    // Moving a send ahead of a flush would deadlock: the flush would wait for the send, which the peer reads only after
+    // its own flush.
     const last = program.findLastIndex(({ kind }) => kind === 'send' || kind === 'flush');
     yield* steps.slice(0, first);
     yield* rest;

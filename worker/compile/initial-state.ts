@@ -21,7 +21,7 @@ export function initialState(
 }
 
 /**
- * Names of a variable's state tensors. Gradient accumulators have none, because state is only saved after an update.
+ * Names of a variable's state tensors. Gradient accumulators are not saved, because they are zero at every checkpoint.
  */
 export function tensorNames({ name, kind }: Variable, optimizer: OptimizerOptions): string[] {
   if (kind === 'accumulated') return [];

@@ -76,8 +76,8 @@ const activation: FusionRule = (_graph, node, soleProducer) => {
 };
 
 /**
- * Max pooling gradient, followed by the gradient of the preceding ReLU. The latter is 0 exactly if the window's maximum
- * is 0.
+ * Max pooling gradient, followed by the gradient of the preceding ReLU. The ReLU masks a window's gradient if and only
+ * if the window's maximum is 0.
  */
 const poolingGradient: FusionRule = (_graph, node, soleProducer) => {
   if (node.kernel !== 'ReluGrad' || node.attrs['limit'] !== undefined) return undefined;

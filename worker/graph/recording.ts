@@ -169,7 +169,7 @@ export class Recording implements Recorder {
     return value;
   }
 
-  /** A uniform tensor. A Fill node recreates it at every step so that it does not stay resident. */
+  /** Adds a constant-valued tensor. A Fill node recreates it at every step so that it does not stay resident. */
   private addFill(shape: readonly number[], dtype: DType, value: number): ValueId {
     const id = this.addValue(shape, dtype, 0);
     this.addNode('Fill', {}, { shape: [...shape], value, dtype }, [id]);

@@ -10,7 +10,7 @@ export type DryRunMessage = { running: string | undefined } | { result: DryRunRe
 const post = (message: DryRunMessage) => parentPort?.postMessage(message);
 
 async function finish(result: DryRunResult): Promise<void> {
-  // The parent terminates this thread on the result, so flush the program's output first.
+  // The parent terminates this thread once it receives the result, so flush the program's output first.
   for (const stream of [process.stdout, process.stderr]) await new Promise((done) => stream.write('', done));
   post({ result });
 }

@@ -151,7 +151,7 @@ export class Member {
     return this.#link !== undefined;
   }
 
-  /** Final barrier. A rank that exited earlier would be reported as lost. */
+  /** Waits at the final barrier. A rank that exited without waiting would be reported as lost. */
   async done(value: Done): Promise<void> {
     this.#sendHeartbeat();
     this.#link?.send({ $case: 'done', value });

@@ -4,7 +4,10 @@ import { z } from 'zod';
 import { builtinLosses, isCrossEntropy, isLossName, lossNames } from './loss-names.ts';
 import { always, didYouMean, isRecord, matching, mustBe, nonNegative, options, select } from './options.ts';
 
-/** Names in PyTorch and `tf.losses`, without "loss". Only suggested, since their inputs or defaults may differ. */
+/**
+ * Loss names from PyTorch and `tf.losses`, without the "loss" suffix. They are used for hints and not accepted as
+ * aliases, since their inputs or defaults may differ.
+ */
 const similar = new Map([
   ['crossentropy', 'sparseSoftmaxCrossEntropy'],
   ['log', 'sigmoidCrossEntropy'],

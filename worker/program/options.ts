@@ -13,7 +13,10 @@ export const mustBe = (expected: string) => ({
   error: ({ input }: { input?: unknown }) => `must be ${expected}, not ${textOf(input)}`,
 });
 
-/** Unlike `z.custom` and `z.int`, a refinement does not keep zod from checking the enclosing object. */
+/**
+ * A schema from a predicate. Uses a refinement, because a failed `z.custom` or `z.int` makes zod skip the checks of the
+ * enclosing object.
+ */
 export const matching = (accepts: (value: unknown) => boolean, error: Parameters<z.ZodType['refine']>[1]) =>
   z.unknown().refine(accepts, error);
 export const callable = (message: string) => matching((value) => typeof value === 'function', message);

@@ -29,7 +29,9 @@ export const times = {
   heartbeatTimeoutMs: 2000,
   helloMs: 3000,
   retryMs: 100,
-  /** All ranks have already joined by then, so connecting takes seconds unless the network blocks it. */
+  /**
+   * Timeout for connecting to peers. All ranks have already joined, so this takes seconds unless traffic is blocked.
+   */
   connectMs: 120_000,
   /** Delay before logging that rank 0 is unreachable. */
   warnAfterMs: 30_000,

@@ -88,7 +88,7 @@ async function outcomeOf(config: WorkerConfig, { state, newest }: CheckpointSear
   );
 }
 
-/** Digest of spec.training. It must match across ranks, and for a saved result to be reused. */
+/** Digest of spec.training. It must match across ranks. A saved result is reused only if its digest matches too. */
 export function trainingDigest(config: WorkerConfig): string {
   return createHash('sha256').update(JSON.stringify(config.training)).digest('hex');
 }

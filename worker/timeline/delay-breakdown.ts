@@ -25,8 +25,8 @@ export function delayBreakdown(timeline: Timeline, step: RecordedStep): DelayBre
   const { constants } = timeline;
   const between = betweenSeconds(step);
   const seconds = recordedSeconds(step);
-  // Sending wakes other ranks, which may preempt this one. So `copies` uses the best recorded time, and the excess
-  // counts as `other`.
+  // The OS may preempt this rank while it sends, which inflates the copy time. `copies` therefore uses the shortest
+  // recorded time, and the excess counts as `other`.
   const markReady = timeline.layers.map((_, at) =>
     Math.min(...[step, ...timeline.steps].map((one) => secondsIn(one, at + 1, ['markReady']))),
   );

@@ -32,7 +32,7 @@ metadata:
     {{- include "hayate.labels" . | nindent 4 }}
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
-  # RBAC lets users grant only permissions that they hold, and a namespaced operator needs these.
+  # RBAC lets users grant only permissions that they hold. Installing a namespaced operator requires the following.
   - apiGroups: [hayate.dev]
     resources: [trainingjobs/status]
     verbs: [patch]

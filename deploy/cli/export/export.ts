@@ -32,7 +32,7 @@ export async function exportModels(request: CommandOf<'export'>, terminal: Termi
 /** Loads the models of a local run or of a job on a cluster. */
 export async function* modelsOf(request: Source, step: CheckpointSelector, terminal: Terminal, env: Env) {
   const { source, context, namespace } = request;
-  const isNamed = !/[./]/.test(source); // Job names contain neither character, so anything else is a path.
+  const isNamed = !/[./]/.test(source); // Job names contain no slashes or dots, so a source with either is a path.
   const isOnCluster = context !== undefined || namespace !== undefined;
   const localPath = isNamed && !isOnCluster ? latestRunOf(source, join(terminal.cwd, defaultDirectory)) : source;
   if (isNamed && (isOnCluster || localPath === undefined)) {

@@ -60,7 +60,7 @@ describe('scalingLines', () => {
   it('includes steps without an all-reduce under gradient accumulation', () => {
     const lines = scalingLines(scaling([2], { gradientAccumulationSteps: 4 }), 32, 'rank');
     assert.match(lines.join('\n'), /Gradients are all-reduced every 4 steps[^]*Ranks of one worker share its link/);
-    // 4 steps of 2 ranks in 1.625 + 3 s.
+    // 2 ranks run 4 steps: one with an all-reduce (1.625 s) and three without (1 s each).
     assert.match(lines.find((line) => /^ +2 /.test(line)) ?? '', / 55$/);
   });
 });

@@ -25,7 +25,7 @@ const report = (step: number, more: Partial<WorkerReport> = {}): WorkerReport =>
 
 const running = observeJob(initialState(job()), job({ phase: 'Running', attempt: 1 })).state;
 
-/** At step 100 since 0 s, at step 200 after 10 s. */
+/** A job that was at step 100 at time 0 and reached step 200 after 10 s. */
 function halfway(): JobState {
   const first = observeReport(running, 'u1', report(100), 0).state;
   const fields = { loss: 0.2134, samplesPerSecond: 2567.4, stepSeconds: 0.1, exposedCommunicationSeconds: 0.0312 };

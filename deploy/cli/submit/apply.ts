@@ -38,7 +38,8 @@ export async function applyAll(
   for (const object of configuration) await apply(configurationResource(object.kind), object);
   const applied: TrainingJob[] = [];
   for (const { job, program } of submissions) {
-    // First without an owner: an existing ConfigMap may still belong to a deleted job, and would be deleted with it.
+    // Apply the ConfigMap without an owner first. If it still belongs to a deleted job, it would otherwise be
+    // garbage-collected.
     if (program !== undefined) await apply(configMaps, program);
     const created = await apply(resource, job);
     if (program !== undefined) await apply(configMaps, ownedBy(program, created));

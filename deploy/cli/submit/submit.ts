@@ -109,7 +109,7 @@ async function follow(
     jobs,
     signal,
     readReport: reportsThroughApi(client),
-    // On a cluster the problem may get fixed while the operator retries.
+    // Keep waiting: on a cluster, the problem may be fixed while the operator retries.
     isUnrecoverable: () => false,
     now: () => terminal.now(),
     random: () => terminal.random(),

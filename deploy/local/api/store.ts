@@ -243,7 +243,7 @@ export class Store {
     this.#log.push(event);
     this.#logBytes += this.#sizeOf(event.object);
     if (this.#log.length <= logEvents * 2 && this.#logBytes <= logBytes) return;
-    // Dropping half at a time keeps the cost of an append constant.
+    // Evicting half of the history at a time keeps appends amortized O(1).
     let dropped = 0;
     while (this.#log.length - dropped > logEvents || this.#logBytes > logBytes / 2) {
       const oldest = this.#log[dropped];

@@ -29,7 +29,7 @@ export function serveWatch(call: Call, view: View): void {
       if (line.type !== 'ERROR' && line.type !== 'BOOKMARK') first = false;
       return response.write(`${JSON.stringify(document)}\n`);
     },
-    // A client that is not reading would never see a graceful end.
+    // Drop the connection if the client is not reading, since a graceful close would never complete.
     end: () => void (response.writableNeedDrain ? response.destroy() : response.end()),
   };
   const watch = startWatch(backend, target, plan, sink, call.bookmarkMs);

@@ -34,7 +34,7 @@ export class HostsFile {
     this.#write();
   }
 
-  /** Removes a pod's address from a name. An older pod with this name, if there is one, gets it back. */
+  /** Removes a pod's address from its DNS name. The name then resolves to an older pod with the same name, if any. */
   remove(pod: Pod, hostPorts: HostPorts): void {
     for (const [name, address] of entriesOf(pod, hostPorts)) {
       const left = this.#names.get(name)?.filter((other) => other !== address) ?? [];

@@ -156,7 +156,7 @@ class PodRunner {
       const grant = grantGpus(record.pod, this.#host.gpus, this.#gpus);
       const plan = planSync(pod, record.process, this.#host.nodeName, this.#host.steadyMs(), grant);
       try {
-        // No other pod can take these GPUs in between: #start records them before its first await.
+        // No other pod can be granted the same GPUs, because #start records the allocation before its first await.
         for (const action of plan.actions) await this.#execute(record, action, grant.ok ? grant.gpus : []);
         if (plan.wakeInMs !== undefined) this.#wake(record, plan.wakeInMs);
       } catch (error) {
@@ -216,7 +216,7 @@ class PodRunner {
     }
     record.child = started;
     record.process = { kind: 'running', pid: started.pid, startedMs, ready: false };
-    // close() misses a process that was still starting.
+    // If close() ran while this process was starting, it did not signal the process.
     if (this.#closing) started.signal('SIGKILL');
     void started.ended.then((ended) => {
       this.#guard.remove(started.pid);

@@ -7,8 +7,8 @@ import { localPodIp } from '@hayate/crds/host-ports.ts';
 const defaultRange = { first: 11_000, count: 5000 };
 
 /**
- * Allocates TCP ports for pods. A port is reserved by binding the UDP port of the same number: that excludes other
- * clusters on this machine, leaves the TCP port to the pod, and ends with this process.
+ * Allocates TCP ports for pods. A port is reserved by binding the UDP port with the same number. This acts as a lock
+ * against other clusters on this machine, leaves the TCP port free for the pod, and is released on exit.
  */
 export class PortAllocator {
   readonly #range: typeof defaultRange;
@@ -49,7 +49,7 @@ export class PortAllocator {
       const bound = once(reservation, 'listening');
       reservation.bind(port, localPodIp);
       await bound;
-      // Other programs do not respect reservations.
+      // Check that the TCP port is free too, since other programs ignore the UDP reservation.
       const probe = createServer((socket) => socket.destroy());
       await once(probe.listen(port, localPodIp), 'listening');
       await once(probe.close(), 'close');

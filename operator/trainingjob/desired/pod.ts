@@ -125,7 +125,7 @@ function configOf(job: Job, index: number, attempt: number, namespaceJobs?: Name
     communication,
     memory,
     checkpoint,
-    // The first worker may wait one timeout for the last one to be scheduled, and another for it to start.
+    // The first worker may wait startupSeconds for the last one to be scheduled, and as long again for it to start.
     startupSeconds: 2 * limits.startupSeconds,
     ...(index > 0 || namespaceJobs === undefined ? {} : { namespaceJobs }),
   });

@@ -21,7 +21,7 @@ export const computeThreadBytes = 80 << 10;
 
 /** Larger slices are no faster on any link. */
 const maxSliceBytes = 4 << 20;
-/** The link idles briefly between slices. Below this size, that costs more than preemption gains. */
+/** The link idles briefly between slices. For smaller slices, the idle time outweighs the benefit of preemption. */
 const minPreemptionSliceBytes = 1 << 20;
 /** Target duration of a slice, which bounds the wait of a higher-priority bucket. */
 const sliceSeconds = 10e-3;

@@ -39,7 +39,7 @@ export class RingStream implements Stream {
   flush(): void {} // write() has already copied the data
 }
 
-/** Copies bytes between `stream` and two new rings until one of them ends. */
+/** Copies bytes between `stream` and two new ring buffers until the stream or a ring is closed. */
 export function pump(stream: Duplex): { incoming: SharedArrayBuffer; outgoing: SharedArrayBuffer } {
   const incoming = Ring.ofCapacity(capacityBytes);
   const outgoing = Ring.ofCapacity(capacityBytes);

@@ -23,7 +23,7 @@ const fields = ruleAt + 13;
 /** Encodes optimizer updates for addon/node/kernel_calls.cc into a reusable buffer. */
 export class UpdateRequest {
   readonly numbers = new Float64Array(fields);
-  /** The step for which the kind and the rule were last written. */
+  /** The optimizer step and scale currently encoded in the buffer. */
   #cached: { step: UpdateStep; scale: number } | undefined;
 
   /**

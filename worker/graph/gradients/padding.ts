@@ -34,8 +34,8 @@ const mean: Decomposition = ({ x }, attrs) => {
 };
 
 /**
- * Convolution and pooling with numeric padding, as in PyTorch. For these, TensorFlow.js mistakes the filter's height
- * for its width, which makes the engines read the wrong memory.
+ * Convolution and pooling with numeric padding, as in PyTorch. With such padding, TensorFlow.js confuses the filter's
+ * height and width, which makes the engines read the wrong memory.
  */
 export const padding: Readonly<Record<string, Decomposition>> = {
   AvgPool: mean,

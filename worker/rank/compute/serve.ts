@@ -82,7 +82,8 @@ class Compute {
         return this.#start(message);
       case 'stop':
         this.#stopAfter = Math.min(message.afterStep, this.#stopAfter ?? Infinity);
-        // Ranks that have not validated yet will stop first, so no decision arrives, except after the last step.
+        // Stop waiting for the validation decision, since other ranks may stop without validating. The final validation
+        // is the exception: every rank runs it.
         if (this.#pendingValidation?.isLast === false) this.#pendingValidation.resolve(undefined);
         return;
       case 'validationDecision':

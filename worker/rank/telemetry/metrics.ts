@@ -181,7 +181,7 @@ function processMetrics(): Metric[] {
         try {
           this.set(process.memoryUsage.rss());
         } catch {
-          // On Linux, Node reads the RSS from /proc. Without it, the other metrics are still served.
+          // On Linux, Node reads the RSS from /proc. If /proc is not mounted, omit this metric and serve the others.
           this.remove();
         }
       },

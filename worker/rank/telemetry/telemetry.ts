@@ -99,7 +99,7 @@ export class Telemetry {
     return this.#run.step;
   }
 
-  /** A step that no rank can have passed half a second from now: ranks are at most one step apart. */
+  /** A step that no rank will pass within the next half second. Relies on ranks being at most one step apart. */
   get unreachedStep(): number {
     return this.#run.step + 2 + Math.ceil(0.5 / Math.max(stepSeconds(this.#run) ?? 1, 1e-4));
   }

@@ -46,7 +46,7 @@ export function sendError(
   warnings: readonly string[],
   report: (error: unknown) => void,
 ): void {
-  // The client has disconnected. A failed stream also destroys the response, but sets `errored`.
+  // Send nothing if the client has disconnected. A response destroyed by a stream error has `errored` set instead.
   if (response.destroyed && response.errored !== error) return;
   if (!(error instanceof StatusError)) report(error);
   const message = `Internal error occurred: ${error instanceof Error ? error.message : String(error)}`;

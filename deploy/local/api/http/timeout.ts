@@ -19,7 +19,7 @@ export function withTimeout<T>(limitMs: number, work: () => T, attempt: (run: ()
       return attempt(() => runFor(timeout, work));
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'ERR_SCRIPT_EXECUTION_TIMEOUT') throw error;
-      // Half the limit in CPU time counts as a real timeout: no thread gets a core all the time.
+      // The timeout is genuine if the thread ran for at least half of the limit. Otherwise it was starved of CPU.
       if (cpuTimeMs() - startMs >= limitMs / 2) throw timedOut(limitMs);
     }
   }

@@ -28,7 +28,10 @@ export function mergeKeysOf(list: string): readonly string[] | undefined {
   return Object.hasOwn(mergeKeys, list) ? mergeKeys[list] : undefined;
 }
 
-/** The value of an item's merge key, or a plain item itself; undefined if the item has no such key. */
+/**
+ * Returns a list item's identity: its merge key value, or the item itself if it is a scalar. Undefined if the key is
+ * missing.
+ */
 function idOf(item: Json, keys: readonly string[]): Json | undefined {
   if (keys.length === 0) return item;
   const key = isObject(item) ? keys.find((name) => Object.hasOwn(item, name)) : undefined;

@@ -71,8 +71,8 @@ function invalidOptions(cause: string): StatusError {
 }
 
 /**
- * Streams changes to the sink until stopped or timed out. A slow client is not buffered for: it resumes from the
- * store's history, and gets 410 if its position has been compacted.
+ * Streams changes to the sink until stopped or timed out. Events are not buffered for a slow client. Its watch resumes
+ * from the store's history, or fails with 410 if that history has been compacted.
  */
 export function startWatch(
   backend: Backend,
@@ -123,7 +123,7 @@ export function startWatch(
     if (!live) return;
     try {
       if (ready) writeNext();
-      // The client is too slow and its position was compacted. End the watch, so that it relists.
+      // The client has fallen behind the compacted history. End the watch, so that the client relists.
       else if (version < store.floor) throw expired(version, store.floor);
     } catch (error) {
       if (!(error instanceof StatusError)) throw error;

@@ -49,7 +49,7 @@ export function sourcesOf({ env, envFrom }: Partial<Container>): ConfigurationSo
   });
 }
 
-/** Reads a container's ConfigMaps and Secrets. If one is missing, returns the kubelet's message for that. */
+/** Reads a container's ConfigMaps and Secrets. If one is missing, returns the same error message as a real kubelet. */
 export async function readConfiguration(
   container: Container = { name: '' },
   read: ReadSource,

@@ -34,7 +34,7 @@ export function filesOf(
   return { ok: true, files: new Map(wanted.map(({ key, path }) => [path, values[key] ?? ''])) };
 }
 
-/** Replaces `directory` with the files. Paths that lead out of it are skipped; the API server refuses them anyway. */
+/** Replaces `directory` with the files. Skips paths that escape the directory, which the API server also rejects. */
 export function writeProgram(directory: string, files: ProgramFiles): void {
   rmSync(directory, { recursive: true, force: true });
   for (const [path, text] of files) {

@@ -19,8 +19,8 @@ export const requiredCudaLibraries: readonly string[] = [
 /** The oldest driver for CUDA 12. */
 const oldestDriver = [525, 60] as const;
 /**
- * The oldest driver that compiles PTX 8.5. For GPUs above {@link machineCodeUpTo}, TensorFlow has some kernels only in
- * that form.
+ * The oldest driver that compiles PTX 8.5. For GPUs above {@link machineCodeUpTo}, TensorFlow ships some kernels only
+ * as PTX.
  */
 const oldestForPtx = [555, 42] as const;
 /** The highest compute capability for which TensorFlow's library has machine code of all kernels. */

@@ -17,8 +17,8 @@ export interface CudaPaths {
 }
 
 /**
- * TensorFlow searches `../nvidia/PACKAGE/lib` for only some of the packages it needs. All libraries therefore go into
- * one of those directories, which also lets them resolve each other.
+ * TensorFlow searches `../nvidia/PACKAGE/lib` for some CUDA packages but not for others. All libraries are therefore
+ * installed in one searched directory, which also lets them resolve each other.
  */
 const sharedSubdirectory = path.join('cuda_runtime', 'lib');
 

@@ -183,9 +183,9 @@ describe('custom GPU allocator @native', () => {
     const rows = follow([
       `gpu ${gib}`,
       'take 1024',
-      'theirs 5000', // plus 1,024 of ours
+      'theirs 5000', // the custom allocator holds another 1,024 bytes
       'theirs 1000',
-      'take 2048', // plus 1,000 of TensorFlow's
+      'take 2048', // TensorFlow holds another 1,000 bytes
       'give 0',
       'clear',
       'theirs 3000',

@@ -308,7 +308,7 @@ void LocalGradients(GpuKernels& gpu) {
         }
         std::vector<float> expected;
         for (int64_t at = 0; at < length; at++) expected.push_back(TreeSum(parts, 0, ranks, at));
-        gpu.AddContributions(bucket.data + first, received.data, length, stride, ranks - 1, own, nullptr);
+        gpu.AddGradients(bucket.data + first, received.data, length, stride, ranks - 1, own, nullptr);
         Compare(ranks <= 8 ? "add_few_ranks" : "add_ranks", bucket.data + first, expected, length);
       }
     }

@@ -86,7 +86,7 @@ class PaddedImage {
   }
 
   const PaddedGeometry& windows() const { return windows_; }
-  // The last pair reads one extra element.
+  // Allocates one extra element, because the last paired load reads past the end of the image.
   std::vector<float> NewBuffer() const { return std::vector<float>(rows_ * windows_.row_step + 1); }
 
   void CopyImage(const float* image, std::vector<float>* buffer) const {

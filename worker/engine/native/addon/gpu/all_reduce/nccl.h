@@ -52,12 +52,13 @@ struct Library {
 // Throws Failure FAILED_PRECONDITION if NCCL is missing or older than 2.17.
 const Library& Load();
 
-// Builds a Failure from NCCL's result text and last error. The last error is process-wide, so needs no communicator.
+// Builds a Failure from NCCL's result text and last error. The last error is process-wide, so no communicator is
+// needed.
 inline Failure FailureOf(const Library& library, Result result) {
   return Failure(TF_ABORTED, std::string(library.error_text(result)) + "\n" + library.last_error(nullptr));
 }
 
-// 23203 for 2.32.3.
+// Returns NCCL's version code, such as 23203 for 2.32.3.
 inline int VersionOf(const Library& library) {
   int version = 0;
   library.version(&version);

@@ -49,7 +49,7 @@ void AllReduceThread::OpenWindows() {
     windows_ = std::make_unique<RankWindows>(nccl_, window_, own, membership_.rank, ranks, kernels_, *counters_);
   }
   const bool has_peer_access = windows_ != nullptr && windows_->HasPeerAccess();
-  // Gradients outside the window are staged through the receive buffers, so those must be inside it.
+  // Gradients outside the window are staged through the receive buffers, which must therefore be inside the window.
   const bool fits = std::all_of(plan_.begin(), plan_.end(), [&, start = start](const AllReduceBucket& bucket) {
     return reinterpret_cast<char*>(channels_[bucket.channel].received + bucket.elements) <= start + window_bytes_;
   });

@@ -9,9 +9,9 @@
 namespace hayate {
 
 struct AllReduceMessage {
-  bool is_sent;  // otherwise received
+  bool is_sent;  // true for a send, false for a receive
   int peer;
-  bool in_bucket;  // otherwise in the receive buffer
+  bool in_bucket;  // false if the payload is in the receive buffer
   size_t offset, length;
 };
 // Sends and receives that run as one NCCL group.

@@ -162,8 +162,7 @@ void AllReduceThread::SendBucket(const AllReduceBucket& bucket, Channel& channel
       Send(channel, numbers, *transfer);
     } else {
       const auto& [offset, length, others, before, stride] = std::get<Addition>(step);
-      kernels_.AddContributions(numbers + offset, channel.received, length, stride, others, before,
-                                channel.stream.get());
+      kernels_.AddGradients(numbers + offset, channel.received, length, stride, others, before, channel.stream.get());
     }
   }
 }

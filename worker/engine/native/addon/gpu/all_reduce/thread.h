@@ -62,7 +62,7 @@ class AllReduceThread {
   bool has_windows() const { return has_windows_; }
   const std::vector<AllReduceBucket>& plan() const { return plan_; }
   int world_size() const { return membership_.world_size; }
-  // All-reduces the bucket at `numbers` in address, after the work already enqueued on `compute`.
+  // All-reduces the bucket at `numbers` in place, after the work already enqueued on `compute`.
   void Start(size_t bucket, float* numbers, cuda::Stream compute, const BucketTimes& times);
   // Makes `compute` wait until the bucket's all-reduce completes or fails.
   void Join(size_t bucket, cuda::Stream compute);
@@ -80,7 +80,7 @@ class AllReduceThread {
     cuda::Event marker = nullptr;
     bool is_marked = false;
     Clock::time_point since;
-    // Whether more was enqueued after the marker.
+    // Whether more buckets were enqueued after the marker.
     bool has_more = false;
   };
   struct Bucket {

@@ -28,8 +28,8 @@ class RankWindows {
 
   // Whether this GPU has peer access to every rank's window.
   bool HasPeerAccess() const;
-  // All-reduces a bucket in address. `first` is its element offset in this rank's window. All ranks must pass a
-  // channel's buckets in the same order.
+  // All-reduces a bucket in place. `first` is its element offset in this rank's window. All ranks must pass a channel's
+  // buckets in the same order.
   void Add(size_t channel, size_t first, size_t length, cuda::Stream stream);
   // Unblocks the streams' current waits. Peers may overwrite the signals, so call this repeatedly until the streams
   // drain. Pending buckets are left unreduced.

@@ -134,8 +134,8 @@ void GpuKernels::CopyParts(const std::vector<CopiedPart>& parts) {
   start();
 }
 
-void GpuKernels::AddContributions(float* own, const float* received, int64_t length, int64_t stride, int others,
-                                  int before, cuda::Stream stream) const {
+void GpuKernels::AddGradients(float* own, const float* received, int64_t length, int64_t stride, int others, int before,
+                              cuda::Stream stream) const {
   const Grid grid = Linear(Ceil(length, 4));
   void* arguments[] = {A(own), A(received), A(length), A(stride), A(others), A(before)};
   const cuda::Function kernel = others < RankMemories::kMax ? add_few_ranks_ : add_ranks_;

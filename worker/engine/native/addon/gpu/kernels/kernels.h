@@ -74,8 +74,8 @@ class GpuKernels {
   void CopyParts(const std::vector<CopiedPart>& parts);
 
   // Adds gradients of several ranks, see gpu/kernels/add_ranks.cu. May be called by any thread.
-  void AddContributions(float* own, const float* received, int64_t length, int64_t stride, int others, int before,
-                        cuda::Stream stream) const;
+  void AddGradients(float* own, const float* received, int64_t length, int64_t stride, int others, int before,
+                    cuda::Stream stream) const;
 
   // Adds a part of a bucket in the memory of all ranks, see gpu/kernels/add_ranks.cu. May be called by any thread.
   void AddInPlace(const RankMemories& memories, const uint64_t* places, uint64_t turn, int ranks, int64_t first,
