@@ -8,8 +8,8 @@ import type { ReadSource } from './configuration.ts';
 export type ProgramFiles = ReadonlyMap<string, string>;
 
 /**
- * Reads the ConfigMap that contains a pod's training program. If it is missing, returns the message of a real kubelet.
- * `files` is undefined if the pod has no such volume.
+ * Reads the ConfigMap that contains a pod's training program. A missing ConfigMap yields the same error message as on
+ * Kubernetes. `files` is undefined if the pod has no such volume.
  */
 export async function readProgram(
   { spec }: Pick<Pod, 'spec'>,
@@ -34,7 +34,7 @@ export function filesOf(
   return { ok: true, files: new Map(wanted.map(({ key, path }) => [path, values[key] ?? ''])) };
 }
 
-/** Replaces `directory` with the files. Paths that lead out of it are skipped; the API server refuses them anyway. */
+/** Replaces `directory` with the files. Skips paths that escape the directory, which the API server also rejects. */
 export function writeProgram(directory: string, files: ProgramFiles): void {
   rmSync(directory, { recursive: true, force: true });
   for (const [path, text] of files) {
