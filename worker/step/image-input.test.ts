@@ -8,6 +8,7 @@ import { transforms } from '../data/image/transforms.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { testSettings } from '../engine/testing/native-setup.ts';
+import { batchFeeds } from '../graph/graph.ts';
 import { decodeModel } from '../model-files/read-model.ts';
 import { filesOf } from '../model-files/write-model.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
@@ -57,7 +58,7 @@ for (const [name, tag] of [
 
     it('train like images that were normalized on the host, within the planned memory', async () => {
       const training = await build(images);
-      assert.deepEqual(training.graph.feeds[0]?.preprocessing?.mean, mean);
+      assert.deepEqual(batchFeeds(training.graph)[0]?.preprocessing?.mean, mean);
       const actual = await trainSingleRank(training);
       assert.equal(actual.finished.measuredPeakBytes, peakBytes(training));
       const expected = await trainSingleRank(await build(normalizedByHand));
