@@ -16,7 +16,15 @@ import { LoaderPool, type PoolOptions } from './loader/pool.ts';
 import { prefetchBatches } from './loader/prefetch.ts';
 import type { PreparedBatch } from './queue.ts';
 import { batchesOfRows, perSample, repeated, rowsOf, shuffled, specsForBatchSize } from './rows.ts';
-import { type BatchIndices, batchesOfSamples, datasetSize, gather, isMapStyle, sequentialIndices, shuffledIndices } from './samples.ts';
+import {
+  type BatchIndices,
+  batchesOfSamples,
+  datasetSize,
+  gather,
+  isMapStyle,
+  sequentialIndices,
+  shuffledIndices,
+} from './samples.ts';
 import { createScope, type DataScope, withScope } from './scope.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
 import type { DataShard, DataSource, StepRange } from './source.ts';
@@ -78,7 +86,10 @@ export class ProgramData implements DataSource {
       const example = first.done === true ? undefined : { ...first.value, isElement: true };
       return new ProgramData(program, context, opened, example);
     }
-    const batches = data instanceof ShardedDataset ? batchesOfSamples(data, context, [data.exampleBatch(context.batchSize)]) : toBatches(data, context);
+    const batches =
+      data instanceof ShardedDataset
+        ? batchesOfSamples(data, context, [data.exampleBatch(context.batchSize)])
+        : toBatches(data, context);
     const first = await withScope(scope, () => batches.next());
     return new ProgramData(program, context, opened, first.value ?? undefined, batches);
   }
@@ -95,7 +106,10 @@ export class ProgramData implements DataSource {
     }
     if (isIndexed(this.#dataset)) {
       this.#opened = undefined;
-      const endless: Generator<BatchIndices> = this.#dataset instanceof ShardedDataset ? this.#dataset.trainingBatches(shard) : shuffledIndices(this.#dataset.numSamples, shard);
+      const endless: Generator<BatchIndices> =
+        this.#dataset instanceof ShardedDataset
+          ? this.#dataset.trainingBatches(shard)
+          : shuffledIndices(this.#dataset.numSamples, shard);
       const order = endless.take(Math.max(0, steps - startStep));
       try {
         return yield* prefetchBatches(
@@ -132,7 +146,8 @@ export class ProgramData implements DataSource {
       if (isMapStyle(data) || isTfDataset(data) || Array.isArray(data)) this.#validationData = data;
       checkClasses(this.#scope.classes, classesOf(data));
       if (isMapStyle(data)) {
-        const order = data instanceof ShardedDataset ? data.validationBatches(shard) : sequentialIndices(data.numSamples, shard);
+        const order =
+          data instanceof ShardedDataset ? data.validationBatches(shard) : sequentialIndices(data.numSamples, shard);
         if (isIndexed(data)) return yield* prefetchBatches(this.#pool, data, { part, specs, seed, batchSize }, order);
         for (const { first, indices } of order) {
           const samples = indices.length;
