@@ -183,7 +183,8 @@ describe('Sharded datasets', function () {
       `import { threadId } from 'node:worker_threads';
       import { webDataset } from 'hayate';
       const map = ({ cls }) => ({ x: Float32Array.of(cls, threadId) });
-      export default { model() {}, loss: 'mse', optimizer() {}, data: () => webDataset(import.meta.dirname, { map }) };`,
+      const data = () => webDataset(import.meta.dirname, { map });
+      export default { model() {}, loss: 'mse', optimizer() {}, data };`,
     );
     const context = { ...defaults, batchSize: 40 };
     const request = { program: { module: 'program.ts' }, directory: server.directory, rawParameters: {}, context };
