@@ -3,6 +3,7 @@ import path from 'node:path';
 import { digestState } from '../checkpoint/digest.ts';
 import { encodeCheckpoint } from '../checkpoint/format.ts';
 import { buildTraining, peakBytes } from '../compile/build.ts';
+import { feedSpecs } from '../data/batch.ts';
 import { imageFolder } from '../data/image/folder.ts';
 import { transforms } from '../data/image/transforms.ts';
 import type { Engine } from '../engine/engine.ts';
@@ -57,7 +58,7 @@ for (const [name, tag] of [
 
     it('train like images that were normalized on the host, within the planned memory', async () => {
       const training = await build(images);
-      assert.deepEqual(training.graph.feeds[0]?.preprocessing?.mean, mean);
+      assert.deepEqual(feedSpecs(training.graph)[0]?.preprocessing?.mean, mean);
       const actual = await trainSingleRank(training);
       assert.equal(actual.finished.measuredPeakBytes, peakBytes(training));
       const expected = await trainSingleRank(await build(normalizedByHand));
