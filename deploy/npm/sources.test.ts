@@ -15,7 +15,7 @@ describe('A source file in the package', () => {
   it('rewrites source paths in imports, threads and processes', () => {
     for (const [written, expected] of [
       [`import { a } from '../main.ts';`, `import { a } from '../main.js';`],
-      [`import { a } from '@hayate/crds/world-size.ts';`, `import { a } from '../../crds/ranks.js';`],
+      [`import { a } from '@hayate/crds/world-size.ts';`, `import { a } from '../../crds/world-size.js';`],
       [`import('@hayate/local/cluster.ts');`, `import('../../deploy/local/cluster.js');`],
       [`new URL('page.ts', import.meta.url);`, `new URL('./page.js', import.meta.url);`],
     ]) {
