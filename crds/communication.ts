@@ -37,7 +37,7 @@ export const communication = z
       .max(86_400)
       .default(120)
       .describe(
-        'All-reduce timeout. If a rank waits this long for a peer, the attempt fails and the missing rank is reported.',
+        'All-reduce timeout. If a rank waits this long for a peer, the attempt fails and the missing rank is reported. Loading a batch can take 80 % of this.',
       ),
   })
   .describe('Settings for the gradient all-reduce.')

@@ -13,6 +13,7 @@ export const exitCodes = {
   storage: 17,
   deviceFailed: 18,
   noSpace: 19,
+  dataUnavailable: 20,
   terminated: 143,
 } as const;
 
@@ -63,6 +64,7 @@ export const causeDistances: Readonly<Record<FailureClass, number>> = {
   storage: 0,
   deviceFailed: 0,
   noSpace: 0,
+  dataUnavailable: 0,
   killed: 0,
   unknown: 0,
 };
@@ -82,6 +84,7 @@ export const failureMessages: Readonly<Record<FailureClass, string>> = {
   deviceFailed: 'hit an engine error during a step, such as a lost GPU',
   storage: 'could not write to its directory; free disk space or change checkpoint.directory',
   noSpace: 'has no space for its checkpoints; free space on their volume or enlarge it',
+  dataUnavailable: 'could not read its data; check that the data source is reachable and fast enough',
   terminated: 'was terminated on request',
   killed: 'was killed by a signal',
   unknown: 'exited with an unknown exit code',

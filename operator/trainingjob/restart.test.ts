@@ -77,6 +77,7 @@ describe('decideRestart', () => {
       'peerLost',
       'outOfMemory',
       'deviceFailed',
+      'dataUnavailable',
       'podDeleted',
       'startupTimeout',
       'unknown',

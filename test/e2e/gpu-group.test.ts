@@ -253,12 +253,12 @@ describe('workers with GPU all-reduce @gpu', function () {
 
   it('name the rank whose data loader hangs', async () => {
     const parameters = { fault: { rank: 1, step: 1, kind: 'hang' } };
-    const workers = rig.start({ ...long, parameters, timeoutSeconds: 3 });
+    const workers = rig.start({ ...long, parameters, timeoutSeconds: 10 });
     assert.deepEqual(
       await exitsOf(workers),
       [
         [10, 1],
-        [11, 1],
+        [20, 1],
         [10, 1],
       ],
       outputs(workers),

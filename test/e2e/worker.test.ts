@@ -152,10 +152,10 @@ describe('worker processes @e2e', function () {
     assert.deepEqual(rig.checkpoints(), []);
   });
 
-  it('time out a stalled all-reduce and name the missing rank', async () => {
+  it('time out a stalled data loader and name its rank', async () => {
     const parameters = { fault: { rank: 1, step: 3, kind: 'hang' } };
-    const workers = rig.start({ ...long, ...pair, parameters, timeoutSeconds: 2 });
-    const all = await codes(workers, [10, 11]);
+    const workers = rig.start({ ...long, ...pair, parameters, timeoutSeconds: 10 });
+    const all = await codes(workers, [10, 20]);
     for (const { termination } of all) assert.equal(termination?.blamedRank, 1, termination?.message);
   });
 

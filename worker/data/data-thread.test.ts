@@ -110,7 +110,7 @@ describe('the data thread @integration', () => {
     const never = open(`data: async () => { await new Promise(() => {}); },`);
     assert.match(await failing(never), /waits for a promise that never settles/);
     const busy = open(`data: () => { for (;;); },`, { openMs: 1000 });
-    assert.match(await failing(busy), /has not yielded its first batch in 1 s/);
+    assert.match(await failing(busy, 'dataUnavailable'), /has not yielded its first batch in 1 s/);
     const warnings: string[] = [];
     const later = await open(
       `async *data() {
@@ -121,7 +121,7 @@ describe('the data thread @integration', () => {
     );
     const message = await failing(
       read(later.training(specs, { ...shard, startStep: 0, startSample: 0, steps: 9 })),
-      'allReduceTimeout',
+      'dataUnavailable',
     );
     assert.match(message, /has not yielded the batch of step 2 in 0\.5 s/);
     assert.match(warnings.at(-1) ?? '', /step 2 in 0\.1 s; training is waiting for it/);

@@ -1,6 +1,6 @@
 import { Worker } from 'node:worker_threads';
-import { AllReduceError } from '../communication/all-reduce-error.ts';
 import { DataError } from '../errors/data-error.ts';
+import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import type { Example } from '../graph/example.ts';
 import { ProgramError } from '../program/program-error.ts';
 import type { FeedSpec } from './batch.ts';
@@ -23,6 +23,7 @@ export class DataThread implements DataSource {
   example: Example | undefined;
   samples: number | undefined;
   readonly #thread: Worker;
+  readonly #rank: number;
   readonly #timeouts: DataTimeouts;
   readonly #opened = Promise.withResolvers<this>();
   readonly #queues = new Set<BatchQueue>();
@@ -33,6 +34,7 @@ export class DataThread implements DataSource {
   readonly #failed = Promise.withResolvers<Error>();
 
   private constructor(request: OpenRequest, timeouts: DataTimeouts) {
+    this.#rank = request.context.rank;
     this.#timeouts = timeouts;
     this.#thread = new Worker(new URL('./thread.ts', import.meta.url), { name: 'data', workerData: request });
     this.#thread.on('message', (message: FromData) => this.#onMessage(message));
@@ -48,12 +50,7 @@ export class DataThread implements DataSource {
   /** Loads the program on a new thread and reads its first batch. Rejects if either fails. */
   static open(request: OpenRequest, timeouts: DataTimeouts): Promise<DataThread> {
     const thread = new DataThread(request, timeouts);
-    return thread.#withTimeout(
-      thread.#opened.promise,
-      timeouts.openMs,
-      'its first batch',
-      (late) => new ProgramError('threw', late),
-    );
+    return thread.#withTimeout(thread.#opened.promise, timeouts.openMs, 'its first batch');
   }
 
   training(specs: readonly FeedSpec[], shard: DataShard & StepRange): AsyncGenerator<PreparedBatch, void, undefined> {
@@ -75,16 +72,14 @@ export class DataThread implements DataSource {
   }
 
   async *#read(request: ToData, what: string, first: number): AsyncGenerator<PreparedBatch, void, undefined> {
-    const { queue, shard } = request;
-    // A slow disk or network may be transient, so this error allows the job to restart.
-    const timeoutError = (late: string) => new AllReduceError('allReduceTimeout', late, { blamedRank: shard.rank });
+    const { queue } = request;
     this.#thread.postMessage(request);
     this.#queues.add(queue);
     if (this.#hasExited) closeQueue(queue, 'failed');
     const batches = readBatches(queue);
     try {
       for (let count = first + 1; ; count++) {
-        const next = await this.#withTimeout(batches.next(), this.#timeouts.batchMs, `${what} ${count}`, timeoutError);
+        const next = await this.#withTimeout(batches.next(), this.#timeouts.batchMs, `${what} ${count}`);
         if (next.done !== true) yield next.value;
         else if (next.value === 'failed') throw await this.#failed.promise;
         else break;
@@ -96,14 +91,9 @@ export class DataThread implements DataSource {
   }
 
   /** Awaits `pending`. Warns after `slowMs` and terminates the thread after `maxMs`. */
-  async #withTimeout<T>(
-    pending: Promise<T>,
-    maxMs: number,
-    what: string,
-    timeoutError: (late: string) => Error,
-  ): Promise<T> {
+  async #withTimeout<T>(pending: Promise<T>, maxMs: number, what: string): Promise<T> {
     const late = (ms: number) => `data of the training program has not yielded ${what} in ${ms / 1000} s`;
-    const giveUp = () => this.#fail(timeoutError(late(maxMs)));
+    const giveUp = () => this.#fail(new DataUnavailableError(late(maxMs), { blamedRank: this.#rank }));
     const { slowMs, warn } = this.#timeouts;
     const warnSlow = () => {
       warn(`${late(slowMs)}; training is waiting for it`);

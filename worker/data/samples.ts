@@ -93,18 +93,32 @@ export function rejectUnknownKeys(
 
 const maxReplacements = 100;
 
+/** A dataset whose random access is expensive can choose the replacements of its corrupt samples. */
+export interface SampleSource extends IndexedDataset {
+  /** The indices to draw from. It must be a pure function. Default: all. */
+  replacementRange?: (
+    index: number,
+    draw: { seed: number; epoch: number; attempt: number },
+  ) => { start: number; count: number };
+}
+
 /**
  * Calls `getItem` with a generator seeded by the sample's position in the global stream, which makes augmentation
  * independent of threads, ranks and restarts. A corrupt sample is passed to `skip`. With `replace`, a sample chosen by
  * the same seed takes its place, so that no other sample moves; otherwise the result is undefined.
  */
 export async function loadSample(
-  data: IndexedDataset,
+  data: SampleSource,
   index: number,
   { seed, position, skip, replace }: { seed: number; position: number; skip: SkipBudget['skip']; replace: boolean },
 ): Promise<Batch | undefined> {
+  const replacement = (attempt: number) => {
+    const epoch = Math.floor(position / data.numSamples);
+    const { start = 0, count = data.numSamples } = data.replacementRange?.(index, { seed, epoch, attempt }) ?? {};
+    return start + Math.floor(generator(seed, position, 1 + attempt)() * count);
+  };
   for (let attempt = 0; attempt <= maxReplacements; attempt++) {
-    const chosen = attempt === 0 ? index : Math.floor(generator(seed, position, 1 + attempt)() * data.numSamples);
+    const chosen = attempt === 0 ? index : replacement(attempt);
     try {
       const item = await data.getItem(chosen, generator(seed, position, 1));
       if (typeof item?.x !== 'object')

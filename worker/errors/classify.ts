@@ -5,7 +5,7 @@ import { GraphError } from '../graph/graph-error.ts';
 import { withLocation } from '../program/error-location.ts';
 import { ConfigurationError, ProgramError, textOf } from '../program/program-error.ts';
 import { DataError } from './data-error.ts';
-import { NetworkError } from './network-error.ts';
+import { DataUnavailableError } from './data-unavailable.ts';
 import { NonFiniteError } from './non-finite.ts';
 import type { ComputeFailure } from './termination.ts';
 
@@ -33,8 +33,7 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
     blamedRank,
   });
   if (error instanceof DataError) return { ...error.failure, step };
-  // The class of a batch that times out, which also allows a restart.
-  if (error instanceof NetworkError) return failure('allReduceTimeout', 'dataUnavailable', error.message);
+  if (error instanceof DataUnavailableError) return failure('dataUnavailable', 'dataUnavailable', error.message, error.blamedRank);
   if (error instanceof ConfigurationError) return failure('configuration', error.code, error.message);
   if (error instanceof ProgramError || error instanceof GraphError) {
     return failure('program', error.code, withLocation(error.message, error, module));

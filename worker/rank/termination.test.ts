@@ -23,6 +23,7 @@ describe('terminationOf', () => {
       [new WorkerError({ ...failed, class: 'outOfMemory' }), 12],
       [new WorkerError({ ...failed, class: 'engineMissing' }), 15],
       [new WorkerError({ ...failed, class: 'deviceFailed' }), 18],
+      [new WorkerError({ ...failed, class: 'dataUnavailable' }), 20],
       [new MembershipError('peerLost', 'm', 2), 10],
       [new MembershipError('fenced', 'm'), 16],
       [new AllReduceError('allReduceTimeout', 'm'), 11],

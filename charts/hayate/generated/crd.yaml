@@ -353,7 +353,7 @@ versions:
                     format: int32
                   timeoutSeconds:
                     type: integer
-                    description: All-reduce timeout. If a rank waits this long for a peer, the attempt fails and the missing rank is reported.
+                    description: All-reduce timeout. If a rank waits this long for a peer, the attempt fails and the missing rank is reported. Loading a batch can take 80 % of this.
                     default: 120
                     minimum: 1
                     maximum: 86400

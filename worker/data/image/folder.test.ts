@@ -3,6 +3,7 @@ import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } fr
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { generator } from '../../engine/random.ts';
+import { failureOf } from '../../errors/classify.ts';
 import { SampleError } from '../sample-error.ts';
 import { createScope, withScope } from '../scope.ts';
 import { imageFolder } from './folder.ts';
@@ -67,6 +68,13 @@ describe('imageFolder', () => {
     mkdirSync(path.join(root, '.stray'));
     assert.throws(() => imageFolder(root), /has no images in \.stray/);
     assert.equal(imageFolder(root, { classes: ['cats'] }).numSamples, 1);
+  });
+
+  it('reports an IO error as unavailable data, not as a corrupt sample', async () => {
+    mkdirSync(path.join(root, 'a'));
+    // Reading address 0 fails with EIO.
+    symlinkSync('/proc/self/mem', path.join(root, 'a/0.jpg'));
+    await assert.rejects(imageFolder(root).getItem(0), (error) => failureOf(error, 0).class === 'dataUnavailable');
   });
 
   it('caches up to cacheBytes, and augments cached images like uncached ones', async () => {

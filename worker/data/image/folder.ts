@@ -1,6 +1,7 @@
 import { closeSync, constants, fstatSync, openSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { asUnavailable } from '../../errors/data-unavailable.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import type { Pixels, Transform } from '../../program/pixels.ts';
 import { adviceOnPath, ProgramError, textOf } from '../../program/program-error.ts';
@@ -64,7 +65,8 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
       const image = await withDecoderSlot(() => load(file, index, random));
       return { x: toPixels(image, transforms), y: Int32Array.of(label) };
     } catch (error) {
-      throw error instanceof ProgramError ? error : new SampleError(file, `sample ${index}`, error);
+      if (error instanceof ProgramError) throw error;
+      throw asUnavailable(file, error) ?? new SampleError(file, `sample ${index}`, error);
     }
   };
   return { numSamples, getItem, classes };
@@ -77,7 +79,7 @@ function scan(root: string, given: readonly string[] | undefined): { classes: re
     try {
       return sharedAcrossThreads(JSON.stringify(['imageFolder', root, key]), read);
     } catch (error) {
-      throw invalid(`cannot be read: ${String(error)}${adviceOnPath(error)}`, error);
+      throw asUnavailable(root, error) ?? invalid(`cannot be read: ${String(error)}${adviceOnPath(error)}`, error);
     }
   };
   const found = readOnce('subdirectories', () => subdirectories(root));

@@ -1,6 +1,7 @@
 import { createReadStream, globSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { asUnavailable } from '../../errors/data-unavailable.ts';
 import { adviceOnPath, ProgramError, textOf } from '../../program/program-error.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { HttpFile } from './http.ts';
@@ -29,6 +30,7 @@ export function openFile(file: string | URL, { headers }: FileOptions = {}): Dat
   if (isRemote(file)) return new HttpFile(new URL(file), { headers, warn: dataScope().warn });
   const name = locationOf(file);
   const unreadable = (cause: unknown) =>
+    asUnavailable(name, cause) ??
     new ProgramError('badBatch', `cannot read ${name}: ${textOf(cause)}${adviceOnPath(cause)}`, { cause });
   const size = async () => {
     try {

@@ -50,7 +50,7 @@ describe('HttpFile', () => {
     );
     assert.ok(performance.now() - startedMs >= 100);
     assert.match(failure.message, /\/a \(byte 0\) in 4 attempts: .*HTTP 500/);
-    assert.deepEqual([failure.class, failure.reason], ['allReduceTimeout', 'DataUnavailable']);
+    assert.deepEqual([failure.class, failure.reason], ['dataUnavailable', 'DataUnavailable']);
   });
 
   it('does not retry a missing file', async () => {

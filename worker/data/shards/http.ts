@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { NetworkError } from '../../errors/network-error.ts';
+import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
 
 export interface RetryPolicy {
@@ -78,7 +78,10 @@ export class HttpFile {
         if (error instanceof ProgramError) throw error;
         const reason = textOf((error as Error).cause ?? error);
         if (++failures >= attempts)
-          throw new NetworkError(`cannot read ${this.name} (byte ${offset}) in ${attempts} attempts: ${reason}`, error);
+          throw new DataUnavailableError(
+            `cannot read ${this.name} (byte ${offset}) in ${attempts} attempts: ${reason}`,
+            { cause: error },
+          );
         this.#options.warn(`retrying requests to ${this.#url.origin}: ${reason}`);
       } finally {
         abort.abort();

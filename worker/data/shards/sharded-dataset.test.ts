@@ -6,6 +6,7 @@ import { ProgramData } from '../program-data.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { fixture, pairSpecs, tarOf } from '../testing/shards.ts';
 import { parquetDataset } from './parquet-dataset.ts';
+import { ShardedDataset } from './sharded-dataset.ts';
 import { webDataset } from './web-dataset.ts';
 
 const range = (length: number) => Array.from({ length }, (_, at) => at);
@@ -111,6 +112,45 @@ describe('Sharded datasets', function () {
     }
     server.write('00.tar', 'not a tar file'.repeat(200_000));
     await assert.rejects(read(shards), /00\.tar \(byte 0\)/);
+  });
+
+  it('warns and continues if the index cannot be saved', async () => {
+    await writeShards(3);
+    const { ids, warnings } = await read(() => webDataset(server.directory, { map, index: '/proc/index.json' }));
+    assert.deepEqual(ids, range(3));
+    assert.match(warnings.join(), /cannot save the index/);
+  });
+
+  it('reads a shard that was repaired after it was indexed', async () => {
+    const data = () => webDataset(server.path('*.tar'), { map, index: server.path('index.json') });
+    await writeShards(5, 2);
+    truncateSync(server.path('00.tar'), 2600);
+    await assert.rejects(read(data), /the shard is truncated.*repair/);
+    await writeShards(5, 2);
+    assert.deepEqual((await read(data)).ids, range(7));
+  });
+
+  it('replaces the samples of a corrupt block without reading a block for each', async () => {
+    let reads = 0;
+    const blocks = range(8).map((block) => ({
+      file: 'rows',
+      first: 100 * block,
+      numSamples: 100,
+      sizeBytes: 1,
+      read: async () => {
+        reads += 1;
+        if (block === 3) throw new Error('corrupt');
+        return (offset: number) => ({ file: 'rows', position: '', value: { id: 100 * block + offset } });
+      },
+    }));
+    const data = () => new ShardedDataset(blocks, map);
+    const epoch = { steps: 100, maxSkippedSamples: 100 };
+    const single = await read(data, { ...epoch, batchSize: 8 });
+    assert.equal(new Set(single.ids).size, 700);
+    // Each block once, the example batch, and the replacements.
+    assert.ok(reads <= 10, `${reads} reads`);
+    const ranks = await Promise.all(range(2).map((rank) => read(data, { ...epoch, rank, worldSize: 2 })));
+    assert.deepEqual(ranks.flatMap(({ samples }) => samples).sort(), single.samples.sort());
   });
 
   it('never skips an IO error or a stale index', async () => {

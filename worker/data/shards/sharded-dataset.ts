@@ -1,7 +1,8 @@
+import { generator } from '../../engine/random.ts';
 import type { Batch, IndexedDataset } from '../../program/define.ts';
 import { ProgramError } from '../../program/program-error.ts';
 import { SampleError } from '../sample-error.ts';
-import type { BatchIndices } from '../samples.ts';
+import type { BatchIndices, SampleSource } from '../samples.ts';
 import type { DataShard } from '../source.ts';
 import { type Block, BlockReader, type RawSample } from './block-reader.ts';
 import { BlockLayout, type SampleAddress, trainingOrder, validationOrder } from './order.ts';
@@ -24,7 +25,7 @@ export interface ShardedBatch extends BatchIndices {
  * A dataset that is stored in blocks. `getItem` reads a whole block, so the loader uses it only for the first batch and
  * to replace corrupt samples. Otherwise the data thread reads in block order, and the loader pool runs `map`.
  */
-export class ShardedDataset implements IndexedDataset {
+export class ShardedDataset implements SampleSource {
   readonly numSamples: number;
   readonly #blocks: readonly Block[];
   readonly #layout: BlockLayout;
@@ -44,13 +45,24 @@ export class ShardedDataset implements IndexedDataset {
     return this.#decode(await this.#randomAccess.read(address), random);
   };
 
+  /** All replacements for a block come from one block per epoch, or a corrupt row group would cost a read per row. */
+  readonly replacementRange: NonNullable<SampleSource['replacementRange']> = (index, { seed, epoch, attempt }) => {
+    const layout = this.#layout;
+    const { block: own } = layout.locate(index);
+    // The first attempt avoids the sample's own block, which may be entirely corrupt.
+    const candidates = this.numSamples - (attempt === 1 ? (layout.counts[own] as number) : 0);
+    const drawn = layout.start(own + 1) + Math.floor(generator(seed, epoch, own, attempt)() * candidates);
+    const { block } = layout.locate(drawn % this.numSamples);
+    return { start: layout.start(block), count: layout.counts[block] as number };
+  };
+
   /** The same dataset, with the samples at `indices` already read. */
-  preloaded(indices: readonly number[], raw: readonly RawSample[]): IndexedDataset {
+  preloaded(indices: readonly number[], raw: readonly RawSample[]): SampleSource {
     const getItem: IndexedDataset['getItem'] = (index, random) => {
       const sample = raw[indices.indexOf(index)];
       return sample === undefined ? this.getItem(index, random) : this.#decode(sample, random);
     };
-    return { numSamples: this.numSamples, getItem };
+    return { numSamples: this.numSamples, getItem, replacementRange: this.replacementRange };
   }
 
   /** A batch that is cheap to read, from which to infer shapes. */

@@ -38,7 +38,12 @@ export async function loadIndex(
     return mapFiles(shards, scan);
   }
   const file = openFile(location, options);
-  if (isRemote(location) || existsSync(file.name)) return readIndex(file, shards);
+  if (isRemote(location) || existsSync(file.name)) {
+    const saved = await readIndex(file, shards);
+    // A corrupt shard may have been repaired since.
+    for (const [at, shard] of shards.entries()) if (saved[at]?.corrupt.length) saved[at] = await scan(shard);
+    return saved;
+  }
   const index = await mapFiles(shards, scan);
   try {
     // Several ranks may write at once.

@@ -190,7 +190,8 @@ function readData(
   // The operator restarts a group that is not ready within half of startupSeconds. Report slow data before that.
   const timeouts = {
     openMs: 450 * startupSeconds,
-    batchMs: 1000 * communication.timeoutSeconds,
+    // Expires before the all-reduce of the peers that wait for this rank, so that the data is the reported cause.
+    batchMs: 800 * communication.timeoutSeconds,
     slowMs: 30_000,
     warn,
   };

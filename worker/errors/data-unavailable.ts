@@ -1,0 +1,18 @@
+import { ProgramError } from '../program/program-error.ts';
+
+/** A data source is slow or unreachable. Unlike other errors of `data`, this restarts the job. */
+export class DataUnavailableError extends ProgramError {
+  readonly blamedRank: number | undefined;
+  constructor(message: string, { cause, blamedRank }: { cause?: unknown; blamedRank?: number }) {
+    super('threw', message, { cause });
+    this.blamedRank = blamedRank;
+  }
+}
+
+const transientCodes = new Set(['EIO', 'ESTALE', 'ETIMEDOUT', 'ENOTCONN', 'EHOSTDOWN', 'EMFILE', 'ENFILE']);
+
+/** Returns undefined unless `cause` is a fault of the volume or host, such as a lost NFS or FUSE mount. */
+export function asUnavailable(file: string, cause: unknown): DataUnavailableError | undefined {
+  const { code = '', message } = (cause ?? {}) as NodeJS.ErrnoException;
+  return transientCodes.has(code) ? new DataUnavailableError(`cannot read ${file}: ${message}`, { cause }) : undefined;
+}
