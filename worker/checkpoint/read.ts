@@ -14,7 +14,7 @@ export interface CheckpointRequirements {
   jobUid: string;
   /** The model's state at step 0. Tensor names and shapes must match it. */
   initial: TrainingState;
-  /** Total steps of the job, which may depend on where it resumes. Later checkpoints come from another configuration. */
+  /** Total steps of the job, which may depend on where it resumes. Later checkpoints are from another configuration. */
   steps: number | ((start: Pick<TrainingState, 'step' | 'samples'>) => number);
 }
 

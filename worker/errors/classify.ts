@@ -33,7 +33,8 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
     blamedRank,
   });
   if (error instanceof DataError) return { ...error.failure, step };
-  if (error instanceof DataUnavailableError) return failure('dataUnavailable', 'dataUnavailable', error.message, error.blamedRank);
+  if (error instanceof DataUnavailableError)
+    return failure('dataUnavailable', 'dataUnavailable', error.message, error.blamedRank);
   if (error instanceof ConfigurationError) return failure('configuration', error.code, error.message);
   if (error instanceof ProgramError || error instanceof GraphError) {
     return failure('program', error.code, withLocation(error.message, error, module));
