@@ -5,7 +5,7 @@ import { sourceDirectory } from '../../install/cache.ts';
 /** The `.cu` files of the addon, in the order in which gpu/kernels/kernels.cc joins them. */
 export async function kernelFiles(): Promise<string[]> {
   const starter = await readFile(path.join(sourceDirectory, 'gpu/kernels/kernels.cc'), 'utf8');
-  return [...starter.matchAll(/HAYATE_SOURCES "\/([\w/]+\.cu)/g)].map(([, name]) => name as string);
+  return [...starter.matchAll(/HAYATE_SOURCES\s+"\/([\w/]+\.cu)/g)].map(([, name]) => name as string);
 }
 
 /** Writes the kernels as C++ that emulated_kernels.h includes. Returns their names. */
