@@ -48,7 +48,8 @@ USER 1000:1000
 ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/operator/main.ts"]
 
 FROM ${NODE_IMAGE} AS worker
-LABEL org.opencontainers.image.title="Hayate worker" org.opencontainers.image.licenses="Apache-2.0"
+LABEL org.opencontainers.image.title="Hayate worker" \
+      org.opencontainers.image.licenses="Apache-2.0 AND LGPL-3.0-or-later"
 WORKDIR /app
 COPY --from=worker-packages /app ./
 COPY deploy/images/early-sigterm.ts ./
@@ -59,7 +60,8 @@ ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]
 
 # The libraries come first: they are the largest layer, and stay the same from one version of Hayate to the next.
 FROM ${NODE_IMAGE} AS worker-gpu
-LABEL org.opencontainers.image.title="Hayate worker for GPUs" org.opencontainers.image.licenses="Apache-2.0"
+LABEL org.opencontainers.image.title="Hayate worker for GPUs" \
+      org.opencontainers.image.licenses="Apache-2.0 AND LGPL-3.0-or-later"
 COPY --from=native /var/cache/hayate /var/cache/hayate
 WORKDIR /app
 COPY --from=worker-packages /app ./

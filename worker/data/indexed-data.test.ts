@@ -77,7 +77,8 @@ describe('an indexed dataset', () => {
     const data = await open(() => false);
     calls = 0;
     await data.training([spec('x', 4, 1)], { ...context, steps: 1e6 }).next();
-    await new Promise(setImmediate);
+    // The pool loads one chunk per event loop turn.
+    for (let turn = 0; turn < 100; turn++) await new Promise(setImmediate);
     assert.equal(calls, 5 * 4);
   });
 });

@@ -1,6 +1,6 @@
 /**
- * Runs local jobs for a few minutes and prints the query results of each dashboard as JSON: `npx node
- * test/dashboards/figures/record.ts > run.json`. draw.ts renders them.
+ * Runs local jobs for a few minutes and prints the query results of each dashboard as JSON, for draw.ts:
+ * `npx node test/dashboards/figures/record.ts > run.json`.
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -25,16 +25,17 @@ export function crop(image: Bitmap, { top, left, height, width }: Region, into?:
 export function flipHorizontally(image: Bitmap): Bitmap {
   const { channels, data: source } = image;
   const rowBytes = image.width * channels;
-  const data = new Uint8Array(source.length);
-  for (let row = 0; row < data.length; row += rowBytes) {
-    for (let to = row, from = row + rowBytes - channels; from >= row; to += channels, from -= channels) {
-      data[to] = source[from] as number;
-      if (channels === 1) continue;
-      data[to + 1] = source[from + 1] as number;
-      data[to + 2] = source[from + 2] as number;
-    }
+  // One 32-bit move per pixel is faster than one per channel. The next pixel overwrites the excess, and both buffers
+  // have three bytes of padding for the last one.
+  const data = new Uint8Array(source.length + 3);
+  const row = new Uint8Array(rowBytes + 3);
+  const [input, output] = [new DataView(row.buffer), new DataView(data.buffer)];
+  for (let start = 0; start < source.length; start += rowBytes) {
+    row.set(source.subarray(start, start + rowBytes));
+    for (let to = start, from = rowBytes - channels; from >= 0; to += channels, from -= channels)
+      output.setInt32(to, input.getInt32(from, true), true);
   }
-  return { ...image, data };
+  return { ...image, data: data.subarray(0, source.length) };
 }
 
 export function toRgb(image: Bitmap): Bitmap {

@@ -7,6 +7,7 @@ import type { PreparedBatch } from '../queue.ts';
 import type { DataScope } from '../scope.ts';
 import { type Chunk, type DataPart, loadChunk } from './chunk.ts';
 import { LoaderThread } from './loader-thread.ts';
+import type { LoaderResponse } from './messages.ts';
 import { type LoaderLimits, threadsToAdd } from './sizing.ts';
 
 export interface PoolOptions {
@@ -15,6 +16,13 @@ export interface PoolOptions {
   limits: LoaderLimits;
 }
 
+interface Dispatch {
+  /** Absent if the calling thread must load the chunk. */
+  response?: Promise<LoaderResponse>;
+}
+
+/** Chunks in flight per core. */
+export const chunksPerCore = 4;
 const intervalMs = 400;
 /** Memory of a thread outside of its heap, and of buffers that await garbage collection. */
 const threadOverheadBytes = 192 << 20;
@@ -27,6 +35,8 @@ export class LoaderPool {
   #options: PoolOptions | undefined;
   #threads: LoaderThread[] = [];
   #interval = this.#newInterval();
+  #dispatched: Promise<Dispatch> = Promise.resolve({});
+  #responded = Promise.withResolvers<void>();
 
   constructor(scope: DataScope, options?: PoolOptions) {
     this.#scope = scope;
@@ -35,20 +45,39 @@ export class LoaderPool {
   }
 
   async load(dataset: IndexedDataset, chunk: Chunk): Promise<PreparedBatch> {
-    const { part } = chunk;
+    this.#dispatched = this.#dispatched.then(() => this.#dispatch(dataset, chunk));
+    const { response } = await this.#dispatched;
+    const { batch, skipped = [] } = (await response) ?? {};
+    for (const sample of skipped) this.#scope.skip(sample);
+    // A chunk that failed on a thread is repeated here, which raises the error with its class and stack.
+    return batch ?? loadChunk(dataset, chunk, this.#scope.skip);
+  }
+
+  /**
+   * Sends a chunk to a loader thread, if there is one. Chunks are assigned one at a time and as late as possible, so
+   * that new threads can take over the prefetch backlog.
+   */
+  async #dispatch(dataset: IndexedDataset, chunk: Chunk): Promise<Dispatch> {
     this.#start((this.#options?.limits.threads ?? 0) - this.#threads.length);
+    for (;;) {
+      const thread = this.#idlestThread(dataset, chunk.part);
+      // Yield, so that a synchronous getItem on this thread does not block its messages.
+      if (thread === undefined) return setImmediate({});
+      if (thread.pending < chunksPerCore)
+        return { response: thread.call({ kind: 'load', chunk }).finally(() => this.#responded.resolve()) };
+      this.#responded = Promise.withResolvers();
+      await this.#responded.promise;
+    }
+  }
+
+  /** Also opens `part` on the threads that do not have it yet. */
+  #idlestThread(dataset: IndexedDataset, part: DataPart): LoaderThread | undefined {
     let idlest: LoaderThread | undefined;
     for (const thread of this.#threads) {
       if (!thread.parts.has(part)) this.#open(thread, part, dataset).catch((error) => this.#disable(textOf(error)));
       if (thread.parts.get(part) === 'open' && thread.pending < (idlest?.pending ?? Infinity)) idlest = thread;
     }
-    const { batch, skipped = [] } = (await idlest?.call({ kind: 'load', chunk })) ?? {};
-    for (const sample of skipped) this.#scope.skip(sample);
-    if (batch !== undefined) return batch;
-    // A chunk that failed on a thread is repeated here, which raises the error with its class and stack. Yielding first
-    // keeps a synchronous getItem from blocking this thread's messages.
-    await setImmediate();
-    return loadChunk(dataset, chunk, this.#scope.skip);
+    return idlest;
   }
 
   /** Awaits the chunk that is needed next. The time spent here decides whether the pool grows. */

@@ -3,11 +3,10 @@ import type { PreparedBatch } from '../queue.ts';
 import { emptyFeeds, firstSamples, perSample } from '../rows.ts';
 import type { ShardedBatch } from '../shards/sharded-dataset.ts';
 import type { Chunk } from './chunk.ts';
-import type { LoaderPool } from './pool.ts';
+import { chunksPerCore, type LoaderPool } from './pool.ts';
 
 const maxChunkBytes = 1 << 20;
 const maxChunkSamples = 32;
-const chunksPerCore = 4;
 
 /**
  * Loads batches in chunks on the pool, and yields them in order. Prefetches one batch, or four chunks per core if that
