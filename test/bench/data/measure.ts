@@ -41,6 +41,8 @@ async function rate(durationSeconds: number): Promise<number> {
   return (1000 * images) / (performance.now() - startedMs);
 }
 
+// The first epoch fills the cache.
+if (cacheBytes > 0) for (let images = 0; images < (data.samples ?? 0); images += batchSize) await batches.next();
 await rate(warmupSeconds);
 console.log(JSON.stringify(await rate(seconds)));
 await data.close();

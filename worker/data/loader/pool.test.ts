@@ -5,18 +5,23 @@ import path from 'node:path';
 import type { FeedSpec } from '../batch.ts';
 import { DataThread } from '../data-thread.ts';
 
-/** `x` is 1 on a loader thread. The data thread is slow after the first batch, and would need 100 s for a second. */
+/**
+ * On a loader thread, `x` counts the samples since the last event loop turn. On the data thread it is 0, and loading
+ * is slow after the first batch: a second batch would take 100 s.
+ */
 const program = `import { threadName } from 'node:worker_threads';
+  const lock = new Int32Array(new SharedArrayBuffer(4));
   let calls = 0;
   function getItem() {
     const isLoader = threadName === 'loader';
-    if (!isLoader && ++calls > 10_000) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
-    return { x: Float32Array.of(isLoader) };
+    if (++calls > 10_000 || isLoader) Atomics.wait(lock, 0, 0, isLoader ? 0.1 : 10);
+    if (isLoader && calls === 1) setImmediate(() => (calls = 0));
+    return { x: Float32Array.of(isLoader ? calls : 0) };
   }
   export default { model() {}, optimizer() {}, loss: 'mse', data: () => ({ numSamples: 10_000, getItem }) };`;
 
 describe('the loader pool @integration', () => {
-  it('gives chunks that were prefetched before a thread started to that thread', async function () {
+  it('moves the prefetch backlog to a new thread, which lets finalizers run between chunks', async function () {
     this.timeout(150_000);
     await using resources = new AsyncDisposableStack();
     const directory = mkdtempSync(path.join(tmpdir(), 'hayate-pool-'));
@@ -33,6 +38,9 @@ describe('the loader pool @integration', () => {
 
     const spec: FeedSpec = { part: 'x', name: 'x', shape: [10_000, 1], dtype: 'float32', classes: undefined };
     const { value: batch } = await data.training([spec], { ...context, steps: 1 }).next();
-    assert.equal(batch?.feeds[0]?.at(-1), 1);
+    const x = batch?.feeds[0] ?? assert.fail('no batch');
+    assert.notEqual(x.at(-1), 0);
+    // A chunk has 32 samples, and the next one may be scheduled before the counter's reset.
+    assert.ok(Math.max(...x) <= 64, `${Math.max(...x)} samples without an event loop turn`);
   });
 });

@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers/promises';
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
 import type { IndexedDataset } from '../../program/define.ts';
 import { loadProgram } from '../../program/load.ts';
@@ -33,7 +34,12 @@ async function respond(request: LoaderRequest): Promise<LoaderResponse> {
   return {};
 }
 
+let turn = Promise.resolve();
+
 async function serve(id: number, request: LoaderRequest): Promise<void> {
+  // Decoded images are freed by finalizers, which need an event loop turn. A busy port would never allow one.
+  turn = turn.then(() => setImmediate());
+  await turn;
   const response = await respond(request).catch((error: unknown): LoaderResponse => ({ error: textOf(error) }));
   port.postMessage({ id, response }, response.batch?.feeds.map(({ buffer }) => buffer as ArrayBuffer) ?? []);
 }
