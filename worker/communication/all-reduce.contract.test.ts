@@ -60,7 +60,7 @@ function referenceDigest({ worldSize, buckets }: AllReducePlan): string {
   return digest.digest('hex');
 }
 
-describe('all-reduce contract: bitwise identical results @integration', function () {
+describe('all-reduce contract: bitwise identical results @e2e', function () {
   this.timeout(300_000);
 
   for (const worldSize of worldSizes) {
@@ -82,7 +82,7 @@ describe('all-reduce contract: bitwise identical results @integration', function
           return ((await once(thread, 'message')) as [FromRank])[0];
         });
         for (const response of await Promise.all(responses))
-          assert.deepEqual(response, { kind: 'summed', digest: expected });
+          assert.deepEqual(response, { kind: 'reduced', digest: expected });
         await Promise.all(ranks.map((channels) => channels.close()));
         await Promise.all(threads.map((thread) => thread.terminate()));
       });
