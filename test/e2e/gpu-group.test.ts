@@ -99,6 +99,19 @@ describe('workers with GPU all-reduce @gpu', function () {
     assert.equal(digests.size, 1);
   });
 
+  it('normalize a masked loss by the global token count, as CPU ranks do', async () => {
+    const program = { module: path.resolve(import.meta.dirname, 'programs/padded.ts') };
+    const lossOf = async (options: WorkerGroupOptions) => {
+      const workers = rig.start({ program, worldSize: 2, globalBatchSize: 2, steps: 12, ...options });
+      assert.deepEqual(await exitsOf(workers), finished(2), outputs(workers));
+      return rig.reports(2)[0]?.loss ?? Number.NaN;
+    };
+    const expected = await lossOf({ jobUid: 'cpu', env: { HAYATE_ENGINE: 'wasm' } });
+    rig.clearReports();
+    const actual = await lossOf(onGpus);
+    assert.ok(Math.abs(actual - expected) < 1e-3, `${actual} on GPUs, ${expected} on CPUs`);
+  });
+
   it('produce identical weights after a restart, even if autotuning would now pick other algorithms', async () => {
     const setting = { ...images, worldSize: 2, globalBatchSize: 4 };
     const run = async (more: WorkerGroupOptions, fastest: number) => {

@@ -17,6 +17,8 @@ const tests = [
   'worker/compile/choose-layout.test.ts',
   'worker/rank/compute/optimizers.test.ts',
   'worker/step/watch-reuse.test.ts',
+  'worker/step/image-input.test.ts',
+  'worker/graph/loss/references.test.ts',
   'test/e2e/gpu-group.test.ts',
 ];
 /** A short training by two ranks. It fails if they end with different weights. */
