@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
 
 /** Mounting requires root, on the host or in a user namespace. */
@@ -42,7 +43,7 @@ describe('the checkpoint volume @e2e', function () {
   it('is the only location that must be writable', async function () {
     const volume = createDirectory('volume');
     const image = createDirectory('image');
-    if (!mount('--bind', image, image)) this.skip();
+    if (!mount('--bind', image, image)) skipTest(this, 'mounting a file system needs root');
     mounted.push(image);
     assert.ok(mount('-o', 'remount,bind,ro', image));
     rig.workingDirectory = image;
@@ -73,7 +74,7 @@ describe('the checkpoint volume @e2e', function () {
     assert.equal(taken.code, 2, taken.output);
     assert.match(taken.message, /in \S+\/file\/checkpoints\/uid-1\/1: ENOTDIR; a path component is not a directory/);
     const small = createDirectory('small');
-    if (!mount('-t', 'tmpfs', '-o', 'size=4k', 'tmpfs', small)) this.skip();
+    if (!mount('-t', 'tmpfs', '-o', 'size=4k', 'tmpfs', small)) skipTest(this, 'mounting a file system needs root');
     mounted.push(small);
     writeFileSync(path.join(small, 'much'), Buffer.alloc(4096));
     const full = await run(small);

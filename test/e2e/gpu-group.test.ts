@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import * as fc from 'fast-check';
 import { installProblem } from '../../worker/engine/install/installed.ts';
 import { type Mps, startMps } from '../../worker/engine/native/gpu/mps.ts';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { isAlive, rankPids } from './rank-processes.ts';
 import { range, type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker-group.ts';
 
@@ -250,7 +251,7 @@ describe('workers with GPU all-reduce @gpu', function () {
   });
 
   it('name the rank that NCCL cannot connect, and the setting to change', async function () {
-    if (env['EMULATED_GPU'] === undefined) this.skip();
+    if (env['EMULATED_GPU'] === undefined) skipTest(this, 'only the emulated GPU can inject this fault');
     const ncclError =
       'Error while creating shared memory segment /dev/shm/nccl-a (size 9637888), error: No space left on device (28)';
     const workers = rig.start({ ...long, env: { ...long.env, EMULATED_NCCL_PROBLEM_1: ncclError } });

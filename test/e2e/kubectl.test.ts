@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { stringify } from 'yaml';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { freshCluster, isFinished, mnistJob, waitForJob, workerPids } from './local-cluster.ts';
 
 const run = promisify(execFile);
@@ -19,7 +20,7 @@ describe('the walk-through with kubectl @cluster', () => {
 
   before(async function () {
     // Requires kubectl. The API server's own suite covers the same requests.
-    if (!installed) this.skip();
+    if (!installed) skipTest(this, 'kubectl is not on the PATH');
     cluster = await freshCluster();
     home = mkdtempSync(path.join(tmpdir(), 'hayate-kubectl-'));
     environment = { PATH: process.env['PATH'], HOME: home, KUBECONFIG: cluster.kubeconfigPath };

@@ -4,6 +4,7 @@ import { mkdirSync, truncateSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import path from 'node:path';
 import { workerReport } from '@hayate/crds/worker-config.ts';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
 import {
   controlAddress,
   large,
@@ -234,7 +235,8 @@ describe('worker processes @e2e', function () {
     const fullDisk = path.join(rig.directory, 'small-disk');
     mkdirSync(fullDisk);
     // Mounting a small file system requires root in the current namespace.
-    if (spawnSync('/bin/sh', ['-c', 'mount -t tmpfs -o size=16k tmpfs "$0"', fullDisk]).status !== 0) this.skip();
+    if (spawnSync('/bin/sh', ['-c', 'mount -t tmpfs -o size=16k tmpfs "$0"', fullDisk]).status !== 0)
+      skipTest(this, 'mounting a file system needs root');
     try {
       const workers = rig.start({ ...pair, checkpointDirectory: 'small-disk', everySteps: 5, steps: 20 });
       const [zero] = await ends(workers);

@@ -4,6 +4,7 @@ import { cpSync, existsSync, globSync, mkdtempSync, readFileSync, rmSync, statSy
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
 const { version } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as { version: string };
@@ -41,7 +42,7 @@ describe('The npm package @e2e', function () {
     try {
       await run('npm', 'install', ...installFlags, `./${tarball}`);
     } catch (error) {
-      if (unreachable.test(String(error))) this.skip();
+      if (unreachable.test(String(error))) skipTest(this, 'the npm registry is unreachable');
       throw error;
     }
 

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { skipTest } from '../../../worker/engine/testing/skip.ts';
 import { type RankProcess, startRanks } from '../ranks.ts';
 import { parse } from './main.ts';
 import { type MeasuredPolicy, measureSteps } from './measure.ts';
@@ -37,7 +38,7 @@ describe('bench step @e2e', function () {
 
   describe('in network namespaces', () => {
     before(function () {
-      if (missingForNetwork().length > 0) this.skip();
+      if (missingForNetwork().length > 0) skipTest(this, missingForNetwork().join('; '));
     });
 
     it('respects the link rate and prints one JSON document', () => {

@@ -9,6 +9,7 @@ import type { AllReducePlan } from '../../../communication/types.ts';
 import { engineRank, type Failed, planOf, Rank } from '../../testing/emulated-gpu/all-reduce-ranks.ts';
 import { writeKernels } from '../../testing/emulated-gpu/kernel-sources.ts';
 import { compileProgram, type Program } from '../../testing/emulated-gpu/program.ts';
+import { skipTest } from '../../testing/skip.ts';
 
 const small = [0, 1, 15, 16, 17, 1000, 65_537];
 const sizes = [...small, 1_000_003];
@@ -168,7 +169,7 @@ describe('GPU all-reduce @native', () => {
   });
 
   it('fails if the receive buffers do not fit in GPU memory @gpu', async function () {
-    if (!isReal) this.skip(); // the emulated GPU uses host memory
+    if (!isReal) skipTest(this, 'HAYATE_TEST_DEVICE is not gpu'); // the emulated GPU uses host memory
     await connect(2);
     const responses = await Promise.all(ranks.map((rank) => rank.prepare(planOf([2, 1], [2 ** 40], ['two-shot']))));
     assert.deepEqual(

@@ -75,7 +75,7 @@ async function runEmulated(args: readonly string[], caches: string): Promise<boo
 
 /**
  * `npm run test:emulated-gpu`: compiles the addon for GPUs with an emulated one (emulated-device.cc), and runs its
- * tests and a few trainings. If TensorFlow for GPUs or g++ is not installed, it says so and does nothing. Returns the
+ * tests and a few jobs. If TensorFlow for GPUs or g++ is not installed, it says so and does nothing. Returns the
  * exit status.
  */
 async function emulate(): Promise<number> {
