@@ -25,8 +25,8 @@ process.execve?.(
     process.execPath,
     fileURLToPath(import.meta.resolve('mocha/bin/mocha.js')),
     `--grep=${new RegExp(platformFilter + tier.titles.source, tier.titles.flags)}`,
-    '--fail-zero',
-    ...(tier.parallel ? ['--parallel', '--jobs=2'] : []),
+    // In parallel mode, --fail-zero applies per file, and would fail a file whose tests are all in other tiers.
+    ...(tier.parallel ? ['--parallel', '--jobs=2'] : ['--fail-zero']),
     ...(tier.allowsSkips ? [] : ['--forbid-pending']),
     ...mochaOptions,
     ...files,
