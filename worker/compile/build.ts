@@ -5,6 +5,7 @@ import { type BucketSizes, planBuckets } from '../communication/schedule/buckets
 import type { AllReducePlan, Bucket } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSource } from '../data/source.ts';
+import type { CompileOptions } from '../engine/compiler.ts';
 import type { Engine } from '../engine/engine.ts';
 import { slotNamesOf } from '../engine/updates.ts';
 import { withGradientAccumulation } from '../graph/accumulate.ts';
@@ -52,6 +53,9 @@ export interface BuildRequest {
   ranks?: Pick<AllReducePlan, 'worldSize' | 'order'>;
   /** Overrides the default bucket sizes. */
   bucketSizes?: BucketSizes;
+  /** The element type in which an XLA engine all-reduces gradients. Defaults to f32. */
+  gradientType?: 'f32' | 'bf16';
+  compilation?: CompileOptions;
 }
 
 /** A compiled training program. */

@@ -1,3 +1,4 @@
+import type { Compiler } from './compiler.ts';
 import type { ConvolutionChoices } from './convolutions.ts';
 import type { DeviceAllReduce } from './device-all-reduce.ts';
 import type { Diagnostics } from './diagnostics.ts';
@@ -24,6 +25,8 @@ export const hostFloat32: EngineSettings = { device: 'cpu', precision: 'float32'
  */
 export interface Engine extends Updates, Diagnostics {
   readonly name: EngineName;
+  /** Set if the engine runs compiled segments instead of single kernels. */
+  readonly compiler?: Compiler | undefined;
   /** Asynchronous device-to-host copies. GPU only. */
   readonly transfers?: Transfers | undefined;
   /** GPU only. */

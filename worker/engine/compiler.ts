@@ -1,0 +1,35 @@
+import type { Computation } from './computation.ts';
+
+/** Serialized executables by cache key, a SHA-256 in hex. */
+export interface ExecutableStore {
+  /** Resolves to undefined if the entry is absent or corrupt, and the caller must compile it. Never rejects. */
+  get(key: string): Promise<Uint8Array | undefined>;
+  /** Never rejects: training continues without a cache. */
+  put(key: string, executable: Uint8Array): Promise<void>;
+}
+
+/** Counts of distinct executables. `done` includes `cached`. */
+export interface CompileProgress {
+  done: number;
+  cached: number;
+  total: number;
+}
+
+export interface CompileOptions {
+  store?: ExecutableStore | undefined;
+  /** Called before the first executable and after each one. */
+  onProgress?: ((progress: CompileProgress) => void) | undefined;
+}
+
+/** The kernel that runs the {@link Computation} in its `computation` attribute on its `tensors` input. */
+export const segmentKernel = 'Segment';
+
+/** Ahead-of-time compilation of the segments of a step. */
+export interface Compiler {
+  /**
+   * Must complete before the engine runs or sizes these computations. Compiles on other threads.
+   * @returns notes for the user, such as an attention that cuDNN cannot fuse
+   * @throws EngineError `kernelMissing`, naming the layer, if a kernel has no lowering
+   */
+  compile(computations: readonly Computation[], options: CompileOptions): Promise<string[]>;
+}

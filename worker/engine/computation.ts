@@ -1,0 +1,27 @@
+import type { KernelCall } from './kernel-call.ts';
+import type { DType } from './tensor.ts';
+
+/** How a tensor is stored, in MLIR's notation. A float32 tensor may be stored as `bf16`, and pixels as `ui8`. */
+export type ElementType = 'f32' | 'bf16' | 'i32' | 'ui32' | 'ui8' | 'i1';
+
+export const elementBytes: Readonly<Record<ElementType, number>> = { f32: 4, bf16: 2, i32: 4, ui32: 4, ui8: 1, i1: 1 };
+
+export const elementTypes: Readonly<Record<DType, ElementType>> = { float32: 'f32', int32: 'i32', bool: 'i1' };
+
+export interface TensorType {
+  shape: readonly number[];
+  type: ElementType;
+}
+
+/** A pure function of tensors that is compiled to one executable. Its calls refer to `values` by index. */
+export interface Computation {
+  /** The output of a kernel is converted to its declared type. */
+  values: readonly TensorType[];
+  parameters: readonly number[];
+  /** In topological order. `origin` names the layer in error messages. */
+  calls: readonly (KernelCall & { origin?: string })[];
+  /** Returned in new buffers. */
+  results: readonly number[];
+  /** In-place updates through buffer donation: `value` overwrites the parameter at position `parameter`. */
+  updates: readonly { parameter: number; value: number }[];
+}

@@ -1,0 +1,59 @@
+import type { TensorType } from '../../computation.ts';
+import type { DeviceMemory, Diagnostics } from '../../diagnostics.ts';
+import type { Transfer } from '../../transfers.ts';
+
+export type BufferId = number;
+
+/** The `buffer` of an XLA engine's handle. Donation replaces `id`. */
+export interface DeviceBuffer extends TensorType {
+  id: BufferId;
+}
+
+export interface Executable {
+  readonly id: number;
+  /** Scratch memory of one execution, without parameters and results. */
+  readonly tempBytes: number;
+}
+
+/** Overrides of XLA's `DebugOptions`, such as `xla_gpu_exclude_nondeterministic_ops`. */
+export type XlaOptions = Readonly<Record<string, boolean | number | string>>;
+
+/** One device of a PJRT plugin. Tensors are dense and row-major. Every call may throw an EngineError. */
+export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clearMarks'> {
+  readonly platform: 'cpu' | 'cuda';
+  /** For example 'NVIDIA H200'. */
+  readonly deviceName: string;
+  /** For example 9.0. It is 0 on the CPU. */
+  readonly computeCapability: number;
+  /** Everything besides its text and options that an executable depends on: plugin, libraries, device, XLA_FLAGS. */
+  readonly fingerprint: string;
+
+  /** Compiles StableHLO text on a thread of its own. Calls may overlap. */
+  compile(text: string, options: XlaOptions): Promise<Executable>;
+  compileSync(text: string, options: XlaOptions): Executable;
+  serialize(executable: Executable): Uint8Array;
+  /** Corrupt bytes can abort the process, so verify a checksum first. */
+  deserialize(bytes: Uint8Array): Executable;
+  unload(executable: Executable): void;
+  /** Enqueues an execution. The caller must still destroy donated buffers. Errors may surface only in a download. */
+  execute(executable: Executable, parameters: readonly BufferId[]): BufferId[];
+
+  /** `data`, which may be shared memory, can be reused on return. Does not wait for enqueued executions. */
+  upload(data: ArrayBufferView, type: TensorType): BufferId;
+  /** Starts copying the whole buffer, which may be destroyed or donated at once. `target` may be shared memory. */
+  download(buffer: BufferId, target: ArrayBufferView): Transfer;
+  /** True for 0 and for a transfer that was awaited. */
+  arrived(transfer: Transfer): boolean;
+  /** Blocks until `target` is filled. Throws the error of any execution that the buffer depends on. */
+  wait(transfer: Transfer): void;
+  destroy(buffer: BufferId): void;
+  addressOf(buffer: BufferId): number;
+
+  /** Includes the all-reduce buffers. Undefined on the CPU. */
+  memory(): DeviceMemory | undefined;
+  /** Resets the allocator's peak, if the plugin supports it. */
+  resetPeak(): void;
+  /** Grows the allocator's pool by one region of at least this size, which limits fragmentation. Best effort. */
+  reserve(bytes: number): void;
+  dispose(): void;
+}
