@@ -216,7 +216,7 @@ export const finalReport = z.object({
   model: z.string().optional(),
   engine: z.string(),
   device: z.enum(['cpu', 'gpu']),
-  precision: z.enum(['float32', 'tf32']),
+  precision: z.enum(['float32', 'tf32', 'bfloat16']),
   /** Wall time of the process. */
   seconds: z.number(),
   /** Steps run by this process and their total duration. `dataSeconds` is the part spent waiting for data. */

@@ -38,15 +38,13 @@ describe('parseCommand', () => {
       kind: 'plan',
       files: ['a'],
       json: false,
-      workspaceMib: 0,
       bandwidth: 10e9,
       latency: 50e-6,
     });
-    assert.deepEqual(command('plan', 'a', '--json', '--workspace-mib', '256'), {
+    assert.deepEqual(command('plan', 'a', '--json'), {
       kind: 'plan',
       files: ['a'],
       json: true,
-      workspaceMib: 256,
       bandwidth: 10e9,
       latency: 50e-6,
     });
@@ -73,7 +71,7 @@ describe('parseCommand', () => {
   });
 
   it('has defaults for all scaling options but the world size', () => {
-    const plan = { kind: 'plan', files: ['a'], json: false, workspaceMib: 0, bandwidth: 10e9, latency: 50e-6 };
+    const plan = { kind: 'plan', files: ['a'], json: false, bandwidth: 10e9, latency: 50e-6 };
     assert.deepEqual(command('plan', 'a', '--world-size=8'), { ...plan, worldSize: [8] });
   });
 
@@ -134,7 +132,6 @@ describe('parseCommand', () => {
       ['start', '--directory <dir>', ['', '--json'], 'a value.'],
       ['explain a', '--bucket <n>', ['x', ''], 'an integer of at least 0.'],
       ['replay a', '--bandwidth <rate>', ['fast'], 'a rate such as 10Gbit/s.'],
-      ['plan a', '--workspace-mib <n>', ['much'], 'a size in MiB.'],
       ['plan a', '--world-size <list>', ['0', '1025', '2.5', 'many', '2,,8'], 'an integer from 1 to 1024.'],
       ['plan a', '--bandwidth <rate>', ['10GB/s'], 'a rate such as 10Gbit/s.'],
       ['plan a', '--latency <time>', ['50'], 'a duration such as 50us or 2ms.'],

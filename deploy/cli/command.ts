@@ -127,19 +127,13 @@ function defineCommands(program: Command) {
       'job.yaml --world-size 2,8,64 --bandwidth 25Gbit/s',
       'Predict peak memory and step time without training',
       "Prints each job's device, precision and peak memory per worker. If the workers' engine or GPU is not " +
-        'available on this machine, memory is estimated from tensor shapes and excludes convolution workspaces.',
+        'available on this machine, memory is estimated from tensor shapes and excludes kernel scratch memory.',
       'With --world-size, also predicts the step time, its lower bound and the exposed communication time. For a ' +
         "single world size, prints the all-reduce schedule. The prediction keeps the job's per-worker batch size " +
         'and assumes equally fast workers with one link each.',
       'Exit status: 0 if all jobs could be planned, otherwise 2.',
     )
       .addArgument(files)
-      .option(
-        '--workspace-mib <n>',
-        'largest convolution workspace, added to the peak',
-        number('a size in MiB', (mib) => mib >= 0),
-        0,
-      )
       .option('--world-size <list>', `comma-separated numbers of ranks, up to ${maxWorldSize}`, (text) =>
         text.split(',').map(integer(1, maxWorldSize)),
       )

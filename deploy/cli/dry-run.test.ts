@@ -16,7 +16,7 @@ describe('dryRunJob @integration', () => {
     const text = JSON.stringify({ ...job, spec: { workers: { replicas: 1 }, training } });
     const { jobs } = readManifests([{ path: join(directory, 'job.json'), text }], () => true);
     const before = process.cwd();
-    const options = { workspaceBytes: 0, checksInputs: true };
+    const options = { checksInputs: true };
     const result = await dryRunJob(jobs[0] as Manifest, [], options, new AbortController().signal);
     assert.ok(!result.ok);
     assert.match(result.problem, /ENOENT.*write new URL\('package\.json', import\.meta\.url\) \(at .*train\.mjs:2/);
@@ -30,12 +30,7 @@ describe('dryRunJob @integration', () => {
       const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'epochs' } };
       const text = JSON.stringify({ ...job, spec: { workers: { replicas: 20 }, training } });
       const { jobs } = readManifests([{ path: 'job.json', text }], () => true);
-      return dryRunJob(
-        jobs[0] as Manifest,
-        [],
-        { workspaceBytes: 0, checksInputs: false },
-        new AbortController().signal,
-      );
+      return dryRunJob(jobs[0] as Manifest, [], { checksInputs: false }, new AbortController().signal);
     };
     const [sized, endless] = [await tryEpochs('mnist'), await tryEpochs('alexnet')];
     assert.ok(sized.ok && !endless.ok);

@@ -15,7 +15,7 @@ export async function validate(
   let status = 0;
   for (const job of jobs) {
     const unchecked = whyUnchecked(job, configuration);
-    const options = { workspaceBytes: 0, checksInputs: true };
+    const options = { checksInputs: true };
     const result = unchecked === undefined ? await dryRunJob(job, configuration, options, signal) : undefined;
     if (result?.ok === false) {
       terminal.writeError(`${result.problem}\n`);

@@ -59,8 +59,7 @@ export interface TimedBucket {
 export type FromRank =
   | { kind: 'listening'; endpoint: Endpoint }
   | { kind: 'connected' }
-  /** `planned`, if present, supersedes the plan in the `built` response. */
-  | { kind: 'constants'; constants: LinkConstants; planned?: PlanSummary }
+  | { kind: 'constants'; constants: LinkConstants }
   /** SHA-256 of the reduced gradients of all steps. */
   | { kind: 'reduced'; digest: string }
   /** All buckets except the first, which is a barrier. */

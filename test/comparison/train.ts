@@ -1,7 +1,6 @@
 import type { TrainingState } from '../../worker/checkpoint/state.ts';
 import { buildTraining, type CompiledTraining } from '../../worker/compile/build.ts';
 import type { Engine } from '../../worker/engine/engine.ts';
-import { fromStored } from '../../worker/engine/formats.ts';
 import type { Variable } from '../../worker/graph/graph.ts';
 import { aggregateMetrics } from '../../worker/membership/aggregate.ts';
 import type { GradientReducer } from '../../worker/step/gradient-reducer.ts';
@@ -90,9 +89,9 @@ function recordingReducer(gradients: Map<string, Float32Array>, training: Compil
   return Object.assign(reducer, {
     markReady(...[part, gradient]: Parameters<GradientReducer['markReady']>) {
       const bucketPart = buckets[part.bucket]?.parts.find(({ offset }) => offset === part.offset);
-      const { name, kind, shape, stored = 'plain' } = graph.variables[bucketPart?.variable ?? -1] as Variable;
+      const { name, kind } = graph.variables[bucketPart?.variable ?? -1] as Variable;
       if (kind === 'trained' && !gradients.has(name)) {
-        gradients.set(name, fromStored(request.engine.read(gradient) as Float32Array, shape, stored));
+        gradients.set(name, request.engine.read(gradient) as Float32Array);
       }
       markReady(part, gradient);
     },

@@ -3,7 +3,6 @@ import { z } from 'zod';
 import type { ModelMetadata, SavedModel, StateTensor } from '../graph/saved-model.ts';
 import type { SourceFile } from '../program/source-files.ts';
 import { type EarlyStoppingState, earlyStopping } from '../validation/early-stopping.ts';
-import { type Convolutions, convolutions } from './convolutions.ts';
 import { type History, historySchema, roundHistory } from './history.ts';
 import type { TrainingState } from './state.ts';
 
@@ -33,7 +32,6 @@ const metadataSchema = z.strictObject({
     .array(z.strictObject({ file: z.string().max(4096), sha256: digestText }))
     .max(10_000)
     .optional(),
-  convolutions: convolutions.optional(),
   earlyStopping: earlyStopping.optional(),
   /** Tensors of the training state, in file order. The frozen weights follow them. */
   state: digests,
@@ -71,7 +69,6 @@ export interface Layout {
   step: number;
   samples?: number | undefined;
   program?: readonly SourceFile[] | undefined;
-  convolutions?: Convolutions | undefined;
   earlyStopping?: EarlyStoppingState | undefined;
   model?: Metadata['model'];
   history?: Metadata['history'];
@@ -111,7 +108,6 @@ export function encodeCheckpoint(
     step: state.step,
     ...(state.samples !== undefined && { samples: state.samples }),
     program: [...program],
-    ...(state.convolutions && { convolutions: state.convolutions }),
     ...(state.earlyStopping && { earlyStopping: state.earlyStopping }),
     state: state.tensors.map((tensor, at) => ({ name: tensor.name, sha256: digests[at] ?? '' })),
     frozen: frozen.map((tensor) => ({ name: tensor.name, sha256: tensorDigest(tensor) })),

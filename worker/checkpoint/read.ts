@@ -1,7 +1,6 @@
 import { setImmediate as yieldToEventLoop } from 'node:timers/promises';
 import type { StateTensor } from '../graph/saved-model.ts';
 import type { SourceFile } from '../program/source-files.ts';
-import type { Convolutions } from './convolutions.ts';
 import type { Storage } from './directory.ts';
 import { readBytes, type UnusableFile, withFile } from './file.ts';
 import { type Decoded, decodeLayout, decodeTensor, headBytes, type Layout, prefixBytes } from './format.ts';
@@ -78,19 +77,6 @@ async function searchOnce(
   return { state: undefined, skipped, hasVanishedFiles };
 }
 
-/** Reads the convolution algorithms from a job's newest checkpoint. They are needed before the model is built. */
-export async function readConvolutions(
-  location: { directory: string; jobUid: string },
-  storage: Storage,
-): Promise<Convolutions | undefined> {
-  const files = await listCheckpoints(location, storage);
-  for (const { path: file } of files.sort((a, b) => b.step - a.step || b.attempt - a.attempt)) {
-    const head = await readHead(file, storage);
-    if (head.ok) return head.value.convolutions;
-  }
-  return undefined;
-}
-
 /** Reads the header of a checkpoint file, not its tensors. */
 async function readHead(file: string, storage: Storage): Promise<Decoded<Layout> | UnusableFile> {
   return await withFile(file, storage, async (handle) => {
@@ -118,7 +104,7 @@ export async function checkState(
 ): Promise<Decoded<TrainingState>> {
   const layout = decodeLayout(bytes);
   if (!layout.ok) return layout;
-  const { step, samples, convolutions, earlyStopping } = layout.value;
+  const { step, samples, earlyStopping } = layout.value;
   const wrong = jobMismatch(layout.value, requirements) ?? mismatchOf(layout.value, requirements.initial);
   if (wrong !== undefined) return { ok: false, reason: wrong };
   const read: StateTensor[] = [];
@@ -134,7 +120,6 @@ export async function checkState(
     step,
     ...(samples !== undefined && { samples }),
     tensors: read.slice(0, count),
-    ...(convolutions && { convolutions }),
     ...(earlyStopping && { earlyStopping }),
   };
   return { ok: true, value: { ...state, ...(frozen.length > 0 && { frozen }) } };

@@ -1,6 +1,5 @@
 import type { StateTensor } from '../graph/saved-model.ts';
 import type { EarlyStoppingState } from '../validation/early-stopping.ts';
-import type { Convolutions } from './convolutions.ts';
 
 /** The state needed to resume a run. */
 export interface TrainingState {
@@ -8,8 +7,6 @@ export interface TrainingState {
   /** Position in the data: the samples that all ranks have consumed. Absent before the first step. */
   samples?: number | undefined;
   tensors: readonly StateTensor[];
-  /** GPU convolution algorithms, which keep a restarted run bitwise identical. */
-  convolutions?: Convolutions | undefined;
   /** Set on rank 0 only. */
   earlyStopping?: EarlyStoppingState | undefined;
   /** Non-trainable weights. Omitted from the compute thread's snapshots, since the main thread already has them. */

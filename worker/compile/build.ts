@@ -1,4 +1,3 @@
-import type { Convolutions } from '../checkpoint/convolutions.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { receiveBuffers } from '../communication/device/plan.ts';
 import { type BucketSizes, planBuckets } from '../communication/schedule/buckets.ts';
@@ -22,7 +21,6 @@ import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
 import { callProgram } from '../program/program-error.ts';
 import { type Monitor, monitorOf } from '../validation/monitor.ts';
 import { checkEpochs } from '../validation/schedule.ts';
-import { chooseLayout, type LaidOut } from './choose-layout.ts';
 import { initialState } from './initial-state.ts';
 import { checkOptimizer } from './optimizer/check-optimizer.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
@@ -41,8 +39,6 @@ export interface BuildRequest {
   seed: number;
   recycling: boolean;
   engine: Engine;
-  /** Convolution algorithms to reuse, from before a restart or from rank 0. */
-  convolutions?: Convolutions | undefined;
   /** The world size is 1, so there is no all-reduce. See planStep. */
   singleRank?: boolean;
   /** By default, the program's data is read on the calling thread. */
@@ -59,8 +55,9 @@ export interface BuildRequest {
 }
 
 /** A compiled training program. */
-export interface CompiledTraining extends LaidOut {
+export interface CompiledTraining {
   request: BuildRequest;
+  graph: Graph;
   optimizer: OptimizerOptions;
   /** Human-readable notes on the time and memory cost of the optimizer options. */
   optimizerCosts: readonly string[];
@@ -87,32 +84,18 @@ export async function buildTraining(request: BuildRequest): Promise<CompiledTrai
   return {
     request,
     data,
-    ...(await planTraining(
-      planRequest,
-      (graph) => nodeBytes(engine, graph),
-      engine.allReduce !== undefined,
-      layoutFor(engine, request.convolutions),
-    )),
+    ...(await planTraining(planRequest, (graph) => nodeBytes(engine, graph), engine.allReduce !== undefined)),
   };
-}
-
-type ChooseLayout = (graph: Graph, planOf: (graph: Graph) => Plan) => LaidOut;
-
-/** Returns a function that chooses a graph's convolution layout for `engine`. */
-export function layoutFor(engine: Engine, before?: Convolutions): ChooseLayout {
-  return (graph, planOf) => chooseLayout(engine, graph, planOf, before);
 }
 
 /**
  * Like {@link buildTraining}, but needs no engine. Used for predictions.
  * @param bytesOf returns the bytes that a node allocates while it runs
- * @param choose by default, the graph keeps its captured layout
  */
 export async function planTraining(
   request: Omit<BuildRequest, 'engine'> & Pick<CaptureRequest<unknown>, 'example'>,
   bytesOf: (graph: Graph) => (node: Node) => number,
   isOnGpu: boolean,
-  choose: ChooseLayout = (graph) => ({ graph }),
 ): Promise<Omit<CompiledTraining, 'request' | 'data'>> {
   const { program, parameters, recycling, singleRank = false, ranks = { worldSize: 1, order: 'Priority' } } = request;
   const optimizer = checkOptimizer(callProgram('optimizer', () => program.optimizer(parameters)));
@@ -139,19 +122,15 @@ export async function planTraining(
       gpu,
       recycling,
     });
-  const withAccumulation = (graph: Graph) =>
-    (optimizer.gradientAccumulationSteps ?? 1) > 1 ? withGradientAccumulation(graph) : graph;
-  const laid = choose(captured, (graph) => planOf(withAccumulation(graph)));
-  const graph = withAccumulation(laid.graph);
+  const graph = (optimizer.gradientAccumulationSteps ?? 1) > 1 ? withGradientAccumulation(captured) : captured;
   const plan = planOf(graph);
   const waits = passesOf(optimizer).all.length > 0;
   const extraBytes = waits ? plan.peak.bytes - planOf(graph, onePass).peak.bytes : 0;
   const { validation } = program;
-  const evaluation = validation && (await planEvaluation(request, laid, bytesOf));
+  const evaluation = validation && (await planEvaluation(request, captured, bytesOf));
   return {
     optimizer,
     optimizerCosts: optimizerCosts({ optimizer, graph, buckets, extraBytes }),
-    ...laid,
     graph,
     plan,
     buckets,
@@ -214,12 +193,12 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
   };
 }
 
-export function describePlan(training: CompiledTraining): PlanSummary {
-  const { optimizer, optimizerCosts, graph, plan, layout } = training;
+function describePlan(training: CompiledTraining): PlanSummary {
+  const { optimizer, optimizerCosts, graph, plan } = training;
   return {
     planHash: planHash(graph, plan, optimizer),
     predictedPeakBytes: peakBytes(training),
-    choices: [...(layout?.reasons ?? []), ...optimizerCosts],
+    choices: optimizerCosts,
   };
 }
 

@@ -3,18 +3,11 @@ import type { Graph } from '../graph/graph.ts';
 import type { Plan } from '../memory/plan.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 
-/**
- * SHA-256 of everything that must match across ranks: the graph, its constants, the step's events and the optimizer.
- * Convolution algorithms are omitted because they do not affect events.
- */
+/** SHA-256 of everything that must match across ranks: the graph, its constants, the events and the optimizer. */
 export function planHash(graph: Graph, plan: Plan, optimizer: OptimizerOptions): string {
   const hash = createHash('sha256');
-  const { constants, nodes, ...structure } = graph;
-  const alike = nodes.map((node) => ({
-    ...node,
-    attrs: { ...node.attrs, algorithm: undefined, workspaceBytes: undefined },
-  }));
-  hash.update(canonical({ structure: { ...structure, nodes: alike }, events: plan.steady.events, optimizer }));
+  const { constants, ...structure } = graph;
+  hash.update(canonical({ structure, events: plan.steady.events, optimizer }));
   for (const { value, data, weight } of constants) {
     hash.update(`constant ${value} ${weight ?? ''} `);
     // Weight values are skipped: all ranks load them from the same state.

@@ -6,7 +6,6 @@ import type { SavedModel } from '../graph/saved-model.ts';
 import type { StepMemory } from '../memory/profile.ts';
 import type { Monitor } from '../validation/monitor.ts';
 
-/** The properties of a plan that depend on the choice of convolution layout and algorithms. */
 export interface PlanSummary {
   /** Hash of the graph and memory plan. Must match across ranks. */
   planHash: string;
@@ -51,6 +50,6 @@ export interface DeviceHandshake {
   device: string;
   /** For example 'NCCL 2.32.3'. */
   library: string;
-  /** The NCCL unique id on rank 0, empty on other ranks. See bootstrap.ts. */
+  /** The NCCL unique id on rank 0, empty on other ranks. */
   uniqueId: Uint8Array;
 }

@@ -1,5 +1,4 @@
 import type { Compiler } from './compiler.ts';
-import type { ConvolutionChoices } from './convolutions.ts';
 import type { DeviceAllReduce } from './device-all-reduce.ts';
 import type { Diagnostics } from './diagnostics.ts';
 import type { KernelCall } from './kernel-call.ts';
@@ -8,13 +7,18 @@ import type { Transfer, Transfers } from './transfers.ts';
 import type { Uniform } from './uniform.ts';
 import type { Updates } from './updates.ts';
 
-/** `wasm`, `cpu` and `node` are TensorFlow.js backends; `native` is libtensorflow. Only `native` supports GPUs. */
-export type EngineName = 'wasm' | 'cpu' | 'node' | 'native';
+/** `wasm`, `cpu` and `node` are TensorFlow.js backends; `native` is libtensorflow. `xla` compiles the step. */
+export type EngineName = 'wasm' | 'cpu' | 'node' | 'native' | 'xla';
 
 export interface EngineSettings {
   device: 'cpu' | 'gpu';
-  /** With tf32, GPU matmuls and convolutions round their inputs to a 10-bit mantissa and accumulate in float32. */
-  precision: 'float32' | 'tf32';
+  /**
+   * Matmuls and convolutions round their inputs to a 10-bit (tf32, GPU only) or 7-bit (bfloat16) mantissa and
+   * accumulate in float32. Only `xla` honors it.
+   */
+  precision: 'float32' | 'tf32' | 'bfloat16';
+  /** Restricts `xla` on a GPU to kernels with bitwise reproducible results. */
+  deterministic?: boolean;
 }
 
 export const hostFloat32: EngineSettings = { device: 'cpu', precision: 'float32' };
@@ -29,8 +33,6 @@ export interface Engine extends Updates, Diagnostics {
   readonly compiler?: Compiler | undefined;
   /** Asynchronous device-to-host copies. GPU only. */
   readonly transfers?: Transfers | undefined;
-  /** GPU only. */
-  readonly convolutions?: ConvolutionChoices | undefined;
   /** GPU-to-GPU all-reduce. If absent, gradients are reduced on the host. */
   readonly allReduce?: DeviceAllReduce | undefined;
   /** Copies row-major `data` into a new tensor. A Uint8Array for a float32 tensor is cast on the device. */
@@ -54,8 +56,6 @@ export interface Engine extends Updates, Diagnostics {
   send(handle: Handle, target: Float32Array, first?: number): Transfer;
   /** Peak bytes that `run(call)` allocates: its outputs plus scratch memory. */
   runBytes(call: KernelCall, shapes: (tensor: number) => { shape: readonly number[]; dtype: DType }): number;
-  /** Releases cached memory, such as autotuning workspaces. No work may be in flight. */
-  trim?(): void;
   dispose(): void;
 }
 

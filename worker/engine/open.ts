@@ -1,6 +1,4 @@
-import { env } from 'node:process';
 import { type Engine, type EngineName, type EngineSettings, hostFloat32 } from './engine.ts';
-import { checkGpuMemoryLimit } from './native/gpu/problems.ts';
 import { openNativeEngine } from './native/open.ts';
 import { openCpuEngine } from './tfjs/cpu.ts';
 import { openNodeEngine } from './tfjs/node.ts';
@@ -16,7 +14,8 @@ export async function openEngine(name: EngineName, settings: EngineSettings = ho
     case 'node':
       return openNodeEngine();
     case 'native':
-      if (settings.device === 'gpu') await checkGpuMemoryLimit(env);
       return openNativeEngine(settings);
+    case 'xla':
+      throw new Error('the xla engine is not available');
   }
 }

@@ -1,4 +1,3 @@
-import type { Format } from '../engine/formats.ts';
 import type { KernelCall } from '../engine/kernel-call.ts';
 import type { DType } from '../engine/tensor.ts';
 import type { Preprocessing } from '../program/pixels.ts';
@@ -47,8 +46,6 @@ export interface Variable {
   layer: number;
   kind: 'trained' | 'averaged' | 'accumulated';
   localGradient: ValueId;
-  /** Memory format of the value and its local gradient. Defaults to 'plain'. */
-  stored?: Format;
   /** A graph that reassigns this variable after each update. See constraint.ts. */
   constraint?: Graph;
 }
@@ -62,8 +59,6 @@ export interface Constant {
    * replaces from its checkpoint.
    */
   weight?: string;
-  /** Memory format of `data`. Defaults to 'plain'. */
-  stored?: Format;
 }
 
 /** A random tensor that is resampled at every step. See random-input.ts. */

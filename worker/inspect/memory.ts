@@ -1,4 +1,4 @@
-import { layoutFor, nodeBytes, outputBytes, parameterCount, peakBytes, planTraining } from '../compile/build.ts';
+import { nodeBytes, outputBytes, parameterCount, peakBytes, planTraining } from '../compile/build.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { queueSize } from '../data/queue.ts';
 import type { Engine } from '../engine/engine.ts';
@@ -39,9 +39,8 @@ export async function predictMemory(
     request,
     engine === undefined ? outputBytes : (of) => nodeBytes(engine, of),
     engine === undefined ? isOnGpu : engine.allReduce !== undefined,
-    engine && layoutFor(engine),
   );
-  const { graph, plan, layout, optimizerCosts } = planned;
+  const { graph, plan, optimizerCosts } = planned;
   await check(planned);
   const moreBytes = peakBytes(planned) - plan.peak.bytes;
   const { allocatedBytes, plannedBytes } = plannedReuse(graph, plan.steady.events);
@@ -57,7 +56,7 @@ export async function predictMemory(
     readAheadBytes: readAheadBytes(planned),
     allocatedBytes,
     reusedBytes: plannedBytes,
-    choices: layout?.reasons ?? [],
+    choices: [],
     optimizerCosts,
     stockPeakBytes: await stockPeakBytes(request),
   };

@@ -51,7 +51,7 @@ export async function predict(
   onRunning: OnRunning,
 ): Promise<DryRunReport> {
   const { spec } = job;
-  const { workspaceBytes, checksInputs } = options;
+  const { checksInputs } = options;
   const { engine, settings } = await workersEngine(spec, env);
   const { training, workers, memory, communication } = spec;
   const ranks = worldSizeOf(workers);
@@ -124,7 +124,6 @@ export async function predict(
       globalBatchSize: training.globalBatchSize,
       settings,
       engine: engine?.name,
-      workspaceBytes,
       ...memoryPrediction,
       ...(duration && { duration }),
       ...(scaling && { scaling }),

@@ -2,8 +2,6 @@ import type { PredictedWorld } from '../communication/schedule/predict-world.ts'
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
 
 export interface DryRunOptions {
-  /** Largest convolution workspace, added to the peak. */
-  workspaceBytes: number;
   /** Whether to check the first batch and the initial weights. */
   checksInputs: boolean;
   /** If set, step times are predicted too. */
@@ -26,20 +24,18 @@ export interface Prediction {
   engine: EngineName | undefined;
   parameters: number;
   layers: number;
-  /** Peak memory, excluding `workspaceBytes`. */
   peakBytes: number;
   /** The part of the peak that is always in use: weights, optimizer state, constants, and receive buffers of GPUs. */
   baseBytes: number;
   /** Description of the operation at which the peak occurs. */
   peakAt: string;
-  workspaceBytes: number;
   /** Host memory for prefetched batches. */
   readAheadBytes: number;
   /** Total size of the buffers allocated in a step. */
   allocatedBytes: number;
   /** The part of `allocatedBytes` that reuses memory freed in the same step. */
   reusedBytes: number;
-  /** Descriptions of the choices autotuned on the device. If there are any, the peak includes workspaces. */
+  /** Notes from the compiler. */
   choices: readonly string[];
   /** Descriptions of the overhead of optimizer settings. */
   optimizerCosts: readonly string[];

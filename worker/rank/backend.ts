@@ -94,11 +94,11 @@ function openNccl(
     connect: async ([rank0]) => {
       const settings = environment.nccl.length === 0 ? 'no NCCL_ variable is set' : environment.nccl.join(' ');
       log.info(`${device.device}, ${device.library}: ${settings}; NCCL_DEBUG=INFO shows which network is used`);
-      const { constants, planned } = await compute.connect(
+      const { constants } = await compute.connect(
         (rank0 as PeerInfo).uniqueId,
         config.communication.timeoutSeconds * 1000,
       );
-      return { constants, built: { ...built, ...planned } };
+      return { constants, built };
     },
     open: async (plan) => {
       opened = plan;

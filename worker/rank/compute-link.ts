@@ -1,6 +1,5 @@
 import { type MessagePort, Worker } from 'node:worker_threads';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import type { Convolutions } from '../checkpoint/convolutions.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { BuildSummary } from '../compile/summary.ts';
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
@@ -44,14 +43,8 @@ export class ComputeLink {
     process.once('exit', this.#cancel);
   }
 
-  /** @param convolutions the algorithms that the run used before a restart */
-  build(
-    config: WorkerConfig,
-    engine: EngineName,
-    settings: EngineSettings,
-    convolutions?: Convolutions,
-  ): Promise<BuildSummary> {
-    this.#post({ kind: 'build', config, engine, settings, convolutions });
+  build(config: WorkerConfig, engine: EngineName, settings: EngineSettings): Promise<BuildSummary> {
+    this.#post({ kind: 'build', config, engine, settings });
     return this.#built.promise;
   }
 

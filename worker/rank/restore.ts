@@ -1,17 +1,11 @@
 import { createHash } from 'node:crypto';
 import path from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import type { Convolutions } from '../checkpoint/convolutions.ts';
 import { digestState } from '../checkpoint/digest.ts';
 import { disk } from '../checkpoint/directory.ts';
 import type { History } from '../checkpoint/history.ts';
 import { earlierJob, missingJobMessage } from '../checkpoint/jobs.ts';
-import {
-  type CheckpointRequirements,
-  type CheckpointSearch,
-  readConvolutions,
-  readNewest,
-} from '../checkpoint/read.ts';
+import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '../checkpoint/read.ts';
 import { type RunResult, readResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { changesBetween } from '../program/source-files.ts';
@@ -67,24 +61,6 @@ export async function restore(
   // A new job resets early stopping and tracks its own best model.
   const state = isOwn ? found.state : { ...found.state, earlyStopping: undefined };
   return { state, unusable, isFromOtherJob: !isOwn, history: found.newest.history };
-}
-
-/**
- * Reads the convolution algorithms from the newest checkpoint of this job or of checkpoint.resumeFrom, on rank 0 only.
- * {@link restore} reports unreadable checkpoints later.
- */
-export async function restoreConvolutions(context: Context): Promise<Convolutions | undefined> {
-  const { rank, job, checkpoint } = context.config;
-  if (rank !== 0) return undefined;
-  const directory = checkpointDirectory(context);
-  try {
-    const own = await readConvolutions({ directory, jobUid: job.uid }, disk);
-    if (own !== undefined || checkpoint.resumeFrom === undefined) return own;
-    const earlier = await earlierJob(directory, { ...job, name: checkpoint.resumeFrom }, disk);
-    return earlier && (await readConvolutions({ directory, jobUid: earlier.uid }, disk));
-  } catch {
-    return undefined;
-  }
 }
 
 /** The result of a run that finished with these weights. It stays valid if the program is edited later. */

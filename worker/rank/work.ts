@@ -10,7 +10,7 @@ import { type Context, times } from './context.ts';
 import { FirstFailure } from './first-failure.ts';
 import { type Group, openGroup } from './group.ts';
 import { rendezvous } from './rendezvous.ts';
-import { restoreConvolutions, trainingDigest } from './restore.ts';
+import { trainingDigest } from './restore.ts';
 import type { Telemetry } from './telemetry/telemetry.ts';
 import { afterGroupFailure, mayBeSecondary, terminated, terminationOf, WorkerError } from './termination.ts';
 import { cleanUpDeletedJobs, openSaver, train } from './train.ts';
@@ -63,7 +63,7 @@ export async function work(
   open.defer(() => compute.close());
 
   try {
-    const building = compute.build(config, engine, settings, await restoreConvolutions(context));
+    const building = compute.build(config, engine, settings);
     open.defer(await telemetry.serve());
     // Runs before rendezvous, so that an unwritable volume is reported immediately instead of after hours of training.
     if (saver !== undefined) await failure.race(saver.begin(jobFileOf(config)));

@@ -130,13 +130,9 @@ export class Evaluator {
     const { engine } = request;
     const batch = data.example?.isElement === true ? {} : { samples: request.batchSize };
     const example = data.example && { ...data.example, ...batch, isElement: true };
-    const planned = await planEvaluation(
-      { ...request, batchSize: samples, example },
-      training,
-      (graph) => nodeBytes(engine, graph),
-      (node, shapes) => engine.convolutions?.algorithms(node, shapes) ?? [],
+    const planned = await planEvaluation({ ...request, batchSize: samples, example }, training.graph, (graph) =>
+      nodeBytes(engine, graph),
     );
-    engine.trim?.();
     this.#planned.set(samples, planned);
     return planned;
   }

@@ -61,7 +61,6 @@ export class Trainer {
     const shard = { rank, worldSize, batchSize, seed, startStep: state.step, startSample: state.samples ?? 0, steps };
     this.#batches = training.data.training(feedSpecs(graph), shard);
     this.#lossScales = training.counts && new LossScales(training.counts, request, this, () => this.#load());
-    engine.trim?.();
     engine.resetPeak();
   }
 
@@ -114,8 +113,7 @@ export class Trainer {
     // Checked after the copy: an all-reduce that fails during it leaves invalid weights.
     this.context.reducer.check();
     this.weights.check(this.#completedSteps - 1);
-    const convolutions = this.#request.training.layout?.convolutions;
-    return convolutions === undefined ? state : { ...state, convolutions };
+    return state;
   }
 
   /** Takes the final snapshot and frees device memory. */

@@ -36,7 +36,7 @@ function withAsyncErrors(engine: Engine): Engine {
 }
 
 describe('Weights', () => {
-  it('use the storage layout on the engine and the logical layout in a saved state', async () => {
+  it('upload, update and save a variable with its optimizer slots', async () => {
     const engine = await openEngine('wasm');
     const shape = [1, 2, 1, 3]; // height, width, in, out
     const variable: Variable = { index: 0, name: 'w', value: 0, shape, layer: 1, kind: 'trained', localGradient: 1 };
@@ -48,11 +48,11 @@ describe('Weights', () => {
       ],
     };
     const settings = { kind: 'momentum', learningRate: 1, momentum: 1 } as const;
-    const weights = new Weights(engine, [{ ...variable, stored: 'OHWI' }], settings, 1, state, 1);
+    const weights = new Weights(engine, [variable], settings, 1, state, 1);
     assert.deepEqual(weights.save(0), state);
-    assert.deepEqual(weights.handleOf(0).shape, [3, 1, 2, 1]);
-    assert.deepEqual([...engine.read(weights.handleOf(0))], [1, 4, 2, 5, 3, 6]);
-    weights.update(0, Float32Array.of(0.1, 0.4, 0.2, 0.5, 0.3, 0.6), 0);
+    assert.deepEqual(weights.handleOf(0).shape, shape);
+    assert.deepEqual([...engine.read(weights.handleOf(0))], [1, 2, 3, 4, 5, 6]);
+    weights.update(0, Float32Array.of(0.1, 0.2, 0.3, 0.4, 0.5, 0.6), 0);
     const [values, momentum] = weights.save(1).tensors.map(({ data }) => [...data].map((x) => Number(x.toFixed(3))));
     assert.deepEqual(momentum, [10.1, 20.2, 30.3, 40.4, 50.5, 60.6]);
     assert.deepEqual(values, [-9.1, -18.2, -27.3, -36.4, -45.5, -54.6]);

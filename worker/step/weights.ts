@@ -3,7 +3,6 @@ import { tensorNames } from '../compile/initial-state.ts';
 import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
 import { mayDecay, type OptimizerOps, optimizerOps } from '../compile/optimizer/optimizer-steps.ts';
 import type { Engine } from '../engine/engine.ts';
-import { fromStored, storedShape, toStored } from '../engine/formats.ts';
 import { elementsOf, type Handle, type HostData } from '../engine/tensor.ts';
 import type { OptimizerStep, ReducedGradient } from '../engine/updates.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
@@ -13,10 +12,7 @@ import type { Pass } from '../memory/event.ts';
 import { Ledger } from '../memory/ledger.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 
-/**
- * Variables and optimizer slots on an engine. They and their gradients use each variable's `stored` format, while a
- * saved state uses the TensorFlow.js layout.
- */
+/** Variables and optimizer slots on an engine. */
 export class Weights {
   readonly #engine: Engine;
   readonly #variables: readonly Variable[];
@@ -54,19 +50,17 @@ export class Weights {
     this.#start = state.step;
     this.#decays = variables.map(({ name }) => mayDecay(settings, name));
     this.#handles = variables.map((variable) => {
-      const { shape, stored = 'plain', kind } = variable;
-      const upload = (data: Float32Array) => engine.upload(data, storedShape(shape, stored), 'float32');
+      const { shape, kind } = variable;
+      const upload = (data: Float32Array) => engine.upload(data, shape, 'float32');
       if (kind === 'accumulated') return [upload(new Float32Array(elementsOf(shape)))];
-      return tensorNames(variable, settings).map((name) =>
-        upload(toStored((given.get(name) as StateTensor).data, shape, stored)),
-      );
+      return tensorNames(variable, settings).map((name) => upload((given.get(name) as StateTensor).data));
     });
   }
 
   /** The data of a constant. Frozen weights are taken from the state. */
-  constantData({ data, weight, stored = 'plain' }: Constant): HostData {
+  constantData({ data, weight }: Constant): HostData {
     const frozen = weight === undefined ? undefined : this.#frozen.get(weight);
-    return frozen === undefined ? data : toStored(frozen.data, frozen.shape, stored);
+    return frozen?.data ?? data;
   }
 
   handleOf(variable: number): Handle {
@@ -141,9 +135,9 @@ export class Weights {
   save(step: number): TrainingState {
     const tensors = this.#variables.flatMap((variable) =>
       tensorNames(variable, this.#settings).map((name, slot): StateTensor => {
-        const { shape, stored = 'plain' } = variable;
+        const { shape } = variable;
         const data = this.#engine.read(this.#handles[variable.index]?.[slot] as Handle) as Float32Array;
-        return { name, shape, data: fromStored(data, shape, stored) };
+        return { name, shape, data };
       }),
     );
     return { step, tensors };

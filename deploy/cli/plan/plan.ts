@@ -19,7 +19,6 @@ export async function plan(
   const stepSeconds = stepMs === undefined ? undefined : stepMs / 1000;
   for (const job of command.jobs) {
     const options = {
-      workspaceBytes: command.workspaceMib * 2 ** 20,
       checksInputs: false,
       scaling: worldSizes && { worldSizes, bitsPerSecond, latencySeconds, stepSeconds },
     };

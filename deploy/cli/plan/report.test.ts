@@ -17,7 +17,6 @@ const onCpu: Prediction = {
   peakBytes: 100 * mib,
   baseBytes: 10 * mib,
   peakAt: 'Conv2D → [64, 8] (layer 1, forward)',
-  workspaceBytes: 0,
   readAheadBytes: 2 * mib,
   allocatedBytes: 160 * mib,
   reusedBytes: 80 * mib,
@@ -44,18 +43,11 @@ describe('predictionLines', () => {
     assert.match(text(onGpu), /device {4}GPU, matmul precision TF32 \(10-bit mantissa/);
   });
 
-  it('lists excluded memory: workspaces unless given, and kernel scratch if the engine is unavailable', () => {
-    assert.match(
-      text(onGpu),
-      /excludes {2}workspaces and layout of convolutions, chosen on the GPU; --workspace-mib N adds the largest/,
-    );
+  it('lists excluded memory: the CUDA context, and kernel scratch if the engine is unavailable', () => {
+    assert.match(text(onGpu), /excludes {2}GPU memory of the driver, the CUDA context/);
     assert.doesNotMatch(text(onGpu), /from shapes alone/);
-    const given = text({ ...onGpu, workspaceBytes: 256 * mib });
-    assert.match(given, /356 MiB predicted peak per worker, 256 MiB of it for the largest workspace/);
-    assert.doesNotMatch(given, /layout of convolutions/);
-    const chosen = text({ ...onGpu, choices: ['layout NHWC'] });
-    assert.match(chosen, /device.*\n +· layout NHWC\n/);
-    assert.doesNotMatch(chosen, /layout of convolutions/);
+    const chosen = text({ ...onGpu, choices: ['25 segments'] });
+    assert.match(chosen, /device.*\n +· 25 segments\n/);
     assert.match(text({ ...onGpu, engine: undefined }), /estimated from shapes alone, without the engine/);
   });
 
@@ -81,8 +73,8 @@ describe('predictionLines', () => {
 });
 
 describe('predictionEvent', () => {
-  it('includes the workspace in the peak, and has null for an unavailable engine', () => {
-    assert.deepEqual(predictionEvent({ ...onGpu, engine: undefined, workspaceBytes: mib }), {
+  it('has null for an unavailable engine', () => {
+    assert.deepEqual(predictionEvent({ ...onGpu, engine: undefined }), {
       event: 'planned',
       job: 'vgg',
       namespace: 'default',
@@ -99,9 +91,8 @@ describe('predictionEvent', () => {
       choices: [],
       optimizerCosts: [],
       memory: {
-        predictedPeakBytes: 101 * mib,
+        predictedPeakBytes: 100 * mib,
         baseBytes: 10 * mib,
-        workspaceBytes: mib,
         allocatedBytes: 160 * mib,
         plannedReuseBytes: 80 * mib,
         readAheadBytes: 2 * mib,

@@ -6,28 +6,17 @@ import { scalingEvents, scalingLines } from './scaling-report.ts';
 /** Formats a prediction as text. */
 export function predictionLines(prediction: Prediction): string[] {
   const { name, workers, ranks, batchSize, globalBatchSize, parameters, layers, duration } = prediction;
-  const {
-    peakBytes,
-    baseBytes,
-    peakAt,
-    workspaceBytes,
-    allocatedBytes,
-    reusedBytes,
-    stockPeakBytes: stock,
-    settings,
-  } = prediction;
-  const total = peakBytes + workspaceBytes;
+  const { peakBytes, baseBytes, peakAt, allocatedBytes, reusedBytes, stockPeakBytes: stock, settings } = prediction;
   const hasReceiveBuffers = settings.device === 'gpu' && ranks > 1;
   const noun = ranks === workers ? 'worker' : 'rank';
   const withRanks = ranks === workers ? '' : ` with ${ranks} ranks`;
-  const largest = workspaceBytes === 0 ? '' : `, ${formatBytes(workspaceBytes)} of it for the largest workspace`;
   return [
     `${name}: ${count(workers, 'worker')}${withRanks}, each ${batchSize} of ${count(globalBatchSize, 'sample')} per step`,
     ...(duration ? [row('duration', `${count(duration.epochs, 'epoch')} in ${count(duration.steps, 'step')}`)] : []),
     row('model', `${count(parameters, 'parameter')} in ${count(layers, 'layer')}`),
     row('device', deviceText(prediction)),
     ...prediction.choices.map((choice) => row('', `· ${choice}`)),
-    row('memory', `${formatBytes(total)} predicted peak per ${noun}${largest}`),
+    row('memory', `${formatBytes(peakBytes)} predicted peak per ${noun}`),
     row('', `· at ${peakAt}`),
     row(
       '',
@@ -57,15 +46,12 @@ function deviceText({ settings, engine }: Prediction): string {
 const minReportedBytes = 8 << 20;
 
 /** Describes the memory that the predicted peak excludes. */
-function excludedMemory({ settings, engine, choices, workspaceBytes, readAheadBytes }: Prediction): string[] {
+function excludedMemory({ settings, engine, readAheadBytes }: Prediction): string[] {
   const unknown: string[] = [];
   if (readAheadBytes > minReportedBytes)
     unknown.push(`${formatBytes(readAheadBytes)} of host memory for prefetched batches`);
   if (engine === undefined) unknown.push('kernel scratch memory: estimated from shapes alone, without the engine');
   if (settings.device === 'gpu') {
-    if (workspaceBytes === 0 && choices.length === 0) {
-      unknown.push('workspaces and layout of convolutions, chosen on the GPU; --workspace-mib N adds the largest');
-    }
     unknown.push('GPU memory of the driver, the CUDA context and libraries');
   }
   return unknown;
@@ -77,8 +63,7 @@ function row(name: string, text: string): string {
 
 /** Formats a prediction for --json. */
 export function predictionEvent(prediction: Prediction): object {
-  const { name, settings, engine, peakBytes, baseBytes, workspaceBytes, stockPeakBytes, scaling, ...others } =
-    prediction;
+  const { name, settings, engine, peakBytes, baseBytes, stockPeakBytes, scaling, ...others } = prediction;
   const { allocatedBytes, reusedBytes, readAheadBytes, ...rest } = others;
   return {
     event: 'planned',
@@ -87,9 +72,8 @@ export function predictionEvent(prediction: Prediction): object {
     ...settings,
     engine: engine ?? null,
     memory: {
-      predictedPeakBytes: peakBytes + workspaceBytes,
+      predictedPeakBytes: peakBytes,
       baseBytes,
-      workspaceBytes,
       allocatedBytes,
       plannedReuseBytes: reusedBytes,
       readAheadBytes,

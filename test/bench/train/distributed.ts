@@ -110,10 +110,7 @@ async function build(ranks: readonly RankProcess[], options: DistributedOptions)
       ? { kind: 'calibrate' }
       : { kind: 'connect-gpus', uniqueId, timeoutMs: 1000 * timeoutSeconds };
   const connected = await Promise.all(ranks.map((rank) => rank.request(connect, 'constants')));
-  const [first, ...others] = built.map((each, rank) => connected[rank]?.planned ?? each.planned) as [
-    PlanSummary,
-    ...PlanSummary[],
-  ];
+  const [first, ...others] = built.map((each) => each.planned) as [PlanSummary, ...PlanSummary[]];
   if (others.some(({ planHash }) => planHash !== first.planHash)) {
     throw new Error('the ranks compiled different step plans');
   }

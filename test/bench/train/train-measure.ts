@@ -1,5 +1,4 @@
 import { buildTraining } from '../../../worker/compile/build.ts';
-import type { Layout } from '../../../worker/compile/choose-layout.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import { stockPeakBytes } from '../../../worker/graph/stock/stock.ts';
 import type { Reuse } from '../../../worker/memory/measured-reuse.ts';
@@ -46,8 +45,6 @@ export interface Measured {
   allocatorReservedBytes: number | null;
   /** Planned and actual buffer reuse in one step; null if unknown. */
   reuse: Reuse | null;
-  /** Absent if the engine does not select convolution layouts. */
-  layout?: Layout;
   /** Present only with `isProfiling`. */
   profile?: Profile;
 }
@@ -96,7 +93,6 @@ async function ours(options: TrainOptions, name: 'wasm' | 'native'): Promise<Mea
     allocatorPeakBytes,
     allocatorReservedBytes,
     reuse,
-    ...(training.layout && { layout: training.layout }),
     ...(profile && { profile }),
   };
 }
@@ -135,7 +131,7 @@ function checkWasmLimit(bytes: number): void {
 /** The result that a benchmark prints. */
 export function summaryOf({ seconds, exposedSeconds, ...rest }: Measured, batchSize: number) {
   const stepSeconds = median(seconds);
-  const { windowSeconds, predictedPeakBytes, measuredPeakBytes, reuse, layout, profile } = rest;
+  const { windowSeconds, predictedPeakBytes, measuredPeakBytes, reuse, profile } = rest;
   return {
     stepSeconds,
     windowSeconds,
@@ -146,10 +142,6 @@ export function summaryOf({ seconds, exposedSeconds, ...rest }: Measured, batchS
     allocatorPeakBytes: rest.allocatorPeakBytes,
     allocatorReservedBytes: rest.allocatorReservedBytes,
     reuse,
-    layout: layout?.images ?? null,
-    /** The largest workspace of a convolution. */
-    workspaceBytes: layout?.workspaceBytes ?? null,
-    choices: layout?.reasons ?? [],
     ...(profile && { profile }),
   };
 }

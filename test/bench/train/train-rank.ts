@@ -56,8 +56,8 @@ async function build({ config, engine, settings, isBatchResident }: Command<'bui
 
 async function connectGpus({ uniqueId, timeoutMs }: Command<'connect-gpus'>): Promise<FromRank> {
   if (compute === undefined) throw new Error('connect-gpus must follow build');
-  const { constants, planned } = await compute.connect(uniqueId, timeoutMs);
-  return { kind: 'constants', constants, planned };
+  const { constants } = await compute.connect(uniqueId, timeoutMs);
+  return { kind: 'constants', constants };
 }
 
 async function train({ plan }: Command<'train'>, channels: Channels): Promise<FromRank> {

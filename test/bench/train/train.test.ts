@@ -54,9 +54,6 @@ describe('bench train @e2e', () => {
         measuredPeakBytes: predicted,
         allocatorPeakBytes: null,
         allocatorReservedBytes: null,
-        layout: null,
-        workspaceBytes: null,
-        choices: [],
       });
     });
   }

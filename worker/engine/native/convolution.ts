@@ -1,6 +1,6 @@
-import { type Format, filterFormats, logicalShape } from '../formats.ts';
 import type { KernelAttrs } from '../kernel-call.ts';
 import { convWindow } from '../window.ts';
+import { type Format, filterFormats, logicalShape } from './formats.ts';
 
 /** A convolution or one of its gradients, numbered as in addon/convolution.h. */
 const passes = { forward: 0, inputGradient: 1, filterGradient: 2 } as const;

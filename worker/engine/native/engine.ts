@@ -1,8 +1,6 @@
-import type { ConvolutionChoices } from '../convolutions.ts';
 import type { DeviceAllReduce } from '../device-all-reduce.ts';
 import type { AddressRange, DeviceMemory } from '../diagnostics.ts';
 import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
-import type { ImageFormat } from '../formats.ts';
 import { ofType } from '../host-data.ts';
 import type { Addon, Context } from '../install/addon-api.ts';
 import { type KernelCall, mapInputs } from '../kernel-call.ts';
@@ -13,8 +11,8 @@ import { fillUniform, type Uniform } from '../uniform.ts';
 import type { OptimizerStep, ReducedGradient } from '../updates.ts';
 import type { CustomOp } from './custom-ops.ts';
 import { attempt } from './errors.ts';
+import type { ImageFormat } from './formats.ts';
 import { NcclAllReduce } from './gpu/all-reduce.ts';
-import { GpuConvolutions } from './gpu/convolutions.ts';
 import { GpuTransfers } from './gpu/transfers.ts';
 import type { Kernel, KernelInputs } from './kernel.ts';
 import { kernels } from './kernels/table.ts';
@@ -28,7 +26,6 @@ const average = { kind: 'average' } as const;
 export class NativeEngine implements Engine {
   readonly name = 'native';
   readonly transfers: Transfers | undefined;
-  readonly convolutions: ConvolutionChoices | undefined;
   readonly allReduce: DeviceAllReduce | undefined;
   private readonly addon: Addon;
   private readonly context: Context;
@@ -47,7 +44,7 @@ export class NativeEngine implements Engine {
     context: Context,
     forwarding: ReadonlySet<string>,
     device: EngineSettings['device'] = 'cpu',
-    imageFormats: readonly ImageFormat[] = [],
+    _imageFormats: readonly ImageFormat[] = [],
     deterministic = false,
     custom: ReadonlySet<CustomOp> = new Set(),
   ) {
@@ -58,7 +55,6 @@ export class NativeEngine implements Engine {
     this.ops = new Ops({ addon, context }, forwarding, device, deterministic, custom);
     if (device === 'cpu') return;
     this.transfers = new GpuTransfers(addon, context);
-    this.convolutions = new GpuConvolutions(addon, context, this.ops, imageFormats);
     this.allReduce = new NcclAllReduce(addon, context, this.ops);
   }
 
@@ -150,10 +146,6 @@ export class NativeEngine implements Engine {
   resetPeak(): void {
     this.ops.meter.peak = this.ops.meter.live;
     if (this.device === 'gpu') attempt('memory', () => this.addon.memory(this.context, true));
-  }
-
-  trim(): void {
-    if (this.device === 'gpu') attempt('trim', () => this.addon.trim(this.context));
   }
 
   mark(): number {

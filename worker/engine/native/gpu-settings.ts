@@ -1,6 +1,6 @@
 import { EngineError, type EngineSettings } from '../engine.ts';
-import type { ImageFormat } from '../formats.ts';
 import { gpuMemoryLimitMib } from '../install/cuda/memory-limit.ts';
+import type { ImageFormat } from './formats.ts';
 
 /** GPU settings in addition to {@link EngineSettings}. */
 export interface GpuSettings {

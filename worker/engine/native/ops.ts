@@ -1,5 +1,4 @@
 import { ByteMeter } from '../byte-meter.ts';
-import type { Algorithm } from '../convolutions.ts';
 import { EngineError, type EngineSettings } from '../engine.ts';
 import type { Addon, Context, TensorId } from '../install/addon-api.ts';
 import type { KernelAttrs } from '../kernel-call.ts';
@@ -230,16 +229,6 @@ export class Ops {
     const number = numbers && this.call('convolution', (addon, context) => addon.prepareConvolution(context, numbers));
     this.convolutions.set(attrs, { key, number });
     return number;
-  }
-
-  /** GPU only. Lists a convolution's algorithms, fastest first. */
-  algorithms(convolution: readonly number[]): Algorithm[] {
-    const number = this.call('convolution', (addon, context) => addon.prepareConvolution(context, convolution));
-    const numbers = this.call('convolution', (addon, context) => addon.convolutionCosts(context, number)) || [];
-    return Array.from({ length: numbers.length / 3 }, (_, at) => {
-      const [milliseconds, workspaceBytes, number] = numbers.slice(3 * at) as [number, number, number];
-      return { number, milliseconds, workspaceBytes };
-    });
   }
 
   /** GPU only. Runs a {@link prepared} convolution or gradient. Returns undefined if cuDNN does not support it. */

@@ -28,7 +28,6 @@ async function train(from?: TrainingState) {
     seed: 7,
     recycling: true,
     engine,
-    convolutions: from?.convolutions,
   });
   const snapshots: TrainingState[] = [];
   const { state } = await runTraining({
@@ -43,9 +42,8 @@ async function train(from?: TrainingState) {
     post: (message: FromCompute) => void (message.kind === 'snapshot' && snapshots.push(message.state)),
     stopAfter: () => undefined,
   });
-  const convolver = engine.convolutions?.convolver;
   engine.dispose();
-  return { state, snapshots, convolver };
+  return { state, snapshots };
 }
 
 /** Round-trips the state through a checkpoint. */
@@ -58,7 +56,7 @@ async function restored(state: TrainingState): Promise<TrainingState> {
 }
 
 describe(`resuming from a checkpoint on the ${testSettings.device} @native`, () => {
-  it('matches an uninterrupted run bitwise, even if autotuning would now choose differently', async function () {
+  it('matches an uninterrupted run bitwise', async function () {
     this.timeout(120_000);
     const problem = installProblem(env, testSettings.device);
     if (problem !== undefined) {
@@ -70,12 +68,5 @@ describe(`resuming from a checkpoint on the ${testSettings.device} @native`, () 
     assert.equal(checkpoint.step, steps / 2);
     const expected = await digestState(through.state);
     assert.deepEqual(await digestState((await train(checkpoint)).state), expected);
-    if (through.convolver !== 'an emulated GPU') return;
-    // Each newly opened emulated GPU reports a different fastest algorithm.
-    const { convolutions, ...unaware } = checkpoint;
-    assert.ok(convolutions !== undefined);
-    const anew = [await train(unaware), await train(unaware)];
-    const digests = await Promise.all(anew.map(({ state }) => digestState(state)));
-    assert.notEqual(digests[0]!.weights, digests[1]!.weights);
   });
 });

@@ -1,9 +1,8 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import type { Convolutions } from '../../checkpoint/convolutions.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { SharedAllReduce } from '../../communication/all-reduce.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
-import type { BuildSummary, PlanSummary } from '../../compile/summary.ts';
+import type { BuildSummary } from '../../compile/summary.ts';
 import type { AllReduceWatchdog } from '../../engine/device-all-reduce.ts';
 import type { EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
@@ -20,8 +19,6 @@ export type ToCompute =
       config: WorkerConfig;
       engine: EngineName;
       settings: EngineSettings;
-      /** The convolution algorithms used before a restart. Set on rank 0 only. */
-      convolutions?: Convolutions | undefined;
     }
   /** Connect this rank's GPU to its peers, concurrently on all ranks. The response is `connected`. */
   | { kind: 'connect'; uniqueId: Uint8Array; watch: AllReduceWatchdog }
@@ -40,8 +37,6 @@ export interface Connected {
   kind: 'connected';
   /** This rank's calibration result. */
   constants: LinkConstants;
-  /** Overrides the plan in `built`, since all ranks now use rank 0's convolution algorithms. */
-  planned: PlanSummary;
 }
 
 /** Compute thread → main thread. */

@@ -1,9 +1,8 @@
-import { isDeepStrictEqual } from 'node:util';
 import type { MessagePort } from 'node:worker_threads';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { planDeviceAllReduce } from '../../communication/device/plan.ts';
 import { openAllReduce } from '../../communication/open.ts';
-import { buildTraining, type CompiledTraining, describePlan, describeTraining } from '../../compile/build.ts';
+import { buildTraining, type CompiledTraining, describeTraining } from '../../compile/build.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
 import { totalSteps } from '../../data/epochs.ts';
@@ -24,7 +23,6 @@ import type { GradientReducer } from '../../step/gradient-reducer.ts';
 import { HostReducer } from '../../step/host-reducer.ts';
 import { runTraining } from '../../step/run.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
-import { decodeBootstrap, encodeBootstrap } from './bootstrap.ts';
 import type { FromCompute, GradientAllReduce, ToCompute } from './messages.ts';
 
 export interface ProgramAndEngine {
@@ -91,7 +89,7 @@ class Compute {
     }
   }
 
-  async #build({ config, engine: name, settings, convolutions }: Build): Promise<void> {
+  async #build({ config, engine: name, settings }: Build): Promise<void> {
     const { training, worldSize, memory, communication } = config;
     const directory = programDirectory(process.env, process.cwd());
     this.#module = moduleFile(training.program, directory);
@@ -107,7 +105,6 @@ class Compute {
       batchSize: training.globalBatchSize / worldSize,
       seed: training.seed,
       recycling: memory.recycling,
-      convolutions,
       singleRank: worldSize === 1,
       rank: config.rank,
       ranks: { worldSize, order: communication.order },
@@ -118,21 +115,17 @@ class Compute {
     this.#post({
       ...built,
       ...(config.rank === 0 && rank0Info(compiled, built)),
-      ...(allReduce !== undefined && worldSize > 1 && { device: describeDevice(compiled, allReduce, config.rank) }),
+      ...(allReduce !== undefined && worldSize > 1 && { device: describeDevice(allReduce, config.rank) }),
     });
   }
 
-  async #connect({ uniqueId, watch }: Connect): Promise<void> {
-    const { training: built, config, steps } = this.#requireBuilt();
-    const { engine } = built.request;
-    const { ncclIds: ids, convolutions } = decodeBootstrap(uniqueId);
-    const isSame = isDeepStrictEqual(convolutions, built.layout?.convolutions);
-    const training = isSame ? built : await buildTraining({ ...built.request, data: built.data, convolutions });
-    this.#built = { training, config, steps };
+  #connect({ uniqueId, watch }: Connect): void {
+    const { training, config } = this.#requireBuilt();
+    const { engine } = training.request;
     const allReduce = deviceAllReduce(engine);
-    allReduce.connect(ids, config, watch);
+    allReduce.connect(uniqueId, config, watch);
     const constants = calibrateDevices(engine, allReduce, config);
-    this.#post({ kind: 'connected', constants, planned: describePlan(training) });
+    this.#post({ kind: 'connected', constants });
   }
 
   async #start({ state, allReduce }: Start): Promise<void> {
@@ -217,10 +210,9 @@ function rank0Info(
   };
 }
 
-function describeDevice({ layout }: CompiledTraining, allReduce: DeviceAllReduce, rank: number): DeviceHandshake {
+function describeDevice(allReduce: DeviceAllReduce, rank: number): DeviceHandshake {
   const { device, library } = allReduce;
-  const invite = () => encodeBootstrap({ ncclIds: allReduce.getUniqueId(), convolutions: layout?.convolutions });
-  return { device, library, uniqueId: rank === 0 ? invite() : new Uint8Array() };
+  return { device, library, uniqueId: rank === 0 ? allReduce.getUniqueId() : new Uint8Array() };
 }
 
 function openReducer(

@@ -1,4 +1,3 @@
-import { type Format, permutation, storedShape } from '../../formats.ts';
 import type { KernelAttrs } from '../../kernel-call.ts';
 import { convWindow, type Window } from '../../window.ts';
 import { type Attributes, ints, text } from '../attributes.ts';
@@ -11,6 +10,7 @@ import {
   imageFormat,
   imageShape,
 } from '../convolution.ts';
+import { type Format, permutation, storedShape } from '../formats.ts';
 import { input, type Kernel } from '../kernel.ts';
 import type { Ops, Spec, Tensor } from '../ops.ts';
 import { finishFused } from './activation.ts';

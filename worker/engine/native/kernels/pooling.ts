@@ -1,9 +1,9 @@
-import { storedShape } from '../../formats.ts';
 import type { KernelAttrs } from '../../kernel-call.ts';
 import { elementsOf } from '../../tensor.ts';
 import { poolWindow } from '../../window.ts';
 import { type Attributes, ints } from '../attributes.ts';
 import { imageFormat, imageShape, isChannelsFirst } from '../convolution.ts';
+import { storedShape } from '../formats.ts';
 import { input, type Kernel } from '../kernel.ts';
 import type { Ops, Tensor } from '../ops.ts';
 import { windowAttributes } from './convolution.ts';

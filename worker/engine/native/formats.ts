@@ -1,5 +1,5 @@
-import type { KernelCall } from './kernel-call.ts';
-import { elementsOf } from './tensor.ts';
+import type { KernelCall } from '../kernel-call.ts';
+import { elementsOf } from '../tensor.ts';
 
 /** Memory order of an image tensor's axes. */
 export type ImageFormat = 'NHWC' | 'NCHW';
