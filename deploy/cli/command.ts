@@ -203,7 +203,7 @@ function defineCommands(program: Command) {
       'cpu takes 1 GB. gpu includes the CUDA libraries for NVIDIA GPUs and takes 8 GB. doctor reports what is ' +
         'installed and why a GPU is or is not used.',
       'Exit status: 0 if the engine is ready, 1 if something is missing, 2 for invalid arguments.',
-    ).addArgument(new Argument('<target>', 'a device, or doctor').choices(['cpu', 'gpu', 'doctor'] as const)),
+    ).addArgument(new Argument('<target>', 'an engine, or doctor').choices(['cpu', 'xla', 'gpu', 'doctor'] as const)),
   };
 }
 

@@ -34,10 +34,13 @@ export const compilerFlags: readonly string[] = [
 ];
 
 /** The cache is under XDG_CACHE_HOME, else HOME/.cache, else /var/cache. */
-export function cachePaths(env: Readonly<Record<string, string | undefined>>, release: Release): CachePaths {
+export function cacheRoot(env: Readonly<Record<string, string | undefined>>): string {
   const home = env['HOME'];
-  const caches = env['XDG_CACHE_HOME'] || (home ? path.join(home, '.cache') : '/var/cache');
-  const root = path.join(caches, 'hayate', 'native');
+  return path.join(env['XDG_CACHE_HOME'] || (home ? path.join(home, '.cache') : '/var/cache'), 'hayate', 'native');
+}
+
+export function cachePaths(env: Readonly<Record<string, string | undefined>>, release: Release): CachePaths {
+  const root = cacheRoot(env);
   const addonDirectory = path.join(root, `addon-${addonKey(release)}`);
   return {
     root,
@@ -61,11 +64,11 @@ export function addonSources(device: Release['device']): { loader: string; engin
   return { loader: path.join(sourceDirectory, loader), engine };
 }
 
-/** Paths of the addon's source files, relative to {@link sourceDirectory}. */
-export function filesOfAddon(): string[] {
-  const entries = readdirSync(sourceDirectory, { recursive: true, withFileTypes: true });
+/** Paths of an addon's source files, relative to `directory`. */
+export function filesOfAddon(directory = sourceDirectory): string[] {
+  const entries = readdirSync(directory, { recursive: true, withFileTypes: true });
   const files = entries.filter((entry) => entry.isFile());
-  return files.map((file) => path.relative(sourceDirectory, path.join(file.parentPath, file.name))).sort();
+  return files.map((file) => path.relative(directory, path.join(file.parentPath, file.name))).sort();
 }
 
 function addonKey(release: Release): string {

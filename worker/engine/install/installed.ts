@@ -1,16 +1,21 @@
 import { existsSync } from 'node:fs';
-import { EngineError, type EngineSettings } from '../engine.ts';
+import { EngineError } from '../engine.ts';
+import { loadPlugin } from '../xla/pjrt/open.ts';
 import { cachePaths } from './cache.ts';
 import { loadAddon } from './load.ts';
-import { releaseOf } from './release.ts';
+import { cpuRelease } from './release.ts';
+import { xlaPaths } from './xla/paths.ts';
 
-/** Returns the reason the native engine cannot be loaded, or undefined if it loads. */
-export function installProblem(
-  env: Readonly<Record<string, string | undefined>>,
-  device: EngineSettings['device'] = 'cpu',
-): string | undefined {
+type Environment = Readonly<Record<string, string | undefined>>;
+
+/** What `hayate native` installs: libtensorflow, XLA's CPU plugin, or XLA's CUDA plugin. */
+export type InstallTarget = 'cpu' | 'xla' | 'gpu';
+
+/** Returns the reason `target` cannot be loaded, or undefined if it loads. Does not open a device. */
+export function installProblem(env: Environment, target: InstallTarget = 'cpu'): string | undefined {
   try {
-    loadAddon(releaseOf(device), env);
+    if (target === 'cpu') loadAddon(cpuRelease, env);
+    else loadPlugin(target === 'gpu' ? 'gpu' : 'cpu', env);
     return undefined;
   } catch (error) {
     if (error instanceof EngineError) return error.message;
@@ -18,11 +23,12 @@ export function installProblem(
   }
 }
 
-/** Whether the engine's files for `device` exist. Does not load them. */
-export function isInstalled(
-  env: Readonly<Record<string, string | undefined>>,
-  device: EngineSettings['device'] = 'cpu',
-): boolean {
-  const { library, addon } = cachePaths(env, releaseOf(device));
-  return existsSync(library) && existsSync(addon);
+/** Whether the files of `target` exist. A wrong HAYATE_XLA_PLUGIN is left for the engine to report. */
+export function isInstalled(env: Environment, target: InstallTarget = 'cpu'): boolean {
+  if (target === 'cpu') {
+    const { library, addon } = cachePaths(env, cpuRelease);
+    return existsSync(library) && existsSync(addon);
+  }
+  const { plugin, addon, isExternal } = xlaPaths(env, target === 'gpu' ? 'gpu' : 'cpu');
+  return (isExternal || existsSync(plugin)) && existsSync(addon);
 }

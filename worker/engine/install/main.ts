@@ -16,6 +16,7 @@ const usage = `usage: npm run native -- cpu | gpu | doctor | link-cuda DIR...
 async function main(command: string, more: readonly string[]): Promise<number> {
   switch (command) {
     case 'cpu':
+    case 'xla':
     case 'gpu':
     case 'doctor':
       return prepareEngine(command, process.env, log, logError);

@@ -5,9 +5,10 @@ import { InstallError } from './install-error.ts';
 import { inspectMachine } from './machine.ts';
 import { probeInSubprocess } from './probe.ts';
 import { cpuRelease, gpuRelease } from './release.ts';
+import { installXla } from './xla/install.ts';
 
 /** `cpu` and `gpu` install the native engine for that device. `doctor` reports what is installed. */
-export type NativeCommand = 'cpu' | 'gpu' | 'doctor';
+export type NativeCommand = 'cpu' | 'xla' | 'gpu' | 'doctor';
 
 /** Implements `hayate native`. Returns the exit code. */
 export async function prepareEngine(
@@ -23,6 +24,11 @@ export async function prepareEngine(
   }
   if (command === 'doctor') return (await doctor(env, probeInSubprocess, log)) ? 0 : 1;
   try {
+    if (command === 'xla') {
+      const { root } = await installXla('cpu', env, log);
+      log(`the XLA engine for CPUs is ready in ${root}; set HAYATE_ENGINE=xla to use it`);
+      return 0;
+    }
     const { root } = await installEngine(command === 'cpu' ? cpuRelease : gpuRelease, env, log);
     if (command === 'cpu') {
       log(`the native engine is ready in ${root} and is now the default; set HAYATE_ENGINE=wasm to opt out`);

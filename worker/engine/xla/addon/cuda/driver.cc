@@ -1,0 +1,93 @@
+#include "cuda/driver.h"
+
+#include "dynamic_library.h"
+#include "failure.h"
+
+namespace hayate::cuda {
+namespace {
+
+Driver FindAll() {
+  const DynamicLibrary library("libcuda.so.1", "the NVIDIA driver");
+  Driver d{};
+  library.Find("cuInit", &d.init);
+  library.Find("cuDriverGetVersion", &d.version);
+  library.Find("cuDeviceGetCount", &d.device_count);
+  library.Find("cuDeviceGet", &d.device_get);
+  library.Find("cuDeviceGetName", &d.device_name);
+  library.Find("cuDeviceGetAttribute", &d.device_attribute);
+  library.Find("cuDevicePrimaryCtxRetain", &d.primary_context);
+  library.Find("cuCtxSetCurrent", &d.set_context);
+  library.Find("cuGetErrorString", &d.error_text);
+  library.Find("cuCtxGetStreamPriorityRange", &d.priority_range);
+  library.Find("cuStreamCreateWithPriority", &d.stream_create);
+  library.Find("cuStreamDestroy_v2", &d.stream_destroy);
+  library.Find("cuStreamWaitEvent", &d.stream_wait);
+  library.Find("cuStreamSynchronize", &d.stream_synchronize);
+  library.Find("cuStreamWaitValue64_v2", &d.wait_number);
+  library.Find("cuStreamWriteValue64_v2", &d.write_number);
+  library.Find("cuEventCreate", &d.event_create);
+  library.Find("cuEventDestroy_v2", &d.event_destroy);
+  library.Find("cuEventRecord", &d.event_record);
+  library.Find("cuEventQuery", &d.event_query);
+  library.Find("cuEventSynchronize", &d.event_synchronize);
+  library.Find("cuEventElapsedTime", &d.event_elapsed);
+  library.Find("cuMemcpyHtoDAsync_v2", &d.to_device);
+  library.Find("cuMemcpyDtoHAsync_v2", &d.to_host);
+  library.Find("cuMemcpyDtoDAsync_v2", &d.on_device);
+  library.Find("cuMemsetD32Async", &d.fill);
+  library.Find("cuMemAlloc_v2", &d.memory_allocate);
+  library.Find("cuMemFree_v2", &d.memory_free);
+  library.Find("cuDeviceTotalMem_v2", &d.device_memory);
+  library.Find("cuMemHostAlloc", &d.host_allocate);
+  library.Find("cuMemFreeHost", &d.host_free);
+  library.Find("cuMemHostRegister_v2", &d.host_register);
+  library.Find("cuMemHostUnregister", &d.host_unregister);
+  library.Find("cuMemHostGetDevicePointer_v2", &d.host_address);
+  library.Find("cuModuleLoadData", &d.module_load);
+  library.Find("cuModuleUnload", &d.module_unload);
+  library.Find("cuModuleGetFunction", &d.module_function);
+  library.Find("cuLaunchKernel", &d.launch);
+  return d;
+}
+
+}  // namespace
+
+const Driver& Load() {
+  static const Driver driver = FindAll();
+  return driver;
+}
+
+void Check(Result result, const char* what) {
+  if (result == kSuccess) return;
+  const char* text = nullptr;
+  Load().error_text(result, &text);
+  const Code code = result == 2 ? Code::kResourceExhausted : Code::kInternal;  // CUDA_ERROR_OUT_OF_MEMORY
+  throw Failure(code, std::string(what) + ": " + (text == nullptr ? "CUDA error " + std::to_string(result) : text));
+}
+
+GpuProperties Properties() {
+  const char* const what = "querying the GPU";
+  Device gpu = 0;
+  char name[256] = "";
+  Check(Load().device_get(&gpu, 0), what);
+  Check(Load().device_name(name, sizeof(name), gpu), what);
+  GpuProperties properties{name};
+  Check(Load().device_attribute(&properties.major, kMajor, gpu), what);
+  Check(Load().device_attribute(&properties.minor, kMinor, gpu), what);
+  Check(Load().device_attribute(&properties.processors, kProcessors, gpu), what);
+  Check(Load().device_memory(&properties.memory_bytes, gpu), what);
+  return properties;
+}
+
+void UsePrimaryContext() {
+  static const Context context = [] {
+    Device gpu = 0;
+    Context retained = nullptr;
+    Check(Load().device_get(&gpu, 0), "opening the GPU");
+    Check(Load().primary_context(&retained, gpu), "opening the GPU");
+    return retained;
+  }();
+  Check(Load().set_context(context), "opening the GPU");
+}
+
+}  // namespace hayate::cuda

@@ -1,0 +1,89 @@
+// The subset of the CUDA driver API that the engine uses. Loading it lazily lets the addon build without
+// the CUDA toolkit and load without a driver.
+#pragma once
+
+#include <cstddef>
+#include <string>
+
+namespace hayate::cuda {
+
+using Result = int;
+using Device = int;
+using Context = void*;
+using Stream = void*;
+using Event = void*;
+using Module = void*;
+using Function = void*;
+using Pointer = unsigned long long;
+
+inline constexpr int kSuccess = 0;
+inline constexpr int kNotReady = 600;
+inline constexpr unsigned kStreamNonBlocking = 1;
+inline constexpr unsigned kEventBlockingSync = 1;
+inline constexpr unsigned kEventDisableTiming = 2;
+inline constexpr unsigned kHostPortable = 1;
+inline constexpr unsigned kHostMapped = 2;
+inline constexpr int kMajor = 75, kMinor = 76, kProcessors = 16;
+
+struct Driver {
+  Result (*init)(unsigned);
+  Result (*version)(int*);
+  Result (*device_count)(int*);
+  Result (*device_get)(Device*, int);
+  Result (*device_name)(char*, int, Device);
+  Result (*device_attribute)(int*, int, Device);
+  Result (*primary_context)(Context*, Device);
+  Result (*set_context)(Context);
+  Result (*error_text)(Result, const char**);
+  Result (*priority_range)(int*, int*);
+  Result (*stream_create)(Stream*, unsigned, int);
+  Result (*stream_destroy)(Stream);
+  Result (*stream_wait)(Stream, Event, unsigned);
+  Result (*stream_synchronize)(Stream);
+  // cuStreamWaitValue64: waits until the value at an address is at least `least`, compared cyclically.
+  Result (*wait_number)(Stream, Pointer, unsigned long long least, unsigned);
+  Result (*write_number)(Stream, Pointer, unsigned long long, unsigned);
+  Result (*event_create)(Event*, unsigned);
+  Result (*event_destroy)(Event);
+  Result (*event_record)(Event, Stream);
+  Result (*event_query)(Event);
+  Result (*event_synchronize)(Event);
+  Result (*event_elapsed)(float*, Event, Event);
+  Result (*to_device)(Pointer, const void*, size_t, Stream);
+  Result (*to_host)(void*, Pointer, size_t, Stream);
+  Result (*on_device)(Pointer, Pointer, size_t, Stream);
+  Result (*fill)(Pointer, unsigned, size_t, Stream);  // the size counts 32-bit words
+  Result (*memory_allocate)(Pointer*, size_t);
+  Result (*memory_free)(Pointer);
+  Result (*device_memory)(size_t*, Device);
+  Result (*host_allocate)(void**, size_t, unsigned);
+  Result (*host_free)(void*);
+  Result (*host_register)(void*, size_t, unsigned);
+  Result (*host_unregister)(void*);
+  Result (*host_address)(Pointer*, void*, unsigned);  // cuMemHostGetDevicePointer
+  Result (*module_load)(Module*, const void*);
+  Result (*module_unload)(Module);
+  Result (*module_function)(Function*, Module, const char*);
+  Result (*launch)(Function, unsigned, unsigned, unsigned, unsigned, unsigned, unsigned, unsigned, Stream, void**,
+                   void**);
+};
+
+// Throws Failure FAILED_PRECONDITION if there is no driver.
+const Driver& Load();
+
+// Throws Failure if `result` is an error. `what` describes the operation.
+void Check(Result result, const char* what);
+
+struct GpuProperties {
+  std::string name;
+  int major, minor, processors;
+  size_t memory_bytes;
+};
+
+// Describes the first visible GPU.
+GpuProperties Properties();
+
+// Makes the first visible GPU's primary context, which XLA also uses, current on this thread.
+void UsePrimaryContext();
+
+}  // namespace hayate::cuda

@@ -1,0 +1,97 @@
+// Converts arguments, results and exceptions between JavaScript and C++.
+#pragma once
+
+#include <napi.h>
+
+#include <optional>
+#include <span>
+#include <string>
+#include <type_traits>
+#include <vector>
+
+#include "cuda/clock.h"
+#include "failure.h"
+#include "pjrt/client.h"
+
+namespace hayate {
+
+// The native state behind a JavaScript client object.
+struct ClientState {
+  explicit ClientState(Plugin& plugin) : client(plugin) {}
+
+  Client client;
+  // GPU only.
+  std::optional<GpuClock> clock;
+};
+
+// Empty after dispose().
+using ClientSlot = std::optional<ClientState>;
+
+inline int64_t Integer(Napi::Value value) { return value.As<Napi::Number>().Int64Value(); }
+
+inline std::vector<int64_t> Integers(Napi::Value value) {
+  const auto array = value.As<Napi::Array>();
+  std::vector<int64_t> integers(array.Length());
+  for (uint32_t i = 0; i < integers.size(); i++) integers[i] = Integer(array[i]);
+  return integers;
+}
+
+struct Call {
+  const Napi::CallbackInfo& info;
+
+  int64_t integer(size_t at) const { return Integer(info[at]); }
+  double number(size_t at) const { return info[at].As<Napi::Number>().DoubleValue(); }
+  bool flag(size_t at) const { return info[at].As<Napi::Boolean>().Value(); }
+  std::string text(size_t at) const { return info[at].As<Napi::String>().Utf8Value(); }
+  // The memory of any typed array, which may be backed by a SharedArrayBuffer.
+  template <typename T = char>
+  std::span<T> span(size_t at) const {
+    auto array = info[at].As<Napi::Uint8Array>();
+    return {reinterpret_cast<T*>(array.Data()), array.ByteLength() / sizeof(T)};
+  }
+  std::string_view bytes(size_t at) const { return {span(at).data(), span(at).size()}; }
+  Napi::Value Copy(std::string_view bytes) const {
+    return Napi::Buffer<char>::Copy(info.Env(), bytes.data(), bytes.size());
+  }
+
+  ClientSlot& slot() const { return *static_cast<ClientSlot*>(info.Data()); }
+  ClientState& state() const {
+    if (!slot()) throw Failure(Code::kFailedPrecondition, "the client was disposed");
+    return *slot();
+  }
+  Client& client() const { return state().client; }
+  GpuClock& clock() const { return state().clock.value(); }
+};
+
+// Rethrows the current exception as a JavaScript error whose `code` is the name of a status code.
+[[noreturn]] void RethrowToJavaScript(Napi::Env env);
+
+// Adds functions to a JavaScript object.
+struct Exports {
+  Napi::Object object;
+  ClientSlot* slot = nullptr;
+
+  // `Body` is a lambda without captures that takes a Call.
+  template <typename Body>
+  void Add(const char* name, Body) const {
+    object.Set(name, Napi::Function::New<Invoke<Body>>(object.Env(), name, slot));
+  }
+
+  template <typename Body>
+  static Napi::Value Invoke(const Napi::CallbackInfo& info) {
+    try {
+      if constexpr (std::is_void_v<std::invoke_result_t<Body, Call>>) {
+        Body()(Call{info});
+        return info.Env().Undefined();
+      } else {
+        return Napi::Value::From(info.Env(), Body()(Call{info}));
+      }
+    } catch (...) {
+      RethrowToJavaScript(info.Env());
+    }
+  }
+};
+
+void AddClientCalls(const Exports& exports);
+
+}  // namespace hayate

@@ -1,0 +1,61 @@
+// Implements XlaAddon of pjrt/addon.ts.
+#include "dynamic_library.h"
+#include "exit_guard.h"
+#include "node/call.h"
+
+namespace hayate {
+namespace {
+
+Napi::Object OpenClient(Call call) {
+  Napi::Env env = call.info.Env();
+  Plugin& plugin = Plugin::Open(call.text(0), static_cast<float>(call.number(1)));
+  if (plugin.is_gpu) cuda::UsePrimaryContext();
+  auto* const slot = new ClientSlot(std::in_place, plugin);
+  if (plugin.compute_stream != nullptr) (*slot)->clock.emplace(plugin.compute_stream);
+  // Cleanup hooks run before a thread's heap is freed, so downloads in flight still have their targets.
+  env.AddCleanupHook([slot] { delete slot; });
+  const Exports exports{Napi::Object::New(env), slot};
+  AddClientCalls(exports);
+  return exports.object;
+}
+
+void AddDriverCalls(const Exports& exports) {
+  exports.Add("driverVersion", [](Call) {
+    int version = 0;
+    cuda::Check(cuda::Load().version(&version), "querying the NVIDIA driver");
+    return version;
+  });
+  exports.Add("gpuCount", [](Call) {
+    int count = 0;
+    cuda::Check(cuda::Load().init(0), "initializing CUDA");
+    cuda::Check(cuda::Load().device_count(&count), "initializing CUDA");
+    return count;
+  });
+  exports.Add("gpuProperties", [](Call call) {
+    const cuda::GpuProperties gpu = cuda::Properties();
+    const auto properties = Napi::Object::New(call.info.Env());
+    properties.Set("name", gpu.name);
+    properties.Set("computeCapability", (10 * gpu.major + gpu.minor) / 10.0);
+    properties.Set("memoryMiB", gpu.memory_bytes >> 20);
+    return properties;
+  });
+}
+
+Napi::Object InitModule(Napi::Env env, Napi::Object object) {
+  env.AddCleanupHook([] { ExitGuard::InstallHandler(); });
+  const Exports exports{object};
+  exports.Add("prepareExit", [](Call) { ExitGuard::InstallHandler(); });
+  exports.Add("setEnvironment", [](Call call) { setenv(call.text(0).c_str(), call.text(1).c_str(), 1); });
+  exports.Add("loadLibrary", [](Call call) { const DynamicLibrary library(call.text(0), "a CUDA library"); });
+  exports.Add("loadPlugin",
+              [](Call call) { return LoadPjrtApi(call.text(0), call.flag(1))->pjrt_api_version.minor_version; });
+  exports.Add("open", [](Call call) { return OpenClient(call); });
+  AddDriverCalls(exports);
+  return object;
+}
+
+}  // namespace
+}  // namespace hayate
+
+using hayate::InitModule;
+NODE_API_MODULE(hayate_xla, InitModule)

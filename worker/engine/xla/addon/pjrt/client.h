@@ -1,0 +1,74 @@
+// The buffers, executables and transfers of one engine. JavaScript refers to them by ids that are never reused, so a
+// use after free is an error rather than a crash.
+#pragma once
+
+#include <deque>
+#include <span>
+#include <unordered_map>
+#include <vector>
+
+#include "exit_guard.h"
+#include "pjrt/event.h"
+#include "pjrt/executable.h"
+#include "pjrt/plugin.h"
+
+namespace hayate {
+
+using Id = int64_t;
+
+struct BufferType {
+  PJRT_Buffer_Type element;
+  std::vector<int64_t> shape;
+};
+
+// Belongs to one thread.
+class Client {
+ public:
+  explicit Client(Plugin& plugin) : plugin(plugin) {}
+  // Waits for executions and transfers, but not for compilations.
+  ~Client();
+
+  Id StartCompile(std::string text, std::string options);
+  bool IsCompiled(Id compilation);
+  // Blocks. The executable takes over the id.
+  void FinishCompile(Id compilation);
+  Id Deserialize(std::string_view bytes);
+  const Executable& executable(Id id);
+  void Unload(Id executable);
+  // The outputs have consecutive ids. Returns the first.
+  Id Execute(Id executable, std::span<const double> parameters);
+  // Waits for all executions. Their errors surface in downloads.
+  void Synchronize();
+
+  Id Upload(const void* data, const BufferType& type);
+  // Wraps device memory that the caller owns.
+  Id View(void* address, const BufferType& type);
+  // `target` must stay valid until Wait has returned or the client is destroyed.
+  Id Download(Id buffer, std::span<char> target);
+  bool Arrived(Id transfer);
+  void Wait(Id transfer);
+  // Throws the error of the execution that produces the buffer.
+  void AwaitReady(Id buffer);
+  void Destroy(Id buffer);
+  void* Address(Id buffer);
+
+  PJRT_Device_MemoryStats_Args MemoryStats() const;
+  // Allocates and frees one buffer, whose memory stays in the allocator's pool.
+  void Reserve(int64_t bytes);
+
+  Plugin& plugin;
+
+ private:
+  Id Adopt(PJRT_Buffer* buffer);
+
+  const ExitGuard exit_guard_;
+  Id next_id_ = 1;
+  std::unordered_map<Id, Executable::Future> compilations_;
+  std::unordered_map<Id, std::unique_ptr<Executable>> executables_;
+  std::unordered_map<Id, PJRT_Buffer*> buffers_;
+  std::unordered_map<Id, Event> transfers_;
+  // CPU only, since there is no stream to synchronize with.
+  std::deque<Event> executions_;
+};
+
+}  // namespace hayate

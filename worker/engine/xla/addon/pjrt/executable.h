@@ -1,0 +1,37 @@
+#pragma once
+
+#include <future>
+#include <memory>
+#include <string>
+#include <string_view>
+
+#include "pjrt/plugin.h"
+
+namespace hayate {
+
+class Executable {
+ public:
+  using Future = std::future<std::unique_ptr<Executable>>;
+
+  // Compiles StableHLO on a new thread. `options` is a serialized CompileOptionsProto. The future may be abandoned.
+  static Future Compile(const Plugin& plugin, std::string text, std::string options);
+  static std::unique_ptr<Executable> Deserialize(const Plugin& plugin, std::string_view bytes);
+
+  Executable(const Plugin& plugin, PJRT_LoadedExecutable* loaded);
+  ~Executable();
+  Executable(const Executable&) = delete;
+  Executable& operator=(const Executable&) = delete;
+
+  PJRT_LoadedExecutable* loaded() const { return loaded_; }
+  size_t outputs() const { return outputs_; }
+  int64_t TempBytes() const;
+  std::string Serialize() const;
+
+ private:
+  const Plugin& plugin_;
+  PJRT_LoadedExecutable* const loaded_;
+  PJRT_Executable* const executable_;
+  const size_t outputs_;
+};
+
+}  // namespace hayate

@@ -1,0 +1,61 @@
+// Loads a PJRT plugin and calls its C API: https://openxla.org/xla/pjrt
+#pragma once
+
+#include <atomic>
+#include <string>
+
+#include "cuda/driver.h"
+#include "pjrt_c_api.h"
+
+namespace hayate {
+
+// A newer plugin may access fields that were appended to a struct after this header's version.
+template <typename T>
+struct Padded {
+  T value;
+  char appended[256] = {};
+};
+
+// A plugin with a client for its first device. Creating one takes seconds on a GPU, so all threads share it, and it
+// lives until the process exits.
+class Plugin {
+ public:
+  // `memory_fraction` is the share of the GPU's memory that the allocator may use, or 0 to open the CPU.
+  static Plugin& Open(const std::string& file, float memory_fraction);
+
+  // Throws `error`, if any, as a Failure.
+  void Check(PJRT_Error* error) const;
+
+  template <typename Args>
+  Args Invoke(PJRT_Error* (*function)(Args*), const Args& args) const {
+    Padded<Args> padded{args};
+    Check(function(&padded.value));
+    return padded.value;
+  }
+
+  // Does nothing if the plugin does not support it.
+  void ClearMemoryStats() const;
+
+  const bool is_gpu;
+  const PJRT_Api* const api;
+  PJRT_Client* client = nullptr;
+  PJRT_Device* device = nullptr;
+  // Null until the stream probe has run.
+  std::atomic<cuda::Stream> compute_stream{nullptr};
+
+ private:
+  Plugin(const std::string& file, float memory_fraction);
+};
+
+// Loads a plugin without opening a device. Throws Failure FAILED_PRECONDITION if it is incompatible.
+const PJRT_Api* LoadPjrtApi(const std::string& file, bool is_gpu);
+
+// Null if the plugin lacks the extension.
+const PJRT_Extension_Base* FindExtension(const PJRT_Api* api, PJRT_Extension_Type type);
+
+// Calls PJRT_<name> with the given designated initializers, and returns the argument struct with its outputs.
+#define PJRT_CALL(plugin, name, ...)         \
+  (plugin).Invoke((plugin).api->PJRT_##name, \
+                  PJRT_##name##_Args{.struct_size = PJRT_##name##_Args_STRUCT_SIZE, __VA_ARGS__})
+
+}  // namespace hayate

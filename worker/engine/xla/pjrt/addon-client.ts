@@ -1,0 +1,167 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { elementBytes, type TensorType } from '../../computation.ts';
+import type { DeviceMemory } from '../../diagnostics.ts';
+import { EngineError } from '../../engine.ts';
+import type { Transfer } from '../../transfers.ts';
+import type { NativeClient } from './addon.ts';
+import type { BufferId, Executable, PjrtClient, XlaOptions } from './client.ts';
+import { encodeCompileOptions } from './compile-options.ts';
+import { attempt } from './errors.ts';
+
+type Description = Pick<PjrtClient, 'platform' | 'deviceName' | 'computeCapability' | 'fingerprint'>;
+
+/** Compilations are polled, so that a worker thread can terminate without waiting for them. */
+const compilePollMs = 4;
+
+/** Keeps the targets of downloads in flight from being garbage collected with their client. */
+const openClients = new Set<AddonClient>();
+
+export class AddonClient implements PjrtClient {
+  readonly platform: PjrtClient['platform'];
+  readonly deviceName: string;
+  readonly computeCapability: number;
+  readonly fingerprint: string;
+  readonly native: NativeClient;
+  readonly #targets = new Map<Transfer, ArrayBufferView>();
+  readonly #hostMarksMs: number[] = [];
+
+  constructor(native: NativeClient, description: Description) {
+    this.native = native;
+    this.platform = description.platform;
+    this.deviceName = description.deviceName;
+    this.computeCapability = description.computeCapability;
+    this.fingerprint = description.fingerprint;
+    openClients.add(this);
+  }
+
+  async compile(text: string, options: XlaOptions): Promise<Executable> {
+    const id = this.#startCompile(text, options);
+    while (!attempt('XLA compilation', () => this.native.isCompiled(id))) await delay(compilePollMs);
+    return this.#finishCompile(id);
+  }
+
+  compileSync(text: string, options: XlaOptions): Executable {
+    return this.#finishCompile(this.#startCompile(text, options));
+  }
+
+  #startCompile(text: string, options: XlaOptions): number {
+    return attempt('XLA compilation', () => this.native.startCompile(text, encodeCompileOptions(options)));
+  }
+
+  #finishCompile(id: number): Executable {
+    return attempt('XLA compilation', () => {
+      this.native.finishCompile(id);
+      return { id, tempBytes: this.native.tempBytes(id) };
+    });
+  }
+
+  serialize({ id }: Executable): Uint8Array {
+    return attempt('serializing an executable', () => this.native.serialize(id));
+  }
+
+  deserialize(bytes: Uint8Array): Executable {
+    return attempt('loading an executable', () => {
+      const id = this.native.deserialize(bytes);
+      return { id, tempBytes: this.native.tempBytes(id) };
+    });
+  }
+
+  unload({ id }: Executable): void {
+    attempt('unloading an executable', () => this.native.unload(id));
+  }
+
+  execute({ id }: Executable, parameters: readonly BufferId[]): BufferId[] {
+    return attempt('XLA execution', () => {
+      const first = this.native.execute(id, new Float64Array(parameters));
+      const end = first + this.native.outputCount(id);
+      const outputs: BufferId[] = [];
+      for (let output = first; output < end; output++) outputs.push(output);
+      return outputs;
+    });
+  }
+
+  upload(data: ArrayBufferView, { type, shape }: TensorType): BufferId {
+    const bytes = shape.reduce((product, size) => product * size, elementBytes[type]);
+    if (data.byteLength !== bytes) {
+      throw new EngineError(
+        'kernelFailed',
+        `upload failed: ${type}[${shape.join(',')}] has ${bytes} bytes, but got ${data.byteLength}`,
+      );
+    }
+    return attempt('upload', () => this.native.upload(bytesOf(data), type, shape));
+  }
+
+  download(buffer: BufferId, target: ArrayBufferView): Transfer {
+    const transfer = attempt('download', () => this.native.download(buffer, bytesOf(target)));
+    this.#targets.set(transfer, target);
+    return transfer;
+  }
+
+  arrived(transfer: Transfer): boolean {
+    if (this.#targets.has(transfer) && !attempt('download', () => this.native.arrived(transfer))) return false;
+    this.wait(transfer);
+    return true;
+  }
+
+  wait(transfer: Transfer): void {
+    if (!this.#targets.has(transfer)) return;
+    attempt('XLA execution', () => this.native.wait(transfer));
+    this.#targets.delete(transfer);
+  }
+
+  destroy(buffer: BufferId): void {
+    attempt('freeing a buffer', () => this.native.destroy(buffer));
+  }
+
+  addressOf(buffer: BufferId): number {
+    return attempt('XLA execution', () => this.native.address(buffer));
+  }
+
+  /** On the CPU this waits for all executions. */
+  mark(): number {
+    return attempt('timing', () => {
+      if (this.platform === 'cuda') return this.native.mark();
+      this.native.synchronize();
+      return this.#hostMarksMs.push(performance.now()) - 1;
+    });
+  }
+
+  between(from: number, to: number): number {
+    if (this.platform === 'cuda') return attempt('timing', () => this.native.between(from, to));
+    const [startMs, endMs] = [this.#hostMarksMs[from], this.#hostMarksMs[to]];
+    if (startMs === undefined || endMs === undefined) throw new EngineError('kernelFailed', 'unknown timing mark');
+    return endMs - startMs;
+  }
+
+  clearMarks(): void {
+    if (this.platform === 'cuda') attempt('timing', () => this.native.clearMarks());
+    this.#hostMarksMs.length = 0;
+  }
+
+  memory(): DeviceMemory | undefined {
+    return this.platform === 'cuda' ? attempt('reading memory statistics', () => this.native.memory()) : undefined;
+  }
+
+  resetPeak(): void {
+    attempt('resetting memory statistics', () => this.native.resetPeak());
+  }
+
+  /** Also resets the peak, which would otherwise include the reservation. */
+  reserve(bytes: number): void {
+    try {
+      if (this.platform === 'cuda') this.native.reserve(bytes);
+    } catch {
+      // The step may still fit in smaller regions.
+    }
+  }
+
+  dispose(): void {
+    this.native.dispose();
+    this.#targets.clear();
+    openClients.delete(this);
+  }
+}
+
+function bytesOf(view: ArrayBufferView): Uint8Array {
+  return new Uint8Array(view.buffer, view.byteOffset, view.byteLength);
+}

@@ -1,0 +1,26 @@
+import { createHash } from 'node:crypto';
+import { closeSync, existsSync, fstatSync, openSync, readFileSync, readSync } from 'node:fs';
+
+/** Covers an ELF file's headers and build ID. Hashing whole libraries would take seconds. */
+const headBytes = 65_536;
+
+/** A SHA-256 of `facts` and of the identity of those `binaries` that exist. It does not depend on their paths. */
+export function fingerprintOf(binaries: readonly string[], facts: readonly (string | number)[]): string {
+  const hash = createHash('sha256').update(JSON.stringify(facts));
+  for (const file of binaries.filter((binary) => existsSync(binary))) {
+    const descriptor = openSync(file, 'r');
+    try {
+      const head = Buffer.alloc(headBytes);
+      readSync(descriptor, head);
+      hash.update(head).update(String(fstatSync(descriptor).size));
+    } finally {
+      closeSync(descriptor);
+    }
+  }
+  return hash.digest('hex');
+}
+
+/** The CPU plugin generates code for the host's instruction set extensions. */
+export function cpuFeatures(): string {
+  return /^flags\s*:(.*)$/m.exec(readFileSync('/proc/cpuinfo', 'utf8'))?.[1] ?? '';
+}
