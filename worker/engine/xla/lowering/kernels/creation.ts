@@ -1,0 +1,75 @@
+import { elementTypes } from '../../../computation.ts';
+import { type DType, elementsOf } from '../../../tensor.ts';
+import { fillUniform } from '../../../uniform.ts';
+import { add, binary, compare, min, mul, xor } from '../stablehlo/arithmetic.ts';
+import type { Builder, Tensor } from '../stablehlo/builder.ts';
+import { range, reshape, type Shape, sliceAxis, unstack } from '../stablehlo/movement.ts';
+import { scan, sum } from '../stablehlo/reduce.ts';
+import { f32 } from '../stablehlo/types.ts';
+import type { Context, Inputs, Lowerings } from './lowering.ts';
+import { softmax } from './softmax.ts';
+
+type Typed = { shape: Shape; dtype?: DType };
+
+function sequence(builder: Builder, start: number, step: number, length: number, dtype: DType = 'float32'): Tensor {
+  const values = range(length).map((index) => start + index * step);
+  return builder.constant(values, elementTypes[dtype], [length]);
+}
+
+function arange(
+  _: unknown,
+  attrs: { start: number; stop: number; step: number; dtype?: DType },
+  { builder }: Context,
+): Tensor {
+  const { start, stop, dtype } = attrs;
+  // TensorFlow.js counts down if the step is left at its default.
+  const step = stop < start && attrs.step === 1 ? -1 : attrs.step;
+  return sequence(builder, start, step, Math.max(0, Math.ceil((stop - start) / step)), dtype);
+}
+
+const shiftRight = binary('shift_right_logical');
+
+function murmurFinalizer(word: Tensor): Tensor {
+  const fold = (x: Tensor, bits: number) => xor(x, shiftRight(x, bits));
+  return fold(mul(fold(mul(fold(word, 16), 0x85ebca6b), 13), 0xc2b2ae35), 16);
+}
+
+/** The values of {@link fillUniform} for the key in one row of `keys`, [n, 2]. */
+function randomUniform(
+  { keys }: Inputs<'keys'>,
+  attrs: { row: number; shape: Shape; min: number; width: number },
+): Tensor {
+  const { builder } = keys;
+  const key = builder.op('bitcast_convert', [sliceAxis(keys, 0, attrs.row, 1)], { shape: [1, 2], type: 'ui32' });
+  const index = reshape(builder.iota([elementsOf(attrs.shape)], 0, 'ui32'), attrs.shape);
+  const hash = unstack(reshape(key, [2]), 0).reduce((state, word) => murmurFinalizer(xor(state, word)), index);
+  return add(mul(f32(shiftRight(hash, 8)), attrs.width / 2 ** 24), attrs.min);
+}
+
+/** Inverse transform sampling. As in TensorFlow.js, the samples for a seed differ between backends. */
+function multinomial(
+  { logits }: Inputs<'logits'>,
+  attrs: { numSamples: number; seed: number; normalized?: boolean },
+): Tensor {
+  const [rows, classes] = logits.shape as [number, number];
+  const fractions = new Float32Array(rows * attrs.numSamples);
+  fillUniform({ key: [attrs.seed, (attrs.seed % 1) * 2 ** 32], min: 0, width: 1 }, fractions);
+  const draws = logits.builder.constant([...fractions], 'f32', [rows, attrs.numSamples, 1]);
+  const cumulative = scan('sum', attrs.normalized ? f32(logits) : softmax(logits), 1);
+  return min(sum(compare(reshape(cumulative, [rows, 1, classes]), '<=', draws), [2]), classes - 1);
+}
+
+/** Constants, sequences and random numbers. */
+export const creations: Lowerings = {
+  Constant: (_, { shape, dtype = 'float32', values }: Typed & { values: number[] }, { builder }) =>
+    builder.constant(values.length === 1 ? (values[0] as number) : values, elementTypes[dtype], shape),
+  Fill: (_, { shape, dtype = 'float32', value }: Typed & { value: number }, { builder }) =>
+    builder.constant(value, elementTypes[dtype], shape),
+  LinSpace: (_, { start, stop, num }: { start: number; stop: number; num: number }, { builder }) =>
+    sequence(builder, start, (stop - start) / Math.max(1, num - 1), num),
+  Multinomial: multinomial,
+  OnesLike: ({ x }: Inputs<'x'>) => x.builder.constant(1, x.type, x.shape),
+  RandomUniform: randomUniform,
+  Range: arange,
+  ZerosLike: ({ x }: Inputs<'x'>) => x.builder.constant(0, x.type, x.shape),
+};

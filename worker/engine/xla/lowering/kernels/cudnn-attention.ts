@@ -1,0 +1,106 @@
+import type { TensorType } from '../../../computation.ts';
+import { and } from '../stablehlo/arithmetic.ts';
+import type { Tensor } from '../stablehlo/builder.ts';
+import { broadcast, range, sizeOf, transpose } from '../stablehlo/movement.ts';
+import { convert, f32 } from '../stablehlo/types.ts';
+import type { Inputs, Target } from './lowering.ts';
+
+/** q is [B, T, H, D], and k and v are [B, S, Hkv, D]. `bias` is added to the scaled scores and broadcasts to [B, T, S]. */
+export type AttentionOperands = Inputs<'q' | 'k' | 'v'> & { bias: Tensor | undefined; causal: boolean; scale: number };
+
+/** y and dy are [B, T, H, D], and logSumExp is [B, H, T]. */
+export type BackwardOperands = Inputs<'y' | 'dy' | 'logSumExp'>;
+
+/** Why cuDNN cannot fuse this attention on a GPU, or undefined if it can. */
+export function cudnnProblem(
+  { q, k }: Inputs<'q' | 'k'>,
+  { precision, computeCapability }: Target,
+): string | undefined {
+  if (computeCapability < 8) return `it needs compute capability 8.0, and this GPU has ${computeCapability.toFixed(1)}`;
+  if (precision !== 'bfloat16') return 'it needs training.precision BFloat16';
+  const maxHeadSize = Math.floor(computeCapability) === 9 ? 256 : 128;
+  if (sizeOf(q, 3) % 8 !== 0 || sizeOf(q, 3) > maxHeadSize) {
+    return `the head size must be a multiple of 8 and at most ${maxHeadSize}, but is ${sizeOf(q, 3)}`;
+  }
+  return sizeOf(q, 1) === 1 || sizeOf(k, 1) === 1 ? 'it needs more than one query and key' : undefined;
+}
+
+const bf16 = (x: Tensor) => convert(x, 'bf16');
+
+/** cuDNN accepts a bias of shape [B, 1, 1, S], but computes wrong results with it. */
+function biasOperands({ q, k, bias }: AttentionOperands): Tensor[] {
+  return bias === undefined ? [] : [broadcast(bf16(bias), [sizeOf(q, 0), 1, sizeOf(q, 1), sizeOf(k, 1)], [0, 2, 3])];
+}
+
+function headsFirst(x: Tensor): TensorType {
+  return { shape: [0, 2, 1, 3].map((axis) => sizeOf(x, axis)), type: 'bf16' };
+}
+
+function dotDimensions(lhsContracting: number, rhsContracting: number, lhsHeads: number) {
+  return {
+    lhs_contracting_dimensions: [lhsContracting],
+    rhs_contracting_dimensions: [rhsContracting],
+    lhs_batch_dimensions: [0, lhsHeads],
+    rhs_batch_dimensions: [0, 2],
+  };
+}
+
+/** Returns y and logSumExp. */
+export function cudnnAttention(attention: AttentionOperands): Tensor[] {
+  const { q, k, v } = attention;
+  const operands = [...[q, k, v].map(bf16), ...biasOperands(attention)];
+  const y = headsFirst(q);
+  return customCall('Softmax', attention, operands, [y, { shape: y.shape.slice(0, 3), type: 'f32' }], {
+    bmm1_dot_dimension_numbers: dotDimensions(3, 3, 2),
+    bmm2_dot_dimension_numbers: dotDimensions(3, 1, 1),
+  });
+}
+
+/** Returns dq, dk and dv. */
+export function cudnnAttentionGrad(attention: AttentionOperands, { y, dy, logSumExp }: BackwardOperands): Tensor[] {
+  const { q, k, v } = attention;
+  const operands = [...[q, k, v].map(bf16), f32(logSumExp), bf16(dy), ...biasOperands(attention), bf16(y)];
+  return customCall('SoftmaxBackward', attention, operands, [q, k, v].map(headsFirst), {
+    bmm1_grad_gemm1_dot_dimension_numbers: dotDimensions(2, 1, 1),
+    bmm1_grad_gemm2_dot_dimension_numbers: dotDimensions(3, 1, 1),
+    bmm2_grad_gemm1_dot_dimension_numbers: dotDimensions(2, 1, 1),
+    bmm2_grad_gemm2_dot_dimension_numbers: dotDimensions(3, 3, 2),
+  });
+}
+
+/** The configuration is XLA's CudnnfMHABackendConfig, which is not a stable interface: retest it with each new plugin. */
+function customCall(
+  pass: string,
+  { q, k, bias, causal, scale }: AttentionOperands,
+  operands: readonly Tensor[],
+  outputs: readonly TensorType[],
+  dots: object,
+): Tensor[] {
+  const config = {
+    algorithm: { math_type: 'TENSOR_OP_MATH', is_cudnn_frontend: true, workspace_size: 0 },
+    fmha_scale: scale,
+    is_flash_attention: true,
+    mask_type: causal ? 'CAUSAL' : 'NO_MASK',
+    max_seg_per_batch: 1,
+    intermediate_tensor_shape: {
+      element_type: 'BF16',
+      dimensions: headsFirst(q).shape.with(3, sizeOf(k, 1)),
+      layout: { minor_to_major: [3, 2, 1, 0] },
+      is_dynamic_dimension: [false, false, false, false],
+    },
+    ...dots,
+  };
+  const workspace: TensorType = { shape: [0], type: 'ui8' };
+  const types = [...outputs, workspace];
+  const layout = (minorToMajor: number[]) => `dense<[${minorToMajor}]> : tensor<${minorToMajor.length}xindex>`;
+  const rowMajor = ({ shape }: TensorType) => layout(range(shape.length).reverse());
+  const results = q.builder.variadic('custom_call', operands, types, {
+    call_target_name: `"__cudnn$fmha${bias === undefined ? '' : 'ScaleBias'}${pass}"`,
+    api_version: '2 : i32',
+    backend_config: JSON.stringify(JSON.stringify({ cudnn_fmha_backend_config: config })),
+    operand_layouts: `[${operands.map(rowMajor)}]`,
+    // The heads-first results are stored as [B, T, H, D], so their transposes are free.
+    result_layouts: `[${types.map((type) => (type.shape.length === 4 ? layout([3, 1, 2, 0]) : rowMajor(type)))}]`,
+  });
+  return results.slice(0, -1).map((result) => (result.shape.length === 4 ? transpose(result, [0, 2, 1, 3]) : result));
+}

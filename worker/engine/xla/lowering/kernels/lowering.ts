@@ -1,0 +1,35 @@
+import type { Builder, Tensor } from '../stablehlo/builder.ts';
+import type { Precision } from '../stablehlo/dot.ts';
+
+export interface Target {
+  platform: 'cpu' | 'cuda';
+  precision: Precision;
+  /** For example 9.0. It is 0 on the CPU. */
+  computeCapability: number;
+}
+
+export interface Context extends Target {
+  builder: Builder;
+  /** Tells the user about a slow fallback. */
+  note: (message: string) => void;
+}
+
+/** A kernel's input tensors by name. */
+export type Inputs<Required extends string, Optional extends string = never> = Record<Required, Tensor> &
+  Partial<Record<Optional, Tensor>>;
+
+/** Emits the ops of one kernel. Each lowering declares the types of its own inputs and attributes. */
+export type Lowering = (inputs: never, attrs: never, context: Context) => Tensor | Tensor[];
+
+/** By kernel name. */
+export type Lowerings = Readonly<Record<string, Lowering>>;
+
+/** Resolves a negative axis, which counts from the end. */
+export function axisOf(axis: number, rank: number): number {
+  return axis < 0 ? axis + rank : axis;
+}
+
+/** TEMPORARY: selects an alternative lowering for a measurement. */
+export function trying(name: string): boolean {
+  return process.env['HAYATE_TRY']?.includes(name) === true;
+}

@@ -1,0 +1,29 @@
+import { elementsOf } from '../../../tensor.ts';
+import { broadcastShape } from '../stablehlo/arithmetic.ts';
+import type { Tensor } from '../stablehlo/builder.ts';
+import { einsum } from '../stablehlo/dot.ts';
+import { broadcast, reshape, sizeOf } from '../stablehlo/movement.ts';
+import { type EpilogueAttrs, type EpilogueInputs, epilogue } from './activation.ts';
+import type { Context, Inputs, Lowerings } from './lowering.ts';
+
+type MatMulAttrs = EpilogueAttrs & { transposeA?: boolean; transposeB?: boolean };
+
+function matMul(inputs: Inputs<'a' | 'b'> & EpilogueInputs, attrs: MatMulAttrs, { precision }: Context): Tensor {
+  const { a, b, bias, preluActivationWeights } = inputs;
+  const [left, right] = [attrs.transposeA ? 'km' : 'mk', attrs.transposeB ? 'nk' : 'kn'];
+  const batch = broadcastShape(a.shape.slice(0, -2), b.shape.slice(0, -2));
+  const shape = [...batch, sizeOf(a, attrs.transposeA ? -1 : -2), sizeOf(b, attrs.transposeB ? -2 : -1)];
+  const isMatrix = (x: Tensor) => elementsOf(x.shape.slice(0, -2)) === 1;
+  const asMatrix = (x: Tensor) => reshape(x, [elementsOf(x.shape.slice(0, -1)), sizeOf(x, -1)]);
+  const asBatch = (x: Tensor) =>
+    reshape(broadcast(x, [...batch, ...x.shape.slice(-2)]), [elementsOf(batch), ...x.shape.slice(-2)]);
+  const product =
+    isMatrix(b) && (isMatrix(a) || !attrs.transposeA)
+      ? einsum(`${left},${right}->mn`, asMatrix(a), asMatrix(b), precision)
+      : einsum(`b${left},b${right}->bmn`, asBatch(a), asBatch(b), precision);
+  // A reshape between the dot and its bias could hide the cuBLAS epilogue from XLA.
+  const isPerColumn = [bias, preluActivationWeights].every((x) => x === undefined || x.shape.length <= 1);
+  return reshape(epilogue(isPerColumn ? product : reshape(product, shape), inputs, attrs), shape);
+}
+
+export const matmuls: Lowerings = { BatchMatMul: matMul, _FusedMatMul: matMul };

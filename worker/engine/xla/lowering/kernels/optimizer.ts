@@ -1,0 +1,117 @@
+import type { OptimizerStep } from '../../../updates.ts';
+import {
+  add,
+  and,
+  clamp,
+  compare,
+  div,
+  finite,
+  max,
+  mul,
+  rsqrt,
+  select,
+  sqrt,
+  square,
+  sub,
+} from '../stablehlo/arithmetic.ts';
+import type { Tensor } from '../stablehlo/builder.ts';
+import { reshape, unstack } from '../stablehlo/movement.ts';
+import { sum } from '../stablehlo/reduce.ts';
+import { f32 } from '../stablehlo/types.ts';
+import type { Inputs, Lowerings } from './lowering.ts';
+
+type UpdateStep = Exclude<OptimizerStep, { kind: 'gradientNorm' | 'lambNorms' }>;
+type StepOf<Kind> = Extract<UpdateStep, { kind: Kind }>;
+
+interface State {
+  variable: Tensor;
+  slots: Tensor[];
+  gradient: Tensor;
+  learningRate: Tensor;
+  /** Adam's bias corrections, 1 / (1 − βᵗ). */
+  corrections: [Tensor, Tensor];
+}
+
+/** The amount to subtract from the variable, followed by the new slots. */
+type Update = [Tensor, ...Tensor[]];
+
+const squaredNormOf = (x: Tensor) => sum(square(f32(x)));
+
+function movingAverage(average: Tensor, current: Tensor, decay: number): Tensor {
+  return add(mul(average, decay), mul(current, 1 - decay));
+}
+
+function rmsprop({ slots, gradient, learningRate }: State, step: StepOf<'rmsprop'>): Update {
+  const squares = movingAverage(slots[0] as Tensor, square(gradient), step.decay);
+  const center = step.centered ? movingAverage(slots[1] as Tensor, gradient, step.decay) : undefined;
+  const variance = center === undefined ? squares : max(sub(squares, square(center)), 0);
+  const averages = center === undefined ? [squares] : [squares, center];
+  const change = mul(mul(learningRate, gradient), rsqrt(add(variance, step.epsilon)));
+  if (step.momentum === 0) return [change, ...averages];
+  const velocity = add(mul(slots.at(-1) as Tensor, step.momentum), change);
+  return [velocity, ...averages, velocity];
+}
+
+function adam({ variable, slots, gradient, learningRate, corrections }: State, step: StepOf<'adam' | 'lamb'>): Update {
+  const m = movingAverage(slots[0] as Tensor, gradient, step.beta1);
+  const v = movingAverage(slots[1] as Tensor, square(gradient), step.beta2);
+  const direction = div(mul(m, corrections[0]), add(sqrt(mul(v, corrections[1])), step.epsilon));
+  if (step.kind === 'adam') return [mul(learningRate, direction), m, v];
+  const decayed = add(direction, mul(variable, step.weightDecay ?? 0));
+  const [variableNorm, updateNorm] = [sqrt(squaredNormOf(variable)), sqrt(squaredNormOf(decayed))];
+  const hasNorms = and(compare(variableNorm, '>', 0), compare(updateNorm, '>', 0));
+  const trustRatio = select(hasNorms, div(variableNorm, updateNorm), 1);
+  return [mul(mul(learningRate, trustRatio), decayed), m, v];
+}
+
+function updateRule(state: State, step: UpdateStep): Update {
+  const { slots, gradient, learningRate } = state;
+  switch (step.kind) {
+    case 'sgd':
+      return [mul(learningRate, gradient)];
+    case 'momentum': {
+      const velocity = add(mul(slots[0] as Tensor, step.momentum), gradient);
+      return [mul(learningRate, step.nesterov ? add(gradient, mul(velocity, step.momentum)) : velocity), velocity];
+    }
+    case 'adagrad': {
+      const squares = add(slots[0] as Tensor, square(gradient));
+      return [mul(mul(learningRate, gradient), rsqrt(add(squares, step.epsilon))), squares];
+    }
+    case 'rmsprop':
+      return rmsprop(state, step);
+    case 'adam':
+    case 'lamb':
+      return adam(state, step);
+  }
+}
+
+/**
+ * The formulas of tfjs/optimizer.ts in float32. Returns the variable and its slots. `scalars` holds what changes between
+ * steps: the learning rate, the gradient scale and both bias corrections. `squaredNorm` is of the unscaled gradients.
+ * A non-finite gradient makes its element of the variable NaN, so that it can be detected without a reduction.
+ */
+function applyOptimizer(
+  inputs: Inputs<'variable' | 'gradient' | 'scalars', 'squaredNorm'> & { slots?: Tensor[] },
+  { step }: { step: UpdateStep },
+): Tensor[] {
+  const { variable, squaredNorm } = inputs;
+  const [learningRate, scale, ...corrections] = unstack(inputs.scalars, 0) as [Tensor, Tensor, Tensor, Tensor];
+  const slots = (inputs.slots ?? []).map((slot) => reshape(slot, variable.shape));
+  const unclipped = mul(reshape(inputs.gradient, variable.shape), scale);
+  let gradient = unclipped;
+  if (step.clipNorm !== undefined) {
+    const norm = mul(sqrt(squaredNorm as Tensor), scale);
+    gradient = mul(gradient, select(and(finite(norm), compare(norm, '>', step.clipNorm)), div(step.clipNorm, norm), 1));
+  }
+  if (step.clipValue !== undefined) gradient = clamp(gradient, -step.clipValue, step.clipValue);
+  if (step.l2) gradient = add(gradient, mul(variable, step.l2));
+  const [change, ...newSlots] = updateRule({ variable, slots, gradient, learningRate, corrections }, step);
+  // Added to the change, because 1 − learningRate × weightDecay loses most of its digits in float32.
+  const decay = step.kind !== 'lamb' && step.weightDecay ? mul(variable, mul(learningRate, step.weightDecay)) : 0;
+  return [select(finite(unclipped), sub(variable, add(change, decay)), NaN), ...newSlots];
+}
+
+export const optimizers: Lowerings = {
+  ApplyOptimizer: applyOptimizer,
+  SquaredNorm: ({ tensors }: { tensors: Tensor[] }) => tensors.map(squaredNormOf).reduce(add),
+};

@@ -1,0 +1,59 @@
+import { util } from '@tensorflow/tfjs-core';
+import { and, compare, or, select } from '../stablehlo/arithmetic.ts';
+import type { Tensor } from '../stablehlo/builder.ts';
+import { type Padding, pad, range, reshape, reverse } from '../stablehlo/movement.ts';
+import { mean, reduce, reduceTogether, scan, sum } from '../stablehlo/reduce.ts';
+import { widen } from '../stablehlo/types.ts';
+import { axisOf, type Inputs, type Lowering, type Lowerings } from './lowering.ts';
+
+/** Max calls its axes `reductionIndices`. */
+type ReductionAttrs = { axis?: number | number[]; reductionIndices?: number | number[]; keepDims?: boolean };
+
+function reduction(formula: (x: Tensor, axes: number[]) => Tensor): Lowering {
+  return ({ x }: Inputs<'x'>, { axis, reductionIndices, keepDims }: ReductionAttrs) => {
+    const axes = util.parseAxisParam(axis ?? reductionIndices ?? range(x.shape.length), [...x.shape]);
+    const kept = x.shape.map((size, at) => (axes.includes(at) ? 1 : size));
+    return keepDims ? reshape(formula(x, axes), kept) : formula(x, axes);
+  };
+}
+
+/** The index of the first extremum. */
+function argExtremum(relation: '<' | '>'): Lowering {
+  return reduction((x, axes) => {
+    const operands = [widen(x), x.builder.iota(x.shape, axes[0] as number)];
+    const [, index] = reduceTogether(operands, [relation === '>' ? -Infinity : Infinity, 0], axes, (a, i, b, j) => {
+      const isBetter = or(compare(b, relation, a), and(compare(b, '==', a), compare(j, '<', i)));
+      return [select(isBetter, b, a), select(isBetter, j, i)];
+    });
+    return index as Tensor;
+  });
+}
+
+function cumulative(reducer: 'sum' | 'product'): Lowering {
+  return ({ x }: Inputs<'x'>, attrs: { axis: number; exclusive?: boolean; reverse?: boolean }) => {
+    const axis = axisOf(attrs.axis, x.shape.length);
+    const oriented = (tensor: Tensor) => (attrs.reverse ? reverse(tensor, [axis]) : tensor);
+    const shift: Padding = x.shape.map((_, at) => (attrs.exclusive && at === axis ? [1, -1] : [0, 0]));
+    return oriented(pad(scan(reducer, oriented(widen(x)), axis), shift, reducer === 'sum' ? 0 : 1));
+  };
+}
+
+function topK({ x }: Inputs<'x'>, { k }: { k: number }): Tensor[] {
+  const values = { shape: x.shape.with(-1, k), type: x.type };
+  return x.builder.variadic('chlo.top_k', [x], [values, { ...values, type: 'i32' }], { k });
+}
+
+export const reductions: Lowerings = {
+  All: reduction((x, axes) => reduce('all', x, axes)),
+  Any: reduction((x, axes) => reduce('any', x, axes)),
+  ArgMax: argExtremum('>'),
+  ArgMin: argExtremum('<'),
+  Cumprod: cumulative('product'),
+  Cumsum: cumulative('sum'),
+  Max: reduction((x, axes) => reduce('max', widen(x), axes)),
+  Mean: reduction(mean),
+  Min: reduction((x, axes) => reduce('min', widen(x), axes)),
+  Prod: reduction((x, axes) => reduce('product', widen(x), axes)),
+  Sum: reduction(sum),
+  TopK: topK,
+};

@@ -1,0 +1,66 @@
+import { add, mul, sub } from '../stablehlo/arithmetic.ts';
+import type { Builder, Tensor } from '../stablehlo/builder.ts';
+import { einsum } from '../stablehlo/dot.ts';
+import { gather } from '../stablehlo/gather.ts';
+import { broadcast, range, type Shape, sizeOf, stack } from '../stablehlo/movement.ts';
+import { f32 } from '../stablehlo/types.ts';
+import { oneHotMask } from './indexing.ts';
+import type { Inputs, Lowering, Lowerings } from './lowering.ts';
+
+type Sampling = { alignCorners?: boolean; halfPixelCenters?: boolean };
+
+/** An output element is (1 − weight) × input[low] + weight × input[high]. */
+type Sample = { low: number; high: number; weight: number };
+
+type Method = 'bilinear' | 'nearest';
+
+function samplesOf(method: Method, from: number, to: number, { alignCorners, halfPixelCenters }: Sampling): Sample[] {
+  const ratio = alignCorners && to > 1 ? (from - 1) / (to - 1) : from / to;
+  const center = halfPixelCenters ? 0.5 : 0;
+  return range(to).map((at) => {
+    const exact = ratio * (at + center);
+    const nearest = alignCorners ? Math.round(exact) : Math.floor(exact);
+    const position = Math.max(0, Math.min(from - 1, method === 'nearest' ? nearest : exact - center));
+    return { low: Math.floor(position), high: Math.ceil(position), weight: position % 1 };
+  });
+}
+
+function field(builder: Builder, samples: readonly Sample[], name: keyof Sample): Tensor {
+  const values = samples.map((sample) => sample[name]);
+  return builder.constant(values, name === 'weight' ? 'f32' : 'i32', [samples.length]);
+}
+
+export function lerp(low: Tensor, high: Tensor, weight: Tensor): Tensor {
+  return add(low, mul(sub(f32(high), low), weight));
+}
+
+function resize(method: Method): Lowering {
+  return ({ images }: Inputs<'images'>, attrs: Sampling & { size: Shape }, { builder }) =>
+    attrs.size.reduce((x, size, at) => {
+      const axis = at + 1;
+      const samples = samplesOf(method, sizeOf(x, axis), size, attrs);
+      const low = gather(x, [field(builder, samples, 'low')], [axis]);
+      if (method === 'nearest') return low;
+      const high = gather(x, [field(builder, samples, 'high')], [axis]);
+      return lerp(low, high, broadcast(field(builder, samples, 'weight'), low.shape, [axis]));
+    }, images);
+}
+
+/** Multiplies by the transposed interpolation matrices, which is deterministic, unlike a scatter. */
+function resizeGrad(method: Method): Lowering {
+  return ({ images, dy }: Inputs<'images' | 'dy'>, attrs: Sampling, { builder, precision }) => {
+    const matrix = (axis: number) => {
+      const samples = samplesOf(method, sizeOf(images, axis), sizeOf(dy, axis), attrs);
+      const selector = (name: keyof Sample) => oneHotMask(field(builder, samples, name), sizeOf(images, axis));
+      return lerp(selector('low'), selector('high'), stack([field(builder, samples, 'weight')], 1));
+    };
+    return einsum('nhxc,xw->nhwc', einsum('nyxc,yh->nhxc', dy, matrix(1), precision), matrix(2), precision);
+  };
+}
+
+export const resizes: Lowerings = {
+  ResizeBilinear: resize('bilinear'),
+  ResizeBilinearGrad: resizeGrad('bilinear'),
+  ResizeNearestNeighbor: resize('nearest'),
+  ResizeNearestNeighborGrad: resizeGrad('nearest'),
+};

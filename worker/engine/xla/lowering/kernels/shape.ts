@@ -1,0 +1,95 @@
+import { backend_util, slice_util, util } from '@tensorflow/tfjs-core';
+import { elementsOf } from '../../../tensor.ts';
+import { compare, select } from '../stablehlo/arithmetic.ts';
+import type { Tensor } from '../stablehlo/builder.ts';
+import {
+  broadcast,
+  concatenate,
+  type Padding,
+  pad,
+  reshape,
+  reverse,
+  type Shape,
+  sizeOf,
+  slice,
+  sliceAxis,
+  stack,
+  transpose,
+  unstack,
+} from '../stablehlo/movement.ts';
+import { axisOf, type Inputs, type Lowerings } from './lowering.ts';
+
+type List = { tensors: [Tensor, ...Tensor[]] };
+type Axis = { axis: number };
+
+function split({ x }: Inputs<'x'>, attrs: Axis & { numOrSizeSplits: number | number[] }): Tensor[] {
+  const axis = axisOf(attrs.axis, x.shape.length);
+  let end = 0;
+  return backend_util.prepareSplitSize(x as never, structuredClone(attrs.numOrSizeSplits), axis).map((size) => {
+    end += size;
+    return sliceAxis(x, axis, end - size, size);
+  });
+}
+
+function tile({ x }: Inputs<'x'>, { reps }: { reps: Shape }): Tensor {
+  const shape = reps.map((count, axis) => count * sizeOf(x, axis));
+  if (reps.every((count, axis) => count === 1 || sizeOf(x, axis) === 1)) return broadcast(x, shape);
+  const interleaved = reps.flatMap((count, axis) => [count, sizeOf(x, axis)]);
+  const axes = reps.map((_, axis) => 2 * axis + 1);
+  return reshape(broadcast(x, interleaved, axes), shape);
+}
+
+function mirrorPad({ x }: Inputs<'x'>, { paddings, mode }: { paddings: Padding; mode: string }): Tensor {
+  const border = mode === 'reflect' ? 1 : 0;
+  return paddings.reduce((inner, [before, after], axis) => {
+    const mirror = (begin: number, size: number) =>
+      size === 0 ? [] : [reverse(sliceAxis(inner, axis, begin, size), [axis])];
+    return concatenate([...mirror(border, before), inner, ...mirror(sizeOf(x, axis) - border - after, after)], axis);
+  }, x);
+}
+
+function spaceToBatch({ x }: Inputs<'x'>, attrs: { blockShape: number[]; paddings: Padding }): Tensor {
+  const padded = pad(x, [[0, 0], ...attrs.paddings]);
+  return moveBlocks(padded, attrs.blockShape, false);
+}
+
+function batchToSpace({ x }: Inputs<'x'>, attrs: { blockShape: number[]; crops: Padding }): Tensor {
+  const crops = attrs.crops.map(([before, after]) => [-before, -after] as const);
+  return pad(moveBlocks(x, attrs.blockShape, true), [[0, 0], ...crops]);
+}
+
+function moveBlocks(x: Tensor, block: number[], toSpace: boolean): Tensor {
+  const blocks = reshape(x, backend_util.getReshaped([...x.shape], block, elementsOf(block), toSpace));
+  const moved = transpose(blocks, backend_util.getPermuted(blocks.shape.length, block.length, toSpace));
+  return reshape(moved, backend_util.getReshapedPermuted([...x.shape], block, elementsOf(block), toSpace));
+}
+
+function broadcastArgs({ s0, s1 }: Inputs<'s0' | 's1'>): Tensor {
+  const rank = Math.max(sizeOf(s0, 0), sizeOf(s1, 0));
+  const aligned = (sizes: Tensor) => pad(sizes, [[rank - sizeOf(sizes, 0), 0]], 1);
+  return select(compare(aligned(s0), '==', 1), aligned(s1), aligned(s0));
+}
+
+/** Shape and data movement kernels. */
+export const shapes: Lowerings = {
+  BatchToSpaceND: batchToSpace,
+  BroadcastArgs: broadcastArgs,
+  Concat: ({ tensors }: List, { axis }: Axis) => concatenate(tensors, axisOf(axis, tensors[0].shape.length)),
+  ExpandDims: ({ input }: Inputs<'input'>, { dim }: { dim: number }) =>
+    stack([input], axisOf(dim, input.shape.length + 1)),
+  Identity: ({ x }: Inputs<'x'>) => x,
+  MirrorPad: mirrorPad,
+  Pack: ({ tensors }: List, { axis }: Axis) => stack(tensors, axisOf(axis, tensors[0].shape.length + 1)),
+  PadV2: ({ x }: Inputs<'x'>, attrs: { paddings: Padding; constantValue: number }) =>
+    pad(x, attrs.paddings, attrs.constantValue),
+  Reshape: ({ x }: Inputs<'x'>, { shape }: { shape: number[] }) =>
+    reshape(x, util.inferFromImplicitShape(shape, elementsOf(x.shape))),
+  Reverse: ({ x }: Inputs<'x'>, { dims }: { dims: number[] }) => reverse(x, util.parseAxisParam(dims, [...x.shape])),
+  Slice: ({ x }: Inputs<'x'>, { begin, size }: { begin: number[]; size: number[] }) =>
+    slice(x, ...(slice_util.parseSliceParams(x as never, begin, size) as [number[], number[]])),
+  SpaceToBatchND: spaceToBatch,
+  SplitV: split,
+  Tile: tile,
+  Transpose: ({ x }: Inputs<'x'>, { perm }: { perm: number[] }) => transpose(x, perm),
+  Unpack: ({ value }: Inputs<'value'>, { axis }: Axis) => unstack(value, axisOf(axis, value.shape.length)),
+};

@@ -1,0 +1,70 @@
+import { abs, add, compare, div, exp, inBounds, log, max, mul, negate, select, sub } from '../stablehlo/arithmetic.ts';
+import type { Tensor } from '../stablehlo/builder.ts';
+import { gather } from '../stablehlo/gather.ts';
+import { broadcast, range, reshape, sizeOf } from '../stablehlo/movement.ts';
+import { mean, reduce, reduceTogether, sum } from '../stablehlo/reduce.ts';
+import { f32, isFloat } from '../stablehlo/types.ts';
+import { oneHotMask } from './indexing.ts';
+import { type Inputs, type Lowerings, trying } from './lowering.ts';
+
+/** Broadcasts one value for each row along the last axis of `like`. */
+export function perRow(values: Tensor, like: Tensor): Tensor {
+  return broadcast(values, like.shape, range(values.shape.length));
+}
+
+/** Along the last axis: the maximum, and the sum of exp(x − maximum). */
+export function softmaxStatistics(x: Tensor): [Tensor, Tensor] {
+  const axes = [x.shape.length - 1];
+  const maximum = reduce('max', f32(x), axes);
+  return [maximum, sum(exp(sub(x, perRow(maximum, x))), axes)];
+}
+
+/** {@link softmaxStatistics} of a matrix in one pass (Milakov and Gimelshein, 2018). */
+function onlineStatistics(x: Tensor): [Tensor, Tensor] {
+  // Finite, because the difference of two infinities is NaN.
+  const lowest = -3e38;
+  const operands = [max(f32(x), lowest), x.builder.constant(1, 'f32', x.shape)];
+  return reduceTogether(operands, [lowest, 0], [1], (a, sumA, b, sumB) => {
+    const isFirst = compare(a, '>=', b);
+    const rescaled = mul(select(isFirst, sumB, sumA), exp(negate(abs(sub(a, b)))));
+    return [select(isFirst, a, b), add(select(isFirst, sumA, sumB), rescaled)];
+  }) as [Tensor, Tensor];
+}
+
+export function softmax(x: Tensor): Tensor {
+  const [maximum, total] = softmaxStatistics(x);
+  return div(exp(sub(x, perRow(maximum, x))), perRow(total, x));
+}
+
+/** Log-probabilities of `selected`: all logits, or one of each row. A loss and its gradient share the reductions. */
+function logSoftmax(logits: Tensor, selected: Tensor): Tensor {
+  const [maximum, total] = trying('onlineSoftmax') ? onlineStatistics(logits) : softmaxStatistics(logits);
+  return sub(sub(selected, perRow(maximum, selected)), perRow(log(total), selected));
+}
+
+function logLikelihoods(logits: Tensor, labels: Tensor): Tensor {
+  if (isFloat(labels)) return sum(select(compare(labels, '!=', 0), mul(labels, logSoftmax(logits, logits)), 0), [1]);
+  const selected = gather(logits, [labels.builder.iota(labels.shape, 0), labels]);
+  return select(inBounds(labels, sizeOf(logits, 1)), logSoftmax(logits, selected), 0);
+}
+
+/** See tfjs/lean-kernels/softmax-cross-entropy.ts. */
+function crossEntropy({ logits, labels, mask }: Inputs<'logits' | 'labels', 'mask'>): Tensor {
+  const losses = negate(logLikelihoods(logits, labels));
+  return mean(mask === undefined ? losses : select(reshape(mask, losses.shape), losses, 0), [0]);
+}
+
+function crossEntropyGrad({ dy, logits, labels }: Inputs<'dy' | 'logits' | 'labels'>): Tensor {
+  const [rows, classes] = logits.shape as [number, number];
+  const scale = div(f32(dy), rows);
+  const probabilities = exp(logSoftmax(logits, logits));
+  if (isFloat(labels)) return mul(sub(mul(probabilities, perRow(sum(labels, [1]), logits)), labels), scale);
+  const rowScales = select(inBounds(labels, classes), scale, 0);
+  return mul(sub(probabilities, oneHotMask(labels, classes)), perRow(rowScales, logits));
+}
+
+export const softmaxes: Lowerings = {
+  Softmax: ({ logits }: Inputs<'logits'>) => softmax(logits),
+  SoftmaxCrossEntropy: crossEntropy,
+  SoftmaxCrossEntropyGrad: crossEntropyGrad,
+};

@@ -1,0 +1,37 @@
+import { activations } from './activation.ts';
+import { attentions } from './attention.ts';
+import { convolutions } from './convolution.ts';
+import { creations } from './creation.ts';
+import { elementwise } from './elementwise.ts';
+import { indexing } from './indexing.ts';
+import type { Lowering } from './lowering.ts';
+import { matmuls } from './matmul.ts';
+import { normalizations } from './normalization.ts';
+import { optimizers } from './optimizer.ts';
+import { poolings } from './pooling.ts';
+import { reductions } from './reduction.ts';
+import { resizes } from './resize.ts';
+import { shapes } from './shape.ts';
+import { softmaxes } from './softmax.ts';
+import { warps } from './warp.ts';
+
+/** By kernel name: those of TensorFlow.js, of tfjs/lean-kernels and of the segment planner. */
+export const lowerings: ReadonlyMap<string, Lowering> = new Map(
+  [
+    activations,
+    attentions,
+    convolutions,
+    creations,
+    elementwise,
+    indexing,
+    matmuls,
+    normalizations,
+    optimizers,
+    poolings,
+    reductions,
+    resizes,
+    shapes,
+    softmaxes,
+    warps,
+  ].flatMap((group) => Object.entries(group)),
+);

@@ -1,0 +1,76 @@
+import type { Computation, TensorType } from '../../computation.ts';
+import { EngineError } from '../../engine.ts';
+import { type KernelCall, mapInputs } from '../../kernel-call.ts';
+import type { Context, Target } from './kernels/lowering.ts';
+import { lowerings } from './kernels/table.ts';
+import { Builder, declaration, type Tensor, typeText } from './stablehlo/builder.ts';
+import { reshape } from './stablehlo/movement.ts';
+import { convert, f32 } from './stablehlo/types.ts';
+
+export type { Target };
+
+/**
+ * Lowers a computation to a StableHLO module whose `@main` returns the results, then the updates. The text does not
+ * depend on `origin`, so equal layers share an executable. `notes` tell the user about slow fallbacks.
+ * @throws EngineError `kernelMissing` if a kernel has no lowering
+ */
+export function lowerComputation(computation: Computation, target: Target): { text: string; notes: string[] } {
+  const builder = new Builder();
+  const notes = new Set<string>();
+  const context = { ...target, builder, note: (message: string) => void notes.add(message) };
+  const typeOf = (id: number) => computation.values[id] as TensorType;
+  const parameters = builder.parameters(computation.parameters.map(typeOf));
+  const tensors = new Map(computation.parameters.map((id, at) => [id, parameters[at] as Tensor]));
+  const tensorOf = (id: number) => {
+    const tensor = tensors.get(id);
+    if (tensor === undefined) throw new RangeError(`value ${id} is read before it is defined`);
+    return tensor;
+  };
+  for (const call of computation.calls) {
+    const outputs = lowerCall(call, tensorOf, context);
+    call.outputs.forEach((id, at) => tensors.set(id, coerce(outputs[at] as Tensor, typeOf(id))));
+  }
+
+  const { results, updates } = computation;
+  const returned = [
+    ...results.map(tensorOf),
+    ...updates.map(({ parameter, value }) => coerce(tensorOf(value), parameters[parameter] as Tensor)),
+  ];
+  const donations = new Map(
+    updates.map(({ parameter }, at) => [parameter, ` {tf.aliasing_output = ${results.length + at} : i32}`]),
+  );
+  const signature = parameters.map((parameter, at) => declaration(parameter) + (donations.get(at) ?? ''));
+  const header = `func.func public @main(${signature.join(', ')}) -> (${returned.map(typeText).join(', ')})`;
+  return {
+    text: `module @hayate {\n${header} {\n${builder.finish('func.return', returned)}\n}\n}\n`,
+    notes: [...notes],
+  };
+}
+
+/**
+ * The output types of one kernel at precision float32. Ignores `call.outputs`.
+ * @throws EngineError `kernelMissing` if the kernel has no lowering
+ */
+export function inferOutputs(call: KernelCall, typeOf: (id: number) => TensorType): TensorType[] {
+  const builder = new Builder();
+  const context: Context = { platform: 'cpu', precision: 'float32', computeCapability: 0, builder, note: () => {} };
+  const outputs = lowerCall(call, (id) => builder.parameters([typeOf(id)])[0] as Tensor, context);
+  return outputs.map(({ shape, type }) => ({ shape, type: type === 'bf16' ? 'f32' : type }));
+}
+
+function lowerCall(call: Computation['calls'][number], tensorOf: (id: number) => Tensor, context: Context): Tensor[] {
+  const lowering = lowerings.get(call.kernel);
+  if (lowering === undefined) {
+    const origin = call.origin === undefined ? '' : ` (in ${call.origin})`;
+    throw new EngineError('kernelMissing', `the xla engine has no ${call.kernel}${origin}; write the model without it`);
+  }
+  const inputs = mapInputs(call, (id) => {
+    const tensor = tensorOf(id);
+    return tensor.type === 'ui8' ? f32(tensor) : tensor;
+  });
+  return [lowering(inputs as never, call.attrs as never, context)].flat();
+}
+
+function coerce(x: Tensor, { shape, type }: TensorType): Tensor {
+  return reshape(convert(x, type), shape);
+}
