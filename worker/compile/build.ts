@@ -1,22 +1,20 @@
 import type { TrainingState } from '../checkpoint/state.ts';
 import { receiveBuffers } from '../communication/device/plan.ts';
-import { type BucketSizes, planBuckets } from '../communication/schedule/buckets.ts';
-import type { AllReducePlan, Bucket } from '../communication/types.ts';
+import type { Bucket } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSource } from '../data/source.ts';
-import type { CompileOptions } from '../engine/compiler.ts';
+import { type CompileOptions, computationOf } from '../engine/compiler.ts';
 import type { Engine } from '../engine/engine.ts';
-import { slotNamesOf } from '../engine/updates.ts';
+import { openWasmEngine } from '../engine/tfjs/wasm.ts';
 import { withGradientAccumulation } from '../graph/accumulate.ts';
 import { captureTraining } from '../graph/capture.ts';
 import { estimateLayerCosts } from '../graph/cost-model.ts';
-import type { Graph, Node, Value } from '../graph/graph.ts';
+import type { Graph } from '../graph/graph.ts';
 import type { Objective } from '../graph/loss/objective.ts';
 import type { CaptureRequest } from '../graph/model.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { stockPeakBytes } from '../graph/stock/stock.ts';
-import { onePass } from '../memory/actions.ts';
-import { type Plan, planStep } from '../memory/plan.ts';
+import type { Plan } from '../memory/plan.ts';
 import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
 import { callProgram } from '../program/program-error.ts';
 import { type Monitor, monitorOf } from '../validation/monitor.ts';
@@ -24,40 +22,38 @@ import { checkEpochs } from '../validation/schedule.ts';
 import { initialState } from './initial-state.ts';
 import { checkOptimizer } from './optimizer/check-optimizer.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
-import { checkWeightDecayPatterns, passesOf } from './optimizer/optimizer-steps.ts';
+import { checkWeightDecayPatterns } from './optimizer/optimizer-steps.ts';
 import { allBuckets, type CountPlan, planCounts } from './plan-counts.ts';
-import { type EvaluationPlan, planEvaluation } from './plan-evaluation.ts';
+import { type EvaluationPlan, orderEvaluation } from './plan-evaluation.ts';
 import { planHash } from './plan-hash.ts';
+import { eagerStep, segmentedStep, type StepOptions } from './plan-step.ts';
+import { type PlanTarget, targetOf } from './plan-target.ts';
 import type { BuildSummary, PlanSummary } from './summary.ts';
 
-export interface BuildRequest {
+export interface BuildRequest extends StepOptions {
   program: TrainingProgram;
   /** Already parsed by the program's schema. */
   parameters: unknown;
   /** Samples per rank and step. */
   batchSize: number;
   seed: number;
-  recycling: boolean;
   engine: Engine;
-  /** The world size is 1, so there is no all-reduce. See planStep. */
-  singleRank?: boolean;
   /** By default, the program's data is read on the calling thread. */
   data?: DataSource;
   /** The rank whose data shard is opened. Defaults to 0. */
   rank?: number;
-  /** Determines the size of the receive buffers on a GPU. Omitted for a single rank, which needs none. */
-  ranks?: Pick<AllReducePlan, 'worldSize' | 'order'>;
-  /** Overrides the default bucket sizes. */
-  bucketSizes?: BucketSizes;
-  /** The element type in which an XLA engine all-reduces gradients. Defaults to f32. */
-  gradientType?: 'f32' | 'bf16';
   compilation?: CompileOptions;
 }
 
 /** A compiled training program. */
 export interface CompiledTraining {
   request: BuildRequest;
+  /** The graph that runs. With the XLA engine, its nodes are segments. */
   graph: Graph;
+  /** The graph of single kernels. */
+  captured: Graph;
+  /** Human-readable notes on how the step was compiled. */
+  notes: readonly string[];
   optimizer: OptimizerOptions;
   /** Human-readable notes on the time and memory cost of the optimizer options. */
   optimizerCosts: readonly string[];
@@ -65,7 +61,11 @@ export interface CompiledTraining {
   buckets: readonly Bucket[];
   /** Set if the count of a loss term varies with the batch. */
   counts: CountPlan | undefined;
+  /** Computes the counts. Reading them from an asynchronous engine would drain its queue in every step. */
+  countEngine: Engine;
   plan: Plan;
+  /** Set on a GPU: the size of the all-reduce's receive buffers, which are not part of the plan. */
+  gpu: { receiveBytes: number } | undefined;
   initial: TrainingState;
   model: SavedModel;
   objective: Objective;
@@ -80,65 +80,48 @@ export async function buildTraining(request: BuildRequest): Promise<CompiledTrai
   const context = { parameters, rank, worldSize, batchSize, seed, startStep: 0, startSample: 0 };
   const data = request.data ?? (await ProgramData.open(program, context));
   checkEpochs(program.validation ?? {}, data.samples);
-  const planRequest = { ...request, example: data.example };
-  return {
-    request,
-    data,
-    ...(await planTraining(planRequest, (graph) => nodeBytes(engine, graph), engine.allReduce !== undefined)),
-  };
+  const planned = await planTraining({ ...request, example: data.example }, targetOf(engine));
+  const countEngine = planned.counts && engine.compiler ? await openWasmEngine() : engine;
+  return { request, data, countEngine, ...planned };
 }
 
-/**
- * Like {@link buildTraining}, but needs no engine. Used for predictions.
- * @param bytesOf returns the bytes that a node allocates while it runs
- */
+/** Like {@link buildTraining}, but needs no engine. Used for predictions. */
 export async function planTraining(
   request: Omit<BuildRequest, 'engine'> & Pick<CaptureRequest<unknown>, 'example'>,
-  bytesOf: (graph: Graph) => (node: Node) => number,
-  isOnGpu: boolean,
-): Promise<Omit<CompiledTraining, 'request' | 'data'>> {
-  const { program, parameters, recycling, singleRank = false, ranks = { worldSize: 1, order: 'Priority' } } = request;
+  target: PlanTarget,
+): Promise<Omit<CompiledTraining, 'request' | 'data' | 'countEngine'>> {
+  const { program, parameters, ranks = { worldSize: 1, order: 'Priority' }, compilation = {} } = request;
+  const { compiler, bytesOf } = target;
   const optimizer = checkOptimizer(callProgram('optimizer', () => program.optimizer(parameters)));
-  const { graph: captured, initial, described, objective, countGraph } = await captureTraining(request);
-  const sizes = captured.variables.map(({ index, layer }) => ({ index, layer, elements: initial[index]?.length ?? 0 }));
-  const buckets = singleRank ? [] : planBuckets(sizes, request.bucketSizes);
+  const traced = await captureTraining({ ...request, fusedAttention: compiler !== undefined });
+  const { graph: captured, initial, described, objective, countGraph } = traced;
   checkWeightDecayPatterns(optimizer, captured);
-  const optimizerSlots = slotNamesOf(optimizer).length;
-  const counts = countGraph && planCounts(countGraph, bytesOf(countGraph), buckets);
-  const received = receiveBuffers(allBuckets({ buckets, counts }), ranks.worldSize, ranks.order);
-  // One all-reduce of counts is always in flight, so its buffer is resident too.
-  const gpu = isOnGpu
-    ? { receiveBytes: 4 * (received.urgent + received.bulk + (counts?.bucket?.elements ?? 0)) }
-    : undefined;
-  const planOf = (graph: Graph, passes = passesOf(optimizer)) =>
-    planStep({
-      graph,
-      nodeBytes: bytesOf(graph),
-      constraintBytes: constraintBytes(graph, bytesOf, recycling),
-      buckets,
-      optimizerSlots,
-      passes,
-      singleRank,
-      gpu,
-      recycling,
-    });
-  const graph = (optimizer.gradientAccumulationSteps ?? 1) > 1 ? withGradientAccumulation(captured) : captured;
-  const plan = planOf(graph);
-  const waits = passesOf(optimizer).all.length > 0;
-  const extraBytes = waits ? plan.peak.bytes - planOf(graph, onePass).peak.bytes : 0;
+
+  const whole = (optimizer.gradientAccumulationSteps ?? 1) > 1 ? withGradientAccumulation(captured) : captured;
+  const step = compiler ? segmentedStep(whole, optimizer, request, compiler.settings) : eagerStep(whole, optimizer, request);
+  const { graph, buckets } = step;
   const { validation } = program;
-  const evaluation = validation && (await planEvaluation(request, captured, bytesOf));
+  const ordered = validation && (await orderEvaluation(request, captured, target));
+  const notes = await compiler?.compile([...graph.nodes, ...(ordered?.graph.nodes ?? [])].map(computationOf), compilation);
+
+  const { plan, globalNormBytes } = step.plan(bytesOf);
+  const evaluation = ordered?.plan();
+  const counts = countGraph && planCounts(countGraph, buckets);
+  const { urgent, bulk } = receiveBuffers(allBuckets({ buckets, counts }), ranks.worldSize, ranks.order);
   return {
     optimizer,
-    optimizerCosts: optimizerCosts({ optimizer, graph, buckets, extraBytes }),
+    optimizerCosts: optimizerCosts({ optimizer, graph, buckets, extraBytes: globalNormBytes }),
     graph,
+    captured,
+    notes: notes === undefined ? [] : [describeSegments(graph, plan), ...(traced.notes ?? []), ...notes],
     plan,
+    gpu: compiler?.settings.device === 'gpu' ? { receiveBytes: 4 * (urgent + bulk) } : undefined,
     buckets,
     counts,
     initial: { ...initialState(captured, initial, optimizer), frozen: described.frozen },
     model: { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) },
     objective,
-    ...(evaluation && {
+    ...(validation && evaluation && {
       validation: {
         evaluation,
         monitor: monitorOf(
@@ -150,35 +133,29 @@ export async function planTraining(
   };
 }
 
+function describeSegments({ nodes }: Graph, { steady }: Plan): string {
+  const roles = steady.events.flatMap((event) => (event.kind === 'run' ? [nodes[event.node]?.role] : []));
+  const counts = [...Map.groupBy(roles, (role) => role)].map(([role, { length }]) => `${length} ${role}`);
+  return roles.length === 1 ? 'XLA runs a step as one segment' : `XLA runs a step as segments: ${counts.join(', ')}`;
+}
+
 /** Peak live bytes on this rank, across training and validation. */
-export function peakBytes({ plan, validation }: Pick<CompiledTraining, 'plan' | 'validation'>): number {
+export function plannedPeakBytes({ plan, validation }: Pick<CompiledTraining, 'plan' | 'validation'>): number {
   return Math.max(plan.peak.bytes, plan.baseBytes + (validation?.evaluation.extraBytes ?? 0));
 }
 
-function constraintBytes(graph: Graph, bytesOf: (graph: Graph) => (node: Node) => number, recycling: boolean) {
-  return new Map(
-    graph.variables.flatMap(({ index, constraint }) => {
-      if (constraint === undefined) return [];
-      const { peak, baseBytes } = planConstraint(constraint, bytesOf(constraint), recycling);
-      return [[index, peak.bytes - baseBytes]];
-    }),
-  );
-}
+/** XLA's allocator may hand out a larger block than was requested. See docs/benchmarks.md for the measured excess. */
+const allocatorMargin = 1.15;
 
-/** Peak bytes that `engine` allocates while running a node of `graph`. */
-export function nodeBytes(engine: Engine, graph: Graph): (node: Node) => number {
-  const valueOf = (id: number) => graph.values[id] as Value;
-  return (node) => engine.runBytes(node, valueOf);
-}
-
-/** Bytes of a node's outputs, excluding engine-specific temporaries. */
-export function outputBytes(graph: Graph): (node: Node) => number {
-  return ({ outputs }) => outputs.reduce((sum, id) => sum + (graph.values[id] as Value).bytes, 0);
+/** The predicted peak: exact on a CPU, and an upper bound for the allocator's peak on a GPU. */
+export function peakBytes(training: Pick<CompiledTraining, 'plan' | 'validation' | 'gpu'>): number {
+  const planned = plannedPeakBytes(training);
+  return training.gpu === undefined ? planned : Math.ceil(allocatorMargin * planned) + training.gpu.receiveBytes;
 }
 
 /** Builds the summary that is sent to the main thread and the other ranks. */
 export async function describeTraining(training: CompiledTraining): Promise<BuildSummary> {
-  const { request, graph, initial, optimizer } = training;
+  const { request, captured: graph, initial, optimizer } = training;
   return {
     kind: 'built',
     buckets: allBuckets(training),
@@ -194,19 +171,14 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
 }
 
 function describePlan(training: CompiledTraining): PlanSummary {
-  const { optimizer, optimizerCosts, graph, plan } = training;
+  const { optimizer, optimizerCosts, notes, graph, plan } = training;
   return {
     planHash: planHash(graph, plan, optimizer),
     predictedPeakBytes: peakBytes(training),
-    choices: optimizerCosts,
+    choices: [...notes, ...optimizerCosts],
   };
 }
 
 export function parameterCount(graph: Graph): number {
   return graph.variables.reduce((sum, { value }) => sum + (graph.values[value]?.bytes ?? 0) / 4, 0);
-}
-
-/** Plans a weight constraint, which assigns its variable and needs no communication. */
-export function planConstraint(graph: Graph, bytesOf: Parameters<typeof planStep>[0]['nodeBytes'], recycling: boolean) {
-  return planStep({ graph, nodeBytes: bytesOf, buckets: [], optimizerSlots: 0, singleRank: true, recycling });
 }

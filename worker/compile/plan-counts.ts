@@ -1,7 +1,8 @@
 import type { Bucket } from '../communication/types.ts';
-import type { Graph, Node } from '../graph/graph.ts';
+import type { Graph } from '../graph/graph.ts';
 import type { Schedule } from '../memory/event.ts';
 import { planStep } from '../memory/plan.ts';
+import { outputBytes } from './plan-target.ts';
 
 /** Computes the counts of the loss terms, such as unmasked tokens, from a batch alone. */
 export interface CountPlan {
@@ -13,8 +14,8 @@ export interface CountPlan {
   bucket: Bucket | undefined;
 }
 
-export function planCounts(graph: Graph, nodeBytes: (node: Node) => number, gradients: readonly Bucket[]): CountPlan {
-  const { steady } = planStep({ graph, nodeBytes, buckets: [], optimizerSlots: 0, recycling: true });
+export function planCounts(graph: Graph, gradients: readonly Bucket[]): CountPlan {
+  const { steady } = planStep({ graph, nodeBytes: outputBytes(graph), buckets: [], optimizerSlots: 0, recycling: true });
   const terms = graph.values[graph.outputs[0] as number]?.shape[0] as number;
   const bucket =
     gradients.length === 0

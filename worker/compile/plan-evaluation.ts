@@ -1,11 +1,16 @@
 import { captureEvaluation, type EvaluationGraph } from '../graph/capture.ts';
-import type { Constant, Graph, Node, ValueId } from '../graph/graph.ts';
+import type { Constant, Graph, ValueId } from '../graph/graph.ts';
 import type { CaptureRequest } from '../graph/model.ts';
 import type { Schedule } from '../memory/event.ts';
-import { planStep } from '../memory/plan.ts';
+import { stepActions } from '../memory/actions.ts';
+import { planMemory } from '../memory/plan.ts';
+import type { PlanTarget } from './plan-target.ts';
+import { segmentInference } from './segments/segments.ts';
 
 /** The plan for evaluating one validation batch. */
 export interface EvaluationPlan extends EvaluationGraph {
+  /** The graph of single kernels. It differs from `graph` if that is segmented. */
+  captured: Graph;
   schedule: Schedule;
   /** Maps frozen weights in this graph to the same constants in the training graph. */
   shared: ReadonlyMap<ValueId, ValueId>;
@@ -13,18 +18,28 @@ export interface EvaluationPlan extends EvaluationGraph {
   extraBytes: number;
 }
 
-/** Plans validation, which shares the variables and frozen weights of the `trained` graph. */
-export async function planEvaluation(
+/**
+ * Orders validation, which shares the variables and frozen weights of the `trained` graph. Call `plan` once the
+ * segments of `graph`, if any, are compiled.
+ */
+export async function orderEvaluation(
   request: CaptureRequest<unknown>,
   trained: Graph,
-  bytesOf: (graph: Graph) => (node: Node) => number,
-): Promise<EvaluationPlan> {
-  const { graph, metrics } = await captureEvaluation({ ...request, variables: trained.variables });
-  const plan = planStep({ graph, nodeBytes: bytesOf(graph), buckets: [], optimizerSlots: 0, recycling: true });
-  const shared = sharedConstants(graph, trained);
-  const resident = [...graph.variables.map(({ value }) => value), ...shared.keys()];
-  const residentBytes = resident.reduce((sum, value) => sum + (graph.values[value]?.bytes ?? 0), 0);
-  return { graph, metrics, schedule: plan.steady, shared, extraBytes: plan.peak.bytes - residentBytes };
+  { bytesOf, compiler }: PlanTarget,
+): Promise<{ graph: Graph; plan: () => EvaluationPlan }> {
+  const fusedAttention = compiler !== undefined;
+  const { graph: captured, metrics } = await captureEvaluation({ ...request, fusedAttention, variables: trained.variables });
+  const { graph, actions } = compiler
+    ? segmentInference(captured, { precision: compiler.settings.precision, recycling: true })
+    : { graph: captured, actions: stepActions(captured, [], { singleRank: false }) };
+  const plan = () => {
+    const { steady, peak } = planMemory({ actions }, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling: true });
+    const shared = sharedConstants(graph, trained);
+    const resident = [...graph.variables.map(({ value }) => value), ...shared.keys()];
+    const residentBytes = resident.reduce((sum, value) => sum + (graph.values[value]?.bytes ?? 0), 0);
+    return { graph, captured, metrics, schedule: steady, shared, extraBytes: peak.bytes - residentBytes };
+  };
+  return { graph, plan };
 }
 
 function sharedConstants(graph: Graph, trained: Graph): Map<ValueId, ValueId> {

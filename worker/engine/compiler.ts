@@ -1,4 +1,7 @@
-import type { Computation } from './computation.ts';
+import type { Computation, TensorType } from './computation.ts';
+import type { EngineSettings } from './settings.ts';
+import type { KernelCall } from './kernel-call.ts';
+import type { Handle } from './tensor.ts';
 
 /** Serialized executables by cache key, a SHA-256 in hex. */
 export interface ExecutableStore {
@@ -24,12 +27,23 @@ export interface CompileOptions {
 /** The kernel that runs the {@link Computation} in its `computation` attribute on its `tensors` input. */
 export const segmentKernel = 'Segment';
 
-/** Ahead-of-time compilation of the segments of a step. */
+export function computationOf({ attrs }: KernelCall): Computation {
+  return attrs['computation'] as Computation;
+}
+
+/** Ahead-of-time compilation of the segments of a step, and the buffers that they work on. */
 export interface Compiler {
+  readonly settings: EngineSettings;
   /**
    * Must complete before the engine runs or sizes these computations. Compiles on other threads.
    * @returns notes for the user, such as an attention that cuDNN cannot fuse
    * @throws EngineError `kernelMissing`, naming the layer, if a kernel has no lowering
    */
   compile(computations: readonly Computation[], options: CompileOptions): Promise<string[]>;
+  /** Reserves contiguous device memory for the planned peak, which limits fragmentation. */
+  reserve(bytes: number): void;
+  /** Allocates the buffers in which gradients are all-reduced. On GPUs, all ranks must call it at the same time. */
+  allocateGradients(types: readonly TensorType[]): Handle[];
+  /** Replaces the contents of a gradient buffer that was all-reduced on the host. */
+  overwrite(buffer: Handle, data: Float32Array): void;
 }

@@ -1,5 +1,5 @@
 import type { KernelCall } from './kernel-call.ts';
-import type { DType } from './tensor.ts';
+import { type DType, elementsOf } from './tensor.ts';
 
 /** How a tensor is stored, in MLIR's notation. A float32 tensor may be stored as `bf16`, and pixels as `ui8`. */
 export type ElementType = 'f32' | 'bf16' | 'i32' | 'ui32' | 'ui8' | 'i1';
@@ -13,6 +13,10 @@ export interface TensorType {
   type: ElementType;
 }
 
+export function tensorBytes({ shape, type }: TensorType): number {
+  return elementsOf(shape) * elementBytes[type];
+}
+
 /** A pure function of tensors that is compiled to one executable. Its calls refer to `values` by index. */
 export interface Computation {
   /** The output of a kernel is converted to its declared type. */
@@ -24,4 +28,6 @@ export interface Computation {
   results: readonly number[];
   /** In-place updates through buffer donation: `value` overwrites the parameter at position `parameter`. */
   updates: readonly { parameter: number; value: number }[];
+  /** All ranks run it on the same inputs and must get the same bits, even if the job is not deterministic. */
+  isReplicated?: boolean;
 }

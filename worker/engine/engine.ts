@@ -2,6 +2,8 @@ import type { Compiler } from './compiler.ts';
 import type { DeviceAllReduce } from './device-all-reduce.ts';
 import type { Diagnostics } from './diagnostics.ts';
 import type { KernelCall } from './kernel-call.ts';
+import type { EngineSettings } from './settings.ts';
+import type { ElementType } from './computation.ts';
 import type { DType, Handle, HostData } from './tensor.ts';
 import type { Transfer, Transfers } from './transfers.ts';
 import type { Uniform } from './uniform.ts';
@@ -10,16 +12,7 @@ import type { Updates } from './updates.ts';
 /** `wasm`, `cpu` and `node` are TensorFlow.js backends; `native` is libtensorflow. `xla` compiles the step. */
 export type EngineName = 'wasm' | 'cpu' | 'node' | 'native' | 'xla';
 
-export interface EngineSettings {
-  device: 'cpu' | 'gpu';
-  /**
-   * Matmuls and convolutions round their inputs to a 10-bit (tf32, GPU only) or 7-bit (bfloat16) mantissa and
-   * accumulate in float32. Only `xla` honors it.
-   */
-  precision: 'float32' | 'tf32' | 'bfloat16';
-  /** Restricts `xla` on a GPU to kernels with bitwise reproducible results. */
-  deterministic?: boolean;
-}
+export type { EngineSettings };
 
 export const hostFloat32: EngineSettings = { device: 'cpu', precision: 'float32' };
 
@@ -27,20 +20,18 @@ export const hostFloat32: EngineSettings = { device: 'cpu', precision: 'float32'
  * Executes kernels on tensors. There is no garbage collection: a tensor lives until {@link Engine.free}, which the
  * memory plan schedules. An engine belongs to one thread. Every call may throw {@link EngineError}.
  */
-export interface Engine extends Updates, Diagnostics {
+export interface Engine extends Diagnostics {
   readonly name: EngineName;
   /** Set if the engine runs compiled segments instead of single kernels. */
   readonly compiler?: Compiler | undefined;
-  /** Asynchronous device-to-host copies. GPU only. */
+  /** Asynchronous device-to-host copies. Absent if all copies are synchronous. */
   readonly transfers?: Transfers | undefined;
   /** GPU-to-GPU all-reduce. If absent, gradients are reduced on the host. */
   readonly allReduce?: DeviceAllReduce | undefined;
-  /** Copies row-major `data` into a new tensor. A Uint8Array for a float32 tensor is cast on the device. */
-  upload(data: HostData, shape: readonly number[], dtype: DType): Handle;
+  /** Copies row-major `data` into a new tensor. Only an engine with a {@link compiler} supports `storage`. */
+  upload(data: HostData, shape: readonly number[], dtype: DType, storage?: ElementType): Handle;
   /** Creates a uniform random float32 tensor. All engines produce the same values. */
   uniform(shape: readonly number[], uniform: Uniform): Handle;
-  /** Allocates an uninitialized 1-D float32 tensor. */
-  empty(elements: number): Handle;
   /** Runs a kernel and returns new handles. Reshape, Identity, ExpandDims and a same-type Cast alias their input. */
   run(call: KernelCall, inputs: Readonly<Record<string, Handle | readonly Handle[]>>): Handle[];
   /** Releases a handle. The buffer is freed with its last handle. */
@@ -49,15 +40,16 @@ export interface Engine extends Updates, Diagnostics {
   read(handle: Handle): HostData;
   /**
    * Fills `target`, which may be shared memory, from a float32 tensor starting at element `first`.
-   *
-   * With {@link transfers} the copy is asynchronous, and the tensor must not be modified until it completes. Freeing
-   * the tensor is safe, but makes the compute stream wait for the copy.
+   * With {@link transfers} the copy is asynchronous.
    */
   send(handle: Handle, target: Float32Array, first?: number): Transfer;
   /** Peak bytes that `run(call)` allocates: its outputs plus scratch memory. */
   runBytes(call: KernelCall, shapes: (tensor: number) => { shape: readonly number[]; dtype: DType }): number;
   dispose(): void;
 }
+
+/** An engine without a compiler. It runs one kernel or one weight update at a time. */
+export interface EagerEngine extends Engine, Updates {}
 
 export type EngineErrorCode = 'kernelMissing' | 'outOfMemory' | 'engineMissing' | 'kernelFailed';
 

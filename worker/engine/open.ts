@@ -1,10 +1,13 @@
-import { type Engine, type EngineName, type EngineSettings, hostFloat32 } from './engine.ts';
+import { type EagerEngine, type Engine, type EngineName, type EngineSettings, hostFloat32 } from './engine.ts';
 import { openNativeEngine } from './native/open.ts';
 import { openCpuEngine } from './tfjs/cpu.ts';
 import { openNodeEngine } from './tfjs/node.ts';
 import { openWasmEngine } from './tfjs/wasm.ts';
+import { openXlaEngine } from './xla/open.ts';
 
 /** Opens an engine for the calling thread. Throws EngineError `engineMissing` if it is not installed. */
+export function openEngine(name: Exclude<EngineName, 'xla'>, settings?: EngineSettings): Promise<EagerEngine>;
+export function openEngine(name: EngineName, settings?: EngineSettings): Promise<Engine>;
 export async function openEngine(name: EngineName, settings: EngineSettings = hostFloat32): Promise<Engine> {
   switch (name) {
     case 'wasm':
@@ -16,6 +19,6 @@ export async function openEngine(name: EngineName, settings: EngineSettings = ho
     case 'native':
       return openNativeEngine(settings);
     case 'xla':
-      throw new Error('the xla engine is not available');
+      return openXlaEngine(settings);
   }
 }

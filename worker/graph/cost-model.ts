@@ -16,7 +16,7 @@ export function estimateLayerCosts(graph: Graph, stepSeconds: number): Layer[] {
   for (const node of graph.nodes) {
     const layer = layers[node.layer - 1];
     if (layer === undefined) continue;
-    const work = Math.max(macCount(graph, node) / macsPerByte, bytesOf(graph, node));
+    const work = nodeCost(graph, node);
     if (node.role === 'forward') layer.forward += work;
     else layer.backward += work;
   }
@@ -32,6 +32,11 @@ export function estimateLayerCosts(graph: Graph, stepSeconds: number): Layer[] {
       gradientBytes,
     };
   });
+}
+
+/** The time of a node, in bytes of memory traffic that take as long. */
+export function nodeCost(graph: Graph, node: Node): number {
+  return Math.max(macCount(graph, node) / macsPerByte, bytesOf(graph, node));
 }
 
 /** Multiply-accumulate count of a convolution, a matmul or their gradients. 0 for other nodes. */

@@ -1,3 +1,4 @@
+import type { ElementType } from '../engine/computation.ts';
 import type { KernelCall } from '../engine/kernel-call.ts';
 import type { DType } from '../engine/tensor.ts';
 import type { Preprocessing } from '../program/pixels.ts';
@@ -15,9 +16,12 @@ export interface Value {
   dtype: DType;
   bytes: number;
   aliasOf?: ValueId;
+  /** Set in a segmented graph. See compile/segments. */
+  storage?: ElementType;
 }
 
-export type Role = 'forward' | 'inputGradient' | 'weightGradient';
+/** `backward` and `update` are roles of whole segments. */
+export type Role = 'forward' | 'inputGradient' | 'weightGradient' | 'backward' | 'update';
 
 /** One kernel call. Its inputs and outputs are graph values. */
 export interface Node extends KernelCall {
@@ -61,6 +65,14 @@ export interface Constant {
   weight?: string;
 }
 
+/** State besides the variables that the segments of a step update in place. */
+export type Resident = { value: ValueId } & (
+  | { kind: 'slot'; variable: number; slot: number }
+  | { kind: 'gradients' }
+  /** Whether all losses so far were finite. */
+  | { kind: 'lossIsFinite' }
+);
+
 /** A random tensor that is resampled at every step. See random-input.ts. */
 export interface RandomInput {
   value: ValueId;
@@ -93,6 +105,7 @@ export interface Graph {
   nodes: readonly Node[];
   variables: readonly Variable[];
   constants: readonly Constant[];
+  residents?: readonly Resident[];
   randomInputs: readonly RandomInput[];
   /** Ordered x, y, sampleWeight, lossScale. */
   feeds: readonly (Feed | LossScaleFeed)[];

@@ -1,7 +1,7 @@
-import { nodeBytes, outputBytes, parameterCount, peakBytes, planTraining } from '../compile/build.ts';
+import { parameterCount, peakBytes, plannedPeakBytes, planTraining } from '../compile/build.ts';
+import type { PlanTarget } from '../compile/plan-target.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { queueSize } from '../data/queue.ts';
-import type { Engine } from '../engine/engine.ts';
 import { formatBytes } from '../format.ts';
 import { stockPeakBytes } from '../graph/stock/stock.ts';
 import { describeEvent } from '../memory/explain.ts';
@@ -26,26 +26,20 @@ type MemoryPrediction = Pick<
 export type Planned = Awaited<ReturnType<typeof planTraining>>;
 
 /**
- * Plans a step and predicts its memory. Without an engine, only kernel outputs are counted and `isOnGpu` selects the
- * device. `check` is called with the plan. Throws the same errors as buildTraining.
+ * Plans a step and predicts its memory. `check` is called with the plan. Throws the same errors as buildTraining.
  */
 export async function predictMemory(
   request: Parameters<typeof planTraining>[0],
-  engine: Engine | undefined,
-  isOnGpu: boolean,
+  target: PlanTarget,
   check: (planned: Planned) => Promise<void> = async () => {},
 ): Promise<MemoryPrediction> {
-  const planned = await planTraining(
-    request,
-    engine === undefined ? outputBytes : (of) => nodeBytes(engine, of),
-    engine === undefined ? isOnGpu : engine.allReduce !== undefined,
-  );
+  const planned = await planTraining(request, target);
   const { graph, plan, optimizerCosts } = planned;
   await check(planned);
-  const moreBytes = peakBytes(planned) - plan.peak.bytes;
+  const moreBytes = plannedPeakBytes(planned) - plan.peak.bytes;
   const { allocatedBytes, plannedBytes } = plannedReuse(graph, plan.steady.events);
   return {
-    parameters: parameterCount(graph),
+    parameters: parameterCount(planned.captured),
     layers: graph.layerCount,
     peakBytes: peakBytes(planned),
     baseBytes: plan.baseBytes,

@@ -2,6 +2,7 @@ import { dirname, resolve } from 'node:path';
 import { acceleratorOf } from '@hayate/crds/accelerator.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { worldSizeOf } from '@hayate/crds/world-size.ts';
+import { estimatedTarget, targetOf } from '../compile/plan-target.ts';
 import { totalSteps } from '../data/epochs.ts';
 import { ProgramData } from '../data/program-data.ts';
 import { chooseEngine } from '../engine/choose-engine.ts';
@@ -89,7 +90,7 @@ export async function predict(
       singleRank: ranks === 1,
       ranks: { worldSize: ranks, order: communication.order },
     };
-    const isOnGpu = settings.device === 'gpu';
+    const target = engine === undefined ? estimatedTarget(settings) : targetOf(engine);
     let files: InputCheck = { skipped: [] };
     let warnings: readonly string[] = [];
     const checkRead = async (planned: Planned) => {
@@ -103,7 +104,7 @@ export async function predict(
       files = await checkInputs({ program: loaded, context, data, places, onRunning }, planned);
       onRunning(undefined);
     };
-    const memoryPrediction = await predictMemory(request, engine, isOnGpu, checksInputs ? checkRead : undefined);
+    const memoryPrediction = await predictMemory(request, target, checksInputs ? checkRead : undefined);
     const scaling =
       options.scaling &&
       (await predictScaling({
@@ -111,7 +112,7 @@ export async function predict(
         request,
         engine,
         openData: async () => data ?? (await ProgramData.open(loaded, context)),
-        isOnGpu,
+        settings,
         communication,
         ranksPerHost: workers.processesPerWorker,
       }));

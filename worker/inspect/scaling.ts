@@ -3,9 +3,10 @@ import type { AlgorithmSetting } from '../communication/schedule/choose.ts';
 import { sizes } from '../communication/schedule/plan.ts';
 import { predictWorld } from '../communication/schedule/predict-world.ts';
 import type { LinkConstants } from '../communication/types.ts';
-import { outputBytes, planTraining } from '../compile/build.ts';
+import { estimatedTarget } from '../compile/plan-target.ts';
+import { planTraining } from '../compile/build.ts';
 import type { ProgramData } from '../data/program-data.ts';
-import type { Engine } from '../engine/engine.ts';
+import type { Engine, EngineSettings } from '../engine/engine.ts';
 import { failureOf } from '../errors/classify.ts';
 import { estimateLayerCosts } from '../graph/cost-model.ts';
 import { DryRunError, type Scaling, type ScalingOptions } from './prediction.ts';
@@ -17,7 +18,7 @@ export interface ScalingRequest {
   /** The workers' engine, if it is available locally. */
   engine: Engine | undefined;
   openData: () => Promise<ProgramData>;
-  isOnGpu: boolean;
+  settings: EngineSettings;
   /** Ranks on one host share a link. */
   ranksPerHost: number;
   communication: Pick<TrainingJobSpec['communication'], 'order'> & { algorithm: AlgorithmSetting };
@@ -33,18 +34,18 @@ const localBetaSecondsPerByte = { cpu: 5e-10, gpu: 3e-12 };
 
 /** @throws DryRunError if the compute time is not given and cannot be measured on this machine */
 export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
-  const { options, request, isOnGpu, communication, ranksPerHost } = input;
+  const { options, request, settings, communication, ranksPerHost } = input;
   const computeSeconds = options.stepSeconds ?? (await measureStep(input));
-  const { graph, buckets, optimizer } = await planTraining({ ...request, singleRank: false }, outputBytes, isOnGpu);
+  const { captured: graph, buckets, optimizer } = await planTraining({ ...request, singleRank: false }, estimatedTarget(settings));
   const constants: LinkConstants = {
     alphaSeconds: options.latencySeconds,
     betaSecondsPerByte: (8 * ranksPerHost) / options.bitsPerSecond,
-    localBetaSecondsPerByte: localBetaSecondsPerByte[isOnGpu ? 'gpu' : 'cpu'],
-    gammaSecondsPerByte: gammaSecondsPerByte[isOnGpu ? 'gpu' : 'cpu'],
+    localBetaSecondsPerByte: localBetaSecondsPerByte[settings.device],
+    gammaSecondsPerByte: gammaSecondsPerByte[settings.device],
     overheadSeconds,
   };
   const layers = estimateLayerCosts(graph, computeSeconds);
-  const training = { layers, buckets, constants, ranksPerHost, ...communication, ...sizes[isOnGpu ? 'gpu' : 'cpu'] };
+  const training = { layers, buckets, constants, ranksPerHost, ...communication, ...sizes[settings.device] };
   return {
     options,
     computeSeconds,

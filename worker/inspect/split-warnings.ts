@@ -7,13 +7,13 @@ import { batchFeeds, dependentsOf, type Graph, inputsOf, type Node, type ValueId
  * patterns, so an empty list is no proof of independence.
  */
 export function splitWarnings(
-  { graph, optimizer, validation }: Pick<CompiledTraining, 'graph' | 'optimizer' | 'validation'>,
+  { captured: graph, optimizer, validation }: Pick<CompiledTraining, 'captured' | 'optimizer' | 'validation'>,
   { batchSize, worldSize }: { batchSize: number; worldSize: number },
 ): string[] {
   const samples = batchSize * worldSize * (optimizer.gradientAccumulationSteps ?? 1);
   const warnings: string[] = [];
   const isOfLoss = hasNonlinearAggregate(graph);
-  if (isOfLoss || (validation !== undefined && hasNonlinearAggregate(validation.evaluation.graph))) {
+  if (isOfLoss || (validation !== undefined && hasNonlinearAggregate(validation.evaluation.captured))) {
     warnings.push(
       `${isOfLoss ? 'the loss' : 'a custom metric'} divides by a sum over the batch or is otherwise nonlinear in one, so it depends on how the batch is split; ` +
         `for a masked mean, return { sum, count }${isOfLoss ? ' with a count that depends only on the batch' : ''}`,

@@ -17,18 +17,12 @@ interface Applicable {
   value: ValueId;
 }
 
-/** Each update costs a kernel launch on a GPU, so updates up to this size are batched. */
-const maxSmallBytes = 256 << 10;
-const maxCollectedBytes = 4 << 20;
-
 /** An update that needs no norm. */
 export const onePass: Passes = { all: [], perVariable: ['update'] };
 
 export interface ActionOptions {
   /** The world size is 1. */
   singleRank: boolean;
-  /** Set on a GPU: batches small updates and packs all parts of a bucket at once. */
-  coalesce: boolean;
   /** This step only accumulates gradients and skips the all-reduce. See accumulate.ts. */
   accumulates?: boolean;
   passes?: Passes | undefined;
@@ -48,7 +42,7 @@ export interface ActionOptions {
 export function stepActions(
   graph: Graph,
   buckets: readonly Bucket[],
-  { singleRank, coalesce, accumulates = false, passes = onePass }: ActionOptions,
+  { singleRank, accumulates = false, passes = onePass }: ActionOptions,
 ): Action[] {
   const actions: Action[] = [];
   const slices = new Map<number, BucketSlice[]>();
@@ -68,7 +62,7 @@ export function stepActions(
   const nodes = orderNodes(graph);
   const lastUse = lastUses(graph, nodes);
   const applicable = new Map<number, Applicable[]>();
-  const apply = applying(graph, actions, accumulates ? onePass : passes, coalesce ? maxSmallBytes : 0);
+  const apply = applying(graph, actions, accumulates ? onePass : passes);
 
   const markReady = ({ index, value, localGradient, kind }: Variable, at: number): void => {
     if (kind === 'accumulated') {
@@ -177,25 +171,17 @@ function constraining(graph: Graph, variable: number): Action[] {
   return graph.variables[variable]?.constraint === undefined ? [] : [{ kind: 'constrain', variable }];
 }
 
-/**
- * Returns a function that queues local gradients and emits their updates in order. The queue is flushed by a large
- * gradient, by its total size or at the end of the step. With a global gradient norm it is flushed only at the end.
- */
+/** Returns a function that emits the updates of local gradients: at once, or at the end if they need a global norm. */
 function applying(
   graph: Graph,
   actions: Action[],
   { all, perVariable }: Passes,
-  smallBytes: number,
 ): (ready: readonly Applicable[], isEnd?: boolean) => void {
   const waiting: Applicable[] = [];
-  let waitingBytes = 0;
   const isTrained = ({ variable }: Applicable) => graph.variables[variable]?.kind === 'trained';
   return (ready, isEnd = false) => {
-    const bytes = ready.map(({ variable }) => graph.values[graph.variables[variable]?.value ?? -1]?.bytes ?? 0);
     waiting.push(...ready);
-    waitingBytes += bytes.reduce((sum, each) => sum + each, 0);
-    const areFew = waitingBytes < maxCollectedBytes && bytes.every((each) => each <= smallBytes);
-    if (!isEnd && (areFew || all.length > 0)) return;
+    if (!isEnd && all.length > 0) return;
     const applicable = waiting.splice(0);
     const over = (passes: Passes['perVariable'], some: readonly Applicable[]) =>
       passes.flatMap((pass) => some.map((each): Action => ({ kind: 'apply', pass, ...each })));
@@ -203,7 +189,6 @@ function applying(
     for (const each of applicable) {
       actions.push(...over(isTrained(each) ? perVariable : ['update'], [each]), ...constraining(graph, each.variable));
     }
-    waitingBytes = 0;
   };
 }
 

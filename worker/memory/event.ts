@@ -16,6 +16,10 @@ export type Event =
   | { kind: 'feed'; feed: number; value: ValueId }
   /** Samples a random input for this step. */
   | { kind: 'draw'; draw: number; value: ValueId }
+  /** Uploads the keys from which a segment generates these random inputs. */
+  | { kind: 'randomKeys'; draws: readonly number[]; value: ValueId }
+  /** Uploads the learning rate and related scalars of this step or, if `isDeferred`, of the previous one. */
+  | { kind: 'optimizerScalars'; value: ValueId; isDeferred: boolean }
   /** Makes the compute thread or GPU stream wait for the bucket's all-reduce. */
   | { kind: 'await'; bucket: number }
   /** Applies a slice of the reduced bucket to a trainable variable in place, starting at element `first`. */
@@ -28,13 +32,11 @@ export type Event =
   | { kind: 'constrain'; variable: number }
   /** Stores the running gradient total `value` in its accumulator, or zeroes the accumulator if `isLast` is set. */
   | { kind: 'accumulate'; variable: number; value: ValueId; isLast: boolean }
-  /** Frees the buffer that the bucket was packed into. */
-  | { kind: 'release'; bucket: number; elements: number }
+  /** Copies buckets that were all-reduced on the host back into their gradient buffer. */
+  | { kind: 'copyBack'; value: ValueId; buckets: readonly number[] }
   | { kind: 'run'; node: number }
-  /** Copies a slice of a final local gradient, starting at `first`, into the bucket. On a GPU, `pack` does the copy. */
+  /** Copies a slice of a final local gradient, starting at `first`, into the bucket. A GPU needs no copy. */
   | { kind: 'markReady'; value: ValueId; first: number; bucket: number; offset: number; length: number }
-  /** On a GPU: copies all parts of the bucket into a new buffer. */
-  | { kind: 'pack'; bucket: number; elements: number }
   /** Starts the all-reduce of a complete bucket. */
   | { kind: 'submit'; bucket: number }
   /** Copies a value to the host. */
@@ -43,11 +45,7 @@ export type Event =
   | { kind: 'free'; value: ValueId };
 
 /** The events that exist before liveness analysis. */
-export type Action = Exclude<Event, { kind: 'free' | 'pack' | 'release' }>;
-
-export function consumesReducedGradient(event: Event): event is Extract<Event, { kind: 'update' | 'average' }> {
-  return event.kind === 'update' || event.kind === 'average';
-}
+export type Action = Exclude<Event, { kind: 'free' }>;
 
 /** Events in order, with the engine's live bytes after each. */
 export interface Schedule {

@@ -1,3 +1,4 @@
+import { segmentKernel } from '../engine/compiler.ts';
 import { EngineError } from '../engine/engine.ts';
 import { formatBytes } from '../format.ts';
 import { type Graph, type Node, rootOf, type ValueId } from '../graph/graph.ts';
@@ -8,12 +9,13 @@ export function describeEvent(graph: Graph, event: Event | undefined): string {
   if (event === undefined) return 'between steps';
   if (event.kind === 'run') {
     const { kernel, layer, role, outputs } = graph.nodes[event.node] as Node;
+    if (kernel === segmentKernel) return `the ${roles[role]} segment that starts at layer ${layer}`;
     const shape = graph.values[outputs[0] ?? -1]?.shape ?? [];
     return `${kernel} → [${shape.join(', ')}] (layer ${layer}, ${roles[role]})`;
   }
   const { kind, ...about } = event;
   return `${kind} ${Object.entries(about)
-    .map(([name, value]) => `${name} ${value}`)
+    .map(([name, value]) => `${name} ${String(value)}`)
     .join(', ')}`;
 }
 
@@ -31,6 +33,8 @@ const roles: Readonly<Record<Node['role'], string>> = {
   forward: 'forward',
   inputGradient: 'input gradient',
   weightGradient: 'weight gradient',
+  backward: 'backward',
+  update: 'update',
 };
 
 /** Adds the current event to the message of an EngineError. Other errors are returned unchanged. */

@@ -9,15 +9,11 @@ export interface Lifetime {
 
 /**
  * Lifetimes of the values defined in a step, including aliases. Variables and constants outlive the step and have none.
- * With `coalesce`, a value that is marked ready stays live until its bucket is packed.
  */
-export function lifetimes(graph: Graph, actions: readonly Action[], coalesce = false): Map<ValueId, Lifetime> {
+export function lifetimes(graph: Graph, actions: readonly Action[]): Map<ValueId, Lifetime> {
   const found = new Map<ValueId, Lifetime>();
-  const ready = new Map<number, ValueId[]>();
   actions.forEach((action, at) => {
-    if (action.kind === 'markReady') ready.set(action.bucket, [...(ready.get(action.bucket) ?? []), action.value]);
-    const submitted = coalesce && action.kind === 'submit' ? (ready.get(action.bucket) ?? []) : [];
-    for (const value of [...readsOf(graph, action), ...submitted]) {
+    for (const value of readsOf(graph, action)) {
       const lifetime = found.get(value);
       if (lifetime !== undefined) lifetime.last = at;
     }
@@ -29,7 +25,8 @@ export function lifetimes(graph: Graph, actions: readonly Action[], coalesce = f
 /** Values that an event defines. */
 export function definedBy(graph: Graph, event: Event): readonly ValueId[] {
   if (event.kind === 'run') return (graph.nodes[event.node] as Node).outputs;
-  return event.kind === 'feed' || event.kind === 'draw' ? [event.value] : [];
+  const { kind } = event;
+  return kind === 'feed' || kind === 'draw' || kind === 'randomKeys' || kind === 'optimizerScalars' ? [event.value] : [];
 }
 
 /** Values that an event reads. */

@@ -1,10 +1,9 @@
 import type { Bucket } from '../communication/types.ts';
 import type { Graph, Node, ValueId } from '../graph/graph.ts';
-import { type ActionOptions, stepActions } from './actions.ts';
-import { inPlaceGradients, withBucketBuffers } from './bucket-buffers.ts';
-import { consumesReducedGradient, type Event, type Passes, type Schedule } from './event.ts';
+import { stepActions } from './actions.ts';
+import type { Action, Event, Passes, Schedule } from './event.ts';
 import { definedBy, lifetimes } from './lifetimes.ts';
-import { type Carried, carriedBy, type Peak, simulate } from './simulate.ts';
+import { type Peak, simulate } from './simulate.ts';
 
 /*
  * Static memory planning for a training step.
@@ -18,9 +17,10 @@ import { type Carried, carriedBy, type Peak, simulate } from './simulate.ts';
  *
  * 1. order.ts schedules each weight gradient right after its last dependency.
  * 2. actions.ts interleaves the nodes with uploads, all-reduces and updates.
- * 3. stepEvents inserts a `free` after the last use of each value (liveness analysis).
- * 4. On a GPU, bucket-buffers.ts decides which gradients are reduced in place and which are packed.
- * 5. simulate.ts computes the live bytes after each event. Their maximum is the peak.
+ * 3. withFrees inserts a `free` after the last use of each value (liveness analysis).
+ * 4. simulate.ts computes the live bytes after each event. Their maximum is the peak.
+ *
+ * For the XLA engine, compile/segments replaces the first two steps, and each node is a whole segment.
  *
  * The cost is linear in the number of nodes and inputs. The plan assigns no addresses: the engine's allocator reuses
  * freed memory, and measured-reuse.ts checks how well it does on one step of each run. At run time, ledger.ts compares
@@ -40,8 +40,6 @@ export interface PlanRequest {
   constraintBytes?: ReadonlyMap<number, number>;
   /** The world size is 1: gradients are applied directly and there are no buckets. */
   singleRank?: boolean;
-  /** Set on a GPU, which all-reduces in device memory with `receiveBytes` of buffers and batches small updates. */
-  gpu?: { receiveBytes: number } | undefined;
   /** False keeps every value until the end of the step, for comparison. */
   recycling: boolean;
 }
@@ -59,68 +57,63 @@ export interface Plan extends Schedules {
   accumulating?: Schedules;
   /** Applies all pending reduced gradients, after which the variables can be checkpointed. */
   drain: Schedule;
-  /** Resident memory: variables, optimizer slots, constants and receive buffers. */
+  /** Resident memory: variables, optimizer slots, constants and gradient buffers. */
   baseBytes: number;
   /** Peak memory over all step variants. `event` indexes `steady.events`. */
   peak: Peak;
 }
 
+/** The actions of a step and, with gradient accumulation, of a step that only accumulates. */
+export interface StepVariants {
+  actions: readonly Action[];
+  accumulating?: readonly Action[] | undefined;
+}
+
 /** Plans a step. Without buckets or `singleRank` it plans no updates. Deterministic, so all ranks get the same plan. */
 export function planStep(request: PlanRequest): Plan {
-  const {
-    graph,
-    nodeBytes,
-    buckets,
-    optimizerSlots,
-    passes,
-    constraintBytes,
-    singleRank = false,
-    gpu,
-    recycling,
-  } = request;
-  const baseBytes = persistentBytes(graph, optimizerSlots) + (gpu?.receiveBytes ?? 0);
-  const options = { singleRank, coalesce: gpu !== undefined, recycling, passes };
-  const done = stepEvents(graph, buckets, options);
-  const inPlace = gpu === undefined ? undefined : inPlaceGradients(graph, done, buckets);
-  const placed = (events: Event[]) => (inPlace === undefined ? events : withBucketBuffers(events, buckets, inPlace));
-  const events = placed(done);
-  const carried = carriedBy(graph, events);
-  const simulated = (part: readonly Event[], found?: Carried) =>
-    simulate(graph, part, baseBytes, nodeBytes, found, constraintBytes);
-  const scheduleOf = (part: readonly Event[], found?: Carried): Schedule => {
-    return { events: part, liveBytes: simulated(part, found).liveBytes };
-  };
+  const { graph, buckets, passes, singleRank = false } = request;
+  const actionsOf = (accumulates: boolean) => stepActions(graph, buckets, { singleRank, passes, accumulates });
+  const hasAccumulators = graph.variables.some(({ kind }) => kind === 'accumulated');
+  return planMemory({ actions: actionsOf(false), accumulating: hasAccumulators ? actionsOf(true) : undefined }, request);
+}
+
+/** Plans the lifetimes and the memory of a step whose order is given. */
+export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'buckets' | 'passes'>): Plan {
+  const { graph, nodeBytes, optimizerSlots, constraintBytes, singleRank = false, recycling } = request;
+  const baseBytes = persistentBytes(graph, optimizerSlots);
+  const events = withFrees(graph, variants.actions, recycling);
+  const accumulating = withFrees(graph, variants.accumulating ?? [], recycling);
+  const simulated = (part: readonly Event[]) => simulate(graph, part, baseBytes, nodeBytes, constraintBytes);
+  const scheduleOf = (part: readonly Event[]): Schedule => ({ events: part, liveBytes: simulated(part).liveBytes });
   const schedulesOf = (all: readonly Event[]): Schedules => {
-    return { steady: scheduleOf(all, carried), first: scheduleOf(splitDeferred(graph, all, singleRank).current) };
+    return { steady: scheduleOf(all), first: scheduleOf(splitDeferred(graph, all, singleRank).current) };
   };
-  const accumulates = graph.variables.some(({ kind }) => kind === 'accumulated');
-  const accumulating = accumulates ? placed(stepEvents(graph, buckets, { ...options, accumulates })) : [];
-  const { peak } = simulated(events, carried);
+  const { peak } = simulated(events);
   return {
     ...schedulesOf(events),
-    ...(accumulates && { accumulating: schedulesOf(accumulating) }),
-    drain: scheduleOf(splitDeferred(graph, events, singleRank).deferred, carried),
+    ...(variants.accumulating && { accumulating: schedulesOf(accumulating) }),
+    drain: scheduleOf(splitDeferred(graph, events, singleRank).deferred),
     baseBytes,
-    peak: { ...peak, bytes: Math.max(peak.bytes, simulated(accumulating, carried).peak.bytes) },
+    peak: { ...peak, bytes: Math.max(peak.bytes, simulated(accumulating).peak.bytes) },
   };
 }
 
-/** Separates the previous step's deferred updates, and the frees that follow them, from this step's events. */
+/** Separates the previous step's deferred updates from this step's events. */
 function splitDeferred(
   graph: Graph,
   events: readonly Event[],
   singleRank: boolean,
 ): { deferred: Event[]; current: Event[] } {
-  const defined = new Set<ValueId>();
+  const deferredValues = new Set<ValueId>();
   const [deferred, current]: [Event[], Event[]] = [[], []];
   for (const event of events) {
-    for (const value of definedBy(graph, event)) defined.add(value);
     const isDeferred =
-      event.kind === 'await' ||
-      consumesReducedGradient(event) ||
-      event.kind === 'release' ||
+      ['await', 'copyBack', 'update', 'average'].includes(event.kind) ||
+      (event.kind === 'optimizerScalars' && event.isDeferred) ||
+      (event.kind === 'run' && graph.nodes[event.node]?.role === 'update') ||
       (event.kind === 'constrain' && !singleRank) ||
-      (event.kind === 'free' && !defined.has(event.value));
+      (event.kind === 'free' && deferredValues.has(event.value));
+    if (isDeferred) for (const value of definedBy(graph, event)) deferredValues.add(value);
     (isDeferred ? deferred : current).push(event);
   }
   return { deferred, current };
@@ -128,24 +121,18 @@ function splitDeferred(
 
 function persistentBytes(graph: Graph, optimizerSlots: number): number {
   const bytesOf = (id: ValueId) => graph.values[id]?.bytes ?? 0;
-  const constants = graph.constants.reduce((sum, { value }) => sum + bytesOf(value), 0);
+  const constants = [...graph.constants, ...(graph.residents ?? [])].reduce((sum, { value }) => sum + bytesOf(value), 0);
   return graph.variables.reduce((sum, { value, kind, constraint }) => {
     const constants = constraint?.constants.reduce((more, { data }) => more + data.byteLength, 0) ?? 0;
     return sum + bytesOf(value) * (kind === 'trained' ? 1 + optimizerSlots : 1) + constants;
   }, constants);
 }
 
-interface EventOptions extends ActionOptions {
-  /** If false, all values are freed at the end of the step. */
-  recycling: boolean;
-}
-
-/** All events of a step. Each value is freed right after the last event that reads it. */
-export function stepEvents(graph: Graph, buckets: readonly Bucket[], options: EventOptions): Event[] {
-  const actions = stepActions(graph, buckets, options);
+/** Frees each value right after the last action that reads it or, without `recycling`, at the end of the step. */
+function withFrees(graph: Graph, actions: readonly Action[], recycling: boolean): Event[] {
   const dying = new Map<number, ValueId[]>();
-  for (const [value, { last }] of lifetimes(graph, actions, options.coalesce)) {
-    const at = options.recycling ? last : actions.length - 1;
+  for (const [value, { last }] of lifetimes(graph, actions)) {
+    const at = recycling ? last : actions.length - 1;
     const others = dying.get(at);
     if (others === undefined) dying.set(at, [value]);
     else others.push(value);

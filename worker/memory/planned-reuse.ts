@@ -2,7 +2,6 @@ import type { Graph, ValueId } from '../graph/graph.ts';
 import type { Event } from './event.ts';
 import { definedBy } from './lifetimes.ts';
 import { RefCounts } from './ref-counts.ts';
-import { carriedBy } from './simulate.ts';
 
 /** The bytes that a step allocates, and how many of them could reuse memory freed earlier in the same step. */
 export interface PlannedReuse {
@@ -16,12 +15,11 @@ export interface PlannedReuse {
 /**
  * Computes the ideal memory reuse of a step. Freed bytes go into a pool, and each new buffer takes as much as it can
  * from the pool. `allocatedBytes - plannedBytes` is therefore what a perfect allocator needs on top of the bytes live
- * at the start of the step. Variables, constants, packed buckets and kernel temporaries are not counted.
+ * at the start of the step. Resident tensors and kernel temporaries are not counted.
  */
 export function plannedReuse(graph: Graph, events: readonly Event[]): PlannedReuse {
   const live = new RefCounts(graph);
   for (const { value } of [...graph.variables, ...graph.constants]) live.retain(value);
-  for (const value of carriedBy(graph, events).values) live.retain(value);
   const bytesOf = (root: ValueId | undefined) => (root === undefined ? 0 : (graph.values[root]?.bytes ?? 0));
   const buffers = new Map<ValueId, number>();
   let [allocatedBytes, plannedBytes, pool] = [0, 0, 0];

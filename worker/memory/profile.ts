@@ -9,6 +9,8 @@ const passes: Readonly<Record<Node['role'], string>> = {
   forward: 'forward pass',
   inputGradient: 'input gradient',
   weightGradient: 'weight gradient',
+  backward: 'backward pass',
+  update: 'update',
 };
 
 /** Names such as `conv2d1`, starting at layer 1. */
@@ -31,7 +33,7 @@ export function memoryProfile({ steady, peak }: Plan, graph: Graph): Omit<StepMe
     const event = events[at];
     return event?.kind === 'run' ? graph.nodes[event.node] : undefined;
   };
-  const backward = events.findIndex((_, at) => (nodeAt(at)?.role ?? 'forward') !== 'forward');
+  const backward = events.findIndex((_, at) => !['forward', 'update'].includes(nodeAt(at)?.role ?? 'forward'));
   const worst = nodeAt(peak.event);
   const layer = worst && layerNames(graph)[worst.layer - 1];
   return {

@@ -18,33 +18,9 @@ export interface Simulation {
   peak: Peak;
 }
 
-/** The previous step's gradients that are still being all-reduced on the GPU when a step begins. */
-export interface Carried {
-  /** Gradients that are reduced in place. */
-  values: readonly ValueId[];
-  /** Total size of the packed bucket buffers. */
-  packedBytes: number;
-}
-
-/** The gradients that a step leaves on the GPU. The next step frees them before computing its own. */
-export function carriedBy(graph: Graph, events: readonly Event[]): Carried {
-  const defined = new Set<ValueId>();
-  const values: ValueId[] = [];
-  let packedBytes = 0;
-  for (const event of events) {
-    for (const value of definedBy(graph, event)) defined.add(value);
-    if (event.kind === 'free' && !defined.has(event.value)) values.push(event.value);
-    if (event.kind === 'pack') packedBytes += 4 * event.elements;
-  }
-  return { values, packedBytes };
-}
-
-const nothing: Carried = { values: [], packedBytes: 0 };
-
 /**
  * Computes the engine's live bytes after each event.
  * @param baseBytes resident memory
- * @param carried live before the first event
  * @param constraintBytes temporary bytes of each weight constraint, by variable index
  */
 export function simulate(
@@ -52,7 +28,6 @@ export function simulate(
   events: readonly Event[],
   baseBytes: number,
   nodeBytes: (node: Node) => number,
-  carried: Carried = nothing,
   constraintBytes: ReadonlyMap<number, number> = new Map(),
 ): Simulation {
   const persistent = new Set([...graph.variables, ...graph.constants].map(({ value }) => value));
@@ -60,16 +35,11 @@ export function simulate(
   /** Size of a buffer that was just allocated or freed. */
   const bytesOf = (root: ValueId | undefined) =>
     root === undefined || persistent.has(root) ? 0 : (graph.values[root]?.bytes ?? 0);
-  let live = baseBytes + carried.packedBytes;
-  for (const value of carried.values) live += bytesOf(buffers.retain(value));
+  let live = baseBytes;
   const simulation: Simulation = { liveBytes: [], peak: { bytes: live, event: -1, liveBytes: live } };
   const apply = (event: Event): void => {
     if (event.kind === 'free') {
       live -= bytesOf(buffers.release(event.value));
-    } else if (event.kind === 'pack') {
-      live += 4 * event.elements;
-    } else if (event.kind === 'release') {
-      live -= 4 * event.elements;
     } else {
       for (const value of definedBy(graph, event)) live += bytesOf(buffers.retain(value));
     }

@@ -1,10 +1,12 @@
-import { type CompiledTraining, nodeBytes, planConstraint } from '../compile/build.ts';
+import type { CompiledTraining } from '../compile/build.ts';
+import { planConstraint } from '../compile/plan-step.ts';
+import { nodeBytes } from '../compile/plan-target.ts';
 import type { Schedule } from '../memory/event.ts';
 import type { StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
 import { openLedger, type Weights } from './weights.ts';
 
-/** Applies weight constraints. Each constraint is a small graph with its own plan. */
+/** Applies weight constraints on an eager engine. Each is a small graph with its own plan. */
 export class Constraints {
   readonly #steps = new Map<number, { schedule: Schedule; context: StepContext }>();
 

@@ -1,6 +1,8 @@
 import { setImmediate as turn } from 'node:timers/promises';
-import { type CompiledTraining, nodeBytes } from '../compile/build.ts';
-import { type EvaluationPlan, planEvaluation } from '../compile/plan-evaluation.ts';
+import { targetOf } from '../compile/plan-target.ts';
+import { computationOf } from '../engine/compiler.ts';
+import type { CompiledTraining } from '../compile/build.ts';
+import { type EvaluationPlan, orderEvaluation } from '../compile/plan-evaluation.ts';
 import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
 import { type MetricLayout, splitStatistics } from '../graph/loss/statistics.ts';
@@ -22,6 +24,8 @@ export interface EvaluatorOptions {
   /** Monotonic milliseconds. */
   clock: () => number;
   warn: (message: string) => void;
+  /** May throw a more accurate error than the default, which blames the validation data. */
+  onNonFinite: () => void;
 }
 
 /** Warn if a validation pass takes longer than this. */
@@ -76,7 +80,9 @@ export class Evaluator {
         }
         const { planned, context } = opened;
         const { read } = trainStep(planned.schedule, context, feeds, 0);
-        addTo(totals, planned.metrics, read[0]?.data as Float32Array);
+        const statistics = read[0]?.data as Float32Array;
+        if (!statistics.every(Number.isFinite)) this.#options.onNonFinite();
+        addTo(totals, planned.metrics, statistics);
         count += samples;
         if (!isLong && clock() - startedMs > longMs) {
           isLong = true;
@@ -130,9 +136,9 @@ export class Evaluator {
     const { engine } = request;
     const batch = data.example?.isElement === true ? {} : { samples: request.batchSize };
     const example = data.example && { ...data.example, ...batch, isElement: true };
-    const planned = await planEvaluation({ ...request, batchSize: samples, example }, training.graph, (graph) =>
-      nodeBytes(engine, graph),
-    );
+    const ordered = await orderEvaluation({ ...request, batchSize: samples, example }, training.captured, targetOf(engine));
+    await engine.compiler?.compile(ordered.graph.nodes.map(computationOf), request.compilation ?? {});
+    const planned = ordered.plan();
     this.#planned.set(samples, planned);
     return planned;
   }

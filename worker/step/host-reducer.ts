@@ -1,11 +1,11 @@
 import type { AllReduce } from '../communication/all-reduce.ts';
 import { monotonicMs, type Transfer } from '../communication/transfer-times.ts';
 import type { Engine } from '../engine/engine.ts';
-import type { Handle } from '../engine/tensor.ts';
+import { elementsOf, type Handle } from '../engine/tensor.ts';
 import type { StepClock } from '../timeline/recorder.ts';
 import type { BucketRegion, GradientReducer } from './gradient-reducer.ts';
 
-/** Copies gradients into the host all-reduce buffers. Variables are updated directly from those buffers. */
+/** Copies gradients into the host all-reduce buffers. An eager engine updates variables directly from them. */
 export class HostReducer implements GradientReducer {
   readonly clock: StepClock = { now: monotonicMs, between: (from, to) => to - from, forget: () => {} };
   readonly #engine: Engine;
@@ -20,10 +20,6 @@ export class HostReducer implements GradientReducer {
     const target = this.#allReduce.outgoing(bucket).subarray(offset, offset + length);
     const transfer = this.#engine.send(gradient, target, first);
     this.#engine.transfers?.wait(transfer);
-  }
-
-  pack(): never {
-    throw new Error('buckets are packed only on GPUs: the plan is wrong');
   }
 
   submit(bucket: number): void {
@@ -42,7 +38,15 @@ export class HostReducer implements GradientReducer {
     return this.#allReduce.reduced(bucket).subarray(offset, offset + length);
   }
 
-  release(): void {}
+  copyBack(buckets: readonly number[], buffer: Handle): void {
+    const data = new Float32Array(elementsOf(buffer.shape));
+    let offset = 0;
+    for (const reduced of buckets.map((bucket) => this.#allReduce.reduced(bucket))) {
+      data.set(reduced, offset);
+      offset += reduced.length;
+    }
+    this.#engine.compiler?.overwrite(buffer, data);
+  }
 
   submitCounts(bucket: number, counts: Float32Array): void {
     this.#allReduce.outgoing(bucket).set(counts);

@@ -91,8 +91,9 @@ export class LossScales {
   #count(feeds: Feeds): Float32Array {
     const { graph, schedule } = this.#plan;
     const { context, weights } = this.#trainer;
-    const ledger = openLedger(context.engine, graph, weights);
-    const { read } = trainStep(schedule, { ...context, graph, ledger, reader: readNow(context.engine) }, feeds, 0);
+    const engine = this.#request.training.countEngine;
+    const ledger = openLedger(engine, graph, weights);
+    const { read } = trainStep(schedule, { ...context, engine, graph, ledger, reader: readNow(engine) }, feeds, 0);
     for (const { value } of graph.constants) ledger.release(value);
     const counts = read[0]?.data as Float32Array;
     const invalid = counts.find((count) => !Number.isFinite(count) || count < 0);

@@ -12,7 +12,7 @@ const maxStepsInFlight = 2;
 const maxNumbers = 16;
 
 /**
- * Reads scalars such as the loss asynchronously, into pinned memory that is reused two steps later. Larger tensors are
+ * Reads scalars such as the loss asynchronously, into memory that is reused two steps later. Larger tensors are
  * read synchronously.
  */
 export class StepReader {
@@ -22,7 +22,6 @@ export class StepReader {
 
   constructor(engine: Engine) {
     this.#engine = engine;
-    engine.transfers?.pin(this.#memory);
   }
 
   readonly read = (handle: Handle, which: number): Reading => {
@@ -36,9 +35,5 @@ export class StepReader {
   /** Call after all events of a step have been enqueued. */
   next(): void {
     this.#steps += 1;
-  }
-
-  close(): void {
-    this.#engine.transfers?.unpin(this.#memory);
   }
 }

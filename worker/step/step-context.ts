@@ -12,7 +12,7 @@ export interface StepContext {
   engine: Engine;
   ledger: Ledger;
   /** Applies reduced or local gradients to the variables. */
-  optimizer: Pick<Weights, 'update' | 'average' | 'apply' | 'assign'>;
+  optimizer: Pick<Weights, 'update' | 'average' | 'apply' | 'assign' | 'scalarsOf'>;
   /** Applies a variable's weight constraint after its update. */
   constrain: (variable: number, step: number) => void;
   reducer: GradientReducer;

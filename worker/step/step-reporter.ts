@@ -66,6 +66,7 @@ export class StepReporter {
     const loss = reading?.data[0] ?? Number.NaN;
     if (!Number.isFinite(loss)) {
       if (pending !== undefined) this.#awaitAllReduce(pending);
+      weights.diagnose(step - 2);
       throw new NonFiniteError(step - 1, 'the loss');
     }
     this.#record(loss, accumulates);
@@ -87,9 +88,6 @@ export class StepReporter {
       ...(reuse !== undefined && { reuse }),
       ...(warning !== undefined && { warning }),
     });
-    // Check only after reporting. The group blames the rank that reported the fewest steps, which must be the one whose
-    // own loss is not finite.
-    weights.check(step - 1);
   }
 
   #record(loss: number, accumulates: boolean): void {

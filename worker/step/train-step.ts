@@ -51,6 +51,9 @@ const handlers: {
 } = {
   feed: ({ value, feed }, context, { batch }) => upload(context, value, batch[feed] as HostData),
   draw: ({ value, draw }, context, { step }) => sampleRandomInput(context, value, draw, step),
+  randomKeys: ({ value, draws }, context, { step }) => upload(context, value, randomKeys(context, draws, step)),
+  optimizerScalars: ({ value, isDeferred }, context, { step }) =>
+    upload(context, value, context.optimizer.scalarsOf(isDeferred ? step - 1 : step)),
   run: ({ node: id }, { graph, engine, ledger }) => {
     const node = graph.nodes[id] as Node;
     ledger.holdAll(node.outputs, engine.run(node, ledger.inputsOf(node)));
@@ -62,7 +65,6 @@ const handlers: {
 
   // Gradients are collected in buckets, whose all-reduce overlaps with computation.
   markReady: (event, { reducer, ledger }) => reducer.markReady(event, ledger.handleOf(event.value)),
-  pack: ({ bucket, elements }, { reducer }) => reducer.pack(bucket, elements),
   submit: ({ bucket }, { reducer }, { isTimed }) => reducer.submit(bucket, isTimed),
 
   // The next step applies each reduced bucket just before it uses those weights.
@@ -73,7 +75,7 @@ const handlers: {
     optimizer.update(event.variable, reducer.reducedGradient(event), step - 1, event.first, event.pass),
   average: (event, { optimizer, reducer }, { step }) =>
     optimizer.average(event.variable, reducer.reducedGradient(event), step - 1, event.first),
-  release: ({ bucket }, { reducer }) => reducer.release(bucket),
+  copyBack: ({ value, buckets }, { reducer, ledger }) => reducer.copyBack(buckets, ledger.handleOf(value)),
   constrain: ({ variable }, context, { step }) => context.constrain(variable, step),
 
   // No communication: single-rank updates and gradient accumulation.
@@ -84,8 +86,13 @@ const handlers: {
 };
 
 function upload({ graph, engine, ledger }: StepContext, id: number, data: HostData): void {
-  const { shape, dtype } = graph.values[id] as Value;
-  ledger.hold(id, engine.upload(data, shape, dtype));
+  const { shape, dtype, storage } = graph.values[id] as Value;
+  ledger.hold(id, engine.upload(data, shape, dtype, storage));
+}
+
+function randomKeys({ graph, seed, rank }: StepContext, draws: readonly number[], step: number): Int32Array {
+  const keyOf = (draw: number) => uniformOf(graph.randomInputs[draw] as RandomInput, draw, { seed, step, rank })?.key;
+  return Int32Array.from(draws.flatMap((draw) => keyOf(draw) ?? []));
 }
 
 function sampleRandomInput(context: StepContext, id: number, index: number, step: number): void {

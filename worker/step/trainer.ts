@@ -46,6 +46,7 @@ export class Trainer {
     const { training, reducer, state, rank, worldSize, steps, clock, post } = request;
     const { graph } = training;
     const { engine, seed, batchSize } = training.request;
+    engine.compiler?.reserve(peakBytes(training));
     const weights = new Weights(engine, graph.variables, training.optimizer, worldSize, state, steps);
     const ledger = openLedger(engine, graph, weights);
     this.#request = request;
@@ -112,7 +113,7 @@ export class Trainer {
     const state = { ...this.weights.save(this.#completedSteps), samples };
     // Checked after the copy: an all-reduce that fails during it leaves invalid weights.
     this.context.reducer.check();
-    this.weights.check(this.#completedSteps - 1);
+    this.weights.diagnose(this.#completedSteps - 1, state);
     return state;
   }
 
@@ -124,8 +125,8 @@ export class Trainer {
     const measuredPeakBytes = engine.peakBytes();
     const state = this.snapshot();
     for (const { value } of graph.constants) ledger.release(value);
+    for (const { value, kind } of graph.residents ?? []) if (kind !== 'slot') ledger.release(value);
     this.#constraints.free();
-    this.#losses.close();
     this.weights.free();
     return { kind: 'finished', state, loss: this.#reporter.loss, stopped: false, ...this.#stop, measuredPeakBytes };
   }

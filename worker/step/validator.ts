@@ -33,6 +33,7 @@ export function openValidator(
     worldSize,
     clock,
     warn,
+    onNonFinite: () => weights.diagnose(trainer.completedSteps - 1),
   });
   const isDue = validationSchedule(options, {
     steps,

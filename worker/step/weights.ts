@@ -2,7 +2,7 @@ import type { TrainingState } from '../checkpoint/state.ts';
 import { tensorNames } from '../compile/initial-state.ts';
 import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
 import { mayDecay, type OptimizerOps, optimizerOps } from '../compile/optimizer/optimizer-steps.ts';
-import type { Engine } from '../engine/engine.ts';
+import type { EagerEngine, Engine } from '../engine/engine.ts';
 import { elementsOf, type Handle, type HostData } from '../engine/tensor.ts';
 import type { OptimizerStep, ReducedGradient } from '../engine/updates.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
@@ -63,14 +63,23 @@ export class Weights {
     return frozen?.data ?? data;
   }
 
-  handleOf(variable: number): Handle {
-    return this.#handles[variable]?.[0] as Handle;
+  /** The variable itself, or one of its optimizer slots. */
+  handleOf(variable: number, slot = -1): Handle {
+    return this.#handles[variable]?.[slot + 1] as Handle;
   }
 
   /** Learning rate of the update that uses the gradients of the zero-based `step`. */
   learningRateOf(step: number): number {
     const { learningRate, gradientAccumulationSteps = 1 } = this.#settings;
     return learningRateAt(learningRate, step - (step % gradientAccumulationSteps), this.#steps);
+  }
+
+  /** The inputs of compiled updates that vary by step: learning rate, gradient scale and Adam's bias corrections. */
+  scalarsOf(step: number): Float32Array {
+    const rate = this.learningRateOf(step);
+    const { update } = optimizerOps(this.#settings, step, rate, false);
+    const corrections = 'step' in update ? [update.beta1, update.beta2].map((beta) => 1 / (1 - beta ** update.step)) : [1, 1];
+    return Float32Array.of(rate, this.#gradientScale(step), ...corrections);
   }
 
   /**
@@ -80,10 +89,7 @@ export class Weights {
   update(variable: number, sum: ReducedGradient, step: number, first = 0, pass: Pass = 'update'): void {
     const [handle, ...slots] = this.#handles[variable] as [Handle, ...Handle[]];
     const op = this.#stepOf(variable, step, first, pass);
-    const { gradientAccumulationSteps = 1 } = this.#settings;
-    const accumulated = Math.min((step % gradientAccumulationSteps) + 1, step + 1 - this.#start);
-    const scale = 1 / (this.#worldSize * accumulated);
-    if (!this.#engine.update(handle, slots, sum, scale, op, variable + 1, first)) {
+    if (!this.#eager.update(handle, slots, sum, this.#gradientScale(step), op, variable + 1, first)) {
       throw this.#nonFinite(variable, step);
     }
   }
@@ -101,14 +107,34 @@ export class Weights {
 
   /** Writes `value` × `factor` to the variable, starting at element `first`. Throws {@link NonFiniteError}. */
   assign(variable: number, value: ReducedGradient, factor: number, step: number, first = 0): void {
-    const finite = this.#engine.average(this.handleOf(variable), value, factor, variable + 1, first);
+    const finite = this.#eager.average(this.handleOf(variable), value, factor, variable + 1, first);
     if (!finite) throw this.#nonFinite(variable, step);
   }
 
-  /** Throws {@link NonFiniteError} if an update up to `step` was not finite. A GPU reports this asynchronously. */
-  check(step: number): void {
-    const tag = this.#engine.failedUpdate?.();
-    if (tag !== undefined) throw this.#nonFinite(tag - 1, step);
+  /**
+   * Throws {@link NonFiniteError} if a compiled update up to `step` has made a variable non-finite. Reads all variables
+   * from `saved` or else from the device, so call it only for a snapshot or after a non-finite result.
+   */
+  diagnose(step: number, saved?: TrainingState): void {
+    if (this.#engine.compiler === undefined || step < this.#start) return;
+    const copies = new Map(saved?.tensors.map(({ name, data }) => [name, data]));
+    // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.
+    const found = this.#variables.findLast(
+      ({ name, index, kind }) => kind !== 'accumulated' && !isFiniteArray(copies.get(name) ?? this.#engine.read(this.handleOf(index))),
+    );
+    if (found !== undefined) throw this.#nonFinite(found.index, step);
+  }
+
+  /** Only the plans of eager engines have update events. */
+  get #eager(): EagerEngine {
+    return this.#engine as EagerEngine;
+  }
+
+  /** Turns the sum of gradients over ranks and accumulated steps into their mean. */
+  #gradientScale(step: number): number {
+    const { gradientAccumulationSteps = 1 } = this.#settings;
+    const accumulated = Math.min((step % gradientAccumulationSteps) + 1, step + 1 - this.#start);
+    return 1 / (this.#worldSize * accumulated);
   }
 
   #stepOf(variable: number, step: number, first: number, pass: Pass): OptimizerStep {
@@ -131,7 +157,7 @@ export class Weights {
     return new NonFiniteError(step, kind === 'trained' ? `the gradient of ${name}` : name);
   }
 
-  /** Copies the state to the host. This waits for all updates, so a later {@link check} covers them. */
+  /** Copies the state to the host. Waits for all updates. */
   save(step: number): TrainingState {
     const tensors = this.#variables.flatMap((variable) =>
       tensorNames(variable, this.#settings).map((name, slot): StateTensor => {
@@ -148,7 +174,12 @@ export class Weights {
   }
 }
 
-/** Uploads the constants and returns a ledger that holds them and the variables. */
+function isFiniteArray(values: HostData): boolean {
+  for (let i = 0; i < values.length; i++) if (!Number.isFinite(values[i])) return false;
+  return true;
+}
+
+/** Returns a ledger that holds all tensors that outlive a step. Allocates those that `weights` does not have. */
 export function openLedger(engine: Engine, graph: Graph, weights: Weights): Ledger {
   const ledger = new Ledger(engine);
   for (const constant of graph.constants) {
@@ -156,5 +187,16 @@ export function openLedger(engine: Engine, graph: Graph, weights: Weights): Ledg
     ledger.hold(constant.value, engine.upload(weights.constantData(constant), shape, dtype));
   }
   for (const { value, index } of graph.variables) ledger.hold(value, weights.handleOf(index));
+  const gradients: Value[] = [];
+  for (const resident of graph.residents ?? []) {
+    const { kind, value } = resident;
+    if (kind === 'slot') ledger.hold(value, weights.handleOf(resident.variable, resident.slot));
+    else if (kind === 'lossIsFinite') ledger.hold(value, engine.upload(Uint8Array.of(1), [], 'bool'));
+    else gradients.push(graph.values[value] as Value);
+  }
+  if (gradients.length > 0) {
+    const types = gradients.map(({ shape, storage = 'f32' }) => ({ shape, type: storage }));
+    ledger.holdAll(gradients.map(({ id }) => id), engine.compiler?.allocateGradients(types) ?? []);
+  }
   return ledger;
 }

@@ -120,7 +120,7 @@ export class StepRecorder {
     switch (event.kind) {
       case 'run': {
         const { role, layer } = this.#options.graph.nodes[event.node]!;
-        return { kind: role === 'forward' ? 'forward' : 'backward', layer };
+        return { kind: role === 'forward' || role === 'update' ? role : 'backward', layer };
       }
       case 'await':
         return { kind: 'wait', layer: this.#options.bucketLayers[event.bucket]! };
@@ -130,13 +130,14 @@ export class StepRecorder {
       case 'constrain':
         return { kind: 'update', layer: this.#options.graph.variables[event.variable]!.layer };
       case 'markReady':
-      case 'pack':
       case 'submit':
         return { kind: 'markReady', layer: this.#options.bucketLayers[event.bucket]! };
       case 'feed':
       case 'draw':
       case 'accumulate':
-      case 'release':
+      case 'randomKeys':
+      case 'optimizerScalars':
+      case 'copyBack':
       case 'read':
       case 'free':
         return undefined;

@@ -17,7 +17,7 @@ const alignment = 16;
 const firstBytes = 256 << 10;
 
 /** Larger gradients are split, so that the first part's result can return before the last part is sent. */
-const defaultMaxBytes = 32 << 20;
+export const defaultMaxBucketBytes = 32 << 20;
 
 export interface BucketSizes {
   bucketBytes: number;
@@ -46,7 +46,7 @@ interface Chunk extends TrainedVariable {
  */
 export function planBuckets(
   variables: readonly TrainedVariable[],
-  { bucketBytes, maxBytes = defaultMaxBytes }: BucketSizes = { bucketBytes: defaultBucketBytes(variables) },
+  { bucketBytes, maxBytes = defaultMaxBucketBytes }: BucketSizes = { bucketBytes: defaultBucketBytes(variables) },
 ): Bucket[] {
   const largest = Math.min(bucketBytes, maxBytes) / 4;
   let limit = Math.min(largest, firstBytes / 4);

@@ -1,0 +1,92 @@
+import { type BucketSizes, defaultMaxBucketBytes, planBuckets } from '../communication/schedule/buckets.ts';
+import type { AllReducePlan, Bucket } from '../communication/types.ts';
+import type { EngineSettings } from '../engine/engine.ts';
+import { elementsOf } from '../engine/tensor.ts';
+import { slotNamesOf } from '../engine/updates.ts';
+import type { Graph, Node } from '../graph/graph.ts';
+import { onePass } from '../memory/actions.ts';
+import { type Plan, planMemory, planStep } from '../memory/plan.ts';
+import type { OptimizerOptions } from '../program/define.ts';
+import { passesOf } from './optimizer/optimizer-steps.ts';
+import type { PlanTarget } from './plan-target.ts';
+import { segmentTraining } from './segments/segments.ts';
+
+export interface StepOptions {
+  recycling: boolean;
+  /** The world size is 1, so there is no all-reduce. */
+  singleRank?: boolean;
+  /** Defaults to one rank. */
+  ranks?: Pick<AllReducePlan, 'worldSize' | 'order'>;
+  /** Overrides the default bucket sizes. */
+  bucketSizes?: BucketSizes;
+  /** The element type in which the XLA engine all-reduces gradients. Defaults to f32. */
+  gradientType?: 'f32' | 'bf16';
+  /** Overrides the number of segments into which the XLA engine cuts the forward pass. */
+  forwardSegments?: number | undefined;
+}
+
+/** A step whose order is decided. Its memory can be planned once its segments, if any, are compiled. */
+export interface OrderedStep {
+  graph: Graph;
+  buckets: readonly Bucket[];
+  /** `globalNormBytes` is the part of the peak that is due to gradients waiting for their global norm, if known. */
+  plan: (bytesOf: PlanTarget['bytesOf']) => { plan: Plan; globalNormBytes: number };
+}
+
+/** For an engine that runs one kernel at a time. */
+export function eagerStep(graph: Graph, optimizer: OptimizerOptions, options: StepOptions): OrderedStep {
+  const { recycling, singleRank = false, bucketSizes } = options;
+  const sizes = graph.variables
+    .filter(({ kind }) => kind !== 'accumulated')
+    .map(({ index, layer, shape }) => ({ index, layer, elements: elementsOf(shape) }));
+  const buckets = singleRank ? [] : planBuckets(sizes, bucketSizes);
+  const passes = passesOf(optimizer);
+  const plan: OrderedStep['plan'] = (bytesOf) => {
+    const request = {
+      graph,
+      nodeBytes: bytesOf(graph),
+      constraintBytes: constraintBytes(graph, bytesOf, recycling),
+      buckets,
+      optimizerSlots: slotNamesOf(optimizer).length,
+      singleRank,
+      recycling,
+    };
+    const planned = planStep({ ...request, passes });
+    const withoutNorm = passes.all.length > 0 ? planStep({ ...request, passes: onePass }) : planned;
+    return { plan: planned, globalNormBytes: planned.peak.bytes - withoutNorm.peak.bytes };
+  };
+  return { graph, buckets, plan };
+}
+
+/** For an engine that compiles. */
+export function segmentedStep(
+  captured: Graph,
+  optimizer: OptimizerOptions,
+  { recycling, singleRank, ranks, bucketSizes, gradientType = 'f32', forwardSegments }: StepOptions,
+  { precision }: EngineSettings,
+): OrderedStep {
+  const maxBucketBytes = bucketSizes?.maxBytes ?? defaultMaxBucketBytes;
+  const allReduce = singleRank ? undefined : { worldSize: ranks?.worldSize ?? 1, gradientType, maxBucketBytes };
+  const step = segmentTraining(captured, { optimizer, precision, recycling, forwardSegments, allReduce });
+  const { graph, buckets } = step;
+  const plan: OrderedStep['plan'] = (bytesOf) => ({
+    plan: planMemory(step, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling }),
+    globalNormBytes: 0,
+  });
+  return { graph, buckets, plan };
+}
+
+function constraintBytes(graph: Graph, bytesOf: PlanTarget['bytesOf'], recycling: boolean) {
+  return new Map(
+    graph.variables.flatMap(({ index, constraint }) => {
+      if (constraint === undefined) return [];
+      const { peak, baseBytes } = planConstraint(constraint, bytesOf(constraint), recycling);
+      return [[index, peak.bytes - baseBytes]];
+    }),
+  );
+}
+
+/** Plans a weight constraint, which assigns its variable and needs no communication. */
+export function planConstraint(graph: Graph, nodeBytes: (node: Node) => number, recycling: boolean): Plan {
+  return planStep({ graph, nodeBytes, buckets: [], optimizerSlots: 0, singleRank: true, recycling });
+}

@@ -1,0 +1,36 @@
+import { type Compiler, computationOf } from '../engine/compiler.ts';
+import type { Engine, EngineSettings } from '../engine/engine.ts';
+import type { Graph, Node, Value } from '../graph/graph.ts';
+import { estimateSegmentBytes } from './segments/estimate-bytes.ts';
+
+/** What the planner needs to know about an engine. */
+export interface PlanTarget {
+  /** Peak bytes that a node allocates while it runs. */
+  bytesOf: (graph: Graph) => (node: Node) => number;
+  /** Set if the step runs as compiled segments. */
+  compiler?: Pick<Compiler, 'settings' | 'compile'> | undefined;
+}
+
+export function targetOf(engine: Engine): PlanTarget {
+  return { bytesOf: (graph) => nodeBytes(engine, graph), compiler: engine.compiler };
+}
+
+/** For predictions on a machine without the job's engine. */
+export function estimatedTarget(settings: EngineSettings): PlanTarget {
+  if (settings.device === 'cpu') return { bytesOf: outputBytes };
+  return {
+    bytesOf: () => (node) => estimateSegmentBytes(computationOf(node)),
+    compiler: { settings, compile: () => Promise.resolve([]) },
+  };
+}
+
+/** Peak bytes that `engine` allocates while running a node of `graph`. */
+export function nodeBytes(engine: Engine, graph: Graph): (node: Node) => number {
+  const valueOf = (id: number) => graph.values[id] as Value;
+  return (node) => engine.runBytes(node, valueOf);
+}
+
+/** Bytes of a node's outputs, excluding engine-specific temporaries. */
+export function outputBytes(graph: Graph): (node: Node) => number {
+  return ({ outputs }) => outputs.reduce((sum, id) => sum + (graph.values[id] as Value).bytes, 0);
+}

@@ -1,0 +1,79 @@
+import type { Bucket } from '../../communication/types.ts';
+import { elementBytes } from '../../engine/computation.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import type { ValueId, Variable } from '../../graph/graph.ts';
+import type { LocalId, SegmentBuilder } from './segment-builder.ts';
+import type { StepValues } from './step-values.ts';
+
+/** A resident 1-D tensor into which one backward segment writes its gradients, and where they are all-reduced. */
+export interface GradientBuffer {
+  value: ValueId;
+  segment: number;
+  /** Offsets are in elements. */
+  members: readonly { variable: Variable; offset: number }[];
+  /** Consecutive ranges of the buffer, each starting at element `first`. */
+  buckets: readonly { bucket: Bucket; first: number }[];
+}
+
+export interface GradientBufferOptions {
+  gradientType: 'f32' | 'bf16';
+  /** A multiple of 64. */
+  maxBucketBytes: number;
+}
+
+/**
+ * One buffer per backward segment and element type, in the order in which the next forward pass needs them. Moving
+ * averages are always all-reduced in f32.
+ */
+export function planGradientBuffers(
+  step: StepValues,
+  variables: readonly Variable[],
+  segmentOf: (variable: Variable) => number,
+  { gradientType, maxBucketBytes }: GradientBufferOptions,
+): GradientBuffer[] {
+  const typeOf = ({ kind }: Variable) => (kind === 'trained' ? gradientType : 'f32');
+  const ordered = variables.filter(({ kind }) => kind !== 'accumulated').sort((a, b) => segmentOf(b) - segmentOf(a));
+  const groups = Map.groupBy(ordered, (variable) => `${segmentOf(variable)} ${typeOf(variable)}`);
+  let id = 0;
+  return [...groups.values()].map((group) => {
+    const [type, segment] = [typeOf(group[0] as Variable), segmentOf(group[0] as Variable)];
+    const layer = Math.min(...ordered.filter((each) => segmentOf(each) <= segment).map((each) => each.layer));
+    let total = 0;
+    const members = group.map((variable) => {
+      const offset = total;
+      total += elementsOf(variable.shape);
+      return { variable, offset };
+    });
+    const size = maxBucketBytes / elementBytes[type];
+    const buckets = Array.from({ length: Math.ceil(total / size) }, (_, at) => {
+      const [first, elements] = [at * size, Math.min(size, total - at * size)];
+      const parts = partsOf(members, first, first + elements);
+      return { first, bucket: { id: id++, layer, elements, parts, ...(type === 'bf16' && { elementBytes: 2 }) } };
+    });
+    return { value: step.add({ shape: [total], type }), segment, members, buckets };
+  });
+}
+
+function partsOf(members: GradientBuffer['members'], start: number, end: number): Bucket['parts'] {
+  return members.flatMap(({ variable, offset }) => {
+    const [from, to] = [Math.max(start, offset), Math.min(end, offset + elementsOf(variable.shape))];
+    return from < to ? [{ variable: variable.index, first: from - offset, offset: from - start, length: to - from }] : [];
+  });
+}
+
+export function packGradients(segment: SegmentBuilder, { value, members }: GradientBuffer): void {
+  const buffer = segment.typeOf(segment.use(value));
+  const tensors = members.map(({ variable }) => {
+    const shape = [elementsOf(variable.shape)];
+    return segment.call('Reshape', { x: segment.use(variable.localGradient) }, { ...buffer, shape }, { shape });
+  });
+  segment.assign(value, segment.call('Concat', { tensors }, buffer, { axis: 0 }));
+}
+
+export function unpackGradients(segment: SegmentBuilder, { value, members }: GradientBuffer): [Variable, LocalId][] {
+  return members.map(({ variable, offset }) => {
+    const { shape } = variable;
+    const range = { begin: [offset], size: [elementsOf(shape)] };
+    return [variable, segment.call('Slice', { x: segment.use(value) }, { shape, type: 'f32' }, range)];
+  });
+}

@@ -1,0 +1,62 @@
+import { type ElementType, elementTypes } from '../../engine/computation.ts';
+import type { EngineSettings } from '../../engine/engine.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import { batchFeeds, type Graph, inputsOf, type Node, type Value, type ValueId } from '../../graph/graph.ts';
+import { isContraction } from './kernel-kinds.ts';
+
+/** Reductions, and functions that amplify rounding errors. Compare the float32 list of PyTorch's autocast. */
+const float32Kernels = new Set([
+  ...'Sum Mean Prod Cumsum Cumprod UnsortedSegmentSum ScatterNd BatchNormStatistics Softmax'.split(' '),
+  ...'Square SquaredDifference Pow Exp Expm1 Log Log1p Reciprocal Rsqrt Softplus'.split(' '),
+]);
+
+/** Kernels whose outputs after the first are statistics or weight gradients. */
+const withStatistics = new Set(['Attention', 'BatchNormTrainingGrad']);
+
+/**
+ * The element type of each value, by id. With bfloat16 (Micikevicius et al. 2018, "Mixed Precision Training"):
+ *
+ * - Contractions produce bf16, and activations computed from bf16 stay bf16. Unlike with PyTorch's autocast, this
+ *   includes the residual stream.
+ * - Weights, reductions, softmax and sums of weight gradients are f32.
+ * - So is everything between the last contraction and its gradient, which covers any loss.
+ */
+export function assignElementTypes(graph: Graph, precision: EngineSettings['precision']): ElementType[] {
+  const types = graph.values.map(({ dtype }) => elementTypes[dtype]);
+  for (const { value, preprocessing } of batchFeeds(graph)) if (preprocessing !== undefined) types[value] = 'ui8';
+  if (precision !== 'bfloat16') return types;
+
+  const ofLoss = lossNodes(graph);
+  const sizeOf = (id: ValueId) => elementsOf((graph.values[id] as Value).shape);
+  const producesBf16 = (node: Node): boolean => {
+    if (isContraction(node)) return true;
+    const inputs = inputsOf(node);
+    const largest = inputs.reduce((size, id) => Math.max(size, sizeOf(id)), 0);
+    if (!inputs.some((id) => types[id] === 'bf16' && sizeOf(id) === largest)) return false;
+    if (node.kernel === 'Reshape') return true;
+    if (ofLoss.has(node) || float32Kernels.has(node.kernel)) return false;
+    return node.role !== 'weightGradient' || !/^(Add|AddN|Multiply)$/.test(node.kernel);
+  };
+  for (const node of graph.nodes) {
+    if (!producesBf16(node)) continue;
+    const outputs = withStatistics.has(node.kernel) ? node.outputs.slice(0, 1) : node.outputs;
+    for (const id of outputs) if (types[id] === 'f32') types[id] = 'bf16';
+  }
+  return types;
+}
+
+/** Forward nodes that no contraction depends on, and backward nodes that depend on no backward contraction. */
+function lossNodes({ nodes }: Graph): Set<Node> {
+  const found = new Set<Node>();
+  const before = new Set<ValueId>();
+  for (const node of nodes.filter(({ role }) => role === 'forward').reverse()) {
+    if (isContraction(node) || node.outputs.some((id) => before.has(id))) for (const id of inputsOf(node)) before.add(id);
+    else found.add(node);
+  }
+  const after = new Set<ValueId>();
+  for (const node of nodes.filter(({ role }) => role !== 'forward')) {
+    if (isContraction(node) || inputsOf(node).some((id) => after.has(id))) for (const id of node.outputs) after.add(id);
+    else found.add(node);
+  }
+  return found;
+}

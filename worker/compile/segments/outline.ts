@@ -1,0 +1,115 @@
+import { segmentKernel } from '../../engine/compiler.ts';
+import type { EngineSettings } from '../../engine/engine.ts';
+import { type Graph, inputsOf, type Node, type Role, type ValueId, type Variable } from '../../graph/graph.ts';
+import type { Action } from '../../memory/event.ts';
+import { splitBatchNorm } from '../rewrites/split-batch-norm.ts';
+import { assignElementTypes } from './mixed-precision.ts';
+import { type Partition, partition } from './partition.ts';
+import { recomputedNodes } from './recompute.ts';
+import { SegmentBuilder } from './segment-builder.ts';
+import { StepValues } from './step-values.ts';
+
+export interface OutlineOptions {
+  precision: EngineSettings['precision'];
+  recycling: boolean;
+  /** See {@link partition}. */
+  forwardSegments?: number | undefined;
+}
+
+/** Moves the nodes of a captured graph into segments, and collects those as the nodes of a new graph. */
+export class Outliner {
+  /** The captured graph after rewrites. */
+  readonly source: Graph;
+  readonly step: StepValues;
+  readonly middle: number;
+  readonly #segmentOf: Partition['segmentOf'];
+  readonly #recomputed: ReadonlySet<Node>;
+  /** The segment of the node that produces each value or, for a variable, first reads it. */
+  readonly #firstSegment = new Map<ValueId, number>();
+  readonly #nodes: Node[] = [];
+
+  constructor(captured: Graph, { precision, recycling, forwardSegments }: OutlineOptions) {
+    this.source = splitBatchNorm(captured);
+    const parts = partition(this.source, forwardSegments);
+    this.middle = parts.middle;
+    this.#segmentOf = parts.segmentOf;
+    this.#recomputed = recomputedNodes(this.source, parts, recycling);
+    this.step = new StepValues(this.source, assignElementTypes(this.source, precision), this.#recomputed);
+    for (const node of this.source.nodes.toReversed()) {
+      for (const id of [...inputsOf(node), ...node.outputs]) this.#firstSegment.set(id, parts.segmentOf[node.id] as number);
+    }
+  }
+
+  /** New builders for segments 0 to `last`, each with its share of the graph's nodes. */
+  segments(last: number): SegmentBuilder[] {
+    const segments = Array.from({ length: last + 1 }, () => new SegmentBuilder(this.step));
+    for (const node of this.source.nodes) {
+      if (!this.#recomputed.has(node)) segments[this.#segmentOf[node.id] as number]?.compute(node);
+    }
+    return segments;
+  }
+
+  /** The backward segment of the variable's first use, by the end of which its local gradient is final. */
+  gradientSegment({ value, localGradient }: Variable): number {
+    const firstUse = this.#firstSegment.get(value) ?? this.middle;
+    return Math.max(2 * this.middle - firstUse, this.#firstSegment.get(localGradient) ?? 0);
+  }
+
+  /** Makes `segment` return a float32 copy of `id` as `output`, for the host to read. */
+  expose(segment: SegmentBuilder, id: ValueId, output: ValueId): void {
+    segment.saved.set(output, segment.call('Identity', { x: segment.use(id) }, this.step.typeOf(output)));
+  }
+
+  /**
+   * Turns finished segments into nodes. Each returns only what another segment or the host reads. All uploads come
+   * first, because one between two segments would stall the GPU.
+   */
+  link(segments: readonly SegmentBuilder[], read: readonly ValueId[]): { uploads: Action[]; runs: Action[] } {
+    const needed = new Set([...read, ...segments.flatMap(({ parameters }) => [...parameters.keys()])]);
+    const uploads: Action[] = [
+      ...this.source.feeds.map(({ value }, feed) => ({ kind: 'feed', feed, value }) as const),
+      ...this.source.randomInputs.map(({ value }, draw) => ({ kind: 'draw', draw, value }) as const),
+    ].filter(({ value }) => needed.has(value));
+    const runs = segments.map((segment, at) => {
+      const { draws } = segment;
+      const keys = draws.length === 0 ? [] : [this.step.add({ shape: [draws.length, 2], type: 'i32' }, 'int32')];
+      uploads.push(...keys.map((value) => ({ kind: 'randomKeys', draws, value }) as const));
+      const outputs = [...segment.saved.keys()].filter((id) => needed.has(id));
+      const role = at < this.middle || this.source.loss === undefined ? 'forward' : 'backward';
+      return this.addNode(segment, { role, layer: this.#firstLayer(at) }, outputs, keys);
+    });
+    return { uploads, runs };
+  }
+
+  addNode(
+    segment: SegmentBuilder,
+    place: { role: Role; layer: number },
+    outputs: readonly ValueId[] = [],
+    keys: readonly ValueId[] = [],
+  ): Action {
+    const id = this.#nodes.length;
+    const inputs = { tensors: [...segment.parameters.keys(), ...keys] };
+    const attrs = { computation: { ...segment.build(outputs), isReplicated: place.role === 'update' } };
+    this.#nodes.push({ id, kernel: segmentKernel, inputs, attrs, outputs, ...place });
+    return { kind: 'run', node: id };
+  }
+
+  /** The graph of all nodes added so far. */
+  graph(): Graph {
+    return {
+      ...this.source,
+      values: this.step.values,
+      nodes: this.#nodes,
+      constants: this.source.constants.filter(({ value }) => this.step.sourceOf(value) === undefined),
+      variables: this.source.variables.map(({ constraint: _, ...variable }) => variable),
+    };
+  }
+
+  /** Timelines attribute a segment to its first layer, which is also the layer of its buckets. */
+  #firstLayer(segment: number): number {
+    const forward = Math.min(segment, 2 * this.middle - segment);
+    const { variables, layerCount } = this.source;
+    const later = variables.filter(({ value, kind }) => kind !== 'accumulated' && (this.#firstSegment.get(value) ?? 0) >= forward);
+    return Math.min(layerCount, ...later.map(({ layer }) => layer));
+  }
+}

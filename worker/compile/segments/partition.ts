@@ -1,0 +1,91 @@
+import { nodeCost } from '../../graph/cost-model.ts';
+import { dependentsOf, type Graph, inputsOf, type Node, rootOf, type Value, type ValueId } from '../../graph/graph.ts';
+import { isContraction } from './kernel-kinds.ts';
+
+/**
+ * The segment of each node. With n forward segments there are 2n − 1 in total: segment `middle` = n − 1 ends the
+ * forward pass and begins the backward pass, and segment 2 × middle − s differentiates segment s.
+ */
+export interface Partition {
+  /** By node id. */
+  segmentOf: readonly number[];
+  middle: number;
+}
+
+/** More segments overlap more communication and save more memory, but each costs a launch and prevents some fusion. */
+const maxForwardSegments = 12;
+/** In the units of `nodeCost`. With less work per segment, the GPU would wait for the host. */
+const minSegmentCost = 1e9;
+/** Rules out cuts within an unrolled recurrent layer, where hundreds of small tensors are live. */
+const maxLiveValues = 8;
+
+/**
+ * Cuts the forward pass into segments of similar cost where few bytes are live, and the backward pass at the same
+ * places. Repeated blocks give equal segments, which are compiled once.
+ * @param forwardSegments approximate; by default it follows from the cost of the graph
+ */
+export function partition(graph: Graph, forwardSegments?: number): Partition {
+  const forward = graph.nodes.filter(({ role }) => role === 'forward');
+  const cost = forward.reduce((sum, node) => sum + nodeCost(graph, node), 0);
+  const count = forwardSegments ?? Math.min(maxForwardSegments, Math.floor(cost / minSegmentCost));
+  const cuts = count <= 1 ? new Set<Node>() : chooseCuts(possibleCuts(graph, forward), cost / count);
+  const middle = cuts.size;
+  const segmentOf: number[] = [];
+  /** The first segment in which a backward node may read each value. */
+  const readableFrom = new Map<ValueId, number>();
+
+  let segment = 0;
+  for (const node of forward) {
+    segmentOf[node.id] = segment;
+    // The last use counts, so that a tied weight or a skip connection does not delay the rest of the backward pass.
+    for (const id of [...inputsOf(node), ...node.outputs]) readableFrom.set(rootOf(graph, id), 2 * middle - segment);
+    if (cuts.has(node)) segment += 1;
+  }
+  for (const { value, weight } of graph.constants) if (weight === undefined) readableFrom.delete(value);
+  for (const node of graph.nodes.filter(({ role }) => role !== 'forward')) {
+    const at = inputsOf(node).reduce((last, id) => Math.max(last, readableFrom.get(rootOf(graph, id)) ?? 0), middle);
+    segmentOf[node.id] = at;
+    for (const id of node.outputs) readableFrom.set(id, at);
+  }
+  return { segmentOf, middle };
+}
+
+interface Cut {
+  after: Node;
+  /** Of all nodes up to the cut. */
+  cost: number;
+  /** Activations that later forward nodes read. */
+  liveBytes: number;
+}
+
+/** The output head stays with the loss, so that the logits never leave the middle segment. */
+function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
+  const activations = dependentsOf(forward, graph.feeds);
+  const lastReader = new Map(forward.flatMap((node) => inputsOf(node).map((id) => [rootOf(graph, id), node] as const)));
+  const live = new Set<ValueId>();
+  const cuts: Cut[] = [];
+  let cost = 0;
+  for (const node of forward.slice(0, Math.max(0, forward.findLastIndex(isContraction)))) {
+    cost += nodeCost(graph, node);
+    for (const id of inputsOf(node)) if (lastReader.get(rootOf(graph, id)) === node) live.delete(rootOf(graph, id));
+    const produced = node.outputs.filter((id) => activations.has(id) && lastReader.has(id));
+    for (const id of produced) live.add(id);
+    if (produced.length === 0 || live.size > maxLiveValues) continue;
+    const liveBytes = [...live].reduce((sum, id) => sum + (graph.values[id] as Value).bytes, 0);
+    cuts.push({ after: node, cost, liveBytes });
+  }
+  return cuts;
+}
+
+/** Greedy: the first cut with the fewest live bytes between 0.75 and 1.5 times `segmentCost` after the previous one. */
+function chooseCuts(possible: readonly Cut[], segmentCost: number): Set<Node> {
+  const chosen = new Set<Node>();
+  for (let start = 0; ; ) {
+    const ahead = possible.filter(({ cost }) => cost > start + 0.75 * segmentCost);
+    const near = ahead.filter(({ cost }, at) => at === 0 || cost <= start + 1.5 * segmentCost);
+    const [best] = near.toSorted((a, b) => a.liveBytes - b.liveBytes);
+    if (best === undefined) return chosen;
+    chosen.add(best.after);
+    start = best.cost;
+  }
+}

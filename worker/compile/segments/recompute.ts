@@ -1,0 +1,37 @@
+import { elementsOf } from '../../engine/tensor.ts';
+import { dependentsOf, type Graph, inputsOf, type Node, rootOf, type Value, type ValueId } from '../../graph/graph.ts';
+import { isContraction, isFusible } from './kernel-kinds.ts';
+import type { Partition } from './partition.ts';
+
+/**
+ * The nodes that each segment computes for itself, instead of receiving their outputs from an earlier one:
+ *
+ * - reshapes;
+ * - whatever does not depend on the batch, such as dropout masks, unless it is a contraction;
+ * - with `recycling`, fusible functions of a single saved activation, such as a normalization or a GELU. A function of
+ *   two, such as a residual sum, is saved, because that usually frees both operands.
+ */
+export function recomputedNodes(graph: Graph, { segmentOf }: Partition, recycling: boolean): Set<Node> {
+  const activations = dependentsOf(graph.nodes, graph.feeds);
+  const sizeOf = (id: ValueId) => elementsOf((graph.values[id] as Value).shape);
+  const lastForwardUse = new Map<ValueId, number | undefined>();
+  for (const node of graph.nodes.filter(({ role }) => role === 'forward')) {
+    for (const id of inputsOf(node)) lastForwardUse.set(rootOf(graph, id), segmentOf[node.id]);
+  }
+  const recomputed = new Set<Node>();
+  /** The saved activations, without statistics and other broadcast operands, behind each recomputed value. */
+  const sources = new Map<ValueId, ValueId[]>();
+  for (const node of graph.nodes) {
+    const output = node.outputs[0] as ValueId;
+    const operands = inputsOf(node).filter((id) => activations.has(id));
+    const saved = new Set(operands.flatMap((id) => sources.get(id) ?? [id]));
+    const large = [...saved].filter((id) => 2 * sizeOf(id) > sizeOf(output));
+    const crossesCut = (lastForwardUse.get(output) ?? 0) > (segmentOf[node.id] as number);
+    const isCheap = recycling && node.role === 'forward' && isFusible(node) && large.length <= 1 && !crossesCut;
+    const isFree = node.kernel === 'Reshape' || node.kernel === 'BatchNormMovingAverages';
+    if (!(isFree || (operands.length === 0 ? !isContraction(node) : isCheap))) continue;
+    recomputed.add(node);
+    for (const id of node.outputs) sources.set(id, large);
+  }
+  return recomputed;
+}

@@ -1,0 +1,115 @@
+import type { Computation, TensorType } from '../../engine/computation.ts';
+import { type KernelAttrs, type KernelCall, mapInputs } from '../../engine/kernel-call.ts';
+import type { Node, RandomInput, ValueId } from '../../graph/graph.ts';
+import type { StepValues } from './step-values.ts';
+
+/** Index into the values of one computation. */
+export type LocalId = number;
+
+/**
+ * Builds the computation of one segment. Local values are numbered by first use, so that repeated blocks of a model
+ * give equal computations.
+ */
+export class SegmentBuilder {
+  /** The values of the step that the segment receives, and their parameters. */
+  readonly parameters = new Map<ValueId, LocalId>();
+  /** The values that later segments can receive from this one. */
+  readonly saved = new Map<ValueId, LocalId>();
+  /** The random inputs that the segment generates, in the order of their keys. */
+  readonly draws: number[] = [];
+  readonly #step: StepValues;
+  readonly #values: TensorType[] = [];
+  readonly #calls: Computation['calls'][number][] = [];
+  readonly #locals = new Map<ValueId, LocalId>();
+  readonly #updates = new Map<LocalId, LocalId>();
+  #keys: LocalId | undefined;
+
+  constructor(step: StepValues) {
+    this.#step = step;
+  }
+
+  /** Makes a value of the step available: inlined, recomputed or as a parameter. */
+  use(id: ValueId): LocalId {
+    if (!this.#locals.has(id)) this.#define(id);
+    return this.#locals.get(id) as LocalId;
+  }
+
+  /** Adds a node whose outputs other segments may use. */
+  compute(node: Node): void {
+    this.#emit(node);
+    for (const id of node.outputs) this.saved.set(id, this.use(id));
+  }
+
+  call(kernel: string, inputs: KernelCall['inputs'], type: TensorType, attrs: KernelAttrs = {}): LocalId {
+    return this.callAll({ kernel, inputs, attrs }, [type])[0] as LocalId;
+  }
+
+  callAll(call: Omit<Computation['calls'][number], 'outputs'>, types: readonly TensorType[]): LocalId[] {
+    const outputs = types.map((type) => this.#add(type));
+    this.#calls.push({ ...call, outputs });
+    return outputs;
+  }
+
+  typeOf(local: LocalId): TensorType {
+    return this.#values[local] as TensorType;
+  }
+
+  /** Overwrites a resident tensor when the segment ends. {@link use} still returns its old value. */
+  assign(id: ValueId, value: LocalId): void {
+    this.#updates.set(this.use(id), value);
+  }
+
+  /** Like {@link use}, but sees an assignment by this segment. */
+  current(id: ValueId): LocalId {
+    return this.#updates.get(this.use(id)) ?? this.use(id);
+  }
+
+  /** If the segment has {@link draws}, its last parameter holds their keys. */
+  build(results: readonly ValueId[]): Computation {
+    const parameters = [...this.parameters.values()];
+    if (this.#keys !== undefined) {
+      this.#values[this.#keys] = { shape: [this.draws.length, 2], type: 'i32' };
+      parameters.push(this.#keys);
+    }
+    return {
+      values: this.#values,
+      parameters,
+      calls: this.#calls,
+      results: results.map((id) => this.saved.get(id) as LocalId),
+      updates: [...this.#updates].map(([local, value]) => ({ parameter: parameters.indexOf(local), value })),
+    };
+  }
+
+  #define(id: ValueId): void {
+    const source = this.#step.sourceOf(id);
+    const type = this.#step.typeOf(id);
+    switch (source?.kind) {
+      case 'recomputed':
+        return this.#emit(source.node);
+      case 'literal':
+        return void this.#locals.set(id, this.call('Constant', {}, type, source.attrs));
+      case 'uniform':
+        return void this.#locals.set(id, this.#uniform(source.draw, source.distribution, type));
+      case undefined:
+        this.#locals.set(id, this.#add(type));
+        this.parameters.set(id, this.use(id));
+    }
+  }
+
+  #uniform(draw: number, { min, max }: Extract<RandomInput['distribution'], { kind: 'uniform' }>, type: TensorType) {
+    this.#keys ??= this.#add({ shape: [0, 2], type: 'i32' });
+    const attrs = { row: this.draws.push(draw) - 1, shape: type.shape, min, width: max - min };
+    return this.call('RandomUniform', { keys: this.#keys }, type, attrs);
+  }
+
+  #emit(node: Node): void {
+    const inputs = mapInputs(node, (id) => this.use(id));
+    const call = { kernel: node.kernel, inputs, attrs: node.attrs, origin: this.#step.originOf(node) };
+    const types = node.outputs.map((id) => this.#step.typeOf(id));
+    this.callAll(call, types).forEach((local, at) => this.#locals.set(node.outputs[at] as ValueId, local));
+  }
+
+  #add(type: TensorType): LocalId {
+    return this.#values.push(type) - 1;
+  }
+}

@@ -1,0 +1,108 @@
+import { elementTypes, type TensorType } from '../../engine/computation.ts';
+import { mapInputs } from '../../engine/kernel-call.ts';
+import { slotNamesOf } from '../../engine/updates.ts';
+import type { Graph, Resident, Value, ValueId, Variable } from '../../graph/graph.ts';
+import type { OptimizerOptions } from '../../program/define.ts';
+import { mayDecay, optimizerOps } from '../optimizer/optimizer-steps.ts';
+import type { LocalId, SegmentBuilder } from './segment-builder.ts';
+import type { StepValues } from './step-values.ts';
+
+const scalar: TensorType = { shape: [], type: 'f32' };
+const flag: TensorType = { shape: [], type: 'i1' };
+
+/**
+ * Adds optimizer steps, weight constraints and assignments to segments.
+ *
+ * Checking every gradient for NaN would cost a reduction per variable. Instead, a non-finite gradient makes its
+ * variable non-finite, and with it the next loss. All updates stop at the first non-finite loss, so the host can still
+ * find the variable that caused it. See `Weights.diagnose`.
+ */
+export class WeightUpdates {
+  /** See `Weights.scalarsOf`. */
+  readonly scalars: ValueId;
+  readonly residents: Resident[] = [];
+  /** Whether each update needs the norm of all gradients. */
+  readonly needsGlobalNorm: boolean;
+  readonly #optimizer: OptimizerOptions;
+  readonly #lossIsFinite: ValueId;
+  readonly #slots = new Map<number, ValueId[]>();
+
+  constructor(step: StepValues, variables: readonly Variable[], optimizer: OptimizerOptions) {
+    this.#optimizer = optimizer;
+    this.needsGlobalNorm = 'globalNorm' in (optimizer.clip ?? {});
+    this.scalars = step.add({ shape: [4], type: 'f32' });
+    this.#lossIsFinite = step.add(flag, 'bool');
+    this.residents.push({ kind: 'lossIsFinite', value: this.#lossIsFinite });
+    for (const { index, value } of variables.filter(({ kind }) => kind === 'trained')) {
+      const slots = slotNamesOf(optimizer).map(() => step.add(step.typeOf(value)));
+      this.#slots.set(index, slots);
+      this.residents.push(...slots.map((id, slot): Resident => ({ kind: 'slot', value: id, variable: index, slot })));
+    }
+  }
+
+  /** Must precede the segment's updates. */
+  checkLoss(segment: SegmentBuilder, loss: ValueId): void {
+    const operands = { a: segment.use(this.#lossIsFinite), b: segment.call('IsFinite', { x: segment.use(loss) }, flag) };
+    segment.assign(this.#lossIsFinite, segment.call('LogicalAnd', operands, flag));
+  }
+
+  /** Updates each variable from its local gradient, which is a sum over `ranks` ranks. */
+  apply(segment: SegmentBuilder, gradients: readonly [Variable, LocalId][], ranks: number): void {
+    const tensors = gradients.flatMap(([{ kind }, gradient]) => (kind === 'trained' ? [gradient] : []));
+    const needsNorm = this.needsGlobalNorm && tensors.length > 0;
+    const globalNorm = needsNorm ? segment.call('SquaredNorm', { tensors }, scalar) : undefined;
+    for (const [variable, gradient] of gradients) {
+      const before = segment.use(variable.value);
+      const type = segment.typeOf(before);
+      const after =
+        variable.kind === 'trained'
+          ? this.#optimize(segment, variable, gradient, globalNorm)
+          : segment.call('Multiply', { a: gradient, b: fill(segment, [], 1 / ranks) }, type);
+      const operands = { condition: segment.current(this.#lossIsFinite), t: after, e: before };
+      segment.assign(variable.value, segment.call('Select', operands, type));
+    }
+  }
+
+  #optimize(segment: SegmentBuilder, variable: Variable, gradient: LocalId, globalNorm: LocalId | undefined): LocalId {
+    // The learning rate and the step count come from `scalars`.
+    const step = optimizerOps(this.#optimizer, 0, 0, mayDecay(this.#optimizer, variable.name)).update;
+    const slots = this.#slots.get(variable.index) ?? [];
+    const inputs = {
+      variable: segment.use(variable.value),
+      slots: slots.map((id) => segment.use(id)),
+      gradient,
+      scalars: segment.use(this.scalars),
+      ...(step.clipNorm !== undefined && {
+        squaredNorm: globalNorm ?? segment.call('SquaredNorm', { tensors: [gradient] }, scalar),
+      }),
+    };
+    const types = [inputs.variable, ...inputs.slots].map((local) => segment.typeOf(local));
+    const [updated, ...newSlots] = segment.callAll({ kernel: 'ApplyOptimizer', inputs, attrs: { step } }, types);
+    slots.forEach((id, at) => segment.assign(id, newSlots[at] as LocalId));
+    return variable.constraint ? constrain(segment, variable.constraint, updated as LocalId) : (updated as LocalId);
+  }
+}
+
+export function fill(segment: SegmentBuilder, shape: readonly number[], value: number): LocalId {
+  return segment.call('Fill', {}, { shape, type: 'f32' }, { shape, value, dtype: 'float32' });
+}
+
+/** Inlines the graph of a weight constraint. */
+function constrain(segment: SegmentBuilder, { values, nodes, constants, variables }: Graph, weight: LocalId): LocalId {
+  const { value: input, localGradient: output, name } = variables[0] as Variable;
+  const typeOf = (id: ValueId) => {
+    const { shape, dtype } = values[id] as Value;
+    return { shape, type: elementTypes[dtype] };
+  };
+  const locals = new Map([[input, weight]]);
+  for (const { value, data } of constants) {
+    const { shape, dtype } = values[value] as Value;
+    locals.set(value, segment.call('Constant', {}, typeOf(value), { shape, dtype, values: [...data] }));
+  }
+  for (const node of nodes) {
+    const inputs = mapInputs(node, (id) => locals.get(id) as LocalId);
+    const call = { kernel: node.kernel, inputs, attrs: node.attrs, origin: name };
+    segment.callAll(call, node.outputs.map(typeOf)).forEach((local, at) => locals.set(node.outputs[at] as ValueId, local));
+  }
+  return locals.get(output) as LocalId;
+}

@@ -1,0 +1,200 @@
+import { ByteMeter } from '../byte-meter.ts';
+import { type Compiler, computationOf, segmentKernel } from '../compiler.ts';
+import { type Computation, type ElementType, elementTypes, type TensorType, tensorBytes } from '../computation.ts';
+import type { DeviceAllReduce } from '../device-all-reduce.ts';
+import type { AddressRange, DeviceMemory } from '../diagnostics.ts';
+import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
+import { ofType } from '../host-data.ts';
+import type { KernelCall } from '../kernel-call.ts';
+import { type DType, elementsOf, type Handle, type HostData } from '../tensor.ts';
+import type { Transfer, Transfers } from '../transfers.ts';
+import type { Uniform } from '../uniform.ts';
+import { fromBfloat16, toBfloat16 } from './bfloat16.ts';
+import type { Executables } from './executables.ts';
+import type { BufferId, DeviceBuffer, PjrtClient } from './pjrt/client.ts';
+import { isView, singleKernel } from './single-kernel.ts';
+
+const dtypes: Readonly<Record<ElementType, DType>> = {
+  f32: 'float32',
+  bf16: 'float32',
+  ui8: 'float32',
+  i32: 'int32',
+  ui32: 'int32',
+  i1: 'bool',
+};
+const hostArrays = { f32: Float32Array, bf16: Uint16Array, ui8: Uint8Array, i32: Int32Array, ui32: Int32Array, i1: Uint8Array };
+
+const bufferOf = (handle: Handle) => handle.buffer as DeviceBuffer;
+
+/** Runs computations that XLA has compiled, on a GPU or a CPU. Execution is asynchronous. See ADR 22. */
+export class XlaEngine implements Engine {
+  readonly name = 'xla';
+  readonly compiler: Compiler;
+  readonly transfers: Transfers;
+  readonly allReduce: DeviceAllReduce | undefined;
+  readonly #client: PjrtClient;
+  readonly #executables: Executables;
+  readonly #meter = new ByteMeter();
+  /** The number of handles of each live buffer. */
+  readonly #references = new Map<DeviceBuffer, number>();
+  /** Gradient buffers that belong to {@link allReduce}. */
+  readonly #borrowed = new WeakSet<DeviceBuffer>();
+
+  constructor(client: PjrtClient, executables: Executables, settings: EngineSettings, allReduce?: DeviceAllReduce) {
+    this.#client = client;
+    this.#executables = executables;
+    this.transfers = client;
+    this.allReduce = allReduce;
+    this.compiler = {
+      settings,
+      compile: (computations, options) => executables.compile(computations, options),
+      reserve: (bytes) => client.reserve(bytes),
+      allocateGradients: (types) => this.#allocateGradients(types),
+      overwrite: (handle, data) => this.#replace(bufferOf(handle), this.#upload(data, bufferOf(handle))),
+    };
+  }
+
+  upload(data: HostData, shape: readonly number[], dtype: DType, type = elementTypes[dtype]): Handle {
+    return this.#retain({ id: this.#upload(data, { shape, type }), shape, type });
+  }
+
+  uniform(shape: readonly number[], { key, min, width }: Uniform): Handle {
+    const keys = this.upload(Int32Array.from(key), [1, 2], 'int32');
+    const call = { kernel: 'RandomUniform', inputs: { keys: 0 }, attrs: { row: 0, shape, min, width }, outputs: [] };
+    const [values] = this.run(call, { keys });
+    this.free(keys);
+    return values as Handle;
+  }
+
+  run(call: KernelCall, inputs: Readonly<Record<string, Handle | readonly Handle[]>>): Handle[] {
+    const handles = Object.keys(call.inputs).flatMap((name) => inputs[name] ?? []);
+    const buffers = handles.map(bufferOf);
+    if (call.kernel === segmentKernel) return this.#execute(computationOf(call), buffers);
+    const computation = singleKernel(call, buffers, handles.map(({ shape }) => shape));
+    if (!isView(computation)) return this.#execute(computation, buffers);
+    return [this.#retain(buffers[0] as DeviceBuffer, resultTypes(computation)[0]?.shape)];
+  }
+
+  runBytes(call: KernelCall, shapes: (id: number) => { shape: readonly number[]; dtype: DType }): number {
+    const types = Object.values(call.inputs)
+      .flat()
+      .map((id) => ({ shape: shapes(id).shape, type: elementTypes[shapes(id).dtype] }));
+    const computation = call.kernel === segmentKernel ? computationOf(call) : singleKernel(call, types);
+    if (call.kernel !== segmentKernel && isView(computation)) return 0;
+    const { tempBytes } = this.#executables.of(computation);
+    return resultTypes(computation).reduce((sum, type) => sum + tensorBytes(type), tempBytes);
+  }
+
+  free(handle: Handle): void {
+    const buffer = bufferOf(handle);
+    const left = (this.#references.get(buffer) ?? 0) - 1;
+    if (left > 0) return void this.#references.set(buffer, left);
+    this.#references.delete(buffer);
+    this.#meter.release(tensorBytes(buffer));
+    if (!this.#borrowed.has(buffer)) this.#client.destroy(buffer.id);
+  }
+
+  read(handle: Handle): HostData {
+    const { id, shape, type } = bufferOf(handle);
+    const data = new hostArrays[type](elementsOf(shape));
+    this.#client.wait(this.#client.download(id, data));
+    return data instanceof Uint16Array ? fromBfloat16(data) : ofType(data, handle.dtype);
+  }
+
+  send(handle: Handle, target: Float32Array, first = 0): Transfer {
+    const { id, shape, type } = bufferOf(handle);
+    const [elements, end] = [elementsOf(shape), first + target.length];
+    if (handle.dtype !== 'float32' || first < 0 || end > elements) {
+      const tensor = `a ${handle.dtype} tensor of ${elements}`;
+      throw new EngineError('kernelFailed', `cannot send float32 elements ${first} to ${end} of ${tensor}`);
+    }
+    if (type === 'f32' && target.length === elements) return this.#client.download(id, target);
+    target.set(this.read(handle).subarray(first, end));
+    return 0;
+  }
+
+  liveBytes(): number {
+    return this.#meter.live;
+  }
+
+  peakBytes(): number {
+    return this.#meter.peak;
+  }
+
+  resetPeak(): void {
+    this.#meter.peak = this.#meter.live;
+    this.#client.resetPeak();
+  }
+
+  deviceMemory(): DeviceMemory | undefined {
+    return this.#client.memory();
+  }
+
+  /** The CPU plugin allocates and frees on its own threads, so its addresses say nothing about the plan. */
+  addressRangeOf(handle: Handle): AddressRange | undefined {
+    if (this.#client.platform === 'cpu') return undefined;
+    return { address: this.#client.addressOf(bufferOf(handle).id), bytes: tensorBytes(bufferOf(handle)) };
+  }
+
+  mark(): number {
+    return this.#client.mark();
+  }
+
+  between(from: number, to: number): number {
+    return this.#client.between(from, to);
+  }
+
+  clearMarks(): void {
+    this.#client.clearMarks();
+  }
+
+  dispose(): void {
+    this.allReduce?.close();
+    this.#client.dispose();
+  }
+
+  #execute(computation: Computation, parameters: readonly DeviceBuffer[]): Handle[] {
+    const executable = this.#executables.of(computation);
+    const ids = this.#client.execute(executable, parameters.map(({ id }) => id));
+    const results = resultTypes(computation).map(({ shape, type }, at) => this.#retain({ id: ids[at] as BufferId, shape, type }));
+    computation.updates.forEach(({ parameter }, at) => {
+      this.#replace(parameters[parameter] as DeviceBuffer, ids[results.length + at] as BufferId);
+    });
+    this.#meter.recordScratch(executable.tempBytes);
+    return results;
+  }
+
+  #upload(data: HostData, { shape, type }: TensorType): BufferId {
+    if (data.length !== elementsOf(shape)) {
+      const expected = `a tensor of shape [${shape.join(', ')}]`;
+      throw new EngineError('kernelFailed', `${data.length} elements do not match ${expected}`);
+    }
+    const converted = type === 'ui8' ? data : ofType(data, dtypes[type]);
+    return this.#client.upload(type === 'bf16' ? toBfloat16(converted as Float32Array) : converted, { shape, type });
+  }
+
+  #allocateGradients(types: readonly TensorType[]): Handle[] {
+    if (this.allReduce === undefined) {
+      return types.map(({ shape, type }) => this.upload(new Float32Array(elementsOf(shape)), shape, 'float32', type));
+    }
+    const buffers = this.allReduce.allocate(types).map(bufferOf);
+    for (const buffer of buffers) this.#borrowed.add(buffer);
+    return buffers.map((buffer) => this.#retain(buffer));
+  }
+
+  #retain(buffer: DeviceBuffer, shape = buffer.shape): Handle {
+    const references = this.#references.get(buffer) ?? 0;
+    if (references === 0) this.#meter.allocate(tensorBytes(buffer));
+    this.#references.set(buffer, references + 1);
+    return { buffer, shape, dtype: dtypes[buffer.type], ref: undefined };
+  }
+
+  #replace(buffer: DeviceBuffer, id: BufferId): void {
+    this.#client.destroy(buffer.id);
+    buffer.id = id;
+  }
+}
+
+function resultTypes({ values, results }: Computation): TensorType[] {
+  return results.map((id) => values[id] as TensorType);
+}

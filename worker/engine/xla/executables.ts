@@ -1,0 +1,97 @@
+import { createHash } from 'node:crypto';
+import type { CompileOptions, ExecutableStore } from '../compiler.ts';
+import type { Computation } from '../computation.ts';
+import { EngineError, type EngineSettings } from '../engine.ts';
+import { lowerComputation } from './lowering/lower.ts';
+import type { Executable, PjrtClient, XlaOptions } from './pjrt/client.ts';
+
+/** The loaded executables of an engine. Computations with the same StableHLO text are compiled once. */
+export class Executables {
+  readonly #client: PjrtClient;
+  readonly #settings: EngineSettings;
+  readonly #concurrency: number;
+  readonly #byKey = new Map<string, Executable>();
+  readonly #byComputation = new WeakMap<Computation, Executable>();
+
+  /** @param concurrency the maximum number of simultaneous compilations */
+  constructor(client: PjrtClient, settings: EngineSettings, concurrency: number) {
+    this.#client = client;
+    this.#settings = settings;
+    this.#concurrency = concurrency;
+  }
+
+  /** See `Compiler.compile`. */
+  async compile(computations: readonly Computation[], { store, onProgress }: CompileOptions): Promise<string[]> {
+    const modules = computations.map((computation) => this.#lower(computation));
+    const missing = new Map(modules.flatMap((module) => (this.#byKey.has(module.key) ? [] : [[module.key, module]])));
+    // Longest first, so that no large module compiles alone at the end.
+    const queue = [...missing.values()].sort((a, b) => a.text.length - b.text.length);
+    const progress = { done: 0, cached: 0, total: queue.length };
+    onProgress?.({ ...progress });
+    const work = async () => {
+      for (let module = queue.pop(); module !== undefined; module = queue.pop()) {
+        const cached = this.#load(await store?.get(module.key));
+        this.#byKey.set(module.key, cached ?? (await this.#compileAndStore(module, store)));
+        progress.done += 1;
+        progress.cached += cached === undefined ? 0 : 1;
+        onProgress?.({ ...progress });
+      }
+    };
+    await Promise.all(Array.from({ length: this.#concurrency }, work));
+    const used = new Set<string>();
+    for (const { computation, key } of modules) {
+      let executable = this.#byKey.get(key) as Executable;
+      if (used.has(key) && !process.env['HAYATE_TRY']?.includes('shared')) executable = this.#client.deserialize(this.#client.serialize(executable));
+      used.add(key);
+      this.#byComputation.set(computation, executable);
+    }
+    return [...new Set(modules.flatMap(({ notes }) => notes))];
+  }
+
+  /** Compiles on the calling thread if {@link compile} has not seen the computation. */
+  of(computation: Computation): Executable {
+    const known = this.#byComputation.get(computation);
+    if (known !== undefined) return known;
+    const { key, text, options } = this.#lower(computation);
+    const executable = this.#byKey.get(key) ?? this.#client.compileSync(text, options);
+    this.#byKey.set(key, executable);
+    return executable;
+  }
+
+  #lower(computation: Computation): Module {
+    const { platform, computeCapability, fingerprint } = this.#client;
+    const { precision, deterministic = false } = this.#settings;
+    const { text, notes } = lowerComputation(computation, { platform, computeCapability, precision });
+    const options = platform === 'cuda' ? gpuOptions(deterministic || computation.isReplicated === true) : {};
+    const key = createHash('sha256').update(JSON.stringify([fingerprint, options])).update(text).digest('hex');
+    return { computation, key, text, options, notes };
+  }
+
+  /** Returns undefined for an executable that this plugin rejects, which is then compiled again. */
+  #load(bytes: Uint8Array | undefined): Executable | undefined {
+    try {
+      return bytes && this.#client.deserialize(bytes);
+    } catch (error) {
+      if (error instanceof EngineError) return undefined;
+      throw error;
+    }
+  }
+
+  async #compileAndStore({ key, text, options }: Module, store: ExecutableStore | undefined): Promise<Executable> {
+    const executable = await this.#client.compile(text, options);
+    await store?.put(key, this.#client.serialize(executable));
+    return executable;
+  }
+}
+
+interface Module {
+  computation: Computation;
+  key: string;
+  text: string;
+  options: XlaOptions;
+  notes: readonly string[];
+}
+
+function gpuOptions(deterministic: boolean): XlaOptions {
+  return { xla_gpu_exclude_nondeterministic_ops: deterministic };
+}

@@ -1,0 +1,33 @@
+import { availableParallelism } from 'node:os';
+import { env } from 'node:process';
+import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
+import { XlaEngine } from './engine.ts';
+import { Executables } from './executables.ts';
+import type { PjrtClient } from './pjrt/client.ts';
+import { openPjrtClient } from './pjrt/open.ts';
+
+/** Each compilation needs host memory, and GPU memory for autotuning. */
+const maxConcurrentCompilations = 8;
+
+/** @throws EngineError `engineMissing` if the plugin is not installed, or the device cannot run these settings */
+export function openXlaEngine(settings: EngineSettings): Engine {
+  const client = openPjrtClient(settings.device, env);
+  const problem = precisionProblem(client, settings);
+  if (problem !== undefined) {
+    client.dispose();
+    throw new EngineError('engineMissing', problem);
+  }
+  const executables = new Executables(client, settings, Math.min(maxConcurrentCompilations, availableParallelism()));
+  return new XlaEngine(client, executables, settings, undefined);
+}
+
+export function precisionProblem(
+  { platform, deviceName, computeCapability }: Pick<PjrtClient, 'platform' | 'deviceName' | 'computeCapability'>,
+  { precision }: EngineSettings,
+): string | undefined {
+  if (precision !== 'bfloat16' || platform === 'cpu' || computeCapability >= 8) return undefined;
+  return (
+    `training.precision is BFloat16, but the ${deviceName} has compute capability ${computeCapability.toFixed(1)}; ` +
+    'set it to Float32, or use a GPU with 8.0 (Ampere) or newer'
+  );
+}
