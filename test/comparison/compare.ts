@@ -38,11 +38,14 @@ const minScale = 0.1;
 export async function compare(open: () => Promise<Engine>, testCase: TestCase): Promise<ComparisonResult> {
   let training: CompiledTraining | undefined;
   let actualRun: Trained | Error;
+  const engine = await open();
   try {
-    training = await buildTestCase(await open(), testCase);
+    training = await buildTestCase(engine, testCase);
     actualRun = await train(training);
   } catch (error) {
     actualRun = error as Error;
+  } finally {
+    engine.dispose();
   }
   const isRejected = actualRun instanceof GraphError ? actualRun.code !== 'modelFailed' : isMissing(actualRun);
   if (isRejected) return { kind: 'rejected', why: (actualRun as Error).message };

@@ -1,6 +1,7 @@
 import type { TrainingState } from '../../worker/checkpoint/state.ts';
 import { buildTraining, type CompiledTraining } from '../../worker/compile/build.ts';
 import type { Engine } from '../../worker/engine/engine.ts';
+import { elementsOf } from '../../worker/engine/tensor.ts';
 import type { Variable } from '../../worker/graph/graph.ts';
 import { aggregateMetrics } from '../../worker/membership/aggregate.ts';
 import type { GradientReducer } from '../../worker/step/gradient-reducer.ts';
@@ -43,6 +44,8 @@ export const buildTestCase = (engine: Engine, testCase: TestCase): Promise<Compi
     recycling,
     singleRank,
     engine,
+    // These models are so small that the XLA engine would never cut them.
+    forwardSegments: 1 + (seed % 3),
   });
 };
 
@@ -86,14 +89,20 @@ function recordingReducer(gradients: Map<string, Float32Array>, training: Compil
   const { graph, buckets, request } = training;
   const reducer = singleRankReducer(training);
   const markReady = reducer.markReady.bind(reducer);
+  const seen = new Set<string>();
   return Object.assign(reducer, {
-    markReady(...[part, gradient]: Parameters<GradientReducer['markReady']>) {
-      const bucketPart = buckets[part.bucket]?.parts.find(({ offset }) => offset === part.offset);
-      const { name, kind } = graph.variables[bucketPart?.variable ?? -1] as Variable;
-      if (kind === 'trained' && !gradients.has(name)) {
-        gradients.set(name, request.engine.read(gradient) as Float32Array);
+    markReady(...[region, tensor]: Parameters<GradientReducer['markReady']>) {
+      for (const { variable, first, offset, length } of buckets[region.bucket]?.parts ?? []) {
+        const { name, kind, shape } = graph.variables[variable] as Variable;
+        const isInRegion = offset >= region.offset && offset < region.offset + region.length;
+        if (kind !== 'trained' || !isInRegion || seen.has(`${name} ${first}`)) continue;
+        seen.add(`${name} ${first}`);
+        const gradient = gradients.get(name) ?? new Float32Array(elementsOf(shape));
+        const start = region.first + offset - region.offset;
+        gradient.set(request.engine.read(tensor).subarray(start, start + length), first);
+        gradients.set(name, gradient);
       }
-      markReady(part, gradient);
+      markReady(region, tensor);
     },
   });
 }
