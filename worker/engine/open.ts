@@ -17,7 +17,7 @@ export async function openEngine(name: EngineName, settings: EngineSettings = ho
     case 'node':
       return openNodeEngine();
     case 'native':
-      return openNativeEngine(settings);
+      return openNativeEngine();
     case 'xla':
       return openXlaEngine(settings);
   }

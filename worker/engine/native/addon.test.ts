@@ -17,7 +17,7 @@ describe('native addon @native', () => {
     addon = installedAddon(this);
   });
   beforeEach(() => {
-    context = addon.createContext(sessionConfig({ opThreads: 1 }), '/device:CPU:0', 1);
+    context = addon.createContext(sessionConfig(1), 1);
   });
   afterEach(() => addon?.destroyContext(context));
 
@@ -52,7 +52,6 @@ describe('native addon @native', () => {
       new Float32Array(4).fill(1),
       1,
       { kind: 'sgd', learningRate: 1 },
-      1,
       0,
     );
     addon.update(context, request.numbers, sum);
@@ -80,7 +79,7 @@ describe('native addon @native', () => {
   it('rejects sends that are out of bounds or not float32', () => {
     const x = floats(1, 2, 3);
     const into = new Float32Array(2);
-    assert.equal(addon.send(context, x, 1, into), 0);
+    addon.send(context, x, 1, into);
     assert.deepEqual([...into], [2, 3]);
     for (const wrong of [2, 3, 4, -1, 0.5, Number.NaN, 2 ** 52, -(2 ** 52), 2 ** 53, Infinity]) {
       assert.throws(() => addon.send(context, x, wrong, into), isAddonError, `first ${wrong}`);
@@ -90,7 +89,7 @@ describe('native addon @native', () => {
     assert.throws(() => addon.send(context, integers, 0, into), /floats/);
     assert.throws(() => addon.send(context, x, 0, new Int32Array(2) as never), /floats/);
     assert.deepEqual([...into], [2, 3]);
-    assert.equal(addon.send(context, x, 3, new Float32Array()), 0);
+    addon.send(context, x, 3, new Float32Array());
   });
 
   it('reports the op and status of a TensorFlow error', () => {
@@ -102,16 +101,16 @@ describe('native addon @native', () => {
   });
 
   it('releases everything with its context', () => {
-    const other = addon.createContext(new Uint8Array(), '', 1);
+    const other = addon.createContext(new Uint8Array(), 1);
     addon.create(other, float32, [1], new Float32Array(1));
     assert.equal(addon.count(other), 1);
     addon.destroyContext(other);
     assert.throws(() => addon.count(other), /destroyed/);
-    assert.throws(() => addon.createContext(Uint8Array.of(255, 255, 255), '', 1), isAddonError);
+    assert.throws(() => addon.createContext(Uint8Array.of(255, 255, 255), 1), isAddonError);
   });
 
   it('rejects tensors from another context', () => {
-    const other = addon.createContext(new Uint8Array(), '', 1);
+    const other = addon.createContext(new Uint8Array(), 1);
     for (let i = 0; i < 5; i++) floats(i);
     assert.throws(() => addon.read(other, 5, new Float32Array(1)), /no tensor 5/);
     addon.destroyContext(other);

@@ -11,7 +11,6 @@ import { openEngine } from '../open.ts';
 import { generator } from '../random.ts';
 import type { HostData } from '../tensor.ts';
 import { engineContract } from '../testing/engine-contract.ts';
-import { testSettings } from '../testing/native-setup.ts';
 import type { OptimizerStep } from '../updates.ts';
 import { slotNamesOf } from '../updates.ts';
 
@@ -43,15 +42,15 @@ const optimizers: Readonly<Record<string, readonly OptimizerStep[]>> = {
   ],
 };
 
-describe(`native engine on the ${testSettings.device} @native`, () => {
+describe('native engine @native', () => {
   before(function () {
-    const problem = installProblem(env, testSettings.device);
+    const problem = installProblem(env, 'cpu');
     if (problem === undefined) return;
     console.log(`      skipped: ${problem}`);
     this.skip();
   });
 
-  engineContract(() => openEngine('native', testSettings));
+  engineContract(() => openEngine('native'));
 
   for (const [optimizer, steps] of Object.entries(optimizers)) {
     it(`matches the wasm engine bitwise for ${optimizer}`, async () => {
@@ -64,7 +63,7 @@ describe(`native engine on the ${testSettings.device} @native`, () => {
       ];
       const results: HostData[][] = [];
       for (const name of ['native', 'wasm'] as const) {
-        const engine = await openEngine(name, name === 'native' ? testSettings : undefined);
+        const engine = await openEngine(name);
         const handles = [start, ...slots].map((data) => engine.upload(data, [data.length], 'float32'));
         for (const step of steps) assert.equal(engine.update(handles[0]!, handles.slice(1), sum, 0.25, step, 1), true);
         results.push(handles.map((handle) => engine.read(handle)));
@@ -75,7 +74,7 @@ describe(`native engine on the ${testSettings.device} @native`, () => {
   }
 
   it('rejects freed handles and use after dispose', async () => {
-    const engine = await openEngine('native', testSettings);
+    const engine = await openEngine('native');
     const handle = engine.upload(Float32Array.of(1), [1], 'float32');
     engine.free(handle);
     assert.throws(() => engine.read(handle), { name: 'EngineError', code: 'kernelFailed' });
@@ -85,7 +84,7 @@ describe(`native engine on the ${testSettings.device} @native`, () => {
   });
 
   it('leaks nothing when a kernel fails midway', async () => {
-    const engine = await openEngine('native', testSettings);
+    const engine = await openEngine('native');
     const [a, b] = [
       [2, 3],
       [3, 2],
@@ -107,9 +106,7 @@ describe(`native engine on the ${testSettings.device} @native`, () => {
       const { x, y } = batch as unknown as Record<'x' | 'y', HostData>;
       const start = { variables: initial, feeds: { x, y }, seed: 1 };
       const [mine, theirs] = await Promise.all(
-        (['native', 'wasm'] as const).map(async (engine) =>
-          runGraph(await openEngine(engine, engine === 'native' ? testSettings : undefined), graph, start),
-        ),
+        (['native', 'wasm'] as const).map(async (engine) => runGraph(await openEngine(engine), graph, start)),
       );
       assert.ok(Math.abs(mine!.loss! - theirs!.loss!) <= tolerance * Math.abs(theirs!.loss!));
       const off = mine!.localGradients.map((values, at) => distance(values, theirs!.localGradients[at]!));

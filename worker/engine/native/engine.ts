@@ -1,19 +1,14 @@
-import type { DeviceAllReduce } from '../device-all-reduce.ts';
-import type { AddressRange, DeviceMemory } from '../diagnostics.ts';
-import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
+import type { AddressRange } from '../diagnostics.ts';
+import { type Engine, EngineError } from '../engine.ts';
 import { ofType } from '../host-data.ts';
 import type { Addon, Context } from '../install/addon-api.ts';
 import { type KernelCall, mapInputs } from '../kernel-call.ts';
 import type { DType, Handle, HostData } from '../tensor.ts';
 import { elementsOf } from '../tensor.ts';
-import type { Transfer, Transfers } from '../transfers.ts';
+import type { Transfer } from '../transfers.ts';
 import { fillUniform, type Uniform } from '../uniform.ts';
 import type { OptimizerStep, ReducedGradient } from '../updates.ts';
-import type { CustomOp } from './custom-ops.ts';
 import { attempt } from './errors.ts';
-import type { ImageFormat } from './formats.ts';
-import { NcclAllReduce } from './gpu/all-reduce.ts';
-import { GpuTransfers } from './gpu/transfers.ts';
 import type { Kernel, KernelInputs } from './kernel.ts';
 import { kernels } from './kernels/table.ts';
 import { Ops, type Tensor } from './ops.ts';
@@ -25,37 +20,19 @@ const average = { kind: 'average' } as const;
 /** An {@link Engine} backed by libtensorflow. Each kernel maps to TensorFlow ops or to a custom kernel in the addon. */
 export class NativeEngine implements Engine {
   readonly name = 'native';
-  readonly transfers: Transfers | undefined;
-  readonly allReduce: DeviceAllReduce | undefined;
   private readonly addon: Addon;
   private readonly context: Context;
   private readonly forwarding: ReadonlySet<string>;
   private readonly ops: Ops;
   private readonly request = new UpdateRequest();
+  private marksMs: number[] = [];
 
-  private readonly device: EngineSettings['device'];
-
-  /**
-   * @param forwarding ops that may reuse an input's buffer; see in-place.ts
-   * @param custom see custom-ops.ts
-   */
-  constructor(
-    addon: Addon,
-    context: Context,
-    forwarding: ReadonlySet<string>,
-    device: EngineSettings['device'] = 'cpu',
-    _imageFormats: readonly ImageFormat[] = [],
-    deterministic = false,
-    custom: ReadonlySet<CustomOp> = new Set(),
-  ) {
-    this.device = device;
+  /** @param forwarding ops that may reuse an input's buffer; see in-place.ts */
+  constructor(addon: Addon, context: Context, forwarding: ReadonlySet<string>) {
     this.addon = addon;
     this.context = context;
     this.forwarding = forwarding;
-    this.ops = new Ops({ addon, context }, forwarding, device, deterministic, custom);
-    if (device === 'cpu') return;
-    this.transfers = new GpuTransfers(addon, context);
-    this.allReduce = new NcclAllReduce(addon, context, this.ops);
+    this.ops = new Ops({ addon, context }, forwarding);
   }
 
   upload(data: HostData, shape: readonly number[], dtype: DType): Handle {
@@ -68,7 +45,6 @@ export class NativeEngine implements Engine {
   }
 
   uniform(shape: readonly number[], uniform: Uniform): Handle {
-    if (this.device === 'gpu') return this.ops.uniform([...shape], uniform);
     const numbers = new Float32Array(elementsOf(shape));
     fillUniform(uniform, numbers);
     return this.upload(numbers, shape, 'float32');
@@ -89,11 +65,12 @@ export class NativeEngine implements Engine {
   }
 
   send(handle: Handle, target: Float32Array, first = 0): Transfer {
-    return attempt('send', () => this.addon.send(this.context, idOf(handle), first, target));
+    attempt('send', () => this.addon.send(this.context, idOf(handle), first, target));
+    return 0;
   }
 
   empty(elements: number): Handle {
-    return this.ops.empty(elements);
+    return this.upload(new Float32Array(elements), [elements], 'float32');
   }
 
   update(
@@ -102,30 +79,24 @@ export class NativeEngine implements Engine {
     reduced: ReducedGradient,
     scale: number,
     step: OptimizerStep,
-    tag: number,
+    _tag: number,
     first = 0,
   ): boolean {
     return attempt('update', () => {
-      const host = this.request.set(variable, slots, reduced, scale, step, tag, first);
+      const host = this.request.set(variable, slots, reduced, scale, step, first);
       return this.addon.update(this.context, this.request.numbers, host);
     });
   }
 
-  average(variable: Handle, reduced: ReducedGradient, scale: number, tag: number, first = 0): boolean {
+  average(variable: Handle, reduced: ReducedGradient, scale: number, _tag: number, first = 0): boolean {
     return attempt('average', () => {
-      const host = this.request.set(variable, [], reduced, scale, average, tag, first);
+      const host = this.request.set(variable, [], reduced, scale, average, first);
       return this.addon.update(this.context, this.request.numbers, host);
     });
   }
 
-  failedUpdate(): number | undefined {
-    return attempt('update', () => this.addon.failed(this.context)) || undefined;
-  }
-
-  deviceMemory(): DeviceMemory | undefined {
-    if (this.device === 'cpu') return undefined;
-    const [inUse, peak, limit, largest, reserved] = attempt('memory', () => this.addon.memory(this.context, false));
-    return { inUse, peak, limit, largest, reserved };
+  deviceMemory(): undefined {
+    return undefined;
   }
 
   addressRangeOf(handle: Handle): AddressRange {
@@ -145,23 +116,24 @@ export class NativeEngine implements Engine {
 
   resetPeak(): void {
     this.ops.meter.peak = this.ops.meter.live;
-    if (this.device === 'gpu') attempt('memory', () => this.addon.memory(this.context, true));
   }
 
   mark(): number {
-    return attempt('mark', () => this.addon.mark(this.context));
+    return this.marksMs.push(performance.now()) - 1;
   }
 
   between(from: number, to: number): number {
-    return attempt('between', () => this.addon.between(this.context, from, to));
+    const [start, end] = [this.marksMs[from], this.marksMs[to]];
+    if (start === undefined || end === undefined) throw new EngineError('kernelFailed', 'unknown timing mark');
+    return end - start;
   }
 
   clearMarks(): void {
-    attempt('clearMarks', () => this.addon.clearMarks(this.context));
+    this.marksMs = [];
   }
 
   runBytes(node: KernelCall, shapes: (id: number) => { shape: readonly number[]; dtype: DType }): number {
-    const counting = new Ops(undefined, this.forwarding, this.device, this.ops.deterministic, this.ops.customOps);
+    const counting = new Ops(undefined, this.forwarding);
     const allocated = new Map<number, Tensor>();
     const tensorOf = (id: number): Tensor => {
       const { shape, dtype } = shapes(id);
@@ -177,7 +149,6 @@ export class NativeEngine implements Engine {
   }
 
   dispose(): void {
-    this.allReduce?.close();
     this.addon.destroyContext(this.context);
   }
 }

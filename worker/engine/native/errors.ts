@@ -2,9 +2,6 @@ import { EngineError } from '../engine.ts';
 import { attempt as attemptHost, outOfMemory } from '../host-data.ts';
 import { isAddonError } from '../install/addon-api.ts';
 
-/** Operation name for all-reduce errors. */
-export const allReduceOperation = 'the gradient all-reduce';
-
 /** Runs `body` and wraps any error in an {@link EngineError} that names `operation`. */
 export function attempt<T>(operation: string, body: () => T): T {
   return attemptHost(operation, () => {

@@ -63,7 +63,7 @@ describe('custom CPU kernels @native', () => {
   });
 
   function inContext<T>(threads: number, body: (context: Context) => T): T {
-    const context = addon.createContext(sessionConfig({ opThreads: threads }), '/device:CPU:0', threads);
+    const context = addon.createContext(sessionConfig(threads), threads);
     try {
       return body(context);
     } finally {

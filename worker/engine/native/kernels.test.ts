@@ -8,24 +8,23 @@ import { generator } from '../random.ts';
 import type { Handle } from '../tensor.ts';
 import { elementsOf } from '../tensor.ts';
 import { cases, type KernelCase, type Operand } from '../testing/kernel-cases.ts';
-import { testSettings } from '../testing/native-setup.ts';
 import { kernels } from './kernels/table.ts';
 
 /** Largest difference between engines, relative to the largest element. */
 const tolerance = 1e-5;
 
-describe(`native kernels on the ${testSettings.device} @native`, () => {
+describe('native kernels @native', () => {
   let native: Engine;
   let wasm: Engine;
   let worst = { kernel: '', off: 0 };
 
   before(async function () {
-    const problem = installProblem(env, testSettings.device);
+    const problem = installProblem(env, 'cpu');
     if (problem !== undefined) {
       console.log(`      skipped: ${problem}`);
       this.skip();
     }
-    native = await openEngine('native', testSettings);
+    native = await openEngine('native');
     wasm = await openEngine('wasm');
   });
   after(() => {

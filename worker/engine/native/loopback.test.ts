@@ -10,13 +10,12 @@ import { singleRankReducer } from '../../step/loopback.ts';
 import { runTraining } from '../../step/run.ts';
 import { installProblem } from '../install/installed.ts';
 import { openEngine } from '../open.ts';
-import { testSettings } from '../testing/native-setup.ts';
 
 /** Trains a small network on one rank. Gradients go through a loopback all-reduce unless `singleRank` is set. */
 async function train(name: BuiltinName, imageSize: number, singleRank: boolean) {
   const program = await loadBuiltin(name);
   const parameters = parseParameters(program, { imageSize, width: 1 / 16, classes: 10 });
-  const engine = await openEngine('native', testSettings);
+  const engine = await openEngine('native');
   const request = { program, parameters, batchSize: 2, seed: 7, recycling: true, engine, singleRank };
   const training = await buildTraining(request);
   const messages: FromCompute[] = [];
@@ -42,20 +41,13 @@ function digestsOf({ tensors }: TrainingState): string[] {
   return tensors.map(({ name, data }) => `${name} ${createHash('sha256').update(data).digest('hex')}`);
 }
 
-describe(`loopback all-reduce on the ${testSettings.device} @native`, () => {
-  const deterministic = env['HAYATE_GPU_DETERMINISTIC'];
+describe('loopback all-reduce on the native engine @native', () => {
   before(function () {
-    const problem = installProblem(env, testSettings.device);
+    const problem = installProblem(env, 'cpu');
     if (problem !== undefined) {
       console.log(`      skipped: ${problem}`);
       this.skip();
     }
-    // Otherwise autotuning may pick different algorithms for the two runs.
-    env['HAYATE_GPU_DETERMINISTIC'] = '1';
-  });
-  after(() => {
-    if (deterministic === undefined) delete env['HAYATE_GPU_DETERMINISTIC'];
-    else env['HAYATE_GPU_DETERMINISTIC'] = deterministic;
   });
 
   for (const [name, imageSize] of [

@@ -1,12 +1,9 @@
 import { ByteMeter } from '../byte-meter.ts';
-import { EngineError, type EngineSettings } from '../engine.ts';
+import { EngineError } from '../engine.ts';
 import type { Addon, Context, TensorId } from '../install/addon-api.ts';
-import type { KernelAttrs } from '../kernel-call.ts';
 import { bytesPerElement, type DType, elementsOf, type Handle, type HostData } from '../tensor.ts';
-import type { Uniform } from '../uniform.ts';
 import { type Attributes, flatten, typeNumber } from './attributes.ts';
-import { type CustomOp, elementwiseOps } from './custom-ops.ts';
-import { allReduceOperation, engineErrorOf } from './errors.ts';
+import { engineErrorOf } from './errors.ts';
 
 /** A reference-counted buffer, shared by aliases. */
 interface Buffer {
@@ -31,9 +28,6 @@ export interface Executor {
   context: Context;
 }
 
-/** Selects the fastest algorithm; matches kFastest in addon/convolution.h. */
-const fastest = -1;
-
 /**
  * Runs TensorFlow ops and custom kernels, and tracks their tensors' bytes. Callers declare each op's outputs, which are
  * counted and checked against the actual results. TensorFlow's internal scratch memory is not counted.
@@ -43,49 +37,19 @@ export class Ops {
   private readonly executor: Executor | undefined;
   private readonly forwarding: ReadonlySet<string>;
   private readonly constants = new Map<string, Tensor>();
-  private readonly convolutions = new WeakMap<KernelAttrs, { key: string; number: number | undefined }>();
   /** Tensors allocated by the current kernel, to release if it fails. */
   private allocated: Tensor[] = [];
 
-  /** Some kernels differ between CPU and GPU. */
-  readonly device: EngineSettings['device'];
-  /** Avoids ops that are not bitwise reproducible. */
-  readonly deterministic: boolean;
-
-  /** Custom kernels that replace TensorFlow ops. */
-  readonly customOps: ReadonlySet<CustomOp>;
-
   /** @param forwarding ops that reuse a consumed input's buffer; needed to count bytes in a dry run */
-  constructor(
-    executor: Executor | undefined,
-    forwarding: ReadonlySet<string>,
-    device: EngineSettings['device'] = 'cpu',
-    deterministic = false,
-    customOps: ReadonlySet<CustomOp> = new Set(),
-  ) {
-    this.customOps = customOps;
-    this.deterministic = deterministic;
+  constructor(executor: Executor | undefined, forwarding: ReadonlySet<string>) {
     this.executor = executor;
     this.forwarding = forwarding;
-    this.device = device;
   }
 
   /** Copies `data`, whose array type must match `dtype`, into a new tensor. */
   upload(data: HostData, { shape, dtype }: Spec): Tensor {
-    const id = this.call('upload', (addon, context) => addon.create(context, typeNumber[dtype], shape, data, false));
+    const id = this.call('upload', (addon, context) => addon.create(context, typeNumber[dtype], shape, data));
     return this.hold(id, { shape, dtype });
-  }
-
-  /** Allocates an uninitialized float32 buffer for the all-reduce. */
-  empty(elements: number): Tensor {
-    const id = this.call(allReduceOperation, (addon, context) => addon.empty(context, elements));
-    return this.hold(id, { shape: [elements], dtype: 'float32' });
-  }
-
-  /** GPU only. */
-  uniform(shape: readonly number[], { key, min, width }: Uniform): Tensor {
-    const id = this.call('uniform', (addon, context) => addon.uniform(context, shape, key, min, width));
-    return this.hold(id, { shape, dtype: 'float32' });
   }
 
   /** Returns a small op argument, such as axes, sizes or a scalar. Constants are cached forever and not counted. */
@@ -97,9 +61,7 @@ export class Ops {
     if (known !== undefined) return known;
     const arrays = { bool: Uint8Array, float32: Float32Array, int32: Int32Array };
     const data = arrays[dtype].from(list);
-    const id = this.call('constant', (addon, context) =>
-      addon.create(context, typeNumber[dtype], spec.shape, data, dtype === 'int32'),
-    );
+    const id = this.call('constant', (addon, context) => addon.create(context, typeNumber[dtype], spec.shape, data));
     const tensor = { ...spec, buffer: { bytes: 0, references: 1 }, ref: id };
     this.constants.set(key, tensor);
     return tensor;
@@ -155,117 +117,6 @@ export class Ops {
     return this.hold(this.call(operation, body), out);
   }
 
-  /** Max pooling gradient. Drops the gradient of windows whose maximum is at most `floor`. */
-  maxPoolGrad(image: Tensor, dy: Tensor, window: readonly number[], floor: number): Tensor {
-    const id = this.call('MaxPoolGrad', (addon, context) =>
-      addon.maxPoolGrad(context, image.ref, dy.ref, window, floor),
-    );
-    const target = this.hold(id, { shape: image.shape, dtype: image.dtype });
-    this.meter.recordScratch(this.device === 'gpu' ? argmaxBytes(image, dy, window) : 0);
-    return target;
-  }
-
-  /** GPU only. Adds a bias and an optional ReLU in place. The current kernel must own `tensor`. */
-  addBias(tensor: Tensor, bias: Tensor, relu: boolean, axis: number): void {
-    this.call('BiasAdd', (addon, context) => addon.addBias(context, tensor.ref, bias.ref, relu, axis));
-  }
-
-  /** Custom matmul. Returns undefined for unsupported inputs. */
-  matmul(a: Tensor, b: Tensor, transposeA: boolean, transposeB: boolean, out: Spec): Tensor | undefined {
-    if (!this.customOps.has('multiply') || a.dtype !== 'float32' || b.dtype !== 'float32') return undefined;
-    return this.tryCustom('MatMul', out, (addon, context) =>
-      addon.multiply(context, a.ref, b.ref, transposeA, transposeB),
-    );
-  }
-
-  /** Custom elementwise op. Returns undefined for unsupported ops or inputs. */
-  elementwise(op: string, a: Tensor, b: Tensor | undefined, out: Spec): Tensor | undefined {
-    const number = elementwiseOps[op];
-    if (number === undefined || !this.customOps.has('elementwise')) return undefined;
-    const isFloat = a.dtype === 'float32' && (b === undefined || b.dtype === 'float32') && out.dtype === 'float32';
-    const isAlike = a.shape.join() === out.shape.join();
-    const isFitting = b === undefined || b.shape.join() === a.shape.join() || elementsOf(b.shape) === 1;
-    if (!isFloat || !isAlike || !isFitting) return undefined;
-    const id = this.call(op, (addon, context) => addon.elementwise(context, number, a.ref, b?.ref ?? 0));
-    return this.hold(id, out);
-  }
-
-  /** Custom mean cross-entropy. Returns undefined for unsupported inputs. */
-  crossEntropy(logits: Tensor, labels: Tensor): Tensor | undefined {
-    if (!this.hasCustomLoss(logits, labels)) return undefined;
-    return this.tryCustom('loss', { shape: [], dtype: 'float32' }, (addon, context) =>
-      addon.crossEntropy(context, logits.ref, labels.ref),
-    );
-  }
-
-  /** Gradient of {@link crossEntropy} with respect to the logits. Returns undefined for unsupported inputs. */
-  crossEntropyGrad(dy: Tensor, logits: Tensor, labels: Tensor): Tensor | undefined {
-    if (!this.hasCustomLoss(logits, labels)) return undefined;
-    return this.tryCustom('loss', logits, (addon, context) =>
-      addon.crossEntropyGrad(context, dy.ref, logits.ref, labels.ref),
-    );
-  }
-
-  /** GPU only. Sums over all axes except `axis`. */
-  planeSums(tensor: Tensor, axis: number): Tensor {
-    const id = this.call('Sum', (addon, context) => addon.planeSums(context, tensor.ref, axis));
-    return this.hold(id, { shape: [tensor.shape[axis] as number], dtype: 'float32' });
-  }
-
-  /**
-   * Returns the addon's id for a convolution, or undefined if `describe` does. The result is cached by the identity of
-   * `attrs`, which is the same object in every step.
-   */
-  prepared(
-    attrs: KernelAttrs,
-    image: readonly number[],
-    filter: readonly number[],
-    describe: () => readonly number[] | undefined,
-  ): number | undefined {
-    const key = `${image.join()} ${filter.join()}`;
-    const known = this.convolutions.get(attrs);
-    if (known?.key === key) return known.number;
-    const numbers = describe();
-    const number = numbers && this.call('convolution', (addon, context) => addon.prepareConvolution(context, numbers));
-    this.convolutions.set(attrs, { key, number });
-    return number;
-  }
-
-  /** GPU only. Runs a {@link prepared} convolution or gradient. Returns undefined if cuDNN does not support it. */
-  convolve(
-    convolution: number,
-    given: readonly [Tensor, Tensor],
-    out: Spec,
-    { algorithm, workspaceBytes = 0 }: { algorithm?: number; workspaceBytes?: number },
-  ): Tensor | undefined {
-    const [a, b] = given;
-    const allocated = this.tryCustom('convolution', out, (addon, context) =>
-      addon.convolve(context, convolution, a.ref, b.ref, algorithm ?? fastest),
-    );
-    if (allocated !== undefined && workspaceBytes > 0) this.meter.recordScratch(workspaceBytes);
-    return allocated;
-  }
-
-  /** GPU only. y > 0 ? dy + dy2 : 0. */
-  reluGrad(dy: Tensor, dy2: Tensor | undefined, y: Tensor): Tensor {
-    const id = this.call('ReluGrad', (addon, context) => addon.reluGrad(context, dy.ref, y.ref, dy2?.ref ?? 0));
-    return this.hold(id, dy);
-  }
-
-  /** GPU only; see `Addon.batchNorm`. */
-  batchNorm(inputs: readonly Tensor[], epsilon: number, relu: boolean, momentum: number): Tensor[] {
-    const refs = inputs.map(({ ref }) => ref);
-    const ids = this.call('BatchNorm', (addon, context) => addon.batchNorm(context, refs, epsilon, relu, momentum));
-    return [0, 1, 1, 1, 1].map((like, at) => this.hold(ids === 0 ? 0 : ids[at]!, inputs[like]!));
-  }
-
-  /** GPU only; see `Addon.batchNormGrad`. */
-  batchNormGrad(inputs: readonly Tensor[], epsilon: number, relu: boolean): Tensor[] {
-    const refs = inputs.map(({ ref }) => ref);
-    const ids = this.call('BatchNormGrad', (addon, context) => addon.batchNormGrad(context, refs, epsilon, relu));
-    return [1, 2, 2].map((like, at) => this.hold(ids === 0 ? 0 : ids[at]!, inputs[like]!));
-  }
-
   /** Returns a view with a different shape. */
   alias(tensor: Tensor, shape: readonly number[]): Tensor {
     const id = this.call('Reshape', (addon, context) => addon.alias(context, tensor.ref, shape));
@@ -289,22 +140,6 @@ export class Ops {
     } finally {
       this.allocated = [];
     }
-  }
-
-  /** Like {@link custom}, but returns undefined if the addon returns 0 for unsupported inputs. */
-  private tryCustom(
-    operation: string,
-    out: Spec,
-    body: (addon: Addon, context: Context) => TensorId,
-  ): Tensor | undefined {
-    const id = this.call(operation, body);
-    return id === 0 && this.executor !== undefined ? undefined : this.hold(id, out);
-  }
-
-  private hasCustomLoss(logits: Tensor, labels: Tensor): boolean {
-    const [rows = 0, classes = 0, ...more] = logits.shape;
-    const isOfRows = rows > 0 && classes > 0 && more.length === 0 && labels.shape.join() === String(rows);
-    return this.customOps.has('crossEntropy') && isOfRows && labels.dtype === 'int32' && logits.dtype === 'float32';
   }
 
   private execute(
@@ -375,13 +210,4 @@ export class Ops {
 
 function bytesOf({ shape, dtype }: Spec): number {
   return elementsOf(shape) * bytesPerElement(dtype);
-}
-
-/** GPU scratch bytes of the max pooling gradient: 2 per window, or none on the 2 × 2, stride 2 fast path. */
-function argmaxBytes(image: Tensor, dy: Tensor, [height, width, down, right]: readonly number[]): number {
-  const is2x2Stride2 =
-    [height, width, down, right].every((size) => size === 2) &&
-    image.shape[1] === 2 * (dy.shape[1] as number) &&
-    image.shape[2] === 2 * (dy.shape[2] as number);
-  return is2x2Stride2 ? 0 : 2 * elementsOf(dy.shape);
 }

@@ -12,7 +12,6 @@ import { singleRankReducer } from '../../step/loopback.ts';
 import { runTraining } from '../../step/run.ts';
 import { installProblem } from '../install/installed.ts';
 import { openEngine } from '../open.ts';
-import { testSettings } from '../testing/native-setup.ts';
 
 const steps = 6;
 
@@ -20,7 +19,7 @@ const steps = 6;
 async function train(from?: TrainingState) {
   const program = await loadBuiltin('vgg16');
   const parameters = parseParameters(program, { imageSize: 32, width: 1 / 16, classes: 10 });
-  const engine = await openEngine('native', testSettings);
+  const engine = await openEngine('native');
   const training = await buildTraining({
     program,
     parameters,
@@ -55,10 +54,10 @@ async function restored(state: TrainingState): Promise<TrainingState> {
   return read.value;
 }
 
-describe(`resuming from a checkpoint on the ${testSettings.device} @native`, () => {
+describe('resuming from a checkpoint on the native engine @native', () => {
   it('matches an uninterrupted run bitwise', async function () {
     this.timeout(120_000);
-    const problem = installProblem(env, testSettings.device);
+    const problem = installProblem(env, 'cpu');
     if (problem !== undefined) {
       console.log(`      skipped: ${problem}`);
       this.skip();

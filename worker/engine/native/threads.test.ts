@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { sessionConfig } from './session-config.ts';
 import { opThreads } from './threads.ts';
 
 describe('opThreads', () => {
@@ -30,5 +31,11 @@ describe('opThreads', () => {
   it('honours a numeric HAYATE_NATIVE_THREADS', () => {
     assert.equal(opThreads({ ...shared(4), HAYATE_NATIVE_THREADS: '3' }, 8), 3);
     assert.equal(opThreads({ HAYATE_NATIVE_THREADS: 'many' }, 8), 8);
+  });
+});
+
+describe('sessionConfig', () => {
+  it('encodes the thread counts', () => {
+    assert.deepEqual([...sessionConfig(3)], [16, 3, 40, 1]);
   });
 });

@@ -4,7 +4,7 @@ import type { OptimizerStep, ReducedGradient } from '../updates.ts';
 
 type UpdateStep = OptimizerStep | { kind: 'average' };
 
-/** In the order of UpdateKind in addon/gpu/kernels/formulas.cu. */
+/** In the order of UpdateKind in addon/host/formulas.h. */
 const kinds: readonly (UpdateStep['kind'] | 'nesterov')[] = [
   'average',
   'sgd',
@@ -17,7 +17,7 @@ const kinds: readonly (UpdateStep['kind'] | 'nesterov')[] = [
   'gradientNorm',
   'lambNorms',
 ];
-const [kindAt, tagAt, sumAt, firstAt, lengthAt, intoAt, variableAt, slotsAt, ruleAt] = [0, 1, 2, 3, 4, 5, 6, 7, 10];
+const [kindAt, sumAt, firstAt, lengthAt, intoAt, variableAt, slotsAt, ruleAt] = [0, 1, 2, 3, 4, 5, 6, 9];
 const fields = ruleAt + 13;
 
 /** Encodes optimizer updates for addon/node/kernel_calls.cc into a reusable buffer. */
@@ -35,11 +35,9 @@ export class UpdateRequest {
     reduced: ReducedGradient,
     scale: number,
     step: UpdateStep,
-    tag: number,
     first: number,
   ): Float32Array | undefined {
     const { numbers } = this;
-    numbers[tagAt] = tag;
     numbers[intoAt] = first;
     numbers[variableAt] = variable.ref as number;
     for (let slot = 0; slot < 3; slot++) numbers[slotsAt + slot] = (slots[slot]?.ref ?? 0) as number;
@@ -61,7 +59,7 @@ export class UpdateRequest {
   }
 }
 
-/** The fields of UpdateRule in addon/gpu/kernels/formulas.cu, in their order. */
+/** The fields of UpdateRule in addon/host/formulas.h, in their order. */
 function ruleOf(step: UpdateStep, scale: number): number[] {
   const none: Partial<Extract<OptimizerStep, { kind: 'adam' }>> & { decay?: number; momentum?: number } = {};
   const { learningRate = 0, epsilon = 0, beta1 = 0, beta2 = 0, momentum = beta1, decay = beta2 } = { ...none, ...step };

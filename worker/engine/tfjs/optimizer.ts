@@ -8,7 +8,7 @@ type StepOf<K extends OptimizerStep['kind']> = Extract<OptimizerStep, { kind: K 
 const blockElements = 4096;
 
 /**
- * See `Updates.update`. Computes in float64 and matches native/addon/gpu/kernels/formulas.cu bitwise. Returns false for
+ * See `Updates.update`. Computes in float64 and matches native/addon/host/formulas.h bitwise. Returns false for
  * a non-finite gradient.
  */
 export function applyUpdate(

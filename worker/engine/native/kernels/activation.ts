@@ -1,6 +1,5 @@
 import type { KernelAttrs } from '../../kernel-call.ts';
 import { float } from '../attributes.ts';
-import { isChannelsFirst } from '../convolution.ts';
 import type { KernelInputs } from '../kernel.ts';
 import type { Ops, Tensor } from '../ops.ts';
 import { elementwise } from './elementwise.ts';
@@ -18,14 +17,8 @@ export function finishFused(ops: Ops, product: Tensor, inputs: KernelInputs, att
   const bias = inputs['bias'] as Tensor | undefined;
   const activation = (attrs['activation'] as string | undefined) ?? 'linear';
   let out = product;
-  const axis = isChannelsFirst(attrs) ? 1 : out.shape.length - 1;
-  if (bias?.shape.length === 1 && bias.shape[0] === out.shape[axis]) {
-    if (ops.device === 'cpu') {
-      out = ops.one('BiasAdd', [out, bias], out, {}, [out]);
-    } else {
-      ops.addBias(out, bias, activation === 'relu', axis);
-      if (activation === 'relu') return out;
-    }
+  if (bias?.shape.length === 1 && bias.shape[0] === out.shape.at(-1)) {
+    out = ops.one('BiasAdd', [out, bias], out, {}, [out]);
   } else if (bias !== undefined) {
     out = ops.one('AddV2', [out, bias], out, {}, [out]);
   }

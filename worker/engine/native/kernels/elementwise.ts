@@ -8,7 +8,7 @@ const unary =
   (op: string): Kernel =>
   (ops, inputs) => {
     const x = input(inputs, 'x');
-    return ops.elementwise(op, x, undefined, x) ?? ops.one(op, [x], x);
+    return ops.one(op, [x], x);
   };
 
 const test =
@@ -24,15 +24,12 @@ const binary =
     const [a, b] = [input(inputs, 'a'), input(inputs, 'b')];
     const shape = broadcast_util.assertAndGetBroadcastShape([...a.shape], [...b.shape]);
     const out = { shape, dtype: logical ? ('bool' as const) : a.dtype };
-    return ops.elementwise(op, a, b, out) ?? ops.one(op, [a, b], out);
+    return ops.one(op, [a, b], out);
   };
 
 const addN: Kernel = (ops, inputs) => {
   const tensors = inputList(inputs);
   const { shape, dtype } = tensors[0] as (typeof tensors)[number];
-  const [a, b, ...more] = tensors as [Tensor, Tensor, ...Tensor[]];
-  const sum = b !== undefined && more.length === 0 ? ops.elementwise('AddV2', a, b, { shape, dtype }) : undefined;
-  if (sum !== undefined) return sum;
   return ops.one('AddN', tensors, { shape, dtype }, { N: int(tensors.length), T: type(dtype) });
 };
 
@@ -79,9 +76,7 @@ const eluGrad: Kernel = (ops, inputs) => {
 const reluGrad: Kernel = (ops, inputs, attrs) => {
   const [dy, y] = [input(inputs, 'dy'), input(inputs, 'y')];
   const dy2 = inputs['dy2'] as Tensor | undefined;
-  const isPlain = attrs['limit'] === undefined;
-  if (ops.device === 'gpu' && isPlain) return ops.reluGrad(dy, dy2, y);
-  const op = isPlain ? 'ReluGrad' : 'Relu6Grad';
+  const op = attrs['limit'] === undefined ? 'ReluGrad' : 'Relu6Grad';
   if (dy2 === undefined) return ops.one(op, [dy, y], dy);
   const sum = ops.one('AddV2', [dy, dy2], dy);
   return ops.one(op, [sum, y], dy, {}, [sum]);

@@ -35,9 +35,7 @@ function matrixProduct(
   const { a, b } = inputs;
   const out = { shape, dtype: a.dtype };
   const transposed = { transpose_a: bool(attrs['transposeA']), transpose_b: bool(attrs['transposeB']) };
-  const product =
-    ops.matmul(a, b, attrs['transposeA'] === true, attrs['transposeB'] === true, out) ??
-    ops.one('MatMul', [a, b], out, transposed);
+  const product = ops.one('MatMul', [a, b], out, transposed);
   return finishFused(ops, product, inputs, attrs);
 }
 

@@ -60,16 +60,10 @@ function movingAverage(ops: Ops, before: Tensor, batch: Tensor, momentum: number
 const batchNormTraining: Kernel = (ops, inputs, attrs) => {
   const [x, gamma, beta] = [input(inputs, 'x'), input(inputs, 'gamma'), input(inputs, 'beta')];
   const residual = inputs['residual'] as Tensor | undefined;
-  if (ops.device === 'gpu') {
-    const moving = [input(inputs, 'movingMean'), input(inputs, 'movingVariance')];
-    const given = [x, gamma, beta, ...moving, ...(residual === undefined ? [] : [residual])];
-    const relu = attrs['activation'] === 'relu';
-    return ops.batchNorm(given, attrs['epsilon'] as number, relu, attrs['momentum'] as number);
-  }
   const none = ops.constant([], 'float32');
   const flat = asImages(ops, x);
   const attributes = { epsilon: float(attrs['epsilon'] as number), is_training: bool(true) };
-  // The last outputs are for TensorFlow's gradient. On the CPU they are the mean and the biased variance.
+  // The last outputs are for TensorFlow's gradient. They are the mean and the biased variance.
   const outs = [flat, gamma, gamma, gamma, gamma, undefined];
   const output = ops.run('FusedBatchNormV3', [flat, gamma, beta, none, none], outs, attributes, []);
   const [rows, ofMoving, unbiased, mean, variance] = output as [Tensor, Tensor, Tensor, Tensor, Tensor];
@@ -88,11 +82,6 @@ const batchNormTrainingGrad: Kernel = (ops, inputs, attrs) => {
   const [upstream, x, gamma] = [input(inputs, 'dy'), input(inputs, 'x'), input(inputs, 'gamma')];
   const result = inputs['y'] as Tensor | undefined;
   const statistics = [input(inputs, 'mean'), input(inputs, 'variance')];
-  if (ops.device === 'gpu') {
-    // Recomputing the ReLU mask from x is faster than reading y.
-    const given = [upstream, x, gamma, result === undefined ? gamma : input(inputs, 'beta'), ...statistics];
-    return ops.batchNormGrad(given, attrs['epsilon'] as number, result !== undefined);
-  }
   const dy = result === undefined ? upstream : ops.one('ReluGrad', [upstream, result], upstream);
   const flat = [dy, x].map((tensor) => asImages(ops, tensor)) as [Tensor, Tensor];
   const attributes = { epsilon: float(attrs['epsilon'] as number), is_training: bool(true) };

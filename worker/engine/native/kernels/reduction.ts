@@ -34,26 +34,6 @@ const converting =
     return reduce(ops, op, cast, attrs, [cast]);
   };
 
-/**
- * On a GPU, sums over all axes but one, such as bias gradients, use a custom kernel. TensorFlow would transpose NCHW
- * images first.
- */
-const sum: Kernel = (ops, inputs, attrs) => {
-  const x = input(inputs, 'x');
-  const axes = new Set(axesOf(x, attrs));
-  const isOverRest = (axis: number) => x.shape.every((_, at) => axes.has(at) !== (at === axis));
-  const isCustom = x.dtype === 'float32' && attrs['keepDims'] !== true;
-  const axis = isCustom ? customSumAxes(ops, x).find(isOverRest) : undefined;
-  if (axis !== undefined) return ops.planeSums(x, axis);
-  return converting('Sum', ['bool'], 'int32')(ops, inputs, attrs);
-};
-
-/** The axes that the custom sum kernel can keep. */
-function customSumAxes(ops: Ops, x: Tensor): number[] {
-  const last = x.shape.length > 1 && ops.customOps.has('columnSums') ? [x.shape.length - 1] : [];
-  return ops.device === 'gpu' && x.shape.length === 4 ? [1, ...last] : last;
-}
-
 const extreme =
   (op: string): Kernel =>
   (ops, inputs, attrs) => {
@@ -73,5 +53,5 @@ export const reductions: ReadonlyMap<string, Kernel> = new Map([
   ['Mean', converting('Mean', ['int32', 'bool'], 'float32')],
   ['Min', reduction('Min')],
   ['Prod', converting('Prod', ['bool'], 'int32')],
-  ['Sum', sum],
+  ['Sum', converting('Sum', ['bool'], 'int32')],
 ]);

@@ -77,6 +77,8 @@ const smallKernels: Readonly<Record<string, SmallKernel>> = {
 export function withSmallConvolution(name: string, other: Kernel): Kernel {
   const kernel = smallKernels[name];
   if (kernel === undefined) return other;
-  return (ops, inputs, attrs) =>
-    (ops.device === 'cpu' ? kernel(ops, inputs, attrs) : undefined) ?? other(ops, inputs, attrs);
+  return (ops, inputs, attrs) => {
+    if (attrs['dataFormat'] === 'NCHW') throw new TypeError('dataFormat NCHW is not supported; transpose to NHWC');
+    return kernel(ops, inputs, attrs) ?? other(ops, inputs, attrs);
+  };
 }

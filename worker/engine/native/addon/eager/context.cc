@@ -1,8 +1,9 @@
 #include "eager/context.h"
 
+#include <cstring>
+
 #include "failure.h"
 #include "eager/signals.h"
-#include "eager/handles.h"
 
 namespace hayate {
 namespace {
@@ -26,10 +27,8 @@ void SetAttribute(TFE_Op* op, const Attribute& attribute) {
 
 }  // namespace
 
-Context::Context(const ContextOptions& options) : placement_(options.device), host_(OpenHost(options.threads)) {
+Context::Context(const ContextOptions& options) : threads_(options.threads) {
   const ScopedSignalBlock held;
-  const bool on_gpu = placement_.find("GPU") != std::string::npos;
-  if (on_gpu) ExpectGpu();
   Status status;
   TFE_ContextOptions* contextOptions = TFE_NewContextOptions();
   if (!options.config.empty()) {
@@ -38,26 +37,10 @@ Context::Context(const ContextOptions& options) : placement_(options.device), ho
   if (status.ok()) context_ = TFE_NewContext(contextOptions, status);
   TFE_DeleteContextOptions(contextOptions);
   status.Check();
-  device_ = host_.get();
-  if (!on_gpu) return;
-  try {
-    gpu_ = OpenGpu(context_, &placement_, options.precision, options.own_bytes);
-  } catch (...) {
-    TFE_DeleteContext(context_);
-    throw;
-  }
-  device_ = gpu_.get();
 }
 
 Context::~Context() {
-  device_->Abandon();
-  try {
-    device_->Finish();  // running kernels may still use the tensors
-  } catch (const Failure&) {
-    // After a failure the device no longer uses any memory.
-  }
   for (const auto& [id, handle] : tensors_) TFE_DeleteTensorHandle(handle);
-  gpu_.reset();
   TFE_DeleteContext(context_);
 }
 
@@ -73,24 +56,14 @@ TFE_TensorHandle* Context::Find(TensorId id) const {
   return found->second;
 }
 
-Device& Context::DeviceOf(TFE_TensorHandle* handle) const { return device_->IsOnDevice(handle) ? *device_ : *host_; }
-
 TensorId Context::Allocate(TF_DataType type, const std::vector<int64_t>& shape) {
-  return Keep(device_->Allocate(type, shape));
+  return Keep(AllocateHandle(type, shape).release());
 }
 
-std::vector<TensorId> Context::AllocateTogether(int64_t length, size_t count) {
-  std::vector<TensorId> ids;
-  for (TFE_TensorHandle* handle : device_->AllocateTogether(length, count)) ids.push_back(Keep(handle));
-  return ids;
-}
-
-TensorId Context::Create(TF_DataType type, const std::vector<int64_t>& shape, const void* data, size_t bytes,
-                         bool on_host) {
+TensorId Context::Create(TF_DataType type, const std::vector<int64_t>& shape, const void* data, size_t bytes) {
   if (ElementsOf(shape) * ElementBytes(type) != bytes) ThrowInvalidArgument("the data size does not match the shape");
-  Device& device = on_host ? *host_ : *device_;
-  Handle handle(device.Allocate(type, shape));
-  if (bytes > 0) device.Fill(device.RegionOf(handle.get()), data);
+  Handle handle = AllocateHandle(type, shape);
+  if (bytes > 0) std::memcpy(RegionOf(handle.get()).start, data, bytes);
   return Keep(handle.release());
 }
 
@@ -101,28 +74,7 @@ TensorId Context::Alias(TensorId id, const std::vector<int64_t>& shape) {
   status.Check();
   if (ElementsOf(shape) != static_cast<size_t>(elements))
     ThrowInvalidArgument("the shapes have different element counts");
-  return Keep(device_->View(handle, shape));
-}
-
-void Context::Read(TensorId id, void* to) const {
-  TFE_TensorHandle* const handle = Find(id);
-  const Region region = RegionOf(handle);
-  if (region.bytes > 0) DeviceOf(handle).Read(region, to);
-}
-
-Ticket Context::Send(TensorId id, size_t skipped, size_t bytes, void* to) const {
-  TFE_TensorHandle* const handle = Find(id);
-  return bytes == 0 ? 0 : DeviceOf(handle).Send({RegionOf(handle).start + skipped, bytes}, to);
-}
-
-size_t Context::Prepare(const Convolution& convolution) {
-  convolutions_.push_back(convolution);
-  return convolutions_.size() - 1;
-}
-
-const Convolution& Context::Prepared(size_t number) const {
-  if (number >= convolutions_.size()) ThrowInvalidArgument("there is no convolution " + std::to_string(number));
-  return convolutions_[number];
+  return Keep(ViewOf(handle, shape).release());
 }
 
 TF_DataType Context::Type(TensorId id) const { return TFE_TensorHandleDataType(Find(id)); }
@@ -132,7 +84,6 @@ std::vector<int64_t> Context::Shape(TensorId id) const { return ShapeOf(Find(id)
 std::vector<Output> Context::Execute(const std::string& name, const std::vector<Attribute>& attributes,
                                      const std::vector<TensorId>& inputs, const std::vector<bool>& consumed,
                                      int outputs) {
-  device_->Flush();
   const ScopedSignalBlock held;
   std::vector<TFE_TensorHandle*> handles;
   std::vector<Region> regions;
@@ -147,10 +98,8 @@ std::vector<Output> Context::Execute(const std::string& name, const std::vector<
   Status status;
   const std::unique_ptr<TFE_Op, DeleteOp> op(TFE_NewOp(context_, name.c_str(), status));
   status.Check(name);
-  if (!placement_.empty()) {
-    TFE_OpSetDevice(op.get(), placement_.c_str(), status);
-    status.Check(name);
-  }
+  TFE_OpSetDevice(op.get(), "/device:CPU:0", status);
+  status.Check(name);
   for (const Attribute& attribute : attributes) SetAttribute(op.get(), attribute);
   for (TFE_TensorHandle* handle : handles) {
     TFE_OpAddInput(op.get(), handle, status);
@@ -178,9 +127,8 @@ std::vector<Output> Context::Execute(const std::string& name, const std::vector<
         forwarded = static_cast<int>(at);
       } else {
         // Ops such as Slice and Split may alias their input, so make a copy.
-        Device& device = DeviceOf(handle.get());
-        Handle own(device.Allocate(TFE_TensorHandleDataType(handle.get()), ShapeOf(handle.get())));
-        device.Copy(device.RegionOf(own.get()), output_region.start);
+        Handle own = AllocateHandle(TFE_TensorHandleDataType(handle.get()), ShapeOf(handle.get()));
+        std::memcpy(RegionOf(own.get()).start, output_region.start, output_region.bytes);
         handle = std::move(own);
         forwarded = -1;
         break;
@@ -195,7 +143,6 @@ std::vector<Output> Context::Execute(const std::string& name, const std::vector<
 void Context::Delete(TensorId id) {
   TFE_TensorHandle* handle = Find(id);
   tensors_.erase(id);
-  device_->Leave(handle);
   TFE_DeleteTensorHandle(handle);
 }
 

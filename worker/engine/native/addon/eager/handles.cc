@@ -1,6 +1,18 @@
 #include "eager/handles.h"
 
+#include "tensorflow/c/eager/c_api_experimental.h"
+
 namespace hayate {
+namespace {
+
+Handle HandleOf(const Tensor& tensor) {
+  Status status;
+  Handle handle(TFE_NewTensorHandle(tensor.get(), status));
+  status.Check();
+  return handle;
+}
+
+}  // namespace
 
 size_t ElementsOf(const std::vector<int64_t>& shape) {
   if (shape.size() > 254) ThrowInvalidArgument("a tensor has at most 254 axes");
@@ -41,11 +53,34 @@ std::vector<int64_t> ShapeOf(TFE_TensorHandle* handle) {
   return shape;
 }
 
-size_t BytesOf(TFE_TensorHandle* handle) {
+Region RegionOf(TFE_TensorHandle* handle) {
   Status status;
   const int64_t elements = TFE_TensorHandleNumElements(handle, status);
   status.Check();
-  return static_cast<size_t>(elements) * ElementBytes(TFE_TensorHandleDataType(handle));
+  const size_t bytes = static_cast<size_t>(elements) * ElementBytes(TFE_TensorHandleDataType(handle));
+  char* const start = static_cast<char*>(TFE_TensorHandleDevicePointer(handle, status));
+  status.Check();
+  return {start, bytes};
+}
+
+Handle AllocateHandle(TF_DataType type, const std::vector<int64_t>& shape) {
+  const size_t bytes = ElementsOf(shape) * ElementBytes(type);
+  const Tensor tensor(TF_AllocateTensor(type, shape.data(), static_cast<int>(shape.size()), bytes));
+  if (tensor == nullptr || (bytes > 0 && TF_TensorData(tensor.get()) == nullptr)) {
+    throw Failure(TF_RESOURCE_EXHAUSTED, "no memory for " + std::to_string(bytes) + " bytes");
+  }
+  return HandleOf(tensor);
+}
+
+Handle ViewOf(TFE_TensorHandle* handle, const std::vector<int64_t>& shape) {
+  Status status;
+  const Tensor base(TFE_TensorHandleResolve(handle, status));  // zero-copy for host tensors
+  status.Check();
+  const Tensor view(TF_AllocateTensor(TF_FLOAT, nullptr, 0, sizeof(float)));
+  const TF_DataType type = TF_TensorType(base.get());
+  TF_TensorBitcastFrom(base.get(), type, view.get(), shape.data(), static_cast<int>(shape.size()), status);
+  status.Check();
+  return HandleOf(view);
 }
 
 }  // namespace hayate

@@ -42,6 +42,16 @@ size_t ElementsOf(const std::vector<int64_t>& shape);
 // Throws Failure for element types that no typed array can hold.
 size_t ElementBytes(TF_DataType type);
 std::vector<int64_t> ShapeOf(TFE_TensorHandle* handle);
-size_t BytesOf(TFE_TensorHandle* handle);
+
+struct Region {
+  char* start;
+  size_t bytes;
+};
+Region RegionOf(TFE_TensorHandle* handle);
+
+// Allocates an uninitialized tensor.
+Handle AllocateHandle(TF_DataType type, const std::vector<int64_t>& shape);
+// Returns a view with a different shape.
+Handle ViewOf(TFE_TensorHandle* handle, const std::vector<int64_t>& shape);
 
 }  // namespace hayate

@@ -10,7 +10,7 @@
 namespace hayate {
 namespace {
 
-// Must match worker/engine/tfjs/norms.ts and the GPU kernels.
+// Must match worker/engine/tfjs/norms.ts.
 constexpr size_t kBlock = 4096, kLanes = 256;
 
 template <int kKind, bool kPrepares>

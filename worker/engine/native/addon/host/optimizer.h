@@ -1,17 +1,14 @@
 // Optimizer updates on the CPU.
 #pragma once
 
-#include <cmath>
 #include <cstddef>
+
+#include "host/formulas.h"
 
 namespace hayate {
 
-#define FORMULA inline __attribute__((always_inline))
-#include "gpu/kernels/formulas.cu"
-#undef FORMULA
-
 // Updates a variable in place. Returns false for a non-finite gradient. `norms` holds three squared norms; see
-// gpu/kernels/formulas.cu.
+// formulas.h.
 bool Update(UpdateKind kind, const UpdateRule& rule, const Updated& memory, size_t length, double* norms);
 
 // Number of slots that the optimizer keeps for a variable, at most 3.

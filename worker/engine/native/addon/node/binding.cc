@@ -1,6 +1,6 @@
 // JavaScript bindings; see ../../../install/addon-api.ts. Contexts are opaque objects and tensors are integer ids.
 // Worker threads may use the addon concurrently, each with its own contexts.
-#include <cstdlib>
+#include <cstring>
 
 #include "node/call.h"
 
@@ -9,38 +9,25 @@ namespace {
 
 const char* Version(const Call&) { return TF_Version(); }
 
-// setEnvironment(names and values: string[])
-void SetEnvironment(const Call& call) {
-  const auto items = call[0].As<Napi::Array>();
-  for (uint32_t at = 0; at + 1 < items.Length(); at += 2) {
-    setenv(Text(items.Get(at)).c_str(), Text(items.Get(at + 1)).c_str(), 0);
-  }
-}
-
-// createContext(config: Uint8Array, device: string, threads, tf32: boolean, deterministic: boolean, ownMib)
+// createContext(config: Uint8Array, threads)
 Napi::Value CreateContext(const Call& call) {
   const Napi::Uint8Array config = call.bytes(0);
   ContextOptions options;
   options.config.assign(reinterpret_cast<const char*>(config.Data()), config.ByteLength());
-  options.device = Text(call[1]);
-  const int64_t threads = Integer(call[2]);
+  const int64_t threads = Integer(call[1]);
   if (threads < 1 || threads > 4096) ThrowInvalidArgument("the number of threads is out of range");
   options.threads = static_cast<int>(threads);
-  options.precision = {call.flag(3), call.flag(4)};
-  const int64_t own = call[5].IsUndefined() ? 0 : Integer(call[5]);
-  if (own < 0 || own > (1 << 30)) ThrowInvalidArgument("the allocator limit is out of range");
-  options.own_bytes = static_cast<size_t>(own) << 20;
   return ContextValue(call.info.Env(), options);
 }
 
 void DestroyContext(const Call& call) { call.slot().reset(); }
 
-// create(context, type, shape, data, onHost: boolean) → tensor
+// create(context, type, shape, data) → tensor
 TensorId Create(const Call& call) {
   const auto type = static_cast<TF_DataType>(Integer(call[1]));
   const std::vector<int64_t> shape = Integers(call[2]);
   const Napi::Uint8Array data = call.bytes(3);
-  return call.context().Create(type, shape, data.Data(), data.ByteLength(), call.flag(4));
+  return call.context().Create(type, shape, data.Data(), data.ByteLength());
 }
 
 // alias(context, tensor, shape) → tensor
@@ -101,13 +88,28 @@ void Delete(const Call& call) { call.context().Delete(call.tensor(1)); }
 
 // read(context, tensor, into: TypedArray)
 void Read(const Call& call) {
-  const size_t bytes = call.context().Memory(call.tensor(1)).bytes;
+  const auto [start, bytes] = call.context().Memory(call.tensor(1));
   Napi::Uint8Array into = call.bytes(2);
   if (into.ByteLength() != bytes) {
     ThrowInvalidArgument(std::to_string(into.ByteLength()) + " bytes do not match the tensor size of " +
                          std::to_string(bytes));
   }
-  call.context().Read(call.tensor(1), into.Data());
+  if (bytes > 0) std::memcpy(into.Data(), start, bytes);
+}
+
+// send(context, tensor, first, into: Float32Array)
+void Send(const Call& call) {
+  auto into = call[3].As<Napi::Float32Array>();
+  if (into.TypedArrayType() != napi_float32_array || call.context().Type(call.tensor(1)) != TF_FLOAT) {
+    ThrowInvalidArgument("only floats can be sent");
+  }
+  const auto [start, bytes] = call.context().Memory(call.tensor(1));
+  const int64_t first = Integer(call[2]);
+  const size_t length = into.ElementLength();
+  if (first < 0 || static_cast<size_t>(first) + length > bytes / sizeof(float)) {
+    ThrowInvalidArgument(std::to_string(length) + " floats at offset " + std::to_string(first) + " are out of bounds");
+  }
+  if (length > 0) std::memcpy(into.Data(), start + first * sizeof(float), into.ByteLength());
 }
 
 size_t Bytes(const Call& call) { return call.context().Memory(call.tensor(1)).bytes; }
@@ -119,7 +121,6 @@ size_t Count(const Call& call) { return call.context().Count(); }
 Functions ContextFunctions() {
   return {
       Function<Version>("version"),
-      Function<SetEnvironment>("setEnvironment"),
       Function<CreateContext>("createContext"),
       Function<DestroyContext>("destroyContext"),
       Function<Create>("create"),
@@ -127,6 +128,7 @@ Functions ContextFunctions() {
       Function<Execute>("execute"),
       Function<Delete>("delete"),
       Function<Read>("read"),
+      Function<Send>("send"),
       Function<Bytes>("bytes"),
       Function<Address>("address"),
       Function<Count>("count"),
@@ -139,8 +141,7 @@ Functions ContextFunctions() {
 extern "C" __attribute__((visibility("default"))) napi_value HayateEngine(napi_env env, napi_value exports) {
   using hayate::Functions;
   for (const Functions& part :
-       {hayate::ContextFunctions(), hayate::DeviceFunctions(), hayate::AllReduceFunctions(), hayate::KernelFunctions(),
-        hayate::ConvolutionFunctions(), hayate::SmallConvolutionFunctions()}) {
+       {hayate::ContextFunctions(), hayate::KernelFunctions(), hayate::SmallConvolutionFunctions()}) {
     for (const auto& [name, make] : part) Napi::Object(env, exports).Set(name, make(env, name));
   }
   return exports;

@@ -23,12 +23,6 @@ const char* NameOf(TF_Code code) {
       return "OUT_OF_RANGE";
     case TF_INTERNAL:
       return "INTERNAL";
-    case TF_ABORTED:
-      return "ABORTED";
-    case TF_CANCELLED:
-      return "CANCELLED";
-    case TF_DEADLINE_EXCEEDED:
-      return "DEADLINE_EXCEEDED";
     default:
       return "TENSORFLOW";
   }

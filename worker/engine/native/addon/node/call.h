@@ -35,18 +35,12 @@ struct Call {
   Slot& slot() const;
   Context& context() const;
   TensorId tensor(size_t at) const { return Integer((*this)[at]); }
-  // An optional boolean, false by default.
-  bool flag(size_t at) const { return !(*this)[at].IsUndefined() && Boolean((*this)[at]); }
   // Any typed array, possibly backed by a SharedArrayBuffer.
   Napi::Uint8Array bytes(size_t at) const { return (*this)[at].As<Napi::Uint8Array>(); }
 };
 
 // Creates a context and wraps it in a JavaScript object.
 Napi::Value ContextValue(Napi::Env env, const ContextOptions& options);
-
-// Returns the byte offset of element `first` of a float32 tensor. Throws Failure unless `length` elements are in
-// bounds.
-size_t CheckedByteOffset(const Context& context, TensorId tensor, int64_t first, size_t length);
 
 // Creates a JavaScript error with `code` and `op` properties.
 Napi::Error ErrorOf(Napi::Env env, TF_Code code, const std::string& message, const std::string& op = "");
@@ -93,10 +87,7 @@ Functions::value_type Function(const char* name) {
 }
 
 // The exports of each binding file.
-Functions DeviceFunctions();
-Functions AllReduceFunctions();
 Functions KernelFunctions();
-Functions ConvolutionFunctions();
 Functions SmallConvolutionFunctions();
 
 }  // namespace hayate

@@ -8,7 +8,7 @@
 
 namespace hayate {
 
-// The memory of a tensor, which must have `length` float32 elements and be on the context's device.
+// The memory of a tensor, which must have `length` float32 elements.
 float* Floats(Context& context, TensorId id, size_t length);
 
 // Owns a kernel's float32 output, and frees it if the kernel throws.

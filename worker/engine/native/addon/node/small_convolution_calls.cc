@@ -40,7 +40,7 @@ TensorId Forward(const Call& call) {
   const bool biased = !call[6].IsUndefined();
   const float* const bias = biased ? Floats(context, call.tensor(6), static_cast<size_t>(out[3])) : nullptr;
   Result result(context, out);
-  context.device().SmallConvolution(window, out[3], x, weights, bias, relu, result.numbers());
+  hayate::Convolve(window, out[3], x, weights, bias, relu, result.numbers(), context.threads());
   return result.Release();
 }
 
@@ -57,7 +57,7 @@ TensorId InputGradient(const Call& call) {
   const float* const dy = Floats(context, call.tensor(1), ElementsOf(out));
   const float* const weights = Floats(context, call.tensor(2), ElementsOf(filter));
   Result result(context, in);
-  context.device().SmallConvolutionInputGrad(window, out[3], dy, weights, result.numbers());
+  hayate::ConvolveInputGrad(window, out[3], dy, weights, result.numbers(), context.threads());
   return result.Release();
 }
 
@@ -73,7 +73,7 @@ TensorId FilterGradient(const Call& call) {
   const float* const x = Floats(context, call.tensor(1), ElementsOf(in));
   const float* const dy = Floats(context, call.tensor(2), ElementsOf(out));
   Result result(context, filter);
-  context.device().SmallConvolutionFilterGrad(window, out[3], x, dy, result.numbers());
+  hayate::ConvolveFilterGrad(window, out[3], x, dy, result.numbers(), context.threads());
   return result.Release();
 }
 

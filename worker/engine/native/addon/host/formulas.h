@@ -1,9 +1,13 @@
-// What an optimizer does to one element. The arithmetic is that of worker/engine/tfjs/optimizer.ts, in float64 and in
-// the same order, so all engines and machines get the same bits. host/optimizer.h compiles this file for CPUs. For GPUs
-// it is compiled together with the other kernels.
-#ifndef FORMULA
-#define FORMULA __device__ __forceinline__
-#endif
+// Elementwise optimizer formulas. They match worker/engine/tfjs/optimizer.ts bitwise: float64, in the same order.
+#pragma once
+
+#include <cmath>
+#include <cstddef>
+
+// Forced inlining compiles each formula for its caller's instruction set.
+#define FORMULA inline __attribute__((always_inline))
+
+namespace hayate {
 
 // The last two change no variable. They measure norms for later updates.
 enum UpdateKind { kAverage, kSgd, kMomentum, kNesterov, kRmsprop, kAdagrad, kAdam, kLamb, kGradientNorm, kLambNorms };
@@ -101,7 +105,7 @@ FORMULA void UpdateElement(const UpdateRule& r, const Updated& u, size_t i, doub
   if (kKind == kLamb) u.variable[i] = (float)(u.variable[i] - (r.rate * trust) * LambChange(r, u, i));
 }
 
-// For kinds that measure: adds the squares of an element to the sums of a thread.
+// For kinds that measure: adds the squares of an element to the sums of a lane.
 template <int kKind>
 FORMULA void MeasureElement(const UpdateRule& r, const Updated& u, size_t i, double gradient, double* first,
                             double* second) {
@@ -114,3 +118,7 @@ FORMULA void MeasureElement(const UpdateRule& r, const Updated& u, size_t i, dou
     *second += change * change;
   }
 }
+
+}  // namespace hayate
+
+#undef FORMULA
