@@ -22,6 +22,12 @@ export const communication = z
       .describe(
         'All-reduce algorithm. OneShot: every rank gathers all gradients and reduces them locally. TwoShot: reduce-scatter followed by all-gather. Auto: selects the faster algorithm for each bucket size.',
       ),
+    gradientPrecision: z
+      .enum(['Float32', 'BFloat16'])
+      .optional()
+      .describe(
+        'Element type of the all-reduce. BFloat16 halves the bytes that GPUs send, and accumulates in float32. Engines other than xla log a warning and use Float32, the default.',
+      ),
     transport,
     port: z
       .int32()

@@ -57,10 +57,16 @@ const training = z
       ),
     seed: z.int32().min(0).default(42).describe('Random seed for weight initialization, data shuffling and dropout.'),
     precision: z
-      .enum(['Float32', 'TF32'])
+      .enum(['Float32', 'TF32', 'BFloat16'])
       .default('Float32')
       .describe(
-        'Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires workers.resourceName and an Ampere or newer GPU.',
+        'Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires workers.resourceName and an Ampere or newer GPU. BFloat16 is the fastest: mixed precision with bfloat16 matmuls, convolutions, attention and activations, and float32 weights, optimizer state, normalization statistics, softmax and loss. It requires an Ampere or newer GPU, or HAYATE_ENGINE=xla on CPUs; other CPU engines log a warning and use float32.',
+      ),
+    deterministic: z
+      .boolean()
+      .optional()
+      .describe(
+        'Use only deterministic GPU kernels, so that repeated and restarted runs produce bitwise identical weights. Steps may be slower. Defaults to false. All ranks hold identical weights regardless, and CPU runs are always deterministic.',
       ),
   })
   .refine((t) => (t.steps === undefined) !== (t.epochs === undefined), {
@@ -151,7 +157,7 @@ export const trainingJobSpec = z
           .max(86_400)
           .default(900)
           .describe(
-            'Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled. If only some workers are scheduled after this time, the job releases their nodes and retries later.',
+            'Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation. If only some workers are scheduled after this time, the job releases their nodes and retries later.',
           ),
       })
       .default({ startupSeconds: 900 })
@@ -227,6 +233,7 @@ export const progress = z.object({
   stoppedEarly: z.string().max(1024).optional().describe('Reason for early stopping.'),
   samplesPerSecond: decimal.optional(),
   stepSeconds: decimal.optional(),
+  firstStepSeconds: decimal.optional().describe('Elapsed time of the first step after compilation, while it runs.'),
   exposedCommunicationSeconds: decimal.optional(),
   stepLowerBoundSeconds: decimal
     .optional()
@@ -264,6 +271,12 @@ export const trainingJobStatus = z.object({
     .optional(),
   replicas: z.int32().optional(),
   selector: z.string().max(512).optional(),
+  compilation: z
+    .object({ attempt: z.int32(), done: z.int32(), cached: z.int32(), total: z.int32(), time })
+    .optional()
+    .describe(
+      'XLA executables of rank 0 during startup. done includes those that were cached. time: when the counts last changed.',
+    ),
   progress: progress.optional(),
   checkpoint: z.object({ step: z.int(), time }).optional(),
   failures: z.array(failure).max(10).optional(),

@@ -167,6 +167,10 @@ export const workerReport = z.object({
   job: z.object({ uid: z.string(), attempt: z.int() }),
   step: z.int(),
   totalSteps: z.int(),
+  /** Counts of executables, from the start of compilation until training. `step` is not known yet. */
+  compilation: z.object({ done: z.int32(), cached: z.int32(), total: z.int32(), seconds: z.number() }).optional(),
+  /** Elapsed time of the first step after compilation, while it runs. */
+  firstStepSeconds: z.number().optional(),
   initialWeights,
   loss: z.number().optional(),
   ...validations,

@@ -17,13 +17,13 @@ import { exitCode, finished, terminationOf, terminationText } from './rank/termi
 import { work } from './rank/work.ts';
 
 /** Fallback for an invalid configuration, so that environment errors can be reported at the same time. */
-const fallbackConfig = { device: 'cpu', training: { precision: 'Float32' } } as const;
+const fallbackConfig = { device: 'cpu', training: { precision: 'Float32' }, communication: {} } as const;
 
 sizeLibuvPool(process.env, availableParallelism());
 const environment = readEnvironment(process.env);
 const parsed = parseWorkerConfig(environment.config, environment.process);
-const { device, training } = parsed.ok ? parsed.config : fallbackConfig;
-const choice = chooseEngine(environment, { device, precision: training.precision }, (on) =>
+const { device, training, communication } = parsed.ok ? parsed.config : fallbackConfig;
+const choice = chooseEngine(environment, { device, ...training, ...communication }, (on) =>
   isInstalled(process.env, on),
 );
 const rank = parsed.ok ? parsed.config.rank : -1;
@@ -64,9 +64,12 @@ if (!parsed.ok || !choice.ok) {
   const ended = await launchRanks(launchOptions).catch((error) => terminate(terminationOf(error)));
   exit(ended.message, ended.exitCode);
 } else {
-  const { engine, settings, reason } = choice;
+  const { engine, settings, reason, warnings } = choice;
   const where = `${settings.device}, ${settings.precision}`;
   log.info(`rank ${rank} of ${parsed.config.worldSize}, engine ${engine}: ${reason} (${where})`);
+  for (const warning of warnings) log.warn(warning);
+  // TensorFlow would use TF32 by default. Only the main thread can set variables that native libraries see.
+  if (engine === 'node') process.env['NVIDIA_TF32_OVERRIDE'] ??= '0';
   if (parsed.ignored.length > 0) {
     log.warn(
       `the operator has version ${parsed.config.version}; this worker does not know these fields and ignores them: ${parsed.ignored.join(', ')}`,
@@ -105,10 +108,22 @@ function exit(message: string, code: number): never {
       log.warn(`could not write ${environment.terminationLog}: ${String(error)}`);
     }
   }
+  exitNow(code);
+}
+
+/**
+ * process.exit joins all threads, and XLA cannot cancel a compilation, which may take minutes. Node has no _exit(2),
+ * but execve(2) also ends all threads immediately.
+ */
+function exitNow(code: number): never {
+  if (code !== 0 && choice.ok && choice.engine === 'xla') {
+    const args = [process.execPath, '--eval', `process.exit(${code})`];
+    process.execve?.(process.execPath, args, { ...process.env, NODE_OPTIONS: '' });
+  }
   process.exit(code);
 }
 
 /** Exits when the parent process dies, since nothing else would terminate this worker. */
 function orphaned(): never {
-  process.exit(1);
+  exitNow(1);
 }

@@ -41,8 +41,16 @@ const allFields = {
     seed: 0,
     parameters: { a: { b: [1, null, 'x'] } },
     precision: 'TF32',
+    deterministic: true,
   },
-  communication: { order: 'FIFO', algorithm: 'TwoShot', transport: 'Auto', port: 65_000, timeoutSeconds: 1 },
+  communication: {
+    order: 'FIFO',
+    algorithm: 'TwoShot',
+    gradientPrecision: 'BFloat16',
+    transport: 'Auto',
+    port: 65_000,
+    timeoutSeconds: 1,
+  },
   memory: { recycling: false },
   checkpoint: { everySteps: 1, keep: 1000, directory: '/volume/x', volumeClaimName: 'data.1' },
   failurePolicy: {
@@ -61,6 +69,7 @@ export const validSamples: readonly Sample[] = [
   { what: 'a minimal manifest', manifest: minimal },
   { what: 'every field set', manifest: spec(allFields) },
   { what: 'gRPC between CPUs', manifest: spec({ communication: { transport: 'GRPC' } }) },
+  { what: 'BFloat16 without a GPU', manifest: spec({ training: { precision: 'BFloat16' } }) },
   { what: 'Float32 without a GPU', manifest: spec({ training: { precision: 'Float32' } }) },
   {
     what: 'Float32 on a GPU',

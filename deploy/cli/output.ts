@@ -68,7 +68,8 @@ export function textOutput(terminal: Terminal): Output {
 }
 
 /** Rank 0 may report steps before the phase is Running. Progress must not precede the line that announces the phase. */
-const isProgressing = ({ phase, report }: JobState) => phase === 'Running' && (report?.step ?? 0) > 0;
+const isProgressing = ({ phase, report }: JobState) =>
+  phase === 'Running' && ((report?.step ?? 0) > 0 || (report?.firstStepSeconds ?? 0) > 1);
 
 /** Prints one JSON object per event. The last event of a job is `finished`. */
 export function jsonOutput(terminal: Terminal): Output {

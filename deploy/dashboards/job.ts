@@ -95,7 +95,7 @@ function progress() {
     statPanel({
       title: 'Engine',
       description:
-        'Engine, device and precision. `native` is the fastest engine; `wasm` means that the native engine was not found on the worker.',
+        'Engine, device and precision. GPUs use `xla`. On CPUs, `native` is the fastest engine; `wasm` means that the native engine was not found on the worker.',
       queries: {
         '{{engine}}, {{device}}, {{precision}}': `max by (engine, device, precision) (hayate_engine_info{${selector}})`,
       },

@@ -7,6 +7,8 @@ export interface PackageJson {
   dependencies?: Readonly<Record<string, string>>;
   devDependencies?: Readonly<Record<string, string>>;
   optionalDependencies?: Readonly<Record<string, string>>;
+  /** All are optional. */
+  peerDependencies?: Readonly<Record<string, string>>;
 }
 
 /** The package.json of `hayate`: one package with the dependencies of all workspaces. */
@@ -17,6 +19,7 @@ export function describePackage(root: PackageJson, workspaces: readonly PackageJ
   const needed = [...types, ...workspaces.flatMap(({ dependencies = {} }) => Object.entries(dependencies))]
     .filter(([name]) => !name.startsWith('@hayate/'))
     .sort(([a], [b]) => (a < b ? -1 : 1));
+  const peers = workspaces.flatMap(({ peerDependencies = {} }) => Object.entries(peerDependencies));
   return {
     name: 'hayate',
     version,
@@ -28,5 +31,7 @@ export function describePackage(root: PackageJson, workspaces: readonly PackageJ
     exports: { '.': { types: './worker/program/define.d.ts', default: './worker/program/define.js' } },
     dependencies: Object.fromEntries(needed),
     optionalDependencies,
+    peerDependencies: Object.fromEntries(peers),
+    peerDependenciesMeta: Object.fromEntries(peers.map(([name]) => [name, { optional: true }])),
   };
 }

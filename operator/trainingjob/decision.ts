@@ -19,6 +19,8 @@ export interface ReportSource {
   attempt: number;
   address: string;
   port: number;
+  /** Rank 0 has not read its checkpoint and reports step 0, so only compilation progress is accepted. */
+  isStarting?: boolean;
 }
 
 /** Output of the planner. A decision is first persisted in the status, and the next reconcile acts on it. */

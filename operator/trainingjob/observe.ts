@@ -46,6 +46,8 @@ export interface Observed {
   otherPods: () => Pod[];
   service: Service | undefined;
   report: Reported | undefined;
+  /** Set instead of `report` while rank 0 compiles. */
+  compilation: (NonNullable<WorkerReport['compilation']> & { attempt: number }) | undefined;
   nowMs: number;
   timeLeft: TimeLeft;
 }
@@ -79,6 +81,7 @@ export function observe(
   const written = trainingJobStatus.safeParse(stored.status ?? {});
   const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace }, spec: stored.spec };
   const checked = validateTrainingJob(manifest);
+  const own = report?.job.uid === uid ? report : undefined;
   return {
     stored,
     identity,
@@ -90,7 +93,8 @@ export function observe(
     pods,
     otherPods: () => caches.pods.list().filter((pod) => pod.metadata.namespace === namespace && !isOwned(pod)),
     service: service !== undefined && isOwned(service) ? service : undefined,
-    report: report?.job.uid === uid ? reported(report) : undefined,
+    report: own !== undefined && own.compilation === undefined ? reported(own) : undefined,
+    compilation: own?.compilation && { ...own.compilation, attempt: own.job.attempt },
     nowMs,
     timeLeft,
   };
@@ -108,6 +112,7 @@ function reported(report: WorkerReport): Reported {
     loss: report.loss,
     samplesPerSecond: report.samplesPerSecond,
     stepSeconds: report.stepSeconds,
+    firstStepSeconds: report.firstStepSeconds,
     exposedCommunicationSeconds: report.exposedCommunicationSeconds,
     stepLowerBoundSeconds: report.stepLowerBoundSeconds,
   };

@@ -63,3 +63,40 @@ describe('a worker that is stuck at startup', () => {
     assert.match(cluster.status.failures?.[0]?.message ?? '', /no such thing/);
   });
 });
+
+describe('a job that compiles', () => {
+  /** Compiles one executable every 800 s. */
+  function compiling(executables: number) {
+    const cluster = stuckCluster('ContainerCreating');
+    for (const name of cluster.podNames) cluster.run(name, false);
+    for (let done = 0; done <= executables; done++) {
+      const compilation = { done, cached: 0, total: 3, seconds: 800 * done };
+      cluster.report = { job: { uid: 'job-1', attempt: 1 }, step: 0, totalSteps: 0, engine: 'xla', compilation };
+      cluster.reconcile();
+      cluster.nowMs += 800 * second;
+      cluster.reconcile();
+    }
+    return cluster;
+  }
+
+  it('shows its progress, and times out only after limits.startupSeconds without any', () => {
+    const cluster = compiling(2);
+    assert.equal(cluster.plan()?.reportSource?.isStarting, true);
+    assert.equal(cluster.condition('Running'), 'False Compiling');
+    assert.deepEqual([cluster.status.compilation?.done, cluster.status.progress], [2, undefined]);
+    cluster.nowMs += 100 * second;
+    cluster.reconcile();
+    assert.match(cluster.status.failures?.[0]?.message ?? '', /compilation stalled at 2\/3 executables/);
+  });
+
+  it('keeps its deadline if the operator restarts', () => {
+    const cluster = compiling(3);
+    cluster.report = undefined;
+    cluster.reconcile();
+    assert.equal(cluster.condition('Running'), 'False Starting');
+    for (const name of cluster.podNames) cluster.run(name);
+    cluster.reconcile();
+    const { phase, attempt, compilation } = cluster.status;
+    assert.deepEqual([phase, attempt, compilation], ['Running', 1, undefined]);
+  });
+});

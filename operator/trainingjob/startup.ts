@@ -1,3 +1,5 @@
+import { timestamp } from '@hayate/crds/object-meta.ts';
+import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Pod, Volume } from '../kube/core.ts';
 import { type DesiredCondition, startMessage } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
@@ -31,8 +33,8 @@ const mountingMs = 10_000;
 
 /**
  * Checks an attempt that is not training yet. The `limits.startupSeconds` timeout starts when the last worker is
- * scheduled. A partially scheduled job releases its nodes `startupSeconds` after its first worker was scheduled.
- * Otherwise two jobs that each hold half of the nodes would deadlock.
+ * scheduled, and again whenever compilation progresses. A partially scheduled job releases its nodes `startupSeconds`
+ * after its first worker was scheduled. Otherwise two jobs that each hold half of the nodes would deadlock.
  */
 export function checkStartup(observed: Observed, job: Job, members: readonly Member[]): Startup {
   const attempt = observed.status.attempt ?? 0;
@@ -40,16 +42,30 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
   const limitMs = job.spec.limits.startupSeconds * 1000;
   const times = members.flatMap(({ pod }) => scheduledMs(pod) ?? []);
   const mounting = checkVolumes(observed, members);
-  const condition = mounting?.condition ?? startingCondition(attempt, size, members);
+  const compilation = compilationOf(observed);
+  const condition = mounting?.condition ?? startingCondition(attempt, size, members, compilation);
   if (times.length === 0) return { kind: 'queued', condition };
   const allScheduled = times.length === size;
-  const sinceMs = allScheduled ? Math.max(...times) : Math.min(...times);
+  const progressMs = compilation === undefined ? 0 : Date.parse(compilation.time);
+  const sinceMs = allScheduled ? Math.max(...times, progressMs) : Math.min(...times);
   const leftMs = observed.timeLeft(allScheduled ? 'startup' : 'scheduling', limitMs, sinceMs);
   if (leftMs > 0) return { kind: 'starting', condition, leftMs: Math.min(leftMs, mounting?.leftMs ?? leftMs) };
   if (allScheduled) return { kind: 'timedOut', termination: startupTimeout(observed, job, members) };
   const seconds = job.spec.limits.startupSeconds;
   const message = `attempt ${attempt}: after ${seconds} s (limits.startupSeconds) only ${times.length} of ${size} workers were scheduled`;
   return { kind: 'partiallyScheduled', message };
+}
+
+type Compilation = TrainingJobStatus['compilation'];
+
+/** Compilation progress of the current attempt. The status stores it, so that a restarted operator knows its time. */
+export function compilationOf({ status, compilation: reported, nowMs }: Observed): Compilation {
+  const known = status.compilation?.attempt === status.attempt ? status.compilation : undefined;
+  if (reported === undefined || reported.attempt !== status.attempt) return known;
+  const { attempt, done, cached, total } = reported;
+  return known?.done === done && known.total === total
+    ? known
+    : { attempt, done, cached, total, time: timestamp(nowMs) };
 }
 
 /** Time at which a pod was scheduled, or undefined if it has no node. */
@@ -79,8 +95,17 @@ function checkVolumes(
   return { condition: { type: 'Running', status: false, reason: 'Waiting', message: fullMessage } };
 }
 
-function startingCondition(attempt: number, size: number, members: readonly Member[]): DesiredCondition {
+function startingCondition(
+  attempt: number,
+  size: number,
+  members: readonly Member[],
+  compilation: Compilation,
+): DesiredCondition {
   const stuck = members.find(({ state }) => state.kind === 'waiting' && state.problem !== undefined);
+  if (stuck === undefined && compilation !== undefined && compilation.done < compilation.total) {
+    const message = `attempt ${attempt}: compiling, ${compilation.done}/${compilation.total} executables`;
+    return { type: 'Running', status: false, reason: 'Compiling', message };
+  }
   const message =
     stuck?.state.kind === 'waiting'
       ? `attempt ${attempt}: ${stuck.pod.metadata.name} is waiting: ${stuck.state.problem}`
@@ -96,11 +121,14 @@ const unreadyAdvice =
  * manifest is probably wrong, so the job fails instead of occupying nodes in further attempts. For a job that has
  * trained, the cause may be a temporary registry outage.
  */
-function startupTimeout({ status, nowMs }: Observed, job: Job, members: readonly Member[]): Termination {
+function startupTimeout(observed: Observed, job: Job, members: readonly Member[]): Termination {
+  const { status, nowMs } = observed;
+  const { done = 0, total = 0 } = compilationOf(observed) ?? {};
+  const advice = done < total ? `compilation stalled at ${done}/${total} executables; raise the limit` : unreadyAdvice;
   const waiting = members.filter(({ state }) => state.kind === 'waiting');
   const stuck = waiting.find(({ pod }) => stuckContainer(pod) !== undefined);
   const { pod, state } = (stuck ?? waiting[0] ?? members.find((member) => !isUp(member.state)) ?? members[0]) as Member;
-  const problem = state.kind === 'waiting' ? state.problem : unreadyAdvice;
+  const problem = state.kind === 'waiting' ? state.problem : advice;
   const { startupSeconds } = job.spec.limits;
   const late = `not ready within limits.startupSeconds (${startupSeconds} s)`;
   const message = problem === undefined ? late : `${late}: ${problem}`;

@@ -42,6 +42,8 @@ export interface WorkerGroupOptions {
   jobName?: string;
   device?: WorkerConfig['device'];
   precision?: WorkerConfig['training']['precision'];
+  deterministic?: boolean;
+  gradientPrecision?: WorkerConfig['communication']['gradientPrecision'];
   env?: Record<string, string>;
 }
 
@@ -199,8 +201,16 @@ export class WorkerRig {
         ...(setting.epochs === undefined ? { steps } : { epochs: setting.epochs }),
         seed: 42,
         precision,
+        deterministic: setting.deterministic,
       },
-      communication: { order: 'Priority', algorithm, transport: 'Auto', port: 29_600, timeoutSeconds },
+      communication: {
+        order: 'Priority',
+        algorithm,
+        gradientPrecision: setting.gradientPrecision,
+        transport: 'Auto',
+        port: 29_600,
+        timeoutSeconds,
+      },
       memory: { recycling: true },
       checkpoint: { everySteps, keep: 2, directory: checkpointDirectory, ...checkpoint },
       startupSeconds,

@@ -5,7 +5,7 @@
 export const collectives = ['one-shot', 'recursive-doubling', 'two-shot'] as const;
 export type Collective = (typeof collectives)[number];
 
-/** A range of a variable's gradient within a bucket, in float32 elements. */
+/** A range of a variable's gradient within a bucket, in elements. */
 export interface BucketPart {
   variable: number;
   /** Element offset in the variable. */
@@ -25,6 +25,12 @@ export interface Bucket {
   parts: readonly BucketPart[];
   /** The bucket has no parts and holds the counts of the loss terms. See step/loss-scales.ts. */
   holdsCounts?: boolean;
+  /** 2 if the bucket is all-reduced in bfloat16. Defaults to 4. */
+  elementBytes?: number | undefined;
+}
+
+export function bucketBytes({ elements, elementBytes = 4 }: Pick<Bucket, 'elements' | 'elementBytes'>): number {
+  return elements * elementBytes;
 }
 
 /** Cost model parameters (Hockney, LogGP). Calibrated at startup and identical on all ranks. */

@@ -31,14 +31,34 @@ describe('chooseEngine', () => {
   });
 
   it("uses a GPU with the job's precision if the job requests one", () => {
-    assert.equal(chosen({}, onGpu), 'native gpu float32');
-    assert.equal(chosen({ engine: 'native', device: 'gpu' }, onGpu, ['gpu']), 'native gpu float32');
-    assert.equal(chosen({}, { ...onGpu, precision: 'TF32' }), 'native gpu tf32');
+    assert.equal(chosen({}, onGpu), 'xla gpu float32');
+    assert.equal(chosen({ engine: 'xla', device: 'gpu' }, onGpu, ['gpu']), 'xla gpu float32');
+    assert.equal(chosen({}, { ...onGpu, precision: 'TF32' }), 'xla gpu tf32');
   });
 
   it('honours HAYATE_DEVICE if the job requests no GPU', () => {
-    assert.equal(chosen({ device: 'gpu' }, onCpu), 'native gpu float32');
+    assert.equal(chosen({ device: 'gpu' }, onCpu), 'xla gpu float32');
     assert.equal(chosen({ device: 'cpu' }, onCpu), 'native cpu float32');
+  });
+
+  it('runs XLA on the CPU and tfjs-node-gpu on a GPU on request', () => {
+    assert.equal(chosen({ engine: 'xla' }, { ...onCpu, precision: 'BFloat16' }), 'xla cpu bfloat16');
+    assert.equal(chosen({ engine: 'node' }, onGpu, []), 'node gpu float32');
+  });
+
+  it('warns about settings that only XLA implements', () => {
+    const request = { precision: 'BFloat16', gradientPrecision: 'BFloat16', deterministic: true } as const;
+    const xla = choose({}, { ...request, device: 'gpu' }, both);
+    const node = choose({ engine: 'node' }, { ...request, device: 'gpu' }, both);
+    const wasm = choose({}, { ...request, device: 'cpu' }, []);
+    assert.ok(xla.ok && node.ok && wasm.ok);
+    assert.deepEqual([xla.settings, xla.warnings], [{ device: 'gpu', precision: 'bfloat16', deterministic: true }, []]);
+    assert.equal(wasm.settings.precision, 'float32');
+    assert.match(
+      wasm.warnings.join('\n'),
+      /^engine wasm ignores training.precision BFloat16.*\n.*gradientPrecision.*$/,
+    );
+    assert.match(node.warnings.join(), /ignores training.deterministic/);
   });
 
   it('never falls back from GPU to CPU', () => {
@@ -49,11 +69,11 @@ describe('chooseEngine', () => {
     );
     assert.match(missing, /npx hayate native doctor/);
     assert.match(chosen({ device: 'gpu' }, onCpu, ['cpu']), /^engineMissing: HAYATE_DEVICE requests a GPU, and/);
-    assert.match(chosen({ engine: 'native' }, onGpu, ['cpu']), /^engineMissing: /);
+    assert.match(chosen({ engine: 'xla' }, onGpu, ['cpu']), /^engineMissing: /);
   });
 
   it('explains how to resolve conflicting settings', () => {
-    for (const engine of ['wasm', 'cpu']) {
+    for (const engine of ['wasm', 'cpu', 'native']) {
       assert.equal(
         chosen({ engine }, onGpu),
         `configuration: HAYATE_ENGINE is ${engine}, which computes on the CPU, but the job requests a GPU; unset HAYATE_ENGINE, or set workers.resourceName to '' in the manifest`,
@@ -72,7 +92,7 @@ describe('chooseEngine', () => {
   it('reports all unknown values together', () => {
     assert.equal(
       chosen({ engine: 'cuda', device: 'tpu' }, onCpu),
-      'configuration: HAYATE_ENGINE: "cuda" is not one of wasm, cpu, node, native; HAYATE_DEVICE: "tpu" is not one of cpu, gpu',
+      'configuration: HAYATE_ENGINE: "cuda" is not one of wasm, cpu, node, native, xla; HAYATE_DEVICE: "tpu" is not one of cpu, gpu',
     );
   });
 

@@ -13,21 +13,24 @@ export interface EngineOverrides {
 export interface EngineRequest {
   device: EngineSettings['device'];
   precision: WorkerConfig['training']['precision'];
+  deterministic?: boolean | undefined;
+  gradientPrecision?: WorkerConfig['communication']['gradientPrecision'];
 }
 
 /** The selected engine and the reason for it, or a failure class with all problems found. */
 export type EngineChoice =
-  | { ok: true; engine: EngineName; settings: EngineSettings; reason: string }
+  | { ok: true; engine: EngineName; settings: EngineSettings; reason: string; warnings: readonly string[] }
   | { ok: false; class: 'configuration'; problems: readonly string[] }
-  /** The native engine is not installed for these settings. */
+  /** The engine for GPUs is not installed. */
   | { ok: false; class: 'engineMissing'; settings: EngineSettings; problems: readonly string[] };
 
-const engines: readonly EngineName[] = ['wasm', 'cpu', 'node', 'native'];
+const engines: readonly EngineName[] = ['wasm', 'cpu', 'node', 'native', 'xla'];
 const devices: readonly EngineSettings['device'][] = ['cpu', 'gpu'];
+const precisions = { Float32: 'float32', TF32: 'tf32', BFloat16: 'bfloat16' } as const;
 
 /**
  * Selects the engine. On the CPU the precedence is HAYATE_ENGINE, the native engine if installed, then WASM. A GPU
- * always uses the native engine and never falls back to the CPU.
+ * uses XLA, or tfjs-node-gpu with HAYATE_ENGINE=node, and never falls back to the CPU.
  */
 export function chooseEngine(
   overrides: EngineOverrides,
@@ -42,15 +45,38 @@ export function chooseEngine(
     ...(device === 'gpu' ? contradictions(overrides, request) : []),
   ];
   if (problems.length > 0) return { ok: false, class: 'configuration', problems };
-  const settings: EngineSettings = { device, precision: precisionOf(request.precision) };
-  if (device === 'gpu') {
+  const { precision, deterministic } = request;
+  const settings: EngineSettings = {
+    device,
+    precision: precisions[precision],
+    ...(deterministic && { deterministic }),
+  };
+  const choose = (name: EngineName, reason: string): EngineChoice => ({
+    ok: true,
+    engine: name,
+    reason,
+    settings: name === 'xla' ? settings : { device, precision: 'float32' },
+    warnings: name === 'xla' ? [] : ignoredFields({ ...request, device }).map((field) => ignoredWarning(name, field)),
+  });
+  if (device === 'gpu' && engine !== 'node') {
     if (!isInstalled('gpu')) return { ok: false, class: 'engineMissing', settings, problems: [notInstalled(request)] };
-    return { ok: true, engine: 'native', settings, reason: `${requesterOf(request)} a GPU` };
+    return choose('xla', `${requesterOf(request)} a GPU`);
   }
-  if (engine !== undefined) return { ok: true, engine, settings, reason: 'chosen by HAYATE_ENGINE' };
-  return isInstalled('cpu')
-    ? { ok: true, engine: 'native', settings, reason: 'installed on this machine' }
-    : { ok: true, engine: 'wasm', settings, reason: 'the default' };
+  if (engine !== undefined) return choose(engine, 'chosen by HAYATE_ENGINE');
+  return isInstalled('cpu') ? choose('native', 'installed on this machine') : choose('wasm', 'the default');
+}
+
+/** The requested settings that only XLA implements. */
+function ignoredFields({ device, precision, gradientPrecision, deterministic }: EngineRequest): string[] {
+  return [
+    ...(precision === 'Float32' ? [] : [`training.precision ${precision} and computes in float32`]),
+    ...(gradientPrecision === 'BFloat16' ? ['communication.gradientPrecision and all-reduces in float32'] : []),
+    ...(deterministic === true && device === 'gpu' ? ['training.deterministic'] : []),
+  ];
+}
+
+function ignoredWarning(engine: EngineName, field: string): string {
+  return `engine ${engine} ignores ${field}; HAYATE_ENGINE=xla supports it`;
 }
 
 /** Reports environment variables that conflict with a GPU request. */
@@ -59,7 +85,7 @@ function contradictions(overrides: EngineOverrides, request: EngineRequest): str
   if (overrides.device === 'cpu') {
     problems.push(`HAYATE_DEVICE is cpu, but the job requests a GPU; unset HAYATE_DEVICE, or ${withoutGpu}`);
   }
-  if (overrides.engine === 'wasm' || overrides.engine === 'cpu' || overrides.engine === 'node') {
+  if (overrides.engine === 'wasm' || overrides.engine === 'cpu' || overrides.engine === 'native') {
     const either = request.device === 'gpu' ? withoutGpu : 'unset HAYATE_DEVICE';
     problems.push(
       `HAYATE_ENGINE is ${overrides.engine}, which computes on the CPU, but ${requesterOf(request)} a GPU; unset HAYATE_ENGINE, or ${either}`,
@@ -73,20 +99,11 @@ const withoutGpu = "set workers.resourceName to '' in the manifest";
 function notInstalled(request: EngineRequest): string {
   const advice =
     'run npx hayate native gpu, or use a worker image built with it (npx hayate native doctor shows details)';
-  return `${requesterOf(request)} a GPU, and the native engine for GPUs is not installed here; ${advice}`;
+  return `${requesterOf(request)} a GPU, and the engine for GPUs is not installed here; ${advice}`;
 }
 
 function requesterOf({ device }: EngineRequest): string {
   return device === 'gpu' ? 'the job requests' : 'HAYATE_DEVICE requests';
-}
-
-function precisionOf(precision: EngineRequest['precision']): EngineSettings['precision'] {
-  switch (precision) {
-    case 'Float32':
-      return 'float32';
-    case 'TF32':
-      return 'tf32';
-  }
 }
 
 function oneOf<T extends string>(words: readonly T[], text: string | undefined): T | undefined {

@@ -15,7 +15,7 @@ export async function openEngine(name: EngineName, settings: EngineSettings = ho
     case 'cpu':
       return openCpuEngine();
     case 'node':
-      return openNodeEngine();
+      return openNodeEngine(settings.device);
     case 'native':
       return openNativeEngine();
     case 'xla':

@@ -177,7 +177,7 @@ async function workersEngine(
 ): Promise<{ engine: Engine | undefined; settings: EngineSettings }> {
   const device = acceleratorOf(workers) === '' ? 'cpu' : 'gpu';
   const forced = { engine: env['HAYATE_ENGINE'], device: env['HAYATE_DEVICE'] };
-  const choice = chooseEngine(forced, { device, precision: training.precision }, (on) => isInstalled(env, on));
+  const choice = chooseEngine(forced, { device, ...training }, (on) => isInstalled(env, on));
   if (!choice.ok) {
     if (choice.class === 'engineMissing') return { engine: undefined, settings: choice.settings };
     throw new DryRunError(choice.problems.join('; '));

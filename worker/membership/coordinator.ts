@@ -3,8 +3,11 @@ import { portInUse } from '../errors/port-in-use.ts';
 import { aggregateMetrics, MeanLoss } from './aggregate.ts';
 import { type CoordinatorMessage, channelOptions, type MemberMessage } from './channel.ts';
 import {
+  type Chunk,
   type ControlServer,
   ControlService,
+  type ExecutableRequest,
+  type Hello,
   type MetricSum,
   type Rejection,
   type ValidationDecision,
@@ -48,10 +51,10 @@ export interface CoordinatorEnd {
   lost: (message: string) => void;
 }
 
-type StateCall = Parameters<ControlServer['fetchState']>[0];
+type FetchCall<Request> = grpc.ServerWritableStream<Request, Chunk>;
 
-/** Maximum payload of a FetchState message. */
-const stateChunkBytes = 512 << 10;
+/** Maximum payload of a Chunk. */
+const chunkBytes = 512 << 10;
 
 /**
  * Rank 0's side of the control protocol. Feeds messages, disconnects and timer ticks into the quorum state machine, and
@@ -68,6 +71,8 @@ export class Coordinator {
   #quorum: Quorum = emptyQuorum;
   #lastTickMs: number;
   #state: readonly Uint8Array[] | undefined;
+  readonly #executables = Promise.withResolvers<ReadonlyMap<string, Uint8Array>>();
+  #group: Group;
   port = 0;
 
   /** Starts to listen. Throws `PortInUseError`. */
@@ -92,6 +97,7 @@ export class Coordinator {
 
   private constructor(options: CoordinatorOptions) {
     this.#options = options;
+    this.#group = options.group;
     this.#losses = new MeanLoss(options.group.worldSize);
     this.#server = new grpc.Server({
       ...channelOptions,
@@ -101,6 +107,7 @@ export class Coordinator {
     const service: ControlServer = {
       join: (call) => this.#join(call),
       fetchState: (call) => void this.#fetchState(call),
+      fetchExecutable: (call) => void this.#fetchExecutable(call),
     };
     this.#server.addService(ControlService, service);
     this.#lastTickMs = options.clock();
@@ -110,6 +117,15 @@ export class Coordinator {
   /** Publishes rank 0's state, in checkpoint format, for ranks whose state differs. */
   offerState(chunks: readonly Uint8Array[]): void {
     this.#state = chunks;
+  }
+
+  /** Publishes rank 0's executables by key, and answers the ranks that wait for them. */
+  offerExecutables(entries: ReadonlyMap<string, Uint8Array>): void {
+    this.#executables.resolve(entries);
+  }
+
+  restartStartupTimeout(): void {
+    this.#group = { ...this.#group, startDeadlineMs: this.#options.clock() + this.#group.startupMs };
   }
 
   /** Accepts a connection. Its rank is unknown until the hello arrives. */
@@ -156,9 +172,7 @@ export class Coordinator {
     const now = this.#options.clock();
     const lateMs = now - this.#lastTickMs - this.#options.heartbeatMs;
     this.#lastTickMs = now;
-    this.#apply(
-      lateMs > this.#options.group.heartbeatTimeoutMs / 2 ? { kind: 'paused', ms: lateMs } : { kind: 'tick' },
-    );
+    this.#apply(lateMs > this.#group.heartbeatTimeoutMs / 2 ? { kind: 'paused', ms: lateMs } : { kind: 'tick' });
     if (!isTerminal(this.#quorum)) this.#heartbeat();
   }
 
@@ -168,7 +182,7 @@ export class Coordinator {
 
   /** Returns false if the sender was rejected. */
   #apply(event: QuorumEvent, sender?: Connection): boolean {
-    const { quorum, effects } = transition(this.#options.group, this.#quorum, event, this.#options.clock());
+    const { quorum, effects } = transition(this.#group, this.#quorum, event, this.#options.clock());
     this.#quorum = quorum;
     for (const effect of effects) this.#perform(effect, sender);
     return !effects.some((effect) => effect.kind === 'reject');
@@ -199,7 +213,7 @@ export class Coordinator {
     if (this.#validation.step !== step) this.#validation = { step, byRank: new Map() };
     const { byRank } = this.#validation;
     byRank.set(rank, measures);
-    const { worldSize } = this.#options.group;
+    const { worldSize } = this.#group;
     if (byRank.size < worldSize) return;
     const inOrder = Array.from({ length: worldSize }, (_, each) => byRank.get(each) ?? []);
     this.#broadcast({ $case: 'validationDecision', value: this.#options.decide(step, aggregateMetrics(inOrder)) });
@@ -224,26 +238,40 @@ export class Coordinator {
     call.on('error', (error: Error) => gone(`its control connection failed (${error.message})`));
   }
 
-  async #fetchState(call: StateCall): Promise<void> {
-    const { jobUid, attempt } = this.#options.group;
-    const { request } = call;
+  async #fetchState(call: FetchCall<Hello>): Promise<void> {
     call.on('error', () => {});
-    if (request.jobUid !== jobUid || request.attempt !== attempt || this.#state === undefined) {
-      call.emit('error', { code: grpc.status.FAILED_PRECONDITION, details: 'no state for this job and attempt' });
-      return;
-    }
-    for (const chunk of this.#state) {
-      for (let at = 0; at < chunk.length; at += stateChunkBytes) {
-        if (call.cancelled) return;
-        const hasCapacity = call.write({ data: chunk.subarray(at, at + stateChunkBytes) });
-        if (!hasCapacity) await drained(call);
-      }
-    }
-    call.end();
+    if (!this.#isOfAttempt(call.request) || this.#state === undefined) return refuse(call, 'state');
+    await stream(call, this.#state);
+  }
+
+  async #fetchExecutable(call: FetchCall<ExecutableRequest>): Promise<void> {
+    call.on('error', () => {});
+    if (!this.#isOfAttempt(call.request.hello)) return refuse(call, 'executables');
+    const entry = (await this.#executables.promise).get(call.request.key);
+    await stream(call, entry === undefined ? [] : [entry]);
+  }
+
+  #isOfAttempt(hello: Hello | undefined): boolean {
+    return hello?.jobUid === this.#group.jobUid && hello.attempt === this.#group.attempt;
   }
 }
 
-function drained(call: StateCall): Promise<void> {
+function refuse(call: FetchCall<unknown>, what: string): void {
+  call.emit('error', { code: grpc.status.FAILED_PRECONDITION, details: `no ${what} for this job and attempt` });
+}
+
+async function stream(call: FetchCall<unknown>, parts: readonly Uint8Array[]): Promise<void> {
+  for (const part of parts) {
+    for (let at = 0; at < part.length; at += chunkBytes) {
+      if (call.cancelled) return;
+      const hasCapacity = call.write({ data: part.subarray(at, at + chunkBytes) });
+      if (!hasCapacity) await drained(call);
+    }
+  }
+  call.end();
+}
+
+function drained(call: FetchCall<unknown>): Promise<void> {
   return new Promise((resolve) => {
     call.once('drain', resolve);
     call.once('cancelled', resolve);

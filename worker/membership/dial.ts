@@ -2,13 +2,15 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import * as grpc from '@grpc/grpc-js';
 import { type CoordinatorMessage, channelOptions, type MemberMessage } from './channel.ts';
 import type { Coordinator } from './coordinator.ts';
-import { ControlClient, type Hello, type Rejection, type StateChunk } from './generated/control.ts';
+import { type Chunk, ControlClient, type ExecutableRequest, type Hello, type Rejection } from './generated/control.ts';
 
 /** A member's connection to rank 0. */
 export interface Link {
   send: (message: MemberMessage) => void;
   /** Rank 0's state in the checkpoint format. Rejects if it has more than `maxBytes`. */
   fetchState: (hello: Hello, maxBytes: number) => Promise<Uint8Array>;
+  /** Empty if rank 0 does not have the executable. */
+  fetchExecutable: (request: ExecutableRequest) => Promise<Uint8Array>;
   close: () => void;
 }
 
@@ -26,11 +28,14 @@ export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
   return {
     send: end.receive,
     fetchState: () => Promise.reject(new Error('rank 0 cannot fetch state from itself')),
+    fetchExecutable: () => Promise.reject(new Error('rank 0 cannot fetch executables from itself')),
     close: () => end.lost('ended'),
   };
 }
 
 const connectMs = 5000;
+/** A serialized executable is a protocol buffer, which has this limit. */
+const maxExecutableBytes = 2 ** 31;
 
 /** Connects to rank 0 at `address` (ip:port). Calls `onClosed` on failure. */
 export function grpcLink(address: string, owner: LinkOwner): Link {
@@ -56,7 +61,8 @@ export function grpcLink(address: string, owner: LinkOwner): Link {
     send: (body) => {
       if (!closed) call.write({ body });
     },
-    fetchState: (hello, maxBytes) => collect(client.fetchState(hello), maxBytes),
+    fetchState: (hello, maxBytes) => collect(client.fetchState(hello), 'state', maxBytes),
+    fetchExecutable: (request) => collect(client.fetchExecutable(request), 'executable', maxExecutableBytes),
     close: () => {
       closed = true;
       call.end();
@@ -65,14 +71,14 @@ export function grpcLink(address: string, owner: LinkOwner): Link {
   };
 }
 
-async function collect(call: grpc.ClientReadableStream<StateChunk>, maxBytes: number): Promise<Uint8Array> {
+async function collect(call: grpc.ClientReadableStream<Chunk>, what: string, maxBytes: number): Promise<Uint8Array> {
   const chunks: Uint8Array[] = [];
   let bytes = 0;
-  for await (const { data } of call as AsyncIterable<StateChunk>) {
+  for await (const { data } of call as AsyncIterable<Chunk>) {
     bytes += data.length;
     if (bytes > maxBytes) {
       call.cancel();
-      throw new Error(`rank 0's state is larger than ${maxBytes} bytes`);
+      throw new Error(`rank 0's ${what} is larger than ${maxBytes} bytes`);
     }
     chunks.push(data);
   }

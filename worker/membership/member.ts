@@ -105,6 +105,13 @@ export class Member {
     this.#timer = setInterval(() => this.#tick(), this.#options.heartbeatMs);
   }
 
+  /** Waits until rank 0 has compiled its step. Resolves to undefined if it does not have this executable. */
+  async fetchExecutable(key: string): Promise<Uint8Array | undefined> {
+    if (this.#link === undefined) throw new Error('fetchExecutable before join');
+    const entry = await this.#orEnd(this.#link.fetchExecutable({ hello: this.#options.hello, key }));
+    return entry.length === 0 ? undefined : entry;
+  }
+
   /** Sends this rank's device and endpoint. Resolves to those of all ranks if they are compatible. */
   async sharePeerInfo(value: PeerInfo): Promise<readonly PeerInfo[]> {
     this.#link?.send({ $case: 'peerInfo', value });

@@ -25,14 +25,14 @@ import { findPeerMismatch } from './mismatch.ts';
  */
 
 /** Version of the control messages; both ends must have the same. */
-export const protocolVersion = 6;
+export const protocolVersion = 7;
 
-/** Fixed settings of an attempt. Timestamps use one monotonic clock. */
+/** Settings of an attempt. Timestamps use one monotonic clock. */
 export interface Group {
   jobUid: string;
   attempt: number;
   worldSize: number;
-  /** Deadline for all ranks to start training. */
+  /** Deadline for all ranks to start training. Compilation progress postpones it. */
   startDeadlineMs: number;
   startupMs: number;
   /** A rank that sends nothing for this long is considered lost. */

@@ -38,7 +38,7 @@ export interface BackendOptions {
   onFailure: (error: Error) => void;
 }
 
-/** Uses NCCL on a GPU and comm threads otherwise. Throws AllReduceError `portInUse`. */
+/** Uses NCCL if the engine has it, and comm threads otherwise. Throws AllReduceError `portInUse`. */
 export async function openBackend(context: Context, options: BackendOptions): Promise<Backend> {
   const { device } = options.built;
   return device === undefined ? await openChannels(context, options) : openNccl(context, options, device);
@@ -71,7 +71,9 @@ async function openChannels(
       );
       const { name, reason } = channels.transport;
       const choices = [...built.choices, `all-reduce uses ${name === 'tcp' ? 'TCP' : 'gRPC'}: ${reason}`];
-      return { constants: await channels.calibrate(), built: { ...built, choices } };
+      // Channels send float32, also for gradients that the engine has rounded to bfloat16.
+      const buckets = built.buckets.map(({ elementBytes: _, ...bucket }) => bucket);
+      return { constants: await channels.calibrate(), built: { ...built, buckets, choices } };
     },
     open: async (plan) => {
       opened = plan;

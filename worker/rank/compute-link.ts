@@ -2,19 +2,23 @@ import { type MessagePort, Worker } from 'node:worker_threads';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { BuildSummary } from '../compile/summary.ts';
+import type { ExecutableStore } from '../engine/compiler.ts';
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
 import { withLocation } from '../program/error-location.ts';
 import { textOf } from '../program/program-error.ts';
 import type { ValidationOutcome } from '../validation/early-stopping.ts';
 import type { Connected, FromCompute, GradientAllReduce, ToCompute } from './compute/messages.ts';
+import { serveStore } from './compute/store-proxy.ts';
 import { WorkerError } from './termination.ts';
 
 export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 
-/** Events that the compute thread emits during training. */
-export type Report = Exclude<FromCompute, { kind: 'built' | 'connected' | 'finished' | 'failed' }>;
+/** Events that the compute thread emits during compilation and training. */
+export type Report = Exclude<FromCompute, { kind: 'built' | 'connected' | 'finished' | 'failed' | 'storeRequest' }>;
 
 export interface ComputeHandlers {
+  /** If omitted, the thread compiles every executable. */
+  store?: ExecutableStore;
   onReport: (report: Report) => void;
   /** Called if the thread fails or exits unexpectedly. */
   onFailure: (error: WorkerError) => void;
@@ -31,6 +35,7 @@ export class ComputeLink {
   readonly #cancelled = new Int32Array(new SharedArrayBuffer(4));
   #over = false;
   #training = false;
+  #compiling = false;
   #stopAfter: number | undefined;
 
   /** @param entry module of the compute thread */
@@ -79,7 +84,8 @@ export class ComputeLink {
   async close(): Promise<void> {
     this.#over = true;
     this.#cancel();
-    await this.#thread.terminate();
+    // XLA cannot cancel a compilation. The thread then ends with the process; see `exitNow` in main.ts.
+    if (!this.#compiling) await this.#thread.terminate();
   }
 
   /** Cancels pending GPU collectives, which would keep the thread and the process from exiting. */
@@ -92,7 +98,10 @@ export class ComputeLink {
   }
 
   #onMessage(message: FromCompute): void {
-    if (message.kind === 'built') this.#built.resolve(message);
+    if (message.kind === 'compiling') this.#compiling = message.progress.done < message.progress.total;
+    if (message.kind === 'storeRequest') {
+      void serveStore(this.#handlers.store, message).then((response) => this.#post(response));
+    } else if (message.kind === 'built') this.#built.resolve(message);
     else if (message.kind === 'connected') this.#connected.resolve(message);
     else if (message.kind === 'finished') this.#finished.resolve(message);
     else if (message.kind === 'failed') this.#fail(new WorkerError(message));

@@ -1,6 +1,7 @@
 import { accessSync, constants, fstatSync } from 'node:fs';
 import { type HostPorts, hostPortsVariable } from '@hayate/crds/host-ports.ts';
 import { configVariable, telemetryPort } from '@hayate/crds/worker-config.ts';
+import { defaultCacheDirectory } from '../engine/xla/executable-cache.ts';
 import type { Address } from '../membership/hosts.ts';
 
 /** Environment variable with the local rank in a multi-process worker. */
@@ -20,6 +21,8 @@ export interface Environment {
   hostsFile: string | undefined;
   /** Base of a relative checkpoint.directory: the mounted volume on Kubernetes, or a shared directory locally. */
   volume: string | undefined;
+  /** The user's compilation cache on a local cluster. Undefined on Kubernetes. */
+  localCompilationCache: string | undefined;
   terminationLog: string | undefined;
   /** HAYATE_ENGINE. See choose-engine.ts. */
   engine: string | undefined;
@@ -45,6 +48,7 @@ export function readEnvironment(env: Readonly<Record<string, string | undefined>
     hostPorts: hostPorts === undefined ? undefined : (JSON.parse(hostPorts) as HostPorts),
     hostsFile: env['HAYATE_HOSTS_FILE'],
     volume: env['HAYATE_VOLUME'],
+    localCompilationCache: env['HAYATE_HOSTS_FILE'] === undefined ? undefined : defaultCacheDirectory(env),
     terminationLog:
       env['HAYATE_TERMINATION_LOG'] ?? (writable(defaultTerminationLog) ? defaultTerminationLog : undefined),
     engine: env['HAYATE_ENGINE'],

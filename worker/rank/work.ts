@@ -3,10 +3,12 @@ import { jobFileOf } from '../checkpoint/jobs.ts';
 import type { Termination } from '../errors/termination.ts';
 import { formatValidation } from '../format.ts';
 import type { Stop } from '../membership/generated/control.ts';
+import type { Member } from '../membership/member.ts';
 import { reuseMessage } from '../memory/measured-reuse.ts';
 import { openBackend } from './backend.ts';
 import { ComputeLink } from './compute-link.ts';
 import { type Context, times } from './context.ts';
+import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
 import { FirstFailure } from './first-failure.ts';
 import { type Group, openGroup } from './group.ts';
 import { rendezvous } from './rendezvous.ts';
@@ -34,12 +36,22 @@ export async function work(
 
   const tracker = new ValidationTracker();
   const saver = openSaver(context, failure, (step) => telemetry.saved(step));
+  const executables = new Map<string, Uint8Array>();
+  const joined = Promise.withResolvers<Member>();
+  const warn = (message: string) => log.warn(message);
   const compute = new ComputeLink(new URL('./compute/thread.ts', import.meta.url), {
+    store:
+      config.rank === 0
+        ? openRank0Store(cacheDirectory(context), executables, warn)
+        : openPeerStore(joined.promise, warn),
     onReport: (report) => {
       // After a rank is lost, other GPUs may briefly continue with partially reduced gradients. Those results must not
       // be checkpointed.
       if (failure.hasFailed) return;
       switch (report.kind) {
+        case 'compiling':
+          group?.coordinator?.restartStartupTimeout();
+          return telemetry.compiling(report.progress);
         case 'step':
           telemetry.stepped(report);
           group?.member.stepped(report.step, report.loss ?? Number.NaN);
@@ -85,7 +97,10 @@ export async function work(
     open.defer(group.close);
     stopOnSigterm(context, group, failure);
 
-    const [first] = await failure.race(Promise.all([building, group.member.join()]));
+    await failure.race(group.member.join());
+    joined.resolve(group.member);
+    const first = await failure.race(building);
+    group.coordinator?.offerExecutables(executables);
     log.info('joined the process group and built the model');
     const backend = await failure.race(openBackend(context, { group, compute, built: first, onFailure: failure.fail }));
     open.defer(backend.close);

@@ -1,6 +1,7 @@
 import { allReduceSeconds } from '../communication/schedule/cost.ts';
 import { type DelayCause, predictDelays } from '../communication/schedule/delay-causes.ts';
 import { planRoutes } from '../communication/schedule/routes.ts';
+import { bucketBytes } from '../communication/types.ts';
 import type { RecordedStep, Timeline } from './recorded-step.ts';
 import { betweenSeconds, layersOf, planOf, recordedSeconds, secondsIn } from './replay.ts';
 
@@ -48,8 +49,8 @@ export function delayBreakdown(timeline: Timeline, step: RecordedStep): DelayBre
   const unexpected = seconds - predicted;
   const routes = planRoutes(plan, 1);
   const waits = step.buckets.map(({ waitedMs, latest, busyMs }, id) => {
-    const { collective, elements } = plan.buckets[id]!;
-    const formula = allReduceSeconds(collective, 4 * elements, plan, constants);
+    const scheduled = plan.buckets[id]!;
+    const formula = allReduceSeconds(scheduled.collective, bucketBytes(scheduled), plan, constants);
     // Small buckets take negligible link time, so any wait is due to a straggler.
     if (routes[id]?.by === 'computeThread') return { late: Math.max(0, waitedMs / 1000 - formula), slow: 0 };
     const late = Math.min(waitedMs / 1000, Math.max(0, (latest?.waitedMs ?? 0) / 1000 - formula));

@@ -63,6 +63,7 @@ export const timeline = z.object({
     z.object({
       layer: z.int().min(1),
       elements: z.int().min(0),
+      elementBytes: z.int().min(1).optional(),
       collective: z.enum(collectives),
       reason: z.string(),
     }),

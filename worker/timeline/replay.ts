@@ -8,7 +8,7 @@ import {
   type StepOptions,
 } from '../communication/schedule/predict-step.ts';
 import { planRoutes, sliceBytesFor } from '../communication/schedule/routes.ts';
-import type { AllReducePlan, LinkConstants, ScheduledBucket } from '../communication/types.ts';
+import { type AllReducePlan, bucketBytes, type LinkConstants, type ScheduledBucket } from '../communication/types.ts';
 import type { Activity, RecordedStep, Timeline } from './recorded-step.ts';
 
 /** What-if overrides for a replay. */
@@ -76,11 +76,11 @@ export function replay(timeline: Timeline, step: RecordedStep, changes: Changes 
 /** How long the link was busy with each bucket. */
 function measuredSeconds({ constants }: Timeline, plan: AllReducePlan, { buckets }: RecordedStep) {
   const routes = planRoutes(plan, 1);
-  return ({ id, collective, elements }: ScheduledBucket): number => {
+  return ({ id, collective, ...size }: ScheduledBucket): number => {
     const { readyMs, endMs, busyMs, neededMs, waitedMs } = buckets[id]!;
     if (routes[id]?.by === 'channels') return busyMs / 1000;
     // The compute thread reads small buckets only when it needs them. Any wait means that a peer sent late.
-    const formula = allReduceSeconds(collective, 4 * elements, plan, constants);
+    const formula = allReduceSeconds(collective, bucketBytes(size), plan, constants);
     if (waitedMs / 1000 <= formula) return formula;
     const sentMs = Math.max(readyMs, ...buckets.map((other) => (other.endMs <= neededMs ? other.endMs : 0)));
     return (endMs - sentMs) / 1000;

@@ -1,3 +1,4 @@
+import { bucketBytes } from '../communication/types.ts';
 import { type Activity, bucketLabel, type RecordedStep, type Timeline } from './recorded-step.ts';
 
 /** Display names. */
@@ -27,12 +28,12 @@ export function traceOf(timeline: Timeline, step: RecordedStep): object {
     return { ph: 'X', cat: kind, name, ...track, ts: us(startMs), dur: us(endMs) - us(startMs) };
   });
   const transfers = step.buckets.flatMap(({ readyMs, startMs, endMs, latest }, id) => {
-    const { elements, collective, reason } = timeline.buckets[id]!;
+    const { collective, reason, ...size } = timeline.buckets[id]!;
     const common = { cat: 'gradients', id, ...track };
     const lifetime = { ...common, name: `bucket ${id}: ${bucketLabel(timeline, id)}` };
     const link = { ...common, name: collective };
     return [
-      { ph: 'b', ...lifetime, ts: us(readyMs), args: { bytes: 4 * elements, collective, reason, latest } },
+      { ph: 'b', ...lifetime, ts: us(readyMs), args: { bytes: bucketBytes(size), collective, reason, latest } },
       { ph: 'b', ...link, ts: us(startMs) },
       { ph: 'e', ...link, ts: us(endMs) },
       { ph: 'e', ...lifetime, ts: us(endMs) },

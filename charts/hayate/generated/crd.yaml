@@ -306,11 +306,15 @@ versions:
                     format: int32
                   precision:
                     type: string
-                    description: "Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires workers.resourceName and an Ampere or newer GPU."
+                    description: "Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires workers.resourceName and an Ampere or newer GPU. BFloat16 is the fastest: mixed precision with bfloat16 matmuls, convolutions, attention and activations, and float32 weights, optimizer state, normalization statistics, softmax and loss. It requires an Ampere or newer GPU, or HAYATE_ENGINE=xla on CPUs; other CPU engines log a warning and use float32."
                     default: Float32
                     enum:
                       - Float32
                       - TF32
+                      - BFloat16
+                  deterministic:
+                    type: boolean
+                    description: Use only deterministic GPU kernels, so that repeated and restarted runs produce bitwise identical weights. Steps may be slower. Defaults to false. All ranks hold identical weights regardless, and CPU runs are always deterministic.
               communication:
                 type: object
                 description: Settings for the gradient all-reduce.
@@ -336,6 +340,12 @@ versions:
                       - Auto
                       - OneShot
                       - TwoShot
+                  gradientPrecision:
+                    type: string
+                    description: Element type of the all-reduce. BFloat16 halves the bytes that GPUs send, and accumulates in float32. Engines other than xla log a warning and use Float32, the default.
+                    enum:
+                      - Float32
+                      - BFloat16
                   transport:
                     type: string
                     description: Transport for the all-reduce between CPU workers. TCP is several times faster than GRPC, which is intended for networks that allow nothing else. Auto uses TCP if the worker supports it. GPU workers use NCCL and accept only Auto.
@@ -486,7 +496,7 @@ versions:
                 properties:
                   startupSeconds:
                     type: integer
-                    description: Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled. If only some workers are scheduled after this time, the job releases their nodes and retries later.
+                    description: Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation. If only some workers are scheduled after this time, the job releases their nodes and retries later.
                     default: 900
                     minimum: 1
                     maximum: 86400
@@ -599,6 +609,39 @@ versions:
               selector:
                 type: string
                 maxLength: 512
+              compilation:
+                type: object
+                description: "XLA executables of rank 0 during startup. done includes those that were cached. time: when the counts last changed."
+                required:
+                  - attempt
+                  - done
+                  - cached
+                  - total
+                  - time
+                properties:
+                  attempt:
+                    type: integer
+                    minimum: -2147483648
+                    maximum: 2147483647
+                    format: int32
+                  done:
+                    type: integer
+                    minimum: -2147483648
+                    maximum: 2147483647
+                    format: int32
+                  cached:
+                    type: integer
+                    minimum: -2147483648
+                    maximum: 2147483647
+                    format: int32
+                  total:
+                    type: integer
+                    minimum: -2147483648
+                    maximum: 2147483647
+                    format: int32
+                  time:
+                    type: string
+                    format: date-time
               progress:
                 type: object
                 required:
@@ -659,6 +702,10 @@ versions:
                   stepSeconds:
                     type: string
                     description: A decimal number encoded as a string.
+                    maxLength: 32
+                  firstStepSeconds:
+                    type: string
+                    description: Elapsed time of the first step after compilation, while it runs.
                     maxLength: 32
                   exposedCommunicationSeconds:
                     type: string

@@ -1,3 +1,4 @@
+import { bucketBytes } from '@hayate/worker/communication/types.ts';
 import { formatBytes, formatSeconds } from '@hayate/worker/format.ts';
 import type { DelayCause, StepAnalysis } from '@hayate/worker/inspect/recording.ts';
 import { delayCauseLabels } from '../delay-causes.ts';
@@ -32,7 +33,7 @@ export function stepLines({ timeline, step, gap, buckets }: StepAnalysis): strin
       ['bucket', 'size', 'ready', 'started', 'reduced', 'needed', 'exposed', 'layers'],
       ...step.buckets.map(({ readyMs, startMs, endMs, neededMs, waitedMs }, id) => [
         String(id),
-        formatBytes(4 * timeline.buckets[id]!.elements),
+        formatBytes(bucketBytes(timeline.buckets[id]!)),
         ...[readyMs, startMs, endMs, neededMs].map(ms),
         waitedMs < minWaitMs ? '' : ms(waitedMs),
         buckets[id]!.layers,
@@ -43,7 +44,7 @@ export function stepLines({ timeline, step, gap, buckets }: StepAnalysis): strin
 
 /** Formats one bucket of a recorded step: its layers, timing, delays, all-reduce algorithm and slowest rank. */
 export function bucketLines({ timeline, step, buckets }: StepAnalysis, id: number): string[] {
-  const { elements, collective, reason } = timeline.buckets[id]!;
+  const { collective, reason, ...size } = timeline.buckets[id]!;
   const { readyMs, startMs, endMs, neededMs, waitedMs, latest } = step.buckets[id]!;
   const before = buckets[id]!.queuedBehind;
   const behind =
@@ -53,7 +54,7 @@ export function bucketLines({ timeline, step, buckets }: StepAnalysis, id: numbe
         ? `${ms(startMs - readyMs)} later, behind ${before.length === 1 ? 'bucket' : 'buckets'} ${before.join(', ')}`
         : `${ms(startMs - readyMs)} later, when the other ranks were ready too`;
   return [
-    `  bucket ${id} has the gradients of ${buckets[id]!.layers}, ${formatBytes(4 * elements)}`,
+    `  bucket ${id} has the gradients of ${buckets[id]!.layers}, ${formatBytes(bucketBytes(size))}`,
     `    ready    at ${ms(readyMs)}, in the backward pass`,
     `    started  ${behind}`,
     `    reduced  at ${ms(endMs)}, by ${collective}: ${reason}`,

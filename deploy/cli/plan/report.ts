@@ -37,8 +37,12 @@ export function predictionLines(prediction: Prediction): string[] {
 
 function deviceText({ settings, engine }: Prediction): string {
   const where = settings.device === 'gpu' ? 'GPU' : 'CPU';
-  const matmuls = settings.precision === 'tf32' ? 'TF32 (10-bit mantissa, float32 accumulation)' : 'float32';
-  const by = engine === undefined ? 'engine native, which is unavailable on this machine' : `engine ${engine}`;
+  const matmuls = {
+    float32: 'float32',
+    tf32: 'TF32 (10-bit mantissa, float32 accumulation)',
+    bfloat16: 'bfloat16 (7-bit mantissa, float32 accumulation)',
+  }[settings.precision];
+  const by = engine === undefined ? 'an engine that is unavailable on this machine' : `engine ${engine}`;
   return `${where}, matmul precision ${matmuls}, ${by}`;
 }
 

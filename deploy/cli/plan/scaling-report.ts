@@ -1,3 +1,4 @@
+import { bucketBytes } from '@hayate/worker/communication/types.ts';
 import { formatBytes, formatSeconds } from '@hayate/worker/format.ts';
 import type { Scaling } from '@hayate/worker/inspect/prediction.ts';
 import { delayCauseLabels } from '../delay-causes.ts';
@@ -60,7 +61,7 @@ function allReduceLines({ layerOf }: Scaling, world: PredictedWorld): string[] {
       ['layers', 'size', 'ready', 'all-reduce', 'exposed', 'algorithm'],
       ...buckets.map((sent) => [
         layersOf(sent, layerOf),
-        formatBytes(4 * sent.bucket.elements),
+        formatBytes(bucketBytes(sent.bucket)),
         formatSeconds(sent.readySeconds),
         `${formatSeconds(sent.startSeconds)} to ${formatSeconds(sent.endSeconds)}`,
         sent.waitedSeconds === 0 ? '' : formatSeconds(sent.waitedSeconds),
@@ -91,8 +92,8 @@ export function scalingEvents({ worlds }: Scaling): object[] {
       ...times,
       ratio: times.seconds / times.lowerBoundSeconds,
       buckets: buckets.map(({ bucket, ...when }) => {
-        const { id, layer, elements, collective, reason } = bucket;
-        return { id, layer, bytes: 4 * elements, collective, reason, ...when };
+        const { id, layer, collective, reason } = bucket;
+        return { id, layer, bytes: bucketBytes(bucket), collective, reason, ...when };
       }),
     };
   });

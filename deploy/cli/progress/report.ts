@@ -126,7 +126,7 @@ function modelRows(
 }
 
 function engineText({ engine, device, precision }: FinalReport): string {
-  const matmuls = precision === 'tf32' ? ', matmul precision TF32' : '';
+  const matmuls = { float32: '', tf32: ', matmul precision TF32', bfloat16: ', bfloat16 mixed precision' }[precision];
   return `engine ${engine}${device === 'gpu' ? ' on a GPU' : ''}${matmuls}`;
 }
 
@@ -166,7 +166,9 @@ function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[]
   const { predictedPeakBytes, stockPeakBytes } = first.memory;
   const measured = Math.max(...ranks.map((r) => r.memory.measuredPeakBytes));
   const comparison =
-    measured === predictedPeakBytes ? 'exactly as planned' : `planned ${formatBytes(predictedPeakBytes)}`;
+    measured === predictedPeakBytes
+      ? 'exactly as planned'
+      : `planned ${first.device === 'gpu' ? 'at most ' : ''}${formatBytes(predictedPeakBytes)}`;
   const saved = formatPercent(1 - measured / stockPeakBytes);
   const stock =
     stockPeakBytes > 0 ? `would need ${formatBytes(stockPeakBytes)}: ${saved} saved` : 'cannot train this model';
@@ -177,11 +179,11 @@ function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[]
   ];
 }
 
-/** Peak of the GPU allocator. It exceeds the plan because of alignment and convolution workspaces. */
+/** Peak of the GPU allocator. The predicted peak is meant to be an upper bound for it. */
 function deviceRow(ranks: readonly FinalReport[], predictedBytes: number): string[] {
   const bytes = devicePeakBytes(ranks);
   if (bytes === undefined) return [];
-  const beyond = `${formatPercent(bytes / predictedBytes - 1)} above the plan`;
+  const beyond = `${formatPercent(Math.abs(bytes / predictedBytes - 1))} ${bytes > predictedBytes ? 'above' : 'below'} the plan`;
   return [row('', `${formatBytes(bytes)} in the GPU allocator, including workspaces: ${beyond}`)];
 }
 

@@ -256,10 +256,11 @@ describe('reportLines', () => {
   it('shows GPU memory and precision', () => {
     const memory = { predictedPeakBytes: 1000, measuredPeakBytes: 1000, stockPeakBytes: 4096 };
     const onGpu = (number: number, devicePeakBytes: number) =>
-      rank(number, { engine: 'native', device: 'gpu', precision: 'tf32', memory: { ...memory, devicePeakBytes } });
+      rank(number, { engine: 'xla', device: 'gpu', precision: 'tf32', memory: { ...memory, devicePeakBytes } });
     const printed = reportLines(result({ ranks: [onGpu(0, 1050), onGpu(1, 1100)] })).join('\n');
-    assert.match(printed, /\(engine native on a GPU, matmul precision TF32\)/);
+    assert.match(printed, /\(engine xla on a GPU, matmul precision TF32\)/);
     assert.match(printed, /1\.07 KiB in the GPU allocator, including workspaces: 10\.0 % above the plan/);
+    assert.match(reportLines(result({ ranks: [onGpu(0, 900)] })).join(), /10\.0 % below the plan/);
     const { device, memory: largest } = finishedEvent(result({ ranks: [onGpu(0, 1050), onGpu(1, 1100)] })) as {
       device: string;
       memory: { devicePeakBytes: number };

@@ -15,7 +15,8 @@ export function bar(share: number): string {
 /** The live progress line of a job, with as many fields as fit in `columns`. */
 export function progressLine(state: JobState, columns: number, nowMs: number): string {
   const { report } = state;
-  if (report === undefined || state.phase !== 'Running') return cut(`${state.name}  ${waitingText(state)}`, columns);
+  const isTraining = state.phase === 'Running' && report !== undefined && report.compilation === undefined;
+  if (!isTraining) return cut(`${state.name}  ${waitingText(state)}`, columns);
   const percent = Math.floor((100 * report.step) / state.totalSteps);
   let line = `${state.name}  ${bar(report.step / state.totalSteps)} ${String(percent).padStart(3)} %`;
   for (const field of fields(state, nowMs)) {
@@ -39,6 +40,7 @@ function fields(state: JobState, nowMs: number): string[] {
   const { report } = state;
   if (report === undefined) return [];
   const parts = [`step ${report.step}/${state.totalSteps}`];
+  if (report.firstStepSeconds !== undefined) parts.push(`first step running for ${report.firstStepSeconds} s`);
   if (state.epochs !== undefined)
     parts.push(`epoch ${Math.max(1, Math.ceil((report.step * state.epochs) / state.totalSteps))}/${state.epochs}`);
   if (report.loss !== undefined) parts.push(`loss ${formatMetric('loss', report.loss)}`);
@@ -54,6 +56,10 @@ function fields(state: JobState, nowMs: number): string[] {
 }
 
 function waitingText(state: JobState): string {
+  const { done = 0, total = 0, seconds = 0 } = state.report?.compilation ?? {};
+  if (state.phase === 'Starting' && done < total) {
+    return `${bar(done / total)} compiling, ${done}/${total} executables, ${seconds} s`;
+  }
   if (state.blockedBy !== undefined) return state.blockedBy;
   switch (state.phase) {
     case 'Pending':

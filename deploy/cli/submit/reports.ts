@@ -49,6 +49,7 @@ export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport 
     loss: progress.loss,
     samplesPerSecond: progress.samplesPerSecond,
     stepSeconds: progress.stepSeconds,
+    firstStepSeconds: progress.firstStepSeconds,
     exposedCommunicationSeconds: progress.exposedCommunicationSeconds,
     stepLowerBoundSeconds: progress.stepLowerBoundSeconds,
   }).flatMap(([name, text]) => (text === undefined ? [] : [[name, Number(text)]]));

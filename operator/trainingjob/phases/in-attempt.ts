@@ -11,7 +11,7 @@ import type { Observed } from '../observe.ts';
 import { isTerminated, removePods } from '../removal.ts';
 import { causeGraceMs, indexOf, isUp, rootCause } from '../restart.ts';
 import { specChangeEvents } from '../spec-change.ts';
-import { checkStartup, type Member } from '../startup.ts';
+import { checkStartup, compilationOf, type Member } from '../startup.ts';
 import { endAttempt, releaseNodes, rescale, succeed } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers } from '../status/status.ts';
 import { groupOf } from './group.ts';
@@ -54,10 +54,12 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
 
   const conditions =
     startup === undefined ? runningConditions(attempt) : [accepted, removal.overdue ?? startup.condition];
-  const next = completeStatus(observed, { ...status, workers: countWorkers(observed, job) }, [
-    ...conditions,
-    ...volumeCondition(job, members, settings),
-  ]);
+  const compilation = compilationOf(observed);
+  const next = completeStatus(
+    observed,
+    { ...status, ...(compilation && { compilation }), workers: countWorkers(observed, job) },
+    [...conditions, ...volumeCondition(job, members, settings)],
+  );
   const began = isRunning && !isTrue(status, 'Running');
   const weights = conditionOf(next, 'InitialWeightsMatched');
   const isNewMismatch = weights?.status === 'False' && conditionOf(status, 'InitialWeightsMatched')?.status !== 'False';
@@ -107,9 +109,14 @@ function volumeCondition(
 function reportSource({ uid }: Job, attempt: number, members: readonly Member[]): ReportSource | undefined {
   const zero = members.find(({ pod }) => indexOf(pod) === 0);
   const address = zero?.pod.status?.podIP;
-  // Until rank 0 is ready it has not read its checkpoint and would report step 0.
-  if (address === undefined || zero?.state.kind !== 'running' || !zero.state.ready) return undefined;
-  return { uid, attempt, address, port: publishedPort(zero.pod, telemetryPort) };
+  if (address === undefined || zero?.state.kind !== 'running') return undefined;
+  return {
+    uid,
+    attempt,
+    address,
+    port: publishedPort(zero.pod, telemetryPort),
+    ...(!zero.state.ready && { isStarting: true }),
+  };
 }
 
 function serviceActions(observed: Observed, job: Job): Action[] {

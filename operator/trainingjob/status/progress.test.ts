@@ -33,9 +33,9 @@ describe('ReportReader', () => {
     return () => requests;
   };
 
-  const poll = async (clock: ManualClock, reports: string[]) => {
+  const poll = async (clock: ManualClock, reports: string[], isStarting?: true) => {
     reader = new ReportReader({ clock, onReport: (key) => reports.push(key) });
-    reader.follow('n/vgg', source);
+    reader.follow('n/vgg', { ...source, ...(isStarting && { isStarting }) });
     clock.advance(0);
     // The next poll is scheduled after the response arrives.
     const deadline = performance.now() + 4000;
@@ -44,6 +44,14 @@ describe('ReportReader', () => {
       await new Promise((resolve) => setTimeout(resolve, 2));
     }
   };
+
+  for (const compilation of [undefined, { done: 1, cached: 0, total: 2, seconds: 9 }]) {
+    it(`${compilation ? 'accepts compilation progress' : 'ignores the step'} of a rank 0 that is not ready`, async () => {
+      await serve(JSON.stringify({ ...report, compilation }));
+      await poll(new ManualClock(), [], true);
+      assert.deepEqual(reader?.latest('n/vgg'), compilation && { ...report, compilation });
+    });
+  }
 
   it('polls every 5 s and keeps the latest report after the worker is gone', async () => {
     const requests = await serve(JSON.stringify(report));

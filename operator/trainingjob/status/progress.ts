@@ -82,7 +82,7 @@ export class ReportReader {
     if (this.#followed.get(key) !== followed) return;
     const delayMs = Math.min(maxPollMs, Math.max(minPollMs, this.#followed.size * pollMsPerJob));
     followed.cancel = this.#options.clock.after(delayMs, () => void this.#poll(key, followed, source));
-    if (report === undefined) return;
+    if (report === undefined || (source.isStarting === true && report.compilation === undefined)) return;
     followed.latest = report;
     this.#options.onReport(key);
   }
@@ -93,7 +93,8 @@ function isSame(left: ReportSource | undefined, right: ReportSource | undefined)
     left?.uid === right?.uid &&
     left?.attempt === right?.attempt &&
     left?.address === right?.address &&
-    left?.port === right?.port
+    left?.port === right?.port &&
+    left?.isStarting === right?.isStarting
   );
 }
 

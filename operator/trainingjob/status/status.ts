@@ -21,7 +21,9 @@ export function completeStatus(
   const kept = { ...status, observedGeneration: identity.generation, selector: selectorOf(identity) };
   if (status.workers !== undefined) kept.replicas = status.workers.created;
   const conditions = [...desired, ...weightsCondition(observed)];
-  return withProgress(withConditions(kept, identity.generation, nowMs, conditions), observed);
+  const next = withConditions(kept, identity.generation, nowMs, conditions);
+  if (next.phase !== 'Starting') delete next.compilation;
+  return withProgress(next, observed);
 }
 
 /** Condition on whether `initialWeights` match the model. Resuming from a checkpoint leaves it unchanged. */

@@ -2,6 +2,7 @@
 import { digestState } from '../../../worker/checkpoint/digest.ts';
 import type { Channels } from '../../../worker/communication/channels.ts';
 import type { BuildSummary } from '../../../worker/compile/summary.ts';
+import { defaultCacheDirectory, openDirectoryStore } from '../../../worker/engine/xla/executable-cache.ts';
 import { ComputeLink } from '../../../worker/rank/compute-link.ts';
 import { FirstFailure } from '../../../worker/rank/first-failure.ts';
 import type { StepDone } from '../../../worker/step/messages.ts';
@@ -40,6 +41,7 @@ async function build({ config, engine, settings, isBatchResident }: Command<'bui
     ? new URL('./train-rank-resident.ts', import.meta.url)
     : new URL('./train-rank-thread.ts', import.meta.url);
   compute = new ComputeLink(entry, {
+    store: openDirectoryStore(defaultCacheDirectory(process.env), console.error),
     onReport: (report) => {
       if (report.kind === 'warning') console.error(report.message);
       if (report.kind !== 'step') return;

@@ -19,5 +19,7 @@ describe('sentBytes', () => {
     };
     const bytes = { 'recursive-doubling': 0, 'one-shot': 4 * 3 * 64, 'two-shot': (4 * 2 * 6400 * 3) / 4 };
     assert.deepEqual(sentBytes(plan, 0, 1), bytes);
+    const inBfloat16 = { ...plan, buckets: plan.buckets.map((bucket) => ({ ...bucket, elementBytes: 2 })) };
+    assert.deepEqual(sentBytes(inBfloat16, 0, 2), bytes);
   });
 });

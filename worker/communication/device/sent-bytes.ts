@@ -9,8 +9,9 @@ export function sentBytes(plan: AllReducePlan | undefined, rank: number, steps: 
   if (plan === undefined) return bytes;
   for (const [at, bucket] of planDeviceAllReduce(plan, rank).buckets.entries()) {
     const messages = bucket.steps.flatMap((step) => (step.kind === 'transfer' ? step.messages : []));
-    const sent = messages.filter(({ kind }) => kind === 'send').reduce((sum, { length }) => sum + 4 * length, 0);
-    bytes[plan.buckets[at]!.collective] += steps * sent;
+    const sent = messages.filter(({ kind }) => kind === 'send').reduce((sum, { length }) => sum + length, 0);
+    const { collective, elementBytes = 4 } = plan.buckets[at]!;
+    bytes[collective] += steps * sent * elementBytes;
   }
   return bytes;
 }

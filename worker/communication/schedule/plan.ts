@@ -1,4 +1,4 @@
-import type { AllReducePlan, Bucket, LinkConstants, ScheduledBucket } from '../types.ts';
+import { type AllReducePlan, type Bucket, bucketBytes, type LinkConstants, type ScheduledBucket } from '../types.ts';
 import { type AlgorithmSetting, candidates, chooseCollective } from './choose.ts';
 import { allReduceSeconds } from './cost.ts';
 import { computeThreadBytes, sliceBytesFor } from './routes.ts';
@@ -47,7 +47,7 @@ export function planAllReduce(inputs: AllReduceInputs): AllReducePlan {
   // much as an empty all-to-all.
   const wakingSeconds = allReduceSeconds('one-shot', 0, ranks, constants);
   const chosen = buckets.map((bucket): ScheduledBucket => {
-    const bytes = 4 * bucket.elements;
+    const bytes = bucketBytes(bucket);
     const [oneShot, ...others] = candidates(worldSize).map((one) => allReduceSeconds(one, bytes, ranks, constants));
     const isWorthWaking = oneShot! - Math.min(...others) > wakingSeconds;
     if (bytes > remainingBytes || isWorthWaking)

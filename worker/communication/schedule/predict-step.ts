@@ -1,4 +1,4 @@
-import type { AllReducePlan, LinkConstants, Ranks, ScheduledBucket } from '../types.ts';
+import { type AllReducePlan, bucketBytes, type LinkConstants, type Ranks, type ScheduledBucket } from '../types.ts';
 import { allReduceSeconds, minSeconds } from './cost.ts';
 import { type LayerTimes, stepLowerBound } from './lower-bound.ts';
 import { planRoutes } from './routes.ts';
@@ -54,8 +54,8 @@ export function predictStep(
   { betweenSeconds = 0, secondsOf }: StepOptions = {},
 ): PredictedStep {
   const backwardSeconds = layers.reduce((sum, layer) => sum + layer.backwardSeconds, 0);
-  const byFormula = ({ collective, elements }: ScheduledBucket) =>
-    allReduceSeconds(collective, 4 * elements, plan, constants);
+  const byFormula = (bucket: ScheduledBucket) =>
+    allReduceSeconds(bucket.collective, bucketBytes(bucket), plan, constants);
   const buckets = allReduceAll(layers, plan, secondsOf ?? byFormula, policy);
   const lastSeconds = Math.max(0, ...buckets.map(({ endSeconds }) => endSeconds));
   let now = backwardSeconds + betweenSeconds;
@@ -131,4 +131,13 @@ export function lowerBoundForLink(
     }),
     betweenSeconds,
   );
+}
+
+/** Converts the float32 gradient sizes of `layers` to the element type of the gradient `buckets`. */
+export function withGradientType(
+  layers: readonly Layer[],
+  buckets: readonly Pick<ScheduledBucket, 'elementBytes'>[],
+): Layer[] {
+  const share = Math.min(4, ...buckets.map(({ elementBytes = 4 }) => elementBytes)) / 4;
+  return layers.map((layer) => ({ ...layer, gradientBytes: share * layer.gradientBytes }));
 }

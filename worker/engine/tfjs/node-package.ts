@@ -2,23 +2,27 @@ import { createRequire } from 'node:module';
 import { cwd } from 'node:process';
 import util from 'node:util';
 import { engine, findBackend, type KernelBackend, version_core } from '@tensorflow/tfjs-core';
-import { EngineError } from '../engine.ts';
+import { EngineError, type EngineSettings } from '../engine.ts';
 
 /** The backend name that tfjs-node registers. */
 export const nodeBackendName = 'tensorflow';
 
-const packages = ['@tensorflow/tfjs-node-gpu', '@tensorflow/tfjs-node'];
+/** The packages that support each device. The last one is recommended if none is installed. */
+const packagesFor = {
+  cpu: ['@tensorflow/tfjs-node-gpu', '@tensorflow/tfjs-node'],
+  gpu: ['@tensorflow/tfjs-node-gpu'],
+};
 
 /**
  * Returns the tfjs-node backend. The package must be installed next to Hayate or in the working directory.
  * @throws EngineError `engineMissing` if it is missing or fails to load.
  */
-export function nodeBackend(): KernelBackend {
+export function nodeBackend(device: EngineSettings['device'] = 'cpu'): KernelBackend {
   const registered = findBackend(nodeBackendName) as KernelBackend | null;
   if (registered !== null) return registered;
   const { backendName, backendInstance } = current();
   polyfillNodeUtil();
-  const name = loadPackage();
+  const name = loadPackage(packagesFor[device]);
   Object.assign(current(), { backendName, backendInstance }); // loading the package switched backends
   const backend = findBackend(nodeBackendName) as KernelBackend | null;
   if (backend !== null) return backend;
@@ -48,7 +52,7 @@ export function polyfillNodeUtil(): void {
 }
 
 /** Loads the first package that is installed, which registers its backend. Returns its name. */
-function loadPackage(): string {
+function loadPackage(packages: readonly string[]): string {
   const require = createRequire(import.meta.url);
   for (const name of packages) {
     let file: string;
@@ -65,7 +69,7 @@ function loadPackage(): string {
       throw new EngineError('engineMissing', `${name} cannot be loaded: ${reason}`, { cause });
     }
   }
-  const install = `npm install @tensorflow/tfjs-node@${version_core}`;
+  const install = `npm install ${packages.at(-1)}@${version_core}`;
   throw new EngineError(
     'engineMissing',
     `the node engine needs TensorFlow.js's Node package; run ${install}, or unset HAYATE_ENGINE`,

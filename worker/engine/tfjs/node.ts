@@ -1,6 +1,6 @@
 import { engine, type KernelBackend, reshape, type TensorInfo } from '@tensorflow/tfjs-core';
 import { ByteMeter } from '../byte-meter.ts';
-import type { Engine } from '../engine.ts';
+import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
 import { elementsOf, type HostData } from '../tensor.ts';
 import type { Device, KernelInputs } from './device.ts';
 import { KernelEngine } from './kernel-engine.ts';
@@ -9,6 +9,7 @@ import { NodeTensors } from './node-tensors.ts';
 
 /** The subset of the tfjs-node backend used here. */
 interface NodeBackend extends KernelBackend {
+  isUsingGpuDevice: boolean;
   tensorMap: unknown;
   binding: { deleteTensor(id: number): void };
 }
@@ -16,10 +17,16 @@ interface NodeBackend extends KernelBackend {
 /**
  * Opens an engine on an existing tfjs-node installation. Custom kernels run in JavaScript here, so `native` is faster.
  * All engines in a process share one backend and byte counter.
- * @throws EngineError `engineMissing` if the package is not installed.
+ * @throws EngineError `engineMissing` if the package is not installed, or does not find the requested GPU.
  */
-export async function openNodeEngine(): Promise<Engine> {
-  const backend = nodeBackend() as NodeBackend;
+export async function openNodeEngine(requested: EngineSettings['device']): Promise<Engine> {
+  const backend = nodeBackend(requested) as NodeBackend;
+  if (requested === 'gpu' && !backend.isUsingGpuDevice) {
+    throw new EngineError(
+      'engineMissing',
+      '@tensorflow/tfjs-node-gpu found no usable GPU; install the CUDA 11 and cuDNN 8 libraries that it needs, or unset HAYATE_ENGINE',
+    );
+  }
   const known = backend.tensorMap;
   const tensors = known instanceof NodeTensors ? known : new NodeTensors(backend);
   backend.tensorMap = tensors;

@@ -83,7 +83,7 @@ export interface PeerInfo {
   readonly device: string;
   /** GPU communication library, e.g. "NCCL 2.32.3". Empty on CPUs. */
   readonly library: string;
-  /** Bootstrap data with the NCCL unique ID. Set by rank 0 only. */
+  /** The NCCL unique ID. Set by rank 0 only. */
   readonly uniqueId: Uint8Array;
   /** Port and channel count for the CPU all-reduce. Both are 0 on a GPU. */
   readonly port: number;
@@ -201,7 +201,15 @@ export interface Done {
 export interface Completed {
 }
 
-export interface StateChunk {
+export interface ExecutableRequest {
+  readonly hello:
+    | Hello
+    | undefined;
+  /** Key in the compilation cache. */
+  readonly key: string;
+}
+
+export interface Chunk {
   readonly data: Uint8Array;
 }
 
@@ -1800,19 +1808,22 @@ export const Completed: MessageFns<Completed> = {
   },
 };
 
-function createBaseStateChunk(): StateChunk {
-  return { data: new Uint8Array(0) };
+function createBaseExecutableRequest(): ExecutableRequest {
+  return { hello: undefined, key: "" };
 }
 
-export const StateChunk: MessageFns<StateChunk> = {
-  encode(message: StateChunk, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.data.length !== 0) {
-      writer.uint32(10).bytes(message.data);
+export const ExecutableRequest: MessageFns<ExecutableRequest> = {
+  encode(message: ExecutableRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.hello !== undefined) {
+      Hello.encode(message.hello, writer.uint32(10).fork()).join();
+    }
+    if (message.key !== "") {
+      writer.uint32(18).string(message.key);
     }
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): StateChunk {
+  decode(input: BinaryReader | Uint8Array, length?: number): ExecutableRequest {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -1821,7 +1832,61 @@ export const StateChunk: MessageFns<StateChunk> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseStateChunk() as any;
+      const message = createBaseExecutableRequest() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.hello = Hello.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.key = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseChunk(): Chunk {
+  return { data: new Uint8Array(0) };
+}
+
+export const Chunk: MessageFns<Chunk> = {
+  encode(message: Chunk, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.data.length !== 0) {
+      writer.uint32(10).bytes(message.data);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Chunk {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseChunk() as any;
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
@@ -1866,8 +1931,21 @@ export const ControlService = {
     responseStream: true as const,
     requestSerialize: (value: Hello): Buffer => Buffer.from(Hello.encode(value).finish()),
     requestDeserialize: (value: Buffer): Hello => Hello.decode(value),
-    responseSerialize: (value: StateChunk): Buffer => Buffer.from(StateChunk.encode(value).finish()),
-    responseDeserialize: (value: Buffer): StateChunk => StateChunk.decode(value),
+    responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
+  },
+  /**
+   * Waits until rank 0 has compiled its step, then streams an executable with its checksum. The stream is empty if rank
+   * 0 does not have it.
+   */
+  fetchExecutable: {
+    path: "/hayate.membership.v1.Control/FetchExecutable" as const,
+    requestStream: false as const,
+    responseStream: true as const,
+    requestSerialize: (value: ExecutableRequest): Buffer => Buffer.from(ExecutableRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ExecutableRequest => ExecutableRequest.decode(value),
+    responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
   },
 } as const;
 
@@ -1875,7 +1953,12 @@ export interface ControlServer extends UntypedServiceImplementation {
   /** One stream per member, open for the whole attempt. If it breaks, each end considers the other lost. */
   join: handleBidiStreamingCall<MemberMessage, CoordinatorMessage>;
   /** Streams rank 0's training state in checkpoint format to a member whose state differs. */
-  fetchState: handleServerStreamingCall<Hello, StateChunk>;
+  fetchState: handleServerStreamingCall<Hello, Chunk>;
+  /**
+   * Waits until rank 0 has compiled its step, then streams an executable with its checksum. The stream is empty if rank
+   * 0 does not have it.
+   */
+  fetchExecutable: handleServerStreamingCall<ExecutableRequest, Chunk>;
 }
 
 export interface ControlClient extends Client {
@@ -1884,8 +1967,18 @@ export interface ControlClient extends Client {
   join(options: Partial<CallOptions>): ClientDuplexStream<MemberMessage, CoordinatorMessage>;
   join(metadata: Metadata, options?: Partial<CallOptions>): ClientDuplexStream<MemberMessage, CoordinatorMessage>;
   /** Streams rank 0's training state in checkpoint format to a member whose state differs. */
-  fetchState(request: Hello, options?: Partial<CallOptions>): ClientReadableStream<StateChunk>;
-  fetchState(request: Hello, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<StateChunk>;
+  fetchState(request: Hello, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
+  fetchState(request: Hello, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
+  /**
+   * Waits until rank 0 has compiled its step, then streams an executable with its checksum. The stream is empty if rank
+   * 0 does not have it.
+   */
+  fetchExecutable(request: ExecutableRequest, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
+  fetchExecutable(
+    request: ExecutableRequest,
+    metadata?: Metadata,
+    options?: Partial<CallOptions>,
+  ): ClientReadableStream<Chunk>;
 }
 
 export const ControlClient = makeGenericClientConstructor(

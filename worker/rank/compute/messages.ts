@@ -3,11 +3,13 @@ import type { TrainingState } from '../../checkpoint/state.ts';
 import type { SharedAllReduce } from '../../communication/all-reduce.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
+import type { CompileProgress } from '../../engine/compiler.ts';
 import type { AllReduceWatchdog } from '../../engine/device-all-reduce.ts';
 import type { EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
 import type { Finished, TrainingEvent } from '../../step/messages.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
+import type { StoreRequest, StoreResponse } from './store-proxy.ts';
 
 /** Gradients are reduced either by host threads or directly between GPUs. */
 export type GradientAllReduce = { kind: 'host'; shared: SharedAllReduce } | { kind: 'device'; plan: AllReducePlan };
@@ -30,7 +32,8 @@ export type ToCompute =
    */
   | { kind: 'stop'; afterStep: number }
   /** The group's validation decision. */
-  | { kind: 'validationDecision'; decision: ValidationOutcome };
+  | { kind: 'validationDecision'; decision: ValidationOutcome }
+  | StoreResponse;
 
 /** This rank's GPU is connected to all peers. */
 export interface Connected {
@@ -40,4 +43,11 @@ export interface Connected {
 }
 
 /** Compute thread → main thread. */
-export type FromCompute = BuildSummary | Connected | TrainingEvent | Finished | ComputeFailure;
+export type FromCompute =
+  | { kind: 'compiling'; progress: CompileProgress }
+  | StoreRequest
+  | BuildSummary
+  | Connected
+  | TrainingEvent
+  | Finished
+  | ComputeFailure;

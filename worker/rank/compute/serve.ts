@@ -24,6 +24,7 @@ import { HostReducer } from '../../step/host-reducer.ts';
 import { runTraining } from '../../step/run.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
 import type { FromCompute, GradientAllReduce, ToCompute } from './messages.ts';
+import { StoreProxy } from './store-proxy.ts';
 
 export interface ProgramAndEngine {
   program: TrainingProgram;
@@ -49,6 +50,7 @@ type Start = Extract<ToCompute, { kind: 'start' }>;
 class Compute {
   readonly #port: MessagePort;
   readonly #change: (opened: ProgramAndEngine) => ProgramAndEngine;
+  readonly #store = new StoreProxy((request) => this.#post(request));
   #built: { training: CompiledTraining; config: WorkerConfig; steps: number } | undefined;
   /** Path of the program's module. */
   #module: string | undefined;
@@ -78,6 +80,8 @@ class Compute {
         return this.#connect(message);
       case 'start':
         return this.#start(message);
+      case 'storeResponse':
+        return this.#store.receive(message);
       case 'stop':
         this.#stopAfter = Math.min(message.afterStep, this.#stopAfter ?? Infinity);
         // Stop waiting for the validation decision, since other ranks may stop without validating. The final validation
@@ -108,6 +112,8 @@ class Compute {
       singleRank: worldSize === 1,
       rank: config.rank,
       ranks: { worldSize, order: communication.order },
+      gradientType: communication.gradientPrecision === 'BFloat16' ? 'bf16' : 'f32',
+      compilation: { store: this.#store, onProgress: (progress) => this.#post({ kind: 'compiling', progress }) },
     });
     this.#built = { training: compiled, config, steps: totalSteps(training, compiled.data.samples) };
     const { allReduce } = compiled.request.engine;

@@ -6,6 +6,7 @@ import type { EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { Reuse } from '../../memory/measured-reuse.ts';
 import type { StepDone } from '../../step/messages.ts';
 import type { DelayBreakdown } from '../../timeline/delay-breakdown.ts';
+import type { CompilationTotals } from './compilation.ts';
 
 /** Read at scrape time. */
 export interface MetricsSource {
@@ -14,6 +15,7 @@ export interface MetricsSource {
   /** Constant for the life of the process. */
   engine: { engine: EngineName } & EngineSettings;
   bytesByCollective: () => Promise<Readonly<Record<string, number>>>;
+  compilation: () => CompilationTotals;
   memory: () => {
     predictedBytes: number;
     measuredBytes: number;
@@ -108,8 +110,27 @@ export function createMetrics(source: MetricsSource): Metrics {
 }
 
 /** Metrics collected at scrape time. */
-function collected({ bytesByCollective, memory }: MetricsSource): Metric[] {
+function collected({ bytesByCollective, memory, compilation }: MetricsSource): Metric[] {
   return [
+    new Counter({
+      name: 'hayate_compilation_seconds_total',
+      help: 'Time spent compiling or loading XLA executables, or waiting for rank 0 to compile them.',
+      registers: [],
+      collect() {
+        this.reset();
+        this.inc(compilation().seconds);
+      },
+    }),
+    new Counter({
+      name: 'hayate_executables_total',
+      help: 'XLA executables by source: compiled by this rank, or cached (on disk or by rank 0).',
+      labelNames: ['source'],
+      registers: [],
+      collect() {
+        this.reset();
+        for (const source of ['compiled', 'cached'] as const) this.inc({ source }, compilation()[source]);
+      },
+    }),
     new Counter({
       name: 'hayate_communication_bytes_total',
       help: 'Bytes of gradients sent, by collective.',

@@ -2,7 +2,7 @@ import type { FinalReport, WorkerConfig, WorkerReport } from '@hayate/crds/worke
 import { type History, type Span, type ValidationResult, withStep as withPoint } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import { policyOf } from '../../communication/schedule/delay-causes.ts';
-import { lowerBoundForLink, predictStep } from '../../communication/schedule/predict-step.ts';
+import { lowerBoundForLink, predictStep, withGradientType } from '../../communication/schedule/predict-step.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import type { DeviceMemory } from '../../engine/diagnostics.ts';
@@ -119,8 +119,17 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
     order: plan.order,
     chunkBytes: plan.chunkBytes,
     constants,
-    layers: built.work.map(({ gradientBytes }, at) => ({ name: built.layerNames?.[at] ?? '', gradientBytes })),
-    buckets: plan.buckets.map(({ layer, elements, collective, reason }) => ({ layer, elements, collective, reason })),
+    layers: withGradientType(built.work, plan.buckets).map(({ gradientBytes }, at) => ({
+      name: built.layerNames?.[at] ?? '',
+      gradientBytes,
+    })),
+    buckets: plan.buckets.map(({ layer, elements, elementBytes, collective, reason }) => ({
+      layer,
+      elements,
+      ...(elementBytes && { elementBytes }),
+      collective,
+      reason,
+    })),
     steps: [...before, step].slice(-maxRecorded),
   };
   return { ...run, timeline };
@@ -203,7 +212,8 @@ export function finalReport(
     weightsDigest: run.weightsDigest ?? '',
     ...(run.model === undefined ? {} : { model: run.model }),
     engine: run.engine,
-    ...run.settings,
+    device: run.settings.device,
+    precision: run.settings.precision,
     seconds: end.seconds,
     trained: run.trained,
     communication: {
@@ -269,13 +279,15 @@ export function stepTimeBounds({
   const { constants } = agreed;
   const plan = gradientPlan(agreed.plan);
   const computeSeconds = (trained.seconds - exposedSeconds) / trained.steps;
-  const layers = built.work.map(({ forwardSeconds, backwardSeconds, gradientBytes }) => {
-    return {
-      forwardSeconds: forwardSeconds * computeSeconds,
-      backwardSeconds: backwardSeconds * computeSeconds,
-      gradientBytes,
-    };
-  });
+  const layers = withGradientType(built.work, plan.buckets).map(
+    ({ forwardSeconds, backwardSeconds, gradientBytes }) => {
+      return {
+        forwardSeconds: forwardSeconds * computeSeconds,
+        backwardSeconds: backwardSeconds * computeSeconds,
+        gradientBytes,
+      };
+    },
+  );
   return {
     stepLowerBoundSeconds: lowerBoundForLink(layers, plan, constants),
     predictedStepSeconds: predictStep(layers, plan, constants, policyOf(plan)).seconds,

@@ -150,6 +150,7 @@ describe('telemetry server', () => {
   let reuse: Reuse | undefined;
   const metrics = createMetrics({
     config: config(),
+    compilation: () => ({ compiled: 2, cached: 1, seconds: 3 }),
     engine: { engine: 'native', device: 'gpu', precision: 'tf32' },
     bytesByCollective: () => Promise.resolve({ 'one-shot': 5, 'two-shot': 7 }),
     memory: () => ({ predictedBytes: 10, measuredBytes: 11, device, reuse }),

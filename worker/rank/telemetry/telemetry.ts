@@ -7,6 +7,7 @@ import { type History, type ValidationResult, withValidation } from '../../check
 import type { RunResult } from '../../checkpoint/result.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
+import type { CompileProgress } from '../../engine/compiler.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { RecordedStep } from '../../timeline/recorded-step.ts';
@@ -15,6 +16,7 @@ import type { Context } from '../context.ts';
 import { telemetryAddress } from '../environment.ts';
 import { checkpointDirectory } from '../restore.ts';
 import { TensorBoardRun } from '../tensorboard/run.ts';
+import { CompilationTracker, progressIntervalMs } from './compilation.ts';
 import { serveTelemetry } from './http.ts';
 import { createMetrics, type Metrics } from './metrics.ts';
 import {
@@ -42,6 +44,7 @@ export class Telemetry {
   readonly #context: Context;
   readonly #startedMs: number;
   readonly #metrics: Metrics;
+  readonly #compilation: CompilationTracker;
   #sentBytes: (steps: number) => Promise<Readonly<Record<string, number>>> = async () => ({});
   #firstStep = 0;
   #run: Run;
@@ -53,10 +56,12 @@ export class Telemetry {
     this.#context = context;
     this.#startedMs = context.clock();
     this.#run = beginRun(context.config, context.engine, context.settings);
+    this.#compilation = new CompilationTracker(context.config.rank, context.clock, (line) => context.log.info(line));
     this.#metrics = createMetrics({
       config: context.config,
       engine: { engine: context.engine, ...context.settings },
       bytesByCollective: () => this.#bytesByCollective(),
+      compilation: () => this.#compilation.totals,
       memory: () => ({
         predictedBytes: this.#run.built?.predictedPeakBytes ?? 0,
         measuredBytes: this.#run.measuredPeakBytes,
@@ -74,12 +79,23 @@ export class Telemetry {
       ...telemetryAddress(this.#context.environment),
       metrics: this.#metrics.render,
       ready: () => this.#ready,
-      status: () => (this.#run.rank === 0 && this.#run.totalSteps > 0 ? workerReport(this.#run) : undefined),
+      status: () => this.#status(),
     });
     if (this.#context.environment.process !== undefined) process.send?.(port);
+    const timer = setInterval(() => this.#compilation.logProgress(), progressIntervalMs);
     return async () => {
+      clearInterval(timer);
       await Promise.all([close(), this.#board?.close()]);
     };
+  }
+
+  #status(): WorkerReport | undefined {
+    const report = { ...workerReport(this.#run), ...this.#compilation.status };
+    return this.#run.rank === 0 && (report.totalSteps > 0 || report.compilation !== undefined) ? report : undefined;
+  }
+
+  compiling(progress: CompileProgress): void {
+    this.#compilation.update(progress);
   }
 
   /** Registers the source of bytes sent per collective. `read` gets the number of steps run by this process. */
@@ -128,6 +144,7 @@ export class Telemetry {
     for (const last of validations.slice(-1)) this.#metrics.validated(last);
     this.#firstStep = step;
     this.#ready = true;
+    this.#compilation.trainingStarted();
     if (this.#run.rank === 0 && step < this.#run.totalSteps) this.#board = this.#openBoard(step);
   }
 
@@ -147,6 +164,7 @@ export class Telemetry {
 
   stepped(step: StepDone): void {
     this.#run = withStep(this.#run, step);
+    this.#compilation.stepEnded();
     this.#metrics.step(step);
     this.#board?.stepped(step);
   }
@@ -175,6 +193,7 @@ export class Telemetry {
   }
 
   ended({ state, stoppedEarly, measuredPeakBytes }: Finished, weightsDigest: string): void {
+    this.#compilation.stepEnded();
     this.#run = {
       ...this.#run,
       step: state.step,

@@ -37,9 +37,8 @@ const inherited: readonly string[] = [
   'HAYATE_DEVICE',
   'HAYATE_NATIVE_THREADS',
   'HAYATE_GPU_MEMORY_LIMIT_MIB',
-  'HAYATE_GPU_ALLOCATOR',
-  'HAYATE_GPU_DETERMINISTIC',
-  'HAYATE_GPU_LAYOUT',
+  'HAYATE_XLA_PLUGIN',
+  'XLA_FLAGS',
   'XDG_CACHE_HOME',
   // CA certificates, for programs that download data or weights.
   'NODE_EXTRA_CA_CERTS',

@@ -1,0 +1,20 @@
+import assert from 'node:assert/strict';
+import type { JobState } from './job-state.ts';
+import { plainProgress, progressLine } from './view.ts';
+
+const job = { name: 'gpt2', namespace: 'default', workers: 2, globalBatchSize: 8, totalSteps: 100 };
+const starting: JobState = { ...job, phase: 'Starting', attempt: 1, ready: 0, restarts: 0, failures: [] };
+const report = { job: { uid: 'u', attempt: 1 }, step: 0, totalSteps: 100, engine: 'xla' };
+
+describe('the progress of a job that compiles', () => {
+  it('shows the executables and the elapsed time', () => {
+    const state = { ...starting, report: { ...report, compilation: { done: 3, cached: 0, total: 6, seconds: 41 } } };
+    assert.equal(progressLine(state, 80, 0), 'gpt2  ██████████░░░░░░░░░░ compiling, 3/6 executables, 41 s');
+    assert.equal(progressLine({ ...state, phase: 'Running' }, 80, 0), 'gpt2  training begins');
+  });
+
+  it('shows the elapsed time of the first step', () => {
+    const state: JobState = { ...starting, phase: 'Running', report: { ...report, firstStepSeconds: 12 } };
+    assert.equal(plainProgress(state, 0), 'gpt2: step 0/100, first step running for 12 s');
+  });
+});

@@ -1,0 +1,66 @@
+import path from 'node:path';
+import type { ExecutableStore } from '../engine/compiler.ts';
+import { openDirectoryStore, verifyChecksum, withChecksum } from '../engine/xla/executable-cache.ts';
+import type { Member } from '../membership/member.ts';
+import type { Context } from './context.ts';
+import { checkpointDirectory } from './restore.ts';
+
+/*
+ * A job compiles each executable once: on rank 0, which caches it. The other ranks stay idle meanwhile, so that they do
+ * not disturb autotuning on a shared host, and then fetch it. The stores live on the main thread, which stays
+ * responsive while the compute thread is blocked.
+ */
+
+/** Jobs that share a volume do not share a cache, which is therefore deleted with the job's checkpoints. */
+export function cacheDirectory(context: Pick<Context, 'config' | 'environment'>): string {
+  const { config, environment } = context;
+  return environment.localCompilationCache ?? path.join(checkpointDirectory(context), config.job.uid, 'executables');
+}
+
+/**
+ * The store of rank 0.
+ * @param offered receives every executable with its checksum, even if the cache is not writable
+ */
+export function openRank0Store(
+  directory: string,
+  offered: Map<string, Uint8Array>,
+  warn: (message: string) => void,
+): ExecutableStore {
+  const cache = openDirectoryStore(directory, warn);
+  return {
+    async get(key) {
+      const executable = await cache.get(key);
+      if (executable !== undefined) offered.set(key, withChecksum(key, executable));
+      return executable;
+    },
+    async put(key, executable) {
+      offered.set(key, withChecksum(key, executable));
+      await cache.put(key, executable);
+    },
+  };
+}
+
+/**
+ * The store of the other ranks. They compile what rank 0 lacks, such as the last batch of their validation shard.
+ * @param joined resolves when this rank has joined the group
+ */
+export function openPeerStore(
+  joined: Promise<Pick<Member, 'fetchExecutable'>>,
+  warn: (message: string) => void,
+): ExecutableStore {
+  return {
+    async get(key) {
+      try {
+        const entry = await (await joined).fetchExecutable(key);
+        if (entry === undefined) return undefined;
+        const executable = verifyChecksum(key, entry);
+        if (executable === undefined) warn('an executable from rank 0 is corrupt, so this rank compiles it');
+        return executable;
+      } catch {
+        // If rank 0 was lost, the member reports it.
+        return undefined;
+      }
+    },
+    put: async () => {},
+  };
+}

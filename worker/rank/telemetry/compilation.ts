@@ -1,0 +1,92 @@
+import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { CompileProgress } from '../../engine/compiler.ts';
+
+/** Interval between log messages while a rank compiles or runs a slow first step. */
+export const progressIntervalMs = 5000;
+
+/** Totals since the process started. `cached` executables were loaded from the cache or fetched from rank 0. */
+export interface CompilationTotals {
+  compiled: number;
+  cached: number;
+  seconds: number;
+}
+
+/** Tracks compilation and the first step after it, in which cuDNN may compile more kernels. */
+export class CompilationTracker {
+  readonly #rank: number;
+  readonly #clock: () => number;
+  readonly #log: (message: string) => void;
+  /** Excludes the compilation in progress. */
+  #totals: CompilationTotals = { compiled: 0, cached: 0, seconds: 0 };
+  #latest: CompileProgress | undefined;
+  #compilingSinceMs: number | undefined;
+  #firstStepSinceMs: number | undefined;
+  #isTraining = false;
+
+  /** @param clock monotonic milliseconds */
+  constructor(rank: number, clock: () => number, log: (message: string) => void) {
+    this.#rank = rank;
+    this.#clock = clock;
+    this.#log = log;
+  }
+
+  update(progress: CompileProgress): void {
+    const { done, cached, total } = progress;
+    if (total === 0) return;
+    this.#latest = progress;
+    if (this.#compilingSinceMs === undefined) {
+      this.#compilingSinceMs = this.#clock();
+      this.logProgress();
+    }
+    if (done < total) return;
+    const seconds = this.#secondsSince(this.#compilingSinceMs).toFixed(1);
+    const source = this.#rank === 0 ? 'the cache' : 'rank 0';
+    this.#log(`executables ready after ${seconds} s: ${done - cached} compiled, ${cached} from ${source}`);
+    this.#totals = this.totals;
+    this.#compilingSinceMs = undefined;
+  }
+
+  trainingStarted(): void {
+    this.#isTraining = true;
+    if (this.#latest !== undefined) this.#firstStepSinceMs = this.#clock();
+  }
+
+  stepEnded(): void {
+    this.#firstStepSinceMs = undefined;
+  }
+
+  /** Call every {@link progressIntervalMs}: a single executable can take a minute. */
+  logProgress(): void {
+    const { firstStepSeconds } = this.status;
+    if (this.#latest !== undefined && this.#compilingSinceMs !== undefined) {
+      const { done, total } = this.#latest;
+      const what = this.#rank === 0 || this.#isTraining || done > 0 ? 'compiling' : 'waiting for rank 0 to compile';
+      this.#log(`${what}: ${done}/${total} executables, ${Math.round(this.#secondsSince(this.#compilingSinceMs))} s`);
+    } else if (firstStepSeconds !== undefined && firstStepSeconds > 1) {
+      this.#log(`running the first step, which loads the kernels: ${firstStepSeconds} s`);
+    }
+  }
+
+  get totals(): CompilationTotals {
+    if (this.#latest === undefined || this.#compilingSinceMs === undefined) return this.#totals;
+    const { done, cached } = this.#latest;
+    return {
+      compiled: this.#totals.compiled + done - cached,
+      cached: this.#totals.cached + cached,
+      seconds: this.#totals.seconds + this.#secondsSince(this.#compilingSinceMs),
+    };
+  }
+
+  /** Fields of /status. */
+  get status(): Pick<WorkerReport, 'compilation' | 'firstStepSeconds'> {
+    if (this.#firstStepSinceMs !== undefined) {
+      return { firstStepSeconds: Math.round(this.#secondsSince(this.#firstStepSinceMs)) };
+    }
+    if (this.#isTraining || this.#latest === undefined) return {};
+    return { compilation: { ...this.#latest, seconds: Math.round(this.totals.seconds) } };
+  }
+
+  #secondsSince(ms: number): number {
+    return (this.#clock() - ms) / 1000;
+  }
+}
