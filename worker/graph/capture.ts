@@ -64,13 +64,10 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
     });
     const loss = recording.valueOf(run.result.loss);
     const trainable = recording.weights.filter((weight) => weight.trainable);
+    const sources = trainable.map(({ value }) => value);
+    // A custom gradient may use ops that not every engine has a kernel for.
     const gradients = backend.record(recording, () =>
-      differentiate(
-        recording,
-        run.tape,
-        loss,
-        trainable.map(({ value }) => value),
-      ),
+      withDecompositions({ ...ops3d, ...indexing }, () => differentiate(recording, run.tape, loss, sources)),
     );
     const assigned = assignments(model, recording, session.names);
     const variables = constrained(session, variablesOf(recording.weights, gradients, assigned));

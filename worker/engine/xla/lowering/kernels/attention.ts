@@ -1,4 +1,4 @@
-import { add, and, compare, exp, log, mul, select, sub } from '../stablehlo/arithmetic.ts';
+import { add, compare, exp, log, mul, select, sub } from '../stablehlo/arithmetic.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import { einsum, type Precision } from '../stablehlo/dot.ts';
 import { broadcast, reshape, sizeOf, stack, transpose } from '../stablehlo/movement.ts';

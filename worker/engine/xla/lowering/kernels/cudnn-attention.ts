@@ -1,5 +1,4 @@
 import type { TensorType } from '../../../computation.ts';
-import { and } from '../stablehlo/arithmetic.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import { broadcast, range, sizeOf, transpose } from '../stablehlo/movement.ts';
 import { convert, f32 } from '../stablehlo/types.ts';

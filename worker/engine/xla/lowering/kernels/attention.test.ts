@@ -1,0 +1,176 @@
+import assert from 'node:assert/strict';
+import type { Computation, TensorType } from '../../../computation.ts';
+import { generator } from '../../../random.ts';
+import { elementsOf } from '../../../tensor.ts';
+import { testSettings } from '../../../testing/native-setup.ts';
+import { skipTest } from '../../../testing/skip.ts';
+import type { PjrtClient } from '../../pjrt/client.ts';
+import { lowerComputation, type Target } from '../lower.ts';
+import { range } from '../stablehlo/movement.ts';
+import { assertClose, openTestClient, runComputation, truncateToBfloat16 } from '../testing/run-cases.ts';
+
+interface Problem {
+  queries: number;
+  keys: number;
+  keyHeads: number;
+  headSize: number;
+  causal?: boolean;
+  masked?: boolean;
+}
+
+const [batch, heads] = [4, 4];
+const names = ['y', 'dq', 'dk', 'dv'];
+
+/** The samples have right padding, left padding, holes and no keys at all. */
+const isAttended = (sample: number, key: number, keys: number) =>
+  [key < keys / 2, key > 0.7 * keys, key % 3 !== 1, false][sample]!;
+
+/** From q, k, v, dy and the mask to y, dq, dk and dv. */
+function computationOf({ queries, keys, keyHeads, headSize, causal = false, masked }: Problem): Computation {
+  const q: TensorType = { shape: [batch, queries, heads, headSize], type: 'f32' };
+  const k: TensorType = { shape: [batch, keys, keyHeads, headSize], type: 'f32' };
+  const inputs = { q: 0, k: 1, v: 2, ...(masked && { mask: 4 }) };
+  const attrs = { causal, scale: headSize ** -0.5 };
+  return {
+    values: [
+      q,
+      k,
+      k,
+      q,
+      { shape: [batch, keys], type: 'i1' },
+      q,
+      { shape: [batch, heads, queries], type: 'f32' },
+      q,
+      k,
+      k,
+    ],
+    parameters: range(5),
+    calls: [
+      { kernel: 'Attention', inputs, attrs, outputs: [5, 6] },
+      { kernel: 'AttentionGrad', inputs: { ...inputs, y: 5, logSumExp: 6, dy: 3 }, attrs, outputs: [7, 8, 9] },
+    ],
+    results: [5, 7, 8, 9],
+    updates: [],
+  };
+}
+
+function operandsOf(problem: Problem): Float32Array[] {
+  const random = generator(3);
+  const sample = ({ shape }: TensorType) => Float32Array.from({ length: elementsOf(shape) }, () => 3 * random() - 1.5);
+  return computationOf(problem).values.slice(0, 4).map(sample).map(truncateToBfloat16);
+}
+
+function run(client: PjrtClient, problem: Problem, precision: Target['precision']) {
+  const mask = range(batch).flatMap((sample) =>
+    range(problem.keys).map((key) => isAttended(sample, key, problem.keys)),
+  );
+  return runComputation(
+    client,
+    computationOf(problem),
+    [...operandsOf(problem), Uint8Array.from(mask, Number)],
+    precision,
+  );
+}
+
+const total = (terms: number[]) => terms.reduce((a, b) => a + b, 0);
+
+function formula({ queries, keys, keyHeads, headSize, causal, masked }: Problem, [q, k, v]: number[][]): number[] {
+  return range(batch * queries * heads).flatMap((row) => {
+    const [sample, query, head] = [Math.floor(row / heads / queries), Math.floor(row / heads) % queries, row % heads];
+    const offsets = range(keys)
+      .filter((key) => (!causal || key <= query) && (!masked || isAttended(sample, key, keys)))
+      .map((key) => ((sample * keys + key) * keyHeads + Math.floor(head / (heads / keyHeads))) * headSize);
+    const scores = offsets.map((at) => total(range(headSize).map((d) => q![row * headSize + d]! * k![at + d]!)));
+    const weights = scores.map((score) => Math.exp(score / Math.sqrt(headSize)));
+    return range(headSize).map((d) => total(offsets.map((at, i) => (v![at + d]! * weights[i]!) / total(weights))));
+  });
+}
+
+/** y, and its gradients by finite differences in float64. */
+function reference(problem: Problem): number[][] {
+  const operands = operandsOf(problem).map((values) => [...values]);
+  const y = formula(problem, operands);
+  const step = 1e-7;
+  const gradients = operands.slice(0, 3).map((values, which) =>
+    values.map((value, at) => {
+      const moved = formula(problem, operands.with(which, values.with(at, value + step)));
+      return total(operands[3]!.map((dy, i) => dy * (moved[i]! - y[i]!))) / step;
+    }),
+  );
+  return [y, ...gradients];
+}
+
+describe('the choice of an attention kernel', () => {
+  const hopper: Target = { platform: 'cuda', precision: 'bfloat16', computeCapability: 9 };
+  const problem = { queries: 16, keys: 24, keyHeads: 2, headSize: 64 };
+
+  it('is cuDNN for bfloat16 on a GPU, with a mask as a bias for every query', () => {
+    const { text, notes } = lowerComputation(computationOf({ ...problem, masked: true }), hopper);
+    assert.match(text, /"__cudnn\$fmhaScaleBiasSoftmax".*tensor<4x1x16x24xbf16>/);
+    assert.match(text, /"__cudnn\$fmhaScaleBiasSoftmaxBackward".*tensor<4x1x16x24xbf16>/);
+    assert.deepEqual(notes, []);
+  });
+
+  const fallbacks: [Partial<Problem & Target>, RegExp][] = [
+    [{ headSize: 20 }, /multiple of 8 and at most 256, but is 20/],
+    [{ headSize: 160, computeCapability: 8 }, /at most 128/],
+    [{ queries: 1 }, /more than one query/],
+    [{ precision: 'tf32' }, /BFloat16/],
+    [{ computeCapability: 7.5 }, /this GPU has 7.5/],
+    [{ platform: 'cpu' }, /^$/],
+  ];
+  for (const [change, note] of fallbacks) {
+    it(`is plain ops for ${JSON.stringify(change)}`, () => {
+      const { text, notes } = lowerComputation(computationOf({ ...problem, ...change }), { ...hopper, ...change });
+      assert.doesNotMatch(text, /custom_call/);
+      assert.match(notes.join(), note);
+    });
+  }
+});
+
+describe('plain attention @native', () => {
+  let client: PjrtClient;
+  before(function () {
+    client = openTestClient(this);
+  });
+  after(() => client?.dispose());
+
+  for (const problem of [
+    { queries: 3, keys: 5, keyHeads: 4, headSize: 2, causal: true },
+    { queries: 3, keys: 5, keyHeads: 1, headSize: 2, masked: true },
+    { queries: 5, keys: 4, keyHeads: 2, headSize: 2, causal: true, masked: true },
+  ]) {
+    it(`matches the formula and its finite differences for ${JSON.stringify(problem)}`, () => {
+      const expected = reference(problem);
+      for (const precision of ['float32', 'bfloat16'] as const) {
+        const { outputs } = run(client, problem, precision);
+        names.forEach((name, at) =>
+          assertClose(outputs[at]!.data, expected[at]!, precision === 'float32' ? 1e-5 : 2e-2, name),
+        );
+      }
+    }).timeout(120_000);
+  }
+});
+
+describe('cuDNN attention @gpu', () => {
+  let client: PjrtClient;
+  before(function () {
+    if (testSettings.device !== 'gpu') skipTest(this, 'HAYATE_TEST_DEVICE is not gpu');
+    client = openTestClient(this);
+  });
+  after(() => client?.dispose());
+
+  for (const problem of [
+    { queries: 197, keys: 197, keyHeads: 4, headSize: 64 },
+    { queries: 50, keys: 77, keyHeads: 2, headSize: 128, causal: true },
+    { queries: 197, keys: 197, keyHeads: 1, headSize: 80, masked: true },
+    { queries: 512, keys: 512, keyHeads: 2, headSize: 64, causal: true, masked: true },
+    { queries: 16, keys: 16, keyHeads: 4, headSize: 20, causal: true },
+  ]) {
+    it(`matches plain attention in float32 for ${JSON.stringify(problem)}`, () => {
+      const [fused, plain] = [run(client, problem, 'bfloat16'), run(client, problem, 'float32')];
+      assert.equal(fused.notes.length, problem.headSize === 20 ? 1 : 0);
+      names.forEach((name, at) => assertClose(fused.outputs[at]!.data, plain.outputs[at]!.data, 2e-2, name));
+    }).timeout(120_000);
+  }
+});

@@ -1,0 +1,112 @@
+import assert from 'node:assert/strict';
+import type { Computation } from '../../computation.ts';
+import type { KernelCase, Operand } from '../../testing/kernel-cases.ts';
+import { fillUniform } from '../../uniform.ts';
+import type { PjrtClient } from '../pjrt/client.ts';
+import { lowerComputation, type Target } from './lower.ts';
+import { assertClose, openTestClient, runCases, runComputation } from './testing/run-cases.ts';
+
+const target: Target = { platform: 'cpu', precision: 'float32', computeCapability: 0 };
+const vector = (...values: number[]): Operand => ({ shape: [values.length], values });
+
+/** Adds pixels to a donated total, and returns their negation. */
+function accumulation(origin: string, kernel = 'Add'): Computation {
+  const total = { shape: [2], type: 'f32' } as const;
+  return {
+    values: [{ shape: [2], type: 'ui8' }, total, total, { shape: [2, 1], type: 'i32' }],
+    parameters: [0, 1],
+    calls: [
+      { kernel, inputs: { a: 0, b: 1 }, attrs: {}, outputs: [2], origin },
+      { kernel: 'Neg', inputs: { x: 0 }, attrs: {}, outputs: [3] },
+    ],
+    results: [3],
+    updates: [{ parameter: 1, value: 2 }],
+  };
+}
+
+describe('lowerComputation', () => {
+  it('gives equal text for equal layers', () => {
+    assert.deepEqual(lowerComputation(accumulation('first'), target), lowerComputation(accumulation('second'), target));
+  });
+
+  it('donates updated parameters to the outputs after the results', () => {
+    assert.match(lowerComputation(accumulation('sum'), target).text, /tensor<2xf32> \{tf.aliasing_output = 1 : i32\}/);
+  });
+
+  it('names a kernel without a lowering and its layer', () => {
+    assert.throws(() => lowerComputation(accumulation('spectrum', 'FFT'), target), {
+      code: 'kernelMissing',
+      message: /no FFT \(in spectrum\)/,
+    });
+  });
+});
+
+describe('lowered computations @native', function () {
+  this.timeout(60_000);
+  let client: PjrtClient;
+  before(function () {
+    client = openTestClient(this);
+  });
+  after(() => client?.dispose());
+
+  const run = (subject: KernelCase, precision = target.precision) =>
+    runCases(client, [subject], precision)[0]!.map(({ data }) => [...data]);
+
+  it('read pixels as float32 and convert outputs to their declared types', () => {
+    const { outputs } = runComputation(
+      client,
+      accumulation('sum'),
+      [Uint8Array.of(1, 255), Float32Array.of(0.5, 2)],
+      'float32',
+    );
+    assert.deepEqual(
+      outputs.map(({ data }) => data),
+      [Int32Array.of(-1, -255), Float32Array.of(1.5, 257)],
+    );
+  });
+
+  it('embed constants exactly', () => {
+    const values = [1 / 3, 1e-30, -3.4e38, NaN, Infinity, -Infinity];
+    assert.deepEqual(run({ kernel: 'Constant', inputs: {}, attrs: { shape: [2, 3], dtype: 'float32', values } }), [
+      values.map(Math.fround),
+    ]);
+  });
+
+  it('draw the same random numbers as the host', () => {
+    const expected = new Float32Array(300);
+    fillUniform({ key: [-123456789, 987654321], min: 0, width: 1 }, expected);
+    const keys: Operand = { shape: [2, 2], dtype: 'int32', values: [0, 0, -123456789, 987654321] };
+    const draw = (min: number, width: number) =>
+      run({ kernel: 'RandomUniform', inputs: { keys }, attrs: { row: 1, shape: [20, 15], min, width } })[0]!;
+    assert.deepEqual(draw(0, 1), [...expected]);
+    assertClose(
+      draw(-1, 3),
+      expected.map((u) => 3 * u - 1),
+      2e-7,
+    );
+  });
+
+  it('gather NaN for an index that is out of bounds', () => {
+    const indices: Operand = { ...vector(-1, 1, 2), dtype: 'int32' };
+    assert.deepEqual(run({ kernel: 'GatherV2', inputs: { x: vector(5, 6), indices }, attrs: { axis: 0 } }), [
+      [NaN, 6, NaN],
+    ]);
+  });
+
+  it('keep the batch variance if the mean is large', () => {
+    const x = { shape: [2, 2, 1], values: [99_999, 100_001, 99_997, 100_003] };
+    for (const precision of ['float32', 'tf32'] as const) {
+      assert.deepEqual(run({ kernel: 'BatchNormStatistics', inputs: { x } }, precision), [[100_000], [5]]);
+    }
+  });
+
+  it('apply given batch statistics', () => {
+    const statistics = { mean: vector(2), variance: vector(3) };
+    const attrs = { epsilon: 1, momentum: 0.75, activation: 'relu' };
+    const x = { shape: [2, 1], values: [0, 4] };
+    const inputs = { x, residual: x, gamma: vector(3), beta: vector(1), ...statistics };
+    assertClose(run({ kernel: 'BatchNormApply', inputs, attrs })[0]!, [0, 8], 1e-6);
+    const moving = { movingMean: vector(6), movingVariance: vector(7), ...statistics };
+    assert.deepEqual(run({ kernel: 'BatchNormMovingAverages', inputs: moving, attrs }), [[5], [6]]);
+  });
+});
