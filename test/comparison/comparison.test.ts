@@ -1,9 +1,6 @@
 import assert from 'node:assert/strict';
-import { env } from 'node:process';
 import { shapeBackends } from '../../worker/engine/capture/capture-backend.ts';
-import { installProblem } from '../../worker/engine/install/installed.ts';
-import { openEngine } from '../../worker/engine/open.ts';
-import { testSettings } from '../../worker/engine/testing/native-setup.ts';
+import { openTestEngine, testEngines } from '../../worker/engine/testing/test-engines.ts';
 import { tf } from '../../worker/engine/tf.ts';
 import { compare } from './compare.ts';
 import { randomTestCase } from './random-test-case.ts';
@@ -73,18 +70,14 @@ const knownBugs: Readonly<Record<string, TestCase>> = {
 
 const perTest = 25;
 
-for (const engine of ['wasm', 'native'] as const) {
-  describe(`the ${engine} engine${engine === 'native' ? ` on the ${testSettings.device}` : ''}${engine === 'native' ? ' @native' : ''}`, () => {
-    before(async function () {
+for (const engine of testEngines) {
+  describe(`the ${engine} engine${engine === 'wasm' ? '' : ' @native'}`, () => {
+    before(async () => {
       await shapeBackends(); // also selects the TensorFlow.js CPU backend
-      const problem = engine === 'native' ? installProblem(env, testSettings.device) : undefined;
-      if (problem === undefined) return;
-      console.log(`      skipped: ${problem}`);
-      this.skip();
     });
 
     const runComparison = (testCase: TestCase) =>
-      compare(() => openEngine(engine, engine === 'native' ? testSettings : undefined), testCase);
+      compare(() => openTestEngine(engine), testCase);
 
     for (const [name, testCase] of Object.entries(knownBugs)) {
       it(`matches TensorFlow.js for ${name}`, async () => {
@@ -93,8 +86,10 @@ for (const engine of ['wasm', 'native'] as const) {
       });
     }
 
-    for (let first = 0; first < 8 * perTest; first += perTest) {
-      it(`matches the reference losses, gradients and weights for random models ${first} to ${first + perTest - 1}`, async () => {
+    // XLA compiles each model, which takes about a second.
+    for (let first = 0; first < (engine === 'xla' ? 650 : 200); first += perTest) {
+      const tag = engine === 'xla' && first >= 50 ? ' @long' : '';
+      it(`matches the reference losses, gradients and weights for random models ${first} to ${first + perTest - 1}${tag}`, async () => {
         let equal = 0;
         for (let index = first; index < first + perTest; index++) {
           const testCase = randomTestCase(tf, 1, index);

@@ -1,9 +1,6 @@
 import assert from 'node:assert/strict';
-import { env } from 'node:process';
 import { shapeBackends } from '../../worker/engine/capture/capture-backend.ts';
-import { installProblem } from '../../worker/engine/install/installed.ts';
-import { openEngine } from '../../worker/engine/open.ts';
-import { testSettings } from '../../worker/engine/testing/native-setup.ts';
+import { openTestEngine, testEngines } from '../../worker/engine/testing/test-engines.ts';
 import { tf } from '../../worker/engine/tf.ts';
 import { compare } from './compare.ts';
 import { eachLayer, firstLayers, testCaseFor, unsupportedLayers } from './each-layer.ts';
@@ -11,17 +8,13 @@ import { Tally } from './tally.ts';
 import type { TestCase } from './test-case.ts';
 import { buildTestCase } from './train.ts';
 
-for (const engine of ['wasm', 'native'] as const) {
-  describe(`layers on the ${engine} engine${engine === 'native' ? ' @native' : ''}`, () => {
+for (const engine of testEngines) {
+  describe(`layers on the ${engine} engine${engine === 'wasm' ? '' : ' @native'}`, () => {
     const tally = new Tally();
-    const open = () => openEngine(engine, engine === 'native' ? testSettings : undefined);
+    const open = () => openTestEngine(engine);
 
-    before(async function () {
+    before(async () => {
       await shapeBackends(); // also selects the TensorFlow.js CPU backend
-      const problem = engine === 'native' ? installProblem(env, testSettings.device) : undefined;
-      if (problem === undefined) return;
-      console.log(`      skipped: ${problem}`);
-      this.skip();
     });
 
     const assertMatches = async (testCase: TestCase) => {

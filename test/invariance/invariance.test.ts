@@ -44,7 +44,7 @@ const splits = fc.constantFrom([2, 1], [3, 1], [1, 2], [1, 6], [2, 3], [3, 2]);
 
 /** The seed is fixed, because rounding could move a score across a threshold of a metric. */
 async function checkRandomPrograms(engine: EngineName, numRuns: number): Promise<void> {
-  const reducers = engine === 'wasm' ? fc.constantFrom('host', 'device') : fc.constant('host');
+  const reducers = engine === 'xla' ? fc.constantFrom('host', 'device') : fc.constant('host');
   const property = fc.asyncProperty(
     programSpecs,
     splits,
@@ -74,6 +74,7 @@ describe('splitting the global batch over ranks, accumulation steps and validati
 
   it('does not change the losses, gradients or metrics of random programs', () => checkRandomPrograms('wasm', 5));
   it('does not change them on the native engine @native', () => checkRandomPrograms('native', 8));
+  it('does not change them on the XLA engine @native', () => checkRandomPrograms('xla', 4));
   it('does not change them for 200 programs @long', () => checkRandomPrograms('wasm', 200)).timeout(1_800_000);
 
   for (const program of ['tokenMean', 'sumAndCount', 'kerasMask'] as const) {
@@ -102,7 +103,7 @@ describe('splitting the global batch over ranks, accumulation steps and validati
   });
 
   for (const reducer of ['host', 'device'] as const) {
-    it(`stops with counts in flight and resumes to identical weights: ${reducer} reducer`, async () => {
+    it(`stops with counts in flight and resumes to identical weights: ${reducer} reducer${reducer === 'device' ? ' @native' : ''}`, async () => {
       const program = {
         ...fc.sample(programSpecs, { seed: 1 })[0]!,
         heads: ['tokens' as const],

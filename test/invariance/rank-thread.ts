@@ -1,7 +1,6 @@
 // Runs the training loop of one rank for each job that it receives. The ranks all-reduce over a BroadcastChannel.
 import { BroadcastChannel, parentPort, receiveMessageOnPort, workerData } from 'node:worker_threads';
 import type { TrainingState } from '../../worker/checkpoint/state.ts';
-import { planDeviceAllReduce } from '../../worker/communication/device/plan.ts';
 import { buildTraining } from '../../worker/compile/build.ts';
 import { allBuckets } from '../../worker/compile/plan-counts.ts';
 import type { DeviceAllReduce } from '../../worker/engine/device-all-reduce.ts';
@@ -90,8 +89,7 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
     };
     return new HostReducer(engine, { ...host, submit, await: wait });
   }
-  const buckets = group.buckets.map((bucket) => ({ ...bucket, collective: 'two-shot' as const, reason: '' }));
-  device.prepare(planDeviceAllReduce({ worldSize, ranksPerHost: 1, order: 'Priority', chunkBytes: 0, buckets }, rank));
+  const { buckets } = group;
   const start: DeviceAllReduce['start'] = (bucket, tensor, first) => {
     send(bucket, engine.read(tensor).slice(first, first + buckets[bucket]!.elements) as Float32Array);
     return device.start(bucket, tensor, first);
@@ -100,7 +98,15 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
     receive(bucket);
     device.join(bucket);
   };
-  return new DeviceReducer(engine, { ...device, start, join });
+  const startFromHost = (bucket: number, counts: Float32Array) => {
+    send(bucket, counts);
+    device.startFromHost(bucket, counts);
+  };
+  const awaitOnHost = (bucket: number) => {
+    receive(bucket);
+    return device.awaitOnHost(bucket);
+  };
+  return new DeviceReducer(engine, { ...device, start, join, startFromHost, awaitOnHost });
 }
 
 async function train(id: number, job: Job, opened: Engine): Promise<RankResult> {
@@ -149,7 +155,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
 }
 
 async function respond({ id, job }: { id: number; job: Job }): Promise<void> {
-  const engine = await openEngine(job.engine ?? 'wasm');
+  const engine = await openEngine(job.reducer === 'device' ? 'xla' : (job.engine ?? 'wasm'));
   const result = await train(id, job, engine).catch((error: unknown) => error);
   engine.dispose();
   parentPort?.postMessage(result);

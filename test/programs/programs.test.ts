@@ -1,10 +1,8 @@
 import assert from 'node:assert/strict';
 import { globSync } from 'node:fs';
-import { env } from 'node:process';
 import { buildTraining } from '../../worker/compile/build.ts';
-import { installProblem } from '../../worker/engine/install/installed.ts';
-import { openEngine } from '../../worker/engine/open.ts';
-import { testSettings } from '../../worker/engine/testing/native-setup.ts';
+import { openTestEngine, testEngines } from '../../worker/engine/testing/test-engines.ts';
+import type { TrainingProgram } from '../../worker/program/define.ts';
 import { loadProgram } from '../../worker/program/load.ts';
 import { train } from '../comparison/train.ts';
 import { referenceLosses } from './reference-losses.ts';
@@ -16,38 +14,34 @@ const programs = globSync('**/*.ts', { cwd: here }).filter(
 const steps = 40;
 const [batchSize, seed] = [16, 1];
 
-for (const engine of ['wasm', 'native'] as const) {
-  describe(`typical user programs on the ${engine} engine${engine === 'native' ? ' @native' : ''}`, function () {
-    before(function () {
-      const problem = engine === 'native' ? installProblem(env, testSettings.device) : undefined;
-      if (problem === undefined) return;
-      console.log(`      skipped: ${problem}`);
-      this.skip();
-    });
-
+for (const engine of testEngines) {
+  describe(`typical user programs on the ${engine} engine${engine === 'wasm' ? '' : ' @native'}`, () => {
     for (const file of programs.toSorted()) {
       it(`learn: ${file}`, async () => {
         const program = await loadProgram({ module: file }, here);
-        const opened = await openEngine(engine, engine === 'native' ? testSettings : undefined);
-        const request = { program, parameters: {}, batchSize, seed, recycling: true, engine: opened };
-        const { losses, warnings } = await train(await buildTraining(request), steps);
+        const { losses, warnings } = await trainOn(engine, program, steps);
         assert.deepEqual(warnings, []);
         const mean = (some: readonly number[]) => some.reduce((sum, loss) => sum + loss, 0) / some.length;
         const [before, after] = [mean(losses.slice(0, 8)), mean(losses.slice(-8))];
         assert.ok(after < 0.95 * before, `the loss went from ${before} to ${after}`);
-      });
-    }
-
-    for (const file of programs.filter((each) => each.startsWith('kinds/'))) {
-      it(`match the losses of stock TensorFlow.js: ${file}`, async () => {
-        const program = await loadProgram({ module: file }, here);
-        const opened = await openEngine(engine, engine === 'native' ? testSettings : undefined);
-        const request = { program, parameters: {}, batchSize, seed, recycling: true, engine: opened };
-        const { losses } = await train(await buildTraining(request));
-        const expected = await referenceLosses(program, batchSize, seed);
-        const isNear = losses.every((loss, step) => Math.abs(loss / (expected[step] as number) - 1) < 2e-4);
-        assert.ok(isNear, `losses are ${losses.join(', ')}, expected ${expected.join(', ')}`);
+        if (file.startsWith('kinds/')) assertNear(losses, await referenceLosses(program, batchSize, seed));
+        // The other programs use dropout or datasets, so their reference is TensorFlow.js's WASM kernels.
+        else if (engine === 'xla') assertNear(losses, (await trainOn('wasm', program, 3)).losses);
       });
     }
   });
+}
+
+async function trainOn(name: (typeof testEngines)[number], program: TrainingProgram, count: number) {
+  const engine = await openTestEngine(name);
+  try {
+    return await train(await buildTraining({ program, parameters: {}, batchSize, seed, recycling: true, engine }), count);
+  } finally {
+    engine.dispose();
+  }
+}
+
+function assertNear(losses: readonly number[], expected: readonly number[]): void {
+  const isNear = expected.every((loss, step) => Math.abs((losses[step] as number) / loss - 1) < 2e-4);
+  assert.ok(isNear, `losses are ${losses.slice(0, expected.length).join(', ')}, expected ${expected.join(', ')}`);
 }

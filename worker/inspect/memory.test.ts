@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict';
+import { estimatedTarget, targetOf } from '../compile/plan-target.ts';
+import { hostFloat32 } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
@@ -11,14 +13,14 @@ describe('predictMemory', () => {
     const request = { program, parameters, batchSize: 16, seed: 1, recycling: true };
     const engine = await openEngine('wasm');
     const [exact, fromShapes] = [
-      await predictMemory(request, engine, false),
-      await predictMemory(request, undefined, false),
+      await predictMemory(request, targetOf(engine)),
+      await predictMemory(request, estimatedTarget(hostFloat32)),
     ];
     engine.dispose();
     assert.equal(exact.parameters, 11_274);
     assert.equal(exact.baseBytes, fromShapes.baseBytes);
     assert.ok(fromShapes.baseBytes < fromShapes.peakBytes && fromShapes.peakBytes <= exact.peakBytes);
-    const keeping = await predictMemory({ ...request, recycling: false }, undefined, false);
+    const keeping = await predictMemory({ ...request, recycling: false }, estimatedTarget(hostFloat32));
     assert.ok(keeping.peakBytes > fromShapes.peakBytes);
     assert.equal(keeping.allocatedBytes, fromShapes.allocatedBytes);
     assert.ok(keeping.reusedBytes === 0 && fromShapes.reusedBytes > 0);
@@ -27,10 +29,11 @@ describe('predictMemory', () => {
   it('includes the all-reduce buffers of multi-GPU jobs', async () => {
     const program = await loadBuiltin('mnist');
     const request = { program, parameters: parseParameters(program, {}), batchSize: 16, seed: 1, recycling: true };
+    const gpu = estimatedTarget({ device: 'gpu', precision: 'tf32' });
     const order = 'Priority';
     const [one, two] = [
-      await predictMemory({ ...request, singleRank: true, ranks: { worldSize: 1, order } }, undefined, true),
-      await predictMemory({ ...request, ranks: { worldSize: 2, order } }, undefined, true),
+      await predictMemory({ ...request, singleRank: true, ranks: { worldSize: 1, order } }, gpu),
+      await predictMemory({ ...request, ranks: { worldSize: 2, order } }, gpu),
     ];
     assert.ok(two.baseBytes > one.baseBytes && two.peakBytes - two.baseBytes >= one.peakBytes - one.baseBytes);
   });

@@ -50,7 +50,7 @@ export async function predictMemory(
     readAheadBytes: readAheadBytes(planned),
     allocatedBytes,
     reusedBytes: plannedBytes,
-    choices: [],
+    choices: planned.notes,
     optimizerCosts,
     stockPeakBytes: await stockPeakBytes(request),
   };

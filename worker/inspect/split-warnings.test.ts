@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { outputBytes, planTraining } from '../compile/build.ts';
+import { outputBytes } from '../compile/plan-target.ts';
+import { planTraining } from '../compile/build.ts';
 import type { LossFunction, TrainingProgram } from '../program/define.ts';
 import { everything, plain } from '../step/testing/small-programs.ts';
 import { splitWarnings } from './split-warnings.ts';
@@ -9,8 +10,7 @@ const batchSize = 3;
 const plan = (changes: Partial<TrainingProgram>) =>
   planTraining(
     { program: { ...plain, ...changes }, parameters: {}, batchSize, seed: 1, recycling: true },
-    outputBytes,
-    false,
+    { bytesOf: outputBytes },
   );
 const warnings = async (changes: Partial<TrainingProgram>, worldSize = 2) =>
   splitWarnings(await plan(changes), { batchSize, worldSize }).join('\n');

@@ -193,7 +193,6 @@ describe('planStep', () => {
       nodeBytes: () => 0,
       buckets,
       optimizerSlots: 0,
-      gpu: { receiveBytes: 0 },
       recycling: true,
     });
     const labels = steady.events.flatMap((event) => {
@@ -205,7 +204,7 @@ describe('planStep', () => {
       return `markReady ${bucket} from ${16 * bucket}, submit ${bucket}`;
     };
     const [before, after] = [applied, markedReady].map((format) => [0, 1, 2].map(format).join(', '));
-    assert.equal(labels.join(', '), `${before}, free, run, ${after}`);
+    assert.equal(labels.join(', '), `${before}, run, ${after}, free`);
   });
 
   it('marks a local gradient ready immediately after its producer', () => {
@@ -221,8 +220,7 @@ describe('planStep', () => {
 
   it('applies each gradient once on a single rank, after the last read of its variable, in the predicted bytes', () => {
     holds((step) => {
-      for (const gpu of [undefined, { receiveBytes: 0 }]) {
-        const { events, liveBytes } = planStep({ ...step, buckets: [], singleRank: true, gpu, recycling: true }).steady;
+        const { events, liveBytes } = planStep({ ...step, buckets: [], singleRank: true, recycling: true }).steady;
         const applies = events.flatMap((event, at) => (event.kind === 'apply' ? [{ at, ...event }] : []));
         assert.deepEqual(
           applies.map(({ variable }) => variable).toSorted((a, b) => a - b),
@@ -235,11 +233,10 @@ describe('planStep', () => {
           );
         }
         assert.deepEqual(liveBytes, replay(step, events));
-      }
     });
   });
 
-  it('batches small updates on a GPU until the next large one or the end of the step', () => {
+  it('applies each gradient as soon as it is computed on a single rank', () => {
     const sizes = [1000, 100_000, 2000, 3000].map((elements) => 4 * elements);
     const values = [...sizes, ...sizes].map((bytes, id) => ({
       id,
@@ -262,13 +259,11 @@ describe('planStep', () => {
       layerCount: 1,
     };
     const request = { graph, nodeBytes: () => 0, buckets: [], optimizerSlots: 0, singleRank: true, recycling: true };
-    const kinds = (gpu: PlanRequest['gpu']) =>
-      planStep({ ...request, gpu })
+    const kinds = planStep(request)
         .steady.events.filter(({ kind }) => kind !== 'free')
         .map(({ kind }) => kind)
         .join(' ');
-    assert.equal(kinds(undefined), 'run apply run apply run apply run apply');
-    assert.equal(kinds({ receiveBytes: 0 }), 'run run apply apply run run apply apply');
+    assert.equal(kinds, 'run apply run apply run apply run apply');
   });
 
   it('omits deferred updates from the first step and performs all of them in the drain', () => {

@@ -7,8 +7,7 @@ import { feedSpecs } from '../data/batch.ts';
 import { imageFolder } from '../data/image/folder.ts';
 import { transforms } from '../data/image/transforms.ts';
 import type { Engine } from '../engine/engine.ts';
-import { openEngine } from '../engine/open.ts';
-import { testSettings } from '../engine/testing/native-setup.ts';
+import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { decodeModel } from '../model-files/read-model.ts';
 import { filesOf } from '../model-files/write-model.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
@@ -33,12 +32,13 @@ for (const [name, tag] of [
   ['cpu', '@integration'],
   ['wasm', '@integration'],
   ['native', '@native'],
+  ['xla', '@native'],
 ] as const) {
   describe(`uint8 images on the ${name} engine ${tag}`, function () {
     this.timeout(60_000);
     let engine: Engine;
     beforeEach(async () => {
-      engine = await openEngine(name, name === 'native' ? testSettings : undefined);
+      engine = await openTestEngine(name);
     });
     afterEach(() => engine.dispose());
 

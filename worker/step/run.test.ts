@@ -6,7 +6,6 @@ import type { BucketSizes } from '../communication/schedule/buckets.ts';
 import { buildTraining } from '../compile/build.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
-import { EmulatedAllReduce } from '../engine/testing/emulated-all-reduce.ts';
 import { failureOf } from '../errors/classify.ts';
 import mnist from '../program/builtin/mnist.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
@@ -54,19 +53,10 @@ describe('runTraining', () => {
     assert.deepEqual(bits(results[0]!.state), bits(results[1]!.state));
   });
 
-  it('is bitwise identical with split gradients and with a GPU all-reduce, in exactly the predicted bytes', async () => {
+  it('is bitwise identical with split gradients, in exactly the predicted bytes', async () => {
     const whole = await trainSingleRank(await build(everything, 8));
-    const group = new EmulatedAllReduce(1);
-    const sizes: (BucketSizes & { isOnGpu: boolean })[] = [
-      { isOnGpu: false, bucketBytes: 64, maxBytes: 64 },
-      { isOnGpu: true, bucketBytes: 64, maxBytes: 64 },
-      { isOnGpu: true, bucketBytes: 4096 },
-    ];
-    const near = engine;
-    for (const { isOnGpu, ...bucketSizes } of sizes) {
-      engine = isOnGpu ? group.attach(near, 0) : near;
+    for (const bucketSizes of [{ bucketBytes: 64, maxBytes: 64 }, { bucketBytes: 4096 }]) {
       const training = await build(everything, 8, { bucketSizes });
-      group.buckets = training.buckets;
       const result = await trainSingleRank(training);
       const [found, expected] = [result, whole].map((each) =>
         postedOf(each, 'step').map(({ loss, warning }) => [loss, warning]),
@@ -78,36 +68,9 @@ describe('runTraining', () => {
     }
   });
 
-  it('posts no step or snapshot read from a GPU after a failed all-reduce', async () => {
-    const group = new EmulatedAllReduce(1);
-    const near = group.attach(engine, 0);
-    for (const goodChecks of [4, 5]) {
-      let checks = 0;
-      const check = () => {
-        checks += 1;
-        if (checks > goodChecks) throw new AllReduceError('peerLost', 'rank 1 is gone');
-      };
-      engine = Object.assign(Object.create(near) as Engine, { allReduce: { ...near.allReduce, check } });
-      const training = await build(everything, 8);
-      group.buckets = training.buckets;
-      const posted: FromCompute[] = [];
-      const running = trainSingleRank(training, { post: (message) => void posted.push(message) });
-      await assert.rejects(running, { name: 'AllReduceError', code: 'peerLost' });
-      assert.deepEqual(
-        posted.map((message) => (message.kind === 'step' ? message.step : message.kind)),
-        [1, 2, 3, 4, 5].slice(0, goodChecks),
-      );
-    }
-  });
-
   it('is bitwise identical without an all-reduce, in exactly the predicted bytes', async () => {
     const states: TrainingState[] = [];
-    for (const [singleRank, isOnGpu] of [
-      [false, false],
-      [true, false],
-      [true, true],
-    ] as const) {
-      if (isOnGpu) engine = new EmulatedAllReduce(1).attach(engine, 0);
+    for (const singleRank of [false, true]) {
       const training = await build(everything, 8, { singleRank });
       assert.equal(training.buckets.length === 0, singleRank);
       const { finished } = await trainSingleRank(training);
@@ -115,7 +78,6 @@ describe('runTraining', () => {
       states.push(finished.state);
     }
     assert.deepEqual(states[1], states[0]);
-    assert.deepEqual(states[2], states[0]);
   });
 
   it('names the variable if a part of its gradient is not finite', async () => {

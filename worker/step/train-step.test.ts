@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
-import { planDeviceAllReduce } from '../communication/device/plan.ts';
 import { buildTraining, type CompiledTraining } from '../compile/build.ts';
 import { feedSpecs, feedsOf } from '../data/batch.ts';
+import type { ExecutableStore } from '../engine/compiler.ts';
 import { type Engine, EngineError } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { EmulatedAllReduce } from '../engine/testing/emulated-all-reduce.ts';
@@ -18,9 +18,16 @@ import { openLedger, Weights } from './weights.ts';
 const globalBatch = 32;
 const steps = 20;
 
+const executables = new Map<string, Uint8Array>();
+const store: ExecutableStore = {
+  get: async (key) => executables.get(key),
+  put: async (key, bytes) => void executables.set(key, bytes),
+};
+
 type ReducerKind = 'host' | 'device';
 
 interface Options {
+  engineName?: 'wasm' | 'xla';
   reducerKind?: ReducerKind;
   program?: TrainingProgram;
   /** Larger gradients are split. */
@@ -39,13 +46,13 @@ interface Rank {
 /** Emulates all ranks of a group on one thread. */
 async function openGroup(
   worldSize: number,
-  { reducerKind, program = plain, bucketBytes = 4096 }: Options = {},
+  { engineName = 'wasm', reducerKind, program = plain, bucketBytes = 4096 }: Options = {},
 ): Promise<Rank[]> {
   const batchSize = globalBatch / worldSize;
   const group = new EmulatedAllReduce(worldSize);
   const ranks: Rank[] = [];
   for (let rank = 0; rank < worldSize; rank++) {
-    const own = await openEngine('wasm');
+    const own = await openEngine(engineName);
     const device = reducerKind === 'device' ? group.attach(own, rank) : undefined;
     const engine: Engine = device ?? own;
     const order = 'Priority';
@@ -56,14 +63,13 @@ async function openGroup(
       seed: 7,
       recycling: true,
       engine,
+      forwardSegments: 2,
+      compilation: { store },
       ranks: { worldSize, order },
       bucketSizes: { bucketBytes, maxBytes: bucketBytes },
     });
     const { graph, buckets, optimizer, initial } = training;
     group.buckets = buckets;
-    const scheduled = buckets.map((bucket) => ({ ...bucket, collective: 'two-shot' as const, reason: '' }));
-    const plan = { worldSize, ranksPerHost: 1, order, chunkBytes: 0, buckets: scheduled } as const;
-    device?.allReduce.prepare(planDeviceAllReduce(plan, rank));
     const reducer = device ? new DeviceReducer(engine, device.allReduce) : new HostReducer(engine, group.onHost(rank));
     const weights = new Weights(engine, graph.variables, optimizer, worldSize, initial, 1);
     const ledger = openLedger(engine, graph, weights);
@@ -131,13 +137,16 @@ describe('trainStep', () => {
   });
 
   for (const [name, program] of Object.entries({ plain, everything, rectified })) {
-    it(`is bitwise identical with a device all-reduce, in the planned bytes: ${name}`, async () => {
+    it(`is bitwise identical with a device all-reduce, in the planned bytes: ${name} @native`, async () => {
       for (const worldSize of [1, 2, 4]) {
-        const expected = await train(worldSize, { program });
+        const expected = await train(worldSize, { program, engineName: 'xla' });
+        for (const weights of expected) assert.deepEqual(weights, expected[0]);
+        const [reference] = await train(worldSize, { program });
+        assert.ok(reference!.every((value, at) => Math.abs(value - expected[0]![at]!) < 1e-3));
         for (const bucketBytes of [64, 256, 4096]) {
           const drainEvery = bucketBytes === 256 ? 1 : 7;
           assert.deepEqual(
-            await train(worldSize, { program, bucketBytes, drainEvery, reducerKind: 'device' }),
+            await train(worldSize, { program, bucketBytes, drainEvery, engineName: 'xla', reducerKind: 'device' }),
             expected,
           );
         }

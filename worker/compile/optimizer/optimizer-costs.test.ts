@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import mnist from '../../program/builtin/mnist.ts';
 import type { OptimizerOptions, TrainingProgram } from '../../program/define.ts';
-import { outputBytes, planTraining } from '../build.ts';
+import { outputBytes } from '../plan-target.ts';
+import { planTraining } from '../build.ts';
 
 describe('optimizerCosts', () => {
   const costsOf = async (settings: Partial<OptimizerOptions>, singleRank: boolean) => {
@@ -9,7 +10,7 @@ describe('optimizerCosts', () => {
     const program = { ...mnist, optimizer } as TrainingProgram;
     const bucketSizes = { bucketBytes: 4096, maxBytes: 8192 };
     const request = { program, parameters: { learningRate: 0.1 }, batchSize: 4, seed: 1, recycling: true, singleRank };
-    return (await planTraining({ ...request, bucketSizes }, outputBytes, false)).optimizerCosts;
+    return (await planTraining({ ...request, bucketSizes }, { bytesOf: outputBytes })).optimizerCosts;
   };
 
   it('is empty for options without overhead', async () => {

@@ -5,6 +5,7 @@ import type { Bucket } from '../../communication/types.ts';
 import type { DeviceAllReduce } from '../device-all-reduce.ts';
 import type { Engine } from '../engine.ts';
 import type { Handle } from '../tensor.ts';
+import { extendEngine } from './test-engines.ts';
 
 /** Overwrites a gradient while its all-reduce is in flight, so that tests detect premature use. */
 const poisonValue = -123.25;
@@ -49,27 +50,30 @@ export class EmulatedAllReduce {
   }
 
   /**
-   * Adds a device all-reduce to `engine`. A gradient is poisoned between `start` and `join`, so reading, writing or
+   * Adds a device all-reduce to an XLA engine. A gradient is poisoned between `start` and `join`, so reading, writing or
    * freeing it fails the test.
    */
   attach(engine: Engine, rank: number): Engine & { allReduce: DeviceAllReduce } {
     const started = new Map<number, Started>();
-    let receiveBuffers: Handle[] = [];
-    const write = (numbers: Float32Array, { tensor, first }: Started) => engine.average(tensor, numbers, 1, 1, first);
+    let onHost: AllReduce | undefined;
+    const host = () => (onHost ??= this.onHost(rank));
+    const write = (numbers: Float32Array, { tensor, first }: Started) => {
+      const all = engine.read(tensor) as Float32Array;
+      all.set(numbers, first);
+      engine.compiler?.overwrite(tensor, all);
+    };
     const allReduce: DeviceAllReduce = {
       device: 'emulated',
       library: 'none',
       getUniqueId: () => new Uint8Array(),
       connect: () => {},
-      prepare: ({ receiveElements: { urgent, bulk } }) => {
-        for (const buffer of receiveBuffers) engine.free(buffer);
-        receiveBuffers = [urgent, bulk].filter((elements) => elements > 0).map((elements) => engine.empty(elements));
+      prepare: () => {},
+      allocate: (types) => engine.compiler?.allocateGradients(types) ?? [],
+      startFromHost: (bucket, values) => {
+        host().outgoing(bucket).set(values);
+        host().submit(bucket);
       },
-      pack: (parts, buffer) => {
-        for (const { handle, first, offset, length } of parts) {
-          engine.average(buffer, { handle, offset: first, length }, 1, 1, offset);
-        }
-      },
+      awaitOnHost: (bucket) => host().reduced(bucket),
       start: (bucket, tensor, first) => {
         const now = { tensor, first, round: (started.get(bucket)?.round ?? 0) + 1 };
         const gradient = this.#read(engine, bucket, now);
@@ -85,9 +89,9 @@ export class EmulatedAllReduce {
       },
       waitedSeconds: () => 0,
       check: () => {},
-      close: () => allReduce.prepare({ receiveElements: { urgent: 0, bulk: 0 }, isOneHost: false, buckets: [] }),
+      close: () => {},
     };
-    return Object.assign(Object.create(engine) as Engine, { allReduce });
+    return extendEngine(engine, { allReduce });
   }
 
   #submit({ bucket, round, rank }: { bucket: number; round: number; rank: number }, gradient: Float32Array): void {

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
-import { type Engine, EngineError } from '../engine.ts';
+import { type EagerEngine, EngineError } from '../engine.ts';
 import type { KernelCall } from '../kernel-call.ts';
 import type { DType, Handle } from '../tensor.ts';
-import { transfersContract } from './transfers-contract.ts';
+import { sliceUpdatesContract, transfersContract } from './transfers-contract.ts';
 
 /** Tests that every engine must pass. */
-export function engineContract(open: () => Promise<Engine>): void {
-  let engine: Engine;
+export function engineContract(open: () => Promise<EagerEngine>, { updatesSlices = true } = {}): void {
+  let engine: EagerEngine;
   before(async () => {
     engine = await open();
   });
@@ -188,16 +188,12 @@ export function engineContract(open: () => Promise<Engine>): void {
     freeAll([variable, m, v]);
   });
 
-  it('reports a non-finite gradient immediately or after synchronizing', () => {
-    const variable = floats([1, 1]);
-    for (const [at, bad] of [Number.NaN, Infinity, -Infinity].entries()) {
-      const sgd = { kind: 'sgd', learningRate: 1 } as const;
-      const known = engine.update(variable, [], Float32Array.of(0, bad), 1, sgd, 5 + at);
-      engine.read(variable);
-      assert.equal(known ? engine.failedUpdate?.() : 5 + at, 5 + at);
-      assert.equal(engine.failedUpdate?.(), undefined);
+  it('reports a non-finite gradient', () => {
+    for (const bad of [Number.NaN, Infinity, -Infinity]) {
+      const variable = floats([1, 1]);
+      assert.equal(engine.update(variable, [], Float32Array.of(0, bad), 1, { kind: 'sgd', learningRate: 1 }, 1), false);
+      engine.free(variable);
     }
-    engine.free(variable);
   });
 
   it('accepts gradients from a tensor or from the host', () => {
@@ -213,7 +209,7 @@ export function engineContract(open: () => Promise<Engine>): void {
   });
 
   it('updates many variables from gradients that are freed immediately', () => {
-    const lengths = Array.from({ length: 200 }, (_, at) => 1 + ((at * 997) % 9000));
+    const lengths = Array.from({ length: 200 }, (_, at) => 1 + (at % 10) * 997);
     const variables = lengths.map((length) => floats(Array.from({ length }, () => 1)));
     const velocities = lengths.map((length) => floats(Array.from({ length }, () => 2)));
     const step = { kind: 'momentum', learningRate: 0.5, momentum: 0.5, nesterov: false } as const;
@@ -254,6 +250,7 @@ export function engineContract(open: () => Promise<Engine>): void {
   });
 
   transfersContract(() => engine);
+  if (updatesSlices) sliceUpdatesContract(async () => engine);
 }
 
 function node(kernel: string, inputs: KernelCall['inputs'], attrs: KernelCall['attrs']): KernelCall {

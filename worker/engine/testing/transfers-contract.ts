@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
-import { type Engine, EngineError } from '../engine.ts';
+import { type EagerEngine, EngineError } from '../engine.ts';
 import type { Handle } from '../tensor.ts';
 
 const sum = (numbers: readonly number[]) => numbers.reduce((a, b) => a + b, 0);
 
-/** The part of `engineContract` that covers device-to-host copies and uninitialized tensors. */
-export function transfersContract(opened: () => Engine): void {
-  let engine: Engine;
+/** The part of `engineContract` that covers device-to-host copies. */
+export function transfersContract(opened: () => EagerEngine): void {
+  let engine: EagerEngine;
   before(() => {
     engine = opened();
   });
@@ -20,7 +20,6 @@ export function transfersContract(opened: () => Engine): void {
     const handle = floats(Array.from({ length: 100_000 }, (_, at) => at));
     const starts = [0, 16, 70_016, 99_999, 100_000];
     const target = new Float32Array(new SharedArrayBuffer(400_000)).fill(-1);
-    engine.transfers?.pin(target);
     const transfers = starts.map((from, at) => engine.send(handle, target.subarray(from, starts[at + 1]), from));
     for (const transfer of transfers) engine.transfers?.wait(transfer);
     assert.ok(target.every((value, at) => value === at));
@@ -28,7 +27,6 @@ export function transfersContract(opened: () => Engine): void {
     for (const send of wrong) assert.throws(send, EngineError);
     const integers = engine.upload(Int32Array.of(1), [1], 'int32');
     assert.throws(() => engine.send(integers, new Float32Array(1)), EngineError);
-    engine.transfers?.unpin(target);
     freeAll([handle, integers]);
   });
 
@@ -36,7 +34,6 @@ export function transfersContract(opened: () => Engine): void {
     const lengths = [1000, 100_000, 7, 1_200_000, 1000, 100_000, 3];
     const offsets = lengths.map((_, at) => 16 + sum(lengths.slice(0, at)));
     const target = new Float32Array(new SharedArrayBuffer(4 * (16 + sum(lengths))));
-    engine.transfers?.pin(target);
     for (const order of [[6, 0, 3], [3, 6], [1]]) {
       target.fill(0);
       const transfers = lengths.map((length, at) => {
@@ -60,23 +57,21 @@ export function transfersContract(opened: () => Engine): void {
       assert.ok(lengths.every((_, at) => isThere(at)));
     }
     assert.equal(target[15], 0);
-    engine.transfers?.unpin(target);
   });
+}
 
-  it('counts uninitialized tensors as live, and updates a variable slice from a gradient slice', () => {
-    const before = engine.liveBytes();
-    const gradient = engine.empty(5);
-    assert.equal(engine.liveBytes() - before, 20);
-    engine.average(gradient, Float32Array.of(0, 1, 2, 3, 4), 1, 1);
-    const [variable, velocity] = [floats([1, 1, 1, 1, 1]), floats([0, 0, 0, 0, 0])];
+/** Eager engines update a variable that spans several buckets in slices. */
+export function sliceUpdatesContract(open: () => Promise<EagerEngine>): void {
+  it('updates a slice of a variable', async () => {
+    const engine = await open();
+    const filled = (value: number) => engine.upload(new Float32Array(5).fill(value), [5], 'float32');
+    const [variable, velocity] = [filled(1), filled(0)];
     const step = { kind: 'momentum', learningRate: 1, momentum: 1, nesterov: false } as const;
-    engine.update(variable, [velocity], { handle: gradient, offset: 3, length: 2 }, 1, step, 1, 3);
-    engine.update(variable, [velocity], { handle: gradient, offset: 1, length: 2 }, 1, step, 1, 1);
-    engine.average(velocity, { handle: gradient, offset: 2, length: 1 }, 2, 1);
-    engine.free(gradient);
+    engine.update(variable, [velocity], Float32Array.of(3, 4), 1, step, 1, 3);
+    engine.update(variable, [velocity], Float32Array.of(1, 2), 1, step, 1, 1);
+    engine.average(velocity, Float32Array.of(2), 2, 1);
     assert.deepEqual([...engine.read(variable)], [1, 0, -1, -2, -3]);
     assert.deepEqual([...engine.read(velocity)], [4, 1, 2, 3, 4]);
-    freeAll([variable, velocity]);
-    assert.equal(engine.liveBytes(), before);
+    for (const handle of [variable, velocity]) engine.free(handle);
   });
 }

@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict';
 import type { Tensor4D } from '@tensorflow/tfjs-core';
 import { shapeBackends } from '../../engine/capture/capture-backend.ts';
-import { openEngine } from '../../engine/open.ts';
-import { testSettings } from '../../engine/testing/native-setup.ts';
+import { openTestEngine, testEngines } from '../../engine/testing/test-engines.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { captureTraining } from '../capture.ts';
@@ -289,8 +288,8 @@ function programOf({ shape, op }: Case): TrainingProgram {
   };
 }
 
-for (const name of ['wasm', 'native'] as const) {
-  describe(`TensorFlow.js ops in a program on the ${name} engine${name === 'native' ? ' @native' : ''}`, () => {
+for (const name of testEngines) {
+  describe(`TensorFlow.js ops in a program on the ${name} engine${name === 'wasm' ? '' : ' @native'}`, () => {
     for (const [what, subject] of Object.entries(cases)) {
       it(`match the reference values and gradients for ${what}`, async () => {
         await shapeBackends();
@@ -304,7 +303,7 @@ for (const name of ['wasm', 'native'] as const) {
           return { loss: value.dataSync()[0] as number, gradient: grad.dataSync() };
         });
         const { graph } = await captureTraining({ program: programOf(subject), parameters: {}, batchSize: 2, seed: 1 });
-        const engine = await openEngine(name, testSettings);
+        const engine = await openTestEngine(name);
         const feeds = { x: batch, y: new Float32Array(1) };
         const { loss, localGradients } = runGraph(engine, graph, { variables: [weight], feeds });
         assert.ok(

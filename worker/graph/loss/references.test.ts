@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import type { Engine } from '../../engine/engine.ts';
-import { openEngine } from '../../engine/open.ts';
-import { testSettings } from '../../engine/testing/native-setup.ts';
+import { openTestEngine, testEngines } from '../../engine/testing/test-engines.ts';
 import { aggregateMetrics } from '../../membership/aggregate.ts';
 import type { LossName, MetricName, TrainingProgram } from '../../program/define.ts';
 import { captureEvaluation, captureTraining } from '../capture.ts';
@@ -44,11 +43,11 @@ function assertClose(name: string, actual: number | undefined, expected: number)
   assert.ok(Math.abs((actual ?? Number.NaN) - expected) < tolerance, `${name} is ${actual}, expected ${expected}`);
 }
 
-for (const name of ['wasm', 'native'] as const) {
-  describe(`metrics and gradients on the ${name} engine${name === 'native' ? ' @native' : ''}`, () => {
+for (const name of testEngines) {
+  describe(`metrics and gradients on the ${name} engine${name === 'wasm' ? '' : ' @native'}`, () => {
     let engine: Engine;
     before(async () => {
-      engine = await openEngine(name, name === 'native' ? testSettings : undefined);
+      engine = await openTestEngine(name);
     });
     after(() => engine.dispose());
 

@@ -1,0 +1,87 @@
+import assert from 'node:assert/strict';
+import { AllReduceError } from '../communication/all-reduce-error.ts';
+import { type BuildRequest, buildTraining } from '../compile/build.ts';
+import type { Engine } from '../engine/engine.ts';
+import { openTestEngine } from '../engine/testing/test-engines.ts';
+import type { Batch, TrainingProgram } from '../program/define.ts';
+import { singleRankReducer } from './loopback.ts';
+import type { TrainingEvent } from './messages.ts';
+import { everything, plain } from './testing/small-programs.ts';
+import { postedOf, type SingleRankResult, trainSingleRank } from './testing/train-single-rank.ts';
+
+const build = (engine: Engine, program: TrainingProgram, changes: Partial<BuildRequest> = {}) =>
+  buildTraining({ program, parameters: {}, batchSize: 8, seed: 7, recycling: true, forwardSegments: 3, engine, ...changes });
+const lossesOf = (result: SingleRankResult) => postedOf(result, 'step').map(({ loss }) => loss as number);
+const distance = (a: number[], b: number[]) => Math.max(...a.map((value, at) => Math.abs(value - (b[at] as number))));
+
+/** Fills the inputs of step 3 with `value`. With 0, the loss is √0, which is finite, unlike its gradient. */
+const failingInStep3 = (value: number): TrainingProgram => ({
+  model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [2], units: 1, useBias: false })] }),
+  loss: (_, predictions) => predictions.square().mean().sqrt(),
+  optimizer: () => ({ kind: 'adam', learningRate: 0.01, clip: { value: 1 } }),
+  *data(): Generator<Batch> {
+    for (let step = 1; ; step++) yield { x: new Float32Array(16).fill(step === 3 ? value : 1), y: new Float32Array(8) };
+  },
+});
+
+describe('runTraining on the XLA engine @native', () => {
+  let engine: Engine;
+  beforeEach(async () => {
+    engine = await openTestEngine('xla');
+  });
+  afterEach(() => engine.dispose());
+
+  it('matches the WASM engine, including dropout masks, in the planned bytes', async () => {
+    const expected = lossesOf(await trainSingleRank(await build(await openTestEngine('wasm'), everything)));
+    for (const changes of [{ singleRank: true }, { bucketSizes: { bucketBytes: 64, maxBytes: 64 } }, { recycling: false }]) {
+      const training = await build(engine, everything, changes);
+      const result = await trainSingleRank(training);
+      assert.ok(distance(lossesOf(result), expected) < 1e-4, JSON.stringify(changes));
+      assert.deepEqual(postedOf(result, 'step').flatMap(({ warning }) => warning ?? []), []);
+      assert.equal(result.finished.measuredPeakBytes, training.plan.peak.bytes);
+      assert.equal(engine.liveBytes(), 0);
+    }
+  });
+
+  it('follows float32 training in bfloat16, and keeps float32 master weights', async () => {
+    const expected = lossesOf(await trainSingleRank(await build(await openTestEngine('wasm'), plain)));
+    const mixed = await openTestEngine('xla', { precision: 'bfloat16' });
+    const result = await trainSingleRank(await build(mixed, plain, { gradientType: 'bf16' }));
+    mixed.dispose();
+    const difference = distance(lossesOf(result), expected);
+    assert.ok(difference > 1e-4 && difference < 0.02, `the losses differ by ${difference}`);
+    for (const { data } of result.finished.state.tensors) assert.ok(new Uint32Array(data.buffer).some((word) => word & 0xffff));
+  });
+
+  for (const singleRank of [true, false]) {
+    it(`tells a non-finite gradient from a non-finite loss, ${singleRank ? 'without' : 'with'} an all-reduce`, async () => {
+      for (const [value, message] of [
+        [0, /^the gradient of dense1\/kernel became NaN or infinite in step 3;/],
+        [Number.NaN, /^the loss became NaN or infinite in step 3;/],
+      ] as const) {
+        for (const checkpointEverySteps of [3, 10]) {
+          const training = await build(engine, failingInStep3(value), { singleRank });
+          const post = ({ kind }: TrainingEvent) => assert.notEqual(kind, 'snapshot');
+          await assert.rejects(trainSingleRank(training, { checkpointEverySteps, post }), { message });
+        }
+      }
+    });
+  }
+
+  it('posts no step or snapshot after a failed all-reduce', async () => {
+    for (const goodChecks of [4, 5]) {
+      let checks = 0;
+      const check = () => {
+        if (++checks > goodChecks) throw new AllReduceError('peerLost', 'rank 1 is gone');
+      };
+      const training = await build(engine, plain);
+      const posted: (number | string)[] = [];
+      const running = trainSingleRank(training, {
+        reducer: Object.assign(singleRankReducer(training), { check }),
+        post: (message) => posted.push(message.kind === 'step' ? message.step : message.kind),
+      });
+      await assert.rejects(running, { name: 'AllReduceError', code: 'peerLost' });
+      assert.deepEqual(posted, [1, 2, 3, 4, 5].slice(0, goodChecks));
+    }
+  });
+});
