@@ -13,13 +13,6 @@ export interface Handle {
   readonly ref: unknown;
 }
 
-/** `length` elements of a float32 tensor, beginning with element `offset`. */
-export interface TensorSlice {
-  readonly handle: Handle;
-  readonly offset: number;
-  readonly length: number;
-}
-
 export function elementsOf(shape: readonly number[]): number {
   return shape.reduce((product, size) => product * size, 1);
 }

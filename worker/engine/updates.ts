@@ -1,7 +1,7 @@
-import type { Handle, TensorSlice } from './tensor.ts';
+import type { Handle } from './tensor.ts';
 
-/** A gradient summed over all ranks: a host array, a tensor or a tensor slice. */
-export type ReducedGradient = Float32Array | Handle | TensorSlice;
+/** A gradient summed over all ranks: a host array or a tensor. */
+export type ReducedGradient = Float32Array | Handle;
 
 /** Clipping and regularization, applied in this order before the {@link OptimizerStep}'s update rule. */
 export interface GradientTransforms {
@@ -65,9 +65,7 @@ export interface Updates {
   /**
    * Applies an optimizer step with the mean gradient `reduced` × `scale`. `slots` follows {@link slotNamesOf}. A
    * gradient shorter than the variable updates the slice that starts at `first`.
-   *
-   * Returns false for a non-finite gradient. An asynchronous engine instead returns true and later reports `tag`, which
-   * must be positive, through {@link failedUpdate}.
+   * Returns false for a non-finite gradient.
    */
   update(
     variable: Handle,
@@ -75,14 +73,8 @@ export interface Updates {
     reduced: ReducedGradient,
     scale: number,
     step: OptimizerStep,
-    tag: number,
     first?: number,
   ): boolean;
   /** Like {@link update}, but sets the variable to `reduced` × `scale`. */
-  average(variable: Handle, reduced: ReducedGradient, scale: number, tag: number, first?: number): boolean;
-  /**
-   * Returns and clears the tag of an update that had a non-finite gradient. Covers all updates enqueued before the last
-   * completed device-to-host copy. Only asynchronous engines implement this.
-   */
-  failedUpdate?(): number | undefined;
+  average(variable: Handle, reduced: ReducedGradient, scale: number, first?: number): boolean;
 }

@@ -5,7 +5,7 @@ import { planBuckets } from '../communication/schedule/buckets.ts';
 import { withGradientAccumulation } from '../graph/accumulate.ts';
 import { type Graph, inputsOf, type Node, rootOf, type ValueId } from '../graph/graph.ts';
 import type { Event } from './event.ts';
-import { type PlanRequest, planStep } from './plan.ts';
+import { planStep } from './plan.ts';
 import { type ArbitraryStep, arbitraryStep } from './testing/arbitrary-graph.ts';
 
 const planned = (step: ArbitraryStep, recycling = true) => planStep({ ...step, recycling });

@@ -3,7 +3,7 @@ import { AllReduceError } from '../communication/all-reduce-error.ts';
 import { type BuildRequest, buildTraining } from '../compile/build.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
-import type { Batch, TrainingProgram } from '../program/define.ts';
+import type { Batch, LossFunction, TrainingProgram } from '../program/define.ts';
 import { singleRankReducer } from './loopback.ts';
 import type { TrainingEvent } from './messages.ts';
 import { everything, plain } from './testing/small-programs.ts';
@@ -17,7 +17,7 @@ const distance = (a: number[], b: number[]) => Math.max(...a.map((value, at) => 
 /** Fills the inputs of step 3 with `value`. With 0, the loss is √0, which is finite, unlike its gradient. */
 const failingInStep3 = (value: number): TrainingProgram => ({
   model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [2], units: 1, useBias: false })] }),
-  loss: (_, predictions) => predictions.square().mean().sqrt(),
+  loss: ((tf, _, prediction) => tf.sqrt(tf.mean(tf.square(prediction)))) satisfies LossFunction,
   optimizer: () => ({ kind: 'adam', learningRate: 0.01, clip: { value: 1 } }),
   *data(): Generator<Batch> {
     for (let step = 1; ; step++) yield { x: new Float32Array(16).fill(step === 3 ? value : 1), y: new Float32Array(8) };

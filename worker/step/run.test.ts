@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { AllReduce } from '../communication/all-reduce.ts';
-import { AllReduceError } from '../communication/all-reduce-error.ts';
 import type { BucketSizes } from '../communication/schedule/buckets.ts';
 import { buildTraining } from '../compile/build.ts';
 import type { Engine } from '../engine/engine.ts';
@@ -9,7 +8,6 @@ import { openEngine } from '../engine/open.ts';
 import { failureOf } from '../errors/classify.ts';
 import mnist from '../program/builtin/mnist.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
-import type { FromCompute } from '../rank/compute/messages.ts';
 import { HostReducer } from './host-reducer.ts';
 import { loopback } from './loopback.ts';
 import type { RunRequest } from './messages.ts';

@@ -142,7 +142,8 @@ describe('trainStep', () => {
         const expected = await train(worldSize, { program, engineName: 'xla' });
         for (const weights of expected) assert.deepEqual(weights, expected[0]);
         const [reference] = await train(worldSize, { program });
-        assert.ok(reference!.every((value, at) => Math.abs(value - expected[0]![at]!) < 1e-3));
+        const outliers = reference!.flatMap((value, at) => (Math.abs(value - expected[0]![at]!) < 1e-4 ? [] : [at]));
+        assert.deepEqual(outliers, []);
         for (const bucketBytes of [64, 256, 4096]) {
           const drainEvery = bucketBytes === 256 ? 1 : 7;
           assert.deepEqual(

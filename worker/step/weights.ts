@@ -89,7 +89,7 @@ export class Weights {
   update(variable: number, sum: ReducedGradient, step: number, first = 0, pass: Pass = 'update'): void {
     const [handle, ...slots] = this.#handles[variable] as [Handle, ...Handle[]];
     const op = this.#stepOf(variable, step, first, pass);
-    if (!this.#eager.update(handle, slots, sum, this.#gradientScale(step), op, variable + 1, first)) {
+    if (!this.#eager.update(handle, slots, sum, this.#gradientScale(step), op, first)) {
       throw this.#nonFinite(variable, step);
     }
   }
@@ -107,7 +107,7 @@ export class Weights {
 
   /** Writes `value` × `factor` to the variable, starting at element `first`. Throws {@link NonFiniteError}. */
   assign(variable: number, value: ReducedGradient, factor: number, step: number, first = 0): void {
-    const finite = this.#eager.average(this.handleOf(variable), value, factor, variable + 1, first);
+    const finite = this.#eager.average(this.handleOf(variable), value, factor, first);
     if (!finite) throw this.#nonFinite(variable, step);
   }
 

@@ -65,7 +65,7 @@ describe('native engine @native', () => {
       for (const name of ['native', 'wasm'] as const) {
         const engine = await openEngine(name);
         const handles = [start, ...slots].map((data) => engine.upload(data, [data.length], 'float32'));
-        for (const step of steps) assert.equal(engine.update(handles[0]!, handles.slice(1), sum, 0.25, step, 1), true);
+        for (const step of steps) assert.equal(engine.update(handles[0]!, handles.slice(1), sum, 0.25, step), true);
         results.push(handles.map((handle) => engine.read(handle)));
         for (const handle of handles) engine.free(handle);
       }

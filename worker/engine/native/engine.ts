@@ -69,17 +69,12 @@ export class NativeEngine implements Engine {
     return 0;
   }
 
-  empty(elements: number): Handle {
-    return this.upload(new Float32Array(elements), [elements], 'float32');
-  }
-
   update(
     variable: Handle,
     slots: readonly Handle[],
     reduced: ReducedGradient,
     scale: number,
     step: OptimizerStep,
-    _tag: number,
     first = 0,
   ): boolean {
     return attempt('update', () => {
@@ -88,7 +83,7 @@ export class NativeEngine implements Engine {
     });
   }
 
-  average(variable: Handle, reduced: ReducedGradient, scale: number, _tag: number, first = 0): boolean {
+  average(variable: Handle, reduced: ReducedGradient, scale: number, first = 0): boolean {
     return attempt('average', () => {
       const host = this.request.set(variable, [], reduced, scale, average, first);
       return this.addon.update(this.context, this.request.numbers, host);

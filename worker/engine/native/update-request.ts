@@ -51,10 +51,9 @@ export class UpdateRequest {
       numbers[lengthAt] = reduced.length;
       return reduced;
     }
-    const isPart = 'handle' in reduced;
-    numbers[sumAt] = (isPart ? reduced.handle : reduced).ref as number;
-    numbers[firstAt] = isPart ? reduced.offset : 0;
-    numbers[lengthAt] = isPart ? reduced.length : elementsOf(reduced.shape);
+    numbers[sumAt] = reduced.ref as number;
+    numbers[firstAt] = 0;
+    numbers[lengthAt] = elementsOf(reduced.shape);
     return undefined;
   }
 }

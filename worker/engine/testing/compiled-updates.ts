@@ -12,7 +12,7 @@ export function withCompiledUpdates(engine: Engine): EagerEngine {
   const run = (call: Omit<KernelCall, 'outputs'>, state: Handle[], gradient: ReducedGradient, scalars: number[]) => {
     const [variable] = state as [Handle];
     const uploaded = [
-      engine.upload(gradient instanceof Float32Array ? gradient : engine.read(gradient as Handle), variable.shape, 'float32'),
+      engine.upload(gradient instanceof Float32Array ? gradient : engine.read(gradient), variable.shape, 'float32'),
       engine.upload(Float32Array.from(scalars), [scalars.length], 'float32'),
     ];
     const tensors = [...uploaded, ...state];

@@ -120,8 +120,8 @@ export function engineContract(open: () => Promise<EagerEngine>, { updatesSlices
       [1, 2, 3, 4],
       [1, 2, 3, 4],
     ]);
-    engine.update(filter, [], Float32Array.of(-2), 1, { kind: 'sgd', learningRate: 0.5 }, 1);
-    engine.update(right, [], Float32Array.of(-4, -4, -4, -4), 1, { kind: 'sgd', learningRate: 1 }, 2);
+    engine.update(filter, [], Float32Array.of(-2), 1, { kind: 'sgd', learningRate: 0.5 });
+    engine.update(right, [], Float32Array.of(-4, -4, -4, -4), 1, { kind: 'sgd', learningRate: 1 });
     assert.deepEqual(results(), [
       [2, 4, 6, 8],
       [5, 6, 7, 8],
@@ -159,7 +159,7 @@ export function engineContract(open: () => Promise<EagerEngine>, { updatesSlices
 
   it('applies sgd with a scaled gradient', () => {
     const variable = floats([1, 2]);
-    assert.equal(engine.update(variable, [], Float32Array.of(4, 8), 0.25, { kind: 'sgd', learningRate: 0.5 }, 1), true);
+    assert.equal(engine.update(variable, [], Float32Array.of(4, 8), 0.25, { kind: 'sgd', learningRate: 0.5 }), true);
     assert.deepEqual([...engine.read(variable)], [0.5, 1]);
     engine.free(variable);
   });
@@ -171,8 +171,8 @@ export function engineContract(open: () => Promise<EagerEngine>, { updatesSlices
     ] as const) {
       const [variable, velocity] = [floats([1]), floats([0])];
       const step = { kind: 'momentum', learningRate: 0.5, momentum: 0.5, nesterov } as const;
-      engine.update(variable, [velocity], Float32Array.of(1), 1, step, 1);
-      engine.update(variable, [velocity], Float32Array.of(1), 1, step, 1);
+      engine.update(variable, [velocity], Float32Array.of(1), 1, step);
+      engine.update(variable, [velocity], Float32Array.of(1), 1, step);
       assert.deepEqual([...engine.read(variable)], [expected]);
       assert.deepEqual([...engine.read(velocity)], [1.5]);
       freeAll([variable, velocity]);
@@ -182,7 +182,7 @@ export function engineContract(open: () => Promise<EagerEngine>, { updatesSlices
   it('moves by the learning rate in the first step of adam', () => {
     const [variable, m, v] = [floats([1, 1]), floats([0, 0]), floats([0, 0])];
     const settings = { kind: 'adam', learningRate: 0.1, beta1: 0.9, beta2: 0.999, epsilon: 1e-7, step: 1 } as const;
-    engine.update(variable, [m, v], Float32Array.of(3, -0.01), 1, settings, 1);
+    engine.update(variable, [m, v], Float32Array.of(3, -0.01), 1, settings);
     const [down, up] = engine.read(variable);
     assert.ok(Math.abs(down! - 0.9) < 1e-5 && Math.abs(up! - 1.1) < 1e-5);
     freeAll([variable, m, v]);
@@ -191,7 +191,7 @@ export function engineContract(open: () => Promise<EagerEngine>, { updatesSlices
   it('reports a non-finite gradient', () => {
     for (const bad of [Number.NaN, Infinity, -Infinity]) {
       const variable = floats([1, 1]);
-      assert.equal(engine.update(variable, [], Float32Array.of(0, bad), 1, { kind: 'sgd', learningRate: 1 }, 1), false);
+      assert.equal(engine.update(variable, [], Float32Array.of(0, bad), 1, { kind: 'sgd', learningRate: 1 }), false);
       engine.free(variable);
     }
   });
@@ -199,11 +199,11 @@ export function engineContract(open: () => Promise<EagerEngine>, { updatesSlices
   it('accepts gradients from a tensor or from the host', () => {
     const [variable, velocity, gradient] = [floats([1, 2]), floats([0, 0]), floats([4, 8])];
     const step = { kind: 'momentum', learningRate: 0.5, momentum: 0.5, nesterov: false } as const;
-    assert.equal(engine.update(variable, [velocity], gradient, 0.25, step, 1), true);
+    assert.equal(engine.update(variable, [velocity], gradient, 0.25, step), true);
     assert.deepEqual([...engine.read(variable)], [0.5, 1]);
-    assert.equal(engine.average(variable, gradient, 0.5, 1), true);
+    assert.equal(engine.average(variable, gradient, 0.5), true);
     assert.deepEqual([...engine.read(variable)], [2, 4]);
-    assert.equal(engine.average(variable, Float32Array.of(6, 2), 0.5, 1), true);
+    assert.equal(engine.average(variable, Float32Array.of(6, 2), 0.5), true);
     assert.deepEqual([...engine.read(variable)], [3, 1]);
     freeAll([variable, velocity, gradient]);
   });
@@ -215,8 +215,8 @@ export function engineContract(open: () => Promise<EagerEngine>, { updatesSlices
     const step = { kind: 'momentum', learningRate: 0.5, momentum: 0.5, nesterov: false } as const;
     for (const [at, length] of lengths.entries()) {
       const sum = floats(Array.from({ length }, (_, i) => at + i));
-      if (at % 3 === 2) engine.average(variables[at]!, sum, 0.5, at);
-      else engine.update(variables[at]!, [velocities[at]!], sum, at % 2 === 0 ? 1 : 2, step, at);
+      if (at % 3 === 2) engine.average(variables[at]!, sum, 0.5);
+      else engine.update(variables[at]!, [velocities[at]!], sum, at % 2 === 0 ? 1 : 2, step);
       engine.free(sum);
       if (at % 3 === 1) engine.free(floats(Array.from({ length }, () => 9)));
     }
@@ -234,10 +234,10 @@ export function engineContract(open: () => Promise<EagerEngine>, { updatesSlices
   it('preserves the order of dependent updates', () => {
     const [first, second, sum] = [floats([1, 2]), floats([0, 0]), floats([2, 4])];
     const sgd = { kind: 'sgd', learningRate: 1 } as const;
-    engine.update(first, [], sum, 1, sgd, 1);
-    engine.average(second, first, 2, 2);
-    engine.update(first, [], sum, 1, sgd, 1);
-    engine.average(sum, first, 1, 3);
+    engine.update(first, [], sum, 1, sgd);
+    engine.average(second, first, 2);
+    engine.update(first, [], sum, 1, sgd);
+    engine.average(sum, first, 1);
     assert.deepEqual(
       [first, second, sum].map((handle) => [...engine.read(handle)]),
       [

@@ -1,4 +1,4 @@
-import type { Engine, EngineSettings } from '../engine.ts';
+import type { Engine, EngineName, EngineSettings } from '../engine.ts';
 import { openEngine } from '../open.ts';
 import { testSettings } from './native-setup.ts';
 
@@ -6,7 +6,7 @@ import { testSettings } from './native-setup.ts';
 export const testEngines = ['wasm', 'native', 'xla'] as const;
 
 /** The XLA engine runs on a GPU if HAYATE_TEST_DEVICE is gpu. */
-export function openTestEngine(name: (typeof testEngines)[number], settings: Partial<EngineSettings> = {}): Promise<Engine> {
+export function openTestEngine(name: EngineName, settings: Partial<EngineSettings> = {}): Promise<Engine> {
   return openEngine(name, name === 'xla' ? { ...testSettings, deterministic: true, ...settings } : undefined);
 }
 

@@ -39,7 +39,7 @@ export function transfersContract(opened: () => EagerEngine): void {
       const transfers = lengths.map((length, at) => {
         const part = floats(Array.from({ length }, () => at + 1));
         const transfer = engine.send(part, target.subarray(offsets[at], offsets[at]! + length));
-        engine.average(part, new Float32Array(length), 1, 1);
+        engine.average(part, new Float32Array(length), 1);
         engine.free(part);
         engine.free(floats(Array.from({ length }, () => 9)));
         return transfer;
@@ -67,9 +67,9 @@ export function sliceUpdatesContract(open: () => Promise<EagerEngine>): void {
     const filled = (value: number) => engine.upload(new Float32Array(5).fill(value), [5], 'float32');
     const [variable, velocity] = [filled(1), filled(0)];
     const step = { kind: 'momentum', learningRate: 1, momentum: 1, nesterov: false } as const;
-    engine.update(variable, [velocity], Float32Array.of(3, 4), 1, step, 1, 3);
-    engine.update(variable, [velocity], Float32Array.of(1, 2), 1, step, 1, 1);
-    engine.average(velocity, Float32Array.of(2), 2, 1);
+    engine.update(variable, [velocity], Float32Array.of(3, 4), 1, step, 3);
+    engine.update(variable, [velocity], Float32Array.of(1, 2), 1, step, 1);
+    engine.average(velocity, Float32Array.of(2), 2);
     assert.deepEqual([...engine.read(variable)], [1, 0, -1, -2, -3]);
     assert.deepEqual([...engine.read(velocity)], [4, 1, 2, 3, 4]);
     for (const handle of [variable, velocity]) engine.free(handle);

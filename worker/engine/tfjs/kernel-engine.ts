@@ -74,17 +74,12 @@ export class KernelEngine implements Engine {
     return 0;
   }
 
-  empty(elements: number): Handle {
-    return attempt('empty', () => handleOf(this.device.allocate([elements], 'float32')));
-  }
-
   update(
     variable: Handle,
     slots: readonly Handle[],
     reduced: ReducedGradient,
     scale: number,
     step: OptimizerStep,
-    _tag: number,
     first = 0,
   ): boolean {
     const numbers = this.numbersOf(reduced);
@@ -95,7 +90,7 @@ export class KernelEngine implements Engine {
     return finite;
   }
 
-  average(variable: Handle, reduced: ReducedGradient, scale: number, _tag: number, first = 0): boolean {
+  average(variable: Handle, reduced: ReducedGradient, scale: number, first = 0): boolean {
     const numbers = this.numbersOf(reduced);
     const finite = applyMean(this.partOf(variable, first, numbers.length), numbers, scale);
     this.device.invalidate(infoOf(variable));
@@ -161,9 +156,7 @@ export class KernelEngine implements Engine {
   }
 
   private numbersOf(reduced: ReducedGradient): Float32Array {
-    if (reduced instanceof Float32Array) return reduced;
-    if (!('handle' in reduced)) return floats(this.device, infoOf(reduced));
-    return this.partOf(reduced.handle, reduced.offset, reduced.length);
+    return reduced instanceof Float32Array ? reduced : floats(this.device, infoOf(reduced));
   }
 
   private partOf(handle: Handle, first: number, length: number): Float32Array {

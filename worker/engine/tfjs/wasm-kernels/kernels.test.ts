@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import type { Engine } from '../../engine.ts';
+import type { EagerEngine } from '../../engine.ts';
 import { EngineError } from '../../engine.ts';
 import type { KernelCall } from '../../kernel-call.ts';
 import { openEngine } from '../../open.ts';
@@ -28,7 +28,7 @@ const nodeOf = (kernel: string, attrs: KernelCall['attrs']): KernelCall => {
 
 /** Runs a kernel on float32 tensors. Also checks that its bytes were predicted, and that all tensors were released. */
 function run(
-  engine: Engine,
+  engine: EagerEngine,
   { kernel, attrs, inputs }: Call,
   data: Readonly<Record<string, Float32Array>>,
 ): { values: Float32Array; shape: readonly number[] } {
@@ -61,7 +61,7 @@ function near(actual: number, expected: number, scale: number): void {
 
 /** Checks a gradient by ⟨forward(x), dy⟩ = ⟨x, gradient(dy)⟩, which is true for every kernel that is linear in x. */
 function adjoint(
-  engine: Engine,
+  engine: EagerEngine,
   forward: Call,
   over: string,
   gradient: (dy: readonly number[]) => Call,
@@ -90,8 +90,8 @@ const geometry = fc.record({
 });
 
 describe('custom wasm kernels', () => {
-  let wasm: Engine;
-  let cpu: Engine;
+  let wasm: EagerEngine;
+  let cpu: EagerEngine;
   before(async () => {
     wasm = await openEngine('wasm');
     cpu = await openEngine('cpu');
@@ -293,7 +293,7 @@ describe('custom wasm kernels', () => {
   });
 
   it('never use stale packed weights after a reshape or update', () => {
-    const product = (engine: Engine, weight: Handle, shape: readonly number[], transposeB: boolean) => {
+    const product = (engine: EagerEngine, weight: Handle, shape: readonly number[], transposeB: boolean) => {
       const b = engine.run(nodeOf('Reshape', { shape }), { x: weight })[0]!;
       const inner = shape.at(transposeB ? -1 : -2)!;
       const a = engine.upload(numbers(3 * inner, 4), [3, inner], 'float32');
@@ -302,7 +302,7 @@ describe('custom wasm kernels', () => {
       for (const handle of [a, b, out]) engine.free(handle);
       return values;
     };
-    const products = (engine: Engine) => {
+    const products = (engine: EagerEngine) => {
       const weight = engine.upload(numbers(12, 1), [12, 1], 'float32');
       const shapes = [
         [12, 1],
@@ -314,7 +314,7 @@ describe('custom wasm kernels', () => {
       ].map((shape) => [...shape]);
       const all = () => shapes.flatMap((shape) => [false, true].map((is) => product(engine, weight, shape, is)));
       const before = all();
-      engine.update(weight, [], numbers(12, 2), 1, { kind: 'sgd', learningRate: 0.5 }, 1);
+      engine.update(weight, [], numbers(12, 2), 1, { kind: 'sgd', learningRate: 0.5 });
       const values = [...before, ...all()].flat();
       engine.free(weight);
       return values;
