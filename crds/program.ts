@@ -57,7 +57,10 @@ const configMap = z
 /** `spec.training.program` of a TrainingJob. */
 export const program = z
   .object({
-    builtin: z.enum(['mnist', 'alexnet', 'vgg16', 'resnet50']).optional().describe('Name of a built-in program.'),
+    builtin: z
+      .enum(['mnist', 'alexnet', 'vgg16', 'resnet50', 'gpt2', 'vit'])
+      .optional()
+      .describe('Name of a built-in program.'),
     module: z
       .string()
       .min(1)

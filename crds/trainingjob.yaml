@@ -239,6 +239,8 @@ spec:
                             - alexnet
                             - vgg16
                             - resnet50
+                            - gpt2
+                            - vit
                         module:
                           type: string
                           description: Path of the program's module, in the worker's image or in configMap. Its default export is defineTraining(…).

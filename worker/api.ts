@@ -10,3 +10,4 @@ export { textDataset } from './data/text/text-dataset.ts';
 export { tokenDataset } from './data/text/token-dataset.ts';
 export { loadTokenizer } from './data/text/tokenizer.ts';
 export * from './program/define.ts';
+export * from './program/layers.ts';

@@ -20,7 +20,7 @@ export function referenceMetrics(testCase: TestCase, model: LayersModel): Record
   const batches = validationDataOf(testCase);
   const together = (part: 'x' | 'y') => batches.flatMap((batch) => Array.from(batch[part] as BatchData));
   const x = tf.tensor(together('x'), [batchSize + 1, ...input], indicesBelow === undefined ? 'float32' : 'int32');
-  const outputs = withOutputMasks(model, () => model.apply(x, { training: false }) as Tensor);
+  const outputs = withOutputMasks(model.apply(x, { training: false }) as Tensor);
   const [predictions, mask] = [outputs.predictions[0] as Tensor, outputs.masks[0]];
   const isOfClasses = loss === 'sparseSoftmaxCrossEntropy';
   const labels = together('y');

@@ -96,7 +96,7 @@ function finiteDifferences(reference: Reference, step: number): LossAndGradients
 
 function lossOf({ testCase, model, randomInputs }: Reference, step: number, batch: Batch): Tensor {
   const { predictions, masks } = withRandomInputs(randomInputs, { seed: testCase.seed, step, rank: 0 }, () =>
-    withOutputMasks(model, () => predict(testCase, model, batch, true)),
+    withOutputMasks(predict(testCase, model, batch, true)),
   );
   const loss = stockLossOf({ program: programOf(testCase), batchSize: testCase.batchSize }, model, batch);
   const each = [testCase, secondOf(testCase) ?? []].flat();

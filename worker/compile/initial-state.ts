@@ -11,10 +11,13 @@ export function initialState(
   optimizer: OptimizerOptions,
 ): TrainingState {
   const start = optimizer.kind === 'adagrad' ? (optimizer.initialAccumulatorValue ?? 0.1) : 0;
+  // Untouched pages of zeros cost neither time nor memory.
+  const initialSlot = (length: number) =>
+    start === 0 ? new Float32Array(length) : new Float32Array(length).fill(start);
   const tensors = graph.variables.flatMap((variable) => {
     const data = initial[variable.index] as Float32Array;
     return tensorNames(variable, optimizer).map((name, slot): StateTensor => {
-      return { name, shape: variable.shape, data: slot === 0 ? data : new Float32Array(data.length).fill(start) };
+      return { name, shape: variable.shape, data: slot === 0 ? data : initialSlot(data.length) };
     });
   });
   return { step: 0, tensors };

@@ -3,14 +3,17 @@ import { withoutTfjsWarnings } from '../engine/capture/quiet.ts';
 import { generator, withRandom } from '../engine/random.ts';
 import type { DType } from '../engine/tensor.ts';
 import { type LayersModel, type Tensor, tf } from '../engine/tf.ts';
+import { type FusedAttention, withFusedAttention } from '../engine/tfjs/layers/dot-product-attention.ts';
 import type { BuiltinLoss } from '../program/loss-names.ts';
 import { type Constraint, constraintGraph } from './constraint.ts';
 import { type DescribedModel, describeModel } from './describe-model.ts';
 import { distributionOf } from './distribution.ts';
 import { fuse } from './fuse.ts';
+import { attentionKernel, unfusedAttentionNotes } from './gradients/attention.ts';
 import { patchNormalizations, useBatchNormKernel } from './gradients/batch-norm.ts';
 import { differentiate, type TapeNode } from './gradients/differentiate.ts';
 import { einsumDecomposition } from './gradients/einsum.ts';
+import { useGeluGradient } from './gradients/gelu.ts';
 import { indexing } from './gradients/indexing.ts';
 import { useBroadcastLayerNorm } from './gradients/layer-norm.ts';
 import { operands } from './gradients/operands.ts';
@@ -43,6 +46,8 @@ export interface CapturedTraining {
   objective: Objective;
   /** Computes the counts for the `lossScale` feeds from a batch. Undefined if there are no such feeds. */
   countGraph: Graph | undefined;
+  /** Human-readable notes on layers that fell back to a slower implementation. */
+  notes: string[];
 }
 
 /**
@@ -81,7 +86,8 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
     const initial = variables.map(
       ({ name }) => recording.weights.find((weight) => weight.name === name)?.initial ?? new Float32Array(),
     );
-    return { graph, initial, described: session.describe(variables), objective, countGraph };
+    const notes = unfusedAttentionNotes(session.unfusedLayers);
+    return { graph, initial, described: session.describe(variables), objective, countGraph, notes };
   });
 }
 
@@ -158,6 +164,8 @@ interface Session {
   names: ReadonlyMap<object, string>;
   seed: number;
   describe: ReturnType<typeof describeModel>;
+  attention: FusedAttention | undefined;
+  unfusedLayers: ReadonlySet<string>;
 }
 
 async function capture<P, T>(request: CaptureRequest<P>, body: (session: Session) => T): Promise<T> {
@@ -167,6 +175,7 @@ async function capture<P, T>(request: CaptureRequest<P>, body: (session: Session
     const model = await buildModel(request);
     useBatchNormKernel(model);
     useBroadcastLayerNorm(model);
+    useGeluGradient(model);
     patchNormalizations(model);
     addLayerNameToErrors(model);
     const origins = weightOrigins(model);
@@ -178,8 +187,10 @@ async function capture<P, T>(request: CaptureRequest<P>, body: (session: Session
       ]),
     );
     const recording = new Recording(backend, origins);
+    const unfusedLayers = new Set<string>();
+    const attention = request.fusedAttention ? attentionKernel(unfusedLayers) : undefined;
     try {
-      return body({ model, recording, backend, names, seed: request.seed, describe });
+      return body({ model, recording, backend, names, seed: request.seed, describe, attention, unfusedLayers });
     } finally {
       model.dispose();
     }
@@ -256,12 +267,10 @@ interface Taping {
   state: { activeTape: TapeNode[] };
 }
 
-function predict({ model }: Session, { tensors, list }: Feeds, training: boolean) {
+function predict({ model, attention }: Session, { tensors, list }: Feeds, training: boolean) {
   const inputs = tensors.map((tensor, index) => normalizeInput(tensor, list[index]?.preprocessing));
-  return withOutputMasks(
-    model,
-    () => model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training }) as Tensor | Tensor[],
-  );
+  const apply = () => model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training });
+  return withOutputMasks(withFusedAttention(attention, apply) as Tensor | Tensor[]);
 }
 
 /** New values of the weights that the forward pass assigned, such as moving averages, by weight name. */

@@ -33,6 +33,9 @@ export interface RecordedRandomInput {
   sample: Float32Array;
 }
 
+/** Enough values to identify a distribution. A dropout mask can have 100 million. */
+const maxSampleLength = 2 ** 14;
+
 /** Kernels with data-dependent output shapes. They are rejected because graphs need static shapes. */
 const dataDependent = new Set(
   'Where NonMaxSuppressionV3 NonMaxSuppressionV4 NonMaxSuppressionV5 Unique SparseFillEmptyRows SparseReshape StringSplit StringNGrams SparseSegmentMean SparseSegmentSum SparseToDense ListDiff'.split(
@@ -132,7 +135,7 @@ export class Recording implements Recorder {
       const seed = this.pendingSeed;
       this.pendingSeed = undefined;
       const value = this.addValue(shape, type, 0);
-      this.randomInputs.push({ value, seed, sample: values as Float32Array });
+      this.randomInputs.push({ value, seed, sample: values.slice(0, maxSampleLength) as Float32Array });
       this.ids.set(dataId, value);
       return;
     }
@@ -189,6 +192,9 @@ export class Recording implements Recorder {
   }
 
   kernel(name: string, inputs: Inputs, attrs: Attrs): TensorInfo | TensorInfo[] {
+    // Dense layers on sequences and the gradient of an embedding transpose by the identity, which would copy weights.
+    if (name === 'Transpose' && (attrs['perm'] as number[]).every((axis, at) => axis === at))
+      return this.call('Identity', inputs, {});
     const operands = Object.entries(inputs).flatMap(([key, given]) => (indexInputs.has(key) ? [] : (given ?? [])));
     const conversion = conversionFor(
       name,

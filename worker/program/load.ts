@@ -49,6 +49,8 @@ const builtins = {
   alexnet: () => import('./builtin/alexnet.ts'),
   vgg16: () => import('./builtin/vgg16.ts'),
   resnet50: () => import('./builtin/resnet50.ts'),
+  gpt2: () => import('./builtin/gpt2.ts'),
+  vit: () => import('./builtin/vit.ts'),
 };
 
 export type BuiltinName = keyof typeof builtins;

@@ -234,6 +234,8 @@ versions:
                           - alexnet
                           - vgg16
                           - resnet50
+                          - gpt2
+                          - vit
                       module:
                         type: string
                         description: Path of the program's module, in the worker's image or in configMap. Its default export is defineTraining(…).

@@ -14,6 +14,7 @@ import type { KernelInputs } from '../tfjs/device.ts';
 import { customWasmKernels, runKernel } from '../tfjs/kernel-table.ts';
 import { ShapeBackend, shapeDevice } from '../tfjs/shape-backend.ts';
 import { dryRun, loadWasmModule } from '../tfjs/wasm-module.ts';
+import { attentionShapes } from './attention-shapes.ts';
 
 import '../tfjs/cpu.ts';
 
@@ -50,6 +51,8 @@ export class CaptureBackend extends ShapeBackend {
   shapesOf(name: string, inputs: KernelInputs, attrs: KernelAttrs): TensorInfo | TensorInfo[] {
     this.inKernel = true;
     try {
+      const shapes = attentionShapes.get(name)?.(inputs);
+      if (shapes !== undefined) return shapes.map((shape) => this.makeOutput([...shape], 'float32'));
       return dryRun(() => runKernel(shapeDevice(this), name, inputs, attrs));
     } finally {
       this.inKernel = false;
@@ -111,7 +114,7 @@ async function register(): Promise<{ capture: CaptureBackend; stock: ShapeBacken
   registerBackend(captureName, () => capture);
   registerBackend(stockName, () => stock);
   const names = new Set([...getKernelsForBackend('wasm').map((kernel) => kernel.kernelName), ...customWasmKernels]);
-  for (const kernelName of names) {
+  for (const kernelName of [...names, ...attentionShapes.keys()]) {
     registerKernel({
       kernelName,
       backendName: captureName,

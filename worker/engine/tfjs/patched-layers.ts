@@ -17,25 +17,14 @@ interface Conv1D extends Shaped {
   call: (inputs: core.Tensor | core.Tensor[], options: object) => core.Tensor;
 }
 
-interface Merge {
-  computeMask: (inputs: unknown, masks: core.Tensor | null | (core.Tensor | null)[]) => core.Tensor | null;
-}
-
 /**
  * Patches layers that deviate from their documentation: reshape with a dimension of -1, conv1d with causal padding,
- * seeded dropout, and masking in merge layers such as add and multiply.
+ * and seeded dropout.
  */
 export function patchLayers(): void {
   // Seeded dropout would reuse one mask in every step and never train the dropped units. Use the job's seed instead.
   const dropout = Object.getPrototypeOf(layers.dropout({ rate: 0 })) as object;
   Object.defineProperty(dropout, 'seed', { get: () => undefined, set: () => {} });
-
-  const merge = Object.getPrototypeOf(Object.getPrototypeOf(layers.add())) as Merge;
-  // The stock mask has an extra axis and ignores some inputs.
-  merge.computeMask = (_inputs, masks) => {
-    const given = [masks].flat().filter((mask) => mask !== null && mask !== undefined);
-    return given.length === 0 ? null : given.reduce((all, mask) => core.logicalAnd(all, mask));
-  };
 
   const reshape = Object.getPrototypeOf(layers.reshape({ targetShape: [1] })) as Reshape;
   const reshaped = reshape.computeOutputShape;

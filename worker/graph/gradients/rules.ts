@@ -1,4 +1,5 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
+import { attention } from './attention.ts';
 import { convolution, depthwiseConvolution } from './convolution-rules.ts';
 import { missingRules } from './missing-rules.ts';
 import { resizeRules } from './resize-rules.ts';
@@ -88,6 +89,7 @@ const tile: GradientRule = ({ dy, inputShape, attrs }) => ({
 export const gradientRules: ReadonlyMap<string, GradientRule> = new Map<string, GradientRule>([
   ...missingRules,
   ...resizeRules,
+  ['Attention', attention],
   ['BatchNormTraining', batchNorm],
   ['Conv2D', convolution],
   ['DepthwiseConv2dNative', depthwiseConvolution],

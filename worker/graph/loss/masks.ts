@@ -1,53 +1,13 @@
-import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
-import { type Layer, leafLayers } from '../layers.ts';
+import { type Tensor, tf } from '../../engine/tf.ts';
+import { kerasMaskOf } from '../../engine/tfjs/layers/keras-masks.ts';
 
 /** 1 for positions that count and 0 for padding, as float32. Undefined if all positions count. */
 export type Mask = Tensor | undefined;
 
-/**
- * Runs the model in `forward` and also returns the Keras mask of each output, which TensorFlow.js discards. The shape
- * of a mask is a prefix of its output's shape.
- */
-export function withOutputMasks(
-  model: LayersModel,
-  forward: () => Tensor | Tensor[],
-): { predictions: Tensor[]; masks: Mask[] } {
-  const masks = new Map<Tensor, Tensor>();
-  const layers = new Set(leafLayers(model));
-  for (const layer of layers) {
-    const apply = layer.apply.bind(layer);
-    layer.apply = (given, options) => {
-      const result = apply(given, options);
-      const inputs = [given].flat() as Tensor[];
-      const outputMasks = propagate(
-        layer,
-        inputs,
-        inputs.map((input) => masks.get(input) ?? null),
-      );
-      ([result].flat() as Tensor[]).forEach((output, at) => {
-        const mask = outputMasks[at];
-        // Kept, because the model runs in a tf.tidy.
-        if (mask?.shape.every((size, axis) => size === output.shape[axis])) masks.set(output, tf.keep(tf.clone(mask)));
-      });
-      return result;
-    };
-  }
-  try {
-    const predictions = [forward()].flat();
-    const found = predictions.map((prediction) => masks.get(prediction));
-    return { predictions, masks: found.map((mask) => mask && tf.cast(mask, 'float32')) };
-  } finally {
-    for (const layer of layers) Reflect.deleteProperty(layer, 'apply');
-    tf.dispose([...masks.values()]);
-  }
-}
-
-/** Layers that propagate masks in Keras, but not in TensorFlow.js. */
-const activationLayers = new Set(['LeakyReLU', 'ELU', 'ThresholdedReLU']);
-
-function propagate(layer: Layer, inputs: Tensor[], masks: (Tensor | null)[]): (Tensor | null)[] {
-  if (activationLayers.has(layer.getClassName())) return masks;
-  return layer.supportsMasking ? [layer.computeMask(inputs, masks as Tensor[])].flat() : [];
+/** Pairs a model's outputs with their Keras masks. The shape of a mask is a prefix of its output's shape. */
+export function withOutputMasks(outputs: Tensor | Tensor[]): { predictions: Tensor[]; masks: Mask[] } {
+  const predictions = [outputs].flat();
+  return { predictions, masks: predictions.map(kerasMaskOf).map((mask) => mask && tf.cast(mask, 'float32')) };
 }
 
 /** Also masks the positions whose label is `ignoreIndex`. */

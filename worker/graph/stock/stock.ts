@@ -2,6 +2,7 @@ import { onStockBackend, shapeBackends } from '../../engine/capture/capture-back
 import { type Tensor, tf, type Variable } from '../../engine/tf.ts';
 import { regularized } from '../loss/loss.ts';
 import { buildModel, type CaptureRequest, exampleFor } from '../model.ts';
+import { withCheapGradients } from './cheap-gradients.ts';
 import { stockLossOf } from './stock-loss.ts';
 import { stockOptimizer } from './stock-optimizer.ts';
 
@@ -12,7 +13,7 @@ import { stockOptimizer } from './stock-optimizer.ts';
  */
 export async function stockPeakBytes<P>(request: CaptureRequest<P>): Promise<number> {
   const { stock } = await shapeBackends();
-  const model = await buildModel(request);
+  const model = await buildModel(request, 'zeros');
   const { optimizer } = request.program;
   const minimizer = stockOptimizer(optimizer(request.parameters));
   const before = stock.meter.live;
@@ -33,9 +34,9 @@ export async function stockPeakBytes<P>(request: CaptureRequest<P>): Promise<num
           variables,
         );
       };
-      withMeanUnfilled(step); // the first step creates the optimizer's state
+      withCheapGradients(step); // the first step creates the optimizer's state
       stock.meter.peak = stock.meter.live;
-      withMeanUnfilled(step);
+      withCheapGradients(step);
       const peak = stock.meter.peak - before;
       tf.dispose([...inputs, ...loss.fed]);
       return peak;
@@ -45,34 +46,5 @@ export async function stockPeakBytes<P>(request: CaptureRequest<P>): Promise<num
   } finally {
     minimizer.dispose();
     model.dispose();
-  }
-}
-
-/**
- * Runs `body` with a Mean gradient that allocates the same bytes as the stock one but is faster to trace. The stock
- * gradient fills an input-sized array of ones in JavaScript, which takes seconds for a network with batch
- * normalization, and the values are not needed here.
- */
-function withMeanUnfilled(body: () => void): void {
-  const original = tf.getGradient('Mean');
-  const gradFunc: typeof original.gradFunc = (dy, saved, attrs) => {
-    const [x] = saved as [Tensor];
-    const axes = new Set(tf.util.parseAxisParam(attrs['axis'] as number | number[], x.shape));
-    const spread = () => {
-      const kept = tf.reshape(
-        dy as Tensor,
-        x.shape.map((size, axis) => (axes.has(axis) ? 1 : size)),
-      );
-      return tf.div(tf.mul(kept, tf.neg(x)), x.size / kept.size);
-    };
-    return { x: spread };
-  };
-  tf.unregisterGradient('Mean');
-  tf.registerGradient({ ...original, gradFunc });
-  try {
-    body();
-  } finally {
-    tf.unregisterGradient('Mean');
-    tf.registerGradient(original);
   }
 }

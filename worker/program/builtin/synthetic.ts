@@ -11,6 +11,8 @@ export interface ImageParameters {
   learningRate: number;
 }
 
+type ImageContext = DataContext<Pick<ImageParameters, 'imageSize' | 'classes'>>;
+
 /** Parameter schema of the programs that train on synthetic images. `smallest` is the network's minimum image size. */
 export function imageParameters({ smallest, learningRate }: { smallest: number; learningRate: number }) {
   return z.object({
@@ -37,7 +39,7 @@ const distinct = 61;
  * Synthetic [imageSize, imageSize, 3] images: class-dependent waves plus noise. The seed and step determine the global
  * batch. Batches are views of one array, so benchmarks do not measure data loading.
  */
-export function* syntheticImages(context: DataContext<ImageParameters>): Generator<Batch> {
+export function* syntheticImages(context: ImageContext): Generator<Batch> {
   const { rank, worldSize, batchSize, seed, startSample } = context;
   const { x, y, pixels } = ring(context);
   for (let position = startSample + rank * batchSize; ; position += worldSize * batchSize) {
@@ -47,7 +49,7 @@ export function* syntheticImages(context: DataContext<ImageParameters>): Generat
 }
 
 /** All images followed by a repeat of the first ones, so that a batch can start at any offset. */
-function ring({ parameters: { imageSize, classes }, batchSize, seed }: DataContext<ImageParameters>) {
+function ring({ parameters: { imageSize, classes }, batchSize, seed }: ImageContext) {
   const pixels = imageSize * imageSize * 3;
   const count = distinct + batchSize - 1;
   const x = new Float32Array(count * pixels);

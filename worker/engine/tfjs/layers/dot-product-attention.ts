@@ -1,0 +1,62 @@
+import * as tf from '@tensorflow/tfjs-core';
+
+export interface AttentionCall {
+  /** `[batchSize, queries, heads, headDim]`. */
+  q: tf.Tensor4D;
+  /** `[batchSize, keys, keyValueHeads, headDim]`. Consecutive query heads share a key head. */
+  k: tf.Tensor4D;
+  v: tf.Tensor4D;
+  /** Boolean `[batchSize, keys]`, false for padding. */
+  mask: tf.Tensor | undefined;
+  /** Query i attends to keys 0 to i. */
+  causal: boolean;
+  scale: number;
+  dropout: number;
+  layerName: string;
+}
+
+/** Returns undefined to fall back to plain ops. */
+export type FusedAttention = (call: AttentionCall) => tf.Tensor | undefined;
+
+let fused: FusedAttention | undefined;
+
+/** Runs `body` with `implementation` in all attention layers, including those inside custom layers. */
+export function withFusedAttention<T>(implementation: FusedAttention | undefined, body: () => T): T {
+  const before = fused;
+  fused = implementation;
+  try {
+    return body();
+  } finally {
+    fused = before;
+  }
+}
+
+/** softmax(scale · q kᵀ) v, in the shape of `q` (Vaswani et al., 2017). A query with no visible key gives 0. */
+export function dotProductAttention(call: AttentionCall): tf.Tensor {
+  return fused?.(call) ?? plainAttention(call);
+}
+
+function plainAttention(call: AttentionCall): tf.Tensor {
+  const { q, k, v, mask, scale, dropout } = call;
+  const [batchSize, queries, heads, headDim] = q.shape;
+  const [, keys, keyValueHeads] = k.shape;
+  // The queries of a group are rows of one matrix, so keys and values are never repeated.
+  const grouped = (x: tf.Tensor) => tf.reshape(x, [batchSize * keyValueHeads, -1, x.shape.at(-1) as number]);
+  const swapHeads = (x: tf.Tensor) => tf.transpose(x, [0, 2, 1, 3]);
+  const products = tf.matMul(grouped(swapHeads(tf.mul(q, scale))), grouped(swapHeads(k)), false, true);
+  const scores = tf.reshape(products, [batchSize, heads, queries, keys]);
+  const visible = visibleKeys(call);
+  const weights = tf.softmax(visible ? tf.add(scores, tf.mul(tf.sub(visible, 1), 1e9)) : scores);
+  const mixed = tf.matMul(grouped(dropout > 0 ? tf.dropout(weights, dropout) : weights), grouped(swapHeads(v)));
+  const y = tf.reshape(mixed, [batchSize, heads, queries, headDim]);
+  return swapHeads(mask && visible ? tf.mul(y, tf.max(visible, -1, true)) : y);
+}
+
+/** 1 or 0, broadcastable to `[batchSize, heads, queries, keys]`. Undefined if all keys are visible. */
+function visibleKeys({ q, k, mask, causal }: AttentionCall): tf.Tensor | undefined {
+  const unpadded = mask && tf.reshape(tf.cast(mask, 'float32'), [-1, 1, 1, k.shape[1]]);
+  if (!causal) return unpadded;
+  const positions = (length: number) => tf.tensor1d(Float32Array.from({ length }, (_, position) => position));
+  const past = tf.cast(tf.greaterEqual(tf.reshape(positions(q.shape[1]), [-1, 1]), positions(k.shape[1])), 'float32');
+  return unpadded ? tf.mul(unpadded, past) : past;
+}

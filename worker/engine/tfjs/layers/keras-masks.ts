@@ -1,0 +1,59 @@
+import { clone, dispose, keep, logicalAnd, Tensor } from '@tensorflow/tfjs-core';
+import { LayersModel, layers } from '@tensorflow/tfjs-layers';
+
+const masks = new WeakMap<Tensor, Tensor>();
+
+/** The boolean Keras mask of a layer's output: false for padding. Its shape is a prefix of the output's shape. */
+export function kerasMaskOf(output: Tensor): Tensor | undefined {
+  const mask = masks.get(output);
+  return mask?.isDisposed ? undefined : mask;
+}
+
+/**
+ * Attaches masks to the outputs of layers, as Keras does. TensorFlow.js passes a layer only the mask of its first
+ * input, or that of an unrelated earlier layer if there is none, and drops masks at the boundaries of a model.
+ */
+export function trackKerasMasks(): void {
+  const merge = Object.getPrototypeOf(Object.getPrototypeOf(layers.add())) as layers.Layer;
+  // The stock mask has an extra axis and ignores some inputs.
+  merge.computeMask = (_inputs, inputMasks) => {
+    const given = [inputMasks].flat().filter((mask) => mask !== null && mask !== undefined);
+    return given.length === 0 ? (null as never) : given.reduce((all, mask) => logicalAnd(all, mask));
+  };
+
+  const prototype: { apply: layers.Layer['apply'] } = layers.Layer.prototype;
+  const { apply } = prototype;
+  let depth = 0;
+  // Nested layers run in a tf.tidy, so their masks are kept until the outermost layer returns.
+  const kept: Tensor[] = [];
+  prototype.apply = function tracked(this: layers.Layer, given, options) {
+    const inputs = [given].flat();
+    if (!inputs.every((input) => input instanceof Tensor)) return apply.call(this, given, options);
+    depth++;
+    try {
+      const result = apply.call(this, given, options);
+      const outputs = [result].flat() as Tensor[];
+      const outputMasks = this instanceof LayersModel ? outputs.map(kerasMaskOf) : propagate(this, inputs);
+      outputs.forEach((output, at) => {
+        const mask = outputMasks[at];
+        masks.delete(output);
+        if (!mask?.shape.every((size, axis) => size === output.shape[axis])) return;
+        const copy = clone(mask);
+        masks.set(output, copy);
+        if (depth > 1) kept.push(keep(copy));
+      });
+      return result;
+    } finally {
+      if (--depth === 0) dispose(kept.splice(0));
+    }
+  };
+}
+
+/** Layers that propagate masks in Keras, but not in TensorFlow.js. */
+const activationLayers = new Set(['LeakyReLU', 'ELU', 'ThresholdedReLU']);
+
+function propagate(layer: layers.Layer, inputs: Tensor[]): (Tensor | null)[] {
+  const inputMasks = inputs.map((input) => kerasMaskOf(input) ?? null);
+  if (activationLayers.has(layer.getClassName())) return inputMasks;
+  return layer.supportsMasking ? [layer.computeMask(inputs, inputMasks as Tensor[])].flat() : [];
+}

@@ -1,0 +1,116 @@
+import * as tf from '@tensorflow/tfjs-core';
+import { initializers, type Shape } from '@tensorflow/tfjs-layers';
+import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
+import { dotProductAttention } from './dot-product-attention.ts';
+import { kerasMaskOf } from './keras-masks.ts';
+import { type Rotary, rotate } from './rotary.ts';
+
+export interface MultiHeadAttentionOptions extends LayerOptions {
+  /** Query heads. */
+  numHeads: number;
+  /** A divisor of `numHeads`, for grouped-query attention. Default: `numHeads`. */
+  numKeyValueHeads?: number;
+  /** Default: the input's features / `numHeads`. */
+  headDim?: number;
+  /** Whether position i attends only to positions 0 to i. Default: false. */
+  causal?: boolean;
+  /** Rotary embeddings of queries and keys, for example `{ theta: 10000 }`. Default: none. */
+  rotary?: Rotary;
+  /** Whether the projections have biases. Default: true. */
+  useBias?: boolean;
+  /** Dropout rate of the attention weights. It rules out the fused kernel. Default: 0. */
+  dropout?: number;
+  /** Default: `tf.initializers.glorotUniform({})`. */
+  kernelInitializer?: Initializer;
+  /** For the output projection. Default: `kernelInitializer`. */
+  outputInitializer?: Initializer;
+}
+
+/** Maps `[…, features]` to `[rows, units]`. */
+type Projection = (x: tf.Tensor) => tf.Tensor;
+type QueryKeyValue = [tf.Tensor, tf.Tensor, tf.Tensor];
+
+export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOptions> {
+  static readonly className = 'MultiHeadAttention';
+  private headDim = 0;
+  private isCrossAttention = false;
+  private projectInputs!: (x: tf.Tensor, context: tf.Tensor) => tf.Tensor[];
+  private projectOutput!: Projection;
+
+  override build(shapes: Shape | Shape[]): void {
+    const { x, context } = this.parseShapes(shapes);
+    const { numHeads, numKeyValueHeads = numHeads, headDim = x[2] / numHeads, outputInitializer } = this.options;
+    this.checkHeadDim(headDim, x[2]);
+    this.headDim = headDim;
+    this.isCrossAttention = context !== undefined;
+    const [queryUnits, keyUnits] = [numHeads * headDim, numKeyValueHeads * headDim];
+    if (context === undefined) {
+      const qkv = this.projection('qkv', x[2], queryUnits + 2 * keyUnits);
+      this.projectInputs = (input) => tf.split(qkv(input), [queryUnits, keyUnits, keyUnits], 1);
+    } else {
+      const [q, kv] = [this.projection('q', x[2], queryUnits), this.projection('kv', context[2], 2 * keyUnits)];
+      this.projectInputs = (input, source) => [q(input), ...tf.split(kv(source), 2, 1)];
+    }
+    this.projectOutput = this.projection('output', queryUnits, x[2], outputInitializer);
+    this.built = true;
+  }
+
+  override computeOutputShape(shapes: Shape | Shape[]): Shape {
+    const { x, context } = this.parseShapes(shapes);
+    if (this.built && context !== undefined && !this.isCrossAttention)
+      throw new TypeError(`${this.name} was built for self-attention; create another layer for cross-attention`);
+    return x;
+  }
+
+  protected forward([x, ...others]: [tf.Tensor, ...tf.Tensor[]], training: boolean): tf.Tensor {
+    const { causal = false, dropout = 0, rotary } = this.options;
+    const context = others.find(({ rank }) => rank === 3) ?? x;
+    const [q, k, v] = this.projectInputs(x, context) as QueryKeyValue;
+    const heads = (rows: tf.Tensor, of: tf.Tensor) =>
+      tf.reshape<tf.Rank.R4>(rows, [...(of.shape.slice(0, 2) as [number, number]), -1, this.headDim]);
+    const positioned = (tensor: tf.Tensor4D) => (rotary ? rotate(tensor, rotary) : tensor);
+    const explicitMask = others.find(({ rank }) => rank === 2);
+    const y = dotProductAttention({
+      q: positioned(heads(q, x)),
+      k: positioned(heads(k, context)),
+      v: heads(v, context),
+      mask: explicitMask ? tf.notEqual(tf.cast(explicitMask, 'float32'), 0) : kerasMaskOf(context),
+      causal,
+      scale: this.headDim ** -0.5,
+      dropout: training ? dropout : 0,
+      layerName: this.name,
+    });
+    return tf.reshape(this.projectOutput(y), x.shape);
+  }
+
+  private projection(name: string, features: number, units: number, initializer?: Initializer): Projection {
+    const { useBias = true, kernelInitializer = initializers.glorotUniform({}) } = this.options;
+    const kernel = this.createWeight(`${name}_kernel`, [features, units], initializer ?? kernelInitializer);
+    const bias = useBias ? this.createWeight(`${name}_bias`, [units]) : undefined;
+    return (x) =>
+      tf.fused.matMul({ a: tf.reshape(x, [-1, features]), b: kernel.read(), ...(bias && { bias: bias.read() }) });
+  }
+
+  private parseShapes(shapes: Shape | Shape[]) {
+    const [first, ...others] = (Array.isArray(shapes[0]) ? shapes : [shapes]) as [Shape, ...Shape[]];
+    const x = this.sequenceShape(first);
+    const context = others[0]?.length === 3 ? this.sequenceShape(others.shift() as Shape) : undefined;
+    const [, keys] = context ?? x;
+    if (others.length > 1 || others.some((mask) => mask.length !== 2 || mask[1] !== keys)) {
+      throw new TypeError(
+        `${this.name} takes x, [x, mask], [x, context] or [x, context, mask], with a mask of [batchSize, ${keys}], not ${JSON.stringify(shapes)}`,
+      );
+    }
+    return { x, context };
+  }
+
+  private checkHeadDim(headDim: number, features: number): void {
+    const { numHeads, rotary } = this.options;
+    if (!Number.isInteger(headDim))
+      throw new TypeError(`${this.name}: numHeads ${numHeads} does not divide ${features} features; set headDim`);
+    if (rotary && headDim % 2 !== 0)
+      throw new TypeError(`${this.name}: rotary embeddings need an even headDim, not ${headDim}`);
+    if (rotary && 'frequencies' in rotary && rotary.frequencies.length !== headDim / 2)
+      throw new TypeError(`${this.name}: rotary needs ${headDim / 2} frequencies, not ${rotary.frequencies.length}`);
+  }
+}

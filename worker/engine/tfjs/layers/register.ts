@@ -1,0 +1,25 @@
+// Entry point of `hayate/layers`. This folder imports only TensorFlow.js, so that browser bundles can include it.
+import { serialization } from '@tensorflow/tfjs-core';
+import { ClassToken, ClassTokenPooling } from './class-token.ts';
+import { trackKerasMasks } from './keras-masks.ts';
+import { MultiHeadAttention } from './multi-head-attention.ts';
+import { PositionEmbedding } from './position-embedding.ts';
+import { RmsNormalization } from './rms-normalization.ts';
+import { TiedOutputHead } from './tied-output-head.ts';
+
+export const layerClasses = {
+  classToken: ClassToken,
+  classTokenPooling: ClassTokenPooling,
+  multiHeadAttention: MultiHeadAttention,
+  positionEmbedding: PositionEmbedding,
+  rmsNormalization: RmsNormalization,
+  tiedOutputHead: TiedOutputHead,
+};
+
+for (const layerClass of Object.values(layerClasses))
+  serialization.registerClass<serialization.Serializable>(layerClass);
+trackKerasMasks();
+
+// TensorFlow.js converts the name of GPT-2's activation to camel case when it loads a model, and then cannot find it.
+const { classNameMap } = serialization.SerializationMap.getMap();
+if (classNameMap['gelu_new']) classNameMap['geluNew'] = classNameMap['gelu_new'];

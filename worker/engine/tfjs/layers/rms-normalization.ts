@@ -1,0 +1,39 @@
+import * as tf from '@tensorflow/tfjs-core';
+import { initializers, type LayerVariable, type Shape } from '@tensorflow/tfjs-layers';
+import { ConfiguredLayer, type LayerOptions } from './configured-layer.ts';
+
+export interface RmsNormalizationOptions extends LayerOptions {
+  /** Added to the mean square. Default: 1e-6. */
+  epsilon?: number;
+}
+
+export class RmsNormalization extends ConfiguredLayer<RmsNormalizationOptions> {
+  static readonly className = 'RmsNormalization';
+  private gamma!: LayerVariable;
+
+  override build(shape: Shape | Shape[]): void {
+    const features = shape.at(-1);
+    if (typeof features !== 'number')
+      throw new TypeError(`${this.name} needs one input of [batchSize, …, features], not ${JSON.stringify(shape)}`);
+    this.gamma = this.createWeight('gamma', [features], initializers.ones());
+    this.built = true;
+  }
+
+  protected forward([x]: [tf.Tensor]): tf.Tensor {
+    return tf.mul(normalize(x, this.options.epsilon ?? 1e-6), this.gamma.read());
+  }
+}
+
+/** y = r · x and dx = r · (dy − y · mean(dy · y)), with r = 1 / √(mean(x²) + ε). */
+function normalize(x: tf.Tensor, epsilon: number): tf.Tensor {
+  return tf.customGrad((_x, save) => {
+    const factor = tf.rsqrt(tf.add(tf.mean(tf.square(x), -1, true), epsilon));
+    const value = tf.mul(x, factor);
+    (save as tf.GradSaveFunc)([value, factor]);
+    const gradFunc = (dy: tf.Tensor, saved: tf.Tensor[]) => {
+      const [y, r] = saved as [tf.Tensor, tf.Tensor];
+      return tf.mul(tf.sub(dy, tf.mul(y, tf.mean(tf.mul(dy, y), -1, true))), r);
+    };
+    return { value, gradFunc };
+  })(x);
+}

@@ -1,0 +1,30 @@
+import * as tf from '@tensorflow/tfjs-core';
+
+/**
+ * Hugging Face's `rope_theta`, or for scaled variants such as Llama 3's, its `inv_freq`: `headDim / 2` frequencies in
+ * radians per position.
+ */
+export type Rotary = { theta: number } | { frequencies: readonly number[] };
+
+/**
+ * Rotary position embedding (Su et al., 2021) of `[batchSize, length, heads, headDim]`. As in Hugging Face's
+ * `rotate_half`, feature i is paired with feature i + headDim / 2.
+ */
+export function rotate(x: tf.Tensor4D, rotary: Rotary): tf.Tensor4D {
+  const [, length, , headDim] = x.shape;
+  const pairs = headDim / 2;
+  const frequencies =
+    'theta' in rotary
+      ? Array.from({ length: pairs }, (_, pair) => rotary.theta ** (-pair / pairs))
+      : rotary.frequencies;
+  const angles = new Float64Array(length * pairs).map(
+    (_, at) => Math.floor(at / pairs) * (frequencies[at % pairs] as number),
+  );
+  const table = (of: (angle: number) => number) => tf.tensor(new Float32Array(angles.map(of)), [length, 1, pairs]);
+  const [cos, sin] = [table(Math.cos), table(Math.sin)];
+  const [real, imaginary] = tf.split(x, 2, 3) as [tf.Tensor, tf.Tensor];
+  return tf.concat<tf.Tensor4D>(
+    [tf.sub(tf.mul(real, cos), tf.mul(imaginary, sin)), tf.add(tf.mul(imaginary, cos), tf.mul(real, sin))],
+    3,
+  );
+}

@@ -1,0 +1,63 @@
+import * as tf from '@tensorflow/tfjs-core';
+import { LayersModel, type LayerVariable, layers, type Shape, SymbolicTensor } from '@tensorflow/tfjs-layers';
+import { ConfiguredLayer, type LayerOptions } from './configured-layer.ts';
+
+export interface TiedOutputHeadOptions<Embedding = layers.Layer> extends LayerOptions {
+  /** A `tf.layers.embedding` that the head's input is computed from. */
+  embedding: Embedding;
+  /** Whether to add a bias per token, as BERT does. Default: false. */
+  useBias?: boolean;
+}
+
+/** The embedding layer owns the table. A saved head has only that layer's name, and finds it among its ancestors. */
+export class TiedOutputHead extends ConfiguredLayer<TiedOutputHeadOptions<{ name: string }>> {
+  static readonly className = 'TiedOutputHead';
+  private table!: LayerVariable;
+  private bias: LayerVariable | undefined;
+
+  override apply(...[inputs, options]: Parameters<layers.Layer['apply']>): ReturnType<layers.Layer['apply']> {
+    this.table ??= this.findTable([inputs].flat()[0]);
+    return super.apply(inputs, options);
+  }
+
+  override build(shape: Shape | Shape[]): void {
+    const [vocabularySize, features] = this.table.shape as [number, number];
+    if (shape.at(-1) !== features)
+      throw new TypeError(`${this.name} needs the embedding's ${features} features, not ${JSON.stringify(shape)}`);
+    if (this.options.useBias) this.bias = this.createWeight('bias', [vocabularySize]);
+    this.built = true;
+  }
+
+  override computeOutputShape(shape: Shape | Shape[]): Shape {
+    return [...(shape as Shape).slice(0, -1), this.table.shape[0] as number];
+  }
+
+  override getConfig(): tf.serialization.ConfigDict {
+    // TensorFlow.js changes the case of every saved string, unless its key is `name`.
+    return { ...super.getConfig(), embedding: { name: this.options.embedding.name } };
+  }
+
+  protected forward([x]: [tf.Tensor]): tf.Tensor {
+    const logits = tf.matMul(tf.reshape(x, [-1, x.shape.at(-1) as number]), this.table.read(), false, true);
+    return tf.reshape(this.bias ? tf.add(logits, this.bias.read()) : logits, [...x.shape.slice(0, -1), -1]);
+  }
+
+  private findTable(input: unknown): LayerVariable {
+    const { embedding } = this.options;
+    const [found, ...others] = ancestorsOf(input).filter(({ name }) => name === embedding.name);
+    if (others.length > 0)
+      throw new TypeError(`${this.name}: several layers are named ${embedding.name}; give the embedding a unique name`);
+    if (found === undefined || (embedding instanceof layers.Layer && found !== embedding))
+      throw new TypeError(`${this.name} must follow its embedding ${embedding.name}, in the same or an outer model`);
+    return found.weights[0] as LayerVariable;
+  }
+}
+
+function ancestorsOf(input: unknown): layers.Layer[] {
+  const tensors = new Set(input instanceof SymbolicTensor ? [input] : []);
+  for (const { inputs, sourceLayer } of tensors) {
+    for (const tensor of [...inputs, ...(sourceLayer instanceof LayersModel ? sourceLayer.outputs : [])])
+      tensors.add(tensor);
+  }
+  return [...new Set([...tensors].map(({ sourceLayer }) => sourceLayer))];
+}

@@ -1,0 +1,35 @@
+import { type Tensor, tf } from '../../engine/tf.ts';
+import type { FusedAttention } from '../../engine/tfjs/layers/dot-product-attention.ts';
+import type { GradientRule } from './rule.ts';
+
+/**
+ * Records attention as one kernel. Layers with dropout are added to `unfusedLayers` instead, because cuDNN's dropout
+ * cannot be seeded per step and rank.
+ */
+export function attentionKernel(unfusedLayers: Set<string>): FusedAttention {
+  return ({ q, k, v, mask, causal, scale, dropout, layerName }) => {
+    if (dropout === 0)
+      return tf.engine().runKernel<Tensor[]>('Attention', { q, k, v, ...(mask && { mask }) }, { causal, scale })[0];
+    unfusedLayers.add(layerName);
+    return undefined;
+  };
+}
+
+export function unfusedAttentionNotes(unfusedLayers: ReadonlySet<string>): string[] {
+  if (unfusedLayers.size === 0) return [];
+  return [
+    `attention is not fused in ${[...unfusedLayers].join(', ')}, because it has dropout; set dropout: 0 to save time and memory`,
+  ];
+}
+
+/** One kernel computes all three gradients. It runs when the first of them is needed. */
+export const attention: GradientRule = ({ dy, input, inputShape, output, attrs }) => {
+  let gradients: Tensor[] | undefined;
+  const gradient = (index: number) => () => {
+    const mask = inputShape('mask').length > 0 && { mask: input('mask') };
+    const inputs = { q: input('q'), k: input('k'), v: input('v'), ...mask, y: output(0), logSumExp: output(1), dy };
+    gradients ??= tf.engine().runKernel<Tensor[]>('AttentionGrad', inputs, attrs as never);
+    return gradients[index] as Tensor;
+  };
+  return { q: gradient(0), k: gradient(1), v: gradient(2) };
+};

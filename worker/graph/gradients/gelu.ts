@@ -1,0 +1,62 @@
+import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
+import { leafLayers } from '../layers.ts';
+
+/** GELU is x · cdf(x) (Hendrycks and Gimpel, 2016). `pdf` is the derivative of `cdf`. */
+interface Gelu {
+  cdf: (x: Tensor) => Tensor;
+  pdf: (x: Tensor, cdf: Tensor) => Tensor;
+}
+
+interface Activation {
+  getClassName?: () => string;
+  apply: (x: Tensor) => Tensor;
+}
+
+const linear = 2 * Math.sqrt(2 / Math.PI);
+const cubic = 0.044715 * linear;
+
+const variants: Readonly<Record<string, Gelu>> = {
+  gelu: {
+    cdf: (x) => tf.add(tf.mul(tf.erf(tf.mul(x, Math.SQRT1_2)), 0.5), 0.5),
+    pdf: (x) => tf.mul(tf.exp(tf.mul(tf.mul(x, -0.5), x)), (2 * Math.PI) ** -0.5),
+  },
+  // The tanh approximation, with (1 + tanh(u)) / 2 = sigmoid(2u).
+  gelu_new: {
+    cdf: (x) => tf.sigmoid(tf.mul(x, tf.add(tf.mul(tf.mul(x, cubic), x), linear))),
+    pdf: (x, cdf) => tf.mul(tf.mul(cdf, tf.sub(1, cdf)), tf.add(tf.mul(tf.mul(x, 3 * cubic), x), linear)),
+  },
+};
+
+/** Gives GELU a gradient that needs only its input. That of tf.layers keeps three tensors and computes powers. */
+export function useGeluGradient(model: LayersModel): void {
+  for (const layer of leafLayers(model)) {
+    const activated = layer as { activation?: Activation };
+    const { activation } = activated;
+    const variant = variants[activation?.getClassName?.() ?? ''];
+    if (activation === undefined || variant === undefined) continue;
+    activation.apply = (x) => gelu(x, variant);
+    if (layer.getClassName() !== 'Dense') continue;
+    // A dense layer fuses its bias into the matmul only if it can also fuse its activation.
+    const call = layer.call.bind(layer);
+    layer.call = (inputs, options) => {
+      activated.activation = { getClassName: () => 'linear', apply: (x) => x };
+      try {
+        return activation.apply(call(inputs, options) as Tensor);
+      } finally {
+        activated.activation = activation;
+      }
+    };
+  }
+}
+
+function gelu(input: Tensor, { cdf, pdf }: Gelu): Tensor {
+  return tf.customGrad((_input, save) => {
+    (save as (tensors: Tensor[]) => void)([input]);
+    const gradFunc = (dy: Tensor, saved: Tensor[]) => {
+      const [x] = saved as [Tensor];
+      const probability = cdf(x);
+      return tf.mul(dy, tf.add(probability, tf.mul(x, pdf(x, probability))));
+    };
+    return { value: tf.mul(input, cdf(input)), gradFunc };
+  })(input);
+}

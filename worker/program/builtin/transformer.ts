@@ -1,0 +1,57 @@
+import { z } from 'zod';
+import type { Tf } from '../../engine/tf.ts';
+import type { OptimizerOptions } from '../define.ts';
+import { multiHeadAttention } from '../layers.ts';
+
+export type Node = ReturnType<Tf['input']>;
+
+/** The defaults are the sizes that GPT-2 124M and ViT-B share. */
+export const transformerParameters = {
+  layers: z.int().min(1).max(256).default(12),
+  heads: z.int().min(1).max(256).default(12),
+  hiddenSize: z.int().min(1).max(16_384).default(768),
+  learningRate: z.number().positive().default(1e-4),
+};
+
+interface Architecture {
+  layers: number;
+  heads: number;
+  hiddenSize: number;
+  causal: boolean;
+  activation: 'gelu' | 'gelu_new';
+  epsilon: number;
+}
+
+/** Pre-norm blocks and a final layer normalization of `[batchSize, length, hiddenSize]`, initialized as in GPT-2. */
+export function transformer(tf: Tf, input: Node, architecture: Architecture): Node {
+  const { layers, heads: numHeads, hiddenSize, causal, activation, epsilon } = architecture;
+  const kernelInitializer = tf.initializers.randomNormal({ stddev: 0.02 });
+  // Keeps the variance of the residual stream independent of the depth.
+  const outputInitializer = tf.initializers.randomNormal({ stddev: 0.02 / Math.sqrt(2 * layers) });
+  const norm = (name: string, x: Node) => tf.layers.layerNormalization({ name, epsilon }).apply(x) as Node;
+  let x = input;
+  for (let layer = 0; layer < layers; layer++) {
+    const at = `blocks.${layer}`;
+    const attention = multiHeadAttention({
+      name: `${at}.attention`,
+      numHeads,
+      causal,
+      kernelInitializer,
+      outputInitializer,
+    });
+    const up = tf.layers.dense({ name: `${at}.up`, units: 4 * hiddenSize, activation, kernelInitializer });
+    const down = tf.layers.dense({ name: `${at}.down`, units: hiddenSize, kernelInitializer: outputInitializer });
+    x = tf.layers.add().apply([x, attention.apply(norm(`${at}.norm1`, x)) as Node]) as Node;
+    x = tf.layers.add().apply([x, down.apply(up.apply(norm(`${at}.norm2`, x))) as Node]) as Node;
+  }
+  return norm('norm', x);
+}
+
+export function transformerOptimizer({ learningRate }: { learningRate: number }): OptimizerOptions {
+  return {
+    kind: 'adamw',
+    learningRate,
+    epsilon: 1e-8,
+    weightDecay: { rate: 0.01, except: ['*bias', '*/gamma', '*/beta'] },
+  };
+}

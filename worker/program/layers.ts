@@ -1,0 +1,126 @@
+import { createRequire } from 'node:module';
+import { z } from 'zod';
+import type { LayersModel } from '../engine/tf.ts';
+import type { LayerOptions } from '../engine/tfjs/layers/configured-layer.ts';
+import type { MultiHeadAttentionOptions } from '../engine/tfjs/layers/multi-head-attention.ts';
+import type { PositionEmbeddingOptions } from '../engine/tfjs/layers/position-embedding.ts';
+import type * as registered from '../engine/tfjs/layers/register.ts';
+import type { RmsNormalizationOptions } from '../engine/tfjs/layers/rms-normalization.ts';
+import type { TiedOutputHeadOptions } from '../engine/tfjs/layers/tied-output-head.ts';
+import { integer, isRecord, matching, mustBe, optionProblems, options, select } from './options.ts';
+
+type Layer = LayersModel['layers'][number];
+
+/**
+ * Multi-head attention with input and output projections, like Keras's `MultiHeadAttention` and
+ * `GroupQueryAttention`. Apply it to `x`, `[x, mask]`, `[x, context]` or `[x, context, mask]`. The output has the shape
+ * of `x`, `[batchSize, length, features]`.
+ *
+ * - Keys and values come from `context`, `[batchSize, contextLength, contextFeatures]`, which defaults to `x`.
+ * - `mask` is `[batchSize, contextLength]` and 0 for padding, like Hugging Face's `attention_mask`. It defaults to the
+ *   Keras mask of `context`. A position that can attend to nothing gets only the output bias.
+ * - The weights are `qkv_kernel` (with a context: `q_kernel` and `kv_kernel`), `output_kernel` and their `…_bias`.
+ *   Kernels are `[inputs, outputs]`, with all query heads, then all key heads, then all value heads.
+ * @throws TypeError if an option or the shape of an input is invalid
+ * @example
+ * const attention = multiHeadAttention({ numHeads: 8, numKeyValueHeads: 2, causal: true, rotary: { theta: 10000 } });
+ */
+export function multiHeadAttention(settings: MultiHeadAttentionOptions): Layer {
+  const dividesHeads = (value: unknown) => !(settings.numHeads % Number(value) > 0);
+  return create('multiHeadAttention', settings, {
+    numHeads: integer(1),
+    numKeyValueHeads: integer(1).refine(dividesHeads, mustBe('a divisor of numHeads')).optional(),
+    headDim: integer(1).optional(),
+    causal: flag,
+    rotary: select((value) =>
+      isRecord(value) && 'frequencies' in value
+        ? options({ frequencies: z.array(z.number(mustBe('a number')), mustBe('an array')) })
+        : options({ theta: positive }),
+    ).optional(),
+    useBias: flag,
+    dropout: z.number(mustBe('at least 0 and below 1')).min(0).lt(1).optional(),
+    kernelInitializer: initializer,
+    outputInitializer: initializer,
+  });
+}
+
+/**
+ * Computes gamma · x / √(mean(x²) + epsilon) over the last axis, like PyTorch's `RMSNorm` (Zhang and Sennrich, 2019).
+ * The weight `gamma` is `[features]` and starts at 1.
+ * @throws TypeError if an option is invalid
+ * @example
+ * const norm = rmsNormalization({ epsilon: 1e-5 });
+ */
+export function rmsNormalization(settings: RmsNormalizationOptions = {}): Layer {
+  return create('rmsNormalization', settings, { epsilon: positive.optional() });
+}
+
+/**
+ * Adds a learned vector per position to `[batchSize, length, features]`, like `x + PositionEmbedding(…)(x)` in
+ * KerasHub. The weight `embeddings` is `[maxLength, features]`.
+ * @throws TypeError if an option is invalid, or the input is longer than `maxLength`
+ * @example
+ * const positions = positionEmbedding({ maxLength: 1024 });
+ */
+export function positionEmbedding(settings: PositionEmbeddingOptions = {}): Layer {
+  return create('positionEmbedding', settings, { maxLength: integer(1).optional(), initializer });
+}
+
+/**
+ * Maps `[batchSize, …, features]` to logits `[batchSize, …, inputDim]` with the transposed table of an embedding, like
+ * `head.weight = embedding.weight` in PyTorch (Press and Wolf, 2017). The table is saved once and stays tied on loading.
+ * @throws TypeError if the input is not computed from the embedding, or has another number of features
+ * @example
+ * const model: TrainingProgram['model'] = (tf) => {
+ *   const embedding = tf.layers.embedding({ inputDim: 1000, outputDim: 64, inputLength: 32 });
+ *   return tf.sequential({ layers: [embedding, rmsNormalization(), tiedOutputHead({ embedding })] });
+ * };
+ */
+export function tiedOutputHead(settings: TiedOutputHeadOptions): Layer {
+  const isEmbedding = (value: unknown) => (value as Partial<Layer> | undefined)?.getClassName?.() === 'Embedding';
+  const embedding = matching(isEmbedding, 'must be the layer that tf.layers.embedding returned');
+  return create('tiedOutputHead', settings, { embedding, useBias: flag });
+}
+
+/**
+ * Prepends a learned token to `[batchSize, length, features]`, like `class_token` in PyTorch's `VisionTransformer`. The
+ * weight `token` is `[1, 1, features]` and starts at 0.
+ * @throws TypeError if an option or the shape of the input is invalid
+ * @example
+ * const token = classToken({ name: 'cls' });
+ */
+export function classToken(settings: LayerOptions = {}): Layer {
+  return create('classToken', settings, {});
+}
+
+/**
+ * Selects the first position of `[batchSize, length, features]`, like `x[:, 0]` in PyTorch. ViT and BERT classify it.
+ * @throws TypeError if an option or the shape of the input is invalid
+ * @example
+ * const pooling = classTokenPooling();
+ */
+export function classTokenPooling(settings: LayerOptions = {}): Layer {
+  return create('classTokenPooling', settings, {});
+}
+
+const flag = z.boolean(mustBe('true or false')).optional();
+const positive = z.number(mustBe('a positive number')).positive();
+const initializer = matching(
+  (value) => isRecord(value) && 'apply' in value,
+  mustBe('an initializer such as tf.initializers.heNormal({})'),
+).optional();
+const common = {
+  name: z.string(mustBe('a string')).optional(),
+  trainable: flag,
+  inputShape: z.array(integer(1).nullable(), mustBe('an array')).optional(),
+};
+
+const require = createRequire(import.meta.url);
+
+function create(kind: keyof typeof registered.layerClasses, settings: LayerOptions, shape: z.ZodRawShape): Layer {
+  const problems = optionProblems(options({ ...shape, ...common }), settings, kind);
+  if (problems.length > 0) throw new TypeError(problems.join('; '));
+  // Loaded lazily, because every data loader thread imports the program, and few of them need TensorFlow.js.
+  const { layerClasses } = require('../engine/tfjs/layers/register.ts') as typeof registered;
+  return new layerClasses[kind]({ ...settings } as never);
+}
