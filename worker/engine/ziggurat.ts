@@ -14,17 +14,33 @@ for (let strip = 2; strip < strips; strip++) {
 }
 const heights = widths.map(density);
 
-/** Samples the standard normal distribution, usually with one call of `random` and no transcendental function. */
-export function standardNormal(random: () => number): number {
-  for (;;) {
-    const position = random() * strips;
+/**
+ * Turns uniform samples in [0, 1) into normal ones, in place. Unless truncated, 97 % of them need only a table lookup.
+ * @param limit truncates the distribution, in standard deviations
+ * @param random replaces rejected samples
+ */
+export function toNormal(
+  samples: Float32Array,
+  mean: number,
+  stddev: number,
+  limit: number,
+  random: () => number,
+): void {
+  for (let at = 0; at < samples.length; ) {
+    const position = (samples[at] as number) * strips;
     const strip = position | 0;
-    const x = (2 * (position - strip) - 1) * (widths[strip] as number);
-    if (Math.abs(x) < (widths[strip + 1] as number)) return x;
-    if (strip === 0) return Math.sign(x) * tail(random);
-    const bottom = heights[strip] as number;
-    if (bottom + random() * ((heights[strip + 1] as number) - bottom) < density(x)) return x;
+    let x = (2 * (position - strip) - 1) * (widths[strip] as number);
+    if (Math.abs(x) >= (widths[strip + 1] as number)) x = atEdge(x, strip, random);
+    if (Math.abs(x) <= limit) samples[at++] = mean + stddev * x;
+    else samples[at] = random();
   }
+}
+
+/** Returns NaN to reject the sample. */
+function atEdge(x: number, strip: number, random: () => number): number {
+  if (strip === 0) return Math.sign(x) * tail(random);
+  const bottom = heights[strip] as number;
+  return bottom + random() * ((heights[strip + 1] as number) - bottom) < density(x) ? x : Number.NaN;
 }
 
 function tail(random: () => number): number {

@@ -2,7 +2,8 @@ import { tensor } from '@tensorflow/tfjs-core';
 import { layers } from '@tensorflow/tfjs-layers';
 import { generator } from '../random.ts';
 import { elementsOf } from '../tensor.ts';
-import { standardNormal } from '../ziggurat.ts';
+import { fillUniform } from '../uniform.ts';
+import { toNormal } from '../ziggurat.ts';
 import type { Initializer } from './layers/configured-layer.ts';
 
 /** Smaller weights keep the values that TensorFlow.js samples. */
@@ -30,9 +31,8 @@ export async function withLargeWeights<T>(values: 'sampled' | 'zeros', build: ()
     const faster = distribution && {
       apply: () => {
         const data = new Float32Array(elementsOf(shape));
-        // A seeded Math.random has only 24 bits, with which two of many weights could get the same seed.
-        const random = generator(Math.random() * 2 ** 32, Math.random() * 2 ** 32);
-        if (values === 'sampled') sampleInto(data, distribution, random);
+        const key = [Math.floor(Math.random() * 2 ** 32), Math.floor(Math.random() * 2 ** 32)] as const;
+        if (values === 'sampled') sampleInto(data, distribution, key);
         return tensor(data, shape);
       },
     };
@@ -66,13 +66,7 @@ function distributionOf(initializer: Partial<Initializer>, shape: number[]): Dis
     : { mean: 0, scale: Math.sqrt(3 * variance) };
 }
 
-function sampleInto(data: Float32Array, { mean, scale, limit }: Distribution, random: () => number): void {
-  if (limit === undefined) {
-    for (let at = 0; at < data.length; at++) data[at] = mean + scale * (2 * random() - 1);
-    return;
-  }
-  for (let at = 0; at < data.length; ) {
-    const sample = standardNormal(random);
-    if (Math.abs(sample) <= limit) data[at++] = mean + scale * sample;
-  }
+function sampleInto(data: Float32Array, { mean, scale, limit }: Distribution, key: readonly [number, number]): void {
+  fillUniform(limit === undefined ? { key, min: mean - scale, width: 2 * scale } : { key, min: 0, width: 1 }, data);
+  if (limit !== undefined) toNormal(data, mean, scale, limit, generator(...key));
 }

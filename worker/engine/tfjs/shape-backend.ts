@@ -43,7 +43,9 @@ export class ShapeBackend extends MeteredWasm {
 
   override typedArrayFromHeap({ shape, dtype }: TensorInfo): HostData {
     if (this.scratch.byteLength < elementsOf(shape) * 4) this.scratch = new ArrayBuffer(elementsOf(shape) * 4);
-    return typed(this.scratch, shape, dtype);
+    // Concat, Slice and Fill write in JavaScript, which would take seconds for a large model.
+    const nothing = () => undefined;
+    return Object.assign(typed(this.scratch, shape, dtype), { set: nothing, fill: nothing });
   }
 }
 
