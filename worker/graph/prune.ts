@@ -15,7 +15,7 @@ export function prune(graph: Graph): Graph {
   const kept: Node[] = [];
   for (const node of graph.nodes.toReversed()) {
     if (!node.outputs.some((id) => needed.has(id))) continue;
-    kept.unshift(node);
+    kept.push(node);
     for (const id of [...Object.values(node.inputs).flat(), ...node.outputs]) needed.add(id);
   }
   for (const value of graph.values) if (needed.has(value.id) && value.aliasOf !== undefined) needed.add(value.aliasOf);
@@ -25,7 +25,7 @@ export function prune(graph: Graph): Graph {
   const renumbered = (id: ValueId): ValueId => numbers.get(id) as ValueId;
   return {
     values: graph.values.filter(({ id }) => needed.has(id)).map((value) => renumberValue(value, renumbered)),
-    nodes: kept.map((node, id) => ({
+    nodes: kept.toReversed().map((node, id) => ({
       ...node,
       id,
       inputs: mapInputs(node, renumbered),

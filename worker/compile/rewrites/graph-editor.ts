@@ -1,0 +1,73 @@
+import type { KernelCall } from '../../engine/kernel-call.ts';
+import { bytesPerElement, elementsOf } from '../../engine/tensor.ts';
+import type { Graph, Node, Value, ValueId } from '../../graph/graph.ts';
+import { prune } from '../../graph/prune.ts';
+
+/** The node whose layer and role a new node inherits. */
+export type Origin = Pick<Node, 'layer' | 'role'>;
+
+/** Rebuilds a graph node by node, in topological order. Values keep their ids until {@link finish}. */
+export class GraphEditor {
+  readonly #graph: Graph;
+  readonly #values: Value[];
+  readonly #nodes: Node[] = [];
+  readonly #producers = new Map<ValueId, Node>();
+
+  constructor(graph: Graph) {
+    this.#graph = graph;
+    this.#values = [...graph.values];
+  }
+
+  value(id: ValueId): Value {
+    return this.#values[id] as Value;
+  }
+
+  root(id: ValueId): ValueId {
+    const { aliasOf } = this.value(id);
+    return aliasOf === undefined ? id : this.root(aliasOf);
+  }
+
+  /** Looks through reshapes. */
+  producer(id: ValueId): Node | undefined {
+    return this.#producers.get(this.root(id));
+  }
+
+  defines(id: ValueId): boolean {
+    return this.#producers.has(id);
+  }
+
+  append(call: KernelCall & Origin): void {
+    const node = { ...call, id: this.#nodes.length };
+    if (node.kernel === 'Reshape') {
+      const [output, x] = [node.outputs[0] as ValueId, this.root(node.inputs['x'] as ValueId)];
+      this.#values[output] = { ...this.value(output), bytes: 0, aliasOf: x };
+      node.inputs = { x };
+    }
+    this.#nodes.push(node);
+    for (const id of node.outputs) this.#producers.set(id, node);
+  }
+
+  /** Appends a call with one new float32 output. */
+  emit(origin: Origin, call: Omit<KernelCall, 'outputs'>, shape: readonly number[]): ValueId {
+    const id = this.#values.length;
+    this.#values.push({ id, shape, dtype: 'float32', bytes: elementsOf(shape) * bytesPerElement('float32') });
+    this.append({ ...origin, ...call, outputs: [id] });
+    return id;
+  }
+
+  reshape(origin: Origin, x: ValueId, shape: readonly number[]): ValueId {
+    const existing = [this.root(x), x].find((id) => this.value(id).shape.join() === shape.join());
+    return existing ?? this.emit(origin, { kernel: 'Reshape', inputs: { x }, attrs: { shape } }, shape);
+  }
+
+  /** Defines the only output of `node` as a view of `x`, instead of running the node. */
+  replace(node: Node, x: ValueId): void {
+    const { shape } = this.value(node.outputs[0] as ValueId);
+    this.append({ ...node, kernel: 'Reshape', inputs: { x }, attrs: { shape } });
+  }
+
+  /** Removes dead nodes and renumbers the rest. */
+  finish(): Graph {
+    return prune({ ...this.#graph, values: this.#values, nodes: this.#nodes });
+  }
+}
