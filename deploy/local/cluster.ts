@@ -9,7 +9,7 @@ import { resource, type TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { startOperator } from '@hayate/operator/main.ts';
-import { noMpsWarning, startMps } from '@hayate/worker/engine/native/gpu/mps.ts';
+import { noMpsWarning, startMps } from '@hayate/worker/engine/xla/nccl/mps.ts';
 import type { Logger } from 'pino';
 import { kubeconfig, startEmbeddedApi, writeKubeconfig } from './api/server.ts';
 import { ignoredFieldsWarning } from './kubelet/inputs/ignored-fields.ts';

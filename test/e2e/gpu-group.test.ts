@@ -5,8 +5,8 @@ import { env } from 'node:process';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as fc from 'fast-check';
 import { installProblem } from '../../worker/engine/install/installed.ts';
-import { type Mps, startMps } from '../../worker/engine/native/gpu/mps.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
+import { type Mps, startMps } from '../../worker/engine/xla/nccl/mps.ts';
 import { isAlive, rankPids } from './rank-processes.ts';
 import { range, type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker-group.ts';
 

@@ -4,21 +4,13 @@ import type { DevicePlan } from '../communication/device/plan.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { calibrateDevices } from './calibrate-devices.ts';
 import type { DeviceAllReduce } from './device-all-reduce.ts';
-import type { Handle } from './tensor.ts';
 
 /** A fake engine and all-reduce that follow the cost model exactly, plus a connection delay on first contact. */
 function follows(constants: LinkConstants, failure?: Error) {
   let seconds = 0;
   let plan: DevicePlan | undefined;
   const met = new Set<string>();
-  const live = new Set<Handle>();
   const engine = {
-    upload: (data: ArrayLike<number>, shape: readonly number[]): Handle => {
-      const handle = { buffer: data, shape, dtype: 'float32' as const, ref: undefined };
-      live.add(handle);
-      return handle;
-    },
-    free: (handle: Handle) => void live.delete(handle),
     mark: () => seconds,
     between: (from: number, to: number) => 1000 * (to - from),
     clearMarks: () => {},
@@ -31,7 +23,9 @@ function follows(constants: LinkConstants, failure?: Error) {
     prepare: (next) => {
       plan = next;
     },
-    pack: () => assert.fail('unexpected call to pack'),
+    allocate: (types) => types.map((buffer) => ({ buffer, shape: buffer.shape, dtype: 'float32', ref: undefined })),
+    startFromHost: () => assert.fail('unexpected host bucket'),
+    awaitOnHost: () => assert.fail('unexpected host bucket'),
     start: (bucket) => {
       const { stream, steps } = plan?.buckets[bucket] ?? assert.fail(`no bucket ${bucket}`);
       for (const step of steps) {
@@ -56,7 +50,7 @@ function follows(constants: LinkConstants, failure?: Error) {
     },
     close: () => {},
   };
-  return { engine, allReduce, met, live };
+  return { engine, allReduce, met };
 }
 
 describe('calibrateDevices', () => {
@@ -69,13 +63,12 @@ describe('calibrateDevices', () => {
 
   it('recovers the constants of links that follow the cost model', () => {
     for (const worldSize of [2, 3, 16]) {
-      const { engine, allReduce, live } = follows(constants);
+      const { engine, allReduce } = follows(constants);
       const found = calibrateDevices(engine, allReduce, { rank: 1, worldSize });
       for (const [name, value] of Object.entries(constants)) {
         const ratio = found[name as keyof typeof constants] / value;
         assert.ok(Math.abs(ratio - 1) < 0.02, `${name} is off by a factor of ${ratio}`);
       }
-      assert.equal(live.size, 0);
     }
   });
 

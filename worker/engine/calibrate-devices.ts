@@ -3,6 +3,7 @@ import { type DeviceStep, deviceSteps, type Message } from '../communication/dev
 import type { LinkConstants } from '../communication/types.ts';
 import type { DeviceAllReduce } from './device-all-reduce.ts';
 import type { Engine } from './engine.ts';
+import type { Handle } from './tensor.ts';
 
 /** 16 MiB: large enough to make latency negligible, yet only 0.13 s on a 1 Gbit/s link. */
 const largeElements = 4 << 20;
@@ -12,7 +13,7 @@ const repeats = 5;
 /** Floor for all measurements. The cost model needs positive values even below the clock's resolution. */
 const minSeconds = 1e-7;
 
-type Timed = Pick<Engine, 'upload' | 'free' | 'mark' | 'between' | 'clearMarks'>;
+type Timed = Pick<Engine, 'mark' | 'between' | 'clearMarks'>;
 
 /**
  * Measures the cost model's constants (communication/schedule/cost.ts) with the GPU clock. This is a collective call:
@@ -31,8 +32,8 @@ export function calibrateDevices(
   place: { rank: number; worldSize: number },
 ): LinkConstants {
   const plan = calibrationPlan(place);
-  const tensor = engine.upload(new Float32Array(largeElements), [largeElements], 'float32');
   allReduce.prepare(plan);
+  const [tensor] = allReduce.allocate([{ type: 'f32', shape: [largeElements] }]) as [Handle];
   const secondsOf = (bucket: number): number => {
     const from = engine.mark();
     allReduce.start(bucket, tensor, 0);
@@ -47,7 +48,6 @@ export function calibrateDevices(
   for (const bucket of [0, 1]) secondsOf(bucket);
   const [one, many, large, addition] = [median(2), median(3), median(4), median(5)];
   engine.clearMarks();
-  engine.free(tensor);
   const overheadSeconds = Math.max(minSeconds, (many - one) / (burstMessages - 1) / 2);
   return {
     alphaSeconds: Math.max(minSeconds, one - 2 * overheadSeconds),

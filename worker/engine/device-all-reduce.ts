@@ -1,7 +1,7 @@
 import type { DevicePlan } from '../communication/device/plan.ts';
 import type { Transfer } from '../communication/transfer-times.ts';
+import type { TensorType } from './computation.ts';
 import type { Handle } from './tensor.ts';
-import type { PackedSlice } from './transfers.ts';
 
 /** Cancellation flag and timeout for waits on other ranks. */
 export interface AllReduceWatchdog {
@@ -28,19 +28,26 @@ export interface DeviceAllReduce {
    * Blocks until all ranks have connected. Throws AllReduceError `peerLost` or `allReduceTimeout`, or an EngineError.
    */
   connect(uniqueId: Uint8Array, place: { rank: number; worldSize: number }, watch: AllReduceWatchdog): void;
-  /** Installs the per-bucket schedule and allocates the receive buffers. Replaces any earlier plan. */
+  /** Sets the per-bucket schedule, and invalidates the buffers of any earlier plan. */
   prepare(plan: DevicePlan): void;
-  /** Copies tensor slices into `buffer` with a single kernel launch. */
-  pack(parts: readonly PackedSlice[], buffer: Handle): void;
   /**
-   * Starts an in-place all-reduce of a bucket, which is stored in `tensor` at element offset `first`. It runs after
-   * previously enqueued compute and overlaps with later compute. All ranks must start buckets in the same order, and
-   * the tensor must stay live until {@link join}.
+   * Allocates zeroed `f32` or `bf16` gradient buffers. All ranks call this once after {@link prepare}, and may block
+   * until the others have. The buffers may be donated, and belong to the all-reduce until `prepare` or `close`.
+   */
+  allocate(buffers: readonly TensorType[]): Handle[];
+  /**
+   * Starts an in-place all-reduce of a bucket, which is stored at element offset `first` of a buffer from
+   * {@link allocate}. It runs after previously enqueued compute and overlaps with later compute. All ranks must start
+   * buckets in the same order. The buffer must not be used until {@link join}.
    * @returns if `isTimed`, the start and end timing marks, readable after {@link join}
    */
   start(bucket: number, tensor: Handle, first: number, isTimed?: boolean): Transfer | undefined;
-  /** Makes the compute stream wait for the bucket's all-reduce. Does not block the host. */
+  /** Makes later executions wait for the bucket's all-reduce. The host and direct downloads do not wait. */
   join(bucket: number): void;
+  /** Starts the all-reduce of a bucket of at most 1,024 host values. It bypasses the compute stream. */
+  startFromHost(bucket: number, values: Float32Array): void;
+  /** Blocks until the sums of {@link startFromHost} have arrived. Throws like {@link check}. */
+  awaitOnHost(bucket: number): Float32Array;
   /** Exposed communication: seconds per step that the GPU stalls in {@link join}. Sampled periodically. */
   waitedSeconds(): number;
   /** Throws AllReduceError after a failure. Values read from the GPU are valid only if a later check succeeds. */

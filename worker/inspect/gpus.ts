@@ -1,6 +1,6 @@
 import { type VisibleDevice, visibleDevices } from '../engine/install/cuda/gpu-support.ts';
 import { findGpus } from '../engine/install/machine.ts';
-import { sharedGpuEnvironment } from '../engine/native/gpu/shared-gpu.ts';
+import { sharedGpuEnvironment } from '../engine/xla/nccl/shared-gpu.ts';
 
 /** GPU configuration of a local cluster. */
 export interface OfferedGpus {

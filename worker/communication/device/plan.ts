@@ -1,5 +1,5 @@
 import type { AllReducePlan, Bucket } from '../types.ts';
-import { type DeviceStep, deviceSteps } from './steps.ts';
+import { type DeviceShape, type DeviceStep, deviceSteps } from './steps.ts';
 
 /**
  * Communication streams, separate from the compute stream. Each has its own NCCL communicator. Gradients of the first
@@ -32,12 +32,24 @@ export function planDeviceAllReduce(
   return {
     receiveElements,
     isOneHost: ranksPerHost >= worldSize,
-    buckets: buckets.map(({ elements, collective }, at) => {
+    buckets: buckets.map(({ elements, collective, elementBytes }, at) => {
       const stream = streams[at] as AllReduceStream;
       const shape = { collective, elements, receiveElements: receiveElements[stream], rank, worldSize, ranksPerHost };
-      return { stream, elements, steps: elements === 0 ? [] : deviceSteps(shape) };
+      return {
+        stream,
+        elements,
+        steps: elements === 0 ? [] : deviceSteps(elementBytes === 2 ? singleStage(shape) : shape),
+      };
     }),
   };
+}
+
+/**
+ * Recursive doubling and hierarchical two-shot send partial sums. In bfloat16 those would be rounded, and the result
+ * would depend on the algorithm.
+ */
+function singleStage(shape: DeviceShape): DeviceShape {
+  return shape.collective === 'one-shot' ? shape : { ...shape, collective: 'two-shot', ranksPerHost: 1 };
 }
 
 /** Receive buffer sizes in elements. Each buffer fits the largest bucket of its stream, independent of world size. */

@@ -1,9 +1,9 @@
 import { existsSync } from 'node:fs';
 import { EngineError } from '../engine.ts';
-import { loadPlugin } from '../xla/pjrt/open.ts';
 import { cachePaths } from './cache.ts';
 import { loadAddon } from './load.ts';
 import { cpuRelease } from './release.ts';
+import { loadPlugin } from './xla/load.ts';
 import { xlaPaths } from './xla/paths.ts';
 
 type Environment = Readonly<Record<string, string | undefined>>;

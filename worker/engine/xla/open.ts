@@ -3,6 +3,7 @@ import { env } from 'node:process';
 import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
 import { XlaEngine } from './engine.ts';
 import { Executables } from './executables.ts';
+import { NcclAllReduce } from './nccl/all-reduce.ts';
 import type { PjrtClient } from './pjrt/client.ts';
 import { openPjrtClient } from './pjrt/open.ts';
 
@@ -18,7 +19,12 @@ export function openXlaEngine(settings: EngineSettings): Engine {
     throw new EngineError('engineMissing', problem);
   }
   const executables = new Executables(client, settings, Math.min(maxConcurrentCompilations, availableParallelism()));
-  return new XlaEngine(client, executables, settings, undefined);
+  return new XlaEngine(
+    client,
+    executables,
+    settings,
+    settings.device === 'gpu' ? new NcclAllReduce(client) : undefined,
+  );
 }
 
 export function precisionProblem(

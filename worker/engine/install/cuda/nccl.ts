@@ -5,7 +5,7 @@ export const ncclLibrary = 'libnccl.so.2';
 export type NcclProbe = { version: number } | { problem: string };
 
 export const ncclAdvice =
-  'run npx hayate native gpu, or use a worker image for GPUs, and keep other versions out of LD_LIBRARY_PATH';
+  'run npx hayate native gpu, use the GPU worker image, or set HAYATE_NCCL_LIBRARY to a recent libnccl.so.2';
 
 /** The oldest version with which several ranks can share a GPU. */
 const oldestForSharing = 23_000;
@@ -19,6 +19,6 @@ export function describeNccl(probed: NcclProbe): string {
   return `${own}, supports multi-GPU training; GPU sharing needs ${versionText(oldestForSharing)} or newer`;
 }
 
-function versionText(version: number): string {
+export function versionText(version: number): string {
   return [Math.floor(version / 10_000), Math.floor((version % 10_000) / 100), version % 100].join('.');
 }

@@ -2,8 +2,9 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { elementBytes, type TensorType } from '../../computation.ts';
 import type { DeviceMemory } from '../../diagnostics.ts';
 import { EngineError } from '../../engine.ts';
+import type { NativeClient } from '../../install/xla/addon-api.ts';
+import type { LoadedPlugin } from '../../install/xla/load.ts';
 import type { Transfer } from '../../transfers.ts';
-import type { NativeClient } from './addon.ts';
 import type { BufferId, Executable, PjrtClient, XlaOptions } from './client.ts';
 import { encodeCompileOptions } from './compile-options.ts';
 import { attempt } from './errors.ts';
@@ -21,11 +22,13 @@ export class AddonClient implements PjrtClient {
   readonly deviceName: string;
   readonly computeCapability: number;
   readonly fingerprint: string;
+  readonly plugin: LoadedPlugin;
   readonly native: NativeClient;
   readonly #targets = new Map<Transfer, ArrayBufferView>();
   readonly #hostMarksMs: number[] = [];
 
-  constructor(native: NativeClient, description: Description) {
+  constructor(plugin: LoadedPlugin, native: NativeClient, description: Description) {
+    this.plugin = plugin;
     this.native = native;
     this.platform = description.platform;
     this.deviceName = description.deviceName;

@@ -12,7 +12,7 @@ const accumulate = `func.func @main(%sum: tensor<3xf32> {tf.aliasing_output = 1 
   return %square, %next : tensor<3xf32>, tensor<3xf32>
 }`;
 
-describe('PJRT client @native @gpu', function () {
+describe(`PJRT client ${device === 'gpu' ? '@gpu' : '@native'}`, function () {
   this.timeout(60_000);
   let client: PjrtClient;
   beforeEach(() => {

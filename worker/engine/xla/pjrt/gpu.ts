@@ -1,20 +1,10 @@
 import { multipleGpusMessage } from '../../install/cuda/gpu-support.ts';
 import { limitProblem } from '../../install/cuda/memory-limit.ts';
-import type { GpuProperties, XlaAddon } from './addon.ts';
+import type { GpuProperties, XlaAddon } from '../../install/xla/addon-api.ts';
 import type { AddonClient } from './addon-client.ts';
 
 /** Leaves room for the CUDA context, kernels and NCCL. */
 const defaultMemoryFraction = 0.95;
-
-/** Captures convolutions in CUDA graphs too, which saves 13 % of a ResNet-50 step in bfloat16 on an H200. */
-const defaultFlags = '--xla_gpu_enable_command_buffer=+CONVOLUTION';
-
-/** Prepends the defaults to XLA_FLAGS, so that the user's flags override them. */
-export function gpuFlags(userFlags = ''): string {
-  const flags = userFlags.trim();
-  const isFileName = flags !== '' && !flags.startsWith('-');
-  return isFileName || flags.includes(defaultFlags) ? flags : `${defaultFlags} ${flags}`.trim();
-}
 
 /** Describes the single visible GPU. Throws if the driver, the GPU or the memory limit is unsuitable. */
 export function inspectGpu(

@@ -1,23 +1,13 @@
-import { existsSync } from 'node:fs';
 import { cpus } from 'node:os';
 import { EngineError } from '../../engine.ts';
 import { gpuMemoryLimitMib } from '../../install/cuda/memory-limit.ts';
-import { cudaFiles, xlaPaths } from '../../install/xla/paths.ts';
-import { loadXlaAddon, type XlaAddon } from './addon.ts';
+import { type LoadedPlugin, loadPlugin } from '../../install/xla/load.ts';
 import { AddonClient } from './addon-client.ts';
 import { attempt } from './errors.ts';
 import { cpuFeatures, fingerprintOf } from './fingerprint.ts';
-import { gpuFlags, inspectGpu, warmUpGpu } from './gpu.ts';
+import { inspectGpu, warmUpGpu } from './gpu.ts';
 
 type Environment = Readonly<Record<string, string | undefined>>;
-
-interface LoadedPlugin {
-  addon: XlaAddon;
-  file: string;
-  /** The PJRT API version, for example '0.81'. */
-  version: string;
-  flags: string;
-}
 
 /**
  * Opens the CPU or the single visible GPU. The clients of a process share the device's allocator and compute stream,
@@ -36,41 +26,25 @@ export function openPjrtClient(device: 'cpu' | 'gpu', env: Environment): AddonCl
   }
 }
 
-/** Loads the addon and the plugin, which needs no driver. Throws like {@link openPjrtClient}. */
-export function loadPlugin(device: 'cpu' | 'gpu', env: Environment): LoadedPlugin {
-  const { addon: addonFile, plugin: file, isExternal } = xlaPaths(env, device);
-  const command = `npx hayate native ${device === 'gpu' ? 'gpu' : 'xla'}`;
-  const advice = isExternal ? `correct HAYATE_XLA_PLUGIN, or unset it and run ${command}` : `run ${command}`;
-  if (!existsSync(file)) {
-    const problem = isExternal ? `${file} does not exist` : `for the ${device.toUpperCase()} is not installed`;
-    throw new EngineError('engineMissing', `the XLA plugin ${problem}; ${advice}`);
-  }
-  const addon = loadXlaAddon(addonFile, command);
-  const flags = device === 'gpu' ? gpuFlags(env['XLA_FLAGS']) : (env['XLA_FLAGS'] ?? '');
-  addon.setEnvironment('XLA_FLAGS', flags);
-  // XLA logs slow autotuning as errors. Real errors are also returned to the caller.
-  addon.setEnvironment('TF_CPP_MIN_LOG_LEVEL', env['TF_CPP_MIN_LOG_LEVEL'] ?? '3');
-  try {
-    return { addon, file, flags, version: `0.${addon.loadPlugin(file, device === 'gpu')}` };
-  } catch (cause) {
-    const problem = `the XLA plugin ${file} is incompatible: ${(cause as Error).message}`;
-    throw new EngineError('engineMissing', `${problem}; ${advice}`, { cause });
-  }
-}
-
-function openCpu({ addon, file, flags }: LoadedPlugin): AddonClient {
+function openCpu(plugin: LoadedPlugin): AddonClient {
+  const { addon, file, flags } = plugin;
   const deviceName = cpus()[0]?.model ?? 'CPU';
   const fingerprint = fingerprintOf([file], [deviceName, cpuFeatures(), flags]);
-  return new AddonClient(addon.open(file, 0), { platform: 'cpu', deviceName, computeCapability: 0, fingerprint });
+  return new AddonClient(plugin, addon.open(file, 0), {
+    platform: 'cpu',
+    deviceName,
+    computeCapability: 0,
+    fingerprint,
+  });
 }
 
-function openGpu({ addon, file, flags }: LoadedPlugin, env: Environment): AddonClient {
+function openGpu(plugin: LoadedPlugin, env: Environment): AddonClient {
+  const { addon, file, flags, cuda } = plugin;
   const { name: deviceName, computeCapability, memoryFraction } = inspectGpu(addon, gpuMemoryLimitMib(env));
-  const cuda = cudaFiles(file, env);
-  // NVRTC has no RPATH to find its builtins with, and cuDNN's fused attention fails without them.
-  for (const library of cuda.nvrtcBuiltins) addon.loadLibrary(library);
+  // Otherwise the plugin could load the NCCL beside it as a second copy.
+  if (env['HAYATE_NCCL_LIBRARY']) addon.loadLibrary(cuda.nccl);
   const fingerprint = fingerprintOf([file, ...cuda.codeGenerators], [deviceName, addon.driverVersion(), flags]);
-  const client = new AddonClient(addon.open(file, memoryFraction), {
+  const client = new AddonClient(plugin, addon.open(file, memoryFraction), {
     platform: 'cuda',
     deviceName,
     computeCapability,

@@ -33,7 +33,6 @@ Driver FindAll() {
   library.Find("cuEventElapsedTime", &d.event_elapsed);
   library.Find("cuMemcpyHtoDAsync_v2", &d.to_device);
   library.Find("cuMemcpyDtoHAsync_v2", &d.to_host);
-  library.Find("cuMemcpyDtoDAsync_v2", &d.on_device);
   library.Find("cuMemsetD32Async", &d.fill);
   library.Find("cuMemAlloc_v2", &d.memory_allocate);
   library.Find("cuMemFree_v2", &d.memory_free);
@@ -79,7 +78,7 @@ GpuProperties Properties() {
   return properties;
 }
 
-void UsePrimaryContext() {
+Context PrimaryContext() {
   static const Context context = [] {
     Device gpu = 0;
     Context retained = nullptr;
@@ -87,7 +86,9 @@ void UsePrimaryContext() {
     Check(Load().primary_context(&retained, gpu), "opening the GPU");
     return retained;
   }();
-  Check(Load().set_context(context), "opening the GPU");
+  return context;
 }
+
+void UsePrimaryContext() { Check(Load().set_context(PrimaryContext()), "opening the GPU"); }
 
 }  // namespace hayate::cuda

@@ -19,7 +19,6 @@ using Pointer = unsigned long long;
 inline constexpr int kSuccess = 0;
 inline constexpr int kNotReady = 600;
 inline constexpr unsigned kStreamNonBlocking = 1;
-inline constexpr unsigned kEventBlockingSync = 1;
 inline constexpr unsigned kEventDisableTiming = 2;
 inline constexpr unsigned kHostPortable = 1;
 inline constexpr unsigned kHostMapped = 2;
@@ -51,7 +50,6 @@ struct Driver {
   Result (*event_elapsed)(float*, Event, Event);
   Result (*to_device)(Pointer, const void*, size_t, Stream);
   Result (*to_host)(void*, Pointer, size_t, Stream);
-  Result (*on_device)(Pointer, Pointer, size_t, Stream);
   Result (*fill)(Pointer, unsigned, size_t, Stream);  // the size counts 32-bit words
   Result (*memory_allocate)(Pointer*, size_t);
   Result (*memory_free)(Pointer);
@@ -83,7 +81,8 @@ struct GpuProperties {
 // Describes the first visible GPU.
 GpuProperties Properties();
 
-// Makes the first visible GPU's primary context, which XLA also uses, current on this thread.
+// The first visible GPU's primary context, which XLA also uses.
+Context PrimaryContext();
 void UsePrimaryContext();
 
 }  // namespace hayate::cuda

@@ -9,6 +9,7 @@
 #include <type_traits>
 #include <vector>
 
+#include "all_reduce/all_reduce.h"
 #include "cuda/clock.h"
 #include "failure.h"
 #include "pjrt/client.h"
@@ -22,6 +23,8 @@ struct ClientState {
   Client client;
   // GPU only.
   std::optional<GpuClock> clock;
+  // Declared last, so that it aborts before the client waits for the GPU.
+  std::optional<GpuAllReduce> all_reduce;
 };
 
 // Empty after dispose().
@@ -93,5 +96,7 @@ struct Exports {
 };
 
 void AddClientCalls(const Exports& exports);
+void AddAllReduceCalls(const Exports& exports);
+void AddCudaLibraryCalls(const Exports& exports);
 
 }  // namespace hayate

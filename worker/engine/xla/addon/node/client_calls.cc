@@ -1,4 +1,4 @@
-// Implements NativeClient of pjrt/addon.ts.
+// Implements NativeClient of install/xla/addon-api.ts.
 #include "node/call.h"
 #include "pjrt/stream_probe.h"
 
@@ -58,12 +58,13 @@ void AddGpuCalls(const Exports& exports) {
   exports.Add("reserve", [](Call call) { call.client().Reserve(call.integer(0)); });
   exports.Add("memory", [](Call call) {
     const auto stats = call.client().MemoryStats();
+    const int64_t arena_bytes = call.state().all_reduce ? call.state().all_reduce->arena_bytes() : 0;
     const auto memory = Napi::Object::New(call.info.Env());
-    memory.Set("inUse", stats.bytes_in_use);
-    memory.Set("peak", stats.peak_bytes_in_use);
+    memory.Set("inUse", stats.bytes_in_use + arena_bytes);
+    memory.Set("peak", stats.peak_bytes_in_use + arena_bytes);
     memory.Set("limit", stats.bytes_limit);
     memory.Set("largest", stats.largest_alloc_size);
-    memory.Set("reserved", stats.pool_bytes);
+    memory.Set("reserved", stats.pool_bytes + arena_bytes);
     return memory;
   });
 }

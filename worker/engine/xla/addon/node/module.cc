@@ -1,4 +1,4 @@
-// Implements XlaAddon of pjrt/addon.ts.
+// Implements XlaAddon of install/xla/addon-api.ts.
 #include "dynamic_library.h"
 #include "exit_guard.h"
 #include "node/call.h"
@@ -16,6 +16,9 @@ Napi::Object OpenClient(Call call) {
   env.AddCleanupHook([slot] { delete slot; });
   const Exports exports{Napi::Object::New(env), slot};
   AddClientCalls(exports);
+  const Exports all_reduce{Napi::Object::New(env), slot};
+  AddAllReduceCalls(all_reduce);
+  exports.object.Set("allReduce", all_reduce.object);
   return exports.object;
 }
 
@@ -51,6 +54,7 @@ Napi::Object InitModule(Napi::Env env, Napi::Object object) {
               [](Call call) { return LoadPjrtApi(call.text(0), call.flag(1))->pjrt_api_version.minor_version; });
   exports.Add("open", [](Call call) { return OpenClient(call); });
   AddDriverCalls(exports);
+  AddCudaLibraryCalls(exports);
   return object;
 }
 

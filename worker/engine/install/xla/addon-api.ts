@@ -1,0 +1,94 @@
+import type { ElementType } from '../../computation.ts';
+import type { DeviceMemory, Diagnostics } from '../../diagnostics.ts';
+
+export interface GpuProperties {
+  name: string;
+  computeCapability: number;
+  memoryMiB: number;
+}
+
+/** The exports of xla/addon. Its errors have a `code` such as RESOURCE_EXHAUSTED. */
+export interface XlaAddon {
+  /** Unlike `process.env` in a worker thread, this is visible to native libraries. */
+  setEnvironment(name: string, value: string): void;
+  loadLibrary(file: string): void;
+  /** Checks compatibility without opening a device. Returns the minor version of the plugin's PJRT API. */
+  loadPlugin(file: string, isGpu: boolean): number;
+  /** @param memoryFraction the share of the GPU's memory that XLA may allocate, or 0 for the CPU */
+  open(plugin: string, memoryFraction: number): NativeClient;
+  /** The newest CUDA version that the driver supports, for example 13000 for 13.0. */
+  driverVersion(): number;
+  /** Initializes CUDA. */
+  gpuCount(): number;
+  gpuProperties(): GpuProperties;
+  /** These three need no GPU. Their first argument is the library's file. */
+  compileCubin(nvrtc: string, source: string, architecture: number): Uint8Array;
+  ncclVersion(nccl: string): number;
+  ncclUniqueId(nccl: string): Uint8Array;
+  prepareExit(): void;
+}
+
+/** See xla/addon/pjrt/client.h. Marks and memory statistics exist only on a GPU. */
+export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'clearMarks' | 'resetPeak'> {
+  readonly allReduce: NativeAllReduce;
+  startCompile(text: string, options: Uint8Array): number;
+  isCompiled(id: number): boolean;
+  finishCompile(id: number): void;
+  tempBytes(executable: number): number;
+  outputCount(executable: number): number;
+  serialize(executable: number): Uint8Array;
+  deserialize(bytes: Uint8Array): number;
+  unload(executable: number): void;
+  /** Returns the first of the outputs' consecutive ids. */
+  execute(executable: number, parameters: Float64Array): number;
+  synchronize(): void;
+  upload(data: Uint8Array, type: ElementType, shape: readonly number[]): number;
+  view(address: number, type: ElementType, shape: readonly number[]): number;
+  download(buffer: number, target: Uint8Array): number;
+  arrived(transfer: number): boolean;
+  wait(transfer: number): void;
+  destroy(buffer: number): void;
+  awaitReady(buffer: number): void;
+  address(buffer: number): number;
+  hasComputeStream(): boolean;
+  adoptProbedStream(): void;
+  memory(): DeviceMemory;
+  reserve(bytes: number): void;
+  dispose(): void;
+}
+
+/** See xla/addon/all_reduce. NCCL's errors have the code ABORTED. */
+export interface NativeAllReduce {
+  /** A background thread polls `cancelled` until {@link close}. */
+  connect(
+    nccl: string,
+    cubin: Uint8Array,
+    uniqueId: Uint8Array,
+    rank: number,
+    worldSize: number,
+    cancelled: Int32Array,
+    timeoutMs: number,
+  ): void;
+  /** Replaces the arena, and returns the address of the gradients. The element counts size the receive buffers. */
+  prepare(
+    plan: Float64Array,
+    gradientBytes: number,
+    urgentElements: number,
+    bulkElements: number,
+    isOneHost: boolean,
+  ): number;
+  start(
+    bucket: number,
+    address: number,
+    isBfloat16: boolean,
+    isTimed: boolean,
+  ): { started: number; ended: number } | undefined;
+  join(bucket: number): void;
+  startFromHost(bucket: number, values: Float32Array): void;
+  awaitOnHost(bucket: number, sums: Float32Array): void;
+  waitedMs(): number;
+  /** Throws ABORTED, CANCELLED or DEADLINE_EXCEEDED if the all-reduce has failed. */
+  check(): void;
+  hasWindows(): boolean;
+  close(): void;
+}

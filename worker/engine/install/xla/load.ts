@@ -1,0 +1,75 @@
+import { existsSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { EngineError } from '../../engine.ts';
+import type { XlaAddon } from './addon-api.ts';
+import { type CudaFiles, cudaFiles, xlaPaths } from './paths.ts';
+
+type Environment = Readonly<Record<string, string | undefined>>;
+
+export interface LoadedPlugin {
+  addon: XlaAddon;
+  file: string;
+  /** The PJRT API version, for example '0.81'. */
+  version: string;
+  flags: string;
+  cuda: CudaFiles;
+}
+
+/** Captures convolutions in CUDA graphs too, which saves 13 % of a ResNet-50 step in bfloat16 on an H200. */
+const gpuFlags = '--xla_gpu_enable_command_buffer=+CONVOLUTION';
+
+/** Prepends the defaults to XLA_FLAGS, so that the user's flags override them. */
+export function xlaFlags(device: 'cpu' | 'gpu', userFlags = ''): string {
+  // The environment may have inherited the defaults from a GPU process, and they abort the CPU plugin.
+  const flags = userFlags
+    .split(' ')
+    .filter((flag) => flag !== gpuFlags)
+    .join(' ')
+    .trim();
+  const isFileName = flags !== '' && !flags.startsWith('-');
+  return device === 'cpu' || isFileName ? flags : `${gpuFlags} ${flags}`.trim();
+}
+
+/** Loads the addon and the plugin, which needs no driver. Throws EngineError `engineMissing`. */
+export function loadPlugin(device: 'cpu' | 'gpu', env: Environment): LoadedPlugin {
+  const { addon: addonFile, plugin: file, isExternal } = xlaPaths(env, device);
+  const command = `npx hayate native ${device === 'gpu' ? 'gpu' : 'xla'}`;
+  const advice = isExternal ? `correct HAYATE_XLA_PLUGIN, or unset it and run ${command}` : `run ${command}`;
+  if (!existsSync(file)) {
+    const problem = isExternal ? `${file} does not exist` : `for the ${device.toUpperCase()} is not installed`;
+    throw new EngineError('engineMissing', `the XLA plugin ${problem}; ${advice}`);
+  }
+  const addon = loadXlaAddon(addonFile, command);
+  const flags = xlaFlags(device, env['XLA_FLAGS']);
+  addon.setEnvironment('XLA_FLAGS', flags);
+  // XLA logs slow autotuning as errors. Real errors are also returned to the caller.
+  addon.setEnvironment('TF_CPP_MIN_LOG_LEVEL', env['TF_CPP_MIN_LOG_LEVEL'] ?? '3');
+  try {
+    const cuda = cudaFiles(file, env);
+    // NVRTC has no RPATH to find its builtins with, and cuDNN's fused attention fails without them.
+    if (device === 'gpu') for (const library of cuda.nvrtcBuiltins) addon.loadLibrary(library);
+    return { addon, file, flags, cuda, version: `0.${addon.loadPlugin(file, device === 'gpu')}` };
+  } catch (cause) {
+    const problem = `the XLA plugin ${file} is incompatible: ${(cause as Error).message}`;
+    throw new EngineError('engineMissing', `${problem}; ${advice}`, { cause });
+  }
+}
+
+const loaded = new Map<string, XlaAddon>();
+
+function loadXlaAddon(file: string, installCommand: string): XlaAddon {
+  const known = loaded.get(file);
+  if (known !== undefined) return known;
+  if (!existsSync(file))
+    throw new EngineError('engineMissing', `the XLA engine is not installed; run ${installCommand}`);
+  try {
+    const addon = createRequire(import.meta.url)(file) as XlaAddon;
+    // process.exit() skips the cleanup hooks of the main thread.
+    process.once('exit', () => addon.prepareExit());
+    loaded.set(file, addon);
+    return addon;
+  } catch (cause) {
+    const problem = `the XLA addon cannot be loaded (${(cause as Error).message})`;
+    throw new EngineError('engineMissing', `${problem}; remove ${file} and run ${installCommand}`, { cause });
+  }
+}

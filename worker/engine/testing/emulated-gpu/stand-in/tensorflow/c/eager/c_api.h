@@ -1,1 +1,0 @@
-#include "tensorflow/c/tf_status.h"

@@ -1,0 +1,50 @@
+#include "all_reduce/nccl.h"
+
+#include <cstdlib>
+
+#include "dynamic_library.h"
+#include "failure.h"
+
+namespace hayate::nccl {
+namespace {
+
+constexpr int kOldest = 21700;
+
+Library FindAll(const std::string& name) {
+  // This variable overrides Config::blocking, and a blocking call could not be aborted when a rank is lost.
+  setenv("NCCL_COMM_BLOCKING", "0", 1);
+  const DynamicLibrary library(name, "NCCL");
+  Library l{};
+  library.Find("ncclGetVersion", &l.version);
+  if (const int found = VersionOf(l); found < kOldest) {
+    Dl_info file{};
+    dladdr(reinterpret_cast<void*>(l.version), &file);
+    throw Failure(Code::kFailedPrecondition, "NCCL " + VersionText(found) + " is too old, " + VersionText(kOldest) +
+                                                 " or newer is needed: " + file.dli_fname);
+  }
+  library.Find("ncclGetErrorString", &l.error_text);
+  library.Find("ncclGetLastError", &l.last_error);
+  library.Find("ncclGetUniqueId", &l.unique_id);
+  library.Find("ncclCommInitRankConfig", &l.connect);
+  library.Find("ncclCommGetAsyncError", &l.state);
+  library.Find("ncclCommAbort", &l.abort);
+  library.FindOptional("ncclCommWindowRegister", &l.register_window);
+  library.FindOptional("ncclCommWindowDeregister", &l.remove_window);
+  library.FindOptional("ncclGetPeerDevicePointer", &l.peer_pointer);
+  library.FindOptional("ncclMemAlloc", &l.allocate);
+  library.FindOptional("ncclMemFree", &l.free);
+  library.Find("ncclGroupStart", &l.group_start);
+  library.Find("ncclGroupEnd", &l.group_end);
+  library.Find("ncclSend", &l.send);
+  library.Find("ncclRecv", &l.receive);
+  return l;
+}
+
+}  // namespace
+
+const Library& Load(const std::string& file) {
+  static const Library library = FindAll(file);
+  return library;
+}
+
+}  // namespace hayate::nccl

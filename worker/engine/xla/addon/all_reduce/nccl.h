@@ -1,0 +1,75 @@
+// The subset of the NCCL API that the all-reduce uses, loaded lazily.
+#pragma once
+
+#include <climits>
+#include <cstddef>
+#include <string>
+
+#include "failure.h"
+#include "cuda/driver.h"
+
+namespace hayate::nccl {
+
+using Result = int;
+using Communicator = void*;
+
+inline constexpr Result kSuccess = 0, kInProgress = 7;
+inline constexpr int kInt8 = 0;
+
+// ncclUniqueId
+struct UniqueId {
+  char bytes[128];
+};
+
+// ncclConfig_t as of NCCL 2.17, the first version that can limit the CTA count. Later versions also accept it.
+struct Config {
+  size_t size = sizeof(Config);
+  unsigned magic = 0xcafebeef;
+  unsigned version = 21700;
+  int blocking = 0;
+  int cluster_size = INT_MIN, min_ctas = INT_MIN, max_ctas = INT_MIN;  // INT_MIN selects NCCL's default
+  const char* network = nullptr;
+};
+
+struct Library {
+  Result (*version)(int*);
+  const char* (*error_text)(Result);
+  const char* (*last_error)(Communicator);
+  Result (*unique_id)(UniqueId*);
+  Result (*connect)(Communicator*, int ranks, UniqueId, int rank, Config*);
+  Result (*state)(Communicator, Result*);
+  Result (*abort)(Communicator);
+  // Null before NCCL 2.29. Ranks register a window collectively, then look up their peers' pointers.
+  Result (*register_window)(Communicator, void*, size_t, void** window, int flags);
+  Result (*remove_window)(Communicator, void* window);
+  Result (*peer_pointer)(void* window, size_t offset, int peer, void**);
+  Result (*allocate)(void**, size_t);
+  Result (*free)(void*);
+  Result (*group_start)();
+  Result (*group_end)();
+  Result (*send)(const void*, size_t, int type, int peer, Communicator, cuda::Stream);
+  Result (*receive)(void*, size_t, int type, int peer, Communicator, cuda::Stream);
+};
+
+// Throws Failure FAILED_PRECONDITION if NCCL is missing or older than 2.17. A process loads only one NCCL.
+const Library& Load(const std::string& file);
+
+// Builds a Failure from NCCL's result text and last error. The last error is process-wide, so no communicator is
+// needed.
+inline Failure FailureOf(const Library& library, Result result) {
+  return Failure(Code::kAborted, std::string(library.error_text(result)) + "\n" + library.last_error(nullptr));
+}
+
+// Returns NCCL's version code, such as 23203 for 2.32.3.
+inline int VersionOf(const Library& library) {
+  int version = 0;
+  library.version(&version);
+  return version;
+}
+inline std::string VersionText(int version) {
+  const int major = version < 10000 ? version / 1000 : version / 10000;  // 2804 is 2.8.4
+  return std::to_string(major) + "." + std::to_string(version / 100 % (version < 10000 ? 10 : 100)) + "." +
+         std::to_string(version % 100);
+}
+
+}  // namespace hayate::nccl

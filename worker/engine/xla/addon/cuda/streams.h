@@ -1,0 +1,47 @@
+// Side streams and events.
+#pragma once
+
+#include <cstddef>
+#include <vector>
+
+#include "cuda/driver.h"
+
+namespace hayate {
+
+// A stream with higher priority than the compute stream, because peers wait for its results. Give each stream a
+// distinct priority: streams of equal priority may share a hardware queue and block each other.
+class GpuPriorityStream {
+ public:
+  // 0 is the highest priority, 1 the next.
+  explicit GpuPriorityStream(int behind);
+  ~GpuPriorityStream();
+  GpuPriorityStream(const GpuPriorityStream&) = delete;
+
+  cuda::Stream get() const { return stream_; }
+
+ private:
+  const cuda::Driver& driver_;
+  cuda::Stream stream_ = nullptr;
+};
+
+// A pool of reusable events.
+class GpuEvents {
+ public:
+  // For `flags` see cuda/driver.h.
+  explicit GpuEvents(unsigned flags) : driver_(cuda::Load()), flags_(flags) {}
+  ~GpuEvents();
+  GpuEvents(const GpuEvents&) = delete;
+
+  cuda::Event Take();
+  // Records an event on the stream.
+  cuda::Event Record(cuda::Stream stream);
+  void GiveBack(cuda::Event event) { spare_.push_back(event); }
+  bool IsComplete(cuda::Event event) const;
+
+ private:
+  const cuda::Driver& driver_;
+  const unsigned flags_;
+  std::vector<cuda::Event> made_, spare_;
+};
+
+}  // namespace hayate

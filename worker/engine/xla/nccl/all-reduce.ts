@@ -1,0 +1,189 @@
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { AllReduceError } from '../../../communication/all-reduce-error.ts';
+import type { DevicePlan } from '../../../communication/device/plan.ts';
+import type { Transfer } from '../../../communication/transfer-times.ts';
+import { elementBytes, type TensorType, tensorBytes } from '../../computation.ts';
+import type { AllReduceWatchdog, DeviceAllReduce } from '../../device-all-reduce.ts';
+import { EngineError } from '../../engine.ts';
+import { ncclAdvice, versionText } from '../../install/cuda/nccl.ts';
+import type { NativeAllReduce } from '../../install/xla/addon-api.ts';
+import { xlaSourceDirectory } from '../../install/xla/paths.ts';
+import type { Handle } from '../../tensor.ts';
+import type { AddonClient } from '../pjrt/addon-client.ts';
+import type { DeviceBuffer } from '../pjrt/client.ts';
+import { engineErrorOf } from '../pjrt/errors.ts';
+import { encodePlan } from './encode-plan.ts';
+import { ncclProblem, reachAdvice } from './nccl-problems.ts';
+
+const bufferAlignmentBytes = 4096;
+
+const emptyPlan: DevicePlan = { receiveElements: { urgent: 0, bulk: 0 }, isOneHost: false, buckets: [] };
+
+/** Keeps the cancellation flags that addon threads poll from being garbage collected. */
+const watched = new Set<AllReduceWatchdog>();
+
+/** The NCCL {@link DeviceAllReduce} of ADR 19. A single rank needs neither NCCL nor {@link connect}. */
+export class NcclAllReduce implements DeviceAllReduce {
+  readonly device: string;
+  readonly #client: AddonClient;
+  readonly #native: NativeAllReduce;
+  /** The device address of each gradient buffer. */
+  readonly #addresses = new Map<DeviceBuffer, number>();
+  readonly #hostBuckets = new Map<number, Float32Array>();
+  #plan = emptyPlan;
+  #membership: { rank: number; watch: AllReduceWatchdog } | undefined;
+
+  constructor(client: AddonClient) {
+    this.device = client.deviceName;
+    this.#client = client;
+    this.#native = client.native.allReduce;
+  }
+
+  get library(): string {
+    const { addon, cuda } = this.#client.plugin;
+    return `NCCL ${versionText(this.#attempt(() => addon.ncclVersion(cuda.nccl)))}`;
+  }
+
+  /** Whether all ranks have peer-to-peer access to each other's buffers. */
+  get hasWindows(): boolean {
+    return this.#attempt(() => this.#native.hasWindows());
+  }
+
+  getUniqueId(): Uint8Array {
+    const { addon, cuda } = this.#client.plugin;
+    return new Uint8Array(this.#attempt(() => addon.ncclUniqueId(cuda.nccl)));
+  }
+
+  connect(
+    uniqueId: Uint8Array,
+    { rank, worldSize }: { rank: number; worldSize: number },
+    watch: AllReduceWatchdog,
+  ): void {
+    this.close();
+    this.#membership = { rank, watch };
+    watched.add(watch);
+    const { addon, cuda } = this.#client.plugin;
+    const source = readFileSync(path.join(xlaSourceDirectory, 'all_reduce/kernels.cu'), 'utf8');
+    this.#attempt(() => {
+      const cubin = addon.compileCubin(cuda.nvrtc, source, Math.round(10 * this.#client.computeCapability));
+      this.#native.connect(cuda.nccl, cubin, uniqueId, rank, worldSize, watch.cancelled, watch.timeoutMs);
+    });
+  }
+
+  prepare(plan: DevicePlan): void {
+    if (this.#membership === undefined && plan.buckets.some(({ steps }) => steps.length > 0)) {
+      throw new EngineError('kernelFailed', 'call connect() before preparing a multi-rank all-reduce');
+    }
+    this.#destroyBuffers();
+    this.#plan = plan;
+  }
+
+  allocate(types: readonly TensorType[]): Handle[] {
+    this.#destroyBuffers();
+    const {
+      receiveElements: { urgent, bulk },
+      isOneHost,
+    } = this.#plan;
+    const bytes = types.reduce((sum, type) => sum + alignedBytes(type), 0);
+    let address = this.#attempt(() => this.#native.prepare(encodePlan(this.#plan), bytes, urgent, bulk, isOneHost));
+    if (this.hasWindows) console.error('the ranks of this worker all-reduce through peer-to-peer GPU memory');
+    return types.map(({ type, shape }) => {
+      const buffer = { id: this.#attempt(() => this.#client.native.view(address, type, shape)), type, shape };
+      this.#addresses.set(buffer, address);
+      address += alignedBytes(buffer);
+      return { buffer, shape, dtype: 'float32', ref: undefined };
+    });
+  }
+
+  start(bucket: number, tensor: Handle, first: number, isTimed = false): Transfer | undefined {
+    if (this.#membership === undefined) return undefined;
+    const buffer = tensor.buffer as DeviceBuffer;
+    const address = this.#addresses.get(buffer);
+    // If XLA copied a donated buffer, the ranks would silently reduce stale memory and diverge.
+    if (address === undefined || (tensorBytes(buffer) > 0 && this.#client.addressOf(buffer.id) !== address)) {
+      throw new EngineError(
+        'kernelFailed',
+        `bucket ${bucket} is not in its all-reduce buffer; use the XLA plugin that npx hayate native gpu installs`,
+      );
+    }
+    const start = address + first * elementBytes[buffer.type];
+    return this.#attempt(() => this.#native.start(bucket, start, buffer.type === 'bf16', isTimed));
+  }
+
+  join(bucket: number): void {
+    if (this.#membership !== undefined) this.#attempt(() => this.#native.join(bucket));
+  }
+
+  startFromHost(bucket: number, values: Float32Array): void {
+    if (this.#membership !== undefined) this.#attempt(() => this.#native.startFromHost(bucket, values));
+    this.#hostBuckets.set(bucket, values.slice());
+  }
+
+  awaitOnHost(bucket: number): Float32Array {
+    const sums = this.#hostBuckets.get(bucket);
+    if (sums === undefined) throw new EngineError('kernelFailed', `bucket ${bucket} was not started from the host`);
+    this.#hostBuckets.delete(bucket);
+    if (this.#membership !== undefined) this.#attempt(() => this.#native.awaitOnHost(bucket, sums));
+    return sums;
+  }
+
+  waitedSeconds(): number {
+    return this.#attempt(() => this.#native.waitedMs()) / 1000;
+  }
+
+  check(): void {
+    if (this.#membership !== undefined) this.#attempt(() => this.#native.check());
+  }
+
+  close(): void {
+    this.#native.close();
+    if (this.#membership !== undefined) watched.delete(this.#membership.watch);
+    this.#membership = undefined;
+    this.prepare(emptyPlan);
+  }
+
+  #destroyBuffers(): void {
+    for (const { id } of this.#addresses.keys()) this.#client.destroy(id);
+    this.#addresses.clear();
+    this.#hostBuckets.clear();
+  }
+
+  #attempt<T>(body: () => T): T {
+    try {
+      return body();
+    } catch (error) {
+      throw translateError(error as Error & { code: string }, this.#membership);
+    }
+  }
+}
+
+function alignedBytes(type: TensorType): number {
+  return Math.ceil(tensorBytes(type) / bufferAlignmentBytes) * bufferAlignmentBytes;
+}
+
+function translateError(
+  error: Error & { code: string },
+  membership: { rank: number; watch: AllReduceWatchdog } | undefined,
+): unknown {
+  const { message, code } = error;
+  const rank = membership?.rank ?? 0;
+  switch (code) {
+    case 'FAILED_PRECONDITION':
+      return new EngineError('engineMissing', `${message}; ${ncclAdvice}`, { cause: error });
+    case 'CANCELLED':
+      return new AllReduceError('peerLost', `rank ${rank} aborted the all-reduce: ${message}`, { cause: error });
+    case 'DEADLINE_EXCEEDED': {
+      // Blame no rank: the first to time out is not the cause.
+      const seconds = (membership?.watch.timeoutMs ?? 0) / 1000;
+      const advice = message.includes('connect')
+        ? `${reachAdvice}, or raise communication.timeoutSeconds`
+        : 'look at the logs of all ranks, or raise communication.timeoutSeconds if their steps take that long';
+      return new AllReduceError('allReduceTimeout', `${message} within ${seconds} s; ${advice}`, { cause: error });
+    }
+    case 'ABORTED':
+      return ncclProblem(message, rank);
+    default:
+      return engineErrorOf('the gradient all-reduce', error);
+  }
+}

@@ -1,0 +1,81 @@
+import { AllReduceError } from '../../../communication/all-reduce-error.ts';
+import { EngineError, type EngineErrorCode } from '../../engine.ts';
+
+interface Problem {
+  /** Matches the messages of NCCL 2.14 to 2.32. */
+  pattern: RegExp;
+  code: EngineErrorCode;
+  summary: string;
+  advice: string;
+}
+
+const problems: readonly Problem[] = [
+  {
+    pattern: /Duplicate GPU|Multiple Ranks are using the same GPU/,
+    code: 'engineMissing',
+    summary: 'shares its GPU with another rank',
+    advice: 'give each rank its own GPU, or set HAYATE_SHARE_GPU=1 to test with shared GPUs on one machine',
+  },
+  {
+    pattern: /no socket interface found|No usable listening interface|neither AF_INET/,
+    code: 'engineMissing',
+    summary: 'has no network interface that NCCL may use',
+    advice: 'correct NCCL_SOCKET_IFNAME, or remove it so that NCCL chooses',
+  },
+  {
+    pattern: /No space left on device/,
+    code: 'engineMissing',
+    summary: 'has too little shared memory for NCCL',
+    advice: "raise the sizeLimit of its volume at /dev/shm, or its container's memory limit (docker run: --shm-size)",
+  },
+  {
+    pattern: /ibv_\w+ failed with error Cannot allocate memory/,
+    code: 'engineMissing',
+    summary: 'may not lock enough memory for InfiniBand',
+    advice: 'raise the limit of locked memory (ulimit -l) on its node, or set NCCL_IB_DISABLE=1 to use Ethernet',
+  },
+  {
+    pattern: /out of memory|Failed to CUDA calloc/,
+    code: 'outOfMemory',
+    summary: "has too little GPU memory left for NCCL's buffers",
+    advice: 'lower globalBatchSize, use more workers, or set NCCL_BUFFSIZE to less than 4194304',
+  },
+  {
+    pattern: /Mismatched NCCL/,
+    code: 'engineMissing',
+    summary: 'runs a different NCCL version than its peers',
+    advice: 'use the same worker image in all pods',
+  },
+  {
+    pattern: /driver version is insufficient|Insufficient driver/,
+    code: 'engineMissing',
+    summary: 'has a driver that is too old for NCCL',
+    advice: 'run npx hayate native doctor to see the required version',
+  },
+];
+
+/** Advice for ranks that are running but cannot connect to each other. */
+export const reachAdvice = 'let workers reach each other on all ports, and check NCCL_SOCKET_IFNAME';
+
+/** NCCL errors that are local to this rank. Any other error may be caused by a lost peer or the network. */
+const localErrors = /unhandled cuda error|invalid (?:argument|usage)/;
+
+/**
+ * Converts an NCCL failure into an actionable error.
+ * @param output NCCL's result text, last error and warnings
+ * @param rank the calling rank
+ * @returns EngineError if this rank is at fault, otherwise AllReduceError `peerLost` with no blamed rank, because NCCL
+ *   does not identify the lost peer
+ */
+export function ncclProblem(output: string, rank: number): EngineError | AllReduceError {
+  const detail = output.trim().replaceAll(/\s*\n\s*/g, '; ');
+  const known = problems.find((problem) => problem.pattern.test(output));
+  if (known !== undefined)
+    return new EngineError(known.code, `rank ${rank} ${known.summary}; ${known.advice} (${detail})`);
+  if (localErrors.test(output)) {
+    const message = `NCCL failed on rank ${rank}: ${detail}; set NCCL_DEBUG=INFO for details in the worker's log`;
+    return new EngineError('kernelFailed', message, { retryable: true });
+  }
+  const advice = `if no rank has failed, ${reachAdvice}`;
+  return new AllReduceError('peerLost', `the all-reduce failed on rank ${rank}: ${detail}; ${advice}`);
+}
