@@ -19,29 +19,27 @@ for (const engine of testEngines) {
     for (const file of programs.toSorted()) {
       it(`learn: ${file}`, async () => {
         const program = await loadProgram({ module: file }, here);
-        const { losses, warnings } = await trainOn(engine, program, steps);
+        const training = await build(engine, program);
+        const { losses, warnings } = await train(training, steps);
         assert.deepEqual(warnings, []);
         const mean = (some: readonly number[]) => some.reduce((sum, loss) => sum + loss, 0) / some.length;
         const [before, after] = [mean(losses.slice(0, 8)), mean(losses.slice(-8))];
         assert.ok(after < 0.95 * before, `the loss went from ${before} to ${after}`);
-        if (file.startsWith('kinds/')) assertNear(losses, await referenceLosses(program, batchSize, seed));
+        const isPlain = file.startsWith('kinds/');
+        if (!isPlain && engine !== 'xla') return;
         // The other programs use dropout or datasets, so their reference is TensorFlow.js's WASM kernels.
-        else if (engine === 'xla') assertNear(losses, (await trainOn('wasm', program, 3)).losses);
+        const expected = isPlain ? await referenceLosses(program, batchSize, seed) : (await train(await build('wasm', program), 3)).losses;
+        assertNear((await train(await buildTraining(training.request), expected.length)).losses, expected);
       });
     }
   });
 }
 
-async function trainOn(name: (typeof testEngines)[number], program: TrainingProgram, count: number) {
-  const engine = await openTestEngine(name);
-  try {
-    return await train(await buildTraining({ program, parameters: {}, batchSize, seed, recycling: true, engine }), count);
-  } finally {
-    engine.dispose();
-  }
+async function build(name: (typeof testEngines)[number], program: TrainingProgram) {
+  return buildTraining({ program, parameters: {}, batchSize, seed, recycling: true, engine: await openTestEngine(name) });
 }
 
 function assertNear(losses: readonly number[], expected: readonly number[]): void {
   const isNear = expected.every((loss, step) => Math.abs((losses[step] as number) / loss - 1) < 2e-4);
-  assert.ok(isNear, `losses are ${losses.slice(0, expected.length).join(', ')}, expected ${expected.join(', ')}`);
+  assert.ok(isNear, `losses are ${losses.join(', ')}, expected ${expected.join(', ')}`);
 }

@@ -113,7 +113,7 @@ export async function planTraining(
     optimizerCosts: optimizerCosts({ optimizer, graph, buckets, extraBytes: globalNormBytes }),
     graph,
     captured,
-    notes: notes === undefined ? [] : [describeSegments(graph, plan), ...(traced.notes ?? []), ...notes],
+    notes: notes === undefined ? [] : [describeSegments(graph, plan), ...traced.notes, ...notes],
     plan,
     gpu: compiler?.settings.device === 'gpu' ? { receiveBytes: 4 * (urgent + bulk) } : undefined,
     buckets,

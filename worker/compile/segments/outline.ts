@@ -2,6 +2,7 @@ import { segmentKernel } from '../../engine/compiler.ts';
 import type { EngineSettings } from '../../engine/engine.ts';
 import { type Graph, inputsOf, type Node, type Role, type ValueId, type Variable } from '../../graph/graph.ts';
 import type { Action } from '../../memory/event.ts';
+import { batchMatMuls } from '../rewrites/batch-matmuls.ts';
 import { splitBatchNorm } from '../rewrites/split-batch-norm.ts';
 import { assignElementTypes } from './mixed-precision.ts';
 import { type Partition, partition } from './partition.ts';
@@ -29,11 +30,11 @@ export class Outliner {
   readonly #nodes: Node[] = [];
 
   constructor(captured: Graph, { precision, recycling, forwardSegments }: OutlineOptions) {
-    this.source = splitBatchNorm(captured);
+    this.source = splitBatchNorm(batchMatMuls(captured));
     const parts = partition(this.source, forwardSegments);
     this.middle = parts.middle;
     this.#segmentOf = parts.segmentOf;
-    this.#recomputed = recomputedNodes(this.source, parts, recycling);
+    this.#recomputed = recomputedNodes(this.source, recycling);
     this.step = new StepValues(this.source, assignElementTypes(this.source, precision), this.#recomputed);
     for (const node of this.source.nodes.toReversed()) {
       for (const id of [...inputsOf(node), ...node.outputs]) this.#firstSegment.set(id, parts.segmentOf[node.id] as number);

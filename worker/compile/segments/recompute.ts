@@ -1,7 +1,6 @@
 import { elementsOf } from '../../engine/tensor.ts';
 import { dependentsOf, type Graph, inputsOf, type Node, rootOf, type Value, type ValueId } from '../../graph/graph.ts';
 import { isContraction, isFusible } from './kernel-kinds.ts';
-import type { Partition } from './partition.ts';
 
 /**
  * The nodes that each segment computes for itself, instead of receiving their outputs from an earlier one:
@@ -11,13 +10,10 @@ import type { Partition } from './partition.ts';
  * - with `recycling`, fusible functions of a single saved activation, such as a normalization or a GELU. A function of
  *   two, such as a residual sum, is saved, because that usually frees both operands.
  */
-export function recomputedNodes(graph: Graph, { segmentOf }: Partition, recycling: boolean): Set<Node> {
+export function recomputedNodes(graph: Graph, recycling: boolean): Set<Node> {
   const activations = dependentsOf(graph.nodes, graph.feeds);
   const sizeOf = (id: ValueId) => elementsOf((graph.values[id] as Value).shape);
-  const lastForwardUse = new Map<ValueId, number | undefined>();
-  for (const node of graph.nodes.filter(({ role }) => role === 'forward')) {
-    for (const id of inputsOf(node)) lastForwardUse.set(rootOf(graph, id), segmentOf[node.id]);
-  }
+  const compared = comparedValues(graph);
   const recomputed = new Set<Node>();
   /** The saved activations, without statistics and other broadcast operands, behind each recomputed value. */
   const sources = new Map<ValueId, ValueId[]>();
@@ -26,12 +22,20 @@ export function recomputedNodes(graph: Graph, { segmentOf }: Partition, recyclin
     const operands = inputsOf(node).filter((id) => activations.has(id));
     const saved = new Set(operands.flatMap((id) => sources.get(id) ?? [id]));
     const large = [...saved].filter((id) => 2 * sizeOf(id) > sizeOf(output));
-    const crossesCut = (lastForwardUse.get(output) ?? 0) > (segmentOf[node.id] as number);
-    const isCheap = recycling && node.role === 'forward' && isFusible(node) && large.length <= 1 && !crossesCut;
+    const isCheap = !process.env['HAYATE_TRY']?.includes('keep') && recycling && node.role === 'forward' && isFusible(node) && large.length <= 1;
     const isFree = node.kernel === 'Reshape' || node.kernel === 'BatchNormMovingAverages';
-    if (!(isFree || (operands.length === 0 ? !isContraction(node) : isCheap))) continue;
+    if (compared.has(output) || !(isFree || (operands.length === 0 ? !isContraction(node) : isCheap))) continue;
     recomputed.add(node);
     for (const id of node.outputs) sources.set(id, large);
   }
   return recomputed;
+}
+
+/**
+ * Floats that are tested for equality, as in the gradient of a maximum. They must be computed once and stored, because
+ * XLA may round two copies of one expression differently.
+ */
+export function comparedValues(graph: Graph): Set<ValueId> {
+  const operands = graph.nodes.filter(({ kernel }) => kernel === 'Equal').flatMap(inputsOf);
+  return new Set(operands.map((id) => rootOf(graph, id)).filter((id) => graph.values[id]?.dtype === 'float32'));
 }

@@ -37,7 +37,11 @@ export class SegmentBuilder {
   /** Adds a node whose outputs other segments may use. */
   compute(node: Node): void {
     this.#emit(node);
-    for (const id of node.outputs) this.saved.set(id, this.use(id));
+    for (const id of node.outputs) {
+      const x = this.use(id);
+      if (this.#step.compared.has(id)) this.#locals.set(id, this.call('Materialize', { x }, this.typeOf(x)));
+      this.saved.set(id, this.use(id));
+    }
   }
 
   call(kernel: string, inputs: KernelCall['inputs'], type: TensorType, attrs: KernelAttrs = {}): LocalId {

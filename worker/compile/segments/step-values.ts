@@ -3,6 +3,7 @@ import type { KernelAttrs } from '../../engine/kernel-call.ts';
 import type { DType } from '../../engine/tensor.ts';
 import type { Graph, Node, RandomInput, Value, ValueId } from '../../graph/graph.ts';
 import { layerNames } from '../../memory/profile.ts';
+import { comparedValues } from './recompute.ts';
 
 /** How a segment obtains a value that is not passed to it. */
 type Source =
@@ -16,10 +17,12 @@ const maxLiteralElements = 64;
 /** The values of a segmented step: those of the captured graph with their element types, and any added later. */
 export class StepValues {
   readonly values: Value[] = [];
+  readonly compared: ReadonlySet<ValueId>;
   readonly #sources = new Map<ValueId, Source>();
   readonly #layerNames: readonly string[];
 
   constructor(graph: Graph, types: readonly ElementType[], recomputed: ReadonlySet<Node>) {
+    this.compared = comparedValues(graph);
     this.#layerNames = layerNames(graph);
     for (const { id, shape, dtype } of graph.values) this.add({ shape, type: types[id] as ElementType }, dtype);
     for (const node of recomputed) for (const id of node.outputs) this.#sources.set(id, { kind: 'recomputed', node });

@@ -17,7 +17,7 @@ const kinds: readonly (UpdateStep['kind'] | 'nesterov')[] = [
   'gradientNorm',
   'lambNorms',
 ];
-const [kindAt, sumAt, firstAt, lengthAt, intoAt, variableAt, slotsAt, ruleAt] = [0, 1, 2, 3, 4, 5, 6, 9];
+const [kindAt, sumAt, lengthAt, intoAt, variableAt, slotsAt, ruleAt] = [0, 1, 2, 3, 4, 5, 8];
 const fields = ruleAt + 13;
 
 /** Encodes optimizer updates for addon/node/kernel_calls.cc into a reusable buffer. */
@@ -52,7 +52,6 @@ export class UpdateRequest {
       return reduced;
     }
     numbers[sumAt] = reduced.ref as number;
-    numbers[firstAt] = 0;
     numbers[lengthAt] = elementsOf(reduced.shape);
     return undefined;
   }

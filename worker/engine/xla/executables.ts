@@ -93,5 +93,5 @@ interface Module {
 }
 
 function gpuOptions(deterministic: boolean): XlaOptions {
-  return { xla_gpu_exclude_nondeterministic_ops: deterministic };
+  return { xla_gpu_exclude_nondeterministic_ops: deterministic, ...JSON.parse(process.env['HAYATE_TRY_OPTIONS'] ?? '{}') };
 }

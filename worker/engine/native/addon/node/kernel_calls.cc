@@ -11,7 +11,7 @@ namespace hayate {
 namespace {
 
 // Field offsets in an update request.
-enum UpdateField { kKind, kSum, kFirst, kLength, kInto, kVariable, kRule = kVariable + 4 };
+enum UpdateField { kKind, kSum, kLength, kInto, kVariable, kRule = kVariable + 4 };
 constexpr size_t kUpdateFields = kRule + sizeof(UpdateRule) / sizeof(double);
 
 // Reads an integer field and checks its range.
@@ -48,11 +48,7 @@ bool UpdateVariable(const Call& call) {
     }
     memory.sum = sum.Data();
   } else {
-    const size_t total_elements = context.Memory(tensor).bytes / sizeof(float);
-    const auto first = static_cast<size_t>(ToInteger(fields, kFirst, 0, max_value));
-    if (first > total_elements || length > total_elements - first)
-      ThrowInvalidArgument("the gradient tensor is too short");
-    memory.sum = Floats(context, tensor, total_elements) + first;
+    memory.sum = Floats(context, tensor, length);
   }
   const auto into = static_cast<size_t>(ToInteger(fields, kInto, 0, max_value));
   const std::array<float**, 4> floats{&memory.variable, &memory.first, &memory.second, &memory.third};

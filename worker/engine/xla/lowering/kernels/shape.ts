@@ -6,7 +6,7 @@ import {
   broadcast,
   concatenate,
   type Padding,
-  pad,
+  materialize, pad,
   reshape,
   reverse,
   type Shape,
@@ -77,6 +77,7 @@ export const shapes: Lowerings = {
   Concat: ({ tensors }: List, { axis }: Axis) => concatenate(tensors, axisOf(axis, tensors[0].shape.length)),
   ExpandDims: ({ input }: Inputs<'input'>, { dim }: { dim: number }) =>
     stack([input], axisOf(dim, input.shape.length + 1)),
+  Materialize: ({ x }: Inputs<'x'>) => materialize(x),
   Identity: ({ x }: Inputs<'x'>) => x,
   MirrorPad: mirrorPad,
   Pack: ({ tensors }: List, { axis }: Axis) => stack(tensors, axisOf(axis, tensors[0].shape.length + 1)),
