@@ -108,22 +108,10 @@ function exit(message: string, code: number): never {
       log.warn(`could not write ${environment.terminationLog}: ${String(error)}`);
     }
   }
-  exitNow(code);
-}
-
-/**
- * process.exit joins all threads, and XLA cannot cancel a compilation, which may take minutes. Node has no _exit(2),
- * but execve(2) also ends all threads immediately.
- */
-function exitNow(code: number): never {
-  if (code !== 0 && choice.ok && choice.engine === 'xla') {
-    const args = [process.execPath, '--eval', `process.exit(${code})`];
-    process.execve?.(process.execPath, args, { ...process.env, NODE_OPTIONS: '' });
-  }
   process.exit(code);
 }
 
 /** Exits when the parent process dies, since nothing else would terminate this worker. */
 function orphaned(): never {
-  exitNow(1);
+  process.exit(1);
 }

@@ -6,6 +6,8 @@ import { bucketLabel, type RecordedStep, type ReducedBucket, type Timeline } fro
 import { betweenSeconds, layersOf, recordedSeconds, replay } from '../timeline/replay.ts';
 import { traceOf } from '../timeline/trace.ts';
 
+export { bucketBytes } from '../communication/types.ts';
+
 /** One recorded step and the timeline that contains it. */
 export interface Recording {
   timeline: Timeline;

@@ -35,7 +35,6 @@ export class ComputeLink {
   readonly #cancelled = new Int32Array(new SharedArrayBuffer(4));
   #over = false;
   #training = false;
-  #compiling = false;
   #stopAfter: number | undefined;
 
   /** @param entry module of the compute thread */
@@ -84,8 +83,7 @@ export class ComputeLink {
   async close(): Promise<void> {
     this.#over = true;
     this.#cancel();
-    // XLA cannot cancel a compilation. The thread then ends with the process; see `exitNow` in main.ts.
-    if (!this.#compiling) await this.#thread.terminate();
+    await this.#thread.terminate();
   }
 
   /** Cancels pending GPU collectives, which would keep the thread and the process from exiting. */
@@ -98,7 +96,6 @@ export class ComputeLink {
   }
 
   #onMessage(message: FromCompute): void {
-    if (message.kind === 'compiling') this.#compiling = message.progress.done < message.progress.total;
     if (message.kind === 'storeRequest') {
       void serveStore(this.#handlers.store, message).then((response) => this.#post(response));
     } else if (message.kind === 'built') this.#built.resolve(message);

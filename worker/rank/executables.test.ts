@@ -68,7 +68,7 @@ describe('sharing executables between ranks', () => {
   it('misses if rank 0 lacks the executable or sends a corrupt one', async () => {
     const offered = await offer([Buffer.alloc(100)]);
     assert.deepEqual([await peerStore().get('1'), warnings], [undefined, []]);
-    offered.get('0')!.fill(1, -1);
+    offered.get('0')!.fill(1, 100);
     assert.equal(await peerStore().get('0'), undefined);
     assert.match(warnings.join(), /from rank 0 is corrupt/);
   });

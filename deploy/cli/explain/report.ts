@@ -1,6 +1,5 @@
-import { bucketBytes } from '@hayate/worker/communication/types.ts';
 import { formatBytes, formatSeconds } from '@hayate/worker/format.ts';
-import type { DelayCause, StepAnalysis } from '@hayate/worker/inspect/recording.ts';
+import { bucketBytes, type DelayCause, type StepAnalysis } from '@hayate/worker/inspect/recording.ts';
 import { delayCauseLabels } from '../delay-causes.ts';
 import { table } from '../format.ts';
 

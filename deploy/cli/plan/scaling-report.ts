@@ -1,6 +1,6 @@
-import { bucketBytes } from '@hayate/worker/communication/types.ts';
 import { formatBytes, formatSeconds } from '@hayate/worker/format.ts';
 import type { Scaling } from '@hayate/worker/inspect/prediction.ts';
+import { bucketBytes } from '@hayate/worker/inspect/recording.ts';
 import { delayCauseLabels } from '../delay-causes.ts';
 import { count, table } from '../format.ts';
 

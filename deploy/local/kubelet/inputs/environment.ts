@@ -38,6 +38,7 @@ const inherited: readonly string[] = [
   'HAYATE_NATIVE_THREADS',
   'HAYATE_GPU_MEMORY_LIMIT_MIB',
   'HAYATE_XLA_PLUGIN',
+  'HAYATE_NCCL_LIBRARY',
   'XLA_FLAGS',
   'XDG_CACHE_HOME',
   // CA certificates, for programs that download data or weights.

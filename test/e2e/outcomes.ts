@@ -1,0 +1,36 @@
+import assert from 'node:assert/strict';
+import path from 'node:path';
+import type { FinalReport } from '@hayate/crds/worker-config.ts';
+import type { WorkerGroupOptions, WorkerProcess, WorkerRig } from './worker-group.ts';
+
+/** A program in ./programs. */
+export const programNamed = (name: string) => ({ module: path.resolve(import.meta.dirname, `programs/${name}.ts`) });
+
+export const outputs = (workers: readonly WorkerProcess[]) => workers.map(({ output }) => output).join('\n');
+
+/** Each worker's exit code and blamed rank. */
+export async function exitsOf(workers: readonly WorkerProcess[]) {
+  const all = await Promise.all(workers.map(({ ended }) => ended));
+  return all.map(({ code, termination }) => [code, termination?.blamedRank]);
+}
+
+export interface Completed {
+  workers: WorkerProcess[];
+  reports: FinalReport[];
+  digest: string;
+}
+
+/** Runs an attempt, and asserts that it succeeds with identical weights on all ranks. */
+export async function complete(rig: WorkerRig, options: WorkerGroupOptions): Promise<Completed> {
+  rig.clearReports();
+  const workers = rig.start(options);
+  assert.deepEqual(
+    await exitsOf(workers),
+    workers.map(() => [0, undefined]),
+    outputs(workers),
+  );
+  const reports = rig.reports(rig.config(options).worldSize);
+  const digest = reports[0]!.weightsDigest;
+  for (const { weightsDigest } of reports) assert.equal(weightsDigest, digest);
+  return { workers, reports, digest };
+}

@@ -1,0 +1,88 @@
+import assert from 'node:assert/strict';
+import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { env } from 'node:process';
+import { workerReport } from '@hayate/crds/worker-config.ts';
+import { cacheRoot } from '../../worker/engine/install/cache.ts';
+import { installProblem } from '../../worker/engine/install/installed.ts';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
+import { defaultCacheDirectory } from '../../worker/engine/xla/executable-cache.ts';
+import { complete, exitsOf, outputs, programNamed } from './outcomes.ts';
+import { type WorkerProcess, WorkerRig } from './worker-group.ts';
+
+/** The executables that a worker compiled and loaded at startup, according to its log. */
+const executablesOf = ({ output }: WorkerProcess) => /(\d+) compiled, (\d+) from/.exec(output)?.slice(1).map(Number);
+
+describe("workers on XLA's CPU plugin @native", function () {
+  this.timeout(180_000);
+  let rig: WorkerRig;
+  /** Has the installed plugin and an empty compilation cache. */
+  let xlaEnv: Record<string, string>;
+
+  before(function () {
+    const problem = installProblem(env, 'xla');
+    if (problem !== undefined) skipTest(this, problem);
+  });
+  beforeEach(() => {
+    rig = new WorkerRig();
+    xlaEnv = { HAYATE_ENGINE: 'xla', XDG_CACHE_HOME: rig.directory };
+    mkdirSync(path.dirname(cacheRoot(xlaEnv)));
+    symlinkSync(cacheRoot(env), cacheRoot(xlaEnv));
+  });
+  afterEach(() => rig.close());
+
+  it('compile once per job, resume bitwise from the cache after a kill, and rebuild a corrupt cache', async () => {
+    const job = { worldSize: 3, steps: 20, everySteps: 5, env: xlaEnv };
+    const killed = rig.start({ ...job, parameters: { fault: { rank: 1, step: 12, kind: 'hang' } } });
+    await killed[0]!.waitForOutput(/wrote .*step-10/);
+    const cache = defaultCacheDirectory(xlaEnv);
+    const files = readdirSync(cache).map((name) => path.join(cache, name));
+    const loadedAll = [0, files.length];
+    assert.deepEqual(killed.map(executablesOf), [[files.length, 0], loadedAll, loadedAll]);
+    const metrics = (await killed[0]!.get('/metrics')).text;
+    assert.match(metrics, new RegExp(`^hayate_executables_total.*source="compiled".* ${files.length}$`, 'm'));
+    assert.ok(Number(/^hayate_compilation_seconds_total.* (.*)$/m.exec(metrics)?.[1]) > 0);
+    killed[1]!.signal('SIGKILL');
+    assert.deepEqual(
+      await exitsOf(killed),
+      [
+        [10, 1],
+        [null, undefined],
+        [10, 1],
+      ],
+      outputs(killed),
+    );
+
+    const resumed = await complete(rig, { ...job, attempt: 2 });
+    assert.match(outputs(resumed.workers), /from step 10 to 20/);
+    assert.deepEqual(resumed.workers.map(executablesOf), [loadedAll, loadedAll, loadedAll]);
+
+    const entry = readFileSync(files[0]!);
+    writeFileSync(files[0]!, entry.with(1000, entry[1000]! ^ 1));
+    const uninterrupted = await complete(rig, { ...job, jobUid: 'uid-2' });
+    assert.match(outputs(uninterrupted.workers), /in the compilation cache is corrupt/);
+    assert.deepEqual(uninterrupted.workers.map(executablesOf), [[1, files.length - 1], loadedAll, loadedAll]);
+    assert.equal(resumed.digest, uninterrupted.digest);
+  });
+
+  it('serve their progress during compilation, and exit on SIGTERM without finishing it', async () => {
+    const workers = rig.start({ worldSize: 2, program: programNamed('deep'), env: xlaEnv });
+    const [first, second] = workers as [WorkerProcess, WorkerProcess];
+    await Promise.all([first.waitForOutput(/compiling: 0/), second.waitForOutput(/waiting for rank 0 to compile/)]);
+    const { compilation } = workerReport.parse(JSON.parse((await first.get('/status')).text));
+    assert.ok(compilation !== undefined && compilation.done < compilation.total);
+    assert.deepEqual([(await first.get('/healthz')).status, (await first.get('/readyz')).status], [200, 503]);
+    const signalledMs = performance.now();
+    first.signal('SIGTERM');
+    assert.deepEqual(
+      await exitsOf(workers),
+      [
+        [143, 0],
+        [10, 0],
+      ],
+      outputs(workers),
+    );
+    assert.ok(performance.now() - signalledMs < 5000);
+    assert.doesNotMatch(outputs(workers), /executables ready/);
+  });
+});
