@@ -168,7 +168,7 @@ function resources() {
     tablePanel({
       title: 'Memory by rank',
       description:
-        'Peak memory, as predicted before the first step and as measured. A difference between the two is a bug in Hayate; please report it. `device` is the peak of the GPU allocator, usually a few percent above the plan.',
+        'Peak memory, as predicted before the first step and as measured. On CPUs the two are equal. On GPUs the prediction is an upper bound for `device`, the peak of the allocator. Please report a peak above the prediction.',
       queries: {
         bytes: `max by (rank, kind) (last_over_time(hayate_memory_peak_bytes{${selector}}[$__range]))`,
       },

@@ -165,7 +165,9 @@ describe('the results of ranks that share a GPU @gpu', function () {
       ends.some(({ code }) => code === 14),
       outputs(workers),
     );
-    for (const { termination } of ends) assert.match(termination?.message ?? '', /the gradient of dense/);
+    // The host all-reduce detects it before the update does.
+    const expected = isDryRun ? /gradients that are NaN or infinite, for layer/ : /the gradient of dense/;
+    for (const { termination } of ends) assert.match(termination?.message ?? '', expected);
     assert.deepEqual(rig.checkpoints(), []);
   });
 

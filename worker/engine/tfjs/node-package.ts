@@ -1,5 +1,5 @@
 import { createRequire } from 'node:module';
-import { cwd } from 'node:process';
+import { cwd, dlopen, platform } from 'node:process';
 import util from 'node:util';
 import { engine, findBackend, type KernelBackend, version_core } from '@tensorflow/tfjs-core';
 import { EngineError, type EngineSettings } from '../engine.ts';
@@ -63,6 +63,7 @@ function loadPackage(packages: readonly string[]): string {
     }
     try {
       require(file);
+      for (const loaded of Object.keys(require.cache)) if (/tfjs.*binding\.node$/.test(loaded)) keepLoaded(loaded);
       return name;
     } catch (cause) {
       const [reason] = (cause instanceof Error ? cause.message : String(cause)).split('\n');
@@ -74,6 +75,12 @@ function loadPackage(packages: readonly string[]): string {
     'engineMissing',
     `the node engine needs TensorFlow.js's Node package; run ${install}, or unset HAYATE_ENGINE`,
   );
+}
+
+/** Node unloads an addon with its worker thread, and unloading TensorFlow crashes the process. */
+function keepLoaded(addon: string): void {
+  const [rtldLazy, rtldNodelete] = [0x1, 0x1000];
+  if (platform === 'linux') dlopen({ exports: {} }, addon, rtldLazy | rtldNodelete);
 }
 
 /** Direct access to the active backend. setBackend would iterate over all kernels on every switch. */
