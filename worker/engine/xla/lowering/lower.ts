@@ -3,6 +3,7 @@ import { EngineError } from '../../engine.ts';
 import { type KernelCall, mapInputs } from '../../kernel-call.ts';
 import type { Context, Target } from './kernels/lowering.ts';
 import { lowerings } from './kernels/table.ts';
+import { LoopFences } from './loop-fences.ts';
 import { Builder, declaration, type Tensor, typeText } from './stablehlo/builder.ts';
 import { reshape } from './stablehlo/movement.ts';
 import { convert, f32 } from './stablehlo/types.ts';
@@ -26,8 +27,10 @@ export function lowerComputation(computation: Computation, target: Target): { te
     if (tensor === undefined) throw new RangeError(`value ${id} is read before it is defined`);
     return tensor;
   };
+  const fences = new LoopFences(tensorOf);
   for (const call of computation.calls) {
-    const outputs = lowerCall(call, tensorOf, context);
+    fences.enter(call);
+    const outputs = lowerCall(call, (id) => fences.read(id), context);
     call.outputs.forEach((id, at) => tensors.set(id, coerce(outputs[at] as Tensor, typeOf(id))));
   }
 

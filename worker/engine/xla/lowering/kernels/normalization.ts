@@ -1,8 +1,8 @@
 import { elementsOf } from '../../../tensor.ts';
-import { add, div, max, mul, pow, rsqrt, square, sub } from '../stablehlo/arithmetic.ts';
+import { add, compare, div, max, mul, negate, pow, rsqrt, select, square, sub } from '../stablehlo/arithmetic.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
-import { range, reshape, sliceAxis } from '../stablehlo/movement.ts';
-import { mean, reduceNeighbors, sum } from '../stablehlo/reduce.ts';
+import { materialize, range, reshape, sliceAxis } from '../stablehlo/movement.ts';
+import { mean, reduceNeighbors, reduceTogether, sum } from '../stablehlo/reduce.ts';
 import { f32 } from '../stablehlo/types.ts';
 import { type EpilogueAttrs, epilogue, reluGrad } from './activation.ts';
 import { type Context, type Inputs, type Lowerings, trying } from './lowering.ts';
@@ -14,7 +14,17 @@ type BatchNormInputs = Inputs<'x' | 'gamma' | 'beta', 'residual'>;
 type LrnAttrs = { depthRadius: number; bias: number; alpha: number; beta: number };
 
 const batchAxes = (x: Tensor) => range(x.shape.length - 1);
+const countOf = (x: Tensor) => elementsOf(x.shape.slice(0, -1));
 const inverseDeviation = (variance: Tensor, epsilon: number) => rsqrt(add(f32(variance), epsilon));
+
+/** One reduction of both tensors. XLA reduces in two stages, and fuses only the first stages of separate reductions. */
+function channelSums(a: Tensor, b: Tensor): [Tensor, Tensor] {
+  if (trying('separateSums')) return [sum(a, batchAxes(a)), sum(b, batchAxes(b))];
+  return reduceTogether([a, b], [0, 0], batchAxes(a), (a1, b1, a2, b2) => [add(a1, a2), add(b1, b2)]) as [
+    Tensor,
+    Tensor,
+  ];
+}
 
 /**
  * Mean and biased variance by channel. The one-pass formula E[x²] − E[x]² cancels if the mean is large, so float32 input
@@ -23,10 +33,11 @@ const inverseDeviation = (variance: Tensor, epsilon: number) => rsqrt(add(f32(va
 function statistics({ x }: Inputs<'x'>, _: unknown, { precision }: Context): [Tensor, Tensor] {
   const axes = batchAxes(x);
   if (precision === 'float32') return [mean(x, axes), mean(square(sub(x, mean(x, axes))), axes)];
-  const moments = (values: Tensor): [Tensor, Tensor] => [
-    mean(values, axes),
-    max(sub(mean(square(values), axes), square(mean(values, axes))), 0),
-  ];
+  const moments = (values: Tensor): [Tensor, Tensor] => {
+    const [total, squares] = channelSums(values, square(values));
+    const average = div(total, countOf(x));
+    return [average, max(sub(div(squares, countOf(x)), square(average)), 0)];
+  };
   if (x.type === 'bf16' || trying('unshiftedStats')) return moments(f32(x));
   const corner = axes.reduce((rest, axis) => sliceAxis(rest, axis, 0, 1), x);
   const shift = reshape(corner, x.shape.slice(-1));
@@ -59,16 +70,29 @@ function batchNormTraining(
   return [normalize(all, attrs), ...batch, ...movingAverages(all, attrs)];
 }
 
-function batchNormGrad(inputs: Inputs<'dy' | 'x' | 'gamma', 'y'> & Statistics, { epsilon }: BatchNormAttrs): Tensor[] {
-  const { x, y, gamma } = inputs;
-  const dy = f32(y === undefined ? inputs.dy : reluGrad({ dy: inputs.dy, y }));
-  const count = elementsOf(x.shape.slice(0, -1));
+function batchNormGrad(
+  inputs: Inputs<'dy' | 'x' | 'gamma', 'y' | 'beta'> & Statistics,
+  { epsilon }: BatchNormAttrs,
+): Tensor[] {
+  const { x, y, gamma, beta } = inputs;
+  const count = countOf(x);
   const inverse = inverseDeviation(inputs.variance, epsilon);
-  const centered = sub(f32(x), inputs.mean);
-  const dbeta = sum(dy, batchAxes(x));
-  const dgamma = mul(sum(mul(dy, centered), batchAxes(x)), inverse);
+  const scale = mul(gamma, inverse);
+  // The barrier keeps XLA from sharing this with the forward pass, which would store it.
+  const centered = sub(f32(x), materialize(inputs.mean));
+  // Both passes read x anyway, so each derives the ReLU's mask from it. The tests differ in form, because XLA would
+  // otherwise store the masked gradient between the passes.
+  const masked = (isActive: (scaled: Tensor, offset: Tensor) => Tensor) => {
+    if (y === undefined) return f32(inputs.dy);
+    if (beta === undefined || trying('savedMask')) return f32(reluGrad({ dy: inputs.dy, y }));
+    return select(isActive(mul(centered, scale), beta), f32(inputs.dy), 0);
+  };
+  const reduced = masked((scaled, offset) => compare(scaled, '>', negate(offset)));
+  const [dbeta, moment] = channelSums(reduced, mul(reduced, centered));
+  const dgamma = mul(moment, inverse);
+  const dy = masked((scaled, offset) => compare(negate(scaled), '<', offset));
   const projected = sub(sub(dy, div(dbeta, count)), mul(centered, mul(div(dgamma, count), inverse)));
-  return [mul(projected, mul(gamma, inverse)), dgamma, dbeta];
+  return [mul(projected, scale), dgamma, dbeta];
 }
 
 function batchNormInference(

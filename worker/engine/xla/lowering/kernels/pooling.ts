@@ -5,7 +5,7 @@ import { add, and, compare, div, max, mul, select } from '../stablehlo/arithmeti
 import { type Builder, region, type Tensor } from '../stablehlo/builder.ts';
 import { broadcast, materialize, type Padding, pad, range, reshape, type Shape, slice } from '../stablehlo/movement.ts';
 import { reduceWindow, type SlidingWindow, windowAttributes } from '../stablehlo/reduce.ts';
-import { convert, f32, widestType } from '../stablehlo/types.ts';
+import { convert, f32 } from '../stablehlo/types.ts';
 import { reluGrad } from './activation.ts';
 import { type Inputs, type Lowering, type Lowerings, trying } from './lowering.ts';
 import { backwardPadding, forwardPadding, imageStrides, type SpatialAxis, spatialAxes, taps } from './spatial.ts';
@@ -99,19 +99,26 @@ function gatherGradient(x: Tensor, dy: Tensor, window: Window, hasRelu: boolean)
     }),
   );
   const padded = reshape(terms.reduce(add), [batchSize, rows * height.stride, columns * width.stride, inChannels]);
-  return slice(padded, [0, height.before, width.before, 0], x.shape);
+  // XLA would otherwise store it in float32 for a batch normalization gradient, which reads it twice.
+  return materialize(convert(slice(padded, [0, height.before, width.before, 0], x.shape), dy.type));
+}
+
+function scatterGradient(x: Tensor, dy: Tensor, window: Window): Tensor {
+  // With its own padding, select_and_scatter does not always select the first maximum.
+  const padded = pad(f32(x), sliding(window).padding, -Infinity);
+  const attributes = windowAttributes({ ...sliding(window), padding: x.shape.map(() => [0, 0]) });
+  const dx = x.builder.op('select_and_scatter', [padded, f32(dy), x.builder.constant(0, 'f32')], padded, attributes, [
+    region(['f32', 'f32'], (a, b) => compare(a, '>=', b)),
+    region(['f32', 'f32'], add),
+  ]);
+  return slice(dx, [0, window.padInfo.top, window.padInfo.left, 0], x.shape);
 }
 
 function maxPoolGrad(hasRelu: boolean): Lowering {
-  return ({ dy, input: x }: Inputs<'dy' | 'input'>, attrs: KernelAttrs, { builder }) => {
+  return ({ dy, input: x }: Inputs<'dy' | 'input'>, attrs: KernelAttrs) => {
     const window = poolWindow(x.shape, attrs);
     if (isUnrolled(window) && !trying('poolScatter')) return gatherGradient(x, dy, window, hasRelu);
-    const type = widestType([x, dy]);
-    const operands = [convert(x, type), convert(dy, type), builder.constant(0, type)];
-    const dx = builder.op('select_and_scatter', operands, { shape: x.shape, type }, windowAttributes(sliding(window)), [
-      region([type, type], (a, b) => compare(a, '>=', b)),
-      region([type, type], add),
-    ]);
+    const dx = scatterGradient(x, dy, window);
     return hasRelu ? reluGrad({ dy: dx, y: x }) : dx;
   };
 }

@@ -5,8 +5,10 @@ import type { Tensor } from '../stablehlo/builder.ts';
 import {
   broadcast,
   concatenate,
+  materialize,
   type Padding,
-  materialize, pad,
+  pad,
+  range,
   reshape,
   reverse,
   type Shape,
@@ -17,7 +19,7 @@ import {
   transpose,
   unstack,
 } from '../stablehlo/movement.ts';
-import { axisOf, type Inputs, type Lowerings } from './lowering.ts';
+import { axisOf, type Context, type Inputs, type Lowerings } from './lowering.ts';
 
 type List = { tensors: [Tensor, ...Tensor[]] };
 type Axis = { axis: number };
@@ -28,6 +30,22 @@ function split({ x }: Inputs<'x'>, attrs: Axis & { numOrSizeSplits: number | num
   return backend_util.prepareSplitSize(x as never, structuredClone(attrs.numOrSizeSplits), axis).map((size) => {
     end += size;
     return sliceAxis(x, axis, end - size, size);
+  });
+}
+
+/** An Unpack with this many slices is taken to feed an unrolled loop. */
+const minLoopLength = 8;
+
+/** The offsets of a loop's slices are hidden from XLA, so that all iterations can share their compiled kernels. */
+function unpack({ value }: Inputs<'value'>, attrs: Axis, { builder }: Context): Tensor[] {
+  const axis = axisOf(attrs.axis, value.shape.length);
+  if (sizeOf(value, axis) < minLoopLength) return unstack(value, axis);
+  const result = { shape: value.shape.with(axis, 1), type: value.type };
+  const origin = value.shape.map(() => builder.constant(0, 'i32'));
+  return range(sizeOf(value, axis)).map((index) => {
+    const begin = origin.with(axis, materialize(builder.constant(index, 'i32')));
+    const step = builder.op('dynamic_slice', [materialize(value), ...begin], result, { slice_sizes: result.shape });
+    return reshape(step, value.shape.toSpliced(axis, 1));
   });
 }
 
@@ -77,8 +95,8 @@ export const shapes: Lowerings = {
   Concat: ({ tensors }: List, { axis }: Axis) => concatenate(tensors, axisOf(axis, tensors[0].shape.length)),
   ExpandDims: ({ input }: Inputs<'input'>, { dim }: { dim: number }) =>
     stack([input], axisOf(dim, input.shape.length + 1)),
-  Materialize: ({ x }: Inputs<'x'>) => materialize(x),
   Identity: ({ x }: Inputs<'x'>) => x,
+  Materialize: ({ x }: Inputs<'x'>) => materialize(x),
   MirrorPad: mirrorPad,
   Pack: ({ tensors }: List, { axis }: Axis) => stack(tensors, axisOf(axis, tensors[0].shape.length + 1)),
   PadV2: ({ x }: Inputs<'x'>, attrs: { paddings: Padding; constantValue: number }) =>
@@ -92,5 +110,5 @@ export const shapes: Lowerings = {
   SplitV: split,
   Tile: tile,
   Transpose: ({ x }: Inputs<'x'>, { perm }: { perm: number[] }) => transpose(x, perm),
-  Unpack: ({ value }: Inputs<'value'>, { axis }: Axis) => unstack(value, axisOf(axis, value.shape.length)),
+  Unpack: unpack,
 };
