@@ -26,7 +26,7 @@ import { checkWeightDecayPatterns } from './optimizer/optimizer-steps.ts';
 import { allBuckets, type CountPlan, planCounts } from './plan-counts.ts';
 import { type EvaluationPlan, orderEvaluation } from './plan-evaluation.ts';
 import { planHash } from './plan-hash.ts';
-import { eagerStep, segmentedStep, type StepOptions } from './plan-step.ts';
+import { eagerStep, type StepOptions, segmentedStep } from './plan-step.ts';
 import { type PlanTarget, targetOf } from './plan-target.ts';
 import type { BuildSummary, PlanSummary } from './summary.ts';
 
@@ -98,11 +98,16 @@ export async function planTraining(
   checkWeightDecayPatterns(optimizer, captured);
 
   const whole = (optimizer.gradientAccumulationSteps ?? 1) > 1 ? withGradientAccumulation(captured) : captured;
-  const step = compiler ? segmentedStep(whole, optimizer, request, compiler.settings) : eagerStep(whole, optimizer, request);
+  const step = compiler
+    ? segmentedStep(whole, optimizer, request, compiler.settings)
+    : eagerStep(whole, optimizer, request);
   const { graph, buckets } = step;
   const { validation } = program;
   const ordered = validation && (await orderEvaluation(request, captured, target));
-  const notes = await compiler?.compile([...graph.nodes, ...(ordered?.graph.nodes ?? [])].map(computationOf), compilation);
+  const notes = await compiler?.compile(
+    [...graph.nodes, ...(ordered?.graph.nodes ?? [])].map(computationOf),
+    compilation,
+  );
 
   const { plan, globalNormBytes } = step.plan(bytesOf);
   const evaluation = ordered?.plan();
@@ -121,15 +126,16 @@ export async function planTraining(
     initial: { ...initialState(captured, initial, optimizer), frozen: described.frozen },
     model: { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) },
     objective,
-    ...(validation && evaluation && {
-      validation: {
-        evaluation,
-        monitor: monitorOf(
-          validation,
-          evaluation.metrics.map(({ name }) => name),
-        ),
-      },
-    }),
+    ...(validation &&
+      evaluation && {
+        validation: {
+          evaluation,
+          monitor: monitorOf(
+            validation,
+            evaluation.metrics.map(({ name }) => name),
+          ),
+        },
+      }),
   };
 }
 

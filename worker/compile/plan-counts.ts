@@ -15,7 +15,13 @@ export interface CountPlan {
 }
 
 export function planCounts(graph: Graph, gradients: readonly Bucket[]): CountPlan {
-  const { steady } = planStep({ graph, nodeBytes: outputBytes(graph), buckets: [], optimizerSlots: 0, recycling: true });
+  const { steady } = planStep({
+    graph,
+    nodeBytes: outputBytes(graph),
+    buckets: [],
+    optimizerSlots: 0,
+    recycling: true,
+  });
   const terms = graph.values[graph.outputs[0] as number]?.shape[0] as number;
   const bucket =
     gradients.length === 0

@@ -1,8 +1,8 @@
 import { captureEvaluation, type EvaluationGraph } from '../graph/capture.ts';
 import type { Constant, Graph, ValueId } from '../graph/graph.ts';
 import type { CaptureRequest } from '../graph/model.ts';
-import type { Schedule } from '../memory/event.ts';
 import { stepActions } from '../memory/actions.ts';
+import type { Schedule } from '../memory/event.ts';
 import { planMemory } from '../memory/plan.ts';
 import type { PlanTarget } from './plan-target.ts';
 import { segmentInference } from './segments/segments.ts';
@@ -28,12 +28,19 @@ export async function orderEvaluation(
   { bytesOf, compiler }: PlanTarget,
 ): Promise<{ graph: Graph; plan: () => EvaluationPlan }> {
   const fusedAttention = compiler !== undefined;
-  const { graph: captured, metrics } = await captureEvaluation({ ...request, fusedAttention, variables: trained.variables });
+  const { graph: captured, metrics } = await captureEvaluation({
+    ...request,
+    fusedAttention,
+    variables: trained.variables,
+  });
   const { graph, actions } = compiler
     ? segmentInference(captured, { precision: compiler.settings.precision, recycling: true })
     : { graph: captured, actions: stepActions(captured, [], { singleRank: false }) };
   const plan = () => {
-    const { steady, peak } = planMemory({ actions }, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling: true });
+    const { steady, peak } = planMemory(
+      { actions },
+      { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling: true },
+    );
     const shared = sharedConstants(graph, trained);
     const resident = [...graph.variables.map(({ value }) => value), ...shared.keys()];
     const residentBytes = resident.reduce((sum, value) => sum + (graph.values[value]?.bytes ?? 0), 0);

@@ -220,19 +220,17 @@ describe('planStep', () => {
 
   it('applies each gradient once on a single rank, after the last read of its variable, in the predicted bytes', () => {
     holds((step) => {
-        const { events, liveBytes } = planStep({ ...step, buckets: [], singleRank: true, recycling: true }).steady;
-        const applies = events.flatMap((event, at) => (event.kind === 'apply' ? [{ at, ...event }] : []));
-        assert.deepEqual(
-          applies.map(({ variable }) => variable).toSorted((a, b) => a - b),
-          step.graph.variables.map(({ index }) => index),
-        );
-        for (const { at, variable } of applies) {
-          const { value } = step.graph.variables[variable]!;
-          assert.ok(
-            events.slice(at).every((event) => event.kind !== 'run' || !readsRoot(step.graph, event.node, value)),
-          );
-        }
-        assert.deepEqual(liveBytes, replay(step, events));
+      const { events, liveBytes } = planStep({ ...step, buckets: [], singleRank: true, recycling: true }).steady;
+      const applies = events.flatMap((event, at) => (event.kind === 'apply' ? [{ at, ...event }] : []));
+      assert.deepEqual(
+        applies.map(({ variable }) => variable).toSorted((a, b) => a - b),
+        step.graph.variables.map(({ index }) => index),
+      );
+      for (const { at, variable } of applies) {
+        const { value } = step.graph.variables[variable]!;
+        assert.ok(events.slice(at).every((event) => event.kind !== 'run' || !readsRoot(step.graph, event.node, value)));
+      }
+      assert.deepEqual(liveBytes, replay(step, events));
     });
   });
 
@@ -260,9 +258,9 @@ describe('planStep', () => {
     };
     const request = { graph, nodeBytes: () => 0, buckets: [], optimizerSlots: 0, singleRank: true, recycling: true };
     const kinds = planStep(request)
-        .steady.events.filter(({ kind }) => kind !== 'free')
-        .map(({ kind }) => kind)
-        .join(' ');
+      .steady.events.filter(({ kind }) => kind !== 'free')
+      .map(({ kind }) => kind)
+      .join(' ');
     assert.equal(kinds, 'run apply run apply run apply run apply');
   });
 

@@ -74,7 +74,10 @@ export function planStep(request: PlanRequest): Plan {
   const { graph, buckets, passes, singleRank = false } = request;
   const actionsOf = (accumulates: boolean) => stepActions(graph, buckets, { singleRank, passes, accumulates });
   const hasAccumulators = graph.variables.some(({ kind }) => kind === 'accumulated');
-  return planMemory({ actions: actionsOf(false), accumulating: hasAccumulators ? actionsOf(true) : undefined }, request);
+  return planMemory(
+    { actions: actionsOf(false), accumulating: hasAccumulators ? actionsOf(true) : undefined },
+    request,
+  );
 }
 
 /** Plans the lifetimes and the memory of a step whose order is given. */
@@ -121,7 +124,10 @@ function splitDeferred(
 
 function persistentBytes(graph: Graph, optimizerSlots: number): number {
   const bytesOf = (id: ValueId) => graph.values[id]?.bytes ?? 0;
-  const constants = [...graph.constants, ...(graph.residents ?? [])].reduce((sum, { value }) => sum + bytesOf(value), 0);
+  const constants = [...graph.constants, ...(graph.residents ?? [])].reduce(
+    (sum, { value }) => sum + bytesOf(value),
+    0,
+  );
   return graph.variables.reduce((sum, { value, kind, constraint }) => {
     const constants = constraint?.constants.reduce((more, { data }) => more + data.byteLength, 0) ?? 0;
     return sum + bytesOf(value) * (kind === 'trained' ? 1 + optimizerSlots : 1) + constants;

@@ -10,7 +10,16 @@ import { everything, plain } from './testing/small-programs.ts';
 import { postedOf, type SingleRankResult, trainSingleRank } from './testing/train-single-rank.ts';
 
 const build = (engine: Engine, program: TrainingProgram, changes: Partial<BuildRequest> = {}) =>
-  buildTraining({ program, parameters: {}, batchSize: 8, seed: 7, recycling: true, forwardSegments: 3, engine, ...changes });
+  buildTraining({
+    program,
+    parameters: {},
+    batchSize: 8,
+    seed: 7,
+    recycling: true,
+    forwardSegments: 3,
+    engine,
+    ...changes,
+  });
 const lossesOf = (result: SingleRankResult) => postedOf(result, 'step').map(({ loss }) => loss as number);
 const distance = (a: number[], b: number[]) => Math.max(...a.map((value, at) => Math.abs(value - (b[at] as number))));
 
@@ -33,11 +42,18 @@ describe('runTraining on the XLA engine @native', () => {
 
   it('matches the WASM engine, including dropout masks, in the planned bytes', async () => {
     const expected = lossesOf(await trainSingleRank(await build(await openTestEngine('wasm'), everything)));
-    for (const changes of [{ singleRank: true }, { bucketSizes: { bucketBytes: 64, maxBytes: 64 } }, { recycling: false }]) {
+    for (const changes of [
+      { singleRank: true },
+      { bucketSizes: { bucketBytes: 64, maxBytes: 64 } },
+      { recycling: false },
+    ]) {
       const training = await build(engine, everything, changes);
       const result = await trainSingleRank(training);
       assert.ok(distance(lossesOf(result), expected) < 1e-4, JSON.stringify(changes));
-      assert.deepEqual(postedOf(result, 'step').flatMap(({ warning }) => warning ?? []), []);
+      assert.deepEqual(
+        postedOf(result, 'step').flatMap(({ warning }) => warning ?? []),
+        [],
+      );
       assert.equal(result.finished.measuredPeakBytes, training.plan.peak.bytes);
       assert.equal(engine.liveBytes(), 0);
     }
@@ -50,7 +66,8 @@ describe('runTraining on the XLA engine @native', () => {
     mixed.dispose();
     const difference = distance(lossesOf(result), expected);
     assert.ok(difference > 1e-4 && difference < 0.02, `the losses differ by ${difference}`);
-    for (const { data } of result.finished.state.tensors) assert.ok(new Uint32Array(data.buffer).some((word) => word & 0xffff));
+    for (const { data } of result.finished.state.tensors)
+      assert.ok(new Uint32Array(data.buffer).some((word) => word & 0xffff));
   });
 
   for (const singleRank of [true, false]) {

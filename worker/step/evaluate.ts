@@ -1,10 +1,10 @@
 import { setImmediate as turn } from 'node:timers/promises';
-import { targetOf } from '../compile/plan-target.ts';
-import { computationOf } from '../engine/compiler.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import { type EvaluationPlan, orderEvaluation } from '../compile/plan-evaluation.ts';
+import { targetOf } from '../compile/plan-target.ts';
 import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
+import { computationOf } from '../engine/compiler.ts';
 import { type MetricLayout, splitStatistics } from '../graph/loss/statistics.ts';
 import type { MetricSum } from '../membership/generated/control.ts';
 import { ProgramError } from '../program/program-error.ts';
@@ -136,7 +136,11 @@ export class Evaluator {
     const { engine } = request;
     const batch = data.example?.isElement === true ? {} : { samples: request.batchSize };
     const example = data.example && { ...data.example, ...batch, isElement: true };
-    const ordered = await orderEvaluation({ ...request, batchSize: samples, example }, training.captured, targetOf(engine));
+    const ordered = await orderEvaluation(
+      { ...request, batchSize: samples, example },
+      training.captured,
+      targetOf(engine),
+    );
     await engine.compiler?.compile(ordered.graph.nodes.map(computationOf), request.compilation ?? {});
     const planned = ordered.plan();
     this.#planned.set(samples, planned);

@@ -136,7 +136,9 @@ describe('trainStep', () => {
     assert.ok(distance(first!, initial) > 0.1, 'nothing was trained');
   });
 
-  for (const [name, program] of Object.entries({ plain, everything, rectified })) {
+  // A bias before batch normalization can have only rounding error as its gradient, which Adam would amplify.
+  const withDropout = { ...everything, optimizer: plain.optimizer };
+  for (const [name, program] of Object.entries({ plain, withDropout, rectified })) {
     it(`is bitwise identical with a device all-reduce, in the planned bytes: ${name} @native`, async () => {
       for (const worldSize of [1, 2, 4]) {
         const expected = await train(worldSize, { program, engineName: 'xla' });

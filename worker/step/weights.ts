@@ -78,7 +78,8 @@ export class Weights {
   scalarsOf(step: number): Float32Array {
     const rate = this.learningRateOf(step);
     const { update } = optimizerOps(this.#settings, step, rate, false);
-    const corrections = 'step' in update ? [update.beta1, update.beta2].map((beta) => 1 / (1 - beta ** update.step)) : [1, 1];
+    const corrections =
+      'step' in update ? [update.beta1, update.beta2].map((beta) => 1 / (1 - beta ** update.step)) : [1, 1];
     return Float32Array.of(rate, this.#gradientScale(step), ...corrections);
   }
 
@@ -120,7 +121,8 @@ export class Weights {
     const copies = new Map(saved?.tensors.map(({ name, data }) => [name, data]));
     // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.
     const found = this.#variables.findLast(
-      ({ name, index, kind }) => kind !== 'accumulated' && !isFiniteArray(copies.get(name) ?? this.#engine.read(this.handleOf(index))),
+      ({ name, index, kind }) =>
+        kind !== 'accumulated' && !isFiniteArray(copies.get(name) ?? this.#engine.read(this.handleOf(index))),
     );
     if (found !== undefined) throw this.#nonFinite(found.index, step);
   }
@@ -196,7 +198,10 @@ export function openLedger(engine: Engine, graph: Graph, weights: Weights): Ledg
   }
   if (gradients.length > 0) {
     const types = gradients.map(({ shape, storage = 'f32' }) => ({ shape, type: storage }));
-    ledger.holdAll(gradients.map(({ id }) => id), engine.compiler?.allocateGradients(types) ?? []);
+    ledger.holdAll(
+      gradients.map(({ id }) => id),
+      engine.compiler?.allocateGradients(types) ?? [],
+    );
   }
   return ledger;
 }

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import mnist from '../../program/builtin/mnist.ts';
 import type { OptimizerOptions, TrainingProgram } from '../../program/define.ts';
-import { outputBytes } from '../plan-target.ts';
 import { planTraining } from '../build.ts';
+import { outputBytes } from '../plan-target.ts';
 
 describe('optimizerCosts', () => {
   const costsOf = async (settings: Partial<OptimizerOptions>, singleRank: boolean) => {

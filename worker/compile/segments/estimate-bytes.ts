@@ -1,4 +1,4 @@
-import { type Computation, tensorBytes, type TensorType } from '../../engine/computation.ts';
+import { type Computation, type TensorType, tensorBytes } from '../../engine/computation.ts';
 import { isFusible } from './kernel-kinds.ts';
 
 /**

@@ -57,7 +57,9 @@ export function planGradientBuffers(
 function partsOf(members: GradientBuffer['members'], start: number, end: number): Bucket['parts'] {
   return members.flatMap(({ variable, offset }) => {
     const [from, to] = [Math.max(start, offset), Math.min(end, offset + elementsOf(variable.shape))];
-    return from < to ? [{ variable: variable.index, first: from - offset, offset: from - start, length: to - from }] : [];
+    return from < to
+      ? [{ variable: variable.index, first: from - offset, offset: from - start, length: to - from }]
+      : [];
   });
 }
 

@@ -50,7 +50,8 @@ function lossNodes({ nodes }: Graph): Set<Node> {
   const found = new Set<Node>();
   const before = new Set<ValueId>();
   for (const node of nodes.filter(({ role }) => role === 'forward').reverse()) {
-    if (isContraction(node) || node.outputs.some((id) => before.has(id))) for (const id of inputsOf(node)) before.add(id);
+    if (isContraction(node) || node.outputs.some((id) => before.has(id)))
+      for (const id of inputsOf(node)) before.add(id);
     else found.add(node);
   }
   const after = new Set<ValueId>();

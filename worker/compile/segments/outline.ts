@@ -37,7 +37,8 @@ export class Outliner {
     this.#recomputed = recomputedNodes(this.source, recycling);
     this.step = new StepValues(this.source, assignElementTypes(this.source, precision), this.#recomputed);
     for (const node of this.source.nodes.toReversed()) {
-      for (const id of [...inputsOf(node), ...node.outputs]) this.#firstSegment.set(id, parts.segmentOf[node.id] as number);
+      for (const id of [...inputsOf(node), ...node.outputs])
+        this.#firstSegment.set(id, parts.segmentOf[node.id] as number);
     }
   }
 
@@ -110,7 +111,9 @@ export class Outliner {
   #firstLayer(segment: number): number {
     const forward = Math.min(segment, 2 * this.middle - segment);
     const { variables, layerCount } = this.source;
-    const later = variables.filter(({ value, kind }) => kind !== 'accumulated' && (this.#firstSegment.get(value) ?? 0) >= forward);
+    const later = variables.filter(
+      ({ value, kind }) => kind !== 'accumulated' && (this.#firstSegment.get(value) ?? 0) >= forward,
+    );
     return Math.min(layerCount, ...later.map(({ layer }) => layer));
   }
 }

@@ -22,7 +22,12 @@ export function recomputedNodes(graph: Graph, recycling: boolean): Set<Node> {
     const operands = inputsOf(node).filter((id) => activations.has(id));
     const saved = new Set(operands.flatMap((id) => sources.get(id) ?? [id]));
     const large = [...saved].filter((id) => 2 * sizeOf(id) > sizeOf(output));
-    const isCheap = !process.env['HAYATE_TRY']?.includes('keep') && recycling && node.role === 'forward' && isFusible(node) && large.length <= 1;
+    const isCheap =
+      !process.env['HAYATE_TRY']?.includes('keep') &&
+      recycling &&
+      node.role === 'forward' &&
+      isFusible(node) &&
+      large.length <= 1;
     const isFree = node.kernel === 'Reshape' || node.kernel === 'BatchNormMovingAverages';
     if (compared.has(output) || !(isFree || (operands.length === 0 ? !isContraction(node) : isCheap))) continue;
     recomputed.add(node);

@@ -59,12 +59,16 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
   const segmentOf = (variable: Variable) => outliner.gradientSegment(variable);
   const buffers = allReduce ? planGradientBuffers(step, source.variables, segmentOf, allReduce) : [];
   const groups = Map.groupBy(buffers, ({ segment }) => (updates.needsGlobalNorm ? 'all' : segment));
-  const deferred = [...groups.values()].map((group) => deferredUpdate(outliner, updates, group, allReduce?.worldSize ?? 1));
+  const deferred = [...groups.values()].map((group) =>
+    deferredUpdate(outliner, updates, group, allReduce?.worldSize ?? 1),
+  );
   const loss = step.add({ shape: [], type: 'f32' });
 
   const parts = { outliner, updates, buffers, deferred, loss };
   const actions = stepActions(parts, false);
-  const accumulating = source.variables.some(({ kind }) => kind === 'accumulated') ? stepActions(parts, true) : undefined;
+  const accumulating = source.variables.some(({ kind }) => kind === 'accumulated')
+    ? stepActions(parts, true)
+    : undefined;
   const residents = [...updates.residents, ...buffers.map(({ value }): Resident => ({ kind: 'gradients', value }))];
   return {
     graph: { ...outliner.graph(), loss, residents },

@@ -42,7 +42,10 @@ export class WeightUpdates {
 
   /** Must precede the segment's updates. */
   checkLoss(segment: SegmentBuilder, loss: ValueId): void {
-    const operands = { a: segment.use(this.#lossIsFinite), b: segment.call('IsFinite', { x: segment.use(loss) }, flag) };
+    const operands = {
+      a: segment.use(this.#lossIsFinite),
+      b: segment.call('IsFinite', { x: segment.use(loss) }, flag),
+    };
     segment.assign(this.#lossIsFinite, segment.call('LogicalAnd', operands, flag));
   }
 
@@ -102,7 +105,9 @@ function constrain(segment: SegmentBuilder, { values, nodes, constants, variable
   for (const node of nodes) {
     const inputs = mapInputs(node, (id) => locals.get(id) as LocalId);
     const call = { kernel: node.kernel, inputs, attrs: node.attrs, origin: name };
-    segment.callAll(call, node.outputs.map(typeOf)).forEach((local, at) => locals.set(node.outputs[at] as ValueId, local));
+    segment
+      .callAll(call, node.outputs.map(typeOf))
+      .forEach((local, at) => locals.set(node.outputs[at] as ValueId, local));
   }
   return locals.get(output) as LocalId;
 }
