@@ -9,12 +9,14 @@ const trainResult = z.object({
   batch: z.number(),
   /** Image height and width; null if the model has a fixed input size. */
   imageSize: z.number().nullish(),
-  engine: z.enum(['wasm', 'native', 'stock', 'stock-node', 'pytorch']),
+  engine: z.enum(['wasm', 'native', 'xla', 'stock', 'stock-node', 'pytorch']),
   device: z.enum(['cpu', 'gpu']),
-  precision: z.enum(['float32', 'tf32']),
+  precision: z.enum(['float32', 'tf32', 'bfloat16']),
   layout: z.string().nullish(),
   /** PyTorch optimizer implementation: `default` or `fused`. */
   variant: z.string().nullish(),
+  /** PyTorch execution mode: `eager`, `compile` or `graphs`. */
+  mode: z.string().nullish(),
   /** PyTorch padding mode: `exact` matches TensorFlow, `symmetric` is faster. */
   padding: z.string().nullish(),
   residentBatch: z.boolean(),
@@ -95,6 +97,7 @@ function frameworkOf({ engine, variant }: TrainResult): Framework {
   switch (engine) {
     case 'wasm':
     case 'native':
+    case 'xla':
       return 'ours';
     case 'stock':
     case 'stock-node':
@@ -106,9 +109,9 @@ function frameworkOf({ engine, variant }: TrainResult): Framework {
   }
 }
 
-/** Aggregates results by engine, layout and padding, fastest first. */
+/** Aggregates results by engine, layout, padding and mode, fastest first. */
 function runsOf(results: readonly TrainResult[]): Run[] {
-  const repeated = Map.groupBy(results, ({ engine, layout, padding }) => [engine, layout, padding].join());
+  const repeated = Map.groupBy(results, ({ engine, layout, padding, mode }) => [engine, layout, padding, mode].join());
   const runs = [...repeated.values()].map((same): Run => {
     const peaks = same.map(peakOf).filter((peak) => peak !== undefined);
     return {

@@ -5,6 +5,14 @@ import { openEngine } from '../../worker/engine/open.ts';
 export const engineOptions = {
   device: { type: 'string', default: 'cpu' },
   precision: { type: 'string', default: 'float32' },
+  deterministic: { type: 'boolean', default: false },
+} as const;
+
+/** {@link engineOptions} for benchmarks that are meant for a GPU. */
+export const xlaGpuOptions = {
+  ...engineOptions,
+  device: { type: 'string', default: 'gpu' },
+  precision: { type: 'string', default: 'bfloat16' },
 } as const;
 
 /** Parses --device. Throws RangeError for an unknown device. */
@@ -14,18 +22,18 @@ export function deviceOption(text: string): EngineSettings['device'] {
 }
 
 /** Parses --device and --precision. Throws RangeError if they are invalid or incompatible. */
-export function engineSettings(values: { device: string; precision: string }): EngineSettings {
+export function engineSettings(values: { device: string; precision: string; deterministic?: boolean }): EngineSettings {
   const device = deviceOption(values.device);
   const { precision } = values;
-  if (precision !== 'float32' && precision !== 'tf32') {
-    throw new RangeError(`--precision ${precision}: expected float32 or tf32`);
+  if (precision !== 'float32' && precision !== 'tf32' && precision !== 'bfloat16') {
+    throw new RangeError(`--precision ${precision}: expected float32, tf32 or bfloat16`);
   }
   if (precision === 'tf32' && device === 'cpu') throw new RangeError('--precision tf32 is for GPUs; add --device gpu');
-  return { device, precision };
+  return { device, precision, ...(values.deterministic && { deterministic: true }) };
 }
 
 /** Opens an engine. Throws RangeError if it is not installed. */
-export async function openBenchEngine(name: 'wasm' | 'native', settings: EngineSettings): Promise<Engine> {
+export async function openBenchEngine(name: 'wasm' | 'native' | 'xla', settings: EngineSettings): Promise<Engine> {
   try {
     return await openEngine(name, settings);
   } catch (error) {

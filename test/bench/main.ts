@@ -6,6 +6,8 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   compare: () => import('./compare.ts'),
   data: () => import('./data/main.ts'),
   shards: () => import('./data/shards.ts'),
+  loss: () => import('./pytorch/loss-parity.ts'),
+  pytorch: () => import('./pytorch/suite.ts'),
   memory: () => import('./memory.ts'),
   step: () => import('./step/main.ts'),
   'stock-setup': () => import('./stock-tensorflow/setup.ts'),

@@ -1,15 +1,16 @@
 import { fileURLToPath } from 'node:url';
-import type { TrainingProgram } from '../../worker/program/define.ts';
-import type { ProgramSource } from '../../worker/program/load.ts';
-import { type BuiltinName, loadBuiltin } from '../../worker/program/load.ts';
+import { loadProgram, type ProgramSource } from '../../worker/program/load.ts';
+import { isRecord } from '../../worker/program/options.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';
 import { integerOption } from './document.ts';
-import vgg from './programs/vgg.ts';
 
 /** Command-line options for the model, for node:util's parseArgs. */
 export const modelOptions = {
+  /** A name from {@link models}, or the path of a program. */
   model: { type: 'string' },
   batch: { type: 'string' },
+  /** `training.parameters` as JSON. */
+  parameters: { type: 'string' },
   'image-size': { type: 'string' },
   width: { type: 'string' },
 } as const;
@@ -19,67 +20,69 @@ type ModelValues = { [K in keyof typeof modelOptions]?: string | undefined };
 /** A benchmark model. */
 export interface Model {
   name: string;
-  /** Absent for built-in programs. */
-  program?: TrainingProgram;
-  /** Path from which workers load `program`. */
-  module?: string;
+  source: ProgramSource;
   /** Default batch size. */
   batch: number;
-  /** Whether the model accepts --image-size and --width. */
-  isSized: boolean;
+  /** The model has a fixed size, and trains quickly on a CPU. */
+  isSmall?: boolean;
 }
 
-export const models: readonly Model[] = [
-  { name: 'mnist', batch: 64, isSized: false },
-  {
-    name: 'vgg',
-    program: vgg,
-    module: fileURLToPath(new URL('./programs/vgg.ts', import.meta.url)),
-    batch: 16,
-    isSized: false,
-  },
-  { name: 'alexnet', batch: 128, isSized: true },
-  { name: 'vgg16', batch: 64, isSized: true },
-  { name: 'resnet50', batch: 64, isSized: true },
+const moduleAt = (url: URL) => ({ module: fileURLToPath(url) });
+
+const models: readonly Model[] = [
+  { name: 'mnist', source: { builtin: 'mnist' }, batch: 64, isSmall: true },
+  { name: 'vgg', source: moduleAt(new URL('./programs/vgg.ts', import.meta.url)), batch: 16, isSmall: true },
+  { name: 'alexnet', source: { builtin: 'alexnet' }, batch: 128 },
+  { name: 'vgg16', source: { builtin: 'vgg16' }, batch: 64 },
+  { name: 'resnet50', source: { builtin: 'resnet50' }, batch: 64 },
+  { name: 'mobilenet-v2', source: moduleAt(new URL('./programs/mobilenet-v2.ts', import.meta.url)), batch: 64 },
+  { name: 'gpt2', source: { builtin: 'gpt2' }, batch: 8 },
+  { name: 'vit', source: { builtin: 'vit' }, batch: 64 },
+  { name: 'lstm', source: moduleAt(new URL('./programs/lstm.ts', import.meta.url)), batch: 64 },
 ];
 
-/**
- * Returns the model that the options select, or all small models by default. Throws RangeError if an option does not
- * apply to the model.
- */
-export function chosenModels(values: ModelValues): Model[] {
-  const { model: name, 'image-size': size, width } = values;
-  const chosen = models.filter((model) => (name === undefined ? !model.isSized : model.name === name));
-  if (chosen.length === 0) {
-    throw new RangeError(`--model ${name}: expected one of ${models.map((model) => model.name).join(', ')}`);
-  }
-  for (const { name, isSized } of chosen) {
-    if (!isSized && (size ?? width) !== undefined) {
-      throw new RangeError(`--image-size and --width do not apply to ${name}, which has a fixed input size`);
-    }
-  }
-  return chosen;
+/** Parses --model. Throws RangeError if it is neither a known name nor the path of a module. */
+export function modelNamed(name = ''): Model {
+  if (/\.m?[jt]s$/.test(name)) return { name, source: { module: name }, batch: 64 };
+  const model = models.find((each) => each.name === name);
+  if (model !== undefined) return model;
+  const known = models.map((each) => each.name).join(', ');
+  throw new RangeError(`${`--model ${name}`.trim()}: expected one of ${known}, or the path of a program`);
 }
 
-/** Resolves the program, parameters, batch size and seed. Throws RangeError for sizes the model does not support. */
-export async function trainingOf({ name, program: custom, batch: defaults }: Model, values: ModelValues) {
-  const program = custom ?? (await loadBuiltin(name as BuiltinName));
+/** The model that the options select, or all small models by default. */
+export function chosenModels({ model }: ModelValues): Model[] {
+  return model === undefined ? models.filter(({ isSmall }) => isSmall) : [modelNamed(model)];
+}
+
+/** Parses --parameters. Throws RangeError unless it is a JSON object. */
+export function parametersOption(text = '{}'): Readonly<Record<string, unknown>> {
+  try {
+    const parsed: unknown = JSON.parse(text);
+    if (isRecord(parsed)) return parsed;
+  } catch {
+    // Reported below.
+  }
+  throw new RangeError(`--parameters ${text}: expected a JSON object such as '{"layers": 2}'`);
+}
+
+/** Resolves the program, parameters, batch size and seed. Throws RangeError if any of them is invalid. */
+export async function trainingOf({ name, source, batch, isSmall }: Model, values: ModelValues) {
   const { 'image-size': size, width } = values;
-  const given = {
+  if (isSmall && (size ?? width) !== undefined)
+    throw new RangeError(`--image-size and --width do not apply to ${name}, which has a fixed input size`);
+  const rawParameters = {
+    ...parametersOption(values.parameters),
     ...(size !== undefined && { imageSize: integerOption('image-size', size, 1, 1 << 16) }),
     ...(width !== undefined && { width: Number(width) }),
   };
-  const batchSize = values.batch === undefined ? defaults : integerOption('batch', values.batch, 1, 4096);
+  const batchSize = values.batch === undefined ? batch : integerOption('batch', values.batch, 1, 65_536);
   try {
-    return { program, parameters: parseParameters(program, given), batchSize, seed };
+    const program = await loadProgram(source, process.cwd());
+    return { program, rawParameters, parameters: parseParameters(program, rawParameters), batchSize, seed };
   } catch (error) {
     throw new RangeError(`${name}: ${(error as Error).message}`, { cause: error });
   }
-}
-
-/** The source from which a worker loads the model's program. */
-export function sourceOf({ name, module }: Model): ProgramSource {
-  return module === undefined ? { builtin: name as BuiltinName } : { module };
 }
 
 const seed = 42;

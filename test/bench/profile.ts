@@ -1,4 +1,4 @@
-import type { Engine } from '../../worker/engine/engine.ts';
+import type { EagerEngine, Engine } from '../../worker/engine/engine.ts';
 import type { Graph, Node } from '../../worker/graph/graph.ts';
 import { describeEvent } from '../../worker/memory/explain.ts';
 
@@ -34,7 +34,7 @@ const longestNamed = 10;
 
 /**
  * Wraps every engine call in timing marks. A kernel is timed from the moment the device is free to start it, so in a
- * host-bound step its time includes launch latency.
+ * host-bound step its time includes launch latency. With the XLA engine, the nodes are segments.
  */
 export class Profiler {
   /** The instrumented engine. */
@@ -44,15 +44,16 @@ export class Profiler {
   #isRecording = false;
 
   constructor(real: Engine) {
+    const eager = real as EagerEngine;
     this.#real = real;
-    const overrides: Partial<Engine> = {
+    const overrides: Partial<EagerEngine> = {
       run: (node: Node, inputs) => this.#marked(node.kernel, () => real.run(node, inputs), node.id),
       upload: (...given) => this.#marked('upload', () => real.upload(...given)),
       uniform: (...given) => this.#marked('uniform', () => real.uniform(...given)),
       send: (...given) => this.#marked('send', () => real.send(...given)),
       read: (handle) => this.#marked('read', () => real.read(handle)),
-      update: (...given) => this.#marked(`update by ${given[4].kind}`, () => real.update(...given)),
-      average: (...given) => this.#marked('average', () => real.average(...given)),
+      update: (...given) => this.#marked(`update by ${given[4].kind}`, () => eager.update(...given)),
+      average: (...given) => this.#marked('average', () => eager.average(...given)),
     };
     this.engine = new Proxy(real, {
       get: (target, name) => {

@@ -22,11 +22,21 @@ export type RankCommand =
   | { kind: 'time'; plan: AllReducePlan; repeats: number }
   | { kind: 'emulate'; plan: AllReducePlan; step: EmulatedStep; steps: number }
   /** Compiles the training step. With `isBatchResident`, all steps reuse one batch that stays on the device. */
-  | { kind: 'build'; config: WorkerConfig; engine: EngineName; settings: EngineSettings; isBatchResident: boolean }
+  | {
+      kind: 'build';
+      config: WorkerConfig;
+      engine: EngineName;
+      settings: EngineSettings;
+      isBatchResident: boolean;
+      /** If false, the rank waits for another to fill the compilation cache. */
+      compiles: boolean;
+    }
   /** Requests the NCCL unique id from rank 0. */
   | { kind: 'get-unique-id' }
   /** Connects the GPUs. Sent to all ranks concurrently; each responds with `constants`. */
   | { kind: 'connect-gpus'; uniqueId: Uint8Array; timeoutMs: number }
+  /** Starts a rank without peers, which keeps running after its warm-up. `train` then times the next `steps`. */
+  | { kind: 'warm-up'; plan: AllReducePlan; warmupSteps: number; steps: number }
   | { kind: 'train'; plan: AllReducePlan };
 
 /** Messages from the parent to a rank. */
@@ -68,6 +78,7 @@ export type FromRank =
   | { kind: 'emulated'; endedMs: number[] }
   /** `uniqueId` is set if the engine all-reduces with NCCL. All ranks use rank 0's id. */
   | { kind: 'built'; buckets: readonly Bucket[]; planned: PlanSummary; uniqueId: Uint8Array | undefined }
+  | { kind: 'warm' }
   | { kind: 'trained'; result: TrainedRank }
   | { kind: 'unique-id'; uniqueId: Uint8Array }
   | { kind: 'closed' }

@@ -39,7 +39,7 @@ export function nodeCost(graph: Graph, node: Node): number {
   return Math.max(macCount(graph, node) / macsPerByte, bytesOf(graph, node));
 }
 
-/** Multiply-accumulate count of a convolution, a matmul or their gradients. 0 for other nodes. */
+/** Multiply-accumulate count of a convolution, a matmul, attention or their gradients. 0 for other nodes. */
 export function macCount(graph: Graph, node: Node): number {
   const shapeOf = (id: unknown) => graph.values[id as ValueId]?.shape ?? [];
   const { inputs, attrs, kernel } = node;
@@ -47,6 +47,11 @@ export function macCount(graph: Graph, node: Node): number {
   if (kernel.endsWith('MatMul')) {
     const a = shapeOf(inputs['a']);
     return elementsOf(output) * (a.at(attrs['transposeA'] === true ? -2 : -1) ?? 1);
+  }
+  if (kernel.startsWith('Attention')) {
+    // The gradient has two matmuls for each forward one, and recomputes the scores.
+    const matmuls = kernel === 'Attention' ? 2 : 5;
+    return (matmuls * elementsOf(shapeOf(inputs['q'])) * (shapeOf(inputs['k'])[1] ?? 1)) / (attrs['causal'] ? 2 : 1);
   }
   if (!/Conv2[dD]/.test(kernel)) return 0;
   // Each output element is a dot product with its channel's filter. Each gradient costs the same.

@@ -27,6 +27,7 @@ await runRank(async (command, _, { rank, worldSize }) => {
     case 'steps':
     case 'emulate':
     case 'build':
+    case 'warm-up':
     case 'train':
     default:
       throw new Error(`the GPU all-reduce benchmark does not support the ${command.kind} command`);

@@ -13,9 +13,10 @@ import tempfile
 import torch
 import torch.distributed as dist
 from document import print_document
+from programs import set_precision
 from torch import multiprocessing
 from torch.nn.parallel import DistributedDataParallel
-from train import checked, options_parser, runs, set_precision, training_step, window
+from train import Training, checked, options_parser, runs, window
 
 
 def add_rank_options(parser):
@@ -64,8 +65,8 @@ def distributed(network):
 
 
 def measure(options, device, wrap):
-    """Median seconds of per step on average windows. All ranks start each window with_ddp."""
-    step = training_step(options, device, fused=True, wrap=wrap)
+    """Median over the windows of the mean step time in seconds. All ranks start each window together."""
+    step = Training(options, device, fused=True, wrap=wrap).step
     for _ in range(options.warm_up):
         step()
     seconds = []
@@ -95,7 +96,7 @@ def train(rank, options):
             print(*labels.values(), times, file=sys.stderr, flush=True)
     if rank == 0:
         settings = {"engine": "pytorch", "worldSize": options.world_size, "sharedGpu": options.share_gpu}
-        settings["imageSize"] = options.image_size
+        settings["parameters"] = options.parameters
         if device.type == "cuda":
             settings["nccl"] = ".".join(map(str, torch.cuda.nccl.version()))
         print_document("train-distributed", settings, device, options.steps, results)

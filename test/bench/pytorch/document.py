@@ -34,4 +34,4 @@ def machine(device):
 
 def print_document(bench, settings, device, repeats, results):
     document = {"bench": bench, "settings": settings, "machine": machine(device), "repeats": repeats}
-    print(json.dumps(document | {"results": results}))
+    print(json.dumps(document | {"results": results}), flush=True)

@@ -1,4 +1,4 @@
-"""PyTorch versions of the built-in alexnet, vgg16 and resnet50, with the same layers and parameter counts.
+"""PyTorch versions of alexnet, vgg16, resnet50 and mobilenet-v2, with the same layers and parameter counts.
 
 TensorFlow's 'same' padding can be asymmetric for strided windows, which PyTorch's layers cannot express. With
 `exact`, an explicit pad op makes the networks compute the same function. Otherwise padding is symmetric with the
@@ -10,19 +10,11 @@ import torch
 from torch import nn
 from torch.nn import functional
 
-# Trainable parameters at 224 px and 1000 classes. The tests of the built-in programs assert the same counts.
-PARAMETERS = {"alexnet": 61_100_840, "vgg16": 138_357_544, "resnet50": 25_557_032}
-LEARNING_RATE = {"alexnet": 0.001, "vgg16": 0.001, "resnet50": 0.01}
-
 
 def build(model, image_size, classes, exact):
-    """Builds a network by name. Raises ValueError if its parameter count differs from the built-in program's."""
-    make = {"alexnet": alexnet, "vgg16": vgg16, "resnet50": resnet50}[model]
+    make = {"alexnet": alexnet, "vgg16": vgg16, "resnet50": resnet50, "mobilenet-v2": mobilenet_v2}[model]
     network = make(image_size, classes, exact)
     initialize(network)
-    count = sum(parameter.numel() for parameter in network.parameters())
-    if (image_size, classes) == (224, 1000) and count != PARAMETERS[model]:
-        raise ValueError(f"{model} has {count} parameters, but the built-in program has {PARAMETERS[model]}")
     return network
 
 
@@ -46,10 +38,11 @@ class Window(nn.Module):
         return self.inner(x if self.pads is None else functional.pad(x, self.pads, value=self.fill))
 
 
-def convolution(size, inputs, outputs, kernel, stride=1, bias=True, exact=False):
-    return Window(
-        size, kernel, stride, lambda padding: nn.Conv2d(inputs, outputs, kernel, stride, padding, bias=bias), exact
-    )
+def convolution(size, inputs, outputs, kernel, stride=1, bias=True, exact=False, groups=1):
+    def make(padding):
+        return nn.Conv2d(inputs, outputs, kernel, stride, padding, groups=groups, bias=bias)
+
+    return Window(size, kernel, stride, make, exact)
 
 
 def alexnet(size, classes, exact):
@@ -92,9 +85,9 @@ def vgg16(size, classes, exact):
     return nn.Sequential(*layers, nn.Flatten(), *dense, nn.Linear(4096, classes))
 
 
-def normalized(size, inputs, outputs, kernel, stride, exact):
+def normalized(size, inputs, outputs, kernel, stride, exact, groups=1):
     return nn.Sequential(
-        convolution(size, inputs, outputs, kernel, stride, bias=False, exact=exact),
+        convolution(size, inputs, outputs, kernel, stride, bias=False, exact=exact, groups=groups),
         nn.BatchNorm2d(outputs, eps=1e-5, momentum=0.1),  # equivalent to momentum=0.9 in Keras
     )
 
@@ -125,6 +118,34 @@ def resnet50(size, classes, exact):
             layers.append(Bottleneck(size, inputs, channels, stride, block == 0, exact))
             size, inputs = -(-size // stride), 4 * channels
     return nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(inputs, classes))
+
+
+class InvertedResidual(nn.Module):
+    def __init__(self, size, inputs, outputs, expansion, stride, exact):
+        super().__init__()
+        wide = expansion * inputs
+        self.is_residual = inputs == outputs
+        self.layers = nn.Sequential(
+            *([normalized(size, inputs, wide, 1, 1, exact), nn.ReLU6(inplace=True)] if expansion > 1 else []),
+            normalized(size, wide, wide, 3, stride, exact, groups=wide),
+            nn.ReLU6(inplace=True),
+            normalized(-(-size // stride), wide, outputs, 1, 1, exact),
+        )
+
+    def forward(self, x):
+        return x + self.layers(x) if self.is_residual else self.layers(x)
+
+
+def mobilenet_v2(size, classes, exact):
+    layers = [normalized(size, 3, 32, 3, 2, exact), nn.ReLU6(inplace=True)]
+    size, inputs = -(-size // 2), 32
+    stages = [(1, 16, 1, 1), (6, 24, 2, 2), (6, 32, 3, 2), (6, 64, 4, 2), (6, 96, 3, 1), (6, 160, 3, 2), (6, 320, 1, 1)]
+    for expansion, channels, blocks, first_stride in stages:
+        for stride in [first_stride] + [1] * (blocks - 1):
+            layers.append(InvertedResidual(size, inputs, channels, expansion, stride, exact))
+            size, inputs = -(-size // stride), channels
+    layers += [normalized(size, inputs, 1280, 1, 1, exact), nn.ReLU6(inplace=True)]
+    return nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(1280, classes))
 
 
 @torch.no_grad()

@@ -1,5 +1,5 @@
 import { type BenchDocument, machineWith } from '../document.ts';
-import { type Model, sourceOf } from '../models.ts';
+import type { Model } from '../models.ts';
 import { onSharedGpu } from '../shared-gpu.ts';
 import { type DistributedOptions, trainDistributed, trainIndependent } from './distributed.ts';
 import { compareWithBaseline, summarizeRanks } from './distributed-summary.ts';
@@ -16,20 +16,18 @@ export async function runDistributed(
   model: Model,
   options: TrainOptions,
   {
-    worldSize,
-    channels,
-    isGpuShared,
     json,
-  }: { worldSize: number; channels: number; isGpuShared: boolean; json: boolean },
+    ...group
+  }: Pick<DistributedOptions, 'worldSize' | 'channels' | 'isGpuShared' | 'gradientPrecision'> & { json: boolean },
 ): Promise<void> {
   const { engine } = options;
   if (engine === 'stock' || engine === 'stock-node') {
     throw new RangeError(`--engine ${engine} does not support distributed training; omit --world-size`);
   }
   if (options.isProfiling) throw new RangeError('--profile supports only one process; omit --world-size');
-  const request: DistributedOptions = { ...options, engine, source: sourceOf(model), worldSize, channels, isGpuShared };
-  const summary = await (isGpuShared
-    ? onSharedGpu(worldSize, process.env, (env) => measure(request, env))
+  const request: DistributedOptions = { ...options, engine, source: model.source, ...group };
+  const summary = await (group.isGpuShared
+    ? onSharedGpu(group.worldSize, process.env, (env) => measure(request, env))
     : measure(request, process.env));
   if (json) console.log(JSON.stringify(await documentOf(model, request, summary)));
   else printSummary(model, request, summary);
@@ -52,11 +50,11 @@ async function documentOf(
   summary: Summary,
 ): Promise<BenchDocument<object>> {
   const { batchSize: batch, worldSize, channels, engine, device, precision, isBatchResident: residentBatch } = options;
-  const { isGpuShared: sharedGpu, parameters, seed, warmupSteps, steps } = options;
+  const { isGpuShared: sharedGpu, parameters, seed, warmupSteps, steps, gradientPrecision, deterministic } = options;
   const settings = { model, batch, worldSize, sharedGpu, channels, engine, device, precision, residentBatch };
   return {
     bench: 'train-distributed',
-    settings: { ...settings, parameters, seed, warmupSteps },
+    settings: { ...settings, parameters, seed, warmupSteps, gradientPrecision, deterministic },
     machine: await machineWith(device),
     repeats: steps,
     results: [{ ...settings, ...summary }],

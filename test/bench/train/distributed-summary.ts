@@ -5,7 +5,7 @@ import type { DistributedOptions, DistributedResult } from './distributed.ts';
 /** Aggregates over ranks, taking the slowest rank for each step and the highest memory peak. */
 export function summarizeRanks(
   { ranks, plan, predictedPeakBytes }: DistributedResult,
-  options: Pick<DistributedOptions, 'steps' | 'warmupSteps' | 'worldSize' | 'batchSize'>,
+  options: Pick<DistributedOptions, 'steps' | 'warmupSteps' | 'worldSize' | 'batchSize' | 'gradientPrecision'>,
 ) {
   const { steps, warmupSteps, worldSize, batchSize } = options;
   const counted = (all: readonly number[]) => all.slice(warmupSteps, warmupSteps + steps);
@@ -29,7 +29,9 @@ export function summarizeRanks(
     windowSeconds: Math.max(...ranks.map(windowOf)),
     samplesPerSecond: (worldSize * batchSize) / stepSeconds,
     exposedCommunicationSeconds: Math.max(...details.map((rank) => rank.exposedSeconds)),
-    allReducedBytes: 4 * plan.buckets.reduce((sum, { elements }) => sum + elements, 0),
+    allReducedBytes:
+      (options.gradientPrecision === 'bfloat16' ? 2 : 4) *
+      plan.buckets.reduce((sum, { elements }) => sum + elements, 0),
     predictedPeakBytes,
     measuredPeakBytes: Math.max(...ranks.map((rank) => rank.measuredPeakBytes)),
     /** Whether all ranks finished with bitwise identical weights. */

@@ -14,12 +14,15 @@ import { RankError, type RankProcess, startRanks } from '../ranks.ts';
 export interface DistributedOptions extends EngineSettings {
   source: ProgramSource;
   parameters: unknown;
+  /** Before parsing, which each rank does itself. */
+  rawParameters: unknown;
   /** Batch size of one rank. */
   batchSize: number;
   seed: number;
   worldSize: number;
   channels: number;
-  engine: 'wasm' | 'native';
+  engine: 'wasm' | 'native' | 'xla';
+  gradientPrecision?: 'float32' | 'bfloat16';
   steps: number;
   warmupSteps: number;
   isBatchResident: boolean;
@@ -80,7 +83,15 @@ async function trainGroups(
       });
       groups.push({ ranks, options: { ...options, worldSize } });
     }
-    const built = await Promise.all(groups.map((group) => build(group.ranks, group.options)));
+    const built = await Promise.all(groups.map((group, at) => build(group.ranks, group.options, at === 0)));
+    // First steps differ by seconds, and no all-reduce aligns independent processes.
+    const independent = groups.flatMap(({ ranks }, at) =>
+      ranks.length === 1 ? [{ rank: ranks[0]!, ...built[at]! }] : [],
+    );
+    const { warmupSteps, steps } = options;
+    await Promise.all(
+      independent.map(({ rank, plan }) => rank.request({ kind: 'warm-up', plan, warmupSteps, steps }, 'warm')),
+    );
     return await Promise.all(groups.map(({ ranks }, at) => trainOn(ranks, built[at] as BuiltGroup)));
   } catch (error) {
     if (!(error instanceof RankError) || error.code !== 'EngineMissing') throw error;
@@ -96,12 +107,26 @@ async function trainGroups(
 
 type BuiltGroup = Pick<DistributedResult, 'plan' | 'predictedPeakBytes'>;
 
-async function build(ranks: readonly RankProcess[], options: DistributedOptions): Promise<BuiltGroup> {
-  const { engine, device, precision, isBatchResident, worldSize } = options;
-  const settings = { device, precision };
+async function build(
+  ranks: readonly RankProcess[],
+  options: DistributedOptions,
+  isFirst: boolean,
+): Promise<BuiltGroup> {
+  const { engine, device, precision, deterministic = false, isBatchResident, worldSize } = options;
+  const settings = { device, precision, deterministic };
   const built = await Promise.all(
     ranks.map((rank, r) =>
-      rank.request({ kind: 'build', config: configOf(options, r), engine, settings, isBatchResident }, 'built'),
+      rank.request(
+        {
+          kind: 'build',
+          config: configOf(options, r),
+          engine,
+          settings,
+          isBatchResident,
+          compiles: isFirst && r === 0,
+        },
+        'built',
+      ),
     ),
   );
   const { buckets, uniqueId } = built[0]!;
@@ -153,9 +178,11 @@ const communication = {
   timeoutSeconds,
 } as const;
 
+const precisionNames = { float32: 'Float32', tf32: 'TF32', bfloat16: 'BFloat16' } as const;
+
 /** A worker configuration. Only the fields that the compute thread reads are meaningful. */
 function configOf(options: DistributedOptions, rank: number): WorkerConfig {
-  const { source, parameters, batchSize, seed, worldSize, device, precision, steps, warmupSteps } = options;
+  const { source, rawParameters, batchSize, seed, worldSize, device, precision, steps, warmupSteps } = options;
   return {
     job: { uid: 'bench', namespace: 'default', name: 'bench', attempt: 1 },
     rank,
@@ -165,15 +192,14 @@ function configOf(options: DistributedOptions, rank: number): WorkerConfig {
     device,
     training: {
       program: source,
-      parameters: parameters as WorkerConfig['training']['parameters'],
+      parameters: rawParameters as WorkerConfig['training']['parameters'],
       globalBatchSize: worldSize * batchSize,
-      // The last step is untimed because it also applies its own update. Independent processes run extra steps to keep
-      // the hardware loaded until all have finished their timed steps.
-      steps: warmupSteps + steps + 1 + (worldSize === 1 ? warmupSteps : 0),
+      // The last step is untimed because it also applies its own update. Independent processes run until stopped.
+      steps: worldSize === 1 ? 2 ** 31 - 1 : warmupSteps + steps + 1,
       seed,
-      precision: precision === 'tf32' ? 'TF32' : 'Float32',
+      precision: precisionNames[precision],
     },
-    communication,
+    communication: { ...communication, gradientPrecision: precisionNames[options.gradientPrecision ?? 'float32'] },
     memory: { recycling: true },
     checkpoint: { everySteps: 2 ** 31 - 1, keep: 1, directory: 'checkpoints' },
     startupSeconds: timeoutSeconds,

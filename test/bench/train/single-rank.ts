@@ -1,8 +1,9 @@
+import { setImmediate } from 'node:timers/promises';
 import type { CompiledTraining } from '../../../worker/compile/build.ts';
 import type { DeviceMemory } from '../../../worker/engine/diagnostics.ts';
 import type { Reuse } from '../../../worker/memory/measured-reuse.ts';
 import { singleRankReducer } from '../../../worker/step/loopback.ts';
-import { runTraining } from '../../../worker/step/run.ts';
+import { Trainer } from '../../../worker/step/trainer.ts';
 
 /** Engines autotune and compile during the first step and the first weight update, so those are not timed. */
 const defaultWarmUpSteps = 2;
@@ -17,12 +18,13 @@ interface Observer {
 /**
  * Trains on a single rank and times `steps` steady-state steps. Steps may overlap on the device, so each is timed from
  * the end of the previous step to its own end.
+ * @param pause awaited during the warm-up, once the engine has loaded its kernels
  */
 export async function trainSingleRank(
   training: CompiledTraining,
   steps: number,
   warmupSteps: number = defaultWarmUpSteps,
-  observer?: Observer,
+  { observer, pause }: { observer?: Observer | undefined; pause?: () => Promise<void> | undefined } = {},
 ) {
   const counted = warmupSteps + steps;
   const observed = counted + (observer?.steps ?? 0);
@@ -34,7 +36,7 @@ export async function trainSingleRank(
   let held: DeviceMemory | undefined;
   let reuse: Reuse | undefined;
   let exact = true;
-  const { measuredPeakBytes } = await runTraining({
+  const trainer = new Trainer({
     training,
     reducer: singleRankReducer(training),
     state: training.initial,
@@ -63,19 +65,27 @@ export async function trainSingleRank(
         console.error(message.warning);
       }
     },
-    // Run one extra step, because the last one also applies its own update. Stopping early skips the final validation
-    // and checkpoint.
+    // Run one extra step, because the last one also applies its own update.
     stopAfter: () => observed + 1,
   });
+  while (trainer.shouldContinue()) {
+    await trainer.step();
+    if (trainer.completedSteps === defaultWarmUpSteps) await pause?.();
+    await setImmediate(); // as in runTraining
+  }
+  const peakBytes = engine.peakBytes();
+  // The final snapshot of a large model takes seconds, and disposing an XLA engine frees its buffers anyway.
+  if (engine.compiler === undefined) await trainer.finish();
   const [first, last] = [endedMs[warmupSteps - 1], endedMs[counted - 1]] as [number, number];
   return {
-    peakBytes: measuredPeakBytes,
+    peakBytes,
     /** Peak device allocator usage during the timed steps; undefined without an allocator. */
     allocatorPeakBytes: held?.peak,
     /** Bytes that the allocator has reserved on the device. */
     allocatorReservedBytes: held?.reserved,
     /** Planned and actual buffer reuse in one step; undefined if the engine does not expose addresses. */
     reuse,
+    firstStepSeconds: seconds[0] as number,
     seconds: seconds.slice(warmupSteps, counted),
     exposedSeconds: exposedSeconds.slice(warmupSteps, counted),
     /** Wall time of the timed steps divided by their number. */

@@ -1,5 +1,6 @@
-import { buildTraining } from '../../../worker/compile/build.ts';
+import { buildTraining, peakBytes as predictPeakBytes } from '../../../worker/compile/build.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
+import { elementsOf } from '../../../worker/engine/tensor.ts';
 import { stockPeakBytes } from '../../../worker/graph/stock/stock.ts';
 import type { Reuse } from '../../../worker/memory/measured-reuse.ts';
 import { median } from '../document.ts';
@@ -8,14 +9,16 @@ import { maxWasmBytes, type trainingOf } from '../models.ts';
 import { type Profile, Profiler } from '../profile.ts';
 import { runStockNode } from '../stock-node-run.ts';
 import { runStock } from '../stock-run.ts';
+import { type Compilation, timedCompilation } from './compilation.ts';
 import { withResidentBatch } from './resident-batch.ts';
 import { trainSingleRank } from './single-rank.ts';
+import { withoutValidation } from './without-validation.ts';
 
 /**
- * `wasm` and `native` are Hayate's engines. The others use TensorFlow.js's gradient tape and optimizer: `stock` on
- * Hayate's WASM kernels, `stock-node` on tfjs-node.
+ * `wasm`, `native` and `xla` are Hayate's engines. The others use TensorFlow.js's gradient tape and optimizer: `stock`
+ * on Hayate's WASM kernels, `stock-node` on tfjs-node.
  */
-export type EngineChoice = 'wasm' | 'native' | 'stock' | 'stock-node';
+export type EngineChoice = 'wasm' | 'native' | 'xla' | 'stock' | 'stock-node';
 
 export interface TrainOptions extends Awaited<ReturnType<typeof trainingOf>>, EngineSettings {
   engine: EngineChoice;
@@ -23,8 +26,11 @@ export interface TrainOptions extends Awaited<ReturnType<typeof trainingOf>>, En
   warmupSteps: number;
   /** All steps use the same batch, which stays on the device. */
   isBatchResident: boolean;
-  /** Runs extra steps with per-kernel timing. Not supported by the stock engines. */
+  /** Runs extra steps that time each kernel or segment. Not supported by the stock engines. */
   isProfiling: boolean;
+  forwardSegments: number | undefined;
+  /** See paused-process.ts. */
+  pause: ((status: object) => Promise<void>) | undefined;
 }
 
 /** Kept small because every call is recorded. */
@@ -47,6 +53,7 @@ export interface Measured {
   reuse: Reuse | null;
   /** Present only with `isProfiling`. */
   profile?: Profile;
+  xla?: { compilation: Compilation; firstStepSeconds: number; trainableParameters: number; notes: readonly string[] };
 }
 
 /** Runs and times the steps. Throws RangeError if this machine does not support the options. */
@@ -54,6 +61,7 @@ export function measure(options: TrainOptions): Promise<Measured> {
   switch (options.engine) {
     case 'wasm':
     case 'native':
+    case 'xla':
       return ours(options, options.engine);
     case 'stock':
       return stock(options);
@@ -64,28 +72,41 @@ export function measure(options: TrainOptions): Promise<Measured> {
   }
 }
 
-async function ours(options: TrainOptions, name: 'wasm' | 'native'): Promise<Measured> {
-  const real = await openBenchEngine(name, options);
+async function ours(options: TrainOptions, name: 'wasm' | 'native' | 'xla'): Promise<Measured> {
+  const { device, precision, deterministic = false, pause } = options;
+  const settings = { device, precision, deterministic };
+  const opened = withoutValidation({ program: options.program, engine: await openBenchEngine(name, settings) });
+  const { program, engine: real } = options.isBatchResident ? withResidentBatch(opened) : opened;
   const profiler = options.isProfiling ? new Profiler(real) : undefined;
-  const opened = { program: options.program, engine: profiler?.engine ?? real };
-  const { program, engine } = options.isBatchResident ? withResidentBatch(opened) : opened;
-  const training = await buildTraining({ ...options, program, engine, recycling: true, singleRank: true });
-  const { bytes } = training.plan.peak;
+  const engine = profiler?.engine ?? real;
+  const timed = timedCompilation();
+  const training = await buildTraining({
+    ...options,
+    program,
+    engine,
+    compilation: timed,
+    recycling: true,
+    singleRank: true,
+  });
+  const compilation = timed.result();
+  await pause?.({ compilation });
+  const bytes = predictPeakBytes(training);
   if (name === 'wasm') checkWasmLimit(bytes);
   const {
     peakBytes,
     allocatorPeakBytes = null,
     allocatorReservedBytes = null,
     reuse = null,
+    firstStepSeconds,
     ...measured
-  } = await trainSingleRank(
-    training,
-    options.steps,
-    options.warmupSteps,
-    profiler && { steps: profiledSteps, start: () => profiler.start(), stop: () => profiler.stop() },
-  );
+  } = await trainSingleRank(training, options.steps, options.warmupSteps, {
+    pause: () => pause?.({ isWarm: true }),
+    observer: profiler && { steps: profiledSteps, start: () => profiler.start(), stop: () => profiler.stop() },
+  });
   const profile = profiler?.result(training.graph);
   engine.dispose();
+  const trained = training.captured.variables.filter(({ kind }) => kind === 'trained');
+  const trainableParameters = trained.reduce((sum, { shape }) => sum + elementsOf(shape), 0);
   return {
     ...measured,
     predictedPeakBytes: bytes,
@@ -94,6 +115,7 @@ async function ours(options: TrainOptions, name: 'wasm' | 'native'): Promise<Mea
     allocatorReservedBytes,
     reuse,
     ...(profile && { profile }),
+    ...(compilation && { xla: { compilation, firstStepSeconds, trainableParameters, notes: training.notes } }),
   };
 }
 
@@ -141,6 +163,7 @@ export function summaryOf({ seconds, exposedSeconds, ...rest }: Measured, batchS
     measuredPeakBytes,
     allocatorPeakBytes: rest.allocatorPeakBytes,
     allocatorReservedBytes: rest.allocatorReservedBytes,
+    ...rest.xla,
     reuse,
     ...(profile && { profile }),
   };

@@ -1,13 +1,14 @@
 /** Process entry point for one training rank. It uses a worker's channels and compute thread, but no rendezvous. */
+import { setTimeout } from 'node:timers/promises';
 import { digestState } from '../../../worker/checkpoint/digest.ts';
 import type { Channels } from '../../../worker/communication/channels.ts';
 import type { BuildSummary } from '../../../worker/compile/summary.ts';
-import { defaultCacheDirectory, openDirectoryStore } from '../../../worker/engine/xla/executable-cache.ts';
-import { ComputeLink } from '../../../worker/rank/compute-link.ts';
+import { ComputeLink, type Finished } from '../../../worker/rank/compute-link.ts';
 import { FirstFailure } from '../../../worker/rank/first-failure.ts';
 import type { StepDone } from '../../../worker/step/messages.ts';
 import { runRank } from '../rank-main.ts';
 import type { FromRank, RankCommand, TrainedRank } from '../rank-messages.ts';
+import { openBenchStore } from './compilation.ts';
 
 type Command<K extends RankCommand['kind']> = Extract<RankCommand, { kind: K }>;
 
@@ -15,6 +16,7 @@ const failure = new FirstFailure();
 const done: { step: StepDone; endedMs: number }[] = [];
 let compute: ComputeLink | undefined;
 let built: BuildSummary | undefined;
+let warm: (Command<'warm-up'> & { finished: Promise<Finished> }) | undefined;
 
 // Close only after all ranks have finished: closing an NCCL communicator aborts the peers' all-reduces.
 process.once('disconnect', () => void compute?.close());
@@ -25,6 +27,8 @@ await runRank(async (command, channels) => {
       return failure.race(build(command));
     case 'connect-gpus':
       return failure.race(connectGpus(command));
+    case 'warm-up':
+      return failure.race(warmUp(command, channels));
     case 'train':
       return failure.race(train(command, channels));
     case 'steps':
@@ -36,12 +40,12 @@ await runRank(async (command, channels) => {
   }
 });
 
-async function build({ config, engine, settings, isBatchResident }: Command<'build'>): Promise<FromRank> {
+async function build({ config, engine, settings, isBatchResident, compiles }: Command<'build'>): Promise<FromRank> {
   const entry = isBatchResident
     ? new URL('./train-rank-resident.ts', import.meta.url)
     : new URL('./train-rank-thread.ts', import.meta.url);
   compute = new ComputeLink(entry, {
-    store: openDirectoryStore(defaultCacheDirectory(process.env), console.error),
+    store: openBenchStore(compiles ? 0 : 600_000),
     onReport: (report) => {
       if (report.kind === 'warning') console.error(report.message);
       if (report.kind !== 'step') return;
@@ -62,13 +66,28 @@ async function connectGpus({ uniqueId, timeoutMs }: Command<'connect-gpus'>): Pr
   return { kind: 'constants', constants };
 }
 
-async function train({ plan }: Command<'train'>, channels: Channels): Promise<FromRank> {
+async function start({ plan }: Command<'train' | 'warm-up'>, channels: Channels): Promise<Finished> {
   if (compute === undefined || built === undefined) throw new Error('train must follow build');
   channels.onFailure(failure.fail);
-  const { state, loss, measuredPeakBytes } = await compute.train(
+  return compute.train(
     built.initial,
     built.device === undefined ? { kind: 'host', shared: await channels.open(plan) } : { kind: 'device', plan },
   );
+}
+
+async function warmUp(command: Command<'warm-up'>, channels: Channels): Promise<FromRank> {
+  warm = { ...command, finished: start(command, channels) };
+  while (done.length < command.warmupSteps) await setTimeout(10);
+  return { kind: 'warm' };
+}
+
+async function train(command: Command<'train'>, channels: Channels): Promise<FromRank> {
+  if (warm !== undefined) {
+    // The extra steps keep the hardware loaded until all processes have finished their timed steps.
+    compute?.stop(done.length + warm.steps + warm.warmupSteps + 1);
+    done.splice(0, done.length - warm.warmupSteps);
+  }
+  const { state, loss, measuredPeakBytes } = await (warm?.finished ?? start(command, channels));
   const result: TrainedRank = {
     seconds: done.map(({ step }) => step.seconds),
     exposedSeconds: done.map(({ step }) => step.exposedSeconds),

@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import type { BenchDocument } from '../document.ts';
 import type { Profile } from '../profile.ts';
+import type { Compilation } from './compilation.ts';
 
 const main = fileURLToPath(new URL('../main.ts', import.meta.url));
 const small = ['--model', 'resnet50', '--image-size', '32', '--width', '0.125', '--batch', '4'];
@@ -91,12 +92,28 @@ describe('bench train @e2e', () => {
     await assertRejected(['train', '--model', 'lenet'], /--model lenet/);
     await assertRejected(['train', '--model', 'alexnet', '--image-size', '20'], /imageSize.*57/);
     await assertRejected(['train', '--model', 'mnist', '--image-size', '20'], /fixed input size/);
-    await assertRejected(['train', ...small, '--engine', 'abacus'], /one of wasm, native, stock/);
-    await assertRejected(['train', ...small, '--device', 'gpu'], /wasm computes on the CPU/);
+    await assertRejected(['train', ...small, '--engine', 'abacus'], /one of wasm, native, xla, stock/);
+    await assertRejected(['train', ...small, '--engine', 'wasm', '--device', 'gpu'], /wasm computes on the CPU/);
     await assertRejected(['train', ...small, '--engine', 'native', '--precision', 'tf32'], /tf32 is for GPUs/);
     await assertRejected(['train', ...small, '--engine', 'stock', '--profile'], /does not support profiling/);
     await assertRejected(['train', ...small, '--engine', 'stock', '--resident-batch'], /new batch every step/);
+    await assertRejected(['train', ...small, '--precision', 'bfloat16'], /does not support bfloat16/);
+    await assertRejected(['train', ...small, '--parameters', 'width=1'], /expected a JSON object/);
     await assertRejected(['train', '--model', 'vgg16', '--width', '0.125', '--batch', '512'], /GiB.*smaller --batch/);
+  });
+});
+
+describe('bench train --engine xla @native', () => {
+  it('takes a program file with parameters, and reuses its executables in the next run', async function () {
+    this.timeout(120_000);
+    const file = fileURLToPath(new URL('../programs/lstm.ts', import.meta.url));
+    const parameters = JSON.stringify({ hiddenSize: 4, sequenceLength: 2, vocabularySize: 5, classes: 3 });
+    const args = ['train', '--model', file, '--parameters', parameters, '--engine', 'xla', '--precision', 'bfloat16'];
+    await bench(...args);
+    const [result] = (await bench(...args, '--resident-batch')).results as [Row];
+    const { executables, cached } = result['compilation'] as Compilation;
+    assert.ok(executables > 0 && cached === executables);
+    assert.equal(result['trainableParameters'], 5 * 4 + 2 * (4 + 4 + 1) * 16 + (4 + 1) * 3);
   });
 });
 

@@ -5,12 +5,13 @@ import { defaultChannels } from '../../../worker/communication/channels.ts';
 import { reuseMessage } from '../../../worker/memory/measured-reuse.ts';
 import { type BenchDocument, integerOption, machineWith } from '../document.ts';
 import { engineOptions, engineSettings } from '../engine-options.ts';
-import { chosenModels, type Model, modelOptions, models, trainingOf } from '../models.ts';
+import { modelNamed, modelOptions, trainingOf } from '../models.ts';
+import { pause } from '../paused-process.ts';
 import { profileLines } from '../profile.ts';
 import { runDistributed } from './distributed-report.ts';
 import { type EngineChoice, measure, summaryOf, type TrainOptions } from './train-measure.ts';
 
-const engines: readonly EngineChoice[] = ['wasm', 'native', 'stock', 'stock-node'];
+const engines: readonly EngineChoice[] = ['wasm', 'native', 'xla', 'stock', 'stock-node'];
 
 interface Result extends ReturnType<typeof summaryOf> {
   model: string;
@@ -27,41 +28,35 @@ interface Result extends ReturnType<typeof summaryOf> {
   processPeakBytes: number;
 }
 
+const commandLine = {
+  ...modelOptions,
+  ...engineOptions,
+  engine: { type: 'string' },
+  steps: { type: 'string', default: '10' },
+  'warm-up': { type: 'string' },
+  'resident-batch': { type: 'boolean', default: false },
+  'forward-segments': { type: 'string' },
+  profile: { type: 'boolean', default: false },
+  pause: { type: 'boolean', default: false },
+  'world-size': { type: 'string', default: '1' },
+  'share-gpu': { type: 'boolean', default: false },
+  'gradient-precision': { type: 'string', default: 'float32' },
+  channels: { type: 'string' },
+  json: { type: 'boolean', default: false },
+} as const;
+
+type Values = ReturnType<typeof parseArgs<{ options: typeof commandLine }>>['values'];
+
 /** `argv` excludes the benchmark name. */
 export async function run(argv: string[]): Promise<void> {
-  const { values } = parseArgs({
-    args: argv,
-    options: {
-      ...modelOptions,
-      ...engineOptions,
-      engine: { type: 'string', default: 'wasm' },
-      steps: { type: 'string', default: '10' },
-      'warm-up': { type: 'string' },
-      'resident-batch': { type: 'boolean', default: false },
-      profile: { type: 'boolean', default: false },
-      'world-size': { type: 'string', default: '1' },
-      'share-gpu': { type: 'boolean', default: false },
-      channels: { type: 'string' },
-      json: { type: 'boolean', default: false },
-    },
-  });
-  if (values.model === undefined) {
-    throw new RangeError(`--model: expected one of ${models.map(({ name }) => name).join(', ')}`);
-  }
-  const [model] = chosenModels(values) as [Model];
-  const engine = engineChoice(values.engine);
+  const { values } = parseArgs({ args: argv, options: commandLine });
+  const model = modelNamed(values.model);
   const settings = engineSettings(values);
-  if (settings.device === 'gpu' && (engine === 'wasm' || engine === 'stock')) {
-    throw new RangeError(`--engine ${engine} computes on the CPU; add --engine native or stock-node`);
-  }
-  if (engine === 'stock' && (values['resident-batch'] || values['warm-up'] !== undefined)) {
-    throw new RangeError(
-      '--engine stock loads a new batch every step and warms up for one step; omit --resident-batch and --warm-up',
-    );
-  }
-  if (values.profile && (engine === 'stock' || engine === 'stock-node')) {
-    throw new RangeError(`--engine ${engine} does not support profiling; omit --profile`);
-  }
+  const engine = engineChoice(values.engine ?? (settings.device === 'gpu' ? 'xla' : 'wasm'));
+  checkSupported(engine, values);
+  const { 'forward-segments': segments, 'gradient-precision': gradientPrecision, json } = values;
+  if (gradientPrecision !== 'float32' && gradientPrecision !== 'bfloat16')
+    throw new RangeError(`--gradient-precision ${gradientPrecision}: expected float32 or bfloat16`);
   const defaultWarmUp = engine === 'stock' ? '1' : settings.device === 'gpu' ? '10' : '2';
   const options: TrainOptions = {
     ...(await trainingOf(model, values)),
@@ -71,6 +66,8 @@ export async function run(argv: string[]): Promise<void> {
     warmupSteps: integerOption('warm-up', values['warm-up'] ?? defaultWarmUp, 1, 1000),
     isBatchResident: values['resident-batch'],
     isProfiling: values.profile,
+    forwardSegments: segments === undefined ? undefined : integerOption('forward-segments', segments, 1, 1000),
+    pause: values.pause ? pause : undefined,
   };
   const worldSize = integerOption('world-size', values['world-size'], 1, 64);
   const channels = integerOption('channels', values.channels ?? String(defaultChannels(availableParallelism())), 1, 16);
@@ -78,7 +75,8 @@ export async function run(argv: string[]): Promise<void> {
   if (isGpuShared && (worldSize === 1 || settings.device === 'cpu')) {
     throw new RangeError('--share-gpu is for several ranks on one GPU; add --device gpu --world-size 2');
   }
-  if (worldSize > 1) return runDistributed(model, options, { worldSize, channels, isGpuShared, json: values.json });
+  if (worldSize > 1)
+    return runDistributed(model, options, { worldSize, channels, isGpuShared, gradientPrecision, json });
   const measured = await measure(options);
   const result: Result = {
     model: model.name,
@@ -92,8 +90,24 @@ export async function run(argv: string[]): Promise<void> {
     ...summaryOf(measured, options.batchSize),
     processPeakBytes: 1024 * process.resourceUsage().maxRSS,
   };
-  if (values.json) console.log(JSON.stringify(await documentOf(result, options)));
+  if (json) console.log(JSON.stringify(await documentOf(result, options)));
   else printResult(result, options.steps);
+}
+
+function checkSupported(engine: EngineChoice, values: Values): void {
+  if (values.device === 'gpu' && engine !== 'xla' && engine !== 'stock-node')
+    throw new RangeError(`--engine ${engine} computes on the CPU; use --engine xla or stock-node`);
+  if (engine !== 'xla' && [values.precision, values['gradient-precision']].includes('bfloat16'))
+    throw new RangeError(`--engine ${engine} does not support bfloat16; use --engine xla`);
+  if (values['forward-segments'] !== undefined && (engine !== 'xla' || values['world-size'] !== '1'))
+    throw new RangeError('--forward-segments is for one process with --engine xla');
+  if (engine === 'stock' && (values['resident-batch'] || values['warm-up'] !== undefined)) {
+    throw new RangeError(
+      '--engine stock loads a new batch every step and warms up for one step; omit --resident-batch and --warm-up',
+    );
+  }
+  if (values.profile && (engine === 'stock' || engine === 'stock-node'))
+    throw new RangeError(`--engine ${engine} does not support profiling; omit --profile`);
 }
 
 function engineChoice(text: string): EngineChoice {
@@ -125,6 +139,12 @@ ${model}, batch ${batch}, ${optimizer}, engine ${engine} on the ${device} in ${p
   step     ${ms(stepSeconds)}, of which ${ms(result.exposedCommunicationSeconds)} exposed communication; ${ms(windowSeconds)} per step on average
   samples  ${samplesPerSecond.toPrecision(4)} per second
   memory   ${mib(result.predictedPeakBytes)} predicted, ${mib(result.measuredPeakBytes)} measured, ${mib(result.allocatorPeakBytes)} by the allocator${taken}${reuseText(result.reuse)}`);
+  if (result.compilation !== undefined) {
+    const { seconds, executables, cached } = result.compilation;
+    const firstStep = `first step ${result.firstStepSeconds?.toFixed(1)} s`;
+    console.log(`  compile  ${seconds.toFixed(1)} s for ${executables} executables, ${cached} cached; ${firstStep}`);
+  }
+  for (const note of result.notes ?? []) console.log(`  note     ${note}`);
   if (result.profile !== undefined) for (const line of profileLines(result.profile)) console.log(line);
 }
 
