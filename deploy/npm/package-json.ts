@@ -11,6 +11,8 @@ export interface PackageJson {
   peerDependencies?: Readonly<Record<string, string>>;
 }
 
+const entry = (module: string) => ({ types: `${module}.d.ts`, default: `${module}.js` });
+
 /** The package.json of `hayate`: one package with the dependencies of all workspaces. */
 export function describePackage(root: PackageJson, workspaces: readonly PackageJson[]): object {
   const { version, description, license, engines, optionalDependencies } = root;
@@ -28,7 +30,7 @@ export function describePackage(root: PackageJson, workspaces: readonly PackageJ
     type: 'module',
     engines,
     bin: { hayate: 'deploy/cli/hayate.js' },
-    exports: { '.': { types: './worker/program/define.d.ts', default: './worker/program/define.js' } },
+    exports: { '.': entry('./worker/api'), './layers': entry('./worker/engine/tfjs/layers/register') },
     dependencies: Object.fromEntries(needed),
     optionalDependencies,
     peerDependencies: Object.fromEntries(peers),

@@ -20,6 +20,7 @@ const withPart = (part: string) => `
   import { z } from 'zod';
   import program from './whole.ts';
   import { defineTraining, imageFolder, transforms } from 'hayate';
+  import { multiHeadAttention, rmsNormalization, tiedOutputHead } from 'hayate';
   export default { ...program, ...defineTraining({ ${part} }) };`;
 
 describe('The guide to training programs', () => {

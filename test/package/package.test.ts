@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
+import { assertLoadsInPlainTfjs } from './plain-tfjs.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
 const { version } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as { version: string };
@@ -66,7 +67,12 @@ describe('The npm package @e2e', function () {
     );
     assert.match(await run('npx', 'hayate', 'run', 'custom-program.yaml'), /custom-program finished in .*% accuracy/);
 
+    await assertLoadsInPlainTfjs(path.join(directory, 'models'), directory);
+
     await run('npm', 'pkg', 'set', 'type=module');
+    const layer = `import { rmsNormalization } from 'hayate';\nconsole.log(rmsNormalization({ name: 'norm' }).name);\n`;
+    writeFileSync(path.join(directory, 'layer.ts'), layer);
+    assert.match(await run(process.execPath, 'layer.ts'), /^norm$/m);
     writeFileSync(
       path.join(directory, 'wrong.ts'),
       `import { defineTraining } from 'hayate';
@@ -102,7 +108,7 @@ export default defineTraining({
         '--moduleResolution',
         how[1],
       ];
-      assert.equal(await run(tsc, ...options, 'custom-program.ts'), '');
+      assert.equal(await run(tsc, ...options, 'custom-program.ts', 'layer.ts'), '');
       await assert.rejects(run(tsc, ...options, 'wrong.ts'), /wrong\.ts: wrong\.ts\(3,\d+\): error TS2322: [^\n]*\n$/);
     }
   });

@@ -8,6 +8,7 @@ export const provided = /^(hayate|@hayate\/worker|zod)(\/|$)/;
 /** Names under which a program may import the public API. */
 const apiNames: readonly string[] = ['hayate', '@hayate/worker'];
 const programApi = new URL('../api.ts', import.meta.url).href;
+const layersEntry = new URL('../engine/tfjs/layers/register.ts', import.meta.url).href;
 let registered = false;
 
 /**
@@ -20,6 +21,8 @@ export function provideToPrograms(): void {
   registerHooks({
     resolve(specifier, context, next) {
       if (apiNames.includes(specifier)) return { url: programApi, shortCircuit: true };
+      // Programs need the layers in the worker's copy of TensorFlow.js, whichever package they have installed.
+      if (specifier === 'hayate/layers') return { url: layersEntry, shortCircuit: true };
       try {
         return asModule(next(specifier, context));
       } catch (error) {
