@@ -3,6 +3,7 @@ import type { EngineSettings } from '../../engine/engine.ts';
 import { type Graph, inputsOf, type Node, type Role, type ValueId, type Variable } from '../../graph/graph.ts';
 import type { Action } from '../../memory/event.ts';
 import { batchMatMuls } from '../rewrites/batch-matmuls.ts';
+import { fuseReluLimit } from '../rewrites/fuse-relu-limit.ts';
 import { splitBatchNorm } from '../rewrites/split-batch-norm.ts';
 import { assignElementTypes } from './mixed-precision.ts';
 import { type Partition, partition } from './partition.ts';
@@ -30,7 +31,7 @@ export class Outliner {
   readonly #nodes: Node[] = [];
 
   constructor(captured: Graph, { precision, recycling, forwardSegments }: OutlineOptions) {
-    this.source = splitBatchNorm(batchMatMuls(captured));
+    this.source = splitBatchNorm(batchMatMuls(fuseReluLimit(captured)));
     const parts = partition(this.source, forwardSegments);
     this.middle = parts.middle;
     this.#segmentOf = parts.segmentOf;

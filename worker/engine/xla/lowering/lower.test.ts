@@ -24,7 +24,24 @@ function accumulation(origin: string, kernel = 'Add'): Computation {
   };
 }
 
+/** state = state · weight + state, for the 1 × 1 parameters weight and state. */
+function recurrence(steps: number): Computation {
+  const calls = Array.from({ length: steps }, (_, step) => 2 * step + 1).flatMap((state) => [
+    { kernel: 'BatchMatMul', inputs: { a: state, b: 0 }, attrs: {}, outputs: [state + 1] },
+    { kernel: 'Add', inputs: { a: state + 1, b: state }, attrs: {}, outputs: [state + 2] },
+  ]);
+  const values = Array(2 * steps + 2).fill({ shape: [1, 1], type: 'f32' });
+  return { values, parameters: [0, 1], calls, results: [2 * steps + 1], updates: [] };
+}
+
 describe('lowerComputation', () => {
+  it('fences the state of each iteration of a loop, but not two uses of a weight', () => {
+    const fences = (steps: number) =>
+      lowerComputation(recurrence(steps), target).text.split('optimization_barrier').length - 1;
+    assert.equal(fences(2), 0);
+    assert.equal(fences(20) - fences(10), 10);
+  });
+
   it('gives equal text for equal layers', () => {
     assert.deepEqual(lowerComputation(accumulation('first'), target), lowerComputation(accumulation('second'), target));
   });
@@ -65,6 +82,11 @@ describe('lowered computations @native', function () {
     );
   });
 
+  it('carry state across loop fences', () => {
+    const { outputs } = runComputation(client, recurrence(6), [Float32Array.of(2), Float32Array.of(1)], 'float32');
+    assert.deepEqual([...outputs[0]!.data], [3 ** 6]);
+  });
+
   it('embed constants exactly', () => {
     const values = [1 / 3, 1e-30, -3.4e38, NaN, Infinity, -Infinity];
     assert.deepEqual(run({ kernel: 'Constant', inputs: {}, attrs: { shape: [2, 3], dtype: 'float32', values } }), [
@@ -98,6 +120,24 @@ describe('lowered computations @native', function () {
     for (const precision of ['float32', 'tf32'] as const) {
       assert.deepEqual(run({ kernel: 'BatchNormStatistics', inputs: { x } }, precision), [[100_000], [5]]);
     }
+  });
+
+  it('derive the mask of a clipped ReLU from the input of its batch normalization', () => {
+    const column = (...values: number[]) => ({ shape: [values.length, 1], values });
+    const normalization = { x: column(3, 1, 0, -2, -4), gamma: vector(-4), mean: vector(0.5), variance: vector(3) };
+    const gradients = (inputs: KernelCase['inputs'], limit?: number) =>
+      run({
+        kernel: 'BatchNormTrainingGrad',
+        inputs: { ...normalization, ...inputs },
+        attrs: { epsilon: 1, limit },
+      }).flat();
+    const rectified = { dy: column(1, 2, 3, 4, 5), beta: vector(0.5), y: column(0, 0, 1.5, 5.5, 9.5) };
+    assertClose(gradients(rectified), gradients({ dy: column(0, 0, 3, 4, 5) }), 1e-6);
+    assertClose(gradients(rectified, 6), gradients({ dy: column(0, 0, 3, 4, 0) }), 1e-6);
+  });
+
+  it('do not change a materialized value', () => {
+    assert.deepEqual(run({ kernel: 'Materialize', inputs: { x: vector(1.5) } }, 'bfloat16'), [[1.5]]);
   });
 
   it('apply given batch statistics', () => {

@@ -1,7 +1,7 @@
 import { elementsOf } from '../../../tensor.ts';
-import { add, compare, div, max, mul, negate, pow, rsqrt, select, square, sub } from '../stablehlo/arithmetic.ts';
+import { add, compare, div, max, min, mul, pow, rsqrt, select, square, sub } from '../stablehlo/arithmetic.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
-import { materialize, range, reshape, sliceAxis } from '../stablehlo/movement.ts';
+import { range, reshape, sliceAxis } from '../stablehlo/movement.ts';
 import { mean, reduceNeighbors, reduceTogether, sum } from '../stablehlo/reduce.ts';
 import { f32 } from '../stablehlo/types.ts';
 import { type EpilogueAttrs, epilogue, reluGrad } from './activation.ts';
@@ -70,28 +70,28 @@ function batchNormTraining(
   return [normalize(all, attrs), ...batch, ...movingAverages(all, attrs)];
 }
 
+/** With `y`, also differentiates a ReLU whose output is clipped at `limit`. */
 function batchNormGrad(
   inputs: Inputs<'dy' | 'x' | 'gamma', 'y' | 'beta'> & Statistics,
-  { epsilon }: BatchNormAttrs,
+  attrs: { epsilon: number; limit?: number },
 ): Tensor[] {
   const { x, y, gamma, beta } = inputs;
-  const count = countOf(x);
-  const inverse = inverseDeviation(inputs.variance, epsilon);
+  const inverse = inverseDeviation(inputs.variance, attrs.epsilon);
   const scale = mul(gamma, inverse);
-  // The barrier keeps XLA from sharing this with the forward pass, which would store it.
-  const centered = sub(f32(x), materialize(inputs.mean));
-  // Both passes read x anyway, so each derives the ReLU's mask from it. The tests differ in form, because XLA would
-  // otherwise store the masked gradient between the passes.
-  const masked = (isActive: (scaled: Tensor, offset: Tensor) => Tensor) => {
+  const centered = sub(f32(x), inputs.mean);
+  // Both passes read x anyway, so each derives the ReLU's mask from it. They apply it in different forms, because
+  // XLA would otherwise store the masked gradient between the passes.
+  const masked = (applyMask: (margin: Tensor) => Tensor) => {
     if (y === undefined) return f32(inputs.dy);
-    if (beta === undefined || trying('savedMask')) return f32(reluGrad({ dy: inputs.dy, y }));
-    return select(isActive(mul(centered, scale), beta), f32(inputs.dy), 0);
+    if (beta === undefined || trying('savedMask')) return f32(reluGrad({ dy: inputs.dy, y }, attrs));
+    const output = add(mul(centered, scale), beta);
+    return applyMask(attrs.limit === undefined ? output : min(output, sub(attrs.limit, output)));
   };
-  const reduced = masked((scaled, offset) => compare(scaled, '>', negate(offset)));
+  const reduced = masked((margin) => select(compare(margin, '>', 0), f32(inputs.dy), 0));
   const [dbeta, moment] = channelSums(reduced, mul(reduced, centered));
   const dgamma = mul(moment, inverse);
-  const dy = masked((scaled, offset) => compare(negate(scaled), '<', offset));
-  const projected = sub(sub(dy, div(dbeta, count)), mul(centered, mul(div(dgamma, count), inverse)));
+  const dy = masked((margin) => select(compare(margin, '<=', 0), 0, f32(inputs.dy)));
+  const projected = sub(sub(dy, div(dbeta, countOf(x))), mul(centered, mul(div(dgamma, countOf(x)), inverse)));
   return [mul(projected, scale), dgamma, dbeta];
 }
 

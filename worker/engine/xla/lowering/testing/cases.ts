@@ -133,5 +133,6 @@ export const additionalCases: readonly KernelCase[] = [
   }),
   of('Tile', { x: t(3, 1) }, { reps: [1, 4] }),
   of('TopK', { x: ints(3, 2, 9) }, { k: 4, sorted: true }),
+  of('Unpack', { value: t(2, 9, 3) }, { axis: 1 }),
   of('UnsortedSegmentSum', { x: t(4), segmentIds: integers(1, -1, 3, 1) }, { numSegments: 3 }),
 ];
