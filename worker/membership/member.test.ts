@@ -56,6 +56,7 @@ describe('Member', () => {
         if (message.$case === 'hello') setImmediate(() => owner.onMessage({ $case: 'welcome', value: {} }));
       },
       fetchState: () => assert.fail('unexpected fetchState'),
+      fetchExecutable: () => assert.fail('unexpected fetchExecutable'),
       close: () => {},
     });
     const member = new Member({ ...options, reach: () => Promise.resolve(open) });
