@@ -2,7 +2,7 @@ import { add, mul, sub } from '../stablehlo/arithmetic.ts';
 import type { Builder, Tensor } from '../stablehlo/builder.ts';
 import { einsum } from '../stablehlo/dot.ts';
 import { gather } from '../stablehlo/gather.ts';
-import { broadcast, materialize, range, type Shape, sizeOf, stack } from '../stablehlo/movement.ts';
+import { broadcast, materialize, range, type Shape, sizeOf, stack, transpose } from '../stablehlo/movement.ts';
 import { f32 } from '../stablehlo/types.ts';
 import { oneHotMask } from './indexing.ts';
 import type { Inputs, Lowering, Lowerings } from './lowering.ts';
@@ -52,10 +52,12 @@ function resizeGrad(method: Method): Lowering {
     const matrix = (axis: number) => {
       const samples = samplesOf(method, sizeOf(images, axis), sizeOf(dy, axis), attrs);
       const selector = (name: keyof Sample) => oneHotMask(field(builder, samples, name), sizeOf(images, axis));
-      // XLA would fuse this into a Triton matmul that it cannot compile without autotuning.
-      return materialize(lerp(selector('low'), selector('high'), stack([field(builder, samples, 'weight')], 1)));
+      return lerp(selector('low'), selector('high'), stack([field(builder, samples, 'weight')], 1));
     };
-    return einsum('nhxc,xw->nhwc', einsum('nyxc,yh->nhxc', dy, matrix(1), precision), matrix(2), precision);
+    // XLA would fuse the transposes into Triton matmuls, some of which it cannot compile without autotuning.
+    const permuted = (x: Tensor, axes: Shape) => materialize(transpose(x, axes));
+    const rows = einsum('yh,ynxc->hnxc', matrix(1), permuted(dy, [1, 0, 2, 3]), precision);
+    return einsum('xw,xnhc->nhwc', matrix(2), permuted(rows, [2, 1, 0, 3]), precision);
   };
 }
 
