@@ -1,5 +1,5 @@
 /**
- * With `--pause`, a training benchmark prints a line of JSON and waits for a line on stdin after it has built its model,
+ * With `--pause`, a training benchmark prints a line of JSON and waits for a line on stdin after building its model,
  * and again before it times steps. Its parent can thus prepare several benchmarks at once, and time one at a time.
  */
 import { spawn } from 'node:child_process';

@@ -68,7 +68,7 @@ export function positionEmbedding(settings: PositionEmbeddingOptions = {}): Laye
 
 /**
  * Maps `[batchSize, …, features]` to logits `[batchSize, …, inputDim]` with the transposed table of an embedding, like
- * `head.weight = embedding.weight` in PyTorch (Press and Wolf, 2017). The table is saved once and stays tied on loading.
+ * `head.weight = embedding.weight` in PyTorch (Press and Wolf, 2017). The table is saved once and stays tied.
  * @throws TypeError if the input is not computed from the embedding, or has another number of features
  * @example
  * const model: TrainingProgram['model'] = (tf) => {

@@ -21,7 +21,7 @@ const gradients: Readonly<Record<string, Gradient>> = {
   },
 };
 
-/** Runs `body` with gradients that allocate the same bytes as the stock ones, but trace faster and have wrong values. */
+/** Runs `body` with gradients that allocate as much as the stock ones, but trace faster and have wrong values. */
 export function withCheapGradients(body: () => void): void {
   const originals = Object.keys(gradients).map((name) => tf.getGradient(name));
   const replace = (config: (typeof originals)[number]) => {

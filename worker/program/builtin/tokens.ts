@@ -30,7 +30,11 @@ export async function fileTokens(parameters: TokenParameters, file: string): Pro
   const getItem = async (index: number) => {
     const tokens = new Tokens(sequenceLength + 1);
     const handle = await open(file);
-    await handle.read(tokens, 0, tokens.byteLength, index * sequenceBytes).finally(() => handle.close());
+    try {
+      await handle.read(tokens, 0, tokens.byteLength, index * sequenceBytes);
+    } finally {
+      await handle.close();
+    }
     const unknown = tokens.find((token) => token >= vocabularySize);
     if (unknown !== undefined)
       throw new RangeError(`${file} has the token ${unknown}, but vocabularySize is ${vocabularySize}; increase it`);

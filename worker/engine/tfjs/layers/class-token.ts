@@ -18,11 +18,11 @@ export class ClassToken extends ConfiguredLayer<LayerOptions> {
 
   override computeMask(inputs: tf.Tensor | tf.Tensor[], masks?: tf.Tensor | tf.Tensor[]): tf.Tensor {
     const mask = super.computeMask(inputs, masks);
-    return mask && tf.tidy(() => tf.concat([tf.ones([mask.shape[0] as number, 1], 'bool'), mask], 1));
+    return mask && tf.tidy(() => tf.concat([tf.ones([mask.shape[0], 1], 'bool'), mask], 1));
   }
 
   protected forward([x]: [tf.Tensor]): tf.Tensor {
-    return tf.concat([tf.tile(this.token.read(), [x.shape[0] as number, 1, 1]), x], 1);
+    return tf.concat([tf.tile(this.token.read(), [x.shape[0], 1, 1]), x], 1);
   }
 }
 
