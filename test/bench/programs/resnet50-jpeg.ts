@@ -1,0 +1,13 @@
+import { defineTraining } from 'hayate';
+import resnet50 from '../../../worker/program/builtin/resnet50.ts';
+import { parseParameters } from '../../../worker/program/parameters.ts';
+import images from '../data/program.ts';
+
+const defaults = parseParameters(resnet50, {});
+
+/** The built-in ResNet-50 on the image pipeline of the data benchmark. */
+export default defineTraining({
+  ...images,
+  model: (tf) => resnet50.model(tf, defaults),
+  optimizer: () => resnet50.optimizer(defaults),
+});
