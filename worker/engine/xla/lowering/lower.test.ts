@@ -30,7 +30,7 @@ function recurrence(steps: number): Computation {
     { kernel: 'BatchMatMul', inputs: { a: state, b: 0 }, attrs: {}, outputs: [state + 1] },
     { kernel: 'Add', inputs: { a: state + 1, b: state }, attrs: {}, outputs: [state + 2] },
   ]);
-  const values = Array(2 * steps + 2).fill({ shape: [1, 1], type: 'f32' });
+  const values = Array.from({ length: 2 * steps + 2 }, () => ({ shape: [1, 1], type: 'f32' as const }));
   return { values, parameters: [0, 1], calls, results: [2 * steps + 1], updates: [] };
 }
 

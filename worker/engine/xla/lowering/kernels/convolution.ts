@@ -25,9 +25,9 @@ import { backwardPadding, forwardPadding, imageStrides, spatialAxes, tapOffsets,
 
 /** The three passes of one way to convolve NHWC images with an HWIO filter. Results need only the right size. */
 interface Algorithm {
-  forward(x: Tensor, filter: Tensor): Tensor;
-  inputGradient(dy: Tensor, filter: Tensor): Tensor;
-  filterGradient(x: Tensor, dy: Tensor): Tensor;
+  forward: (x: Tensor, filter: Tensor) => Tensor;
+  inputGradient: (dy: Tensor, filter: Tensor) => Tensor;
+  filterGradient: (x: Tensor, dy: Tensor) => Tensor;
 }
 
 /** The forms that XLA's ConvRewriter maps to cuDNN's forward, backward-data and backward-filter convolutions. */

@@ -4,7 +4,7 @@ import { broadcast, range, sizeOf, transpose } from '../stablehlo/movement.ts';
 import { convert, f32 } from '../stablehlo/types.ts';
 import type { Inputs, Target } from './lowering.ts';
 
-/** q is [B, T, H, D], and k and v are [B, S, Hkv, D]. `bias` is added to the scaled scores and broadcasts to [B, T, S]. */
+/** q is [B, T, H, D]; k and v are [B, S, Hkv, D]. `bias` is added to the scaled scores and broadcasts to [B, T, S]. */
 export type AttentionOperands = Inputs<'q' | 'k' | 'v'> & { bias: Tensor | undefined; causal: boolean; scale: number };
 
 /** y and dy are [B, T, H, D], and logSumExp is [B, H, T]. */
@@ -67,7 +67,7 @@ export function cudnnAttentionGrad(attention: AttentionOperands, { y, dy, logSum
   });
 }
 
-/** The configuration is XLA's CudnnfMHABackendConfig, which is not a stable interface: retest it with each new plugin. */
+/** The configuration is XLA's CudnnfMHABackendConfig, an unstable interface: retest it with each new plugin. */
 function customCall(
   pass: string,
   { q, k, bias, causal, scale }: AttentionOperands,
@@ -91,15 +91,15 @@ function customCall(
   };
   const workspace: TensorType = { shape: [0], type: 'ui8' };
   const types = [...outputs, workspace];
-  const layout = (minorToMajor: number[]) => `dense<[${minorToMajor}]> : tensor<${minorToMajor.length}xindex>`;
+  const layout = (minorToMajor: number[]) => `dense<[${minorToMajor.join()}]> : tensor<${minorToMajor.length}xindex>`;
   const rowMajor = ({ shape }: TensorType) => layout(range(shape.length).reverse());
   const results = q.builder.variadic('custom_call', operands, types, {
     call_target_name: `"__cudnn$fmha${bias === undefined ? '' : 'ScaleBias'}${pass}"`,
     api_version: '2 : i32',
     backend_config: JSON.stringify(JSON.stringify({ cudnn_fmha_backend_config: config })),
-    operand_layouts: `[${operands.map(rowMajor)}]`,
+    operand_layouts: `[${operands.map(rowMajor).join()}]`,
     // The heads-first results are stored as [B, T, H, D], so their transposes are free.
-    result_layouts: `[${types.map((type) => (type.shape.length === 4 ? layout([3, 1, 2, 0]) : rowMajor(type)))}]`,
+    result_layouts: `[${types.map((type) => (type.shape.length === 4 ? layout([3, 1, 2, 0]) : rowMajor(type))).join()}]`,
   });
   return results.slice(0, -1).map((result) => (result.shape.length === 4 ? transpose(result, [0, 2, 1, 3]) : result));
 }

@@ -37,7 +37,7 @@ function bincount({ x, weights }: Inputs<'x' | 'weights'>, attrs: { size: number
   const isWeighted = elementsOf(weights.shape) > 0 && !attrs.binaryOutput;
   const updates = isWeighted ? reshape(weights, x.shape) : builder.constant(1, type, x.shape);
   const rows = range(x.shape.length - 1).map((axis) => builder.iota(x.shape, axis));
-  const counts = scatter(builder.constant(0, type, x.shape.with(-1, attrs.size)), [...rows, x], updates, add);
+  const counts = scatter(builder.constant(0, type, x.shape.toSpliced(-1, 1, attrs.size)), [...rows, x], updates, add);
   return attrs.binaryOutput ? min(counts, 1) : counts;
 }
 

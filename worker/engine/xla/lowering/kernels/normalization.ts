@@ -27,8 +27,8 @@ function channelSums(a: Tensor, b: Tensor): [Tensor, Tensor] {
 }
 
 /**
- * Mean and biased variance by channel. The one-pass formula E[x²] − E[x]² cancels if the mean is large, so float32 input
- * is shifted by its first sample. For bf16 input, the rounding of the input is the larger error.
+ * Mean and biased variance by channel. The one-pass formula E[x²] − E[x]² cancels if the mean is large, so float32
+ * input is shifted by its first sample. For bf16 input, the rounding of the input is the larger error.
  */
 function statistics({ x }: Inputs<'x'>, _: unknown, { precision }: Context): [Tensor, Tensor] {
   const axes = batchAxes(x);

@@ -86,8 +86,8 @@ function updateRule(state: State, step: UpdateStep): Update {
 }
 
 /**
- * The formulas of tfjs/optimizer.ts in float32. Returns the variable and its slots. `scalars` holds what changes between
- * steps: the learning rate, the gradient scale and both bias corrections. `squaredNorm` is of the unscaled gradients.
+ * The formulas of tfjs/optimizer.ts in float32. Returns the variable and its slots. `scalars` holds the per-step
+ * values: the learning rate, the gradient scale and both bias corrections. `squaredNorm` is of the unscaled gradients.
  * A non-finite gradient makes its element of the variable NaN, so that it can be detected without a reduction.
  */
 function applyOptimizer(

@@ -39,7 +39,7 @@ function cumulative(reducer: 'sum' | 'product'): Lowering {
 }
 
 function topK({ x }: Inputs<'x'>, { k }: { k: number }): Tensor[] {
-  const values = { shape: x.shape.with(-1, k), type: x.type };
+  const values = { shape: x.shape.toSpliced(-1, 1, k), type: x.type };
   return x.builder.variadic('chlo.top_k', [x], [values, { ...values, type: 'i32' }], { k });
 }
 

@@ -61,7 +61,7 @@ export class Builder {
   constant(values: number | readonly number[], type: ElementType, shape: readonly number[] = []): Tensor {
     const isFill = typeof values === 'number';
     const stored = { shape: isFill ? [] : [values.length], type };
-    const elements = isFill ? literal(values, type) : `[${Array.from(values, (value) => literal(value, type))}]`;
+    const elements = isFill ? literal(values, type) : `[${Array.from(values, (value) => literal(value, type)).join()}]`;
     const constant = this.op('constant', [], stored, { value: `dense<${elements}> : ${typeText(stored)}` });
     if (shape.length === stored.shape.length) return constant;
     if (!isFill) return this.op('reshape', [constant], { shape, type });

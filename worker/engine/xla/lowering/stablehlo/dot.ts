@@ -23,7 +23,7 @@ export function einsum(
   precision: Precision,
   type = operandType(precision),
 ): Tensor {
-  const [left, right, output] = equation.split(/,|->/).map((term) => [...term]) as [string[], string[], string[]];
+  const [left, right, output] = equation.split(/,|->/).map((term) => term.split('')) as [string[], string[], string[]];
   const shared = left.filter((letter) => right.includes(letter));
   const batch = shared.filter((letter) => output.includes(letter));
   const contracted = shared.filter((letter) => !output.includes(letter));

@@ -3,8 +3,8 @@ import { otherAxes, range, sizeOf, stack } from './movement.ts';
 import { convert } from './types.ts';
 
 /**
- * Indexes each of `axes` with one of `indices`, which have equal shapes. The result has that shape in place of the first
- * of `axes`. Indices are clamped.
+ * Indexes each of `axes` with one of `indices`, which have equal shapes. The result has that shape in place of the
+ * first of `axes`. Indices are clamped.
  */
 export function gather(x: Tensor, indices: readonly Tensor[], axes = range(indices.length)): Tensor {
   const { shape: indexShape } = indices[0] as Tensor;

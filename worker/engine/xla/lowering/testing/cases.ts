@@ -10,7 +10,7 @@ const pairs = (...amounts: number[]) => [amounts.slice(0, 2), amounts.slice(2)];
 function of(kernel: string, inputs: KernelCase['inputs'], attrs: KernelCase['attrs'] = {}): KernelCase {
   const operands = Object.values(inputs)
     .flat()
-    .map(({ shape, dtype = 'float32' }) => `${dtype}[${shape}]`);
+    .map(({ shape, dtype = 'float32' }) => `${dtype}[${shape.join()}]`);
   return { kernel, what: `of ${operands.join(', ')} with ${JSON.stringify(attrs)}`, inputs, attrs };
 }
 
@@ -102,7 +102,7 @@ export const additionalCases: readonly KernelCase[] = [
   ...['left', 'right'].map((side) =>
     of('SearchSorted', { sortedSequence: { ...integers(0, 2, 2, 3), shape: [1, 4] }, values: ints(5, 1, 9) }, { side }),
   ),
-  of('AddN', { tensors: Array(5).fill(t(3)) }),
+  of('AddN', { tensors: Array.from({ length: 5 }, () => t(3)) }),
   of('BatchMatMul', { a: t(2, 3, 4), b: t(5, 4) }, { transposeB: true }),
   of('BatchMatMul', { a: t(2, 4, 3), b: t(1, 4, 5) }, { transposeA: true }),
   of('BatchMatMul', { a: t(3, 4), b: t(2, 3, 4, 5) }),
