@@ -51,7 +51,7 @@ function capture(layers: () => Layer[], steps: number) {
   const embedding = () =>
     tf.layers.embedding({ inputDim: 7, outputDim: features, inputLength: steps, embeddingsInitializer: 'heUniform' });
   const model = () => tf.sequential({ layers: [embedding(), ...layers(), tf.layers.reshape({ targetShape: [-1] })] });
-  const program = { model, loss: 'sparseSoftmaxCrossEntropy' } as unknown as TrainingProgram<unknown>;
+  const program = { model, loss: 'sparseSoftmaxCrossEntropy' } as unknown as TrainingProgram;
   return captureTraining({ program, parameters: {}, batchSize, seed: 1 });
 }
 

@@ -7,7 +7,7 @@ import { fuseReluLimit } from './fuse-relu-limit.ts';
 async function capture(activation: 'relu' | 'relu6') {
   const layers = () => [tf.layers.batchNormalization({ inputShape: [3] }), tf.layers.activation({ activation })];
   const program = { model: () => tf.sequential({ layers: layers() }), loss: 'sparseSoftmaxCrossEntropy' };
-  const request = { program: program as unknown as TrainingProgram<unknown>, parameters: {}, batchSize: 4, seed: 1 };
+  const request = { program: program as unknown as TrainingProgram, parameters: {}, batchSize: 4, seed: 1 };
   return (await captureTraining(request)).graph;
 }
 

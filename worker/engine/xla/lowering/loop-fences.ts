@@ -47,7 +47,7 @@ export class LoopFences {
     const weight = kernel.endsWith('MatMul') && !attrs['transposeA'] ? inputs['b'] : inputs['filter'];
     if (typeof weight !== 'number') return 0;
     // Equal ops have one name, so this also finds a weight that each iteration reshapes or splits again.
-    const key = `${kernel} ${attrs['transposeB']} ${this.#tensorOf(weight).name}`;
+    const key = `${kernel} ${String(attrs['transposeB'])} ${this.#tensorOf(weight).name}`;
     const uses = (this.#weightUses.get(key) ?? 0) + 1;
     this.#weightUses.set(key, uses);
     return uses;

@@ -48,7 +48,7 @@ function rmsprop({ slots, gradient, learningRate }: State, step: StepOf<'rmsprop
   const averages = center === undefined ? [squares] : [squares, center];
   const change = mul(mul(learningRate, gradient), rsqrt(add(variance, step.epsilon)));
   if (step.momentum === 0) return [change, ...averages];
-  const velocity = add(mul(slots.at(-1) as Tensor, step.momentum), change);
+  const velocity = add(mul(slots[averages.length] as Tensor, step.momentum), change);
   return [velocity, ...averages, velocity];
 }
 
