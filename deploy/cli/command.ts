@@ -198,10 +198,10 @@ function defineCommands(program: Command) {
       'native',
       'cpu',
       'Install or diagnose the native engine',
-      'Downloads the TensorFlow library to your cache directory and builds the native engine, which trains two to ' +
-        'four times as fast as the default engine. Requires Linux on x64, pip and g++.',
-      'cpu takes 1 GB. gpu includes the CUDA libraries for NVIDIA GPUs and takes 8 GB. doctor reports what is ' +
-        'installed and why a GPU is or is not used.',
+      'Downloads libraries to your cache directory and builds an engine. Requires Linux on x64, pip and g++.',
+      'cpu installs libtensorflow (1 GB), which trains two to four times as fast as the default engine. gpu installs ' +
+        'XLA and the CUDA libraries for NVIDIA GPUs (2 GB). xla installs XLA for CPUs (0.3 GB), which runs the GPU ' +
+        'code path without a GPU. doctor reports what is installed and why a GPU is or is not used.',
       'Exit status: 0 if the engine is ready, 1 if something is missing, 2 for invalid arguments.',
     ).addArgument(new Argument('<target>', 'an engine, or doctor').choices(['cpu', 'xla', 'gpu', 'doctor'] as const)),
   };

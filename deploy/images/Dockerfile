@@ -25,17 +25,17 @@ FROM manifests AS worker-packages
 ARG TARGETARCH
 RUN sh /install-packages.sh worker
 
-# TensorFlow and the CUDA libraries (a 3.9 GB download), and the native engine, compiled against them.
+# XLA's CUDA plugin and the CUDA libraries (a 1.5 GB download), and the addon that loads them.
 FROM ${NODE_IMAGE} AS native
 RUN apt-get update && apt-get install -y --no-install-recommends g++ python3-pip
 WORKDIR /app
 COPY package.json ./
 COPY worker/engine/engine.ts worker/engine/
 COPY worker/engine/install worker/engine/install
-COPY worker/engine/native/addon worker/engine/native/addon
+COPY worker/engine/xla/addon worker/engine/xla/addon
 COPY --from=worker-packages /app/node_modules/node-addon-api node_modules/node-addon-api
 RUN XDG_CACHE_HOME=/var/cache node worker/engine/install/main.ts gpu \
- && cd /var/cache/hayate/native && rm -r */include && mkdir /addon && mv addon-* /addon/
+ && mkdir /addon && mv /var/cache/hayate/native/xla-addon-* /addon/
 
 FROM ${NODE_IMAGE} AS operator
 LABEL org.opencontainers.image.title="Hayate operator" org.opencontainers.image.licenses="Apache-2.0"

@@ -3,7 +3,7 @@ import { cpSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFi
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { resolveAsNode } from '../../worker/program/resolution.ts';
-import { loadedFiles } from '../bundle/module-graph.ts';
+import { loadedFiles } from './module-graph.ts';
 import { describePackage, type PackageJson } from './package-json.ts';
 import { forPackage } from './sources.ts';
 
@@ -24,6 +24,7 @@ const copiedVerbatim = [
   'crds/examples/custom-program.ts',
   'crds/examples/custom-program.yaml',
   'worker/engine/native/addon',
+  'worker/engine/xla/addon',
 ];
 /** Guides that CLI messages refer to. */
 const guides = ['docs/programs.md', 'docs/data.md', 'docs/jobs.md', 'docs/images.md', 'docs/install.md'];

@@ -16,9 +16,8 @@ export interface StockNodeRun extends StockRun, EngineSettings {
 }
 
 /**
- * Trains with stock TensorFlow.js: its gradient tape, optimizer and Node backend (libtensorflow). GPU calls are
- * asynchronous, so `seconds` holds host time only. `windowSeconds` is the mean step time up to the readback of the last
- * loss. The other `losses` are read afterwards.
+ * Trains with stock TensorFlow.js: its gradient tape, optimizer and Node backend (libtensorflow). `windowSeconds` is
+ * the mean step time.
  */
 export async function runStockNode(run: StockNodeRun) {
   const { program, parameters, batchSize, seed, steps, warmupSteps } = run;
@@ -49,7 +48,6 @@ export async function runStockNode(run: StockNodeRun) {
   for (let step = 0; step < warmupSteps + steps; step++) {
     if (step === warmupSteps) {
       losses.at(-1)?.dataSync();
-      backend.takePeakBytes();
       begun = performance.now();
     }
     const started = performance.now();
@@ -64,10 +62,9 @@ export async function runStockNode(run: StockNodeRun) {
   }
   losses.at(-1)?.dataSync();
   const windowSeconds = (performance.now() - begun) / 1000 / steps;
-  const allocatorPeakBytes = backend.takePeakBytes();
   const values = losses.map((loss) => loss.dataSync()[0] as number);
   tf.dispose([losses, resident === undefined ? [] : [resident.x, ...resident.loss.fed]]);
-  return { losses: values, seconds: seconds.slice(warmupSteps), windowSeconds, allocatorPeakBytes };
+  return { losses: values, seconds: seconds.slice(warmupSteps), windowSeconds };
 }
 
 function iteratorOf(batches: AsyncIterable<Batch> | Iterable<Batch>): () => Promise<Batch> {

@@ -19,7 +19,7 @@ const models = [
 
 describe("TensorFlow.js's Node backend @native", () => {
   before(function () {
-    if (existsSync(stockPaths(process.env, 'cpu').directory)) return;
+    if (existsSync(stockPaths(process.env).directory)) return;
     console.log('      skipped: the backend is not installed; run npm run bench -- stock-setup');
     this.skip();
   });

@@ -18,7 +18,7 @@ describe('a GPU job with HAYATE_ENGINE=node, on the CPU build of tfjs-node @nati
   this.timeout(90_000);
   let rig: WorkerRig;
   before(function () {
-    if (!existsSync(stockPaths(env, 'cpu').directory)) skipTest(this, 'run npm run bench -- stock-setup');
+    if (!existsSync(stockPaths(env).directory)) skipTest(this, 'run npm run bench -- stock-setup');
   });
   beforeEach(() => {
     rig = new WorkerRig();

@@ -18,7 +18,7 @@ describe('cpu engine', () => {
 
 describe('node engine @native', () => {
   before(function () {
-    if (existsSync(stockPaths(env, 'cpu').directory)) openStockBackend(hostFloat32);
+    if (existsSync(stockPaths(env).directory)) openStockBackend(hostFloat32);
     try {
       nodeBackend();
     } catch (error) {

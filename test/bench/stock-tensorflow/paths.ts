@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { cachePaths } from '../../../worker/engine/install/cache.ts';
-import { type Release, releaseOf } from '../../../worker/engine/install/release.ts';
+import { cpuRelease } from '../../../worker/engine/install/release.ts';
 
 /** Version of both tfjs-node and tfjs-core. */
 export const stockVersion = '4.22.0';
@@ -15,22 +15,19 @@ export interface StockPaths {
   binding: string;
   /** Libraries and headers that `hayate native` has installed. */
   library: string;
-  release: Release;
 }
 
 /** `env` determines the cache directory, as it does for the native engine. */
-export function stockPaths(env: Readonly<Record<string, string | undefined>>, device: Release['device']): StockPaths {
-  const release = releaseOf(device);
-  const { root, library } = cachePaths(env, release);
-  return stockPathsIn(path.join(root, `stock-tfjs-${stockVersion}-${device}`), library, release);
+export function stockPaths(env: Readonly<Record<string, string | undefined>>): StockPaths {
+  const { root, library } = cachePaths(env, cpuRelease);
+  return stockPathsIn(path.join(root, `stock-tfjs-${stockVersion}-cpu`), library);
 }
 
-export function stockPathsIn(directory: string, library: string, release: Release): StockPaths {
+export function stockPathsIn(directory: string, library: string): StockPaths {
   return {
     directory,
     modules: path.join(directory, 'node_modules'),
     binding: path.join(directory, 'binding.node'),
     library,
-    release,
   };
 }

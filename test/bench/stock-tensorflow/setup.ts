@@ -1,11 +1,10 @@
-/** `npm run bench -- stock-setup [--device cpu|gpu]`: installs tfjs-node as a baseline. */
+/** `npm run bench -- stock-setup`: installs tfjs-node as a baseline. */
 import { existsSync } from 'node:fs';
 import { mkdir, rename, rm } from 'node:fs/promises';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
 import { runCommand } from '../../../worker/engine/install/command.ts';
 import { inspectMachine } from '../../../worker/engine/install/machine.ts';
-import { deviceOption } from '../engine-options.ts';
 import { type StockPaths, stockPaths, stockPathsIn, stockVersion } from './paths.ts';
 
 /** tfjs-node and the one dependency that this checkout does not provide. */
@@ -13,8 +12,8 @@ const packages = ['@tensorflow/tfjs-node', 'google-protobuf'];
 
 /** Does nothing if the package is already installed. `argv` excludes the command name. */
 export async function run(argv: string[]): Promise<void> {
-  const { values } = parseArgs({ args: argv, options: { device: { type: 'string', default: 'cpu' } } });
-  const paths = stockPaths(process.env, deviceOption(values.device));
+  parseArgs({ args: argv });
+  const paths = stockPaths(process.env);
   if (!existsSync(paths.directory)) await setUp(paths);
   console.log(`stock TensorFlow.js ${stockVersion} is ready in ${paths.directory}; choose it with --engine stock-node`);
 }
@@ -26,7 +25,7 @@ async function setUp(paths: StockPaths): Promise<void> {
   if (compiler === undefined) problems.push('g++ is missing; install a C++17 compiler (Debian: g++).');
   if (nodeHeaders === undefined) problems.push("Node's headers are missing; run npm install in this checkout.");
   if (nodeHeaders === undefined || problems.length > 0) throw new RangeError(problems.join('\n'));
-  const partial = stockPathsIn(`${paths.directory}.partial`, paths.library, paths.release);
+  const partial = stockPathsIn(`${paths.directory}.partial`, paths.library);
   await rm(partial.directory, { recursive: true, force: true });
   await install(partial);
   console.log('compiling the binding');
@@ -35,11 +34,10 @@ async function setUp(paths: StockPaths): Promise<void> {
 }
 
 /** Returns one message per missing TensorFlow header. */
-function missingHeaders({ library, release }: StockPaths): string[] {
-  const advice = `run npx hayate native ${release.device}`;
-  if (!existsSync(library)) return [`TensorFlow's library for the ${release.device} is not installed here; ${advice}.`];
+function missingHeaders({ library }: StockPaths): string[] {
+  const advice = 'run npx hayate native cpu';
+  if (!existsSync(library)) return [`TensorFlow's library is not installed here; ${advice}.`];
   const needed = ['c/eager/c_api.h', 'core/platform/ctstring_internal.h'];
-  if (release.device === 'gpu') needed.push('core/framework/op_kernel.h');
   return needed
     .filter((name) => !existsSync(path.join(library, 'include', 'tensorflow', name)))
     .map((name) => `tensorflow/${name} is missing; remove ${library} and ${advice}.`);
@@ -59,12 +57,10 @@ async function install({ directory, modules }: StockPaths): Promise<void> {
   await rm(everything, { recursive: true });
 }
 
-/** Compiles the package's C++ sources, plus allocator_peak.cc for GPUs. */
-async function compile({ modules, binding, library, release }: StockPaths, nodeHeaders: string, libraryFrom: string) {
+async function compile({ modules, binding, library }: StockPaths, nodeHeaders: string, libraryFrom: string) {
   const sources = ['tfjs_backend.cc', 'tfjs_binding.cc'].map((name) =>
     path.join(modules, '@tensorflow/tfjs-node', 'binding', name),
   );
-  if (release.device === 'gpu') sources.push(path.join(import.meta.dirname, 'allocator_peak.cc'));
   const flags = ['-std=c++17', '-O2', '-fPIC', '-shared', '-w', '-DNAPI_VERSION=8'];
   const headers = ['-isystem', path.join(library, 'include'), '-isystem', nodeHeaders];
   const libraries = ['libtensorflow_cc.so.2', 'libtensorflow_framework.so.2'].map((name) => path.join(library, name));

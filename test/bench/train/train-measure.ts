@@ -131,11 +131,11 @@ async function stock(options: TrainOptions): Promise<Measured> {
 
 async function stockNode(options: TrainOptions): Promise<Measured> {
   const predictedPeakBytes = await stockPeakBytes(options);
-  const { seconds, windowSeconds, allocatorPeakBytes } = await runStockNode(options);
+  const { seconds, windowSeconds } = await runStockNode(options);
   const peaks = {
     predictedPeakBytes,
     measuredPeakBytes: null,
-    allocatorPeakBytes: allocatorPeakBytes ?? null,
+    allocatorPeakBytes: null,
     allocatorReservedBytes: null,
     reuse: null,
   };

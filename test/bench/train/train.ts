@@ -95,8 +95,8 @@ export async function run(argv: string[]): Promise<void> {
 }
 
 function checkSupported(engine: EngineChoice, values: Values): void {
-  if (values.device === 'gpu' && engine !== 'xla' && engine !== 'stock-node')
-    throw new RangeError(`--engine ${engine} computes on the CPU; use --engine xla or stock-node`);
+  if (values.device === 'gpu' && engine !== 'xla')
+    throw new RangeError(`--engine ${engine} computes on the CPU; use --engine xla`);
   if (engine !== 'xla' && [values.precision, values['gradient-precision']].includes('bfloat16'))
     throw new RangeError(`--engine ${engine} does not support bfloat16; use --engine xla`);
   if (values['forward-segments'] !== undefined && (engine !== 'xla' || values['world-size'] !== '1'))

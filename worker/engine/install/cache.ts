@@ -12,7 +12,6 @@ export interface CachePaths {
   /** Build directory of the addon for this checkout's sources. The build is complete once `addon` exists. */
   addonDirectory: string;
   addon: string;
-  device: Release['device'];
 }
 
 /** Root of the addon's C++ sources and include paths. */
@@ -48,17 +47,12 @@ export function cachePaths(env: Readonly<Record<string, string | undefined>>, re
     download: path.join(root, `${release.name}.download`),
     addonDirectory,
     addon: path.join(addonDirectory, 'hayate.node'),
-    device: release.device,
   };
 }
 
-/**
- * Lists the addon's C++ files. Node loads `loader`, which loads `engine` and TensorFlow. CPU builds use the `no-gpu`
- * directory instead of `gpu`.
- */
-export function addonSources(device: Release['device']): { loader: string; engine: string[] } {
-  const others = `${device === 'gpu' ? 'no-gpu' : 'gpu'}${path.sep}`;
-  const files = filesOfAddon().filter((name) => name.endsWith('.cc') && !name.startsWith(others));
+/** Lists the addon's C++ files. Node loads `loader`, which loads `engine` and TensorFlow. */
+export function addonSources(): { loader: string; engine: string[] } {
+  const files = filesOfAddon().filter((name) => name.endsWith('.cc'));
   const loader = path.join('node', 'loader.cc');
   const engine = files.filter((name) => name !== loader).map((name) => path.join(sourceDirectory, name));
   return { loader: path.join(sourceDirectory, loader), engine };

@@ -25,14 +25,14 @@ describe('npm run native @native', function () {
       );
     });
 
-  for (const device of ['cpu', 'gpu']) {
+  for (const device of ['cpu', 'xla', 'gpu']) {
     it(`lists all missing prerequisites for ${device}, exits with 1 and leaves no files`, async () => {
       const { code, out, err } = await run(device);
       assert.deepEqual([code, out], [1, '']);
       const lines = err.trim().split('\n');
       assert.equal(lines.length, 2, err);
       assert.match(err, /^python3 is missing; install it/m);
-      assert.match(err, /^g\+\+ is missing; install a C\+\+17 compiler/m);
+      assert.match(err, /^g\+\+ is missing; install a C\+\+20 compiler/m);
       assert.deepEqual(existsSync(path.join(root, 'cache')) ? readdirSync(path.join(root, 'cache')) : [], []);
     });
   }

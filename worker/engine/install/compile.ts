@@ -14,34 +14,23 @@ export async function compileVariant(
   release: Release,
   nodeHeaders: string,
   caches: string,
-  variant: Variant,
+  flags: readonly string[],
 ): Promise<void> {
   const paths = cachePaths({ XDG_CACHE_HOME: caches }, release);
   await mkdir(paths.root, { recursive: true });
   await symlink(installed.library, paths.library);
-  await compileAddon(paths, nodeHeaders, variant);
-}
-
-/** Build overrides for tests. */
-interface Variant {
-  /** Replaces {@link compilerFlags}. */
-  flags: readonly string[];
-  /** Replaces the engine sources from {@link addonSources}. */
-  engine?: readonly string[];
+  await compileAddon(paths, nodeHeaders, flags);
 }
 
 /** Compiles the addon against TensorFlow's library and adds it to the cache atomically. */
-export async function compileAddon(paths: CachePaths, nodeHeaders: string, variant?: Variant): Promise<void> {
+export async function compileAddon(paths: CachePaths, nodeHeaders: string, flags = compilerFlags): Promise<void> {
   await rm(paths.addonDirectory, { recursive: true, force: true });
   await mkdir(paths.addonDirectory, { recursive: true });
-  const sources = addonSources(paths.device);
-  const { loader } = sources;
-  const { flags = compilerFlags, engine = sources.engine } = variant ?? {};
+  const { loader, engine } = addonSources();
   const include = path.join(paths.library, 'include');
   const addonApi = path.dirname(fileURLToPath(import.meta.resolve('node-addon-api')));
-  const directories = [include, path.join(include, 'external', 'farmhash_archive', 'src'), nodeHeaders, addonApi];
-  const own = ['-I', sourceDirectory, `-DHAYATE_SOURCES="${sourceDirectory}"`];
-  const headers = [...own, ...directories.flatMap((directory) => ['-isystem', directory])];
+  const directories = [include, nodeHeaders, addonApi];
+  const headers = ['-I', sourceDirectory, ...directories.flatMap((directory) => ['-isystem', directory])];
   const libraries = ['libtensorflow_cc.so.2', 'libtensorflow_framework.so.2'].map((name) =>
     path.join(paths.library, name),
   );

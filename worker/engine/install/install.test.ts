@@ -7,10 +7,12 @@ import path from 'node:path';
 import { cachePaths } from './cache.ts';
 import type { Machine } from './hardware.ts';
 import { InstallError } from './install-error.ts';
+import { missingXlaComponents } from './install-xla.ts';
 import { withLock } from './lock.ts';
 import { missingPrerequisites } from './machine.ts';
-import { cpuRelease, gpuRelease, type Release } from './release.ts';
+import { cpuRelease, type Release } from './release.ts';
 import { installLibrary } from './wheel.ts';
+import { xlaPaths } from './xla/paths.ts';
 
 const readyMachine: Machine = {
   platform: 'linux-x64',
@@ -25,11 +27,11 @@ const readyMachine: Machine = {
   memoryLimitMib: undefined,
   cudaFiles: [],
 };
-const all = { library: true, addon: true };
+const all = { diskBytes: cpuRelease.diskBytes, addon: true };
 
 describe('missingPrerequisites @native', () => {
   it('finds nothing missing on a machine that has everything', () => {
-    assert.deepEqual(missingPrerequisites(cpuRelease, readyMachine, all), []);
+    assert.deepEqual(missingPrerequisites(readyMachine, all), []);
   });
 
   it('reports all missing prerequisites together', () => {
@@ -41,44 +43,35 @@ describe('missingPrerequisites @native', () => {
       compiler: undefined,
       nodeHeaders: undefined,
     };
-    const problems = missingPrerequisites(cpuRelease, { ...bare, freeBytes: 1e6 }, all).join('\n');
+    const problems = missingPrerequisites({ ...bare, freeBytes: 1e6 }, all).join('\n');
     for (const word of [/glibc 2\.27.* 2\.17/, /python3/, /1\.5 GB.*0\.0 GB/, /g\+\+/, /npm install/]) {
       assert.match(problems, word);
     }
   });
 
   it('reports missing pip and unsupported platforms', () => {
-    assert.match(missingPrerequisites(cpuRelease, { ...readyMachine, pip: undefined }, all).join(), /^pip is missing/);
-    assert.match(
-      missingPrerequisites(cpuRelease, { ...readyMachine, platform: 'darwin-arm64' }, all).join(),
-      /darwin-arm64/,
-    );
+    assert.match(missingPrerequisites({ ...readyMachine, pip: undefined }, all).join(), /^pip is missing/);
+    assert.match(missingPrerequisites({ ...readyMachine, platform: 'darwin-arm64' }, all).join(), /darwin-arm64/);
   });
 
   it('rejects musl', () => {
-    assert.match(
-      missingPrerequisites(cpuRelease, { ...readyMachine, glibc: undefined }, all).join(),
-      /a different C library/,
-    );
+    assert.match(missingPrerequisites({ ...readyMachine, glibc: undefined }, all).join(), /a different C library/);
   });
 
   it('includes the disk space for the CUDA libraries', () => {
-    const tight = { ...readyMachine, freeBytes: 4e9 };
-    assert.deepEqual(missingPrerequisites(gpuRelease, tight, all), []);
+    const tight = { ...readyMachine, freeBytes: 2e9 };
+    assert.deepEqual(missingPrerequisites(tight, all), []);
+    const needs = missingXlaComponents(xlaPaths({ XDG_CACHE_HOME: '/nowhere' }, 'gpu'));
+    assert.match(missingPrerequisites(tight, needs).join(), /2\.3 GB.*2\.0 GB are free/);
     assert.match(
-      missingPrerequisites(gpuRelease, tight, { ...all, cudaBytes: 4.7e9 }).join(),
-      /8\.2 GB.*4\.0 GB are free/,
-    );
-    const poor = { ...tight, python: undefined };
-    assert.match(
-      missingPrerequisites(gpuRelease, poor, { library: false, addon: false, cudaBytes: 1 }).join(),
+      missingPrerequisites({ ...tight, python: undefined }, { diskBytes: 1, addon: false }).join(),
       /^python3/,
     );
   });
 
   it('ignores the prerequisites of components that are already installed', () => {
     const poor = { ...readyMachine, python: undefined, pip: undefined, freeBytes: 0 };
-    assert.deepEqual(missingPrerequisites(cpuRelease, poor, { library: false, addon: true }), []);
+    assert.deepEqual(missingPrerequisites(poor, { diskBytes: 0, addon: true }), []);
   });
 });
 

@@ -1,8 +1,6 @@
 import { existsSync } from 'node:fs';
 import { type CachePaths, cachePaths } from './cache.ts';
 import { compileAddon } from './compile.ts';
-import { cudaDiskBytes, installCuda, isCudaInstalled, missingWheels, sizeOf } from './cuda/install.ts';
-import { cudaLibraryBytes, cudaVersion, cudaWheels } from './cuda/wheels.ts';
 import { InstallError } from './install-error.ts';
 import { withLock } from './lock.ts';
 import { inspectMachine, type MissingComponents, missingPrerequisites } from './machine.ts';
@@ -10,8 +8,7 @@ import type { Release } from './release.ts';
 import { installLibrary } from './wheel.ts';
 
 /**
- * Installs the native engine into the cache: downloads TensorFlow and, for GPUs, CUDA, then compiles the addon. Skips
- * components that are already installed.
+ * Installs the native engine into the cache: downloads TensorFlow and compiles the addon. Skips what is installed.
  * @throws {@link InstallError} listing all missing prerequisites.
  */
 export async function installEngine(
@@ -31,14 +28,13 @@ async function installMissing(
   env: Readonly<Record<string, string | undefined>>,
   log: (line: string) => void,
 ): Promise<void> {
-  const needs = await missingComponents(release, paths);
-  if (!needs.library && !needs.addon && needs.cudaBytes === undefined) return;
+  const needs = missingComponents(release, paths);
+  if (needs.diskBytes === 0 && !needs.addon) return;
   const machine = await inspectMachine(paths.root, env);
-  const problems = missingPrerequisites(release, machine, needs);
+  const problems = missingPrerequisites(machine, needs);
   if (problems.length > 0) throw new InstallError(problems);
-  for (const line of announcement(release, paths.root, needs)) log(line);
-  if (needs.library) await installLibrary(release, paths, log);
-  if (needs.cudaBytes !== undefined) await installCuda(paths.root, paths.library, cudaWheels, log);
+  log(`installing into ${paths.root}`);
+  if (needs.diskBytes > 0) await installLibrary(release, paths, log);
   if (needs.addon) {
     log('compiling the addon');
     await compileAddon(paths, machine.nodeHeaders as string);
@@ -46,21 +42,6 @@ async function installMissing(
 }
 
 /** Determines which components are missing from the cache. */
-export async function missingComponents(release: Release, paths: CachePaths): Promise<MissingComponents> {
-  const needs = { library: !existsSync(paths.library), addon: !existsSync(paths.addon) };
-  if (release.device === 'cpu' || (await isCudaInstalled(paths.root, paths.library, cudaWheels))) return needs;
-  return { ...needs, cudaBytes: cudaDiskBytes(missingWheels(paths.root, cudaWheels), cudaWheels) };
-}
-
-/** Describes the download sizes and the destination. */
-function announcement(release: Release, root: string, needs: MissingComponents): string[] {
-  const mb = (bytes: number) => `${(bytes / 1e6).toFixed(0)} MB`;
-  const lines: string[] = [];
-  if (needs.library) lines.push(`${release.package} ${release.version}: ${mb(release.bytes)} to download`);
-  const missing = needs.cudaBytes === undefined ? [] : missingWheels(root, cudaWheels);
-  if (missing.length > 0) {
-    const size = `${mb(sizeOf(missing))} in ${missing.length} files to download`;
-    lines.push(`CUDA ${cudaVersion} libraries: ${size}, ${mb(cudaLibraryBytes)} unpacked`);
-  }
-  return lines.length === 0 ? [] : [...lines, `installing into ${root}`];
+export function missingComponents(release: Release, paths: CachePaths): MissingComponents {
+  return { diskBytes: existsSync(paths.library) ? 0 : release.diskBytes, addon: !existsSync(paths.addon) };
 }

@@ -9,10 +9,7 @@ import type { Release } from './release.ts';
 export function loadAddon(release: Release, env: Readonly<Record<string, string | undefined>>): Addon {
   const { addon, library } = cachePaths(env, release);
   if (!existsSync(addon) || !existsSync(library)) {
-    throw new EngineError(
-      'engineMissing',
-      'the native engine is not installed here; run npx hayate native ' + release.device,
-    );
+    throw new EngineError('engineMissing', 'the native engine is not installed here; run npx hayate native cpu');
   }
   let loaded: Addon;
   try {
@@ -21,14 +18,14 @@ export function loadAddon(release: Release, env: Readonly<Record<string, string 
     const message = error instanceof Error ? error.message : String(error);
     throw new EngineError(
       'engineMissing',
-      `the native engine cannot be loaded (${message}); remove ${addon} and run npx hayate native ${release.device}`,
+      `the native engine cannot be loaded (${message}); remove ${addon} and run npx hayate native cpu`,
       { cause: error },
     );
   }
   if (loaded.version() !== release.version) {
     throw new EngineError(
       'engineMissing',
-      `the installed TensorFlow is ${loaded.version()}, expected ${release.version}; remove ${library} and run npx hayate native ${release.device}`,
+      `the installed TensorFlow is ${loaded.version()}, expected ${release.version}; remove ${library} and run npx hayate native cpu`,
     );
   }
   return loaded;

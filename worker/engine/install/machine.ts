@@ -3,18 +3,20 @@ import { existsSync, statfsSync } from 'node:fs';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { isAtLeast } from './cuda/gpu-support.ts';
-import { findCudaFiles } from './cuda/install.ts';
+import { findCudaFiles } from './cuda/libraries.ts';
 import { gpuMemoryLimitMib } from './cuda/memory-limit.ts';
 import type { Gpu, Machine } from './hardware.ts';
-import type { Release } from './release.ts';
+import { xlaPaths } from './xla/paths.ts';
 
 /** Components that are not installed yet. */
 export interface MissingComponents {
-  library: boolean;
+  /** Disk space for the wheels to download, or 0 if all are installed. */
+  diskBytes: number;
   addon: boolean;
-  /** Disk space required for the CUDA libraries. Undefined if they are installed or not needed. */
-  cudaBytes?: number;
 }
+
+/** All wheels are manylinux_2_27 or older. */
+const oldestGlibc = [2, 27] as const;
 
 const run = promisify(execFile);
 
@@ -42,35 +44,34 @@ export async function inspectMachine(
     gpus,
     visibleDevices: env['CUDA_VISIBLE_DEVICES'],
     memoryLimitMib: gpuMemoryLimitMib(env),
-    cudaFiles: findCudaFiles(directory, env['LD_LIBRARY_PATH'], linker ?? ''),
+    cudaFiles: findCudaFiles(xlaPaths(env, 'gpu').plugin, env['LD_LIBRARY_PATH'], linker ?? ''),
   };
 }
 
 /** Returns one message per missing prerequisite for installing `needs`. */
-export function missingPrerequisites(release: Release, machine: Machine, needs: MissingComponents): string[] {
+export function missingPrerequisites(machine: Machine, needs: MissingComponents): string[] {
   const problems: string[] = [];
   const { platform, glibc, python, pip, compiler, nodeHeaders: headers, freeBytes: free } = machine;
   if (platform !== 'linux-x64') {
     problems.push(`The native engine requires linux-x64, but this machine is ${platform}; use the wasm engine.`);
-  } else if (!isAtLeast(glibc ?? '', release.glibc)) {
-    const [major, minor] = release.glibc;
+  } else if (!isAtLeast(glibc ?? '', oldestGlibc)) {
+    const [major, minor] = oldestGlibc;
     problems.push(
       `The native engine requires glibc ${major}.${minor} or newer, but found ${glibc ?? 'a different C library'}; use a newer Linux.`,
     );
   }
-  if (needs.library || needs.cudaBytes !== undefined) {
+  if (needs.diskBytes > 0) {
     if (python === undefined) problems.push('python3 is missing; install it to download and unpack the library.');
     else if (pip === undefined) problems.push('pip is missing; install it for python3 (Debian: python3-pip).');
-    const needed = (needs.library ? release.diskBytes : 0) + (needs.cudaBytes ?? 0);
-    if (free < needed) {
-      const [need, have] = [needed, free].map((bytes) => (bytes / 1e9).toFixed(1));
+    if (free < needs.diskBytes) {
+      const [need, have] = [needs.diskBytes, free].map((bytes) => (bytes / 1e9).toFixed(1));
       problems.push(
         `The cache needs ${need} GB of disk space, but only ${have} GB are free; free up space or set XDG_CACHE_HOME.`,
       );
     }
   }
   if (needs.addon) {
-    if (compiler === undefined) problems.push('g++ is missing; install a C++17 compiler (Debian: g++).');
+    if (compiler === undefined) problems.push('g++ is missing; install a C++20 compiler (Debian: g++).');
     if (headers === undefined) problems.push("Node's headers are missing; run npm install in this checkout.");
   }
   return problems;

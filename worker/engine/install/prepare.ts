@@ -2,17 +2,15 @@ import { checkGpuSupport } from './cuda/gpu-support.ts';
 import { doctor } from './doctor.ts';
 import { installEngine } from './install.ts';
 import { InstallError } from './install-error.ts';
+import { installXla } from './install-xla.ts';
+import { type InstallTarget, installProblem } from './installed.ts';
 import { inspectMachine } from './machine.ts';
 import { probeInSubprocess } from './probe.ts';
-import { cpuRelease, gpuRelease } from './release.ts';
-import { installXla } from './xla/install.ts';
-
-/** `cpu` and `gpu` install the native engine for that device. `doctor` reports what is installed. */
-export type NativeCommand = 'cpu' | 'xla' | 'gpu' | 'doctor';
+import { cpuRelease } from './release.ts';
 
 /** Implements `hayate native`. Returns the exit code. */
 export async function prepareEngine(
-  command: NativeCommand,
+  command: InstallTarget | 'doctor',
   env: Readonly<Record<string, string | undefined>>,
   log: (line: string) => void,
   logError: (line: string) => void,
@@ -24,17 +22,20 @@ export async function prepareEngine(
   }
   if (command === 'doctor') return (await doctor(env, probeInSubprocess, log)) ? 0 : 1;
   try {
-    if (command === 'xla') {
-      const { root } = await installXla('cpu', env, log);
-      log(`the XLA engine for CPUs is ready in ${root}; set HAYATE_ENGINE=xla to use it`);
-      return 0;
-    }
-    const { root } = await installEngine(command === 'cpu' ? cpuRelease : gpuRelease, env, log);
+    const { root } = await (command === 'cpu'
+      ? installEngine(cpuRelease, env, log)
+      : installXla(command === 'gpu' ? 'gpu' : 'cpu', env, log));
     if (command === 'cpu') {
       log(`the native engine is ready in ${root} and is now the default; set HAYATE_ENGINE=wasm to opt out`);
       return 0;
     }
-    log(`the native engine for GPUs is ready in ${root}`);
+    const loadProblem = installProblem(env, command);
+    if (loadProblem !== undefined) throw new InstallError([loadProblem]);
+    if (command === 'xla') {
+      log(`the XLA engine for CPUs is ready in ${root}; set HAYATE_ENGINE=xla to use it`);
+      return 0;
+    }
+    log(`the XLA engine for GPUs is ready in ${root}`);
     const { problems } = checkGpuSupport(await inspectMachine(root, env));
     for (const problem of problems) log(`no GPU is usable on this machine: ${problem}`);
     return 0;

@@ -1,32 +1,33 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import type { Addon } from './addon-api.ts';
 import type { NcclProbe } from './cuda/nccl.ts';
+import type { InstallTarget } from './installed.ts';
 import { loadAddon } from './load.ts';
-import { type Release, releaseOf } from './release.ts';
+import { cpuRelease } from './release.ts';
+import { type LoadedPlugin, loadPlugin } from './xla/load.ts';
 
 /** The result of trying to load an addon. */
 export interface Probe {
-  /** Version of TensorFlow, if it was loaded. */
+  /** The library and its version, if it was loaded. */
   version?: string;
   problem?: string;
-  /** GPU release only. */
+  /** GPU only. */
   nccl?: NcclProbe;
 }
 
-/** Loads the addon in this process. */
-export function probeInProcess(release: Release, env: Readonly<Record<string, string | undefined>>): Probe {
+function probeInProcess(target: InstallTarget, env: Readonly<Record<string, string | undefined>>): Probe {
   try {
-    const addon = loadAddon(release, env);
-    return { version: addon.version(), ...(release.device === 'gpu' && { nccl: probeNccl(addon) }) };
+    if (target === 'cpu') return { version: `TensorFlow ${loadAddon(cpuRelease, env).version()}` };
+    const plugin = loadPlugin(target === 'gpu' ? 'gpu' : 'cpu', env);
+    return { version: `PJRT ${plugin.version}`, ...(target === 'gpu' && { nccl: probeNccl(plugin) }) };
   } catch (error) {
     return { problem: messageOf(error) };
   }
 }
 
-function probeNccl(addon: Addon): NcclProbe {
+function probeNccl({ addon, cuda }: LoadedPlugin): NcclProbe {
   try {
-    return { version: addon.ncclVersion() };
+    return { version: addon.ncclVersion(cuda.nccl) };
   } catch (error) {
     return { problem: messageOf(error) };
   }
@@ -36,13 +37,10 @@ function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/**
- * Loads the addon in a subprocess. This isolates crashes, and keeps a second release from binding to the libraries of
- * the first.
- */
-export async function probeInSubprocess(release: Release): Promise<Probe> {
+/** Loads the addon in a subprocess, which isolates crashes. */
+export async function probeInSubprocess(target: InstallTarget): Promise<Probe> {
   try {
-    const { stdout } = await promisify(execFile)(process.execPath, [import.meta.filename, release.device]);
+    const { stdout } = await promisify(execFile)(process.execPath, [import.meta.filename, target]);
     return JSON.parse(stdout.trim().split('\n').at(-1) ?? '') as Probe;
   } catch (error) {
     const { signal, code } = error as { signal?: string; code?: string | number };
@@ -51,5 +49,5 @@ export async function probeInSubprocess(release: Release): Promise<Probe> {
 }
 
 if (import.meta.main) {
-  console.log(JSON.stringify(probeInProcess(releaseOf(process.argv[2] === 'gpu' ? 'gpu' : 'cpu'), process.env)));
+  console.log(JSON.stringify(probeInProcess(process.argv[2] as InstallTarget, process.env)));
 }

@@ -12,25 +12,21 @@ export interface Wheel {
 export interface Release extends Wheel {
   /** Directory name in the cache. */
   name: string;
-  device: 'cpu' | 'gpu';
   /** Path prefixes of the libraries and headers to unpack. */
   members: readonly string[];
   /** Disk space for downloading and unpacking. */
   diskBytes: number;
-  /** Oldest glibc that the library runs with. */
-  glibc: readonly [number, number];
 }
 
 const libraries = ['tensorflow/libtensorflow_cc.so.2', 'tensorflow/libtensorflow_framework.so.2'];
 
-/** For CPUs. The addon uses only the C API. */
+/** The addon uses only the C API. */
 export const cpuRelease: Release = {
   name: '2.21.0-cpu',
   version: '2.21.0',
   package: 'tensorflow-cpu',
   pythonVersion: '3.11',
   platform: 'manylinux_2_27_x86_64',
-  device: 'cpu',
   members: [
     ...libraries,
     'tensorflow/include/tensorflow/c/',
@@ -41,24 +37,4 @@ export const cpuRelease: Release = {
   bytes: 273_829_956,
   sha256: '2b847d217b02ee7731ed91431daf3250daa0196c3c94614d23be27232e6e5b6c',
   diskBytes: 1_500_000_000,
-  glibc: [2, 27],
 };
-
-/** For NVIDIA GPUs. The addon also uses internals of TensorFlow, so it needs all headers. */
-export const gpuRelease: Release = {
-  name: '2.21.0-gpu',
-  version: '2.21.0',
-  package: 'tensorflow',
-  pythonVersion: '3.11',
-  platform: 'manylinux_2_27_x86_64',
-  device: 'gpu',
-  members: [...libraries, 'tensorflow/include/'],
-  bytes: 572_440_367,
-  sha256: '9056fbc9ba04235810b71ae6cbd958a196e8804fb53bbcffbf3e23b56155f124',
-  diskBytes: 3_500_000_000,
-  glibc: [2, 27],
-};
-
-export function releaseOf(device: Release['device']): Release {
-  return device === 'gpu' ? gpuRelease : cpuRelease;
-}

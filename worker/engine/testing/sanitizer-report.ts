@@ -6,7 +6,7 @@ export interface SanitizerFindings {
 }
 
 /** A stack frame in the addon. */
-const ours = /\bhayate::|\/native\/addon\/[\w/-]+\.(cc|h):\d/;
+const ours = /\bhayate::|\/(native|xla)\/addon\/[\w/-]+\.(cc|h):\d/;
 /** A stack frame in Node, which keeps some memory for every object that a worker thread has not released. */
 const nodes = /\/bin\/node\+0x|\bnapi_/;
 /** The thread pool is leaked on purpose. */

@@ -40,6 +40,7 @@ const inherited: readonly string[] = [
   'HAYATE_XLA_PLUGIN',
   'HAYATE_NCCL_LIBRARY',
   'XLA_FLAGS',
+  'TF_CPP_MIN_LOG_LEVEL',
   'XDG_CACHE_HOME',
   // CA certificates, for programs that download data or weights.
   'NODE_EXTRA_CA_CERTS',

@@ -1,44 +1,30 @@
 import path from 'node:path';
 import type { Gpu, Machine } from '../hardware.ts';
 import { limitProblem } from './memory-limit.ts';
-import { cudaDriver, cudaVersion } from './wheels.ts';
 
-/** The libraries TensorFlow requires for GPU support, their dependencies, and libnvrtc for the custom kernels. */
 export const requiredCudaLibraries: readonly string[] = [
-  'libcudart.so.12',
-  'libcublas.so.12',
-  'libcublasLt.so.12',
-  'libcufft.so.11',
-  'libcusolver.so.11',
-  'libcusparse.so.12',
+  'libcudart.so.13',
+  'libcublas.so.13',
+  'libcublasLt.so.13',
   'libcudnn.so.9',
-  'libnvJitLink.so.12',
-  'libnvrtc.so.12',
+  'libnvrtc.so.13',
 ];
 
-/** The oldest driver for CUDA 12. */
-const oldestDriver = [525, 60] as const;
-/**
- * The oldest driver that compiles PTX 8.5. For GPUs above {@link machineCodeUpTo}, TensorFlow ships some kernels only
- * as PTX.
- */
-const oldestForPtx = [555, 42] as const;
-/** The highest compute capability for which TensorFlow's library has machine code of all kernels. */
-const machineCodeUpTo = 8.9;
+/** The oldest driver and GPU architecture (Turing) that CUDA 13 supports. */
+const oldestDriver = [580, 0] as const;
+const oldestComputeCapability = 7.5;
 
 export interface GpuSupport {
   isUsed: boolean;
   /** Reasons why no GPU can be used. Empty if one can. */
   problems: readonly string[];
-  /** Non-fatal warnings. */
-  notes: readonly string[];
 }
 
 /** Checks whether a process on this machine can use a GPU. */
 export function checkGpuSupport(machine: Machine): GpuSupport {
   const visible = visibleGpus(machine);
   const problems = [...gpuProblems(machine, visible), ...libraryProblems(machine.cudaFiles)];
-  return { isUsed: problems.length === 0, problems, notes: problems.length === 0 ? notesOn(visible) : [] };
+  return { isUsed: problems.length === 0, problems };
 }
 
 /** The GPUs selected by CUDA_VISIBLE_DEVICES. */
@@ -78,16 +64,15 @@ function gpuProblems({ gpus, visibleDevices, memoryLimitMib }: Machine, visible:
   const [first] = visible;
   if (gpus.length === 0) return ['no NVIDIA driver found (nvidia-smi is missing or lists no GPU)'];
   if (first === undefined) return [`CUDA_VISIBLE_DEVICES="${visibleDevices}" hides all ${gpus.length} GPUs`];
-  const { driver, name, computeCapability } = first;
+  const { driver } = first;
   const others = [
     visible.length > 1 ? multipleGpusMessage(visible.length) : undefined,
     limitProblem(memoryLimitMib, first),
+    architectureProblem(first),
   ];
   const problems = others.filter((problem) => problem !== undefined);
   if (!isAtLeast(driver, oldestDriver)) {
-    problems.push(`driver ${driver} is too old: CUDA 12 needs ${oldestDriver[0]} or newer; update the driver`);
-  } else if ((computeCapability ?? 0) > machineCodeUpTo && !isAtLeast(driver, oldestForPtx)) {
-    problems.push(`driver ${driver} is too old for the kernels of the ${name}: it needs ${oldestForPtx[0]} or newer`);
+    problems.push(`driver ${driver} is too old: CUDA 13 needs ${oldestDriver[0]} or newer; update the driver`);
   }
   return problems;
 }
@@ -104,15 +89,12 @@ function libraryProblems(files: readonly string[]): string[] {
   return [`CUDA libraries are missing: ${described.join(', ')}; run npx hayate native gpu`];
 }
 
-function notesOn(visible: readonly Gpu[]): string[] {
-  const notes: string[] = [];
-  const driver = visible[0]?.driver ?? '';
-  if (!isAtLeast(driver, cudaDriver)) {
-    notes.push(
-      `driver ${driver} is older than CUDA ${cudaVersion}'s own (${cudaDriver.join('.')}); relying on CUDA 12 minor version compatibility`,
-    );
-  }
-  return notes;
+export function architectureProblem({
+  name,
+  computeCapability,
+}: Pick<Gpu, 'name' | 'computeCapability'>): string | undefined {
+  if (computeCapability === undefined || computeCapability >= oldestComputeCapability) return undefined;
+  return `the ${name} has compute capability ${computeCapability.toFixed(1)}, but CUDA 13 needs ${oldestComputeCapability} (Turing) or newer`;
 }
 
 /** Whether a version such as `535.104.05` is at least `major`.`minor`. */
@@ -121,10 +103,10 @@ export function isAtLeast(version: string, [major, minor]: readonly [number, num
   return has > major || (has === major && hasMinor >= minor);
 }
 
-/** Each process uses one GPU, but TensorFlow would allocate memory on all visible ones. */
+/** Each process uses one GPU, but XLA would create a context on all visible ones. */
 export function multipleGpusMessage(count: number): string {
   return `${count} GPUs are visible, but exactly one is required; ${oneGpuAdvice}`;
 }
 
-export const oneGpuAdvice =
+const oneGpuAdvice =
   'set CUDA_VISIBLE_DEVICES=0, or another GPU index (jobs that request nvidia.com/gpu get one GPU per worker)';

@@ -1,6 +1,3 @@
-/** Needed only for multi-GPU training. */
-export const ncclLibrary = 'libnccl.so.2';
-
 /** The NCCL version code (23203 for 2.32.3), or the reason NCCL is unavailable. */
 export type NcclProbe = { version: number } | { problem: string };
 

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { cacheRoot, filesOfAddon } from '../cache.ts';
+import { nvidiaDirectory } from '../cuda/libraries.ts';
 import { directoryOf, type WheelSet } from '../wheel-set.ts';
 import { headerWheels, pluginFiles, pluginWheels } from './wheels.ts';
 
@@ -63,7 +64,7 @@ export interface CudaFiles {
 
 /** Locates NVIDIA's wheels in the site-packages directory that contains `plugin`. */
 export function cudaFiles(plugin: string, env: Environment): CudaFiles {
-  const nvidia = path.resolve(plugin, '../../../nvidia');
+  const nvidia = nvidiaDirectory(plugin);
   const libraries = path.join(nvidia, 'cu13/lib');
   const orSoname = (file: string) => (existsSync(file) ? file : path.basename(file));
   return {

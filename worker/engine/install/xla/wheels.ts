@@ -29,6 +29,95 @@ const ffiHeader: PartialWheel = {
   unpackedBytes: 31_053,
 };
 
+/** XLA needs ptxas and libdevice to compile. It does not need cuFFT, cuSOLVER, cuSPARSE or CUPTI for our kernels. */
+const cudaWheels: readonly PartialWheel[] = [
+  {
+    ...tags,
+    package: 'jax-cuda13-pjrt',
+    version: '0.11.2',
+    bytes: 134_162_640,
+    sha256: 'e5ff589d43064913bb74027682d89639c7ea48f9f81c2bae6fc75117e913f93e',
+    files: [pluginFiles.gpu],
+    unpackedBytes: 411_465_856,
+  },
+  {
+    ...tags,
+    platform: 'manylinux2014_x86_64',
+    package: 'nvidia-cuda-nvcc',
+    version: '13.0.88',
+    bytes: 37_384_532,
+    sha256: '56fe502eb77625a12f25172caa3cdddb4e4c8ba2c8c17dba44b164761b380f03',
+    files: ['nvidia/cu13/bin/ptxas'],
+    unpackedBytes: 37_741_528,
+  },
+  {
+    ...tags,
+    platform: 'manylinux2010_x86_64',
+    package: 'nvidia-nvvm',
+    version: '13.0.88',
+    bytes: 61_601_415,
+    sha256: 'c5f41ffeb6466944a026dfa5317d7d85355c119bbec279205d22f1869d1054e0',
+    files: ['nvidia/cu13/nvvm/libdevice/libdevice.10.bc'],
+    unpackedBytes: 464_132,
+  },
+  {
+    ...tags,
+    platform: 'manylinux2014_x86_64',
+    package: 'nvidia-cuda-runtime',
+    version: '13.0.96',
+    bytes: 2_243_632,
+    sha256: '7f82250d7782aa23b6cfe765ecc7db554bd3c2870c43f3d1821f1d18aebf0548',
+    files: ['nvidia/cu13/lib/libcudart.so.13'],
+    unpackedBytes: 704_288,
+  },
+  {
+    ...tags,
+    platform: 'manylinux2010_x86_64',
+    package: 'nvidia-cuda-nvrtc',
+    version: '13.0.88',
+    bytes: 90_215_200,
+    sha256: 'ad9b6d2ead2435f11cbb6868809d2adeeee302e9bb94bcf0539c7a40d80e8575',
+    files: ['nvidia/cu13/lib/libnvrtc-builtins.so.13.0', 'nvidia/cu13/lib/libnvrtc.so.13'],
+    unpackedBytes: 113_718_680,
+  },
+  {
+    ...tags,
+    package: 'nvidia-cublas',
+    version: '13.1.0.3',
+    bytes: 423_133_236,
+    sha256: 'ee8722c1f0145ab246bccb9e452153b5e0515fd094c3678df50b2a0888b8b171',
+    files: ['nvidia/cu13/lib/libcublas.so.13', 'nvidia/cu13/lib/libcublasLt.so.13'],
+    unpackedBytes: 595_773_576,
+  },
+  {
+    ...tags,
+    package: 'nvidia-cudnn-cu13',
+    version: '9.19.0.56',
+    bytes: 366_066_321,
+    sha256: 'd20e1734305e9d68889a96e3f35094d733ff1f83932ebe462753973e53a572bf',
+    files: [
+      'nvidia/cudnn/lib/libcudnn.so.9',
+      'nvidia/cudnn/lib/libcudnn_adv.so.9',
+      'nvidia/cudnn/lib/libcudnn_cnn.so.9',
+      'nvidia/cudnn/lib/libcudnn_engines_precompiled.so.9',
+      'nvidia/cudnn/lib/libcudnn_engines_runtime_compiled.so.9',
+      'nvidia/cudnn/lib/libcudnn_graph.so.9',
+      'nvidia/cudnn/lib/libcudnn_heuristic.so.9',
+      'nvidia/cudnn/lib/libcudnn_ops.so.9',
+    ],
+    unpackedBytes: 493_410_224,
+  },
+  {
+    ...tags,
+    package: 'nvidia-nccl-cu13',
+    version: '2.32.7',
+    bytes: 206_591_681,
+    sha256: 'aeb74cd018c1825f5bd5a7c3420a288c648001368b85ac3c5569aa4e7658d4ca',
+    files: ['nvidia/nccl/lib/libnccl.so.2'],
+    unpackedBytes: 198_673_000,
+  },
+];
+
 /** What the addon is compiled against. The other sets include these files. */
 export const headerWheels: WheelSet = { name: 'xla-headers', wheels: [pjrtHeader, ffiHeader] };
 
@@ -37,5 +126,5 @@ export const pluginWheels: Readonly<Record<'cpu' | 'gpu', WheelSet>> = {
     name: 'xla-cpu',
     wheels: [{ ...pjrtHeader, files: [...pjrtHeader.files, pluginFiles.cpu], unpackedBytes: 259_390_571 }, ffiHeader],
   },
-  gpu: { name: 'xla-cuda', wheels: [pjrtHeader, ffiHeader] },
+  gpu: { name: 'xla-cuda', wheels: [pjrtHeader, ffiHeader, ...cudaWheels] },
 };

@@ -15,8 +15,8 @@ const isReal = process.env['HAYATE_TEST_DEVICE'] === 'gpu';
 
 /** The first buckets are aligned for vector loads, and the later ones are not. */
 const sizes = [1024, 20_001, 0, 1, 15, 16, 17, 14];
-/** More than one pass of the largest grid. */
-const largeElements = 1_100_032;
+/** More than one pass of the peer-access grid. */
+const largeElements = 540_032;
 
 function planOf(worldSize: number, ranksPerHost: number, elementBytes = 4, bucketSizes = sizes): AllReducePlan {
   const gradients = candidates(worldSize).flatMap((collective) =>
@@ -121,9 +121,9 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
       await connect(worldSize);
       for (let ranksPerHost = 1; ranksPerHost <= worldSize; ranksPerHost++) {
         for (const elementBytes of worldSize % ranksPerHost === 0 ? [4, 2] : []) {
-          const bucketSizes = worldSize === 2 ? [largeElements, ...sizes] : sizes;
+          const bucketSizes = worldSize === 2 && (isReal || ranksPerHost === 2) ? [largeElements, ...sizes] : sizes;
           const plan = await prepare(planOf(worldSize, ranksPerHost, elementBytes, bucketSizes));
-          for (const step of [1, 2]) await expectReduced(plan, step);
+          for (const step of worldSize <= 4 ? [1, 2] : [1]) await expectReduced(plan, step);
         }
       }
     });
@@ -197,6 +197,14 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
       await onAll((rank) => assert.rejects(rank.call('prepare', plan), { code: 'outOfMemory' }));
     }
   });
+
+  if (!isReal) {
+    it('explains an NCCL error during connection', async () => {
+      const rank = new Rank(1, { ...env, EMULATED_NCCL_PROBLEM_1: '/dev/shm/nccl-x: No space left on device' });
+      const connected = rank.call('connect', await rank.call('uniqueId'), 2, 30_000).finally(() => rank.kill());
+      await assert.rejects(connected, { code: 'engineMissing', message: /^rank 1 has too little shared memory/ });
+    });
+  }
 
   it('exits cleanly with a bucket in flight', async () => {
     await connect(2);

@@ -1,4 +1,4 @@
-import { multipleGpusMessage } from '../../install/cuda/gpu-support.ts';
+import { architectureProblem, multipleGpusMessage } from '../../install/cuda/gpu-support.ts';
 import { limitProblem } from '../../install/cuda/memory-limit.ts';
 import type { GpuProperties, XlaAddon } from '../../install/xla/addon-api.ts';
 import type { AddonClient } from './addon-client.ts';
@@ -11,7 +11,7 @@ export function inspectGpu(
   driver: Pick<XlaAddon, 'driverVersion' | 'gpuCount' | 'gpuProperties'>,
   limitMib: number | undefined,
 ): GpuProperties & { memoryFraction: number } {
-  const version = driver.driverVersion();
+  const version = driverVersion(driver);
   if (version < 13_000) {
     const supported = `${Math.floor(version / 1000)}.${(version % 1000) / 10}`;
     throw new Error(`the NVIDIA driver supports CUDA ${supported}, but CUDA 13 is required; update it to 580 or newer`);
@@ -19,9 +19,18 @@ export function inspectGpu(
   const count = driver.gpuCount();
   if (count > 1) throw new Error(multipleGpusMessage(count));
   const gpu = driver.gpuProperties();
-  const problem = limitProblem(limitMib, gpu);
+  const problem = architectureProblem(gpu) ?? limitProblem(limitMib, gpu);
   if (problem !== undefined) throw new Error(problem);
   return { ...gpu, memoryFraction: limitMib === undefined ? defaultMemoryFraction : limitMib / gpu.memoryMiB };
+}
+
+function driverVersion(driver: Pick<XlaAddon, 'driverVersion'>): number {
+  try {
+    return driver.driverVersion();
+  } catch (cause) {
+    const advice = 'install driver 580 or newer, and in a container the NVIDIA Container Toolkit';
+    throw new Error(`${(cause as Error).message}; ${advice}`, { cause });
+  }
 }
 
 const streamProbe = `func.func @main(%x: tensor<f32>) -> tensor<f32> {

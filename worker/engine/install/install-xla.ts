@@ -2,15 +2,14 @@ import { existsSync } from 'node:fs';
 import { mkdir, rename } from 'node:fs/promises';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { filesOfAddon } from '../cache.ts';
-import { runCommand } from '../command.ts';
-import { InstallError } from '../install-error.ts';
-import { withLock } from '../lock.ts';
-import { inspectMachine, missingPrerequisites } from '../machine.ts';
-import { cpuRelease } from '../release.ts';
-import { directoryOf, diskBytesOf, installWheels, missingWheels } from '../wheel-set.ts';
-import { type XlaPaths, xlaCompilerFlags, xlaPaths, xlaSourceDirectory } from './paths.ts';
-import { includeDirectories } from './wheels.ts';
+import { filesOfAddon } from './cache.ts';
+import { runCommand } from './command.ts';
+import { InstallError } from './install-error.ts';
+import { withLock } from './lock.ts';
+import { inspectMachine, type MissingComponents, missingPrerequisites } from './machine.ts';
+import { directoryOf, diskBytesOf, installWheels, missingWheels } from './wheel-set.ts';
+import { type XlaPaths, xlaCompilerFlags, xlaPaths, xlaSourceDirectory } from './xla/paths.ts';
+import { includeDirectories } from './xla/wheels.ts';
 
 /**
  * Installs the plugin for `device`, unless HAYATE_XLA_PLUGIN names one, and compiles the addon.
@@ -30,10 +29,7 @@ export async function installXla(
   const install = async () => {
     const machine = await inspectMachine(root, env);
     const missing = missingWheels(root, wheels);
-    const problems = missingPrerequisites({ ...cpuRelease, diskBytes: diskBytesOf(missing) }, machine, {
-      library: missing.length > 0,
-      addon: !existsSync(addon),
-    });
+    const problems = missingPrerequisites(machine, missingXlaComponents(paths));
     if (problems.length > 0) throw new InstallError(problems);
     if (missing.length > 0) {
       const megabytes = missing.reduce((sum, { bytes }) => sum + bytes, 0) / 1e6;
@@ -46,6 +42,10 @@ export async function installXla(
   };
   await withLock(`${root} xla`.slice(-90), install, () => log('waiting for another process to finish installing XLA'));
   return paths;
+}
+
+export function missingXlaComponents({ root, wheels, addon }: XlaPaths): MissingComponents {
+  return { diskBytes: diskBytesOf(missingWheels(root, wheels)), addon: !existsSync(addon) };
 }
 
 /** Creates `target` atomically. `wheelDirectory` contains XLA's headers. */

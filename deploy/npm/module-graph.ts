@@ -2,7 +2,6 @@ import { existsSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { referencesIn } from '../../worker/program/references.ts';
 import type { Resolve } from '../../worker/program/resolution.ts';
-import { BundleError } from './bundle-error.ts';
 
 /**
  * Statically finds every file that the entries import or read, and the package.json files that govern them. Returns
@@ -30,7 +29,7 @@ export function loadedFiles(root: string, entries: readonly string[], resolve: R
       }
     }
   }
-  if (problems.length > 0) throw new BundleError(problems);
+  if (problems.length > 0) throw new Error(problems.join('\n'));
   return [...found].map((file) => path.relative(root, file)).sort();
 }
 

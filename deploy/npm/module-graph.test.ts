@@ -3,10 +3,9 @@ import { mkdirSync, mkdtempSync, realpathSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { type Resolve, resolveAsNode } from '../../worker/program/resolution.ts';
-import { BundleError } from './bundle-error.ts';
 import { loadedFiles } from './module-graph.ts';
 
-describe('the bundled files of this repository', () => {
+describe('the module graph of this repository', () => {
   it('includes every script that a benchmark or a worker starts as a thread or a process of its own', () => {
     const root = path.resolve(import.meta.dirname, '../..');
     const own: Resolve = (reference, specifier, from) =>
@@ -90,9 +89,9 @@ const script = 'script.py';`,
   it('reports all unresolved imports at once', () => {
     write({ 'main.ts': `import './gone.ts';\nimport 'not-installed';` });
     assert.throws(loaded, (error: unknown) => {
-      assert.ok(error instanceof BundleError);
+      assert.ok(error instanceof Error);
       assert.deepEqual(
-        error.problems.map((problem) => /needs (\S+),/.exec(problem)?.[1]),
+        error.message.split('\n').map((problem) => /needs (\S+),/.exec(problem)?.[1]),
         ['./gone.ts', 'not-installed'],
       );
       return true;
