@@ -18,6 +18,8 @@ const maxForwardSegments = 12;
 const minSegmentCost = 1e9;
 /** Rules out cuts within an unrolled recurrent layer, where hundreds of small tensors are live. */
 const maxLiveValues = 8;
+/** A longer segment would hand hundreds of buffers to its backward segment, so it becomes part of the middle one. */
+const maxSegmentNodes = 1000;
 
 /**
  * Cuts the forward pass into segments of similar cost where few bytes are live, and the backward pass at the same
@@ -80,12 +82,12 @@ function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
 /** Greedy: the first cut with the fewest live bytes between 0.75 and 1.5 times `segmentCost` after the previous one. */
 function chooseCuts(possible: readonly Cut[], segmentCost: number): Set<Node> {
   const chosen = new Set<Node>();
-  for (let start = 0; ; ) {
+  for (let [start, firstNode] = [0, 0]; ; ) {
     const ahead = possible.filter(({ cost }) => cost > start + 0.75 * segmentCost);
     const near = ahead.filter(({ cost }, at) => at === 0 || cost <= start + 1.5 * segmentCost);
     const [best] = near.toSorted((a, b) => a.liveBytes - b.liveBytes);
-    if (best === undefined) return chosen;
+    if (best === undefined || best.after.id - firstNode > maxSegmentNodes) return chosen;
     chosen.add(best.after);
-    start = best.cost;
+    [start, firstNode] = [best.cost, best.after.id];
   }
 }
