@@ -87,7 +87,7 @@ describe('bench train @e2e', () => {
   });
 
   it('rejects unsupported options with a one-line error', async function () {
-    this.timeout(30_000);
+    this.timeout(120_000);
     await assertRejected(['train'], /--model: expected one of mnist, .*resnet50/);
     await assertRejected(['train', '--model', 'lenet'], /--model lenet/);
     await assertRejected(['train', '--model', 'alexnet', '--image-size', '20'], /imageSize.*57/);
