@@ -201,7 +201,7 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
   if (!isReal) {
     it('explains an NCCL error during connection', async () => {
       const rank = new Rank(1, { ...env, EMULATED_NCCL_PROBLEM_1: '/dev/shm/nccl-x: No space left on device' });
-      const connected = rank.call('connect', await rank.call('uniqueId'), 2, 30_000).finally(() => rank.kill());
+      const connected = rank.call('connect', await rank.call('uniqueId'), 2, 30_000).finally(() => void rank.kill());
       await assert.rejects(connected, { code: 'engineMissing', message: /^rank 1 has too little shared memory/ });
     });
   }
