@@ -72,7 +72,7 @@ async function openChannels(
       const { name, reason } = channels.transport;
       const choices = [...built.choices, `all-reduce uses ${name === 'tcp' ? 'TCP' : 'gRPC'}: ${reason}`];
       // Channels send float32, also for gradients that the engine has rounded to bfloat16.
-      const buckets = built.buckets.map(({ elementBytes: _, ...bucket }) => bucket);
+      const buckets = built.buckets.map((bucket) => ({ ...bucket, elementBytes: undefined }));
       return { constants: await channels.calibrate(), built: { ...built, buckets, choices } };
     },
     open: async (plan) => {

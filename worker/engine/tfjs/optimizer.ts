@@ -4,7 +4,7 @@ import { clipFactor, Norms } from './norms.ts';
 type Numbers = Float32Array | Float64Array;
 type StepOf<K extends OptimizerStep['kind']> = Extract<OptimizerStep, { kind: K }>;
 
-/** Must match native/addon/gpu/kernels/kernels.h for norms to be bitwise identical. */
+/** Must match native/addon/host/optimizer.cc for norms to be bitwise identical. */
 const blockElements = 4096;
 
 /**
