@@ -93,5 +93,10 @@ interface Module {
 }
 
 function gpuOptions(deterministic: boolean): XlaOptions {
-  return { xla_gpu_exclude_nondeterministic_ops: deterministic, ...JSON.parse(process.env['HAYATE_TRY_OPTIONS'] ?? '{}') };
+  return { xla_gpu_exclude_nondeterministic_ops: deterministic,
+    // Otherwise XLA may store bf16 activations in f32 between two kernels.
+    xla_allow_excess_precision: false,
+    // cuBLASLt adds biases and residuals in its epilogue, and needs far less autotuning than Triton.
+    xla_gpu_enable_triton_gemm: false,
+ ...JSON.parse(process.env['HAYATE_TRY_OPTIONS'] ?? '{}') };
 }
