@@ -76,8 +76,7 @@ for (const engine of testEngines) {
       await shapeBackends(); // also selects the TensorFlow.js CPU backend
     });
 
-    const runComparison = (testCase: TestCase) =>
-      compare(() => openTestEngine(engine), testCase);
+    const runComparison = (testCase: TestCase) => compare(() => openTestEngine(engine), testCase);
 
     for (const [name, testCase] of Object.entries(knownBugs)) {
       it(`matches TensorFlow.js for ${name}`, async () => {

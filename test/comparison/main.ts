@@ -35,7 +35,8 @@ if (values.help) {
 }
 
 const settings = engineSettings(values);
-const open = () => openBenchEngine(values.engine === 'native' || values.engine === 'xla' ? values.engine : 'wasm', settings);
+const open = () =>
+  openBenchEngine(values.engine === 'native' || values.engine === 'xla' ? values.engine : 'wasm', settings);
 const runComparison = (testCase: TestCase) => compare(open, testCase);
 await shapeBackends(); // also selects the TensorFlow.js CPU backend
 

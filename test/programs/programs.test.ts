@@ -28,7 +28,9 @@ for (const engine of testEngines) {
         const isPlain = file.startsWith('kinds/');
         if (!isPlain && engine !== 'xla') return;
         // The other programs use dropout or datasets, so their reference is TensorFlow.js's WASM kernels.
-        const expected = isPlain ? await referenceLosses(program, batchSize, seed) : (await train(await build('wasm', program), 3)).losses;
+        const expected = isPlain
+          ? await referenceLosses(program, batchSize, seed)
+          : (await train(await build('wasm', program), 3)).losses;
         assertNear((await train(await buildTraining(training.request), expected.length)).losses, expected);
       });
     }
@@ -36,7 +38,14 @@ for (const engine of testEngines) {
 }
 
 async function build(name: (typeof testEngines)[number], program: TrainingProgram) {
-  return buildTraining({ program, parameters: {}, batchSize, seed, recycling: true, engine: await openTestEngine(name) });
+  return buildTraining({
+    program,
+    parameters: {},
+    batchSize,
+    seed,
+    recycling: true,
+    engine: await openTestEngine(name),
+  });
 }
 
 function assertNear(losses: readonly number[], expected: readonly number[]): void {

@@ -1,6 +1,6 @@
 import type { Computation, TensorType } from './computation.ts';
-import type { EngineSettings } from './settings.ts';
 import type { KernelCall } from './kernel-call.ts';
+import type { EngineSettings } from './settings.ts';
 import type { Handle } from './tensor.ts';
 
 /** Serialized executables by cache key, a SHA-256 in hex. */

@@ -1,9 +1,9 @@
 import type { Compiler } from './compiler.ts';
+import type { ElementType } from './computation.ts';
 import type { DeviceAllReduce } from './device-all-reduce.ts';
 import type { Diagnostics } from './diagnostics.ts';
 import type { KernelCall } from './kernel-call.ts';
 import type { EngineSettings } from './settings.ts';
-import type { ElementType } from './computation.ts';
 import type { DType, Handle, HostData } from './tensor.ts';
 import type { Transfer, Transfers } from './transfers.ts';
 import type { Uniform } from './uniform.ts';

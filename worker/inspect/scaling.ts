@@ -3,8 +3,8 @@ import type { AlgorithmSetting } from '../communication/schedule/choose.ts';
 import { sizes } from '../communication/schedule/plan.ts';
 import { predictWorld } from '../communication/schedule/predict-world.ts';
 import type { LinkConstants } from '../communication/types.ts';
-import { estimatedTarget } from '../compile/plan-target.ts';
 import { planTraining } from '../compile/build.ts';
+import { estimatedTarget } from '../compile/plan-target.ts';
 import type { ProgramData } from '../data/program-data.ts';
 import type { Engine, EngineSettings } from '../engine/engine.ts';
 import { failureOf } from '../errors/classify.ts';
@@ -36,7 +36,11 @@ const localBetaSecondsPerByte = { cpu: 5e-10, gpu: 3e-12 };
 export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
   const { options, request, settings, communication, ranksPerHost } = input;
   const computeSeconds = options.stepSeconds ?? (await measureStep(input));
-  const { captured: graph, buckets, optimizer } = await planTraining({ ...request, singleRank: false }, estimatedTarget(settings));
+  const {
+    captured: graph,
+    buckets,
+    optimizer,
+  } = await planTraining({ ...request, singleRank: false }, estimatedTarget(settings));
   const constants: LinkConstants = {
     alphaSeconds: options.latencySeconds,
     betaSecondsPerByte: (8 * ranksPerHost) / options.bitsPerSecond,

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
-import { outputBytes } from '../compile/plan-target.ts';
 import { planTraining } from '../compile/build.ts';
+import { outputBytes } from '../compile/plan-target.ts';
 import type { LossFunction, TrainingProgram } from '../program/define.ts';
 import { everything, plain } from '../step/testing/small-programs.ts';
 import { splitWarnings } from './split-warnings.ts';

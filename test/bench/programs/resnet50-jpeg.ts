@@ -1,8 +1,9 @@
 import { defineTraining } from 'hayate';
-import resnet50 from '../../../worker/program/builtin/resnet50.ts';
+import { loadBuiltin } from '../../../worker/program/load.ts';
 import { parseParameters } from '../../../worker/program/parameters.ts';
 import images from '../data/program.ts';
 
+const resnet50 = await loadBuiltin('resnet50');
 const defaults = parseParameters(resnet50, {});
 
 /** The built-in ResNet-50 on the image pipeline of the data benchmark. */

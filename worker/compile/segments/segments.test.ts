@@ -8,7 +8,7 @@ import { type Graph, inputsOf, type Node, type ValueId } from '../../graph/graph
 import { definedBy, readsOf } from '../../memory/lifetimes.ts';
 import { planMemory } from '../../memory/plan.ts';
 import { arbitraryStep } from '../../memory/testing/arbitrary-graph.ts';
-import gpt2 from '../../program/builtin/gpt2.ts';
+import { loadBuiltin } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
 import { type SegmentOptions, segmentTraining } from './segments.ts';
 
@@ -93,6 +93,7 @@ describe('segmentTraining', () => {
 describe('segmentTraining of a transformer', () => {
   let captured: Graph;
   before(async () => {
+    const gpt2 = await loadBuiltin('gpt2');
     const sizes = { layers: 6, hiddenSize: 16, heads: 2, sequenceLength: 32, vocabularySize: 20 };
     const request = { program: gpt2, parameters: parseParameters(gpt2, sizes), batchSize: 4, seed: 1 };
     ({ graph: captured } = await captureTraining({ ...request, fusedAttention: true }));

@@ -36,6 +36,7 @@ export function withCompiledUpdates(engine: Engine): EagerEngine {
       const inputs = { gradient: 0, scalars: 1, variable: 2, slots: slots.map((_, at) => 3 + at) };
       return run({ kernel: 'ApplyOptimizer', inputs, attrs: { step } }, [variable, ...slots], gradient, scalars);
     },
-    average: (variable, sum, scale) => run({ kernel: 'Multiply', inputs: { a: 0, b: 1 }, attrs: {} }, [variable], sum, [scale]),
+    average: (variable, sum, scale) =>
+      run({ kernel: 'Multiply', inputs: { a: 0, b: 1 }, attrs: {} }, [variable], sum, [scale]),
   });
 }

@@ -50,8 +50,8 @@ export class EmulatedAllReduce {
   }
 
   /**
-   * Adds a device all-reduce to an XLA engine. A gradient is poisoned between `start` and `join`, so reading, writing or
-   * freeing it fails the test.
+   * Adds a device all-reduce to an XLA engine. A gradient is poisoned between `start` and `join`, so any use of it
+   * fails the test.
    */
   attach(engine: Engine, rank: number): Engine & { allReduce: DeviceAllReduce } {
     const started = new Map<number, Started>();

@@ -19,8 +19,15 @@ const binary = (kernel: string, origin = 'dense1'): Computation => ({
 });
 
 /** Compiles on a new engine, and returns the final progress. */
-async function compile(computations: Computation[], cache: Map<string, Uint8Array>, settings?: Partial<EngineSettings>) {
-  const store: ExecutableStore = { get: async (key) => cache.get(key), put: async (key, bytes) => void cache.set(key, bytes) };
+async function compile(
+  computations: Computation[],
+  cache: Map<string, Uint8Array>,
+  settings?: Partial<EngineSettings>,
+) {
+  const store: ExecutableStore = {
+    get: async (key) => cache.get(key),
+    put: async (key, bytes) => void cache.set(key, bytes),
+  };
   const reports: CompileProgress[] = [];
   const engine = await openTestEngine('xla', settings);
   try {
@@ -32,7 +39,8 @@ async function compile(computations: Computation[], cache: Map<string, Uint8Arra
 }
 
 describe('xla engine @native', () => {
-  describe('contract', () => engineContract(async () => withCompiledUpdates(await openTestEngine('xla')), { updatesSlices: false }));
+  describe('contract', () =>
+    engineContract(async () => withCompiledUpdates(await openTestEngine('xla')), { updatesSlices: false }));
 
   it('generates the same uniform numbers as the host', async () => {
     const engine = await openTestEngine('xla');

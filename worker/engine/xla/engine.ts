@@ -22,7 +22,14 @@ const dtypes: Readonly<Record<ElementType, DType>> = {
   ui32: 'int32',
   i1: 'bool',
 };
-const hostArrays = { f32: Float32Array, bf16: Uint16Array, ui8: Uint8Array, i32: Int32Array, ui32: Int32Array, i1: Uint8Array };
+const hostArrays = {
+  f32: Float32Array,
+  bf16: Uint16Array,
+  ui8: Uint8Array,
+  i32: Int32Array,
+  ui32: Int32Array,
+  i1: Uint8Array,
+};
 
 const bufferOf = (handle: Handle) => handle.buffer as DeviceBuffer;
 
@@ -70,7 +77,11 @@ export class XlaEngine implements Engine {
     const handles = Object.keys(call.inputs).flatMap((name) => inputs[name] ?? []);
     const buffers = handles.map(bufferOf);
     if (call.kernel === segmentKernel) return this.#execute(computationOf(call), buffers);
-    const computation = singleKernel(call, buffers, handles.map(({ shape }) => shape));
+    const computation = singleKernel(
+      call,
+      buffers,
+      handles.map(({ shape }) => shape),
+    );
     if (!isView(computation)) return this.#execute(computation, buffers);
     return [this.#retain(buffers[0] as DeviceBuffer, resultTypes(computation)[0]?.shape)];
   }
@@ -155,8 +166,13 @@ export class XlaEngine implements Engine {
 
   #execute(computation: Computation, parameters: readonly DeviceBuffer[]): Handle[] {
     const executable = this.#executables.of(computation);
-    const ids = this.#client.execute(executable, parameters.map(({ id }) => id));
-    const results = resultTypes(computation).map(({ shape, type }, at) => this.#retain({ id: ids[at] as BufferId, shape, type }));
+    const ids = this.#client.execute(
+      executable,
+      parameters.map(({ id }) => id),
+    );
+    const results = resultTypes(computation).map(({ shape, type }, at) =>
+      this.#retain({ id: ids[at] as BufferId, shape, type }),
+    );
     computation.updates.forEach(({ parameter }, at) => {
       this.#replace(parameters[parameter] as DeviceBuffer, ids[results.length + at] as BufferId);
     });

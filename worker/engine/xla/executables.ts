@@ -41,7 +41,8 @@ export class Executables {
     const used = new Set<string>();
     for (const { computation, key } of modules) {
       let executable = this.#byKey.get(key) as Executable;
-      if (used.has(key) && !process.env['HAYATE_TRY']?.includes('shared')) executable = this.#client.deserialize(this.#client.serialize(executable));
+      if (used.has(key) && !process.env['HAYATE_TRY']?.includes('shared'))
+        executable = this.#client.deserialize(this.#client.serialize(executable));
       used.add(key);
       this.#byComputation.set(computation, executable);
     }
@@ -63,7 +64,10 @@ export class Executables {
     const { precision, deterministic = false } = this.#settings;
     const { text, notes } = lowerComputation(computation, { platform, computeCapability, precision });
     const options = platform === 'cuda' ? gpuOptions(deterministic || computation.isReplicated === true) : {};
-    const key = createHash('sha256').update(JSON.stringify([fingerprint, options])).update(text).digest('hex');
+    const key = createHash('sha256')
+      .update(JSON.stringify([fingerprint, options]))
+      .update(text)
+      .digest('hex');
     return { computation, key, text, options, notes };
   }
 
@@ -93,10 +97,12 @@ interface Module {
 }
 
 function gpuOptions(deterministic: boolean): XlaOptions {
-  return { xla_gpu_exclude_nondeterministic_ops: deterministic,
+  return {
+    xla_gpu_exclude_nondeterministic_ops: deterministic,
     // Otherwise XLA may store bf16 activations in f32 between two kernels.
     xla_allow_excess_precision: false,
     // cuBLASLt adds biases and residuals in its epilogue, and needs far less autotuning than Triton.
     xla_gpu_enable_triton_gemm: false,
- ...JSON.parse(process.env['HAYATE_TRY_OPTIONS'] ?? '{}') };
+    ...JSON.parse(process.env['HAYATE_TRY_OPTIONS'] ?? '{}'),
+  };
 }
