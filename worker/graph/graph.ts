@@ -51,7 +51,7 @@ export interface Variable {
   kind: 'trained' | 'averaged' | 'accumulated';
   localGradient: ValueId;
   /** A graph that reassigns this variable after each update. See constraint.ts. */
-  constraint?: Graph;
+  constraint?: Graph | undefined;
 }
 
 /** A tensor that is the same in every step. It is uploaded once. */

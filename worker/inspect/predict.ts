@@ -9,6 +9,8 @@ import { chooseEngine } from '../engine/choose-engine.ts';
 import { type Engine, EngineError, type EngineSettings } from '../engine/engine.ts';
 import { isInstalled } from '../engine/install/installed.ts';
 import { openEngine } from '../engine/open.ts';
+import type { CompileOptions } from '../engine/compiler.ts';
+import { defaultCacheDirectory, openDirectoryStore } from '../engine/xla/executable-cache.ts';
 import { failureOf } from '../errors/classify.ts';
 import { needsExample } from '../graph/loss/objective.ts';
 import type { DataContext, TrainingProgram } from '../program/define.ts';
@@ -88,9 +90,12 @@ export async function predict(
       seed: training.seed,
       recycling: memory.recycling,
       singleRank: ranks === 1,
+      compilation: compileOptions(job.name, env),
       ranks: { worldSize: ranks, order: communication.order },
     };
-    const target = engine === undefined ? estimatedTarget(settings) : targetOf(engine);
+    // Checking the inputs needs no exact sizes, which would take a compilation.
+    const isEstimate = engine === undefined || (checksInputs && engine.compiler !== undefined);
+    const target = isEstimate ? estimatedTarget(settings) : targetOf(engine);
     let files: InputCheck = { skipped: [] };
     let warnings: readonly string[] = [];
     const checkRead = async (planned: Planned) => {
@@ -139,6 +144,15 @@ export async function predict(
   } finally {
     engine?.dispose();
   }
+}
+
+/** Shares its cache with local runs, which then start without compiling. */
+function compileOptions(job: string, env: Env): CompileOptions {
+  const log = (message: string) => console.error(`${job}: ${message}`);
+  return {
+    store: openDirectoryStore(defaultCacheDirectory(env), log),
+    onProgress: ({ done, total }) => done < total && log(`compiling, ${done}/${total} executables`),
+  };
 }
 
 /** Wraps a program's functions to report when they start and return. */

@@ -7,7 +7,7 @@ import { scalingEvents, scalingLines } from './scaling-report.ts';
 export function predictionLines(prediction: Prediction): string[] {
   const { name, workers, ranks, batchSize, globalBatchSize, parameters, layers, duration } = prediction;
   const { peakBytes, baseBytes, peakAt, allocatedBytes, reusedBytes, stockPeakBytes: stock, settings } = prediction;
-  const hasReceiveBuffers = settings.device === 'gpu' && ranks > 1;
+  const hasGradientBuffers = settings.device === 'gpu' && ranks > 1;
   const noun = ranks === workers ? 'worker' : 'rank';
   const withRanks = ranks === workers ? '' : ` with ${ranks} ranks`;
   return [
@@ -20,7 +20,7 @@ export function predictionLines(prediction: Prediction): string[] {
     row('', `· at ${peakAt}`),
     row(
       '',
-      `· ${formatBytes(baseBytes)} for weights, optimizer state${hasReceiveBuffers ? ', receive buffers' : ''} and constants`,
+      `· ${formatBytes(baseBytes)} for weights, optimizer state${hasGradientBuffers ? ', gradients' : ''} and constants`,
     ),
     row(
       '',

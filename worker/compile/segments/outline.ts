@@ -104,7 +104,7 @@ export class Outliner {
       values: this.step.values,
       nodes: this.#nodes,
       constants: this.source.constants.filter(({ value }) => this.step.sourceOf(value) === undefined),
-      variables: this.source.variables.map(({ constraint: _, ...variable }) => variable),
+      variables: this.source.variables.map((variable) => ({ ...variable, constraint: undefined })),
     };
   }
 
