@@ -1,12 +1,12 @@
 /** Plots the latest recorded step of a run: `node docs/figures/step.ts RUN > docs/figures/step.svg`. */
+import { defaultStorage } from '@hayate/worker/data/storage/open-storage.ts';
 import { findCheckpoints } from '@hayate/cli/export/find.ts';
-import { disk } from '@hayate/worker/checkpoint/directory.ts';
 import { readModel } from '@hayate/worker/model-files/read-model.ts';
 import { stepFigure } from '@hayate/worker/model-files/page/step-figure.ts';
 
 const [checkpoint] = findCheckpoints(process.argv[2] ?? '.hayate', undefined);
 if (checkpoint === undefined) throw new Error('no checkpoint found');
-const { model } = await readModel(checkpoint.file, disk);
+const { model } = await readModel(checkpoint.file, defaultStorage);
 const timeline = model.history?.timeline;
 const step = timeline?.steps.at(-1);
 if (timeline === undefined || step === undefined) throw new Error(`${checkpoint.file} has no recorded step`);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import { disk } from '../../worker/checkpoint/directory.ts';
+import { defaultStorage } from '../../worker/data/storage/open-storage.ts';
 import { captureTraining } from '../../worker/graph/capture.ts';
 import { trainedModel, writeModel } from '../../worker/model-files/write-model.ts';
 import { inputValues, layerModels } from '../../worker/program/testing/layer-models.ts';
@@ -46,8 +46,7 @@ export async function assertLoadsInPlainTfjs(directory: string, project: string)
       path.join(directory, name),
       trainedModel(described.model, { step: 0, tensors }),
       ['tfjs'],
-      'test',
-      disk,
+      defaultStorage,
     );
   }
   const args = ['--input-type=module', '--eval', script, ...layerModels.map(({ name }) => path.join(directory, name))];

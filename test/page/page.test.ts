@@ -6,9 +6,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { Browser, Page } from 'playwright-core';
-import { disk } from '../../worker/checkpoint/directory.ts';
 import { type Span, type ValidationResult, withStep } from '../../worker/checkpoint/history.ts';
 import { buildTraining } from '../../worker/compile/build.ts';
+import { defaultStorage } from '../../worker/data/storage/open-storage.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { type Tensor, tf } from '../../worker/engine/tf.ts';
 import { aggregateMetrics } from '../../worker/membership/aggregate.ts';
@@ -68,7 +68,7 @@ async function trainInto(folder: string): Promise<void> {
     validations,
     memory: { ...memoryProfile(training.plan, training.graph), stockPeakBytes: 2 * training.plan.peak.bytes },
   });
-  await writeModel(folder, model, allFormats, 'test', disk);
+  await writeModel(folder, model, allFormats, defaultStorage);
 }
 
 const scripts: Readonly<Record<string, string>> = Object.fromEntries(

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { disk } from '../../worker/checkpoint/directory.ts';
+import { defaultStorage } from '../../worker/data/storage/open-storage.ts';
 import { TensorBoardRun } from '../../worker/rank/tensorboard/run.ts';
 import { findTensorBoard, missing } from './install.ts';
 
@@ -46,7 +46,7 @@ describe('TensorBoard @e2e', () => {
       directory,
       step,
       now: () => new Date(),
-      storage: disk,
+      storage: defaultStorage,
       onFailure: assert.fail,
     });
     const same = {

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, readdirSync, rmSync, utimesSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { defaultStorage } from '../data/storage/open-storage.ts';
 import { type CleanupAction, cleanUp, cleanupAction } from './clean-up.ts';
-import { disk } from './directory.ts';
 import { beginAttempt } from './job-directory.ts';
 import type { JobFile } from './jobs.ts';
 
@@ -46,12 +46,12 @@ describe("cleanup of other jobs' checkpoints", () => {
   it('runs at every start, using the clock of the volume', async () => {
     const directory = mkdtempSync(path.join(tmpdir(), 'hayate-clean-up-'));
     try {
-      const begin = (job: JobFile) => beginAttempt({ directory, jobUid: job.uid, attempt: 1 }, job, 'abc', disk);
+      const begin = (job: JobFile) => beginAttempt({ directory, jobUid: job.uid, attempt: 1 }, job, defaultStorage);
       await begin(old);
       await begin({ ...old, uid: 'kept', ttlSecondsAfterDeleted: undefined });
       const start = async () => {
         await begin({ ...old, uid: 'mine' });
-        return (await cleanUp(directory, { ...current, uid: 'mine' }, 'abc', disk)).map(({ uid }) => uid);
+        return (await cleanUp(directory, { ...current, uid: 'mine' }, defaultStorage)).map(({ uid }) => uid);
       };
       assert.deepEqual(await start(), []);
       assert.deepEqual(await start(), []);

@@ -1,7 +1,7 @@
-import path from 'node:path';
 import type { NamespaceJobs } from '@hayate/crds/worker-config.ts';
-import type { Storage } from './directory.ts';
-import { writeAtomically } from './file.ts';
+import { joinLocation } from '../data/storage/location.ts';
+import type { Storage } from '../data/storage/storage.ts';
+import { modifiedMs } from './file.ts';
 import { jobDirectory, jobFileName } from './job-directory.ts';
 import { type JobFile, listJobs } from './jobs.ts';
 
@@ -43,26 +43,20 @@ export function cleanupAction(
  * Deletes expired checkpoints according to {@link cleanupAction} and returns the affected jobs. Compares only file
  * mtimes, so clock skew between nodes does not matter. Throws StorageError or a file system error.
  */
-export async function cleanUp(
-  directory: string,
-  current: CurrentJob,
-  processId: string,
-  storage: Storage,
-): Promise<JobFile[]> {
-  const timeOf = async (file: string) => (await storage.lstat(file).catch(() => undefined))?.mtimeMs;
+export async function cleanUp(directory: string, current: CurrentJob, storage: Storage): Promise<JobFile[]> {
   const deleted: JobFile[] = [];
   // This attempt has just written job.json, so its mtime serves as the current time.
-  const nowMs = await timeOf(path.join(jobDirectory({ directory, jobUid: current.uid }), jobFileName));
+  const nowMs = await modifiedMs(joinLocation(jobDirectory({ directory, jobUid: current.uid }), jobFileName), storage);
   for (const job of nowMs === undefined ? [] : await listJobs(directory, storage)) {
     const jobPath = jobDirectory({ directory, jobUid: job.uid });
-    const marker = path.join(jobPath, markerName);
-    const sinceMs = await timeOf(marker);
+    const marker = joinLocation(jobPath, markerName);
+    const sinceMs = await modifiedMs(marker, storage);
     switch (cleanupAction(job, current, sinceMs === undefined ? undefined : ((nowMs ?? 0) - sinceMs) / 1000)) {
       case 'unmark':
-        await storage.rm(marker, { force: true });
+        await storage.remove(marker);
         break;
       case 'mark':
-        await writeAtomically(marker, [], processId, storage);
+        await storage.write(marker, []);
         break;
       case 'delete':
         await remove(jobPath, storage);
@@ -76,8 +70,8 @@ export async function cleanUp(
 
 /** Deletes a job's directory. job.json is deleted last, so that the next worker can resume an interrupted removal. */
 async function remove(jobPath: string, storage: Storage): Promise<void> {
-  for (const name of await storage.readdir(jobPath)) {
-    if (name !== jobFileName) await storage.rm(path.join(jobPath, name), { force: true, recursive: true });
+  for (const name of await storage.list(jobPath)) {
+    if (name !== jobFileName) await storage.removeDirectory(joinLocation(jobPath, name), { recursive: true });
   }
-  await storage.rm(jobPath, { force: true, recursive: true });
+  await storage.removeDirectory(jobPath, { recursive: true });
 }

@@ -1,6 +1,7 @@
-import path from 'node:path';
-import { codeOf, ensureDirectory, listDirectory, type Storage, StorageError, storageError } from './directory.ts';
-import { syncDirectory, writeAtomically } from './file.ts';
+import { joinLocation } from '../data/storage/location.ts';
+import type { Storage } from '../data/storage/storage.ts';
+import { StorageError, storageError } from '../data/storage/storage-error.ts';
+import { listDirectory } from './file.ts';
 import { startError } from './preflight.ts';
 
 /*
@@ -30,11 +31,11 @@ export interface CheckpointFile {
 }
 
 export function jobDirectory({ directory, jobUid }: Pick<AttemptLocation, 'directory' | 'jobUid'>): string {
-  return path.join(directory, jobUid);
+  return joinLocation(directory, jobUid);
 }
 
 export function attemptDirectory(location: AttemptLocation): string {
-  return path.join(jobDirectory(location), String(location.attempt));
+  return joinLocation(jobDirectory(location), String(location.attempt));
 }
 
 export const jobFileName = 'job.json';
@@ -63,23 +64,12 @@ export async function listCheckpoints(
   const found: CheckpointFile[] = [];
   for (const attempt of await listAttempts(location, storage)) {
     const attemptPath = attemptDirectory({ ...location, attempt });
-    for (const name of await storage.readdir(attemptPath).catch(ignoreMissingDirectory)) {
+    for (const name of await listDirectory(attemptPath, storage)) {
       const step = /^step-(0|[1-9]\d{0,14})\.safetensors$/.exec(name)?.[1];
-      if (step !== undefined) found.push({ path: path.join(attemptPath, name), attempt, step: Number(step) });
+      if (step !== undefined) found.push({ path: joinLocation(attemptPath, name), attempt, step: Number(step) });
     }
   }
   return found;
-}
-
-/** Treats a regular file with an attempt's name, or a concurrently removed directory, as empty. */
-function ignoreMissingDirectory(error: unknown): string[] {
-  if (['ENOENT', 'ENOTDIR'].includes(codeOf(error) ?? '')) return [];
-  throw error;
-}
-
-/** Temporary files left by interrupted writes. */
-export function temporaryFiles(names: readonly string[]): string[] {
-  return names.filter((name) => /^(step-\d+\.safetensors|best\.safetensors|result\.json)\.[0-9a-f-]+\.new$/.test(name));
 }
 
 /**
@@ -95,21 +85,23 @@ type LaterAttempts = ReadonlySet<number>;
 export async function beginAttempt(
   location: AttemptLocation,
   jobInfo: object,
-  processId: string,
   storage: Storage,
 ): Promise<LaterAttempts> {
-  const { directory, attempt } = location;
+  const { attempt } = location;
   const attemptPath = attemptDirectory(location);
-  const existed = await storage.lstat(jobDirectory(location)).then(
-    () => true,
-    () => false,
-  );
+  let existed = false;
   try {
-    await ensureDirectory(attemptPath, storage);
+    existed = (await storage.list(jobDirectory(location))).length > 0;
+    await storage.createDirectory(attemptPath);
+    const attempts = await listAttempts(location, storage);
+    // Frees the space of writes that a crash interrupted. A failure only wastes that space.
+    const earlier = attempts
+      .filter((other) => other < attempt)
+      .map((n) => attemptDirectory({ ...location, attempt: n }));
+    for (const each of [jobDirectory(location), ...earlier]) await storage.abortWrites(each).catch(() => {});
     const text = Buffer.from(`${JSON.stringify(jobInfo, null, 2)}\n`);
-    await writeAtomically(path.join(jobDirectory(location), jobFileName), [text], processId, storage);
-    await syncDirectory(directory, storage);
-    return new Set((await listAttempts(location, storage)).filter((other) => other > attempt));
+    await storage.write(joinLocation(jobDirectory(location), jobFileName), [text]);
+    return new Set(attempts.filter((other) => other > attempt));
   } catch (cause) {
     throw startError(storageError(attemptPath, 'store checkpoints', cause), existed);
   }

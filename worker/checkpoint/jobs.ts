@@ -1,8 +1,9 @@
-import path from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
-import { listDirectory, type Storage } from './directory.ts';
-import { readJson } from './file.ts';
+import { isS3, joinLocation } from '../data/storage/location.ts';
+import type { Storage } from '../data/storage/storage.ts';
+import { codeOf } from '../data/storage/storage-error.ts';
+import { listDirectory, modifiedMs, readJson } from './file.ts';
 import { jobDirectory, jobFileName, listCheckpoints } from './job-directory.ts';
 
 /** Content of job.json: the job that the checkpoints belong to, and how long they are kept after the job is deleted. */
@@ -35,8 +36,12 @@ export function jobFileOf({ job, checkpoint, namespaceJobs }: WorkerConfig): Job
 export async function listJobs(directory: string, storage: Storage): Promise<JobFile[]> {
   const jobs: JobFile[] = [];
   for (const jobUid of await listDirectory(directory, storage)) {
-    const file = path.join(jobDirectory({ directory, jobUid }), jobFileName);
-    const job = await readJson(file, jobFile, storage);
+    const file = joinLocation(jobDirectory({ directory, jobUid }), jobFileName);
+    const job = await readJson(file, jobFile, storage).catch((error: Error) => {
+      // A shared volume also has directories of other users, and lost+found.
+      if (codeOf(error.cause) !== 'EACCES') throw error;
+      return undefined;
+    });
     if (job?.uid === jobUid) jobs.push(job);
   }
   return jobs;
@@ -45,16 +50,18 @@ export async function listJobs(directory: string, storage: Storage): Promise<Job
 /** The mtime of a job's newest checkpoint, or undefined if it has none. */
 async function lastWrittenMs(directory: string, jobUid: string, storage: Storage): Promise<number | undefined> {
   const times: number[] = [];
-  for (const { path: file } of await listCheckpoints({ directory, jobUid }, storage).catch(() => [])) {
-    const stats = await storage.lstat(file).catch(() => undefined);
-    if (stats?.isFile() === true) times.push(stats.mtimeMs);
+  for (const { path: file } of await listCheckpoints({ directory, jobUid }, storage)) {
+    const timeMs = await modifiedMs(file, storage);
+    if (timeMs !== undefined) times.push(timeMs);
   }
   return times.length === 0 ? undefined : Math.max(...times);
 }
 
 /** Error message for when {@link earlierJob} finds no job. */
 export function missingJobMessage(directory: string, { namespace, name }: Pick<JobFile, 'namespace' | 'name'>): string {
-  const why = 'in a cluster both jobs need the same volume in checkpoint.volumeClaimName';
+  const why = isS3(directory)
+    ? 'both jobs need the same checkpoint.directory'
+    : 'in a cluster both jobs need the same volume in checkpoint.volumeClaimName';
   return `no earlier job ${name} of namespace ${namespace} has a checkpoint in ${directory}; ${why}`;
 }
 

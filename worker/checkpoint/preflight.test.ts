@@ -2,7 +2,10 @@ import assert from 'node:assert/strict';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { disk, type Storage, StorageError } from './directory.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
+import type { Storage } from '../data/storage/storage.ts';
+import { StorageError } from '../data/storage/storage-error.ts';
+import { faultyDisk } from '../data/storage/testing/faulty-disk.ts';
 import { beginAttempt } from './job-directory.ts';
 import { checkFreeSpace } from './preflight.ts';
 
@@ -13,18 +16,13 @@ describe('storage checks at the start of an attempt', () => {
   });
   afterEach(() => rmSync(directory, { recursive: true }));
 
-  const failingWith = (code: string): Storage => ({
-    ...disk,
-    open: () => Promise.reject(Object.assign(new Error(code), { code })),
-  });
+  const failingWith = (code: string): Storage =>
+    faultyDisk({
+      open: () => Promise.reject(Object.assign(new Error(code), { code })),
+    });
   /** Starts an attempt that cannot write, and returns the error's code and advice. */
   const startFailure = async (storage: Storage, location = directory) => {
-    const error: unknown = await beginAttempt(
-      { directory: location, jobUid: 'job', attempt: 1 },
-      {},
-      'x',
-      storage,
-    ).then(
+    const error: unknown = await beginAttempt({ directory: location, jobUid: 'job', attempt: 1 }, {}, storage).then(
       () => undefined,
       (thrown: unknown) => thrown,
     );
@@ -46,23 +44,26 @@ describe('storage checks at the start of an attempt', () => {
     }
     const file = path.join(directory, 'file');
     writeFileSync(file, '');
-    assert.match(await startFailure(disk, file), /^unusable: a path component is not a directory/);
+    assert.match(await startFailure(defaultStorage, file), /^unusable: a path component is not a directory/);
     if (process.platform === 'linux')
-      assert.match(await startFailure(disk, '/proc/checkpoints'), /^unusable: it does not exist and cannot be created/);
+      assert.match(
+        await startFailure(defaultStorage, '/proc/checkpoints'),
+        /^unusable: it does not exist and cannot be created/,
+      );
   });
 
   it('retry if the job has written before or the error may be transient', async () => {
     assert.match(await startFailure(failingWith('EIO')), /^failed: /);
-    mkdirSync(path.join(directory, 'job'), { recursive: true });
+    mkdirSync(path.join(directory, 'job/1'), { recursive: true });
     assert.match(await startFailure(failingWith('EROFS')), /^failed: it is read-only/);
   });
 
   it('require space for one checkpoint if the volume reports its size', async () => {
     const state = { step: 0, tensors: [{ name: 'w', shape: [1 << 20], data: new Float32Array(1 << 20) }] };
-    const withCapacity = (blocks: number, bavail: number): Storage => ({
-      ...disk,
-      statfs: () => Promise.resolve({ blocks, bavail, bsize: 1 << 20 }),
-    });
+    const withCapacity = (blocks: number, bavail: number): Storage =>
+      faultyDisk({
+        statfs: () => Promise.resolve({ blocks, bavail, bsize: 1 << 20 }),
+      });
     await checkFreeSpace(directory, state, withCapacity(9, 4));
     await checkFreeSpace(directory, state, withCapacity(0, 0));
     await assert.rejects(checkFreeSpace(directory, state, withCapacity(9, 3)), {

@@ -1,5 +1,6 @@
+import type { Storage } from '../data/storage/storage.ts';
+import { codeOf, StorageError, storageError } from '../data/storage/storage-error.ts';
 import { formatBytes } from '../format.ts';
-import { codeOf, type Storage, StorageError, storageError } from './directory.ts';
 import type { TrainingState } from './state.ts';
 
 /** Errors that persist until the volume, its permissions or the manifest change. */
@@ -10,6 +11,7 @@ const permanentCodes: ReadonlySet<string | undefined> = new Set([
   'ENOTDIR',
   'EPERM',
   'EROFS',
+  'NoSuchBucket',
 ]);
 
 /**
@@ -24,13 +26,12 @@ export function startError(error: StorageError, hasWritten: boolean): StorageErr
 
 /** Throws StorageError if there is not enough space for a checkpoint of `state`, so that no training is wasted. */
 export async function checkFreeSpace(directory: string, state: TrainingState, storage: Storage): Promise<void> {
-  const { blocks, bavail, bsize } = await storage.statfs(directory).catch((cause: unknown) => {
+  const freeBytes = await storage.freeBytes(directory).catch((cause: unknown) => {
     throw storageError(directory, 'check free space', cause);
   });
   const neededBytes = [...state.tensors, ...(state.frozen ?? [])].reduce((sum, { data }) => sum + data.byteLength, 0);
-  // Some network file systems do not report their size.
-  if (blocks === 0 || bavail * bsize >= neededBytes) return;
-  const details = `${formatBytes(bavail * bsize)} are free and a checkpoint takes ${formatBytes(neededBytes)}`;
+  if (freeBytes >= neededBytes) return;
+  const details = `${formatBytes(freeBytes)} are free and a checkpoint takes ${formatBytes(neededBytes)}`;
   const advice = 'free space there, enlarge the volume, or change checkpoint.directory';
   throw new StorageError('noSpace', `not enough space for checkpoints in ${directory}: ${details}; ${advice}`);
 }

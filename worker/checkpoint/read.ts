@@ -1,7 +1,8 @@
 import { setImmediate as yieldToEventLoop } from 'node:timers/promises';
+import type { Storage } from '../data/storage/storage.ts';
+import { StorageError } from '../data/storage/storage-error.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
 import type { SourceFile } from '../program/source-files.ts';
-import type { Storage } from './directory.ts';
 import { readBytes, type UnusableFile, withFile } from './file.ts';
 import { type Decoded, decodeLayout, decodeTensor, headBytes, type Layout, prefixBytes } from './format.ts';
 import type { History } from './history.ts';
@@ -31,7 +32,8 @@ export interface CheckpointSearch {
 const maxSearches = 5;
 
 /**
- * The newest valid checkpoint of a job in `directory`, from any attempt. Throws StorageError if it cannot be listed.
+ * The newest valid checkpoint of a job in `directory`, from any attempt. Corrupt files are skipped.
+ * @throws StorageError if a file is unavailable, since falling back to an older one would discard valid progress
  */
 export async function readNewest(
   directory: string,
@@ -40,7 +42,12 @@ export async function readNewest(
 ): Promise<CheckpointSearch> {
   for (let search = 1; ; search += 1) {
     const { hasVanishedFiles, ...found } = await searchOnce(directory, requirements, storage);
-    if (!hasVanishedFiles || search === maxSearches) return found;
+    if (!hasVanishedFiles) return found;
+    if (search === maxSearches)
+      throw new StorageError(
+        'failed',
+        `checkpoints in ${directory} are listed but cannot be opened; check the storage`,
+      );
   }
 }
 

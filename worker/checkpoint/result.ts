@@ -1,8 +1,8 @@
-import path from 'node:path';
 import { finalReport, workerReport } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
-import type { Storage } from './directory.ts';
-import { readJson, writeAtomically } from './file.ts';
+import { joinLocation } from '../data/storage/location.ts';
+import type { Storage } from '../data/storage/storage.ts';
+import { readJson } from './file.ts';
 import { resultName } from './job-directory.ts';
 
 /** Rank 0's final reports for a finished run. */
@@ -15,15 +15,9 @@ const resultSchema = outcome.extend({
 });
 
 /** Writes result.json to the attempt's directory. */
-export async function writeResult(
-  directory: string,
-  of: RunResult,
-  training: string,
-  processId: string,
-  storage: Storage,
-): Promise<void> {
+export async function writeResult(directory: string, of: RunResult, training: string, storage: Storage): Promise<void> {
   const text = `${JSON.stringify({ training, ...of } satisfies z.input<typeof resultSchema>, null, 2)}\n`;
-  await writeAtomically(path.join(directory, resultName), [Buffer.from(text)], processId, storage);
+  await storage.write(joinLocation(directory, resultName), [Buffer.from(text)]);
 }
 
 /** Reads an attempt's result.json. Returns undefined if it is missing or belongs to other settings or weights. */
@@ -32,7 +26,7 @@ export async function readResult(
   of: { training: string; weightsDigest: () => Promise<string> },
   storage: Storage,
 ): Promise<RunResult | undefined> {
-  const saved = await readJson(path.join(directory, resultName), resultSchema, storage);
+  const saved = await readJson(joinLocation(directory, resultName), resultSchema, storage);
   if (saved?.training !== of.training || saved.final.weightsDigest !== (await of.weightsDigest())) return undefined;
   return { report: saved.report, final: saved.final };
 }

@@ -16,9 +16,13 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import * as fc from 'fast-check';
+import { type SystemCalls, systemCalls } from '../data/storage/file-system.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
+import type { Storage } from '../data/storage/storage.ts';
+import { StorageError } from '../data/storage/storage-error.ts';
+import { errno, faultyDisk } from '../data/storage/testing/faulty-disk.ts';
 import { findBestModel, writeBest } from './best.ts';
 import { digestState } from './digest.ts';
-import { disk, type Storage, StorageError } from './directory.ts';
 import { encodeCheckpoint } from './format.ts';
 import { beginAttempt, type CheckpointFile } from './job-directory.ts';
 import { readNewest } from './read.ts';
@@ -46,14 +50,14 @@ describe('checkpoint storage', () => {
       jobUid: 'job-a',
       attempt: 1,
       keep: 2,
-      incarnation: 'abc-1',
-      storage: disk,
+      storage: defaultStorage,
       ...options,
     };
     const { tensors } = await digestState(of);
     return await writeCheckpoint(of.step, encodeCheckpoint(location.jobUid, of, tensors), location);
   };
-  const newest = (jobUid = 'job-a', steps = 1000) => readNewest(directory, { jobUid, initial: state(0), steps }, disk);
+  const newest = (jobUid = 'job-a', steps = 1000) =>
+    readNewest(directory, { jobUid, initial: state(0), steps }, defaultStorage);
   const listFiles = (jobUid = 'job-a') =>
     readdirSync(path.join(directory, jobUid), { recursive: true, encoding: 'utf8' })
       .filter((name) => name.includes('/'))
@@ -69,15 +73,15 @@ describe('checkpoint storage', () => {
   });
 
   it('keeps the best model across attempts in addition to the checkpoints', async () => {
-    const location = { directory, jobUid: 'job-a', incarnation: 'abc-1', storage: disk };
+    const location = { directory, jobUid: 'job-a', storage: defaultStorage };
     const writeTheBest = async (step: number, attempt: number) => {
-      await beginAttempt({ ...location, attempt }, {}, 'abc-1', disk);
+      await beginAttempt({ ...location, attempt }, {}, defaultStorage);
       await writeBest(encodeCheckpoint('job-a', state(step), (await digestState(state(step))).tensors), {
         ...location,
         attempt,
       });
     };
-    assert.equal(await findBestModel(location, disk), undefined);
+    assert.equal(await findBestModel(location, defaultStorage), undefined);
     await writeTheBest(3, 1);
     for (const step of [5, 10, 20]) await write(state(step));
     assert.deepEqual(listFiles(), ['1/best.safetensors', '1/step-10.safetensors', '1/step-20.safetensors']);
@@ -85,7 +89,7 @@ describe('checkpoint storage', () => {
     assert.deepEqual(listFiles(), ['1/best.safetensors', '2/step-30.safetensors']);
     await writeTheBest(40, 2);
     assert.deepEqual(listFiles(), ['2/best.safetensors', '2/step-30.safetensors']);
-    assert.equal(await findBestModel(location, disk), path.join(directory, 'job-a/2/best.safetensors'));
+    assert.equal(await findBestModel(location, defaultStorage), path.join(directory, 'job-a/2/best.safetensors'));
     await assert.rejects(writeTheBest(50, 1), { name: 'StorageError', code: 'fenced' });
     assert.equal((await newest()).state?.step, 30);
   });
@@ -97,7 +101,7 @@ describe('checkpoint storage', () => {
   it('isolates jobs that write to the same directory concurrently', async () => {
     const uids = ['job-a', 'job-b', 'job-c'];
     for (const step of [100, 200, 300]) {
-      await Promise.all(uids.map((jobUid, n) => write(state(step, n), { jobUid, keep: 1, incarnation: `abc-${n}` })));
+      await Promise.all(uids.map((jobUid, n) => write(state(step, n), { jobUid, keep: 1 })));
     }
     for (const [n, jobUid] of uids.entries()) assert.deepEqual((await newest(jobUid)).state, state(300, n));
   });
@@ -113,9 +117,9 @@ describe('checkpoint storage', () => {
 
   it('fences a stale writer and keeps the checkpoint that the new attempt started from', async () => {
     const location = { directory, jobUid: 'job-a' };
-    const first = await beginAttempt({ ...location, attempt: 1 }, {}, 'abc-1', disk);
+    const first = await beginAttempt({ ...location, attempt: 1 }, {}, defaultStorage);
     await write(state(100), { later: first });
-    await beginAttempt({ ...location, attempt: 2 }, {}, 'abc-2', disk);
+    await beginAttempt({ ...location, attempt: 2 }, {}, defaultStorage);
     await assert.rejects(write(state(200), { later: first }), {
       code: 'fenced',
       message: /attempt 1 is over: attempt 2/,
@@ -125,7 +129,7 @@ describe('checkpoint storage', () => {
 
   it('keeps working if attempt numbering restarts', async () => {
     await write(state(100), { attempt: 7 });
-    const later = await beginAttempt({ directory, jobUid: 'job-a', attempt: 1 }, {}, 'abc-1', disk);
+    const later = await beginAttempt({ directory, jobUid: 'job-a', attempt: 1 }, {}, defaultStorage);
     await write(state(200), { later });
     assert.equal((await newest()).state?.step, 200);
   });
@@ -133,16 +137,15 @@ describe('checkpoint storage', () => {
   it('searches again if a file vanishes during the search', async () => {
     await write(state(100));
     let isFirst = true;
-    const storage: Storage = {
-      ...disk,
+    const storage = faultyDisk({
       open: async (...rest) => {
         if (isFirst) {
           isFirst = false;
           await write(state(200), { keep: 1 });
         }
-        return await disk.open(...rest);
+        return await systemCalls.open(...rest);
       },
-    };
+    });
     const found = await readNewest(directory, { jobUid: 'job-a', initial: state(0), steps: 1000 }, storage);
     assert.equal(found.state?.step, 200);
   });
@@ -229,18 +232,27 @@ describe('checkpoint storage', () => {
     });
   }
 
-  it('skips a file without read permission', async () => {
+  const newestWithReadErrors = async (code: string, count: number) => {
     for (const step of [100, 200]) await write(state(step));
-    // Simulated, because root ignores file permissions.
-    const open: Storage['open'] = async (file, flags, mode) => {
-      if (file === at(200)) throw Object.assign(new Error('denied'), { code: 'EACCES' });
-      return await disk.open(file, flags, mode);
+    let left = count;
+    const open: SystemCalls['open'] = async (file, flags, mode) => {
+      if (file === at(200) && left-- > 0) throw errno(code);
+      return await systemCalls.open(file, flags, mode);
     };
-    const requirements = { jobUid: 'job-a', initial: state(0), steps: 1000 };
-    const { state: found, skipped } = await readNewest(directory, requirements, { ...disk, open });
-    assert.equal(found?.step, 100);
-    assert.deepEqual(skipped, [{ file: at(200), reason: 'it cannot be read (EACCES)' }]);
+    return await readNewest(directory, { jobUid: 'job-a', initial: state(0), steps: 1000 }, faultyDisk({ open }));
+  };
+
+  it('retries a transient read error', async () => {
+    const { state: found, skipped } = await newestWithReadErrors('EIO', 1);
+    assert.deepEqual([found?.step, skipped], [200, []]);
   });
+
+  for (const code of ['EIO', 'EACCES']) {
+    it(`does not fall back to an older checkpoint after a persistent ${code}`, async () => {
+      const message = new RegExp(`could not read step-200.safetensors in .*: ${code}`);
+      await assert.rejects(newestWithReadErrors(code, Infinity), { code: 'failed', message });
+    });
+  }
 
   it('survives a crash after any file system call, and cleans up on the next write', async () => {
     await write(state(1));
@@ -259,15 +271,14 @@ describe('checkpoint storage', () => {
 
   it('keeps the previous checkpoint and reports a full disk', async () => {
     await write(state(1));
-    const full: Storage = {
-      ...disk,
+    const full = faultyDisk({
       open: async (file, flags, mode) => {
-        const handle = await disk.open(file, flags, mode);
+        const handle = await systemCalls.open(file, flags, mode);
         if (!file.endsWith('.new')) return handle;
         handle.write = () => Promise.reject(Object.assign(new Error('no space'), { code: 'ENOSPC' }));
         return handle;
       },
-    };
+    });
     await assert.rejects(write(state(2), { storage: full }), (error) => {
       assert.ok(error instanceof StorageError);
       assert.equal(error.code, 'full');
@@ -282,7 +293,7 @@ describe('checkpoint storage', () => {
 
   it('records the owning job in job.json', async () => {
     const about = { namespace: 'team', name: 'net', uid: 'job-a' };
-    await beginAttempt({ directory, jobUid: 'job-a', attempt: 1 }, about, 'abc-1', disk);
+    await beginAttempt({ directory, jobUid: 'job-a', attempt: 1 }, about, defaultStorage);
     assert.deepEqual(JSON.parse(readFileSync(path.join(directory, 'job-a/job.json'), 'utf8')), about);
     assert.ok(existsSync(path.join(directory, 'job-a/1')));
   });
@@ -330,15 +341,15 @@ function crashingAfter(calls: number): Storage & { isAlive: () => boolean } {
       if (left < 0) throw new Error('dead');
       return await call(...rest);
     };
-  return {
-    open: crashable(disk.open),
-    lstat: crashable(disk.lstat),
-    mkdir: crashable(disk.mkdir),
-    readdir: crashable(disk.readdir),
-    rename: crashable(disk.rename),
-    rm: crashable(disk.rm),
-    rmdir: crashable(disk.rmdir),
-    statfs: crashable(disk.statfs),
-    isAlive: () => left >= 0,
-  };
+  const storage = faultyDisk({
+    open: crashable(systemCalls.open),
+    lstat: crashable(systemCalls.lstat),
+    mkdir: crashable(systemCalls.mkdir),
+    readdir: crashable(systemCalls.readdir),
+    rename: crashable(systemCalls.rename),
+    unlink: crashable(systemCalls.unlink),
+    rmdir: crashable(systemCalls.rmdir),
+    statfs: crashable(systemCalls.statfs),
+  });
+  return Object.assign(storage, { isAlive: () => left >= 0 });
 }

@@ -1,6 +1,6 @@
-import path from 'node:path';
-import { ensureDirectory, type Storage, storageError } from './directory.ts';
-import { writeAtomically } from './file.ts';
+import { joinLocation } from '../data/storage/location.ts';
+import type { Content, Storage } from '../data/storage/storage.ts';
+import { storageError } from '../data/storage/storage-error.ts';
 import {
   type AttemptLocation,
   attemptDirectory,
@@ -9,39 +9,31 @@ import {
   listAttempts,
   listCheckpoints,
   resultName,
-  temporaryFiles,
   throwIfFenced,
 } from './job-directory.ts';
 
 export interface WriteOptions extends AttemptLocation {
   /** Number of checkpoints to retain, across all attempts. */
   keep: number;
-  /** Unique per process. Used in temporary file names. */
-  incarnation: string;
   /** Higher-numbered attempts that predate this one. See beginAttempt. */
   later?: ReadonlySet<number>;
-  /** Files that were unreadable when this attempt started. They do not count towards `keep`. */
+  /** Files that were corrupt when this attempt started. They do not count towards `keep`. */
   unusable?: ReadonlySet<string>;
   storage: Storage;
 }
 
 /**
  * Writes a checkpoint atomically, then removes the {@link superseded} files.
- * @param chunks output of encodeCheckpoint
+ * @param content output of encodeCheckpoint
  * @throws StorageError
  */
-export async function writeCheckpoint(
-  step: number,
-  chunks: readonly Uint8Array[],
-  options: WriteOptions,
-): Promise<string> {
-  const { storage, incarnation, later = new Set<number>() } = options;
+export async function writeCheckpoint(step: number, content: Content, options: WriteOptions): Promise<string> {
+  const { storage, later = new Set<number>() } = options;
   const attemptPath = attemptDirectory(options);
-  const file = path.join(attemptPath, checkpointName(step));
+  const file = joinLocation(attemptPath, checkpointName(step));
   try {
     await throwIfFenced(options, later, storage);
-    await ensureDirectory(attemptPath, storage);
-    await writeAtomically(file, chunks, incarnation, storage);
+    await storage.write(file, content);
   } catch (cause) {
     throw storageError(attemptPath, `write the checkpoint of step ${step}`, cause);
   }
@@ -52,7 +44,7 @@ export async function writeCheckpoint(
 
 /**
  * Selects the files to remove after a write. Retains the newest `keep` usable files, preferring later attempts. Files
- * beyond the written step are always retained: they were either unreadable at resume time or written since by a stale
+ * beyond the written step are always retained: they were either corrupt at resume time or written since by a stale
  * worker.
  */
 export function superseded(
@@ -72,25 +64,18 @@ async function prune(options: WriteOptions & { step: number }): Promise<void> {
   const { storage, attempt, keep } = options;
   const files: CheckpointFile[] = [];
   for (const file of await listCheckpoints(options, storage)) {
-    if ((await storage.lstat(file.path).catch(() => undefined))?.isFile() === true) files.push(file);
+    if ((await storage.stat(file.path))?.kind === 'file') files.push(file);
   }
   const old = new Set(superseded(files, options, keep, options.unusable));
-  for (const { path: file } of old) await removeFile(file, storage);
+  for (const { path: file } of old) await storage.remove(file).catch(() => {});
   const inUse = new Set(files.filter((file) => !old.has(file)).map((file) => file.attempt));
   for (const begun of await listAttempts(options, storage)) {
     const isOver = begun < attempt && !inUse.has(begun);
     if (begun !== attempt && !isOver) continue;
     const attemptPath = attemptDirectory({ ...options, attempt: begun });
-    const names = await storage.readdir(attemptPath).catch(() => []);
-    for (const name of [...temporaryFiles(names), ...(isOver ? [resultName] : [])]) {
-      await removeFile(path.join(attemptPath, name), storage);
-    }
-    // Fails harmlessly if the directory contains other files.
-    if (isOver) await storage.rmdir(attemptPath).catch(() => {});
+    await storage.abortWrites(attemptPath);
+    if (!isOver) continue;
+    await storage.remove(joinLocation(attemptPath, resultName)).catch(() => {});
+    await storage.removeDirectory(attemptPath);
   }
-}
-
-/** Removes a file, but not a directory with the same name. */
-async function removeFile(file: string, storage: Storage): Promise<void> {
-  await storage.rm(file, { force: true }).catch(() => {});
 }

@@ -1,9 +1,9 @@
 import { isAbsolute } from 'node:path';
-import { disk } from '../checkpoint/directory.ts';
 import { earlierJob } from '../checkpoint/jobs.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { ProgramData } from '../data/program-data.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
 import { initialWeightsSource, matchMessages, matchWeights } from '../model-files/initial-weights.ts';
 import { jobIn, loadPretrainedWeights, type WeightSourceContext } from '../model-files/pretrained-weights.ts';
 import type { DataContext, TrainingProgram } from '../program/define.ts';
@@ -42,7 +42,10 @@ export async function checkInputs(
   const source = initialWeightsSource(program, context.parameters);
   if (source === undefined) return { skipped };
   const name = jobIn(source);
-  if (name !== undefined && (await earlierJob(places.checkpoints, { ...places.job, name }, disk)) === undefined)
+  if (
+    name !== undefined &&
+    (await earlierJob(places.checkpoints, { ...places.job, name }, defaultStorage)) === undefined
+  )
     return { skipped: [...skipped, `its weights were not checked: no job ${name} was trained here`] };
   onRunning('initialWeights');
   let initialWeights: readonly string[] = [];

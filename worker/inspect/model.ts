@@ -1,7 +1,6 @@
-import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { disk } from '../checkpoint/directory.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
 import { pageName } from '../model-files/page/page.ts';
 import { type CheckpointModel, decodeModel, readModel } from '../model-files/read-model.ts';
 import { allFormats, type ModelFormat, writeModel } from '../model-files/write-model.ts';
@@ -17,7 +16,7 @@ export function stepOf(file: string): number | 'best' | undefined {
  * @throws StorageError if the checkpoint is unreadable or corrupt
  */
 export async function loadModel(file: string, bytes?: Uint8Array): Promise<CheckpointModel> {
-  return bytes === undefined ? readModel(file, disk) : decodeModel(file, bytes);
+  return bytes === undefined ? readModel(file, defaultStorage) : decodeModel(file, bytes);
 }
 
 /**
@@ -29,7 +28,7 @@ export async function exportModel(
   model: CheckpointModel['model'],
   format?: ModelFormat,
 ): Promise<void> {
-  await writeModel(directory, model, format === undefined ? allFormats : [format], randomUUID(), disk);
+  await writeModel(directory, model, format === undefined ? allFormats : [format], defaultStorage);
 }
 
 /** URL of the HTML training report of an exported model. */

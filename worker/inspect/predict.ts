@@ -1,10 +1,11 @@
-import { dirname, resolve } from 'node:path';
+import { dirname } from 'node:path';
 import { acceleratorOf } from '@hayate/crds/accelerator.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { worldSizeOf } from '@hayate/crds/world-size.ts';
 import { estimatedTarget, targetOf } from '../compile/plan-target.ts';
 import { totalSteps } from '../data/epochs.ts';
 import { ProgramData } from '../data/program-data.ts';
+import { resolveLocation } from '../data/storage/location.ts';
 import { chooseEngine } from '../engine/choose-engine.ts';
 import { type Engine, EngineError, type EngineSettings } from '../engine/engine.ts';
 import { isInstalled } from '../engine/install/installed.ts';
@@ -103,7 +104,7 @@ export async function predict(
       const module = moduleFile(training.program, directory);
       const places = {
         program: module === undefined ? directory : dirname(module),
-        checkpoints: resolve(volume, spec.checkpoint.directory),
+        checkpoints: resolveLocation(volume, spec.checkpoint.directory),
         job: { namespace: job.namespace, uid: '' },
       };
       files = await checkInputs({ program: loaded, context, data, places, onRunning }, planned);

@@ -1,6 +1,7 @@
-import { disk } from '../checkpoint/directory.ts';
 import { listCheckpoints } from '../checkpoint/job-directory.ts';
 import { earlierJob, type JobFile, missingJobMessage } from '../checkpoint/jobs.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
+import { StorageError } from '../data/storage/storage-error.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { readModel } from './read-model.ts';
@@ -30,14 +31,15 @@ async function weightsOfJob(
   name: string,
   { checkpoints: directory, job: current }: WeightSourceContext,
 ): Promise<StateTensor[]> {
-  const job = await earlierJob(directory, { ...current, name }, disk);
-  const files = job === undefined ? [] : await listCheckpoints({ directory, jobUid: job.uid }, disk);
+  const job = await earlierJob(directory, { ...current, name }, defaultStorage);
+  const files = job === undefined ? [] : await listCheckpoints({ directory, jobUid: job.uid }, defaultStorage);
   const problems: string[] = [];
   for (const { path } of files.toSorted((a, b) => b.step - a.step || b.attempt - a.attempt)) {
     try {
-      const { model } = await readModel(path, disk);
+      const { model } = await readModel(path, defaultStorage);
       return model.layers.weights.flatMap((weight) => model.tensors.get(weight.name) ?? []);
     } catch (error) {
+      if (error instanceof StorageError && error.code !== 'unusable') throw error;
       problems.push((error as Error).message);
     }
   }

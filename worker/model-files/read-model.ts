@@ -1,6 +1,7 @@
-import { type Storage, StorageError } from '../checkpoint/directory.ts';
 import { readBytes, withFile } from '../checkpoint/file.ts';
 import { decodeLayout, decodeTensor } from '../checkpoint/format.ts';
+import type { Storage } from '../data/storage/storage.ts';
+import { StorageError } from '../data/storage/storage-error.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
 import type { TrainedModel } from './layers-format.ts';
 
@@ -13,7 +14,7 @@ export interface CheckpointModel {
 
 /** Reads the model from a checkpoint and verifies its checksums. Throws StorageError if the file is unusable. */
 export async function readModel(file: string, storage: Storage): Promise<CheckpointModel> {
-  const bytes = await withFile(file, storage, async (handle, length) => readBytes(handle, 0, length));
+  const bytes = await withFile(file, storage, readBytes);
   if (!(bytes instanceof Uint8Array)) throw unusable(file, bytes.reason);
   return decodeModel(file, bytes);
 }

@@ -4,10 +4,10 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { disk } from '../checkpoint/directory.ts';
 import { safetensorsHeader } from '../checkpoint/format.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { BuildSummary } from '../compile/summary.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
 import { type Tensor, tf } from '../engine/tf.ts';
 import { weightOrigins } from '../graph/model.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
@@ -46,7 +46,7 @@ describe('initial weights', () => {
   let folder: string;
   before(async () => {
     folder = await mkdtemp(path.join(tmpdir(), 'hayate-weights-'));
-    await writeModel(folder, model, ['tfjs', 'safetensors'], 'test', disk);
+    await writeModel(folder, model, ['tfjs', 'safetensors'], defaultStorage);
   });
   after(() => rm(folder, { recursive: true }));
 

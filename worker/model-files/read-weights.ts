@@ -1,8 +1,9 @@
-import { open } from 'node:fs/promises';
+import { stat } from 'node:fs/promises';
 import path from 'node:path';
-import { pathToFileURL } from 'node:url';
+import { fileURLToPath, pathToFileURL } from 'node:url';
 import { z } from 'zod';
-import { readBytes } from '../checkpoint/file.ts';
+import { type ReadableFile, readBytes } from '../checkpoint/file.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
 import { canonicalWeightNames } from '../graph/weight-names.ts';
 import { ProgramError } from '../program/program-error.ts';
@@ -50,12 +51,8 @@ export async function readWeights(source: string, directory: string): Promise<St
 async function contentOf(url: URL): Promise<Buffer> {
   if (url.protocol === 'file:') {
     // Node's readFile rejects files above 2 GiB.
-    const file = await open(url);
-    try {
-      return await readBytes(file, 0, (await file.stat()).size);
-    } finally {
-      await file.close();
-    }
+    const read: ReadableFile['read'] = (offset, target) => defaultStorage.read(fileURLToPath(url), offset, target);
+    return await readBytes({ bytes: (await stat(url)).size, read });
   }
   const response = await fetch(url);
   if (!response.ok) throw new Error(`the server responded with ${response.status} ${response.statusText}`);

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { disk } from '../checkpoint/directory.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
 import { type Tensor, tf } from '../engine/tf.ts';
 import { captureTraining } from '../graph/capture.ts';
 import { defineTraining } from '../program/define.ts';
@@ -47,7 +47,7 @@ describe('an exported model', () => {
   }
 
   async function load(model: TrainedModel) {
-    await writeModel(folder, model, ['tfjs', 'safetensors'], 'test', disk);
+    await writeModel(folder, model, ['tfjs', 'safetensors'], defaultStorage);
     const json = JSON.parse(await readFile(path.join(folder, 'model.json'), 'utf8'));
     const [{ paths, weights }] = json.weightsManifest;
     const data = await readFile(path.join(folder, paths[0]));
@@ -117,7 +117,7 @@ describe('an exported model', () => {
   it('replaces the previous export and deletes its weights file', async () => {
     for (const seed of [1, 2]) {
       const { model, state } = await trained(seed);
-      await writeModel(folder, trainedModel(model, state), ['tfjs'], 'test', disk);
+      await writeModel(folder, trainedModel(model, state), ['tfjs'], defaultStorage);
     }
     const names = await readdir(folder);
     assert.equal(names.length, 2, names.join());

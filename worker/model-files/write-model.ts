@@ -1,9 +1,9 @@
-import path from 'node:path';
-import { ensureDirectory, type Storage, storageError } from '../checkpoint/directory.ts';
-import { writeAtomically } from '../checkpoint/file.ts';
 import { safetensorsHeader } from '../checkpoint/format.ts';
 import type { History } from '../checkpoint/history.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
+import { joinLocation } from '../data/storage/location.ts';
+import type { Storage } from '../data/storage/storage.ts';
+import { storageError } from '../data/storage/storage-error.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { layersFormat, type ModelFile, type TrainedModel } from './layers-format.ts';
 import { pageName, reportPage } from './page/page.ts';
@@ -36,24 +36,22 @@ export function filesOf(model: TrainedModel, format: ModelFormat): ModelFile[] {
 
 /**
  * Exports a model, replacing any previous export. Readers always see either the old model or the new one.
- * @param mark makes temporary file names unique to this process
  * @throws StorageError
  */
 export async function writeModel(
   folder: string,
   model: TrainedModel,
   formats: readonly ModelFormat[],
-  mark: string,
   storage: Storage,
 ): Promise<void> {
   try {
-    await ensureDirectory(folder, storage);
+    await storage.abortWrites(folder).catch(() => {});
     const files = formats.flatMap((format) => filesOf(model, format));
-    for (const { name, chunks } of files) await writeAtomically(path.join(folder, name), chunks, mark, storage);
+    for (const { name, chunks } of files) await storage.write(joinLocation(folder, name), chunks);
     const written = new Set(files.map(({ name }) => name));
     const isOld = (name: string) => formats.includes('tfjs') && /^weights-[0-9a-f]{12}\.bin$/.test(name);
-    for (const name of await storage.readdir(folder)) {
-      if (isOld(name) && !written.has(name)) await storage.rm(path.join(folder, name), { force: true });
+    for (const name of await storage.list(folder)) {
+      if (isOld(name) && !written.has(name)) await storage.remove(joinLocation(folder, name));
     }
   } catch (cause) {
     throw storageError(folder, 'write the model', cause);

@@ -2,19 +2,20 @@ import { createHash } from 'node:crypto';
 import path from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { digestState } from '../checkpoint/digest.ts';
-import { disk } from '../checkpoint/directory.ts';
 import type { History } from '../checkpoint/history.ts';
 import { earlierJob, missingJobMessage } from '../checkpoint/jobs.ts';
 import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '../checkpoint/read.ts';
 import { type RunResult, readResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
+import { resolveLocation } from '../data/storage/location.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
 import { changesBetween } from '../program/source-files.ts';
 import type { Context } from './context.ts';
 import { WorkerError } from './termination.ts';
 
-/** Resolves checkpoint.directory to an absolute path, relative to the volume. */
+/** Resolves checkpoint.directory to an `s3://` URL or an absolute path, relative to the volume. */
 export function checkpointDirectory({ config, environment }: Pick<Context, 'config' | 'environment'>): string {
-  return path.resolve(environment.volume ?? '.', config.checkpoint.directory);
+  return resolveLocation(environment.volume ?? '.', config.checkpoint.directory);
 }
 
 /** A rank's candidate initial state and its origin. */
@@ -69,7 +70,7 @@ async function outcomeOf(config: WorkerConfig, { state, newest }: CheckpointSear
   return await readResult(
     path.dirname(newest.path),
     { training: trainingDigest(config), weightsDigest: async () => (await digestState(state)).weights },
-    disk,
+    defaultStorage,
   );
 }
 
@@ -85,7 +86,7 @@ async function findCheckpoint(
   jobUid: string,
 ): Promise<CheckpointSearch> {
   const requirements = { jobUid, initial, steps };
-  const found = await readNewest(checkpointDirectory(context), requirements, disk);
+  const found = await readNewest(checkpointDirectory(context), requirements, defaultStorage);
   for (const { file, reason } of found.skipped) context.log.warn(`checkpoint ${file} is not used: ${reason}`);
   return found;
 }
@@ -101,7 +102,7 @@ async function findInEarlierJob(
 ): Promise<CheckpointSearch> {
   const { namespace, uid } = context.config.job;
   const directory = checkpointDirectory(context);
-  const job = await earlierJob(directory, { namespace, name, uid }, disk);
+  const job = await earlierJob(directory, { namespace, name, uid }, defaultStorage);
   const found: CheckpointSearch =
     job === undefined ? { state: undefined, skipped: [] } : await findCheckpoint(context, initial, steps, job.uid);
   if (found.newest !== undefined || context.config.rank !== 0) return found;

@@ -1,7 +1,5 @@
-import path from 'node:path';
 import { findBestModel, writeBest } from '../checkpoint/best.ts';
 import { digestState } from '../checkpoint/digest.ts';
-import { storageError } from '../checkpoint/directory.ts';
 import { encodeCheckpoint } from '../checkpoint/format.ts';
 import type { History } from '../checkpoint/history.ts';
 import { attemptDirectory, beginAttempt } from '../checkpoint/job-directory.ts';
@@ -9,6 +7,8 @@ import { checkFreeSpace } from '../checkpoint/preflight.ts';
 import { type RunResult, writeResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { type WriteOptions, writeCheckpoint } from '../checkpoint/write.ts';
+import { joinLocation } from '../data/storage/location.ts';
+import { storageError } from '../data/storage/storage-error.ts';
 import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
 import { readModel } from '../model-files/read-model.ts';
 import { allFormats, trainedModel, writeModel } from '../model-files/write-model.ts';
@@ -53,8 +53,8 @@ export class Saver {
    * Fences earlier attempts and writes `jobInfo` to job.json. Call before the first {@link save}. Throws StorageError.
    */
   async begin(jobInfo: object): Promise<void> {
-    const { incarnation, storage } = this.#options;
-    this.#later = await beginAttempt(this.#options, jobInfo, incarnation, storage);
+    const { storage } = this.#options;
+    this.#later = await beginAttempt(this.#options, jobInfo, storage);
   }
 
   /** Throws StorageError if there is not enough space for a checkpoint of `state`. */
@@ -95,28 +95,28 @@ export class Saver {
    * Returns that directory. Throws StorageError.
    */
   async writeModel({ namespace, name }: JobName, state: TrainingState, history: History): Promise<string> {
-    const { directory, incarnation, storage } = this.#options;
-    const outputPath = path.join(directory, 'models', namespace, name);
+    const { directory, storage } = this.#options;
+    const outputPath = joinLocation(directory, 'models', namespace, name);
     const model = trainedModel(
       this.#model ?? { topology: {}, weights: [] },
       { frozen: this.#frozen, ...state },
       history,
     );
-    await writeModel(outputPath, model, allFormats, incarnation, storage);
+    await writeModel(outputPath, model, allFormats, storage);
     const best = await findBestModel(this.#options, storage);
     if (best !== undefined) {
       const { model: kept } = await readModel(best, storage);
-      await writeModel(path.join(outputPath, 'best'), kept, ['tfjs', 'safetensors'], incarnation, storage);
+      await writeModel(joinLocation(outputPath, 'best'), kept, ['tfjs', 'safetensors'], storage);
     }
     return outputPath;
   }
 
   /** Saves the run's result, so that a later attempt does not train again. Throws StorageError. */
   async saveResult(outcome: RunResult, training: string): Promise<void> {
-    const { incarnation, storage } = this.#options;
+    const { storage } = this.#options;
     const outputPath = attemptDirectory(this.#options);
     try {
-      await writeResult(outputPath, outcome, training, incarnation, storage);
+      await writeResult(outputPath, outcome, training, storage);
     } catch (cause) {
       throw storageError(outputPath, 'write the result', cause);
     }

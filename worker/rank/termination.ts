@@ -1,7 +1,7 @@
 import { exitCodes, type FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { TerminationMessage, WorkerReport } from '@hayate/crds/worker-config.ts';
-import { StorageError, type StorageErrorCode } from '../checkpoint/directory.ts';
 import { AllReduceError, allReduceClasses } from '../communication/all-reduce-error.ts';
+import { StorageError, type StorageErrorCode } from '../data/storage/storage-error.ts';
 import { PortInUseError } from '../errors/port-in-use.ts';
 import type { Termination } from '../errors/termination.ts';
 import { MembershipError } from '../membership/member.ts';

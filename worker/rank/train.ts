@@ -1,6 +1,6 @@
 import { cleanUp } from '../checkpoint/clean-up.ts';
 import { digestState } from '../checkpoint/digest.ts';
-import { disk } from '../checkpoint/directory.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
 import type { ComputeLink, Finished } from './compute-link.ts';
 import type { Context } from './context.ts';
 import type { FirstFailure } from './first-failure.ts';
@@ -15,7 +15,7 @@ export interface TrainResult {
 
 /** Creates the checkpoint writer. Returns undefined on ranks other than 0. */
 export function openSaver(context: Context, failure: FirstFailure, onSaved: (step: number) => void): Saver | undefined {
-  const { config, incarnation, program, log } = context;
+  const { config, program, log } = context;
   if (config.rank !== 0) return undefined;
   return new Saver({
     directory: checkpointDirectory(context),
@@ -23,8 +23,7 @@ export function openSaver(context: Context, failure: FirstFailure, onSaved: (ste
     attempt: config.job.attempt,
     keep: config.checkpoint.keep,
     program,
-    incarnation,
-    storage: disk,
+    storage: defaultStorage,
     onSaved: (step, file) => {
       log.info(`wrote ${file}`);
       onSaved(step);
@@ -35,12 +34,12 @@ export function openSaver(context: Context, failure: FirstFailure, onSaved: (ste
 
 /** Removes expired checkpoints of deleted jobs from this job's checkpoint directory. Failures are only logged. */
 export async function cleanUpDeletedJobs(context: Context): Promise<void> {
-  const { config, incarnation, log } = context;
+  const { config, log } = context;
   const { namespaceJobs, job, checkpoint } = config;
   if (namespaceJobs === undefined) return;
   const current = { ...namespaceJobs, ...job, resumeFrom: checkpoint.resumeFrom };
   try {
-    for (const { namespace, name, uid } of await cleanUp(checkpointDirectory(context), current, incarnation, disk)) {
+    for (const { namespace, name, uid } of await cleanUp(checkpointDirectory(context), current, defaultStorage)) {
       log.info(
         `deleted the checkpoints of job ${namespace}/${name} (${uid}): checkpoint.ttlSecondsAfterDeleted has expired`,
       );

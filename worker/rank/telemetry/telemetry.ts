@@ -1,12 +1,12 @@
-import { access, constants, mkdir } from 'node:fs/promises';
+import { access, constants } from 'node:fs/promises';
 import path from 'node:path';
 import type { FinalReport, WorkerReport } from '@hayate/crds/worker-config.ts';
-import { disk, storageError } from '../../checkpoint/directory.ts';
-import { writeAtomically } from '../../checkpoint/file.ts';
 import { type History, type ValidationResult, withValidation } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
+import { defaultStorage } from '../../data/storage/open-storage.ts';
+import { storageError } from '../../data/storage/storage-error.ts';
 import type { CompileProgress } from '../../engine/compiler.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
@@ -157,7 +157,7 @@ export class Telemetry {
       directory: checkpointDirectory(this.#context),
       step,
       now,
-      storage: disk,
+      storage: defaultStorage,
       onFailure,
     });
   }
@@ -233,8 +233,7 @@ export async function writeReport(directory: string, report: FinalReport): Promi
   const outputPath = path.join(directory, 'reports');
   const file = path.join(outputPath, `${report.rank}.json`);
   try {
-    await mkdir(outputPath, { recursive: true });
-    await writeAtomically(file, [Buffer.from(`${JSON.stringify(report, null, 2)}\n`)], 'report', disk);
+    await defaultStorage.write(file, [Buffer.from(`${JSON.stringify(report, null, 2)}\n`)]);
   } catch (cause) {
     throw storageError(outputPath, `write the report of rank ${report.rank}`, cause);
   }

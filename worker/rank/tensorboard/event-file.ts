@@ -1,11 +1,17 @@
-import type { FileHandle } from 'node:fs/promises';
-import { writeAll } from '../../checkpoint/file.ts';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { isS3 } from '../../data/storage/location.ts';
+import type { Storage } from '../../data/storage/storage.ts';
 
 export interface EventFileOptions {
-  open: () => Promise<FileHandle>;
+  /** Chooses the location of the file. */
+  locate: () => Promise<string>;
+  storage: Storage;
   /** Called once, with the first error. */
   onFailure: (error: unknown) => void;
 }
+
+/** S3 cannot append, so each flush uploads the whole file. */
+const s3FlushIntervalMs = 30_000;
 
 /**
  * Appends records in the background, batching those that arrive during a write. Failed writes are retried on the next
@@ -13,9 +19,11 @@ export interface EventFileOptions {
  */
 export class EventFile {
   readonly #options: EventFileOptions;
-  readonly #waiting: Buffer[] = [];
-  #file: FileHandle | undefined;
+  readonly #closing = new AbortController();
+  #buffer = Buffer.alloc(0);
   #bytes = 0;
+  #writtenBytes = 0;
+  #file: string | undefined;
   #writing: Promise<void> | undefined;
   #hasFailed = false;
 
@@ -24,36 +32,33 @@ export class EventFile {
   }
 
   append(record: Buffer): void {
-    this.#waiting.push(record);
+    const end = this.#bytes + record.length;
+    if (end > this.#buffer.length) this.#buffer = Buffer.concat([this.#buffer], 2 * end);
+    this.#buffer.set(record, this.#bytes);
+    this.#bytes = end;
     this.#writing ??= this.#write();
   }
 
   /** Resolves when all records are written or writing has failed. */
   async close(): Promise<void> {
+    this.#closing.abort();
     await this.#writing;
-    if (this.#waiting.length > 0) await this.#write();
-    // Network volumes may report a full disk only on close.
-    await this.#file?.close().catch((error) => this.#fail(error));
-  }
-
-  #fail(error: unknown): void {
-    if (!this.#hasFailed) this.#options.onFailure(error);
-    this.#hasFailed = true;
+    if (this.#writtenBytes < this.#bytes) await this.#write();
   }
 
   async #write(): Promise<void> {
+    const { locate, storage, onFailure } = this.#options;
     try {
-      this.#file ??= await this.#options.open();
-      while (this.#waiting.length > 0) {
-        const records = [...this.#waiting];
-        const bytes = Buffer.concat(records);
-        // An explicit offset overwrites any partial write left by a full disk.
-        await writeAll(this.#file, bytes, this.#bytes);
-        this.#bytes += bytes.length;
-        this.#waiting.splice(0, records.length);
+      this.#file ??= await locate();
+      while (this.#writtenBytes < this.#bytes) {
+        const content = this.#buffer.subarray(0, this.#bytes);
+        await storage.extend(this.#file, content, this.#writtenBytes);
+        this.#writtenBytes = content.length;
+        if (isS3(this.#file)) await sleep(s3FlushIntervalMs, null, { signal: this.#closing.signal }).catch(() => {});
       }
     } catch (error) {
-      this.#fail(error);
+      if (!this.#hasFailed) onFailure(error);
+      this.#hasFailed = true;
     } finally {
       this.#writing = undefined;
     }

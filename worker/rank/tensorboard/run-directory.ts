@@ -1,6 +1,7 @@
-import path from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import { listDirectory, type Storage } from '../../checkpoint/directory.ts';
+import { listDirectory } from '../../checkpoint/file.ts';
+import { joinLocation } from '../../data/storage/location.ts';
+import type { Storage } from '../../data/storage/storage.ts';
 
 /*
  * Layout of the TensorBoard logs in <checkpoint.directory>/<namespace>/:
@@ -22,7 +23,7 @@ export async function runDirectory(
   storage: Storage,
 ): Promise<string> {
   for (let nth = 1; ; nth++) {
-    const runPath = path.join(directory, namespace, nth === 1 ? name : `${name}.${nth}`);
+    const runPath = joinLocation(directory, namespace, nth === 1 ? name : `${name}.${nth}`);
     const owners = (await listDirectory(runPath, storage)).flatMap((file) => eventFile.exec(file)?.[2] ?? []);
     if (owners.every((owner) => owner === uid)) return runPath;
   }
@@ -32,5 +33,5 @@ export async function runDirectory(
 export async function nextEventFile(runPath: string, uid: string, storage: Storage): Promise<string> {
   const numbers = (await listDirectory(runPath, storage)).map((file) => Number(eventFile.exec(file)?.[1] ?? 0));
   const next = String(Math.max(0, ...numbers) + 1).padStart(6, '0');
-  return path.join(runPath, `events.out.tfevents.${next}.${uid}`);
+  return joinLocation(runPath, `events.out.tfevents.${next}.${uid}`);
 }

@@ -2,7 +2,10 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { disk, type Storage } from '../../checkpoint/directory.ts';
+import { systemCalls } from '../../data/storage/file-system.ts';
+import { defaultStorage } from '../../data/storage/open-storage.ts';
+import type { Storage } from '../../data/storage/storage.ts';
+import { faultyDisk } from '../../data/storage/testing/faulty-disk.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { Event } from './generated/event.ts';
 import { TensorBoardRun } from './run.ts';
@@ -38,7 +41,7 @@ describe('TensorBoard event files', () => {
   });
   afterEach(() => rmSync(directory, { recursive: true }));
 
-  const open = (steps: number, storage: Storage = disk, uid = 'a') =>
+  const open = (steps: number, storage: Storage = defaultStorage, uid = 'a') =>
     new TensorBoardRun({
       config: {
         job: { uid, namespace: 'team', name: 'net', attempt: 1 },
@@ -62,7 +65,7 @@ describe('TensorBoard event files', () => {
     for (const step of [1, 2, 3]) short.stepped(stepDone(step));
     await short.close();
     assert.deepEqual(stepsIn('team/net'), [1, 2, 3]);
-    const long = open(25_000, disk, 'b');
+    const long = open(25_000, defaultStorage, 'b');
     for (let step = 1; step <= 25_000; step++) long.stepped(stepDone(step));
     await long.close();
     const kept = stepsIn('team/net.2');
@@ -70,7 +73,7 @@ describe('TensorBoard event files', () => {
   });
 
   it('separate jobs with the same name', async () => {
-    for (const uid of ['a', 'b', 'a', 'c']) await open(3, disk, uid).close();
+    for (const uid of ['a', 'b', 'a', 'c']) await open(3, defaultStorage, uid).close();
     const found = readdirSync(path.join(directory, 'team'), { recursive: true }) as string[];
     const files = found.filter((name) => name.includes('tfevents')).sort();
     assert.deepEqual(files, [
@@ -84,10 +87,9 @@ describe('TensorBoard event files', () => {
   it('have no gap after a temporarily full disk, which is reported once', async () => {
     let capacity = 150;
     const full = Object.assign(new Error('no space left'), { code: 'ENOSPC' });
-    const small: Storage = {
-      ...disk,
+    const small = faultyDisk({
       async open(file, flags, mode) {
-        const handle = await disk.open(file, flags, mode);
+        const handle = await systemCalls.open(file, flags, mode);
         const write = handle.write.bind(handle) as (...args: unknown[]) => Promise<{ bytesWritten: number }>;
         const limited = async (bytes: Uint8Array, at: number, length: number, position: number) => {
           if (position >= capacity) throw full;
@@ -95,7 +97,7 @@ describe('TensorBoard event files', () => {
         };
         return Object.assign(handle, { write: limited });
       },
-    };
+    });
     const run = open(9, small);
     const turn = () => new Promise((resolve) => setTimeout(resolve, 5));
     for (let step = 1; step <= 8; step++) {

@@ -1,8 +1,8 @@
-import path from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import { ensureDirectory, type Storage, storageError } from '../../checkpoint/directory.ts';
-import { createFlags } from '../../checkpoint/file.ts';
 import type { ValidationResult } from '../../checkpoint/history.ts';
+import { joinLocation } from '../../data/storage/location.ts';
+import type { Storage } from '../../data/storage/storage.ts';
+import { storageError } from '../../data/storage/storage-error.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { EventFile } from './event-file.ts';
 import { fileHeader, scalarsEvent } from './events.ts';
@@ -66,10 +66,10 @@ export class TensorBoardRun {
   #open(subdirectory: string, firstStep: number): EventFile {
     const { directory, config, storage, now, onFailure } = this.#options;
     const file = new EventFile({
-      open: async () => {
-        const runPath = path.join(await runDirectory(directory, config.job, storage), subdirectory);
-        await ensureDirectory(runPath, storage);
-        return await storage.open(await nextEventFile(runPath, config.job.uid, storage), createFlags, 0o644);
+      storage,
+      locate: async () => {
+        const runPath = joinLocation(await runDirectory(directory, config.job, storage), subdirectory);
+        return await nextEventFile(runPath, config.job.uid, storage);
       },
       onFailure: (error) => onFailure(storageError(directory, 'write TensorBoard logs', error).message),
     });

@@ -1,0 +1,211 @@
+import { randomUUID } from 'node:crypto';
+import { constants, type Stats, type StatsFs } from 'node:fs';
+import { type FileHandle, lstat, mkdir, open, readdir, rename, rmdir, stat, statfs, unlink } from 'node:fs/promises';
+import path from 'node:path';
+import { withDeadline, withRetries } from './retry.ts';
+import { type Content, chunksOf, type Entry, type Storage, type StorageOptions } from './storage.ts';
+import { codeOf } from './storage-error.ts';
+
+/** Passed as an argument, so that tests can inject faults. */
+export interface SystemCalls {
+  open: (path: string, flags: number, mode?: number) => Promise<FileHandle>;
+  stat: (path: string) => Promise<Stats>;
+  lstat: (path: string) => Promise<Stats>;
+  mkdir: (path: string) => Promise<unknown>;
+  readdir: (path: string) => Promise<string[]>;
+  rename: (from: string, to: string) => Promise<void>;
+  unlink: (path: string) => Promise<void>;
+  rmdir: (path: string) => Promise<void>;
+  statfs: (path: string) => Promise<Pick<StatsFs, 'blocks' | 'bavail' | 'bsize'>>;
+}
+
+export const systemCalls: SystemCalls = { open, stat, lstat, mkdir, readdir, rename, unlink, rmdir, statfs };
+
+const writeFlags = constants.O_WRONLY | constants.O_CREAT | constants.O_NOFOLLOW | constants.O_NONBLOCK;
+/** O_NONBLOCK: opening a pipe must not wait for a writer. */
+const readFlags = constants.O_RDONLY | constants.O_NONBLOCK;
+
+/** These bound the work of one system call, so that its deadline holds for files of any size. */
+const maxCallBytes = 8 << 20;
+const maxUnsyncedBytes = 256 << 20;
+
+/** A timeout is not retried: the call cannot be cancelled, and each retry would block another libuv thread. */
+const transientCodes = new Set(['EIO', 'ESTALE', 'EAGAIN', 'EBUSY', 'EINTR', 'EMFILE', 'ENFILE', 'ENOTCONN']);
+const maxTries = 5;
+
+/** Storage on a local or network file system. */
+export class FileSystemStorage implements Storage {
+  readonly #options: StorageOptions;
+  readonly #calls: SystemCalls;
+
+  constructor(options: StorageOptions, calls = systemCalls) {
+    this.#options = options;
+    this.#calls = calls;
+  }
+
+  async stat(location: string, { followLinks = false } = {}): Promise<Entry | undefined> {
+    const stats = await this.#call(followLinks ? this.#calls.stat : this.#calls.lstat, location).catch(ignoreAbsent);
+    return stats && { kind: kindOf(stats), bytes: stats.size, modifiedMs: stats.mtimeMs };
+  }
+
+  async list(directory: string): Promise<string[]> {
+    return (await this.#call(this.#calls.readdir, directory).catch(ignoreAbsent)) ?? [];
+  }
+
+  read(file: string, offset: number, target: Uint8Array): Promise<number> {
+    const fill = async (handle: FileHandle) => {
+      let done = 0;
+      while (done < target.length) {
+        const length = Math.min(target.length - done, maxCallBytes);
+        const { bytesRead } = await this.#timed(handle.read(target.subarray(done), 0, length, offset + done));
+        if (bytesRead === 0) break;
+        done += bytesRead;
+      }
+      return done;
+    };
+    return this.#retry(file, () => this.#withHandle(file, readFlags, fill));
+  }
+
+  /** A retry starts a new temporary file, because Linux may drop dirty pages after a failed fsync. */
+  write(file: string, content: Content): Promise<void> {
+    return this.#retry(file, async () => {
+      await this.#makeDirectory(path.dirname(file));
+      const id = randomUUID();
+      const temporary = `${file}.${id}.new`;
+      try {
+        await this.#withHandle(temporary, writeFlags | constants.O_EXCL, (handle) => this.#fill(handle, content));
+        // A directory at the target path may contain user data.
+        const isDirectory = (await this.stat(file))?.kind === 'directory';
+        if (isDirectory) await this.#timed(this.#calls.rename(file, `${file}.${id}.moved`));
+        await this.#timed(this.#calls.rename(temporary, file));
+      } catch (error) {
+        if (codeOf(error) !== 'ETIMEDOUT') await this.#timed(this.#calls.unlink(temporary)).catch(() => {});
+        throw error;
+      }
+      await this.#syncDirectory(path.dirname(file));
+    });
+  }
+
+  extend(file: string, content: Uint8Array, writtenBytes: number): Promise<void> {
+    return this.#retry(file, async () => {
+      if (writtenBytes === 0) await this.#makeDirectory(path.dirname(file));
+      // An explicit offset overwrites any partial write left by a full disk.
+      const tail = content.subarray(writtenBytes);
+      await this.#withHandle(file, writeFlags, (handle) => this.#writeAt(handle, tail, writtenBytes));
+    });
+  }
+
+  async remove(file: string): Promise<void> {
+    await this.#call(this.#calls.unlink, file).catch(ignoreAbsent);
+  }
+
+  async abortWrites(directory: string): Promise<void> {
+    for (const name of await this.list(directory)) {
+      const file = path.join(directory, name);
+      if (/\.[0-9a-f-]{36}\.new$/.test(name) && (await this.stat(file))?.kind === 'file') await this.remove(file);
+    }
+  }
+
+  createDirectory(directory: string): Promise<void> {
+    return this.#retry(directory, () => this.#makeDirectory(directory));
+  }
+
+  async removeDirectory(directory: string, { recursive = false } = {}): Promise<void> {
+    if ((await this.stat(directory))?.kind !== 'directory') return;
+    const names = await this.list(directory);
+    if (names.length > 0 && !recursive) return;
+    for (const name of names) {
+      await this.removeDirectory(path.join(directory, name), { recursive });
+      await this.remove(path.join(directory, name));
+    }
+    await this.#call(this.#calls.rmdir, directory).catch(ignoreAbsent);
+  }
+
+  async freeBytes(directory: string): Promise<number> {
+    const { blocks, bavail, bsize } = await this.#call(this.#calls.statfs, directory);
+    // Some network file systems do not report their size.
+    return blocks === 0 ? Infinity : bavail * bsize;
+  }
+
+  async #fill(handle: FileHandle, content: Content): Promise<void> {
+    let offset = 0;
+    let syncedBytes = 0;
+    for await (const chunk of chunksOf(content)) {
+      for (let at = 0; at < chunk.length; at += maxCallBytes) {
+        const slice = chunk.subarray(at, at + maxCallBytes);
+        await this.#writeAt(handle, slice, offset);
+        offset += slice.length;
+        if (offset - syncedBytes < maxUnsyncedBytes) continue;
+        await this.#timed(handle.datasync());
+        syncedBytes = offset;
+      }
+    }
+    await this.#timed(handle.sync());
+  }
+
+  async #writeAt(handle: FileHandle, bytes: Uint8Array, offset: number): Promise<void> {
+    for (let at = 0; at < bytes.length; )
+      at += (await this.#timed(handle.write(bytes, at, bytes.length - at, offset + at))).bytesWritten;
+  }
+
+  /**
+   * Node's recursive mkdir loops forever if every mkdir fails with ENOENT, as in /proc, and it hides the real error on
+   * a read-only disk.
+   */
+  async #makeDirectory(directory: string, createsParents = true): Promise<void> {
+    const parent = path.dirname(directory);
+    try {
+      await this.#timed(this.#calls.mkdir(directory));
+    } catch (error) {
+      // lstat throws if the path is not a directory.
+      if (codeOf(error) === 'EEXIST') return void (await this.#timed(this.#calls.lstat(`${directory}/.`)));
+      if (codeOf(error) !== 'ENOENT' || !createsParents || parent === directory) throw error;
+      await this.#makeDirectory(parent);
+      return await this.#makeDirectory(directory, false);
+    }
+    await this.#syncDirectory(parent);
+  }
+
+  #syncDirectory(directory: string): Promise<void> {
+    return this.#withHandle(directory, readFlags | constants.O_DIRECTORY, (handle) => this.#timed(handle.sync()));
+  }
+
+  async #withHandle<T>(file: string, flags: number, use: (handle: FileHandle) => Promise<T>): Promise<T> {
+    const handle = await this.#timed(this.#calls.open(file, flags, 0o644));
+    const result = await use(handle).catch((error: unknown) => {
+      // Not awaited, because close waits for a call that hangs.
+      handle.close().catch(() => {});
+      throw error;
+    });
+    // Network volumes may report a full disk only on close.
+    await this.#timed(handle.close());
+    return result;
+  }
+
+  #call<T>(call: (location: string) => Promise<T>, location: string): Promise<T> {
+    return this.#retry(location, () => this.#timed(call(location)));
+  }
+
+  #timed<T>(call: Promise<T>): Promise<T> {
+    return withDeadline(call, this.#options.timeoutMs);
+  }
+
+  #retry<T>(location: string, operation: () => Promise<T>): Promise<T> {
+    return withRetries(operation, {
+      shouldRetry: (error, failures) => failures < maxTries && transientCodes.has(codeOf(error) ?? ''),
+      onFirstRetry: (error) => this.#options.onRetry?.(`${location} is unavailable (${codeOf(error)}); retrying`),
+    });
+  }
+}
+
+function ignoreAbsent(error: unknown): undefined {
+  if (!['ENOENT', 'ENOTDIR'].includes(codeOf(error) ?? '')) throw error;
+}
+
+function kindOf(stats: Stats): Entry['kind'] {
+  if (stats.isFile()) return 'file';
+  if (stats.isSymbolicLink()) return 'link';
+  if (stats.isDirectory()) return 'directory';
+  if (stats.isFIFO()) return 'pipe';
+  return stats.isSocket() ? 'socket' : 'device';
+}

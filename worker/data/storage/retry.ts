@@ -1,0 +1,44 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+
+/** Rejects with `ETIMEDOUT` if `operation` takes too long. `timeoutMs` is read again when it expires. */
+export async function withDeadline<T>(operation: Promise<T>, timeoutMs: () => number): Promise<T> {
+  const expired = Promise.withResolvers<never>();
+  let waitedMs = 0;
+  let timer: NodeJS.Timeout | undefined;
+  // Counts short intervals, so that a process that was suspended does not blame the storage.
+  const tick = () => {
+    const intervalMs = Math.min(timeoutMs() - waitedMs, 1000);
+    if (intervalMs <= 0) {
+      const message = `no response within ${Math.round(waitedMs) / 1000} s`;
+      return expired.reject(Object.assign(new Error(message), { code: 'ETIMEDOUT' }));
+    }
+    waitedMs += intervalMs;
+    timer = setTimeout(tick, intervalMs);
+  };
+  tick();
+  try {
+    return await Promise.race([operation, expired.promise]);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+interface RetryPolicy {
+  /** @param failures so far, including `error` */
+  shouldRetry: (error: unknown, failures: number, elapsedMs: number) => boolean;
+  onFirstRetry: (error: Error) => void;
+}
+
+/** Retries with exponential backoff from 0.1 s to 2 s. */
+export async function withRetries<T>(operation: () => Promise<T>, policy: RetryPolicy): Promise<T> {
+  const startMs = performance.now();
+  for (let failures = 1; ; failures++) {
+    try {
+      return await operation();
+    } catch (error) {
+      if (!policy.shouldRetry(error, failures, performance.now() - startMs)) throw error;
+      if (failures === 1) policy.onFirstRetry(error as Error);
+      await sleep(Math.min(50 * 2 ** failures, 2000));
+    }
+  }
+}

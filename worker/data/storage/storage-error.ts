@@ -1,0 +1,78 @@
+import { isS3 } from './location.ts';
+
+/** The errno code, such as `ENOENT`, or the S3 error code. */
+export function codeOf(error: unknown): string | undefined {
+  return (error as NodeJS.ErrnoException | undefined)?.code;
+}
+
+/**
+ * - `full`, `failed`: the directory worked before, but can no longer be read or written
+ * - `noSpace`: the attempt cannot start until space is freed
+ * - `unusable`: the job has never written to the directory, and cannot until the volume or manifest is fixed
+ * - `fenced`: a later attempt has taken over
+ */
+export type StorageErrorCode = 'full' | 'failed' | 'noSpace' | 'unusable' | 'fenced';
+
+/** A directory that cannot be written or read; the message names the directory and the cause. */
+export class StorageError extends Error {
+  override readonly name = 'StorageError';
+  readonly code: StorageErrorCode;
+  readonly retryable: boolean;
+  constructor(code: StorageErrorCode, message: string, cause?: unknown) {
+    super(message, { cause });
+    this.code = code;
+    this.retryable = code === 'full' || code === 'noSpace';
+  }
+}
+
+/** Wraps an error of a Storage operation in a StorageError with advice. */
+export function storageError(directory: string, action: string, cause: unknown): StorageError {
+  if (cause instanceof StorageError) return cause;
+  const code = codeOf(cause);
+  const isFull = code === 'ENOSPC' || code === 'EDQUOT';
+  const detail = isS3(directory) || code === 'ETIMEDOUT' ? (cause as Error).message : code;
+  const why = isFull ? 'the disk is full' : (detail ?? String(cause));
+  const message = `could not ${action} in ${directory}: ${why}; ${isS3(directory) ? s3Advice(code) : fileSystemAdvice(code)}`;
+  return new StorageError(isFull ? 'full' : 'failed', message, cause);
+}
+
+function fileSystemAdvice(code: string | undefined): string {
+  switch (code ?? '') {
+    case 'ENOSPC':
+    case 'EDQUOT':
+      return 'free space there, enlarge the volume, or change checkpoint.directory';
+    case 'EEXIST':
+    case 'ENOTDIR':
+      return 'a path component is not a directory: remove it, or change checkpoint.directory';
+    case 'ENOENT':
+      return 'it does not exist and cannot be created: change checkpoint.directory';
+    case 'EROFS':
+      return 'it is read-only: use a writable volume, or change checkpoint.directory';
+    case 'EACCES':
+    case 'EPERM':
+      return `user ${process.getuid?.()} has no write permission: change the permissions, or in a cluster set securityContext.fsGroup in workers.template`;
+    case 'ETIMEDOUT':
+      return 'check that the volume and its server respond';
+    default:
+      return 'check its permissions, and that its disk is mounted and not read-only';
+  }
+}
+
+function s3Advice(code: string | undefined): string {
+  switch (code ?? '') {
+    case 'ENOENT':
+      return 'check the URL';
+    case 'NoSuchBucket':
+      return 'create the bucket, or correct the URL';
+    case 'CredentialsProviderError':
+    case 'EACCES':
+      return 'provide credentials for the bucket, in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or by a service account';
+    default:
+      return 'check that the S3 endpoint is reachable, and AWS_ENDPOINT_URL and AWS_REGION';
+  }
+}
+
+/** Whether an error, or the cause of a StorageError, says that a file does not exist. */
+export function isAbsent(error: unknown): boolean {
+  return codeOf(error instanceof StorageError ? error.cause : error) === 'ENOENT';
+}
