@@ -91,6 +91,7 @@ export async function predict(
       seed: training.seed,
       recycling: memory.recycling,
       singleRank: ranks === 1,
+      gradientType: communication.gradientPrecision === 'BFloat16' ? ('bf16' as const) : ('f32' as const),
       compilation: compileOptions(job.name, env),
       ranks: { worldSize: ranks, order: communication.order },
     };

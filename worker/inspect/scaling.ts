@@ -1,6 +1,7 @@
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { AlgorithmSetting } from '../communication/schedule/choose.ts';
 import { sizes } from '../communication/schedule/plan.ts';
+import { withGradientType } from '../communication/schedule/predict-step.ts';
 import { predictWorld } from '../communication/schedule/predict-world.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { planTraining } from '../compile/build.ts';
@@ -48,7 +49,7 @@ export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
     gammaSecondsPerByte: gammaSecondsPerByte[settings.device],
     overheadSeconds,
   };
-  const layers = estimateLayerCosts(graph, computeSeconds);
+  const layers = withGradientType(estimateLayerCosts(graph, computeSeconds), buckets);
   const training = { layers, buckets, constants, ranksPerHost, ...communication, ...sizes[settings.device] };
   return {
     options,
