@@ -1,8 +1,25 @@
 import { FileSystemStorage } from './file-system.ts';
+import { isS3 } from './location.ts';
+import { S3Storage } from './s3.ts';
 import type { Storage, StorageOptions } from './storage.ts';
 
+/** A storage for both paths and `s3://` URLs. The AWS SDK is loaded when the first URL is used. */
 export function openStorage(options: StorageOptions): Storage {
-  return new FileSystemStorage(options);
+  const fileSystem = new FileSystemStorage(options);
+  const s3 = new S3Storage(options);
+  const of = (location: string): Storage => (isS3(location) ? s3 : fileSystem);
+  return {
+    stat: (location, ...rest) => of(location).stat(location, ...rest),
+    list: (directory) => of(directory).list(directory),
+    read: (file, ...rest) => of(file).read(file, ...rest),
+    write: (file, content) => of(file).write(file, content),
+    extend: (file, ...rest) => of(file).extend(file, ...rest),
+    remove: (file) => of(file).remove(file),
+    abortWrites: (directory) => of(directory).abortWrites(directory),
+    createDirectory: (directory) => of(directory).createDirectory(directory),
+    removeDirectory: (directory, ...rest) => of(directory).removeDirectory(directory, ...rest),
+    freeBytes: (directory) => of(directory).freeBytes(directory),
+  };
 }
 
 /** For callers without a job's configuration. Usable on any thread. */

@@ -1,0 +1,92 @@
+import type { S3, S3ClientConfig, S3ServiceException } from '@aws-sdk/client-s3';
+import { withDeadline, withRetries } from './retry.ts';
+import type { StorageOptions } from './storage.ts';
+import { codeOf } from './storage-error.ts';
+
+/** One try of a request. */
+interface Try {
+  s3: S3;
+  options: { abortSignal: AbortSignal };
+  /** Applies the deadline to a response, or to one chunk of its body. */
+  timed: <T>(step: Promise<T>) => Promise<T>;
+}
+
+/** Sends S3 requests with deadlines and retries, and gives their errors a `code`. */
+export class S3Requests {
+  readonly #options: StorageOptions;
+  readonly #config: S3ClientConfig;
+  #client: Promise<S3> | undefined;
+
+  /** @param config overrides the SDK's standard variables and configuration files */
+  constructor(options: StorageOptions, config: S3ClientConfig) {
+    this.#options = options;
+    this.#config = config;
+  }
+
+  /** `request` must be idempotent. */
+  send<T>(location: string, request: (s3: S3, options: Try['options']) => Promise<T>): Promise<T> {
+    return this.retry(location, ({ s3, options, timed }) => timed(request(s3, options)));
+  }
+
+  /** Like {@link send}, for an operation that applies the deadline to each of its steps. */
+  async retry<T>(location: string, operation: (current: Try) => Promise<T>): Promise<T> {
+    const { timeoutMs, onRetry } = this.#options;
+    this.#client ??= createClient(this.#config);
+    const s3 = await this.#client;
+    const timed: Try['timed'] = (step) => withDeadline(step, timeoutMs);
+    const tryOnce = async () => {
+      const abort = new AbortController();
+      return await operation({ s3, options: { abortSignal: abort.signal }, timed }).catch((error: unknown) => {
+        abort.abort();
+        throw new S3Error(error);
+      });
+    };
+    return await withRetries(tryOnce, {
+      shouldRetry: (error, _, elapsedMs) => (error as S3Error).isTransient && elapsedMs < timeoutMs(),
+      onFirstRetry: ({ message }) => onRetry?.(`${location} is unavailable (${message}); retrying`),
+    });
+  }
+}
+
+/** The SDK is imported here, so that jobs without S3 do not pay for loading it. */
+async function createClient(overrides: S3ClientConfig): Promise<S3> {
+  const sdk = await import('@aws-sdk/client-s3');
+  const endpoint = overrides.endpoint ?? (process.env['AWS_ENDPOINT_URL_S3'] || process.env['AWS_ENDPOINT_URL']);
+  const config: S3ClientConfig = {
+    // The SDK's retries end after a few seconds and do not cover a response body.
+    maxAttempts: 1,
+    requestHandler: { connectionTimeout: 5000, socketTimeout: 20_000 },
+    followRegionRedirects: true,
+    // Self-hosted servers rarely have a DNS name for each bucket, and many reject the optional CRC headers.
+    forcePathStyle: Boolean(endpoint),
+    requestChecksumCalculation: 'WHEN_REQUIRED',
+    responseChecksumValidation: 'WHEN_REQUIRED',
+    ...overrides,
+  };
+  const region = await new sdk.S3(config).config.region().catch(() => 'us-east-1');
+  return new sdk.S3({ ...config, region });
+}
+
+const errnoCodes: Readonly<Record<string, string>> = { NoSuchKey: 'ENOENT', NotFound: 'ENOENT' };
+const errnoCodesByStatus: Readonly<Record<number, string>> = { 401: 'EACCES', 403: 'EACCES', 507: 'ENOSPC' };
+/** CompleteMultipartUpload may report a server error with status 200. */
+const transientNames = new Set(['RequestTimeout', 'RequestTimeTooSkewed', 'ExpiredToken', 'InternalError', 'SlowDown']);
+
+/** A failed S3 request. `code` is an errno code if one applies, and otherwise the S3 error code. */
+export class S3Error extends Error {
+  override readonly name = 'S3Error';
+  readonly code: string;
+  readonly isTransient: boolean;
+
+  constructor(cause: unknown) {
+    const { name = '', message, $metadata, $fault } = cause as Partial<S3ServiceException>;
+    const status = $metadata?.httpStatusCode ?? 0;
+    // A missing credentials file must not look like a missing object.
+    const errno = codeOf(cause) === 'ENOENT' ? undefined : codeOf(cause);
+    super(status >= 300 ? `${name} (HTTP ${status})` : message || errno, { cause });
+    const isNetworkError = $fault === undefined && (name === 'TimeoutError' || /^E(?!RR_INVALID)/.test(errno ?? ''));
+    const isServerError = [408, 429, 500, 502, 503, 504].includes(status) || transientNames.has(name);
+    this.isTransient = isNetworkError || isServerError;
+    this.code = errnoCodes[name] ?? errnoCodesByStatus[status] ?? errno ?? name;
+  }
+}

@@ -1,0 +1,132 @@
+import type { S3ClientConfig } from '@aws-sdk/client-s3';
+import { joinLocation, parseS3 } from './location.ts';
+import { S3Requests } from './s3-client.ts';
+import { maxConcurrentRequests, upload } from './s3-upload.ts';
+import type { Content, Entry, Storage, StorageOptions } from './storage.ts';
+import { codeOf, isAbsent } from './storage-error.ts';
+
+/** An empty object that makes a directory exist. Servers disagree on keys that end with a slash. */
+const directoryMarker = '.directory';
+const rangeBytes = 8 << 20;
+
+/** Storage in S3 or a compatible server. Fencing relies on strongly consistent listings. */
+export class S3Storage implements Storage {
+  readonly #requests: S3Requests;
+
+  constructor(options: StorageOptions, config: S3ClientConfig = {}) {
+    this.#requests = new S3Requests(options, config);
+  }
+
+  async stat(location: string): Promise<Entry | undefined> {
+    try {
+      const head = await this.#requests.send(location, (s3, options) => s3.headObject(parseS3(location), options));
+      return { kind: 'file', bytes: head.ContentLength ?? 0, modifiedMs: head.LastModified?.getTime() ?? 0 };
+    } catch (error) {
+      if (isAbsent(error)) return undefined;
+      throw error;
+    }
+  }
+
+  async list(directory: string): Promise<string[]> {
+    const names = (await this.#keys(directory, '/')).map((key) => key.replace(/\/$/, ''));
+    return [...new Set(names)].filter((name) => !['', '.', '..', directoryMarker].includes(name));
+  }
+
+  async read(file: string, offset: number, target: Uint8Array): Promise<number> {
+    let next = 0;
+    let total = 0;
+    const readRanges = async () => {
+      while (next < target.length) {
+        const at = next;
+        next += rangeBytes;
+        const count = await this.#readRange(file, offset + at, target.subarray(at, next));
+        total += count;
+        if (count < rangeBytes) return;
+      }
+    };
+    // No request may write to `target` after this method has returned.
+    const results = await Promise.allSettled(Array.from({ length: maxConcurrentRequests }, readRanges));
+    for (const result of results) if (result.status === 'rejected') throw result.reason;
+    return total;
+  }
+
+  write(file: string, content: Content): Promise<void> {
+    return upload(this.#requests, file, content);
+  }
+
+  extend(file: string, content: Uint8Array): Promise<void> {
+    return this.write(file, [content]);
+  }
+
+  async remove(file: string): Promise<void> {
+    await this.#requests.send(file, (s3, options) => s3.deleteObject(parseS3(file), options));
+  }
+
+  abortWrites(directory: string): Promise<void> {
+    return this.#abortUploads(directory, false);
+  }
+
+  createDirectory(directory: string): Promise<void> {
+    return this.write(joinLocation(directory, directoryMarker), []);
+  }
+
+  async removeDirectory(directory: string, { recursive = false } = {}): Promise<void> {
+    const keys = await this.#keys(directory);
+    if (!recursive && keys.some((key) => key !== directoryMarker)) return;
+    // The credentials may lack s3:ListBucketMultipartUploads.
+    if (recursive) await this.#abortUploads(directory, true).catch(() => {});
+    for (const key of keys) await this.remove(joinLocation(directory, '/') + key);
+  }
+
+  async freeBytes(): Promise<number> {
+    return Infinity;
+  }
+
+  async #readRange(file: string, offset: number, target: Uint8Array): Promise<number> {
+    const request = { ...parseS3(file), Range: `bytes=${offset}-${offset + target.length - 1}` };
+    try {
+      return await this.#requests.retry(file, async ({ s3, options, timed }) => {
+        const { Body } = await timed(s3.getObject(request, options));
+        const chunks = (Body as AsyncIterable<Uint8Array>)[Symbol.asyncIterator]();
+        for (let filled = 0; ; ) {
+          const chunk = await timed(chunks.next());
+          if (chunk.done === true) return filled;
+          target.set(chunk.value, filled);
+          filled += chunk.value.length;
+        }
+      });
+    } catch (error) {
+      if (codeOf(error) === 'InvalidRange') return 0;
+      throw error;
+    }
+  }
+
+  /** Keys and common prefixes, relative to `directory`. */
+  async #keys(directory: string, Delimiter?: string): Promise<string[]> {
+    const { Bucket, Key: Prefix } = parseS3(joinLocation(directory, '/'));
+    const keys: string[] = [];
+    let ContinuationToken: string | undefined;
+    do {
+      const request = { Bucket, Prefix, Delimiter, ContinuationToken };
+      const page = await this.#requests.send(directory, (s3, options) => s3.listObjectsV2(request, options));
+      for (const { Key = '' } of page.Contents ?? []) keys.push(Key);
+      for (const common of page.CommonPrefixes ?? []) keys.push(common.Prefix ?? '');
+      ContinuationToken = page.IsTruncated === true ? page.NextContinuationToken : undefined;
+    } while (ContinuationToken !== undefined);
+    return keys.map((key) => key.slice(Prefix.length));
+  }
+
+  /** One page of 1,000 uploads is enough, since every attempt and every checkpoint cleans up. */
+  async #abortUploads(directory: string, recursive: boolean): Promise<void> {
+    const { Bucket, Key: Prefix } = parseS3(joinLocation(directory, '/'));
+    const page = await this.#requests.send(directory, (s3, options) =>
+      s3.listMultipartUploads({ Bucket, Prefix }, options),
+    );
+    for (const { Key = '', UploadId } of page.Uploads ?? []) {
+      if (!recursive && Key.includes('/', Prefix.length)) continue;
+      await this.#requests.send(directory, (s3, options) =>
+        s3.abortMultipartUpload({ Bucket, Key, UploadId }, options),
+      );
+    }
+  }
+}
