@@ -37,6 +37,14 @@ export const communication = z
       .describe(
         'Port for control messages (gRPC). CPU workers use the following ports for the all-reduce, one per process. GPU workers use NCCL, which chooses its own ports.',
       ),
+    heartbeatTimeoutSeconds: z
+      .int32()
+      .min(1)
+      .max(86_400)
+      .default(30)
+      .describe(
+        'A rank that is silent for this long is considered lost, and the attempt fails. A closed connection fails the attempt immediately. Keep this below timeoutSeconds.',
+      ),
     timeoutSeconds: z
       .int32()
       .min(1)
@@ -47,4 +55,11 @@ export const communication = z
       ),
   })
   .describe('Settings for the gradient all-reduce.')
-  .default({ order: 'Priority', algorithm: 'Auto', transport: 'Auto', port: 29_600, timeoutSeconds: 120 });
+  .default({
+    order: 'Priority',
+    algorithm: 'Auto',
+    transport: 'Auto',
+    port: 29_600,
+    heartbeatTimeoutSeconds: 30,
+    timeoutSeconds: 120,
+  });

@@ -14,6 +14,7 @@ export const exitCodes = {
   deviceFailed: 18,
   noSpace: 19,
   dataUnavailable: 20,
+  dataFailed: 21,
   terminated: 143,
 } as const;
 
@@ -65,6 +66,7 @@ export const causeDistances: Readonly<Record<FailureClass, number>> = {
   deviceFailed: 0,
   noSpace: 0,
   dataUnavailable: 0,
+  dataFailed: 0,
   killed: 0,
   unknown: 0,
 };
@@ -85,6 +87,7 @@ export const failureMessages: Readonly<Record<FailureClass, string>> = {
   storage: 'could not write to its directory; free disk space or change checkpoint.directory',
   noSpace: 'has no space for its checkpoints; free space on their volume or enlarge it',
   dataUnavailable: 'could not read its data; check that the data source is reachable and fast enough',
+  dataFailed: 'data of the training program threw an error; check the data source and the program',
   terminated: 'was terminated on request',
   killed: 'was killed by a signal',
   unknown: 'exited with an unknown exit code',

@@ -62,6 +62,13 @@ const training = z
       .describe(
         'Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires workers.resourceName and an Ampere or newer GPU. BFloat16 is the fastest: mixed precision with bfloat16 matmuls, convolutions, attention and activations, and float32 weights, optimizer state, normalization statistics, softmax and loss. It requires an Ampere or newer GPU, or HAYATE_ENGINE=xla on CPUs; other CPU engines log a warning and use float32.',
       ),
+    maxSkippedSteps: z
+      .int32()
+      .min(0)
+      .optional()
+      .describe(
+        "Number of optimizer steps that all ranks may skip because a loss or gradient is NaN or infinite, like PyTorch's GradScaler. The count includes the steps skipped before a restart or checkpoint.resumeFrom. Defaults to 0: the first such step fails the job. If positive, updates wait for all gradients, so the all-reduce no longer overlaps with the next forward pass.",
+      ),
     deterministic: z
       .boolean()
       .optional()
@@ -192,6 +199,7 @@ export type ConditionType =
   | 'InitialWeightsMatched'
   | 'Running'
   | 'Restarting'
+  | 'Straggler'
   | 'Suspended'
   | 'Succeeded'
   | 'Failed';

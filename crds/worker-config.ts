@@ -162,6 +162,18 @@ export const weightMismatchPrefix = 'WARNING: ';
 /** Messages on how well the initial weights match the model. Set by rank 0 if this attempt loaded them. */
 const initialWeights = z.array(z.string()).optional();
 
+/** The rank that the others wait for. `delaySeconds` is the time that it added to each step when it was detected. */
+const straggler = z.object({ rank: z.int32(), cause: z.enum(['data', 'compute']), delaySeconds: z.number() });
+export type Straggler = z.output<typeof straggler>;
+
+export function describeStraggler({ rank, cause, delaySeconds }: Straggler): string {
+  const [action, advice] =
+    cause === 'data'
+      ? ['waits for data', 'check its data source and shards']
+      : ['computes', 'check its node for CPU throttling, contention or a slow GPU'];
+  return `rank ${rank} is a straggler: it ${action} ${Number(delaySeconds.toPrecision(2))} s longer per step than the median rank; ${advice}`;
+}
+
 /** Response of rank 0 to `GET /status`. The operator copies it into the job status if uid and attempt match. */
 export const workerReport = z.object({
   job: z.object({ uid: z.string(), attempt: z.int() }),
@@ -177,6 +189,7 @@ export const workerReport = z.object({
   samplesPerSecond: z.number().optional(),
   stepSeconds: z.number().optional(),
   exposedCommunicationSeconds: z.number().optional(),
+  straggler: straggler.optional(),
   /** See `limits` in {@link finalReport}. */
   stepLowerBoundSeconds: z.number().optional(),
   /** Peak memory. `deviceBytes` is reported by the GPU allocator. */

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { hostname } from 'node:os';
 import { parseArgs } from 'node:util';
+import { wildcardAddress } from '@hayate/crds/ip-families.ts';
 import { pino } from 'pino';
 
 export const usage = `hayate-operator: runs TrainingJobs.
@@ -11,7 +12,7 @@ export const usage = `hayate-operator: runs TrainingJobs.
   --leader-election          enable leader election and preflight checks; required for several replicas
     --lease-name NAME        default hayate-operator
     --lease-namespace NAME   default: --namespace, else POD_NAMESPACE
-  --metrics-port PORT        default 8080; --metrics-host HOST, default 0.0.0.0
+  --metrics-port PORT        default 8080; --metrics-host HOST, default all IPv4 and IPv6 addresses
   --log-level LEVEL          default info`;
 
 /** The Lease shared by the replicas of a release, and this replica's holder identity. */
@@ -45,7 +46,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
       'lease-name': { type: 'string', default: 'hayate-operator' },
       'lease-namespace': { type: 'string' },
       'metrics-port': { type: 'string', default: '8080' },
-      'metrics-host': { type: 'string', default: '0.0.0.0' },
+      'metrics-host': { type: 'string', default: wildcardAddress() },
       'log-level': { type: 'string', default: 'info' },
       help: { type: 'boolean', default: false },
     },

@@ -25,6 +25,7 @@ interface Reported {
   attempt: number;
   /** Messages on how well the initial weights match the model. Empty if this attempt did not load them. */
   initialWeights: readonly string[];
+  straggler: WorkerReport['straggler'];
   progress: Omit<Progress, 'time'>;
   checkpoint?: NonNullable<TrainingJobStatus['checkpoint']>;
 }
@@ -120,6 +121,7 @@ function reported(report: WorkerReport): Reported {
   return {
     attempt: job.attempt,
     initialWeights: report.initialWeights ?? [],
+    straggler: report.straggler,
     progress: {
       step,
       totalSteps,

@@ -221,6 +221,21 @@ describe('planJob: progress', () => {
     assert.deepEqual(cluster.events, ['Started', 'Running']);
   });
 
+  it('names a straggler in a condition and an event, until it recovers or the attempt ends', () => {
+    const cluster = runningCluster();
+    const after = (cause?: 'data' | 'compute') => {
+      cluster.report = { ...report(1), straggler: cause && { rank: 1, cause, delaySeconds: 0.381 } };
+      cluster.reconcile();
+      return cluster.condition('Straggler');
+    };
+    assert.deepEqual([after(), after('data'), after('data')], [undefined, 'True SlowData', 'True SlowData']);
+    assert.match(JSON.stringify(cluster.status.conditions), /rank 1 is a straggler: it waits for data 0\.38 s longer/);
+    assert.deepEqual([after(), after('compute')], ['False NoStraggler', 'True SlowCompute']);
+    cluster.terminate('vgg-w0-a1', 137);
+    assert.equal(after('compute'), 'False NoStraggler');
+    assert.deepEqual(cluster.events, ['Started', 'Running', 'Straggler', 'Straggler', 'Restarting']);
+  });
+
   it('ignores the report of another attempt', () => {
     const cluster = runningCluster();
     cluster.report = report(2, 7);

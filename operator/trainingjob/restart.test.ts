@@ -168,3 +168,25 @@ describe('workerState', () => {
     );
   });
 });
+
+describe('an error thrown by data', () => {
+  /** The decision after each `[attempt, step]` has failed. Without a step, `data` threw before training. */
+  const decisions = (...failed: [number, number?][]) => {
+    let history: Parameters<typeof decideRestart>[2] = [];
+    return failed.map(([attempt, step], restarts) => {
+      const cause = { ...termination(0, 'dataFailed'), ...(step !== undefined && { step }) };
+      const { kind, failures } = decideRestart(cause, attempt, history, restarts, policy);
+      history = failures;
+      return kind;
+    });
+  };
+
+  it('is final if the next attempt fails in the same step', () => {
+    assert.deepEqual(decisions([1, 150], [2, 150]), ['restart', 'fail']);
+    assert.deepEqual(decisions([1], [2]), ['restart', 'fail']);
+  });
+
+  it('restarts the job if the step differs, or if another attempt ran in between', () => {
+    assert.deepEqual(decisions([1, 150], [2, 151], [3], [5]), ['restart', 'restart', 'restart', 'restart']);
+  });
+});

@@ -313,6 +313,9 @@ export function decideRestart(
   const message = describe(termination);
   const isPermanent = termination.class === 'podRejected' || permanentClasses.has(termination.class as FailureClass);
   if (isPermanent) return { kind: 'fail', failures, reason, message };
+  if (isRecurringDataError(failures)) {
+    return { kind: 'fail', failures, reason, message: `${message}; the previous attempt failed in the same step` };
+  }
   const counted = !uncountedCauses.has(termination.class);
   if (counted && restarts >= policy.maxRestarts) {
     const used =
@@ -322,6 +325,12 @@ export function decideRestart(
     return { kind: 'fail', failures, reason: 'MaxRestartsReached', message: `${message}; ${used}` };
   }
   return { kind: 'restart', counted, failures, delaySeconds: delaySeconds(failures, policy.backoff), reason, message };
+}
+
+/** An error of the program's `data` is taken to be transient until two consecutive attempts fail in the same step. */
+function isRecurringDataError([last, previous]: readonly Failure[]): boolean {
+  if (last?.class !== 'dataFailed' || previous?.class !== 'dataFailed') return false;
+  return previous.attempt === last.attempt - 1 && previous.step === last.step;
 }
 
 /** Formats a termination: pod, exit code and the worker's message. */

@@ -20,7 +20,7 @@ const pure = [
   /^crds\/(accelerator|communication|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|exit-codes|object-meta|nearest|failure-policy|pod-template|quantity|version)\.ts$/,
   /^crds\/schema\//,
   /^operator\/trainingjob\/(plan|decision|conditions|advice|restart|rejection|removal|startup|spec-change|metrics)\.ts$/,
-  /^operator\/trainingjob\/status\/(end-attempt|status)\.ts$/,
+  /^operator\/trainingjob\/status\/(end-attempt|straggler|status)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|phases)\//,
   /^worker\/engine\/(engine|settings|tensor|kernel-call|computation|compiler|transfers|updates|diagnostics|uniform)\.ts$/,

@@ -215,7 +215,7 @@ describe('after a fault, ranks that share a GPU @gpu', function () {
   });
 
   it('declare a rank lost after 2 s without heartbeats', async () => {
-    const workers = rig.start(long);
+    const workers = rig.start({ ...long, heartbeatTimeoutSeconds: 2 });
     await started(workers);
     workers[1]?.signal('SIGSTOP');
     const survivors = workers.filter(({ rank }) => rank !== 1);

@@ -86,15 +86,19 @@ describe('a multi-process worker @e2e', function () {
     assert.deepEqual([termination?.class, termination?.rank, termination?.report?.totalSteps], ['killed', 1, 100_000]);
   });
 
-  it('exits with the status of the rank whose program threw', async () => {
+  it('exits with the status of the rank whose data threw', async () => {
     const workers = rig.start({ ...single, parameters: { fault: { rank: 1, step: 4, kind: 'throw' } } });
     const [end] = await ends(workers);
-    assert.deepEqual([end?.code, end?.termination?.class, end?.termination?.rank], [3, 'program', 1], outputs(workers));
+    assert.deepEqual(
+      [end?.code, end?.termination?.class, end?.termination?.rank],
+      [21, 'dataFailed', 1],
+      outputs(workers),
+    );
     assert.match(end?.termination?.message ?? '', /no batch of step 4/);
   });
 
   it('kills a rank that hangs after the others exit', async () => {
-    const workers = await started(single);
+    const workers = await started({ ...single, heartbeatTimeoutSeconds: 2 });
     const ranks = rankPids(workers[0]);
     process.kill(ranks[1] ?? 0, 'SIGSTOP');
     assert.deepEqual(await codesOf(workers, ranks), [10], outputs(workers));

@@ -35,6 +35,8 @@ export interface WorkerGroupOptions {
   globalBatchSize?: number;
   algorithm?: WorkerConfig['communication']['algorithm'];
   timeoutSeconds?: number;
+  heartbeatTimeoutSeconds?: number;
+  maxSkippedSteps?: number;
   startupSeconds?: number;
   checkpointDirectory?: string;
   /** Other fields of `checkpoint`. */
@@ -202,6 +204,7 @@ export class WorkerRig {
         seed: 42,
         precision,
         deterministic: setting.deterministic,
+        maxSkippedSteps: setting.maxSkippedSteps,
       },
       communication: {
         order: 'Priority',
@@ -209,6 +212,7 @@ export class WorkerRig {
         gradientPrecision: setting.gradientPrecision,
         transport: 'Auto',
         port: 29_600,
+        heartbeatTimeoutSeconds: setting.heartbeatTimeoutSeconds ?? 30,
         timeoutSeconds,
       },
       memory: { recycling: true },

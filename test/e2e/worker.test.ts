@@ -109,7 +109,7 @@ describe('worker processes @e2e', function () {
   });
 
   it('fence a rank after 2 s without heartbeats', async () => {
-    const workers = rig.start(long);
+    const workers = rig.start({ ...long, heartbeatTimeoutSeconds: 2 });
     await started(workers);
     workers[1]!.signal('SIGSTOP');
     const [zero, two] = await ends([workers[0]!, workers[2]!]);
@@ -122,9 +122,9 @@ describe('worker processes @e2e', function () {
     assert.equal((await workers[1]!.ended).code, 16, workers[1]!.output);
   });
 
-  it('exit 3 on the rank whose program throws, and name it on the others', async () => {
+  it('exit 21 on the rank whose data throws, and name it on the others', async () => {
     const workers = rig.start({ ...long, parameters: { fault: { rank: 1, step: 4, kind: 'throw' } } });
-    const [zero, one, two] = await codes(workers, [10, 3, 10]);
+    const [zero, one, two] = await codes(workers, [10, 21, 10]);
     assert.match(one!.termination?.message ?? '', /no batch of step 4/);
     for (const end of [zero, two]) assert.equal(end!.termination?.blamedRank, 1);
   });

@@ -2,15 +2,16 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as fc from 'fast-check';
-import { times } from '../../worker/rank/context.ts';
 import { type WorkerProcess, WorkerRig } from '../e2e/worker-group.ts';
 
 /** See CONTRIBUTING.md. */
 const kills = Number(process.env['KILLS'] ?? 10);
 const seed = Number(process.env['SEED'] ?? 1);
 
+const heartbeatTimeoutSeconds = 2;
+
 /** Exit deadline for survivors, excluding CPU contention. Detecting a stopped rank adds the heartbeat timeout. */
-const limitMs = { SIGKILL: 2000, SIGSTOP: 2000 + times.heartbeatTimeoutMs };
+const limitMs = { SIGKILL: 2000, SIGSTOP: 2000 + 1000 * heartbeatTimeoutSeconds };
 
 const [steps, batchMs] = [30, 10];
 
@@ -43,7 +44,7 @@ describe('a rank that is killed or stopped at a random moment @e2e', function ()
     const { line, maxMs } = moments[moment];
     const delayMs = Math.round((sample.percent * maxMs) / 100);
     it(`is named by all others, which exit in time: ${signal}, rank ${victim} of ${worldSize}, ${moment} for ${delayMs} ms`, async () => {
-      const workers = rig.start({ worldSize, steps, everySteps: 5, parameters: { batchMs } });
+      const workers = rig.start({ worldSize, steps, everySteps: 5, heartbeatTimeoutSeconds, parameters: { batchMs } });
       await Promise.all(workers.map((worker) => worker.waitForOutput(moments.connecting.line)));
       await workers[0]!.waitForOutput(line);
       await sleep(delayMs);

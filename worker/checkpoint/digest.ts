@@ -30,7 +30,11 @@ export async function digestState(state: TrainingState): Promise<StateDigests> {
   const variable = isVariable(state.tensors);
   return {
     tensors,
-    state: sha256([`step ${state.step}, sample ${state.samples ?? 0}`, ...lines, ...frozen]),
+    state: sha256([
+      `step ${state.step}, sample ${state.samples ?? 0}, skipped ${state.skippedSteps ?? 0}`,
+      ...lines,
+      ...frozen,
+    ]),
     weights: sha256(lines.filter((_, i) => variable(state.tensors[i]?.name ?? ''))),
   };
 }

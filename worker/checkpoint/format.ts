@@ -27,6 +27,7 @@ const metadataSchema = z.strictObject({
   jobUid: z.string().min(1).max(256),
   step: z.int().min(0),
   samples: z.int().min(0).optional(),
+  skippedSteps: z.int().min(0).optional(),
   /** Source files of the training program that produced the state. */
   program: z
     .array(z.strictObject({ file: z.string().max(4096), sha256: digestText }))
@@ -68,6 +69,7 @@ export interface Layout {
   jobUid: string;
   step: number;
   samples?: number | undefined;
+  skippedSteps?: number | undefined;
   program?: readonly SourceFile[] | undefined;
   earlyStopping?: EarlyStoppingState | undefined;
   model?: Metadata['model'];
@@ -107,6 +109,7 @@ export function encodeCheckpoint(
     jobUid,
     step: state.step,
     ...(state.samples !== undefined && { samples: state.samples }),
+    ...(state.skippedSteps !== undefined && { skippedSteps: state.skippedSteps }),
     program: [...program],
     ...(state.earlyStopping && { earlyStopping: state.earlyStopping }),
     state: state.tensors.map((tensor, at) => ({ name: tensor.name, sha256: digests[at] ?? '' })),

@@ -111,7 +111,7 @@ export async function checkState(
 ): Promise<Decoded<TrainingState>> {
   const layout = decodeLayout(bytes);
   if (!layout.ok) return layout;
-  const { step, samples, earlyStopping } = layout.value;
+  const { step, samples, skippedSteps, earlyStopping } = layout.value;
   const wrong = jobMismatch(layout.value, requirements) ?? mismatchOf(layout.value, requirements.initial);
   if (wrong !== undefined) return { ok: false, reason: wrong };
   const read: StateTensor[] = [];
@@ -126,6 +126,7 @@ export async function checkState(
   const state = {
     step,
     ...(samples !== undefined && { samples }),
+    ...(skippedSteps !== undefined && { skippedSteps }),
     tensors: read.slice(0, count),
     ...(earlyStopping && { earlyStopping }),
   };

@@ -6,6 +6,8 @@ export interface TrainingState {
   step: number;
   /** Position in the data: the samples that all ranks have consumed. Absent before the first step. */
   samples?: number | undefined;
+  /** Optimizer steps that were skipped for non-finite values. Bias correction excludes them. Absent if 0. */
+  skippedSteps?: number | undefined;
   tensors: readonly StateTensor[];
   /** Set on rank 0 only. */
   earlyStopping?: EarlyStoppingState | undefined;

@@ -77,6 +77,7 @@ export class CollectiveExecutor {
     const { memory, plan, rank } = this.#shared;
     const sources = ranks.map((from) => (from === rank ? address : this.#received(from)));
     if (this.#kernel.sum(address, sources, bytes)) return;
+    if (plan.propagatesNonFinite) return void new Float32Array(memory.buffer, address, bytes / 4).fill(Number.NaN);
     // Only the reducing rank sees all inputs, so only it can identify the source of a non-finite value.
     const isFinite = (source: number) => new Float32Array(memory.buffer, source, bytes / 4).every(Number.isFinite);
     const culprits = ranks.filter((_, i) => !isFinite(sources[i]!));

@@ -23,7 +23,7 @@ export interface Bucket {
   layer: number;
   elements: number;
   parts: readonly BucketPart[];
-  /** The bucket has no parts and holds the counts of the loss terms. See step/loss-scales.ts. */
+  /** The bucket has no parts and holds counts from the host. See step/loss-scales.ts and step/step-skipper.ts. */
   holdsCounts?: boolean;
   /** 2 if the bucket is all-reduced in bfloat16. Defaults to 4. */
   elementBytes?: number | undefined;
@@ -69,6 +69,8 @@ export interface AllReducePlan extends Ranks {
   chunkBytes: number;
   /** Maximum bytes that a channel reduces without preemption. Defaults to 4 MiB. */
   sliceBytes?: number;
+  /** On a CPU, a non-finite sum reaches all ranks as NaN instead of failing the all-reduce. On a GPU it always does. */
+  propagatesNonFinite?: boolean;
   buckets: readonly ScheduledBucket[];
 }
 

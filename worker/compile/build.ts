@@ -23,7 +23,7 @@ import { initialState } from './initial-state.ts';
 import { checkOptimizer } from './optimizer/check-optimizer.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
 import { checkWeightDecayPatterns } from './optimizer/optimizer-steps.ts';
-import { allBuckets, type CountPlan, planCounts } from './plan-counts.ts';
+import { allBuckets, type CountPlan, planCounts, planSkipVote } from './plan-counts.ts';
 import { type EvaluationPlan, orderEvaluation } from './plan-evaluation.ts';
 import { planHash } from './plan-hash.ts';
 import { eagerStep, type StepOptions, segmentedStep } from './plan-step.ts';
@@ -61,6 +61,8 @@ export interface CompiledTraining {
   buckets: readonly Bucket[];
   /** Set if the count of a loss term varies with the batch. */
   counts: CountPlan | undefined;
+  /** Set if steps with non-finite values are skipped. */
+  skipVote: Bucket | undefined;
   /** Computes the counts. Reading them from an asynchronous engine would drain its queue in every step. */
   countEngine: Engine;
   plan: Plan;
@@ -112,7 +114,8 @@ export async function planTraining(
   const { plan, globalNormBytes } = step.plan(bytesOf);
   const evaluation = ordered?.plan();
   const counts = countGraph && planCounts(countGraph, buckets);
-  const { urgent, bulk } = receiveBuffers(allBuckets({ buckets, counts }), ranks.worldSize, ranks.order);
+  const skipVote = request.maxSkippedSteps ? planSkipVote(allBuckets({ buckets, counts })) : undefined;
+  const { urgent, bulk } = receiveBuffers(allBuckets({ buckets, counts, skipVote }), ranks.worldSize, ranks.order);
   return {
     optimizer,
     optimizerCosts: optimizerCosts({ optimizer, graph, buckets, extraBytes: globalNormBytes }),
@@ -123,6 +126,7 @@ export async function planTraining(
     gpu: compiler?.settings.device === 'gpu' ? { receiveBytes: 4 * (urgent + bulk) } : undefined,
     buckets,
     counts,
+    skipVote,
     initial: { ...initialState(captured, initial, optimizer), frozen: described.frozen },
     model: { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) },
     objective,
@@ -164,7 +168,7 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
   const { request, captured: graph, initial, optimizer } = training;
   return {
     kind: 'built',
-    buckets: allBuckets(training),
+    buckets: request.singleRank ? [] : allBuckets(training),
     initial,
     ...describePlan(training),
     stockPeakBytes: await stockPeakBytes({ ...request, example: training.data.example }),
@@ -172,7 +176,8 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     layers: graph.layerCount,
     parameters: parameterCount(graph),
     datasetSize: training.data.samples,
-    ...((optimizer.gradientAccumulationSteps ?? 1) === 1 && { work: estimateLayerCosts(graph, 1) }),
+    ...((optimizer.gradientAccumulationSteps ?? 1) === 1 &&
+      !training.skipVote && { work: estimateLayerCosts(graph, 1) }),
   };
 }
 

@@ -30,13 +30,20 @@ export function planCounts(graph: Graph, gradients: readonly Bucket[]): CountPla
   return { graph, schedule: steady, terms, bucket };
 }
 
+/** All-reduces the number of ranks that have seen a non-finite value. See step/step-skipper.ts. */
+export function planSkipVote(earlier: readonly Bucket[]): Bucket {
+  return { id: earlier.length, layer: 1, elements: 1, parts: [], holdsCounts: true };
+}
+
 /** The buckets of the all-reduce plan: gradients, then counts. */
 export function allBuckets({
   buckets,
   counts,
+  skipVote,
 }: {
   buckets: readonly Bucket[];
   counts: CountPlan | undefined;
+  skipVote?: Bucket | undefined;
 }): readonly Bucket[] {
-  return counts?.bucket === undefined ? buckets : [...buckets, counts.bucket];
+  return [...buckets, counts?.bucket, skipVote].filter((bucket) => bucket !== undefined);
 }

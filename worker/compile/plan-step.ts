@@ -15,6 +15,8 @@ export interface StepOptions {
   recycling: boolean;
   /** The world size is 1, so there is no all-reduce. */
   singleRank?: boolean;
+  /** If positive, even a single rank collects its gradients in buckets, so that they can be checked before updates. */
+  maxSkippedSteps?: number | undefined;
   /** Defaults to one rank. */
   ranks?: Pick<AllReducePlan, 'worldSize' | 'order'>;
   /** Overrides the default bucket sizes. */
@@ -35,7 +37,8 @@ export interface OrderedStep {
 
 /** For an engine that runs one kernel at a time. */
 export function eagerStep(graph: Graph, optimizer: OptimizerOptions, options: StepOptions): OrderedStep {
-  const { recycling, singleRank = false, bucketSizes } = options;
+  const { recycling, bucketSizes, maxSkippedSteps } = options;
+  const singleRank = options.singleRank === true && !maxSkippedSteps;
   const sizes = graph.variables
     .filter(({ kind }) => kind !== 'accumulated')
     .map(({ index, layer, shape }) => ({ index, layer, elements: elementsOf(shape) }));
@@ -62,12 +65,23 @@ export function eagerStep(graph: Graph, optimizer: OptimizerOptions, options: St
 export function segmentedStep(
   captured: Graph,
   optimizer: OptimizerOptions,
-  { recycling, singleRank, ranks, bucketSizes, gradientType = 'f32', forwardSegments }: StepOptions,
+  { recycling, singleRank, ranks, bucketSizes, gradientType = 'f32', forwardSegments, maxSkippedSteps }: StepOptions,
   { precision }: EngineSettings,
 ): OrderedStep {
   const maxBucketBytes = bucketSizes?.maxBytes ?? defaultMaxBucketBytes;
-  const allReduce = singleRank ? undefined : { worldSize: ranks?.worldSize ?? 1, gradientType, maxBucketBytes };
-  const step = segmentTraining(captured, { optimizer, precision, recycling, forwardSegments, allReduce });
+  const skipsNonFinite = Boolean(maxSkippedSteps);
+  const allReduce =
+    singleRank && !skipsNonFinite
+      ? undefined
+      : { worldSize: ranks?.worldSize ?? 1, gradientType: singleRank ? 'f32' : gradientType, maxBucketBytes };
+  const step = segmentTraining(captured, {
+    optimizer,
+    precision,
+    recycling,
+    forwardSegments,
+    allReduce,
+    skipsNonFinite,
+  });
   const { graph, buckets } = step;
   const plan: OrderedStep['plan'] = (bytesOf) => ({
     plan: planMemory(step, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling }),

@@ -91,7 +91,7 @@ describe('the data thread @integration', () => {
       },`);
     const batches = data.training(specs, { ...shard, startStep: 0, startSample: 0, steps: 9 });
     assert.equal((await batches.next()).done, false);
-    const message = await failing(batches.next());
+    const message = await failing(batches.next(), 'dataFailed');
     assert.match(message, /data of the training program threw TypeError: no such file \(at .*program\d+\.mjs:8:\d+\)/);
     await data.close();
   });

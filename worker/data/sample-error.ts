@@ -2,7 +2,7 @@ import { ProgramError, textOf } from '../program/program-error.ts';
 
 /**
  * A corrupt or truncated sample. If `getItem` throws it, the sample is skipped as long as the program's
- * `maxSkippedSamples` allows, like `ignore_errors` of a Keras input pipeline. Any other error fails the job.
+ * `maxSkippedSamples` allows, like `ignore_errors` of a Keras input pipeline. Any other error fails the attempt.
  * @example
  * const error = new SampleError('train.jsonl', 'line 12', new SyntaxError('unexpected end of input'));
  */

@@ -133,7 +133,7 @@ describe('failureOf', () => {
       [new RangeError('x'.repeat(1e6)), /threw RangeError: x{3000}/],
     ] as const) {
       const failure = failureOf(asProgramError('data', thrown), 3);
-      assert.deepEqual([failure.class, failure.step], ['program', 3]);
+      assert.deepEqual([failure.class, failure.step], ['dataFailed', 3]);
       assert.match(failure.message, words);
       assert.ok(failure.message.length < 5000);
     }

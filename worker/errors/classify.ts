@@ -37,7 +37,8 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
     return failure('dataUnavailable', 'dataUnavailable', error.message, error.blamedRank);
   if (error instanceof ConfigurationError) return failure('configuration', error.code, error.message);
   if (error instanceof ProgramError || error instanceof GraphError) {
-    return failure('program', error.code, withLocation(error.message, error, module));
+    const cause = error.code === 'dataThrew' ? 'dataFailed' : 'program';
+    return failure(cause, error.code, withLocation(error.message, error, module));
   }
   if (error instanceof NonFiniteError) return { ...failure('nonFinite', error.code, error.message), step: error.step };
   if (error instanceof AllReduceError) {

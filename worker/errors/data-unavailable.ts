@@ -1,10 +1,10 @@
 import { ProgramError } from '../program/program-error.ts';
 
-/** A data source is slow or unreachable. Unlike other errors of `data`, this restarts the job. */
+/** A data source is slow or unreachable. Unlike other errors of `data`, this restarts the job even if it recurs. */
 export class DataUnavailableError extends ProgramError {
   readonly blamedRank: number | undefined;
   constructor(message: string, { cause, blamedRank }: { cause?: unknown; blamedRank?: number }) {
-    super('threw', message, { cause });
+    super('dataThrew', message, { cause });
     this.blamedRank = blamedRank;
   }
 }

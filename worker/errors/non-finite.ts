@@ -6,7 +6,9 @@ export class NonFiniteError extends Error {
   /** Zero-based step that produced the value. */
   readonly step: number;
   constructor(step: number, what: string) {
-    super(`${what} became NaN or infinite in step ${step + 1}; lower the learning rate, or check the data for NaN`);
+    super(
+      `${what} became NaN or infinite in step ${step + 1}; lower the learning rate, or check the data for NaN; training.maxSkippedSteps allows skipping such steps`,
+    );
     this.step = step;
   }
 }

@@ -7,10 +7,10 @@ import { totalSteps } from '../data/epochs.ts';
 import { ProgramData } from '../data/program-data.ts';
 import { resolveLocation } from '../data/storage/location.ts';
 import { chooseEngine } from '../engine/choose-engine.ts';
+import type { CompileOptions } from '../engine/compiler.ts';
 import { type Engine, EngineError, type EngineSettings } from '../engine/engine.ts';
 import { isInstalled } from '../engine/install/installed.ts';
 import { openEngine } from '../engine/open.ts';
-import type { CompileOptions } from '../engine/compiler.ts';
 import { defaultCacheDirectory, openDirectoryStore } from '../engine/xla/executable-cache.ts';
 import { failureOf } from '../errors/classify.ts';
 import { needsExample } from '../graph/loss/objective.ts';
@@ -91,6 +91,7 @@ export async function predict(
       seed: training.seed,
       recycling: memory.recycling,
       singleRank: ranks === 1,
+      maxSkippedSteps: training.maxSkippedSteps,
       gradientType: communication.gradientPrecision === 'BFloat16' ? ('bf16' as const) : ('f32' as const),
       compilation: compileOptions(job.name, env),
       ranks: { worldSize: ranks, order: communication.order },

@@ -1,4 +1,5 @@
 import * as grpc from '@grpc/grpc-js';
+import type { Straggler } from '@hayate/crds/worker-config.ts';
 import { portInUse } from '../errors/port-in-use.ts';
 import { aggregateMetrics, MeanLoss } from './aggregate.ts';
 import { type CoordinatorMessage, channelOptions, type MemberMessage } from './channel.ts';
@@ -23,6 +24,7 @@ import {
   type QuorumEvent,
   transition,
 } from './quorum.ts';
+import { StragglerDetector } from './stragglers.ts';
 
 export interface CoordinatorOptions {
   group: Group;
@@ -37,6 +39,8 @@ export interface CoordinatorOptions {
   stopStep: () => number;
   /** Makes the early-stopping decision from the global validation metrics after `step`. */
   decide: (step: number, metrics: Readonly<Record<string, number>>) => ValidationDecision;
+  /** See {@link StragglerDetector}. */
+  onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
 }
 
 /** The coordinator's outbound side of a member connection. */
@@ -67,6 +71,7 @@ export class Coordinator {
   readonly #connections = new Map<number, Connection>();
   readonly #timer: NodeJS.Timeout;
   readonly #losses: MeanLoss;
+  readonly #stragglers: StragglerDetector;
   #validation: { step: number; byRank: Map<number, readonly MetricSum[]> } = { step: -1, byRank: new Map() };
   #quorum: Quorum = emptyQuorum;
   #lastTickMs: number;
@@ -99,6 +104,7 @@ export class Coordinator {
     this.#options = options;
     this.#group = options.group;
     this.#losses = new MeanLoss(options.group.worldSize);
+    this.#stragglers = new StragglerDetector(options.group.worldSize, (found) => options.onStraggler?.(found));
     this.#server = new grpc.Server({
       ...channelOptions,
       'grpc.max_concurrent_streams': 16,
@@ -144,6 +150,7 @@ export class Coordinator {
           this.#onValidationReport(rank, value);
         } else {
           if (kind === 'heartbeat') this.#losses.add(rank, value.step, value.losses);
+          if (kind === 'heartbeat' && value.totals) this.#stragglers.record(rank, value.totals);
           this.#apply({ kind: 'message', rank, message });
         }
       },
@@ -174,6 +181,7 @@ export class Coordinator {
     this.#lastTickMs = now;
     this.#apply(lateMs > this.#group.heartbeatTimeoutMs / 2 ? { kind: 'paused', ms: lateMs } : { kind: 'tick' });
     if (!isTerminal(this.#quorum)) this.#heartbeat();
+    this.#stragglers.check();
   }
 
   #heartbeat(): void {

@@ -10,6 +10,7 @@ import type {
   PeerInfo,
   Ready,
   Start,
+  StepTotals,
   Stop,
   ValidationDecision,
   ValidationReport,
@@ -54,6 +55,9 @@ export interface MemberOptions {
 /** Maximum length of a failure message. An oversized message would break the connection. */
 const maxCharacters = 2048;
 
+/** A rank that has failed or exited is identified within this time. Waiting for a silent one would delay the restart. */
+const maxBlameMs = 3000;
+
 /** One rank's side of the control protocol. Call the methods in declaration order. */
 export class Member {
   readonly #options: MemberOptions;
@@ -71,6 +75,7 @@ export class Member {
   #step = 0;
   /** Losses not yet sent to rank 0. */
   #losses: number[] = [];
+  #totals: StepTotals | undefined;
 
   constructor(options: MemberOptions) {
     this.#options = options;
@@ -139,7 +144,8 @@ export class Member {
   }
 
   /** Records a completed step and its local loss for the next heartbeat. */
-  stepped(step: number, loss: number): void {
+  stepped(step: number, loss: number, totals?: StepTotals): void {
+    this.#totals = totals;
     this.#step = step;
     this.#losses.push(loss);
   }
@@ -177,7 +183,7 @@ export class Member {
       : errorForRank(cause, -1);
     if (this.#link !== undefined) {
       if (mayLearnRootCause(cause) && this.#options.hello.worldSize > 1)
-        await this.#endWithin(1.5 * this.#options.heartbeatTimeoutMs);
+        await this.#endWithin(Math.min(maxBlameMs, 1.5 * this.#options.heartbeatTimeoutMs));
       const value = { ...cause, message: cause.message.slice(0, maxCharacters) };
       if (this.#end === undefined) this.#link.send({ $case: 'abort', value });
       await this.#endWithin(rootCauseTimeoutMs);
@@ -241,7 +247,7 @@ export class Member {
   }
 
   #sendHeartbeat(): void {
-    this.#link?.send({ $case: 'heartbeat', value: { step: this.#step, losses: this.#losses } });
+    this.#link?.send({ $case: 'heartbeat', value: { step: this.#step, losses: this.#losses, totals: this.#totals } });
     this.#losses = [];
   }
 

@@ -57,6 +57,8 @@ export interface Plan extends Schedules {
   accumulating?: Schedules;
   /** Applies all pending reduced gradients, after which the variables can be checkpointed. */
   drain: Schedule;
+  /** If the XLA engine skips non-finite steps: reads whether all reduced gradients are finite. */
+  finiteCheck?: Schedule;
   /** Resident memory: variables, optimizer slots, constants and gradient buffers. */
   baseBytes: number;
   /** Peak memory over all step variants. `event` indexes `steady.events`. */
@@ -67,6 +69,7 @@ export interface Plan extends Schedules {
 export interface StepVariants {
   actions: readonly Action[];
   accumulating?: readonly Action[] | undefined;
+  finiteCheck?: readonly Action[] | undefined;
 }
 
 /** Plans a step. Without buckets or `singleRank` it plans no updates. Deterministic, so all ranks get the same plan. */
@@ -86,6 +89,7 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
   const baseBytes = persistentBytes(graph, optimizerSlots);
   const events = withFrees(graph, variants.actions, recycling);
   const accumulating = withFrees(graph, variants.accumulating ?? [], recycling);
+  const finiteCheck = withFrees(graph, variants.finiteCheck ?? [], recycling);
   const simulated = (part: readonly Event[]) => simulate(graph, part, baseBytes, nodeBytes, constraintBytes);
   const scheduleOf = (part: readonly Event[]): Schedule => ({ events: part, liveBytes: simulated(part).liveBytes });
   const schedulesOf = (all: readonly Event[]): Schedules => {
@@ -96,8 +100,12 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
     ...schedulesOf(events),
     ...(variants.accumulating && { accumulating: schedulesOf(accumulating) }),
     drain: scheduleOf(splitDeferred(graph, events, singleRank).deferred),
+    ...(variants.finiteCheck && { finiteCheck: scheduleOf(finiteCheck) }),
     baseBytes,
-    peak: { ...peak, bytes: Math.max(peak.bytes, simulated(accumulating).peak.bytes) },
+    peak: {
+      ...peak,
+      bytes: Math.max(peak.bytes, simulated(accumulating).peak.bytes, simulated(finiteCheck).peak.bytes),
+    },
   };
 }
 

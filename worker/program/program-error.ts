@@ -7,6 +7,8 @@ export type ProgramErrorCode =
   | 'moduleFailed'
   | 'notAProgram'
   | 'threw'
+  /** `data` or `validation.data` threw. These do IO, so the error may be transient. */
+  | 'dataThrew'
   | 'badOptimizer'
   | 'badBatch'
   | 'badWeights';
@@ -15,10 +17,11 @@ export type ProgramErrorCode =
 export class ProgramError extends Error {
   override readonly name = 'ProgramError';
   readonly code: ProgramErrorCode;
-  readonly retryable = false;
+  readonly retryable: boolean;
   constructor(code: ProgramErrorCode, message: string, options: { cause?: unknown } = {}) {
     super(message, { cause: options.cause });
     this.code = code;
+    this.retryable = code === 'dataThrew';
   }
 }
 
@@ -46,7 +49,8 @@ export function callProgram<T>(part: string, body: () => T): T {
 /** Wraps an error thrown by the program's `part` in a {@link ProgramError}. */
 export function asProgramError(part: string, error: unknown): ProgramError {
   if (error instanceof ProgramError) return error;
-  return new ProgramError('threw', `${part} of the training program threw ${textOf(error)}${adviceOnPath(error)}`, {
+  const code = part === 'data' || part === 'validation.data' ? 'dataThrew' : 'threw';
+  return new ProgramError(code, `${part} of the training program threw ${textOf(error)}${adviceOnPath(error)}`, {
     cause: error,
   });
 }

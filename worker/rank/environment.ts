@@ -1,5 +1,6 @@
 import { accessSync, constants, fstatSync } from 'node:fs';
 import { type HostPorts, hostPortsVariable } from '@hayate/crds/host-ports.ts';
+import { loopbackAddress, wildcardAddress } from '@hayate/crds/ip-families.ts';
 import { configVariable, telemetryPort } from '@hayate/crds/worker-config.ts';
 import { defaultCacheDirectory } from '../engine/xla/executable-cache.ts';
 import type { Address } from '../membership/hosts.ts';
@@ -35,7 +36,6 @@ export interface Environment {
 }
 
 const defaultTerminationLog = '/dev/termination-log';
-const everyAddress = '0.0.0.0';
 
 export function readEnvironment(env: Readonly<Record<string, string | undefined>>): Environment {
   const podIp = env['HAYATE_POD_IP'];
@@ -44,7 +44,7 @@ export function readEnvironment(env: Readonly<Record<string, string | undefined>
   return {
     config: env[configVariable],
     process: process === undefined ? undefined : Number(process),
-    podIp: podIp ?? everyAddress,
+    podIp: podIp ?? wildcardAddress(),
     hostPorts: hostPorts === undefined ? undefined : (JSON.parse(hostPorts) as HostPorts),
     hostsFile: env['HAYATE_HOSTS_FILE'],
     volume: env['HAYATE_VOLUME'],
@@ -68,7 +68,9 @@ export function listenAddress({ podIp, hostPorts }: Environment, containerPort: 
  * reports it to the launcher, its only client.
  */
 export function telemetryAddress(environment: Environment): Address {
-  return environment.process === undefined ? listenAddress(environment, telemetryPort) : { host: '127.0.0.1', port: 0 };
+  return environment.process === undefined
+    ? listenAddress(environment, telemetryPort)
+    : { host: loopbackAddress(), port: 0 };
 }
 
 /** True for pipes and sockets. False for files, terminals and /dev/null. */

@@ -16,6 +16,7 @@ export interface GroupHandlers {
   onStop: (stop: Stop) => void;
   /** Called on rank 0 only. See CoordinatorOptions. */
   decide: CoordinatorOptions['decide'];
+  onStraggler: CoordinatorOptions['onStraggler'];
   onValidationDecision: (decision: ValidationDecision) => void;
   onEnd: (error: unknown) => void;
 }
@@ -34,6 +35,7 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
   const { config, environment, clock, log } = context;
   const { uid: jobUid, attempt } = config.job;
   const startupMs = config.startupSeconds * 1000;
+  const heartbeatTimeoutMs = config.communication.heartbeatTimeoutSeconds * 1000;
   const peers = config.peers.map(parseAddress);
   const rank0 = peers[0] ?? { host: environment.podIp, port: config.communication.port };
   const resolve = resolver(environment.hostsFile);
@@ -47,7 +49,7 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
             worldSize: config.worldSize,
             startDeadlineMs: clock() + startupMs,
             startupMs,
-            heartbeatTimeoutMs: times.heartbeatTimeoutMs,
+            heartbeatTimeoutMs,
             mergeConstants,
           },
           ...listenAddress(environment, config.communication.port),
@@ -56,6 +58,7 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
           clock,
           stopStep: handlers.stopStep,
           decide: handlers.decide,
+          onStraggler: handlers.onStraggler,
         });
   const reach = async (signal: AbortSignal): Promise<OpenLink> => {
     if (coordinator !== undefined) return (owner) => localLink(coordinator, owner);
@@ -69,6 +72,7 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
     // Let rank 0 time out first, since it can name the missing ranks.
     startupMs: startupMs + (coordinator === undefined ? 1000 : 0),
     ...times,
+    heartbeatTimeoutMs,
     onSlow: (lastError) =>
       log.warn(
         `rank 0 at ${config.peers[0]} has not responded yet: ${lastError}. If all pods of the job are running, check that cluster DNS works and that no NetworkPolicy blocks traffic between them`,

@@ -52,7 +52,7 @@ export async function rendezvous(
   const { buckets } = built;
   const { worldSize, processesPerWorker: ranksPerHost } = config;
   const plan = planAllReduce({ buckets, worldSize, ranksPerHost, constants, order, algorithm, ...backend.sizes });
-  const allReduce = await backend.open(plan);
+  const allReduce = await backend.open({ ...plan, propagatesNonFinite: Boolean(config.training.maxSkippedSteps) });
 
   const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
     totalSteps(config.training, built.datasetSize, start);

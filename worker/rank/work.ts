@@ -54,7 +54,7 @@ export async function work(
           return telemetry.compiling(report.progress);
         case 'step':
           telemetry.stepped(report);
-          group?.member.stepped(report.step, report.loss ?? Number.NaN);
+          group?.member.stepped(report.step, report.loss ?? Number.NaN, telemetry.stepTotals);
           if (report.reuse !== undefined) log.info(`memory: ${reuseMessage(report.reuse)}`);
           if (report.warning !== undefined) log.warn(report.warning);
           return;
@@ -87,6 +87,7 @@ export async function work(
         compute.stop(agreed.afterStep);
       },
       decide: (step, metrics) => tracker.decide(step, metrics),
+      onStraggler: (straggler) => telemetry.recordStraggler(straggler),
       onValidationDecision: ({ stopReason, ...result }) => {
         if (config.rank === 0) log.info(formatValidation(result));
         telemetry.validated(result);

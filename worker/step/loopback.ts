@@ -7,7 +7,7 @@ import { DeviceReducer } from './device-reducer.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
 import { HostReducer } from './host-reducer.ts';
 
-/** A no-op all-reduce for single-rank benchmarks and tests. Input and output share memory. */
+/** A no-op all-reduce for a single rank. Input and output share memory. */
 export function loopback(buckets: readonly Bucket[]): AllReduce {
   const slots = buckets.map(({ elements }) => new Float32Array(elements));
   return {
@@ -20,7 +20,9 @@ export function loopback(buckets: readonly Bucket[]): AllReduce {
 }
 
 /** A reducer for world size 1, on the host or the GPU. */
-export function singleRankReducer(training: Pick<CompiledTraining, 'buckets' | 'counts' | 'request'>): GradientReducer {
+export function singleRankReducer(
+  training: Pick<CompiledTraining, 'buckets' | 'counts' | 'skipVote' | 'request'>,
+): GradientReducer {
   const { engine } = training.request;
   const buckets = allBuckets(training);
   if (engine.allReduce === undefined) return new HostReducer(engine, loopback(buckets));

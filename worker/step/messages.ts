@@ -23,6 +23,8 @@ export interface StepDone {
   dataSeconds: number;
   exposedSeconds: number;
   measuredPeakBytes: number;
+  /** See {@link TrainingState.skippedSteps}. */
+  skippedSteps?: number;
   /** Statistics of the device allocator at the end of the step. */
   deviceMemory?: DeviceMemory;
   /** Set for one step per run, if the engine exposes buffer addresses. */

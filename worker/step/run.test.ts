@@ -294,7 +294,7 @@ describe('runTraining', () => {
           throw new TypeError('no such file');
         },
       });
-      assert.equal(failure.class, 'program');
+      assert.equal(failure.class, 'dataFailed');
       assert.match(failure.message, /data of the training program threw TypeError: no such file/);
     });
   });

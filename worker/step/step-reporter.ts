@@ -64,7 +64,7 @@ export class StepReporter {
     if (reading !== undefined) engine.transfers?.wait(reading.transfer);
     reducer.check();
     const loss = reading?.data[0] ?? Number.NaN;
-    if (!Number.isFinite(loss)) {
+    if (!Number.isFinite(loss) && training.skipVote === undefined) {
       if (pending !== undefined) this.#awaitAllReduce(pending);
       weights.diagnose(step - 2);
       throw new NonFiniteError(step - 1, 'the loss');
@@ -84,6 +84,7 @@ export class StepReporter {
       dataSeconds,
       exposedSeconds: exposedSeconds + reducer.waitedSeconds(),
       measuredPeakBytes,
+      ...(weights.skippedSteps > 0 && { skippedSteps: weights.skippedSteps }),
       ...(device !== undefined && { deviceMemory: device }),
       ...(reuse !== undefined && { reuse }),
       ...(warning !== undefined && { warning }),
@@ -91,8 +92,8 @@ export class StepReporter {
   }
 
   #record(loss: number, accumulates: boolean): void {
-    this.#window.push(loss);
-    if (!accumulates || this.#isFirstWindow)
+    if (Number.isFinite(loss)) this.#window.push(loss);
+    if (this.#window.length > 0 && (!accumulates || this.#isFirstWindow))
       this.#loss = this.#window.reduce((sum, each) => sum + each) / this.#window.length;
     if (accumulates) return;
     this.#window = [];

@@ -11,8 +11,9 @@ import { Deviations } from './deviations.ts';
 import { LossScales } from './loss-scales.ts';
 import type { Finished, RunRequest } from './messages.ts';
 import { StepReader } from './readers.ts';
-import type { StepContext } from './step-context.ts';
+import type { Reading, StepContext } from './step-context.ts';
 import { type InFlightStep, StepReporter } from './step-reporter.ts';
+import { StepSkipper } from './step-skipper.ts';
 import { trainStep } from './train-step.ts';
 import { watchedStep, watchReuse } from './watch-reuse.ts';
 import { openLedger, Weights } from './weights.ts';
@@ -30,6 +31,7 @@ export class Trainer {
   readonly #lossScales: LossScales | undefined;
   readonly #losses: StepReader;
   readonly #constraints: Constraints;
+  readonly #skipper: StepSkipper | undefined;
   readonly #reporter: StepReporter;
   readonly #recordings: Recordings | undefined;
   readonly #dataStalls = new DataStallDetector();
@@ -53,7 +55,9 @@ export class Trainer {
     this.#completedSteps = state.step;
     this.weights = weights;
     this.#losses = new StepReader(engine);
-    const context = { graph, engine, reducer, ledger, optimizer: weights, reader: this.#losses.read, seed, rank };
+    this.#skipper = training.skipVote && new StepSkipper(request, weights, training.skipVote.id);
+    const optimizer = this.#skipper?.optimizer ?? weights;
+    const context = { graph, engine, reducer, ledger, optimizer, reader: this.#losses.read, seed, rank };
     this.#constraints = new Constraints(training, weights, context);
     this.context = { ...context, constrain: (variable, step) => this.#constraints.apply(variable, step) };
     const deviations = new Deviations(graph, peakBytes(training), ledger);
@@ -99,8 +103,12 @@ export class Trainer {
     });
     if (shouldStop) this.stop();
     this.#recordings?.ended(step, shouldDrain || accumulates);
-    if (shouldDrain) current.exposedSeconds += trainStep(training.plan.drain, this.context, [], step).exposedSeconds;
-    this.#hasPendingUpdate = !shouldDrain && !accumulates;
+    if (this.#skipper !== undefined) {
+      current.exposedSeconds += this.#skipper.endStep(this.context, step, accumulates, current.loss as Reading);
+    } else if (shouldDrain) {
+      current.exposedSeconds += trainStep(training.plan.drain, this.context, [], step).exposedSeconds;
+    }
+    this.#hasPendingUpdate = !shouldDrain && !accumulates && this.#skipper === undefined;
     const { transfers } = this.context.engine;
     if (shouldDrain || (transfers?.arrived(current.loss?.transfer ?? 0) ?? true)) this.#reportInFlight();
     return { validation: shouldValidate && !shouldStop, checkpoint: shouldCheckpoint };
@@ -110,7 +118,8 @@ export class Trainer {
   snapshot(): TrainingState {
     const { state: start, worldSize, training } = this.#request;
     const samples = (start.samples ?? 0) + (this.#completedSteps - start.step) * worldSize * training.request.batchSize;
-    const state = { ...this.weights.save(this.#completedSteps), samples };
+    const { skippedSteps } = this.weights;
+    const state = { ...this.weights.save(this.#completedSteps), samples, ...(skippedSteps > 0 && { skippedSteps }) };
     // Checked after the copy: an all-reduce that fails during it leaves invalid weights.
     this.context.reducer.check();
     this.weights.diagnose(this.#completedSteps - 1, state);
@@ -169,9 +178,9 @@ export class Trainer {
   }
 }
 
-/** Rank 0 records timelines of some steps, unless it is the only rank. */
+/** Rank 0 records timelines of some steps, unless it is the only rank or steps never overlap. */
 function openRecordings({ training, reducer, state, rank, worldSize, post }: RunRequest): Recordings | undefined {
-  if (rank > 0 || worldSize === 1) return undefined;
+  if (rank > 0 || worldSize === 1 || training.skipVote !== undefined) return undefined;
   const options = {
     graph: training.graph,
     bucketLayers: training.buckets.map(({ layer }) => layer),

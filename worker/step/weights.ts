@@ -14,6 +14,8 @@ import type { OptimizerOptions } from '../program/define.ts';
 
 /** Variables and optimizer slots on an engine. */
 export class Weights {
+  /** See {@link TrainingState.skippedSteps}. */
+  skippedSteps: number;
   readonly #engine: Engine;
   readonly #variables: readonly Variable[];
   readonly #settings: OptimizerOptions;
@@ -48,6 +50,7 @@ export class Weights {
     this.#worldSize = worldSize;
     this.#steps = steps;
     this.#start = state.step;
+    this.skippedSteps = state.skippedSteps ?? 0;
     this.#decays = variables.map(({ name }) => mayDecay(settings, name));
     this.#handles = variables.map((variable) => {
       const { shape, kind } = variable;
@@ -77,7 +80,7 @@ export class Weights {
   /** The inputs of compiled updates that vary by step: learning rate, gradient scale and Adam's bias corrections. */
   scalarsOf(step: number): Float32Array {
     const rate = this.learningRateOf(step);
-    const { update } = optimizerOps(this.#settings, step, rate, false);
+    const { update } = this.#opsOf(step, rate, false);
     const corrections =
       'step' in update ? [update.beta1, update.beta2].map((beta) => 1 / (1 - beta ** update.step)) : [1, 1];
     return Float32Array.of(rate, this.#gradientScale(step), ...corrections);
@@ -127,6 +130,13 @@ export class Weights {
     if (found !== undefined) throw this.#nonFinite(found.index, step);
   }
 
+  /** `data` must be finite. */
+  overwrite(variable: number, data: Float32Array): void {
+    const { compiler } = this.#engine;
+    if (compiler === undefined) this.#eager.average(this.handleOf(variable), data, 1);
+    else compiler.overwrite(this.handleOf(variable), data);
+  }
+
   /** Only the plans of eager engines have update events. */
   get #eager(): EagerEngine {
     return this.#engine as EagerEngine;
@@ -139,10 +149,17 @@ export class Weights {
     return 1 / (this.#worldSize * accumulated);
   }
 
+  /** Bias correction counts only the updates that were applied. */
+  #opsOf(step: number, learningRate: number, decays: boolean): OptimizerOps {
+    const { gradientAccumulationSteps = 1 } = this.#settings;
+    const applied = Math.max(0, step - this.skippedSteps * gradientAccumulationSteps);
+    return optimizerOps(this.#settings, applied, learningRate, decays);
+  }
+
   #stepOf(variable: number, step: number, first: number, pass: Pass): OptimizerStep {
     if (this.#ops?.of !== step) {
       const rate = this.learningRateOf(step);
-      const [decaying, exempt] = [true, false].map((decays) => optimizerOps(this.#settings, step, rate, decays));
+      const [decaying, exempt] = [true, false].map((decays) => this.#opsOf(step, rate, decays));
       this.#ops = { of: step, decaying: decaying as OptimizerOps, exempt: exempt as OptimizerOps };
     }
     const op = this.#ops[this.#decays[variable] ? 'decaying' : 'exempt'][pass];
@@ -176,7 +193,7 @@ export class Weights {
   }
 }
 
-function isFiniteArray(values: HostData): boolean {
+export function isFiniteArray(values: HostData): boolean {
   for (let i = 0; i < values.length; i++) if (!Number.isFinite(values[i])) return false;
   return true;
 }

@@ -314,6 +314,12 @@ versions:
                       - Float32
                       - TF32
                       - BFloat16
+                  maxSkippedSteps:
+                    type: integer
+                    description: "Number of optimizer steps that all ranks may skip because a loss or gradient is NaN or infinite, like PyTorch's GradScaler. The count includes the steps skipped before a restart or checkpoint.resumeFrom. Defaults to 0: the first such step fails the job. If positive, updates wait for all gradients, so the all-reduce no longer overlaps with the next forward pass."
+                    minimum: 0
+                    maximum: 2147483647
+                    format: int32
                   deterministic:
                     type: boolean
                     description: Use only deterministic GPU kernels, so that repeated and restarted runs produce bitwise identical weights. Steps may be slower. Defaults to false. All ranks hold identical weights regardless, and CPU runs are always deterministic.
@@ -325,6 +331,7 @@ versions:
                   algorithm: Auto
                   transport: Auto
                   port: 29600
+                  heartbeatTimeoutSeconds: 30
                   timeoutSeconds: 120
                 properties:
                   order:
@@ -362,6 +369,13 @@ versions:
                     default: 29600
                     minimum: 1024
                     maximum: 65000
+                    format: int32
+                  heartbeatTimeoutSeconds:
+                    type: integer
+                    description: A rank that is silent for this long is considered lost, and the attempt fails. A closed connection fails the attempt immediately. Keep this below timeoutSeconds.
+                    default: 30
+                    minimum: 1
+                    maximum: 86400
                     format: int32
                   timeoutSeconds:
                     type: integer

@@ -227,11 +227,14 @@ class PodRunner {
       record.hung = `the process hung: ${reason}, so it was killed`;
       started.signal('SIGKILL');
     };
-    void watchStopped(started.pid, record.probe.signal, kill);
+    // Once the container is ready, its livenessProbe decides how long a pause may last.
+    const probed = new AbortController();
+    void watchStopped(started.pid, AbortSignal.any([record.probe.signal, probed.signal]), kill);
     const container = pod.spec.containers[0];
     if (container === undefined) return;
     void watchLiveness(container, hostPorts, record.probe.signal, kill);
     void watchReadiness(container, hostPorts, record.probe.signal, (ready) => {
+      if (ready && container.livenessProbe?.httpGet !== undefined) probed.abort();
       if (record.process.kind !== 'running') return;
       record.process = { ...record.process, ready };
       this.#poke(record);

@@ -87,10 +87,10 @@ function workerContainer(job: Job, config: string, workerImage: string, template
     terminationMessagePath: '/dev/termination-log',
     readinessProbe: { ...probe('/readyz'), failureThreshold: 3 },
     // A worker serves /healthz before the rendezvous and independently of its program. No response for 30 s therefore
-    // indicates a hang, not just a busy node.
+    // indicates a hang, not just a busy node. The kubelet must not kill a worker that its peers still wait for.
     livenessProbe: template.livenessProbe ?? {
       ...probe('/healthz'),
-      failureThreshold: 15,
+      failureThreshold: Math.ceil(Math.max(30, job.spec.communication.heartbeatTimeoutSeconds) / probeSeconds),
       terminationGracePeriodSeconds: 1,
     },
     // The first response may be slow: the container may run other commands first or load files over the network.

@@ -14,6 +14,7 @@ import { specChangeEvents } from '../spec-change.ts';
 import { checkStartup, compilationOf, type Member } from '../startup.ts';
 import { endAttempt, releaseNodes, rescale, succeed } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers } from '../status/status.ts';
+import { stragglerEvents } from '../status/straggler.ts';
 import { groupOf } from './group.ts';
 
 /**
@@ -71,6 +72,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
       ...(began ? [normal('Running', `attempt ${attempt}: all workers are ready`)] : []),
       ...(isNewMismatch ? [warning('InitialWeightsMismatch', weights.message)] : []),
       ...specChangeEvents(observed, job, members[0]?.pod),
+      ...stragglerEvents(status, next),
     ],
     ...(delaysMs.length > 0 && { requeueAfterMs: Math.min(...delaysMs) }),
     ...(source !== undefined && { reportSource: source }),

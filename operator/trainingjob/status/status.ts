@@ -7,6 +7,7 @@ import { type DesiredCondition, isTrue, withConditions } from '../conditions.ts'
 import { type Job, selectorOf } from '../desired/labels.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, indexOf, type WorkerState, workerState } from '../restart.ts';
+import { stragglerCondition } from './straggler.ts';
 
 /** Minimum interval between progress-only status updates. */
 const progressEveryMs = 15_000;
@@ -20,7 +21,7 @@ export function completeStatus(
   const { identity, nowMs } = observed;
   const kept = { ...status, observedGeneration: identity.generation, selector: selectorOf(identity) };
   if (status.workers !== undefined) kept.replicas = status.workers.created;
-  const conditions = [...desired, ...weightsCondition(observed)];
+  const conditions = [...desired, ...weightsCondition(observed), ...stragglerCondition(observed, desired)];
   const next = withConditions(kept, identity.generation, nowMs, conditions);
   if (next.phase !== 'Starting') delete next.compilation;
   return withProgress(next, observed);

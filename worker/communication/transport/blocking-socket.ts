@@ -9,9 +9,11 @@
  * resets the connection and wakes all waiters, and Node makes that call to disconnect a UDP socket. We therefore wrap
  * the descriptor in a temporary UDP handle and disconnect it.
  */
+
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { createServer, type Server, type Socket } from 'node:net';
+import { loopbackAddress } from '@hayate/crds/ip-families.ts';
 
 interface StreamHandle {
   fd: number;
@@ -31,7 +33,7 @@ const handleOf = (socket: Socket | Server) => (socket as unknown as { _handle: P
 export async function canBlock(platform = process.platform): Promise<boolean> {
   // Only Linux resets a TCP connection on connect(AF_UNSPEC). Elsewhere a blocked thread could never be woken.
   if (platform !== 'linux') return false;
-  const server = createServer().listen(0, '127.0.0.1');
+  const server = createServer().listen(0, loopbackAddress());
   await once(server, 'listening');
   const handle = handleOf(server);
   const has = typeof handle?.setBlocking === 'function' && typeof handle.readStop === 'function';

@@ -28,6 +28,8 @@ export interface SegmentOptions extends OutlineOptions {
   optimizer: OptimizerOptions;
   /** Undefined for a single rank. */
   allReduce: (GradientBufferOptions & { worldSize: number }) | undefined;
+  /** The host decides whether to run the updates, from the result of `finiteCheck`. Requires `allReduce`. */
+  skipsNonFinite?: boolean;
 }
 
 export interface SegmentedStep extends StepVariants {
@@ -52,7 +54,7 @@ export function segmentInference(captured: Graph, options: OutlineOptions): Segm
 
 /** Segments a training step, including its weight updates. Deterministic, so all ranks get the same plan. */
 export function segmentTraining(captured: Graph, options: SegmentOptions): SegmentedStep {
-  const { optimizer, allReduce } = options;
+  const { optimizer, allReduce, skipsNonFinite = false } = options;
   const outliner = new Outliner(captured, options);
   const { step, source } = outliner;
   const updates = new WeightUpdates(step, source.variables, optimizer);
@@ -64,17 +66,19 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
   );
   const loss = step.add({ shape: [], type: 'f32' });
 
-  const parts = { outliner, updates, buffers, deferred, loss };
+  const parts = { outliner, updates, buffers, deferred, loss, skipsNonFinite };
   const actions = stepActions(parts, false);
   const accumulating = source.variables.some(({ kind }) => kind === 'accumulated')
     ? stepActions(parts, true)
     : undefined;
+  const finiteCheck = skipsNonFinite ? checkBuffers(outliner, buffers) : undefined;
   const residents = [...updates.residents, ...buffers.map(({ value }): Resident => ({ kind: 'gradients', value }))];
   return {
     graph: { ...outliner.graph(), loss, residents },
     buckets: buffers.flatMap(({ buckets }) => buckets.map(({ bucket }) => bucket)),
     actions,
     accumulating,
+    finiteCheck,
   };
 }
 
@@ -84,14 +88,18 @@ interface StepParts {
   buffers: readonly GradientBuffer[];
   deferred: readonly DeferredUpdate[];
   loss: ValueId;
+  skipsNonFinite: boolean;
 }
 
 /** A step that `accumulates` neither applies nor all-reduces its gradients. */
-function stepActions({ outliner, updates, buffers, deferred, loss }: StepParts, accumulates: boolean): Action[] {
+function stepActions(
+  { outliner, updates, buffers, deferred, loss, skipsNonFinite }: StepParts,
+  accumulates: boolean,
+): Action[] {
   const { middle, source } = outliner;
   const segments = outliner.segments(2 * middle);
   outliner.expose(segments[middle] as SegmentBuilder, source.loss as ValueId, loss);
-  updates.checkLoss(segments[middle] as SegmentBuilder, source.loss as ValueId);
+  if (!skipsNonFinite) updates.checkLoss(segments[middle] as SegmentBuilder, source.loss as ValueId);
 
   const reduced = accumulates ? [] : buffers;
   for (const buffer of reduced) packGradients(segments[buffer.segment] as SegmentBuilder, buffer);
@@ -170,4 +178,19 @@ function deferredUpdate(
   const layer = Math.min(...gradients.map(([variable]) => variable.layer));
   const actions = [...waits, outliner.addNode(segment, { role: 'update', layer })];
   return { variables: gradients.map(([{ value }]) => value), actions };
+}
+
+function checkBuffers(outliner: Outliner, buffers: readonly GradientBuffer[]): Action[] {
+  const segment = new SegmentBuilder(outliner.step);
+  const flag = { shape: [], type: 'i1' } as const;
+  const flags = buffers.map(({ value }) => {
+    const x = segment.call('IsFinite', { x: segment.use(value) }, { ...outliner.step.typeOf(value), type: 'i1' });
+    return segment.call('All', { x }, flag, { axis: [0] });
+  });
+  const result = outliner.step.add(flag, 'bool');
+  segment.saved.set(
+    result,
+    flags.reduce((a, b) => segment.call('LogicalAnd', { a, b }, flag)),
+  );
+  return [outliner.addNode(segment, { role: 'update', layer: 1 }, [result]), { kind: 'read', value: result }];
 }

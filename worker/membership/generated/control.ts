@@ -135,6 +135,16 @@ export interface Heartbeat {
   readonly step: number;
   /** Local losses since the last heartbeat. The last one belongs to `step`. */
   readonly losses: readonly number[];
+  readonly totals?: StepTotals | undefined;
+}
+
+/** Sums over the steps that a member has run in this attempt. */
+export interface StepTotals {
+  readonly steps: number;
+  readonly seconds: number;
+  /** The parts of `seconds` spent waiting for data and for the all-reduce. */
+  readonly dataSeconds: number;
+  readonly exposedSeconds: number;
 }
 
 export interface CoordinatorHeartbeat {
@@ -1151,7 +1161,7 @@ export const Start: MessageFns<Start> = {
 };
 
 function createBaseHeartbeat(): Heartbeat {
-  return { step: 0, losses: [] };
+  return { step: 0, losses: [], totals: undefined };
 }
 
 export const Heartbeat: MessageFns<Heartbeat> = {
@@ -1165,6 +1175,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
         writer.double(v);
       }
       writer.join();
+    }
+    if (message.totals !== undefined) {
+      StepTotals.encode(message.totals, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -1207,6 +1220,93 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             }
 
             break;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.totals = StepTotals.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseStepTotals(): StepTotals {
+  return { steps: 0, seconds: 0, dataSeconds: 0, exposedSeconds: 0 };
+}
+
+export const StepTotals: MessageFns<StepTotals> = {
+  encode(message: StepTotals, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.steps !== 0) {
+      writer.uint32(8).uint32(message.steps);
+    }
+    if (message.seconds !== 0) {
+      writer.uint32(17).double(message.seconds);
+    }
+    if (message.dataSeconds !== 0) {
+      writer.uint32(25).double(message.dataSeconds);
+    }
+    if (message.exposedSeconds !== 0) {
+      writer.uint32(33).double(message.exposedSeconds);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): StepTotals {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStepTotals() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.steps = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 17) {
+              break;
+            }
+
+            message.seconds = reader.double();
+            continue;
+          }
+          case 3: {
+            if (tag !== 25) {
+              break;
+            }
+
+            message.dataSeconds = reader.double();
+            continue;
+          }
+          case 4: {
+            if (tag !== 33) {
+              break;
+            }
+
+            message.exposedSeconds = reader.double();
+            continue;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {

@@ -21,6 +21,7 @@ import { parseParameters } from '../../program/parameters.ts';
 import { DeviceReducer } from '../../step/device-reducer.ts';
 import type { GradientReducer } from '../../step/gradient-reducer.ts';
 import { HostReducer } from '../../step/host-reducer.ts';
+import { singleRankReducer } from '../../step/loopback.ts';
 import { runTraining } from '../../step/run.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
 import type { FromCompute, GradientAllReduce, ToCompute } from './messages.ts';
@@ -110,6 +111,7 @@ class Compute {
       seed: training.seed,
       recycling: memory.recycling,
       singleRank: worldSize === 1,
+      maxSkippedSteps: training.maxSkippedSteps,
       rank: config.rank,
       ranks: { worldSize, order: communication.order },
       gradientType: communication.gradientPrecision === 'BFloat16' ? 'bf16' : 'f32',
@@ -141,7 +143,7 @@ class Compute {
     this.#stepsDone = state.step;
     const finished = await runTraining({
       training,
-      reducer: openReducer(training.request.engine, allReduce, state.step, config),
+      reducer: openReducer(training, allReduce, state.step, config),
       state,
       rank: config.rank,
       worldSize: config.worldSize,
@@ -222,11 +224,13 @@ function describeDevice(allReduce: DeviceAllReduce, rank: number): DeviceHandsha
 }
 
 function openReducer(
-  engine: Engine,
+  training: CompiledTraining,
   allReduce: GradientAllReduce,
   firstStep: number,
   { rank }: WorkerConfig,
 ): GradientReducer {
+  const { engine, singleRank } = training.request;
+  if (singleRank && training.buckets.length > 0) return singleRankReducer(training);
   if (allReduce.kind === 'host') return new HostReducer(engine, openAllReduce(allReduce.shared, firstStep));
   const device = deviceAllReduce(engine);
   device.prepare(planDeviceAllReduce(allReduce.plan, rank));

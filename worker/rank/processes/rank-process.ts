@@ -2,7 +2,9 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
+import { loopbackAddress } from '@hayate/crds/ip-families.ts';
 import { type TerminationMessage, terminationMessage } from '@hayate/crds/worker-config.ts';
+import { formatAddress } from '../../membership/hosts.ts';
 import type { ProcessExit } from './exit-status.ts';
 
 export interface RankProcessOptions {
@@ -65,7 +67,7 @@ export class RankProcess {
     const port = this.#telemetryPort;
     if (port === undefined) return undefined;
     try {
-      const response = await fetch(`http://127.0.0.1:${port}${page}`, {
+      const response = await fetch(`http://${formatAddress({ host: loopbackAddress(), port })}${page}`, {
         signal: AbortSignal.timeout(requestTimeoutMs),
       });
       const text = await response.text();

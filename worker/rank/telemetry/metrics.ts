@@ -77,6 +77,11 @@ export function createMetrics(source: MetricsSource): Metrics {
     help: 'Samples that this rank has trained on.',
     registers,
   });
+  const skipped = new Counter({
+    name: 'hayate_skipped_steps_total',
+    help: 'Optimizer steps skipped for a non-finite loss or gradient, including those before a restart.',
+    registers,
+  });
   const engine = gauge(
     'hayate_engine_info',
     'Always 1. Labels give the engine, device and matmul precision.',
@@ -94,6 +99,8 @@ export function createMetrics(source: MetricsSource): Metrics {
       seconds.observe(step.seconds);
       exposed.observe(step.exposedSeconds);
       done.set(step.step);
+      skipped.reset();
+      skipped.inc(step.skippedSteps ?? 0);
       learningRate.set(step.learningRate);
       samples.inc(training.globalBatchSize / worldSize);
     },

@@ -1,4 +1,4 @@
-import type { FinalReport, WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { FinalReport, Straggler, WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
 import { type History, type Span, type ValidationResult, withStep as withPoint } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import { policyOf } from '../../communication/schedule/delay-causes.ts';
@@ -33,6 +33,7 @@ export interface Run {
   /** Totals since this process started. `dataSeconds` is the time spent waiting for input data. */
   trained: { steps: number; seconds: number; dataSeconds: number };
   exposedSeconds: number;
+  straggler?: Straggler | undefined;
   /** Curves since step 0, across restarts. */
   spans: readonly Span[];
   validations: readonly ValidationResult[];
@@ -174,6 +175,7 @@ export function workerReport(run: Run): WorkerReport {
     ...(seconds === undefined || seconds === 0 ? {} : { samplesPerSecond: run.globalBatchSize / seconds }),
     ...(seconds === undefined ? {} : { stepSeconds: seconds }),
     ...(exposed === undefined ? {} : { exposedCommunicationSeconds: exposed }),
+    ...(run.straggler && { straggler: run.straggler }),
     ...(limits && { stepLowerBoundSeconds: limits.stepLowerBoundSeconds }),
     ...(run.built === undefined ? {} : { memory: memoryNow(run, run.built) }),
     ...(run.checkpoint === undefined ? {} : { checkpoint: run.checkpoint }),

@@ -1,6 +1,6 @@
 import { access, constants } from 'node:fs/promises';
 import path from 'node:path';
-import type { FinalReport, WorkerReport } from '@hayate/crds/worker-config.ts';
+import { describeStraggler, type FinalReport, type Straggler, type WorkerReport } from '@hayate/crds/worker-config.ts';
 import { type History, type ValidationResult, withValidation } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
@@ -8,6 +8,7 @@ import { totalSteps } from '../../data/epochs.ts';
 import { defaultStorage } from '../../data/storage/open-storage.ts';
 import { storageError } from '../../data/storage/storage-error.ts';
 import type { CompileProgress } from '../../engine/compiler.ts';
+import type { StepTotals } from '../../membership/generated/control.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { RecordedStep } from '../../timeline/recorded-step.ts';
@@ -116,6 +117,10 @@ export class Telemetry {
     return this.#run.step;
   }
 
+  get stepTotals(): StepTotals {
+    return { ...this.#run.trained, exposedSeconds: this.#run.exposedSeconds };
+  }
+
   /** A step that no rank will pass within the next half second. Relies on ranks being at most one step apart. */
   get unreachedStep(): number {
     return this.#run.step + 2 + Math.ceil(0.5 / Math.max(stepSeconds(this.#run) ?? 1, 1e-4));
@@ -173,6 +178,13 @@ export class Telemetry {
   recorded(step: RecordedStep): void {
     this.#run = withRecorded(this.#run, step);
     if (this.#run.timeline !== undefined) this.#metrics.recorded(delayBreakdown(this.#run.timeline, step));
+  }
+
+  recordStraggler(straggler: Straggler | undefined): void {
+    const { log } = this.#context;
+    if (straggler === undefined) log.info(`rank ${this.#run.straggler?.rank} is no longer a straggler`);
+    else log.warn(describeStraggler(straggler));
+    this.#run = { ...this.#run, straggler };
   }
 
   /** Records the global mean loss of a recent step. */

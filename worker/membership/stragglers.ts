@@ -1,0 +1,80 @@
+import type { Straggler } from '@hayate/crds/worker-config.ts';
+import type { StepTotals } from './generated/control.ts';
+
+/** A window ends once every rank has trained for this long and for this many steps. */
+const windowSeconds = 5;
+const windowSteps = 2;
+
+/** The share of the step time that a rank must add to become a straggler, and to remain one. */
+const shares = { become: 0.3, remain: 0.15 };
+
+const zero: StepTotals = { steps: 0, seconds: 0, dataSeconds: 0, exposedSeconds: 0 };
+
+/**
+ * Finds the rank that the others wait for. All ranks have the same step time, so it compares the parts that a rank
+ * causes itself with their median over all ranks. A rank must be slow in two consecutive windows, which excludes a
+ * single pause.
+ */
+export class StragglerDetector {
+  readonly #latest: StepTotals[];
+  readonly #onChange: (straggler: Straggler | undefined) => void;
+  #windowStart: readonly StepTotals[];
+  #suspect: Straggler | undefined;
+  #reported: Straggler | undefined;
+
+  /** `onChange` is called if the rank or the cause changes, and with undefined once there is no straggler. */
+  constructor(worldSize: number, onChange: (straggler: Straggler | undefined) => void) {
+    this.#latest = Array.from({ length: worldSize }, () => zero);
+    this.#windowStart = [...this.#latest];
+    this.#onChange = onChange;
+  }
+
+  record(rank: number, totals: StepTotals): void {
+    this.#latest[rank] = totals;
+  }
+
+  /** Call periodically. */
+  check(): void {
+    const window = this.#latest.map((totals, rank) => difference(totals, this.#windowStart[rank] as StepTotals));
+    if (window.some(({ steps, seconds }) => steps < windowSteps || seconds < windowSeconds)) return;
+    this.#windowStart = [...this.#latest];
+    const found = slowest(window, this.#reported === undefined ? shares.become : shares.remain);
+    const confirmed = isSame(found, this.#suspect) ? found : undefined;
+    this.#suspect = found;
+    if (isSame(confirmed, this.#reported)) return;
+    this.#reported = confirmed;
+    this.#onChange(confirmed);
+  }
+}
+
+function slowest(window: readonly StepTotals[], minShare: number): Straggler | undefined {
+  const perStep = (part: (totals: StepTotals) => number) => window.map((totals) => part(totals) / totals.steps);
+  const stepSeconds = median(perStep(({ seconds }) => seconds));
+  // Data comes first: with a masked loss, peers wait for a slow loader's counts, which looks like compute time.
+  const parts = [
+    ['data', perStep(({ dataSeconds }) => dataSeconds)],
+    ['compute', perStep(({ seconds, dataSeconds, exposedSeconds }) => seconds - dataSeconds - exposedSeconds)],
+  ] as const;
+  for (const [cause, seconds] of parts) {
+    const longest = Math.max(...seconds);
+    const delaySeconds = longest - median(seconds);
+    if (delaySeconds > minShare * stepSeconds) return { rank: seconds.indexOf(longest), cause, delaySeconds };
+  }
+  return undefined;
+}
+
+function difference(to: StepTotals, from: StepTotals): StepTotals {
+  return {
+    steps: to.steps - from.steps,
+    seconds: to.seconds - from.seconds,
+    dataSeconds: to.dataSeconds - from.dataSeconds,
+    exposedSeconds: to.exposedSeconds - from.exposedSeconds,
+  };
+}
+
+/** The lower median, so that the slower of two ranks stands out. */
+function median(values: readonly number[]): number {
+  return values.toSorted((a, b) => a - b)[(values.length - 1) >> 1] as number;
+}
+
+const isSame = (a?: Straggler, b?: Straggler) => a?.rank === b?.rank && a?.cause === b?.cause;

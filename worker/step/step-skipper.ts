@@ -1,0 +1,123 @@
+import { elementsOf } from '../engine/tensor.ts';
+import { NonFiniteError } from '../errors/non-finite.ts';
+import type { Event, Schedule } from '../memory/event.ts';
+import type { RunRequest } from './messages.ts';
+import { readNow } from './readers.ts';
+import type { Reading, StepContext } from './step-context.ts';
+import { trainStep } from './train-step.ts';
+import { isFiniteArray, type Weights } from './weights.ts';
+
+/**
+ * Skips optimizer steps with non-finite values on all ranks, like `torch.amp.GradScaler.step`. All ranks see the same
+ * reduced gradients, and vote on what only one of them can see, such as its loss. With gradient accumulation, the whole
+ * window is skipped. As in PyTorch, the data and the learning rate schedule advance; unlike in PyTorch, moving averages
+ * are unchanged too.
+ */
+export class StepSkipper {
+  readonly #request: RunRequest;
+  readonly #weights: Weights;
+  readonly #voteBucket: number;
+  /** The two parts of the plan's drain. */
+  readonly #waits: Schedule;
+  readonly #updates: Schedule;
+  /** This rank has seen a non-finite value in the current accumulation window. */
+  #foundNonFinite = false;
+  #averages: Map<number, Float32Array>;
+
+  /** For {@link StepContext}. On an eager engine, records non-finite local assignments instead of throwing. */
+  readonly optimizer: StepContext['optimizer'] = {
+    update: (...args) => this.#weights.update(...args),
+    average: (...args) => this.#weights.average(...args),
+    scalarsOf: (step) => this.#weights.scalarsOf(step),
+    apply: (...args) => this.#tolerate(() => this.#weights.apply(...args)),
+    assign: (...args) => this.#tolerate(() => this.#weights.assign(...args)),
+  };
+
+  constructor(request: RunRequest, weights: Weights, voteBucket: number) {
+    const { drain, baseBytes } = request.training.plan;
+    const isWait = ({ kind }: Event) => kind === 'await' || kind === 'copyBack';
+    const waits = drain.events.filter(isWait);
+    this.#waits = { events: waits, liveBytes: waits.map(() => baseBytes) };
+    this.#updates = {
+      events: drain.events.filter((event) => !isWait(event)),
+      liveBytes: drain.liveBytes.filter((_, at) => !isWait(drain.events[at] as Event)),
+    };
+    this.#request = request;
+    this.#weights = weights;
+    this.#voteBucket = voteBucket;
+    this.#averages = this.#copyAverages();
+  }
+
+  /**
+   * Call after the backward pass of each one-based `step`. At the end of an accumulation window, awaits all gradients
+   * and applies or discards them. Synchronizes with the device.
+   * @returns the seconds that this thread blocked on all-reduces
+   * @throws NonFiniteError if `maxSkippedSteps` steps have already been skipped
+   */
+  endStep(context: StepContext, step: number, accumulates: boolean, loss: Reading): number {
+    const { engine, reducer } = context;
+    engine.transfers?.wait(loss.transfer);
+    this.#foundNonFinite ||= !isFiniteArray(loss.data);
+    if (accumulates) return 0;
+
+    reducer.submitCounts(this.#voteBucket, Float32Array.of(Number(this.#foundNonFinite)));
+    const { exposedSeconds } = trainStep(this.#waits, context, [], step);
+    const hasFiniteGradients = this.#checkGradients(context, step);
+    if (reducer.awaitCounts(this.#voteBucket)[0] === 0 && hasFiniteGradients) {
+      trainStep(this.#updates, context, [], step);
+      this.#averages = this.#copyAverages();
+    } else {
+      this.#skip(step);
+    }
+    return exposedSeconds;
+  }
+
+  #checkGradients(context: StepContext, step: number): boolean {
+    const { plan, buckets } = this.#request.training;
+    if (plan.finiteCheck !== undefined) {
+      const { read } = trainStep(plan.finiteCheck, { ...context, reader: readNow(context.engine) }, [], step);
+      return Boolean(read[0]?.data[0]);
+    }
+    return buckets.every(({ id, parts }) =>
+      parts.every((part) => isFiniteArray(context.reducer.reducedGradient({ ...part, bucket: id }))),
+    );
+  }
+
+  #skip(step: number): void {
+    const { training, rank, post } = this.#request;
+    const { maxSkippedSteps = 0 } = training.request;
+    const weights = this.#weights;
+    const what = this.#foundNonFinite ? `the loss or a gradient of rank ${rank}` : 'a loss or gradient';
+    if (weights.skippedSteps >= maxSkippedSteps) {
+      throw new NonFiniteError(step - 1, `training.maxSkippedSteps (${maxSkippedSteps}) is reached, and ${what}`);
+    }
+    weights.skippedSteps += 1;
+    for (const [variable, data] of this.#averages) weights.overwrite(variable, data);
+    for (const { kind, index, shape } of training.graph.variables) {
+      if (kind === 'accumulated') weights.overwrite(index, new Float32Array(elementsOf(shape)));
+    }
+    if (rank === 0 || this.#foundNonFinite) {
+      const count = `${weights.skippedSteps} of at most ${maxSkippedSteps}`;
+      post({ kind: 'warning', message: `skipped step ${step} (${count}): ${what} is NaN or infinite` });
+    }
+    this.#foundNonFinite = false;
+  }
+
+  /** Steps that only accumulate assign moving averages immediately, so a skipped window must restore them. */
+  #copyAverages(): Map<number, Float32Array> {
+    const { graph, plan, request } = this.#request.training;
+    const averaged = plan.accumulating ? graph.variables.filter(({ kind }) => kind === 'averaged') : [];
+    return new Map(
+      averaged.map(({ index }) => [index, request.engine.read(this.#weights.handleOf(index)) as Float32Array]),
+    );
+  }
+
+  #tolerate(assign: () => void): void {
+    try {
+      assign();
+    } catch (error) {
+      if (!(error instanceof NonFiniteError)) throw error;
+      this.#foundNonFinite = true;
+    }
+  }
+}
