@@ -4,6 +4,20 @@ import type { CelRule } from './cel-rule.ts';
 /** Mount path of the checkpoint volume in the worker container. */
 export const volumePath = '/volume';
 
+export const defaultStorageTimeoutSeconds = 120;
+
+export const isS3Url = (location: string): boolean => location.startsWith('s3://');
+
+/** These patterns mean the same in RE2 and JavaScript. One slash counts as a URL, since `s3:/bucket` is a typo. */
+const urlPattern = '^ *[A-Za-z][A-Za-z0-9+.-]*:/';
+const s3Pattern = '^s3://[a-z0-9][a-z0-9.-]+[a-z0-9](/|$)';
+
+const pathOrS3 = {
+  rule: `!self.directory.matches('${urlPattern}') || (self.directory.matches('${s3Pattern}') && !(self.directory + '/').contains('/../'))`,
+  message: 'directory must be a path or s3://BUCKET/PREFIX; other URL schemes are not supported',
+  fieldPath: '.directory',
+} satisfies CelRule;
+
 const directoryOnClaim = {
   rule: `!has(self.volumeClaimName) || !self.directory.startsWith('/') || (self.directory + '/').startsWith('${volumePath}/')`,
   message: `with volumeClaimName, directory must be relative or begin with ${volumePath}/, where the claim is mounted`,
@@ -18,6 +32,21 @@ export const checkpoint = z
       .min(1)
       .default(100)
       .describe('Steps between checkpoints. A restart repeats at most this many steps.'),
+    everySeconds: z
+      .int32()
+      .min(1)
+      .optional()
+      .describe(
+        'Also save a checkpoint once this much time has passed since the previous one. To save by time alone, set a large everySteps.',
+      ),
+    timeoutSeconds: z
+      .int32()
+      .min(1)
+      .max(86_400)
+      .optional()
+      .describe(
+        `Time for which a storage operation may make no progress before the attempt fails. S3 requests are retried meanwhile. Defaults to ${defaultStorageTimeoutSeconds}.`,
+      ),
     keep: z.int32().min(1).max(1000).default(2).describe('Number of checkpoints to keep; older ones are deleted.'),
     directory: z
       .string()
@@ -25,7 +54,7 @@ export const checkpoint = z
       .max(4096)
       .default('checkpoints')
       .describe(
-        `Directory for checkpoints and the trained model. Jobs can share it, because each job writes to its own subdirectory. A relative path is resolved against ${volumePath} in the container of rank 0, or, on a local cluster, against a directory shared by all jobs.`,
+        `Directory for checkpoints and the trained model: a path or s3://BUCKET/PREFIX. Jobs can share it, because each job writes to its own subdirectory. A relative path is resolved against ${volumePath} in the container of rank 0, or, on a local cluster, against a directory shared by all jobs.`,
       ),
     volumeClaimName: z
       .string()
@@ -33,7 +62,7 @@ export const checkpoint = z
       .regex(/^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$/)
       .optional()
       .describe(
-        `Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it, at ${volumePath}. If unset, checkpoints are lost with that pod, unless workers.template mounts a volume for directory. Ignored on a local cluster, where checkpoints are always persistent.`,
+        `Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it, at ${volumePath}. If unset, checkpoints are lost with that pod, unless directory is in S3 or on a volume of workers.template. Ignored on a local cluster, where checkpoints are always persistent.`,
       ),
     ttlSecondsAfterDeleted: z
       .int32()
@@ -62,5 +91,11 @@ export const checkpoint = z
       volumeClaimName === undefined || !directory.startsWith('/') || `${directory}/`.startsWith(`${volumePath}/`),
     { message: directoryOnClaim.message, path: ['directory'] },
   )
-  .meta({ 'x-kubernetes-validations': [directoryOnClaim] })
+  .refine(
+    ({ directory }) =>
+      !new RegExp(urlPattern).test(directory) ||
+      (new RegExp(s3Pattern).test(directory) && !`${directory}/`.includes('/../')),
+    { message: pathOrS3.message, path: ['directory'] },
+  )
+  .meta({ 'x-kubernetes-validations': [directoryOnClaim, pathOrS3] })
   .describe('Checkpoint settings. A checkpoint holds the weights, optimizer state, step and data position.');

@@ -84,7 +84,7 @@ export const failureMessages: Readonly<Record<FailureClass, string>> = {
   engineMissing: 'the compute engine or the requested GPU is unavailable on this worker',
   fenced: 'belongs to a stale attempt',
   deviceFailed: 'hit an engine error during a step, such as a lost GPU',
-  storage: 'could not write to its directory; free disk space or change checkpoint.directory',
+  storage: 'could not read or write its checkpoints; check the storage or change checkpoint.directory',
   noSpace: 'has no space for its checkpoints; free space on their volume or enlarge it',
   dataUnavailable: 'could not read its data; check that the data source is reachable and fast enough',
   dataFailed: 'data of the training program threw an error; check the data source and the program',

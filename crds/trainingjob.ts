@@ -195,6 +195,7 @@ const decimal = z.string().max(32).describe('A decimal number encoded as a strin
 /** The conditions that this release sets. */
 export type ConditionType =
   | 'Accepted'
+  | 'CheckpointOverdue'
   | 'CheckpointsPersistent'
   | 'InitialWeightsMatched'
   | 'Running'

@@ -410,6 +410,9 @@ spec:
                     - rule: "!has(self.volumeClaimName) || !self.directory.startsWith('/') || (self.directory + '/').startsWith('/volume/')"
                       message: with volumeClaimName, directory must be relative or begin with /volume/, where the claim is mounted
                       fieldPath: .directory
+                    - rule: "!self.directory.matches('^ *[A-Za-z][A-Za-z0-9+.-]*:/') || (self.directory.matches('^s3://[a-z0-9][a-z0-9.-]+[a-z0-9](/|$)') && !(self.directory + '/').contains('/../'))"
+                      message: directory must be a path or s3://BUCKET/PREFIX; other URL schemes are not supported
+                      fieldPath: .directory
                   properties:
                     everySteps:
                       type: integer
@@ -417,6 +420,18 @@ spec:
                       default: 100
                       minimum: 1
                       maximum: 2147483647
+                      format: int32
+                    everySeconds:
+                      type: integer
+                      description: Also save a checkpoint once this much time has passed since the previous one. To save by time alone, set a large everySteps.
+                      minimum: 1
+                      maximum: 2147483647
+                      format: int32
+                    timeoutSeconds:
+                      type: integer
+                      description: Time for which a storage operation may make no progress before the attempt fails. S3 requests are retried meanwhile. Defaults to 120.
+                      minimum: 1
+                      maximum: 86400
                       format: int32
                     keep:
                       type: integer
@@ -427,13 +442,13 @@ spec:
                       format: int32
                     directory:
                       type: string
-                      description: Directory for checkpoints and the trained model. Jobs can share it, because each job writes to its own subdirectory. A relative path is resolved against /volume in the container of rank 0, or, on a local cluster, against a directory shared by all jobs.
+                      description: "Directory for checkpoints and the trained model: a path or s3://BUCKET/PREFIX. Jobs can share it, because each job writes to its own subdirectory. A relative path is resolved against /volume in the container of rank 0, or, on a local cluster, against a directory shared by all jobs."
                       default: checkpoints
                       minLength: 1
                       maxLength: 4096
                     volumeClaimName:
                       type: string
-                      description: Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it, at /volume. If unset, checkpoints are lost with that pod, unless workers.template mounts a volume for directory. Ignored on a local cluster, where checkpoints are always persistent.
+                      description: Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it, at /volume. If unset, checkpoints are lost with that pod, unless directory is in S3 or on a volume of workers.template. Ignored on a local cluster, where checkpoints are always persistent.
                       maxLength: 253
                       pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     ttlSecondsAfterDeleted:

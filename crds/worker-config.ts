@@ -57,6 +57,8 @@ export const workerConfig = z.strictObject({
   checkpoint: trainingJobSpec.shape.checkpoint,
   startupSeconds: z.int().min(1),
   namespaceJobs: namespaceJobs.optional(),
+  /** The pod's terminationGracePeriodSeconds, if the template sets it. */
+  gracePeriodSeconds: z.int().optional(),
 });
 
 /** The config as written by the operator. */
@@ -197,6 +199,8 @@ export const workerReport = z.object({
     .object({ predictedBytes: z.number(), measuredBytes: z.number(), deviceBytes: z.number().optional() })
     .optional(),
   checkpoint: z.object({ step: z.int(), time: z.string() }).optional(),
+  /** Step of a checkpoint whose write is late or has failed. */
+  overdueCheckpointStep: z.int().optional(),
   engine: z.string(),
   weightsDigest: z.string().optional(),
 });
@@ -229,7 +233,7 @@ export const finalReport = z.object({
   loss: z.number().optional(),
   ...validations,
   weightsDigest: z.string(),
-  /** Directory of the trained model on rank 0's volume. */
+  /** Directory of the trained model on rank 0's volume or in S3. */
   model: z.string().optional(),
   engine: z.string(),
   device: z.enum(['cpu', 'gpu']),

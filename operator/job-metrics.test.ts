@@ -91,6 +91,7 @@ describe('job metrics', () => {
     assert.deepEqual(await values('loss'), { '': 0.25 });
     assert.deepEqual(await values('validation'), { 'metric="loss"': 0.5, 'metric="accuracy"': 0.75 });
     assert.deepEqual(await values('checkpoint_step'), { '': 1 });
+    assert.deepEqual(await values('checkpoint_overdue'), { '': 0 });
     assert.deepEqual(await values('progress_timestamp_seconds'), { '': world.nowMs / 1000 });
   });
 

@@ -108,10 +108,17 @@ function exit(message: string, code: number): never {
       log.warn(`could not write ${environment.terminationLog}: ${String(error)}`);
     }
   }
+  exitProcess(code);
+}
+
+/** process.exit joins libuv's threads, so it would wait forever for a call on a hanging volume. execve kills them. */
+function exitProcess(code: number): never {
+  if (process.getActiveResourcesInfo().some((name) => /^(FSReq|CloseReq)/.test(name)))
+    process.once('exit', () => process.execve?.(process.execPath, ['node', '-e', `process.exit(${code})`], {}));
   process.exit(code);
 }
 
 /** Exits when the parent process dies, since nothing else would terminate this worker. */
 function orphaned(): never {
-  process.exit(1);
+  exitProcess(1);
 }

@@ -28,6 +28,18 @@ groups:
           description: "All workers are running, but no step has completed for {{ $value | humanizeDuration }}."
           runbook_url: docs/runbook.md#hayatejobstalled
 
+      - alert: HayateCheckpointOverdue
+        expr: |
+          max by (namespace, job_name) (hayate_job_checkpoint_overdue) == 1
+            unless on (namespace, job_name) hayate_job_phase{phase=~"Succeeded|Failed|Suspended"} == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} is not saving checkpoints."
+          description: "A restart loses all steps since the last checkpoint that was written."
+          runbook_url: docs/runbook.md#hayatecheckpointoverdue
+
       - alert: HayateJobRestartingFrequently
         # Prometheus extrapolates, so three restarts may be 2.99.
         expr: sum by (namespace, job_name) (increase(hayate_job_restarts_total[1h])) > 2.5

@@ -329,6 +329,11 @@ export const invalidSamples: readonly Sample[] = [
     manifest: spec({ checkpoint: { directory: 'x'.repeat(5000) } }),
     field: 'spec.checkpoint.directory',
   },
+  ...['gs://models/a', 'https://host/a', 's3:/models', 'S3://models', 's3://', 's3://models/..'].map((directory) => ({
+    what: `the checkpoint directory ${directory}`,
+    manifest: spec({ checkpoint: { directory } }),
+    field: 'spec.checkpoint.directory',
+  })),
   {
     what: 'an invalid PVC name',
     manifest: spec({ checkpoint: { volumeClaimName: 'My_Claim' } }),

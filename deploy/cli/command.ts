@@ -45,8 +45,8 @@ function modelFormat(text: string): 'tfjs' | 'safetensors' {
 const files = new Argument('<files...>', 'YAML or JSON manifests; a file may contain several documents');
 const source = new Argument(
   '<source>',
-  'a run directory, checkpoint directory, checkpoint file or job name. A job is looked up in the latest local run ' +
-    'that trained it, then on the cluster; with --context or --namespace, only on the cluster',
+  'a run directory, checkpoint directory, checkpoint file, s3:// URL or job name. A job is looked up in the latest ' +
+    'local run that trained it, then on the cluster; with --context or --namespace, only on the cluster',
 );
 const json = (per: string) => new Option('--json', `print one JSON object per ${per}`).default(false);
 const directory = new Option('--directory <dir>', 'directory for runs').argParser(string).default(defaultDirectory);

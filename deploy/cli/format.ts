@@ -1,4 +1,5 @@
 import { relative } from 'node:path';
+import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { formatSeconds } from '@hayate/worker/format.ts';
 
 /** Formats a duration rounded to seconds, at least 1 s: `22 s`, `3 min 20 s`. */
@@ -14,6 +15,7 @@ export function count(n: number, word: string): string {
 
 /** Formats a path for display: relative if it is under `cwd`, otherwise absolute. */
 export function displayPath(path: string, cwd: string): string {
+  if (isS3Url(path)) return path;
   const short = relative(cwd, path) || '.';
   return short.startsWith('..') ? path : short;
 }

@@ -87,6 +87,11 @@ export const jobMetrics: readonly JobMetric[] = [
     read: ({ status }) => known(status.checkpoint?.step),
   },
   {
+    name: 'hayate_job_checkpoint_overdue',
+    help: '1 if the CheckpointOverdue condition is true, otherwise 0.',
+    read: ({ status }) => [[Number(isTrue(status, 'CheckpointOverdue'))]],
+  },
+  {
     name: 'hayate_job_progress_timestamp_seconds',
     help: 'Time of the last progress: a newly reported step, or all workers becoming ready.',
     read: ({ status }) => known(progressMs(status) / 1000),

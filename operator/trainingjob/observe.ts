@@ -28,6 +28,7 @@ interface Reported {
   straggler: WorkerReport['straggler'];
   progress: Omit<Progress, 'time'>;
   checkpoint?: NonNullable<TrainingJobStatus['checkpoint']>;
+  overdueCheckpointStep?: number | undefined;
 }
 
 /** Input of the planner. */
@@ -120,6 +121,7 @@ function reported(report: WorkerReport): Reported {
   const decimals = Object.entries(numbers).flatMap(([name, n]) => (n === undefined ? [] : [[name, decimal(n)]]));
   return {
     attempt: job.attempt,
+    overdueCheckpointStep: report.overdueCheckpointStep,
     initialWeights: report.initialWeights ?? [],
     straggler: report.straggler,
     progress: {

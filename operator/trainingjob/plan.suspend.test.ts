@@ -236,6 +236,18 @@ describe('planJob: progress', () => {
     assert.deepEqual(cluster.events, ['Started', 'Running', 'Straggler', 'Straggler', 'Restarting']);
   });
 
+  it('reports an overdue checkpoint with one event, until a checkpoint is written', () => {
+    const cluster = runningCluster();
+    const checkpoint = { step: 3, time: '2026-01-01T00:00:00Z' };
+    const conditions = [{ overdueCheckpointStep: 1 }, { checkpoint: undefined }, { checkpoint }].map((fields) => {
+      cluster.report = { ...report(3), ...fields };
+      cluster.reconcile();
+      return cluster.condition('CheckpointOverdue');
+    });
+    assert.deepEqual(conditions, ['True NotWritten', 'True NotWritten', 'False Written']);
+    assert.deepEqual(cluster.events, ['Started', 'Running', 'CheckpointOverdue']);
+  });
+
   it('ignores the report of another attempt', () => {
     const cluster = runningCluster();
     cluster.report = report(2, 7);

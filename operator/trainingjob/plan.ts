@@ -1,5 +1,5 @@
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { isFinished, isTrue } from './conditions.ts';
+import { conditionOf, isFinished, isTrue, warning } from './conditions.ts';
 import type { Plan, PlanSettings } from './decision.ts';
 import type { Observed } from './observe.ts';
 import { prepareAttempt } from './phases/between-attempts.ts';
@@ -22,7 +22,13 @@ export function planJob(observed: Observed, settings: PlanSettings): Plan {
   if (isFinished(status)) return cleanUp(observed, job);
   if (job.spec.suspend) return suspend(observed, job);
   if (isBetweenAttempts(status)) return prepareAttempt(observed, job);
-  return planAttempt(observed, job, settings);
+  return withOverdueEvent(planAttempt(observed, job, settings), status);
+}
+
+function withOverdueEvent(plan: Plan, before: TrainingJobStatus): Plan {
+  const overdue = conditionOf(plan.status, 'CheckpointOverdue');
+  if (overdue?.status !== 'True' || isTrue(before, 'CheckpointOverdue')) return plan;
+  return { ...plan, events: [warning('CheckpointOverdue', overdue.message), ...plan.events] };
 }
 
 function isBetweenAttempts(status: TrainingJobStatus): boolean {

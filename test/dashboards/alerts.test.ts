@@ -73,6 +73,17 @@ const causes: Record<string, { series: Hour; fires?: string }> = {
   'it has completed all steps and is running validation': {
     series: { ...stalled, [`hayate_job_step{${bad}}`]: '9000x60' },
   },
+  'a checkpoint has been overdue for five minutes': {
+    series: { [`hayate_job_checkpoint_overdue{${bad}}`]: '0x55 1x5' },
+    fires: 'HayateCheckpointOverdue',
+  },
+  'a checkpoint has just become overdue': { series: { [`hayate_job_checkpoint_overdue{${bad}}`]: '0x59 1' } },
+  'it was suspended with an overdue checkpoint': {
+    series: {
+      [`hayate_job_checkpoint_overdue{${bad}}`]: '1x60',
+      [`hayate_job_phase{${bad},phase="Suspended"}`]: '1x60',
+    },
+  },
   'it restarts three times': {
     series: { [`hayate_job_restarts_total{${bad}}`]: '0x20 1x10 2x10 3x20' },
     fires: 'HayateJobRestartingFrequently',

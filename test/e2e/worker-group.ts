@@ -40,7 +40,8 @@ export interface WorkerGroupOptions {
   startupSeconds?: number;
   checkpointDirectory?: string;
   /** Other fields of `checkpoint`. */
-  checkpoint?: Pick<WorkerConfig['checkpoint'], 'resumeFrom' | 'acceptChangedProgram'>;
+  checkpoint?: Partial<WorkerConfig['checkpoint']>;
+  gracePeriodSeconds?: number;
   jobName?: string;
   device?: WorkerConfig['device'];
   precision?: WorkerConfig['training']['precision'];
@@ -217,6 +218,7 @@ export class WorkerRig {
       },
       memory: { recycling: true },
       checkpoint: { everySteps, keep: 2, directory: checkpointDirectory, ...checkpoint },
+      gracePeriodSeconds: setting.gracePeriodSeconds,
       startupSeconds,
     };
   }

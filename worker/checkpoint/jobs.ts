@@ -30,14 +30,18 @@ export function jobFileOf({ job, checkpoint, namespaceJobs }: WorkerConfig): Job
   };
 }
 
+/** Throws StorageError. */
+export function readJob(jobPath: string, storage: Storage): Promise<JobFile | undefined> {
+  return readJson(joinLocation(jobPath, jobFileName), jobFile, storage);
+}
+
 /**
  * Lists the jobs in `directory`, skipping subdirectories whose name does not match their job.json. Throws StorageError.
  */
 export async function listJobs(directory: string, storage: Storage): Promise<JobFile[]> {
   const jobs: JobFile[] = [];
   for (const jobUid of await listDirectory(directory, storage)) {
-    const file = joinLocation(jobDirectory({ directory, jobUid }), jobFileName);
-    const job = await readJson(file, jobFile, storage).catch((error: Error) => {
+    const job = await readJob(jobDirectory({ directory, jobUid }), storage).catch((error: Error) => {
       // A shared volume also has directories of other users, and lost+found.
       if (codeOf(error.cause) !== 'EACCES') throw error;
       return undefined;
@@ -48,7 +52,7 @@ export async function listJobs(directory: string, storage: Storage): Promise<Job
 }
 
 /** The mtime of a job's newest checkpoint, or undefined if it has none. */
-async function lastWrittenMs(directory: string, jobUid: string, storage: Storage): Promise<number | undefined> {
+export async function lastWrittenMs(directory: string, jobUid: string, storage: Storage): Promise<number | undefined> {
   const times: number[] = [];
   for (const { path: file } of await listCheckpoints({ directory, jobUid }, storage)) {
     const timeMs = await modifiedMs(file, storage);

@@ -3,7 +3,9 @@ import { earlierJob } from '../checkpoint/jobs.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { ProgramData } from '../data/program-data.ts';
+import { isS3 } from '../data/storage/location.ts';
 import { defaultStorage } from '../data/storage/open-storage.ts';
+import { S3Error } from '../data/storage/s3-client.ts';
 import { initialWeightsSource, matchMessages, matchWeights } from '../model-files/initial-weights.ts';
 import { jobIn, loadPretrainedWeights, type WeightSourceContext } from '../model-files/pretrained-weights.ts';
 import type { DataContext, TrainingProgram } from '../program/define.ts';
@@ -42,6 +44,8 @@ export async function checkInputs(
   const source = initialWeightsSource(program, context.parameters);
   if (source === undefined) return { skipped };
   const name = jobIn(source);
+  if (name !== undefined && isS3(places.checkpoints))
+    return { skipped: [...skipped, `its weights were not checked: job ${name} is in S3`] };
   if (
     name !== undefined &&
     (await earlierJob(places.checkpoints, { ...places.job, name }, defaultStorage)) === undefined
@@ -71,6 +75,7 @@ async function unavailableReason(check: () => Promise<void>): Promise<string | u
     return undefined;
   } catch (error) {
     for (let cause = error; cause instanceof Error; cause = cause.cause) {
+      if (cause instanceof S3Error) return `S3: ${cause.message}`;
       if ('syscall' in cause) return cause.message + adviceOnPath(cause);
     }
     throw error;

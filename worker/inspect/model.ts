@@ -1,5 +1,7 @@
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { locateJobs, type StoredJob } from '../checkpoint/locate.ts';
+import { isS3, joinLocation } from '../data/storage/location.ts';
 import { defaultStorage } from '../data/storage/open-storage.ts';
 import { pageName } from '../model-files/page/page.ts';
 import { type CheckpointModel, decodeModel, readModel } from '../model-files/read-model.ts';
@@ -31,7 +33,12 @@ export async function exportModel(
   await writeModel(directory, model, format === undefined ? allFormats : [format], defaultStorage);
 }
 
+/** See {@link locateJobs}. */
+export function jobsAt(location: string): Promise<StoredJob[]> {
+  return locateJobs(location, defaultStorage);
+}
+
 /** URL of the HTML training report of an exported model. */
 export function reportUrl(directory: string): string {
-  return pathToFileURL(join(directory, pageName)).href;
+  return isS3(directory) ? joinLocation(directory, pageName) : pathToFileURL(join(directory, pageName)).href;
 }

@@ -40,6 +40,6 @@ export const times = {
   rootCauseTimeoutMs: 700,
   /** How long rank 0 waits at the end, so that its last message reaches all members. */
   flushMs: 500,
-  /** Timeout for reaching a common stop step after SIGTERM. The default grace period of a pod is 30 s. */
-  stopMs: 25_000,
+  /** The end of the pod's grace period that is reserved for writing the termination message. */
+  exitMs: 2000,
 };

@@ -1,4 +1,7 @@
-import path from 'node:path';
+import { readBytes, withFile } from '../checkpoint/file.ts';
+import { isS3, joinLocation } from '../data/storage/location.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
+import type { Storage } from '../data/storage/storage.ts';
 import type { ExecutableStore } from '../engine/compiler.ts';
 import { openDirectoryStore, verifyChecksum, withChecksum } from '../engine/xla/executable-cache.ts';
 import type { Member } from '../membership/member.ts';
@@ -14,7 +17,7 @@ import { checkpointDirectory } from './restore.ts';
 /** Jobs that share a volume do not share a cache, which is therefore deleted with the job's checkpoints. */
 export function cacheDirectory(context: Pick<Context, 'config' | 'environment'>): string {
   const { config, environment } = context;
-  return environment.localCompilationCache ?? path.join(checkpointDirectory(context), config.job.uid, 'executables');
+  return environment.localCompilationCache ?? joinLocation(checkpointDirectory(context), config.job.uid, 'executables');
 }
 
 /**
@@ -26,7 +29,9 @@ export function openRank0Store(
   offered: Map<string, Uint8Array>,
   warn: (message: string) => void,
 ): ExecutableStore {
-  const cache = openDirectoryStore(directory, warn);
+  const cache = isS3(directory)
+    ? openObjectStore(directory, defaultStorage, warn)
+    : openDirectoryStore(directory, warn);
   return {
     async get(key) {
       const executable = await cache.get(key);
@@ -36,6 +41,29 @@ export function openRank0Store(
     async put(key, executable) {
       offered.set(key, withChecksum(key, executable));
       await cache.put(key, executable);
+    },
+  };
+}
+
+/** A compilation cache in S3. It needs no eviction, and after one error it no longer delays the start. */
+export function openObjectStore(directory: string, storage: Storage, warn: (message: string) => void): ExecutableStore {
+  const fileOf = (key: string) => joinLocation(directory, `${key}.xla`);
+  let hasFailed = false;
+  const disable = ({ message }: Error): undefined => {
+    if (!hasFailed) warn(`cannot use the compilation cache ${directory}, so this attempt compiles: ${message}`);
+    hasFailed = true;
+  };
+  let aborting: Promise<void> | undefined;
+  return {
+    async get(key) {
+      const entry = hasFailed ? undefined : await withFile(fileOf(key), storage, readBytes).catch(disable);
+      return entry instanceof Uint8Array ? verifyChecksum(key, entry) : undefined;
+    },
+    async put(key, executable) {
+      if (hasFailed) return;
+      aborting ??= storage.abortWrites(directory).catch(() => {});
+      await aborting;
+      await storage.write(fileOf(key), [withChecksum(key, executable)]).catch(disable);
     },
   };
 }

@@ -8,9 +8,9 @@ import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '
 import { type RunResult, readResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { resolveLocation } from '../data/storage/location.ts';
-import { defaultStorage } from '../data/storage/open-storage.ts';
 import { changesBetween } from '../program/source-files.ts';
 import type { Context } from './context.ts';
+import { jobStorage } from './job-storage.ts';
 import { WorkerError } from './termination.ts';
 
 /** Resolves checkpoint.directory to an `s3://` URL or an absolute path, relative to the volume. */
@@ -49,7 +49,7 @@ export async function restore(
   const found = isOwn ? own : await findInEarlierJob(context, initial, steps, resumeFrom);
   const isAccepted = config.checkpoint.acceptChangedProgram === true;
   const changes = found.newest === undefined ? [] : changesBetween(found.newest.program, context.program);
-  const outcome = isOwn ? await outcomeOf(config, found) : undefined;
+  const outcome = isOwn ? await outcomeOf(context, found) : undefined;
   if (found.state !== undefined && outcome !== undefined) return { state: found.state, unusable, outcome };
   const problem = rejection(found, isAccepted ? [] : changes, isOwn ? config.job.name : resumeFrom);
   if (problem !== undefined) {
@@ -65,12 +65,13 @@ export async function restore(
 }
 
 /** The result of a run that finished with these weights. It stays valid if the program is edited later. */
-async function outcomeOf(config: WorkerConfig, { state, newest }: CheckpointSearch): Promise<RunResult | undefined> {
+async function outcomeOf(context: Context, { state, newest }: CheckpointSearch): Promise<RunResult | undefined> {
+  const { config } = context;
   if (config.rank !== 0 || newest === undefined || state === undefined) return undefined;
   return await readResult(
     path.dirname(newest.path),
     { training: trainingDigest(config), weightsDigest: async () => (await digestState(state)).weights },
-    defaultStorage,
+    jobStorage(context),
   );
 }
 
@@ -86,7 +87,7 @@ async function findCheckpoint(
   jobUid: string,
 ): Promise<CheckpointSearch> {
   const requirements = { jobUid, initial, steps };
-  const found = await readNewest(checkpointDirectory(context), requirements, defaultStorage);
+  const found = await readNewest(checkpointDirectory(context), requirements, jobStorage(context));
   for (const { file, reason } of found.skipped) context.log.warn(`checkpoint ${file} is not used: ${reason}`);
   return found;
 }
@@ -102,7 +103,7 @@ async function findInEarlierJob(
 ): Promise<CheckpointSearch> {
   const { namespace, uid } = context.config.job;
   const directory = checkpointDirectory(context);
-  const job = await earlierJob(directory, { namespace, name, uid }, defaultStorage);
+  const job = await earlierJob(directory, { namespace, name, uid }, jobStorage(context));
   const found: CheckpointSearch =
     job === undefined ? { state: undefined, skipped: [] } : await findCheckpoint(context, initial, steps, job.uid);
   if (found.newest !== undefined || context.config.rank !== 0) return found;

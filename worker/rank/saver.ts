@@ -17,6 +17,7 @@ import type { SourceFile } from '../program/source-files.ts';
 export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
   /** Source files of the training program. */
   program: readonly SourceFile[];
+  onQueued: (step: number) => void;
   onSaved: (step: number, file: string) => void;
   /** Called with the StorageError of a checkpoint that could not be written. */
   onFailure: (error: unknown) => void;
@@ -75,6 +76,7 @@ export class Saver {
 
   /** Queues a checkpoint. */
   save(state: TrainingState, history: History | undefined): void {
+    this.#options.onQueued(state.step);
     this.#next = { state, history };
     this.#writing ??= this.#run();
   }

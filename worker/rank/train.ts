@@ -1,12 +1,13 @@
 import { cleanUp } from '../checkpoint/clean-up.ts';
 import { digestState } from '../checkpoint/digest.ts';
-import { defaultStorage } from '../data/storage/open-storage.ts';
 import type { ComputeLink, Finished } from './compute-link.ts';
 import type { Context } from './context.ts';
 import type { FirstFailure } from './first-failure.ts';
+import { jobStorage } from './job-storage.ts';
 import type { RendezvousResult } from './rendezvous.ts';
 import { checkpointDirectory } from './restore.ts';
 import { Saver } from './saver.ts';
+import type { Telemetry } from './telemetry/telemetry.ts';
 
 export interface TrainResult {
   finished: Finished;
@@ -14,7 +15,7 @@ export interface TrainResult {
 }
 
 /** Creates the checkpoint writer. Returns undefined on ranks other than 0. */
-export function openSaver(context: Context, failure: FirstFailure, onSaved: (step: number) => void): Saver | undefined {
+export function openSaver(context: Context, failure: FirstFailure, telemetry: Telemetry): Saver | undefined {
   const { config, program, log } = context;
   if (config.rank !== 0) return undefined;
   return new Saver({
@@ -23,12 +24,16 @@ export function openSaver(context: Context, failure: FirstFailure, onSaved: (ste
     attempt: config.job.attempt,
     keep: config.checkpoint.keep,
     program,
-    storage: defaultStorage,
+    storage: jobStorage(context),
     onSaved: (step, file) => {
       log.info(`wrote ${file}`);
-      onSaved(step);
+      telemetry.saved(step);
     },
-    onFailure: failure.fail,
+    onQueued: (step) => telemetry.checkpoints.queued(step),
+    onFailure: (error) => {
+      telemetry.checkpoints.failed();
+      failure.fail(error);
+    },
   });
 }
 
@@ -39,7 +44,7 @@ export async function cleanUpDeletedJobs(context: Context): Promise<void> {
   if (namespaceJobs === undefined) return;
   const current = { ...namespaceJobs, ...job, resumeFrom: checkpoint.resumeFrom };
   try {
-    for (const { namespace, name, uid } of await cleanUp(checkpointDirectory(context), current, defaultStorage)) {
+    for (const { namespace, name, uid } of await cleanUp(checkpointDirectory(context), current, jobStorage(context))) {
       log.info(
         `deleted the checkpoints of job ${namespace}/${name} (${uid}): checkpoint.ttlSecondsAfterDeleted has expired`,
       );

@@ -11,6 +11,7 @@ import { type Context, times } from './context.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
 import { FirstFailure } from './first-failure.ts';
 import { type Group, openGroup } from './group.ts';
+import { gracePeriodMs } from './job-storage.ts';
 import { rendezvous } from './rendezvous.ts';
 import { trainingDigest } from './restore.ts';
 import type { Telemetry } from './telemetry/telemetry.ts';
@@ -35,7 +36,7 @@ export async function work(
   let stop: Stop | undefined;
 
   const tracker = new ValidationTracker();
-  const saver = openSaver(context, failure, (step) => telemetry.saved(step));
+  const saver = openSaver(context, failure, telemetry);
   const executables = new Map<string, Uint8Array>();
   const joined = Promise.withResolvers<Member>();
   const warn = (message: string) => log.warn(message);
@@ -96,7 +97,7 @@ export async function work(
       onEnd: failure.fail,
     });
     open.defer(group.close);
-    stopOnSigterm(context, group, failure);
+    const gracePeriodEnd = stopOnSigterm(context, group, failure);
 
     await failure.race(group.member.join());
     joined.resolve(group.member);
@@ -127,7 +128,8 @@ export async function work(
     };
     // After SIGTERM the worker may be killed at any time, so it saves immediately. On normal completion, rank 0 saves
     // only after all ranks have reported identical weights.
-    if (finished.stopped) await failure.race(save());
+    // The state after a stop stays valid if a peer is killed, so only the grace period limits that write.
+    if (finished.stopped) await Promise.race([save(), gracePeriodEnd]);
     await failure.race(group.member.done({ step: finished.state.step, weightsDigest }));
     if (!finished.stopped && agreed.outcome === undefined) {
       await failure.race(save());
@@ -157,14 +159,20 @@ function warnExportFailed(log: Context['log']) {
   };
 }
 
-/** On SIGTERM, requests a common stop step. Exits without it if the pod's grace period is about to expire. */
-function stopOnSigterm({ stopping, config }: Context, group: Group, failure: FirstFailure): void {
+/** On SIGTERM, requests a common stop step. Fails the rank and resolves when the grace period is about to expire. */
+function stopOnSigterm({ stopping, config }: Context, group: Group, failure: FirstFailure): Promise<void> {
+  const { promise, resolve } = Promise.withResolvers<void>();
+  const expire = () => {
+    failure.fail(terminated(config.rank, 'without a final checkpoint; raise terminationGracePeriodSeconds'));
+    resolve();
+  };
   const end = () => {
     if (!group.member.requestStop()) failure.fail(terminated(config.rank, 'before it had joined its group'));
-    setTimeout(() => failure.fail(terminated(config.rank, 'without finishing its current step')), times.stopMs).unref();
+    setTimeout(expire, Math.max(gracePeriodMs(config) - times.exitMs, 1000)).unref();
   };
   if (stopping.aborted) end();
   else stopping.addEventListener('abort', end, { once: true });
+  return promise;
 }
 
 /** The termination after a graceful stop, depending on whether this rank or a peer received SIGTERM. */

@@ -6,6 +6,8 @@ export interface AfterStepInputs {
   accumulates: boolean;
   gradientAccumulationSteps: number;
   checkpointEverySteps: number;
+  /** checkpoint.everySeconds has passed on rank 0. */
+  isCheckpointTime?: boolean;
   isValidationStep: boolean;
   /** The step after which a stop was requested, if any. */
   stopAfter: number | undefined;
@@ -20,7 +22,7 @@ export interface AfterStep {
   shouldDrain: boolean;
 }
 
-/** All ranks reach the same decision. */
+/** All ranks reach the same decision, except that rank 0 drains alone for a timed checkpoint, which sends nothing. */
 export function afterStep(inputs: AfterStepInputs): AfterStep {
   const {
     step,
@@ -35,7 +37,8 @@ export function afterStep(inputs: AfterStepInputs): AfterStep {
   // Once a stop is requested, other ranks may no longer join a validation, so it is left to the resumed run.
   const shouldStop = !accumulates && step < steps && (step >= stopAfter || (shouldValidate && stopAfter < Infinity));
   // Checkpoints do not store accumulated gradients, so they are delayed until the next update.
-  const shouldCheckpoint = !accumulates && step < steps && step % checkpointEverySteps < gradientAccumulationSteps;
+  const isDue = step % checkpointEverySteps < gradientAccumulationSteps || inputs.isCheckpointTime === true;
+  const shouldCheckpoint = !accumulates && step < steps && isDue;
   return {
     shouldStop,
     shouldValidate,

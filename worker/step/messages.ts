@@ -41,6 +41,7 @@ export interface RunRequest {
   worldSize: number;
   steps: number;
   checkpointEverySteps: number;
+  checkpointEverySeconds?: number | undefined;
   /** Monotonic milliseconds. */
   clock: () => number;
   post: (message: TrainingEvent) => void;

@@ -40,6 +40,8 @@ export class Trainer {
   #dataMs = 0;
   /** The gradients of the last step have not been applied yet. */
   #hasPendingUpdate = false;
+  /** When the first step after the last checkpoint began. A slow snapshot must not use up the next interval. */
+  #intervalStartMs: number | undefined;
   /** The step whose loss has not been read from the device yet. */
   #inFlight: InFlightStep | undefined;
   #stop: Pick<Finished, 'stopped' | 'stoppedEarly'> | undefined;
@@ -87,6 +89,7 @@ export class Trainer {
     const { training, steps, checkpointEverySteps, stopAfter } = this.#request;
     const { gradientAccumulationSteps = 1 } = training.optimizer;
     const step = this.#completedSteps + 1;
+    const isCheckpointTime = this.#checkpointTimer();
     const accumulates = step % gradientAccumulationSteps !== 0 && step < steps;
 
     const { feeds, ...timing } = await this.#nextBatch();
@@ -99,8 +102,10 @@ export class Trainer {
     const position = { step, steps, accumulates, gradientAccumulationSteps, checkpointEverySteps, isValidationStep };
     const { shouldStop, shouldValidate, shouldCheckpoint, shouldDrain } = afterStep({
       ...position,
+      isCheckpointTime: isCheckpointTime(),
       stopAfter: stopAfter(),
     });
+    if (shouldCheckpoint) this.#intervalStartMs = undefined;
     if (shouldStop) this.stop();
     this.#recordings?.ended(step, shouldDrain || accumulates);
     if (this.#skipper !== undefined) {
@@ -138,6 +143,15 @@ export class Trainer {
     this.#constraints.free();
     this.weights.free();
     return { kind: 'finished', state, loss: this.#reporter.loss, stopped: false, ...this.#stop, measuredPeakBytes };
+  }
+
+  /** Starts the interval of checkpoint.everySeconds unless it is running. The result tells whether it has passed. */
+  #checkpointTimer(): () => boolean {
+    const { rank, clock, checkpointEverySeconds } = this.#request;
+    if (rank !== 0 || checkpointEverySeconds === undefined) return () => false;
+    this.#intervalStartMs ??= clock();
+    const dueMs = this.#intervalStartMs + 1000 * checkpointEverySeconds;
+    return () => clock() >= dueMs;
   }
 
   async #nextBatch() {

@@ -1,4 +1,6 @@
 import { join, resolve } from 'node:path';
+import { isS3Url } from '@hayate/crds/checkpoint.ts';
+import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
@@ -9,8 +11,9 @@ import { CommandError } from '../command-error.ts';
 import { count, displayPath } from '../format.ts';
 import type { Terminal } from '../output.ts';
 import { accessOf } from '../submit/access.ts';
-import { type CheckpointSelector, findCheckpoints, latestRunOf } from './find.ts';
+import { type CheckpointSelector, type FoundCheckpoint, findCheckpoints, latestRunOf } from './find.ts';
 import { downloadCheckpoint } from './from-cluster.ts';
+import { findInS3 } from './from-s3.ts';
 
 /** A local run, checkpoint directory or checkpoint file, or a job name. */
 type Source = Pick<CommandOf<'export'>, 'source' | 'context' | 'namespace'>;
@@ -39,9 +42,17 @@ export async function* modelsOf(request: Source, step: CheckpointSelector, termi
     yield { job: source, ...(await fromCluster(request, step, terminal, env)) };
     return;
   }
-  for (const { job, file } of findCheckpoints(localPath ?? source, step)) {
-    if (!isNamed || job === source) yield { job, ...(await loadModel(file)) };
+  const found = isS3Url(source) ? await findInS3(source, step, namespace) : findCheckpoints(localPath ?? source, step);
+  for (const { job, file } of found) {
+    if (!isNamed || job === source) yield { job, ...(await load(file, step)) };
   }
+}
+
+/** @param location a checkpoint file, or the directory of one job in S3 */
+async function load(location: string, step: CheckpointSelector) {
+  if (!isS3Url(location)) return await loadModel(location);
+  const [{ file }] = (await findInS3(location, step)) as [FoundCheckpoint];
+  return await loadModel(file);
 }
 
 function clusterFor(source: string, env: Env, context: string | undefined) {
@@ -64,7 +75,10 @@ async function fromCluster({ source, ...request }: Source, step: CheckpointSelec
     userAgent: 'hayate-export',
   });
   try {
-    const { name, bytes } = await downloadCheckpoint(client, kubeconfig, { namespace, name: source }, step);
+    const job = await client.get<TrainingJob>(resource, namespace, source);
+    const { directory } = job.spec.checkpoint;
+    if (isS3Url(directory)) return await load(`${directory}/${job.metadata.uid}`, step);
+    const { name, bytes } = await downloadCheckpoint(client, kubeconfig, job, step);
     return await loadModel(name, bytes);
   } catch (error) {
     if (error instanceof ApiError) {

@@ -1,5 +1,6 @@
-import { lstatSync, readdirSync, readlinkSync, statSync } from 'node:fs';
+import { lstatSync, readdirSync, readFileSync, readlinkSync, statSync } from 'node:fs';
 import { basename, join } from 'node:path';
+import { finalReport } from '@hayate/crds/worker-config.ts';
 import { runDirectory } from '@hayate/local/kubelet/pod-process.ts';
 import { stepOf } from '@hayate/worker/inspect/model.ts';
 
@@ -11,6 +12,7 @@ export type CheckpointSelector = number | 'best' | undefined;
 /** A checkpoint file and the display name of its job. */
 export interface FoundCheckpoint {
   job: string;
+  /** For a local run that saved to S3, the job's directory there. */
   file: string;
 }
 
@@ -27,11 +29,15 @@ export function findCheckpoints(source: string, selector: CheckpointSelector): F
   const jobs = namesIn(work).flatMap((namespace) =>
     namesIn(join(work, namespace)).flatMap((job) => {
       const uid = targetOf(join(work, namespace, job));
-      return uid === undefined ? [] : [{ job, checkpoints: checkpointsBelow(volume, uid) }];
+      if (uid === undefined) return [];
+      const url = s3DirectoryOf(join(work, namespace, job), uid);
+      return [{ job, url, checkpoints: url === undefined ? checkpointsBelow(volume, uid) : [] }];
     }),
   );
-  const all = jobs.length > 0 ? jobs : [{ job: basename(source), checkpoints: checkpointsBelow(source) }];
-  const found = all.flatMap(({ job, checkpoints }) => {
+  const all =
+    jobs.length > 0 ? jobs : [{ job: basename(source), url: undefined, checkpoints: checkpointsBelow(source) }];
+  const found = all.flatMap(({ job, url, checkpoints }) => {
+    if (url !== undefined) return [{ job, file: url }];
     const matching = checkpoints.filter(({ step }) => matchesSelector(step, selector));
     const newest = matching.toSorted((a, b) => Number(b.step) - Number(a.step) || b.writtenMs - a.writtenMs)[0];
     return newest === undefined ? [] : [{ job, file: newest.file }];
@@ -85,6 +91,16 @@ function checkpointsBelow(directory: string, uid?: string): Checkpoint[] {
     const file = join(directory, name);
     return [{ step, file, writtenMs: statSync(file).mtimeMs }];
   });
+}
+
+/** The directory in S3 of a finished local job, according to its final report. */
+function s3DirectoryOf(workDirectory: string, uid: string): string | undefined {
+  try {
+    const { model = '' } = finalReport.parse(JSON.parse(readFileSync(join(workDirectory, 'reports/0.json'), 'utf8')));
+    return /^(s3:\/\/.+\/)models\/[^/]+\/[^/]+$/.exec(model)?.[1]?.concat(uid);
+  } catch {
+    return undefined;
+  }
 }
 
 function namesIn(directory: string): string[] {

@@ -14,11 +14,6 @@ import { stepOf } from '@hayate/worker/inspect/model.ts';
 import { CommandError } from '../command-error.ts';
 import { type CheckpointSelector, matchesSelector, noBest } from './find.ts';
 
-export interface ClusterJob {
-  namespace: string;
-  name: string;
-}
-
 /** A checkpoint's file name and content. */
 export interface DownloadedCheckpoint {
   name: string;
@@ -41,10 +36,10 @@ const readerResources = { requests: { cpu: '100m', memory: '64Mi' }, limits: { c
 export async function downloadCheckpoint(
   client: KubeClient,
   kubeconfig: string,
-  { namespace, name }: ClusterJob,
+  job: TrainingJob,
   selector: CheckpointSelector,
 ): Promise<DownloadedCheckpoint> {
-  const job = await client.get<TrainingJob>(resource, namespace, name);
+  const { namespace, name } = job.metadata;
   const worker = await workerOf(client, job);
   const isRunning = worker.status?.phase === 'Running';
   if (!isRunning && hasEphemeralVolume(worker)) {

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { type FailureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
 import type { FinalReport } from '@hayate/crds/worker-config.ts';
 import { formatBytes, formatMetrics, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
@@ -212,10 +213,12 @@ export function nextSteps(kind: 'start' | 'run', directory: string, results: rea
   });
   const isExplained = results.some(({ ranks }) => ranks[0]?.communication.limits?.causes !== undefined);
   const volume = kind === 'run' ? sharedVolume : 'volume';
+  const first = results[0]?.ranks[0]?.model ?? '';
+  const logs = isS3Url(first) ? first.replace(/\/models\/[^/]+\/[^/]+$/, '') : join(directory, volume, 'checkpoints');
   return [
     'Where to look next',
     `  logs, reports and checkpoints of this run   ${directory}`,
-    `  curves in TensorBoard                       tensorboard --logdir ${join(directory, volume, 'checkpoints')}`,
+    `  curves in TensorBoard                       tensorboard --logdir ${logs}`,
     ...(isExplained ? [`  step time breakdown                         npx hayate explain ${directory}`] : []),
     '  a local cluster for kubectl                 npx hayate up',
     '  train your own model                        npx hayate help run',

@@ -34,6 +34,10 @@ describe('the checkpoint volume', () => {
     assert.match(keptIn(cluster), /^True: .* in \/volume\/checkpoints, on PersistentVolumeClaim data$/);
   });
 
+  it('is not needed for a directory in S3', () => {
+    assert.match(keptIn(clusterOf({ directory: 's3://models/a' })), /^True: .* are in s3:\/\/models\/a$/);
+  });
+
   it('is an emptyDir without a PVC, and a condition warns about it', () => {
     const cluster = clusterOf({});
     assert.deepEqual(volumesOf(cluster.pod('vgg-w0-a1'))[1], [{ name: 'worker-volume', emptyDir: {} }]);

@@ -1,5 +1,5 @@
 import path from 'node:path/posix';
-import { volumePath } from '@hayate/crds/checkpoint.ts';
+import { isS3Url, volumePath } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '../../kube/core.ts';
 import type { DesiredCondition } from '../conditions.ts';
@@ -63,6 +63,10 @@ function claimOf(pod: Pod): string | undefined {
 
 /** The condition that reports whether checkpoints outlive the pod of rank 0. */
 export function checkpointsPersistent(pod: Pod, { directory }: Pick<Checkpoint, 'directory'>): DesiredCondition {
+  if (isS3Url(directory)) {
+    const message = `checkpoints and trained weights are in ${directory}`;
+    return { type: 'CheckpointsPersistent', status: true, reason: 'InObjectStorage', message };
+  }
   const checkpointPath = path.resolve(volumePath, directory);
   const mounts = pod.spec.containers[0]?.volumeMounts ?? [];
   const [nearest] = mounts

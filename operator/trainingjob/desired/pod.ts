@@ -114,6 +114,7 @@ function probe(path: string) {
 function configOf(job: Job, index: number, attempt: number, namespaceJobs?: NamespaceJobs): string {
   const { workers, training, communication, memory, checkpoint, limits } = job.spec;
   const { processesPerWorker } = workers;
+  const grace = workers.template?.spec?.['terminationGracePeriodSeconds'];
   return encodeWorkerConfig({
     job: { uid: job.uid, namespace: job.namespace, name: job.name, attempt },
     rank: index * processesPerWorker,
@@ -125,6 +126,7 @@ function configOf(job: Job, index: number, attempt: number, namespaceJobs?: Name
     communication,
     memory,
     checkpoint,
+    gracePeriodSeconds: typeof grace === 'number' ? grace : undefined,
     // The first worker may wait startupSeconds for the last one to be scheduled, and as long again for it to start.
     startupSeconds: 2 * limits.startupSeconds,
     ...(index > 0 || namespaceJobs === undefined ? {} : { namespaceJobs }),

@@ -21,7 +21,12 @@ export function completeStatus(
   const { identity, nowMs } = observed;
   const kept = { ...status, observedGeneration: identity.generation, selector: selectorOf(identity) };
   if (status.workers !== undefined) kept.replicas = status.workers.created;
-  const conditions = [...desired, ...weightsCondition(observed), ...stragglerCondition(observed, desired)];
+  const conditions = [
+    ...desired,
+    ...weightsCondition(observed),
+    ...stragglerCondition(observed, desired),
+    ...overdueCondition(observed),
+  ];
   const next = withConditions(kept, identity.generation, nowMs, conditions);
   if (next.phase !== 'Starting') delete next.compilation;
   return withProgress(next, observed);
@@ -36,6 +41,17 @@ function weightsCondition({ report }: Observed): DesiredCondition[] {
   return [
     { type: 'InitialWeightsMatched', status: !isPoor, reason: isPoor ? 'InitialWeightsMismatch' : 'Loaded', message },
   ];
+}
+
+/** Only a saved checkpoint clears the condition. A restart does not. */
+function overdueCondition({ report }: Observed): DesiredCondition[] {
+  const type = 'CheckpointOverdue';
+  if (report?.overdueCheckpointStep !== undefined) {
+    const message = `the checkpoint of step ${report.overdueCheckpointStep} has not been written; check the storage of checkpoint.directory`;
+    return [{ type, status: true, reason: 'NotWritten', message }];
+  }
+  if (report?.checkpoint === undefined) return [];
+  return [{ type, status: false, reason: 'Written', message: 'checkpoints are being written again' }];
 }
 
 /** Worker counts before any pod exists. */

@@ -4,9 +4,12 @@ import { fileURLToPath } from 'node:url';
 import { asUnavailable } from '../../errors/data-unavailable.ts';
 import { adviceOnPath, ProgramError, textOf } from '../../program/program-error.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
+import { isS3 } from '../storage/location.ts';
+import { defaultStorage } from '../storage/open-storage.ts';
 import { HttpFile } from './http.ts';
+import { S3File } from './s3-file.ts';
 
-/** Paths, globs, directories or HTTP(S) URLs, with optional ranges such as `train-{000..127}.tar`. */
+/** Paths, globs, directories or HTTP(S) and S3 URLs, with optional ranges such as `train-{000..127}.tar`. */
 export type DataFiles = string | URL | readonly (string | URL)[];
 
 export interface FileOptions {
@@ -22,11 +25,12 @@ export interface DataFile {
   stream(start?: number, end?: number): AsyncIterable<Uint8Array>;
 }
 
-export const isRemote = (location: string | URL): boolean => /^https?:\/\//i.test(String(location));
+export const isRemote = (location: string | URL): boolean => /^(https?|s3):\/\//i.test(String(location));
 
 const locationOf = (file: string | URL) => (String(file).startsWith('file:') ? fileURLToPath(file) : String(file));
 
 export function openFile(file: string | URL, { headers }: FileOptions = {}): DataFile {
+  if (isS3(String(file))) return new S3File(String(file), defaultStorage);
   if (isRemote(file)) return new HttpFile(new URL(file), { headers, warn: dataScope().warn });
   const name = locationOf(file);
   const unreadable = (cause: unknown) =>

@@ -37,7 +37,7 @@ function storageContract(unfinishedWrites: () => Promise<string[]>, proxy?: () =
   });
 
   it('writes, replaces, lists and removes files', async () => {
-    const name = 'a b+?#é';
+    const name = 'a b+%20?#é';
     for (const file of [`d/${name}`, 'd/sub/x', 'd2/y']) await storage.write(at(file), text('old'));
     await storage.write(at(`d/${name}`), text('newer'));
     assert.deepEqual((await storage.list(at('d'))).sort(), [name, 'sub']);

@@ -149,6 +149,7 @@ class Compute {
       worldSize: config.worldSize,
       steps,
       checkpointEverySteps: config.checkpoint.everySteps,
+      checkpointEverySeconds: config.checkpoint.everySeconds,
       clock: () => performance.now(),
       post: (message) => this.#post(message),
       stopAfter: () => this.#stopAfter,

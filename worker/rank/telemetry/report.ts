@@ -46,6 +46,7 @@ export interface Run {
   deviceMemory?: DeviceMemory;
   /** Measured on a single step. */
   reuse?: Reuse;
+  overdueCheckpointStep?: number | undefined;
   checkpoint?: { step: number; time: string };
   weightsDigest?: string;
   /** Directory of the exported model. */
@@ -179,6 +180,7 @@ export function workerReport(run: Run): WorkerReport {
     ...(limits && { stepLowerBoundSeconds: limits.stepLowerBoundSeconds }),
     ...(run.built === undefined ? {} : { memory: memoryNow(run, run.built) }),
     ...(run.checkpoint === undefined ? {} : { checkpoint: run.checkpoint }),
+    ...(run.overdueCheckpointStep !== undefined && { overdueCheckpointStep: run.overdueCheckpointStep }),
     ...(run.weightsDigest === undefined ? {} : { weightsDigest: run.weightsDigest }),
   };
 }

@@ -1,5 +1,6 @@
 import { access, constants } from 'node:fs/promises';
 import path from 'node:path';
+import { defaultStorageTimeoutSeconds } from '@hayate/crds/checkpoint.ts';
 import { describeStraggler, type FinalReport, type Straggler, type WorkerReport } from '@hayate/crds/worker-config.ts';
 import { type History, type ValidationResult, withValidation } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
@@ -12,9 +13,11 @@ import type { StepTotals } from '../../membership/generated/control.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { RecordedStep } from '../../timeline/recorded-step.ts';
+import { CheckpointWatchdog, overdueAfterMs } from '../checkpoint-watchdog.ts';
 import type { Finished } from '../compute-link.ts';
 import type { Context } from '../context.ts';
 import { telemetryAddress } from '../environment.ts';
+import { jobStorage } from '../job-storage.ts';
 import { checkpointDirectory } from '../restore.ts';
 import { TensorBoardRun } from '../tensorboard/run.ts';
 import { CompilationTracker, progressIntervalMs } from './compilation.ts';
@@ -42,6 +45,7 @@ interface RestoredRun {
 
 /** Maintains this rank's metrics, status, TensorBoard logs and final report. */
 export class Telemetry {
+  readonly checkpoints: CheckpointWatchdog;
   readonly #context: Context;
   readonly #startedMs: number;
   readonly #metrics: Metrics;
@@ -56,6 +60,15 @@ export class Telemetry {
   constructor(context: Context) {
     this.#context = context;
     this.#startedMs = context.clock();
+    const { timeoutSeconds = defaultStorageTimeoutSeconds, directory } = context.config.checkpoint;
+    this.checkpoints = new CheckpointWatchdog(
+      () => overdueAfterMs(timeoutSeconds, this.#run.built?.parameters ?? 0),
+      (step) => {
+        if (this.#run.overdueCheckpointStep !== undefined) return;
+        context.log.warn(`the checkpoint of step ${step} is overdue; check the storage of ${directory}`);
+        this.#run = { ...this.#run, overdueCheckpointStep: step };
+      },
+    );
     this.#run = beginRun(context.config, context.engine, context.settings);
     this.#compilation = new CompilationTracker(context.config.rank, context.clock, (line) => context.log.info(line));
     this.#metrics = createMetrics({
@@ -162,7 +175,7 @@ export class Telemetry {
       directory: checkpointDirectory(this.#context),
       step,
       now,
-      storage: defaultStorage,
+      storage: jobStorage(this.#context),
       onFailure,
     });
   }
@@ -194,7 +207,12 @@ export class Telemetry {
   }
 
   saved(step: number): void {
-    this.#run = { ...this.#run, checkpoint: { step, time: this.#context.now().toISOString() } };
+    this.checkpoints.saved(step);
+    this.#run = {
+      ...this.#run,
+      overdueCheckpointStep: undefined,
+      checkpoint: { step, time: this.#context.now().toISOString() },
+    };
   }
 
   /** Records a validation result, which is identical on all ranks. */

@@ -19,7 +19,7 @@ describe('podEnvironment', () => {
   const environmentOf = (more: Partial<Container>) =>
     podEnvironment(pod, { ...container, ...more }, facts, {}, '/node');
 
-  it('inherits engine, device, NCCL and CA settings', () => {
+  it('inherits engine, device, NCCL, AWS and CA settings', () => {
     const host = {
       HAYATE_ENGINE: 'native',
       HAYATE_DEVICE: 'gpu',
@@ -27,6 +27,7 @@ describe('podEnvironment', () => {
       LD_LIBRARY_PATH: '/cuda',
       XDG_CACHE_HOME: '/cache',
       NCCL_SOCKET_IFNAME: 'eth0',
+      AWS_PROFILE: 'training',
       NODE_EXTRA_CA_CERTS: '/company.pem',
     };
     const env = podEnvironment(pod, container, facts, { ...host, NODE_OPTIONS: '--inspect' }, '/node');

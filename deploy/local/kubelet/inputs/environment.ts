@@ -48,8 +48,8 @@ const inherited: readonly string[] = [
   'LD_LIBRARY_PATH',
   'CUDA_MPS_PIPE_DIRECTORY',
 ];
-/** NCCL settings such as NCCL_SOCKET_IFNAME and NCCL_DEBUG are inherited too. */
-const ncclPrefix = 'NCCL_';
+/** NCCL settings such as NCCL_DEBUG, and the credentials and endpoint of S3, are inherited too. */
+const inheritedPrefixes = /^(NCCL|AWS)_/;
 
 /**
  * Environment of a pod's process: a few variables of the kubelet, and then those of the container. `$(NAME)` in a value
@@ -86,7 +86,7 @@ export function inheritedVariables(host: NodeJS.ProcessEnv): Record<string, stri
   // No prototype, so that $(constructor) does not expand.
   const env = Object.create(null) as Record<string, string>;
   for (const [name, value] of Object.entries(host)) {
-    if (value !== undefined && (inherited.includes(name) || name.startsWith(ncclPrefix))) env[name] = value;
+    if (value !== undefined && (inherited.includes(name) || inheritedPrefixes.test(name))) env[name] = value;
   }
   return env;
 }

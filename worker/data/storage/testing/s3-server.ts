@@ -46,7 +46,8 @@ export async function startS3Server(host = '127.0.0.1'): Promise<S3Server> {
   ];
   const child = spawn(weed, ['-logtostderr', 'server', ...flags], {
     cwd: directory,
-    env: keys,
+    // Creating more than one volume at a time blocks writes for 15 s after the start.
+    env: { ...keys, WEED_MASTER_VOLUME_GROWTH_COPY_1: '1' },
     stdio: ['ignore', 'ignore', 'pipe'],
   });
   let log = '';

@@ -1,0 +1,40 @@
+import path from 'node:path';
+import { joinLocation } from '../data/storage/location.ts';
+import type { Storage } from '../data/storage/storage.ts';
+import { findBestModel } from './best.ts';
+import { listCheckpoints } from './job-directory.ts';
+import { type JobFile, lastWrittenMs, listJobs, readJob } from './jobs.ts';
+
+export interface StoredJob extends JobFile {
+  /** Its checkpoints and its best model. */
+  files: string[];
+}
+
+/**
+ * Finds jobs without a cluster, from their job.json. Of several jobs with one name, returns the one that saved last.
+ * @param location a `checkpoint.directory`, or `<job UID>` or `models/<namespace>/<name>` below it
+ * @throws StorageError
+ */
+export async function locateJobs(location: string, storage: Storage): Promise<StoredJob[]> {
+  const { directory, jobs } = await candidates(joinLocation(location, '.'), storage);
+  const latest = new Map<string, { job: StoredJob; writtenMs: number }>();
+  for (const job of jobs) {
+    const key = `${job.namespace}/${job.name}`;
+    const writtenMs = await lastWrittenMs(directory, job.uid, storage);
+    if (writtenMs === undefined || writtenMs < (latest.get(key)?.writtenMs ?? 0)) continue;
+    const files = (await listCheckpoints({ directory, jobUid: job.uid }, storage)).map((file) => file.path);
+    const best = await findBestModel({ directory, jobUid: job.uid }, storage);
+    latest.set(key, { job: { ...job, files: files.concat(best ?? []) }, writtenMs });
+  }
+  return [...latest.values()].map(({ job }) => job);
+}
+
+async function candidates(location: string, storage: Storage): Promise<{ directory: string; jobs: JobFile[] }> {
+  const own = await readJob(location, storage);
+  if (own !== undefined) return { directory: path.dirname(location), jobs: [own] };
+  const jobs = await listJobs(location, storage);
+  const [, directory, namespace, name] = /^(.*[^/])\/models\/([^/]+)\/([^/]+)$/.exec(location) ?? [];
+  if (jobs.length > 0 || directory === undefined) return { directory: location, jobs };
+  const all = await listJobs(directory, storage);
+  return { directory, jobs: all.filter((job) => job.namespace === namespace && job.name === name) };
+}
