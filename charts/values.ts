@@ -96,12 +96,8 @@ const networkPolicies = z
       .boolean()
       .default(false)
       .describe(
-        'Create NetworkPolicies that restrict ingress to the operator and the workers, and egress from the operator.',
+        "Create a NetworkPolicy for the operator's ingress and egress. Each job always gets its own NetworkPolicy.",
       ),
-    jobNamespaces: z
-      .array(name)
-      .default([])
-      .describe('Existing namespaces that get the worker NetworkPolicy, in addition to the release namespace.'),
     apiServerPorts: z
       .array(z.int().min(1).max(65_535))
       .min(1)

@@ -4,7 +4,7 @@ export const transport = z
   .enum(['Auto', 'TCP', 'GRPC'])
   .default('Auto')
   .describe(
-    'Transport for the all-reduce between CPU workers. TCP is several times faster than GRPC, which is intended for networks that allow nothing else. Auto uses TCP if the worker supports it. GPU workers use NCCL and accept only Auto.',
+    'Transport for the all-reduce between CPU workers. Both authenticate their peers. TCP is several times faster, and GRPC also encrypts gradients. Auto uses TCP if the worker supports it. GPU workers use NCCL and accept only Auto.',
   );
 
 /** `spec.communication` of a TrainingJob. */

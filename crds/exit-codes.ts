@@ -15,6 +15,7 @@ export const exitCodes = {
   noSpace: 19,
   dataUnavailable: 20,
   dataFailed: 21,
+  credentials: 22,
   terminated: 143,
 } as const;
 
@@ -67,6 +68,7 @@ export const causeDistances: Readonly<Record<FailureClass, number>> = {
   noSpace: 0,
   dataUnavailable: 0,
   dataFailed: 0,
+  credentials: 0,
   killed: 0,
   unknown: 0,
 };
@@ -88,6 +90,7 @@ export const failureMessages: Readonly<Record<FailureClass, string>> = {
   noSpace: 'has no space for its checkpoints; free space on their volume or enlarge it',
   dataUnavailable: 'could not read its data; check that the data source is reachable and fast enough',
   dataFailed: 'data of the training program threw an error; check the data source and the program',
+  credentials: "could not use the job's Secret; the next attempt gets a new one",
   terminated: 'was terminated on request',
   killed: 'was killed by a signal',
   unknown: 'exited with an unknown exit code',

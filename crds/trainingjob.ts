@@ -3,6 +3,7 @@ import { acceleratorOf, requestsGpu } from './accelerator.ts';
 import { type CelRule, cel } from './cel-rule.ts';
 import { checkpoint } from './checkpoint.ts';
 import { communication, transport } from './communication.ts';
+import { credentialsReference } from './credentials.ts';
 import { failurePolicy } from './failure-policy.ts';
 import type { ObjectMeta } from './object-meta.ts';
 import { program } from './program.ts';
@@ -280,6 +281,7 @@ export const trainingJobStatus = z.object({
     .optional(),
   replicas: z.int32().optional(),
   selector: z.string().max(512).optional(),
+  credentials: credentialsReference.optional().describe('The Secret with which the workers authenticate each other.'),
   compilation: z
     .object({ attempt: z.int32(), done: z.int32(), cached: z.int32(), total: z.int32(), time })
     .optional()

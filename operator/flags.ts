@@ -9,6 +9,7 @@ export const usage = `hayate-operator: runs TrainingJobs.
   --gpu-worker-image IMAGE   default image for GPU workers (or HAYATE_GPU_WORKER_IMAGE); default: the worker image
   --kubeconfig FILE          default: KUBECONFIG, else the pod's service account
   --namespace NAME           watch only this namespace; default: all
+  --service-account NS/NAME  the operator's own service account; jobs that name it are rejected
   --leader-election          enable leader election and preflight checks; required for several replicas
     --lease-name NAME        default hayate-operator
     --lease-namespace NAME   default: --namespace, else POD_NAMESPACE
@@ -27,6 +28,7 @@ export interface Flags {
   workerImage: string;
   gpuWorkerImage: string | undefined;
   namespace: string | undefined;
+  serviceAccount: string | undefined;
   lease: LeaseFlags | undefined;
   metricsPort: number;
   metricsHost: string;
@@ -42,6 +44,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
       'gpu-worker-image': { type: 'string' },
       kubeconfig: { type: 'string' },
       namespace: { type: 'string' },
+      'service-account': { type: 'string' },
       'leader-election': { type: 'boolean', default: false },
       'lease-name': { type: 'string', default: 'hayate-operator' },
       'lease-namespace': { type: 'string' },
@@ -58,6 +61,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
   const levels = Object.keys(pino.levels.values);
   const namespace = values.namespace || undefined;
   const leaseNamespace = values['lease-namespace'] ?? namespace ?? env['POD_NAMESPACE'] ?? '';
+  const serviceAccount = values['service-account'];
   const rules: [boolean, string][] = [
     [
       Boolean(kubeconfigFile || env['KUBERNETES_SERVICE_HOST']),
@@ -67,6 +71,10 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
     [
       /^\d{1,5}$/.test(values['metrics-port']) && metricsPort <= 65_535,
       `--metrics-port ${values['metrics-port']}: not a port number from 0 to 65535`,
+    ],
+    [
+      serviceAccount === undefined || /^[^/]+\/[^/]+$/.test(serviceAccount),
+      `--service-account ${serviceAccount}: not of the form NAMESPACE/NAME`,
     ],
     [levels.includes(values['log-level']), `--log-level ${values['log-level']}: not one of ${levels.join(', ')}`],
     [
@@ -83,6 +91,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
     workerImage,
     gpuWorkerImage: (values['gpu-worker-image'] ?? env['HAYATE_GPU_WORKER_IMAGE']) || undefined,
     namespace,
+    serviceAccount,
     lease: values['leader-election'] ? { namespace: leaseNamespace, name: values['lease-name'], identity } : undefined,
     metricsPort,
     metricsHost: values['metrics-host'],

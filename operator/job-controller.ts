@@ -1,7 +1,14 @@
 import { watchJobs } from './job-metrics.ts';
 import type { KubeClient } from './kube/client.ts';
 import type { Clock } from './kube/clock.ts';
-import { type Pod, podResource, type Service, serviceResource } from './kube/core.ts';
+import {
+  type NetworkPolicy,
+  networkPolicyResource,
+  type Pod,
+  podResource,
+  type Service,
+  serviceResource,
+} from './kube/core.ts';
 import { ApiError, isConflict } from './kube/errors.ts';
 import { EventRecorder } from './kube/events.ts';
 import { controllerOf, type KubeObject, keyOf, type Resource } from './kube/object.ts';
@@ -24,6 +31,7 @@ export interface ControllerOptions {
   workerImage: string;
   gpuWorkerImage: string | undefined;
   hasSharedVolume: boolean | undefined;
+  serviceAccount: string | undefined;
   clock: Clock;
   random: () => number;
   log: Log;
@@ -47,7 +55,7 @@ const resyncMs = 10 * 60_000;
 /** Requeue delay for jobs managed by another operator, which may be uninstalled later. */
 const foreignRequeueMs = 15_000;
 
-/** Watches TrainingJobs and their pods and services, and reconciles a job on every change. */
+/** Watches TrainingJobs and their pods, services and network policies, and reconciles a job on every change. */
 export function jobController(options: ControllerOptions): Controller {
   const { client, clock, random, log, metrics, workerImage, gpuWorkerImage, hasSharedVolume } = options;
   const name = 'trainingjob';
@@ -55,7 +63,8 @@ export function jobController(options: ControllerOptions): Controller {
   const owned = { labelSelector: `${managedBy.label}=${managedBy.value}`, indexOf: jobKeyOf };
   const pods = new Reflector<Pod>({ ...reflectorOptions(options, podResource), ...owned });
   const services = new Reflector<Service>({ ...reflectorOptions(options, serviceResource), ...owned });
-  const reflectors = [jobs, pods, services];
+  const policies = new Reflector<NetworkPolicy>({ ...reflectorOptions(options, networkPolicyResource), ...owned });
+  const reflectors = [jobs, pods, services, policies];
   let clusterUid: string | undefined;
   const reports = new ReportReader({ clock, onReport: (key) => runner.queue.add(key) });
   const warned = new Map<string, string>();
@@ -76,7 +85,7 @@ export function jobController(options: ControllerOptions): Controller {
     concurrency,
     observer: metrics.observer(name, failed),
     reconcile: unlessForeign(options, {
-      caches: { jobs: jobs.store, pods: pods.store, services: services.store },
+      caches: { jobs: jobs.store, pods: pods.store, services: services.store, networkPolicies: policies.store },
       reports,
       api: client,
       events: new EventRecorder({
@@ -90,6 +99,7 @@ export function jobController(options: ControllerOptions): Controller {
         workerImage,
         gpuWorkerImage,
         hasSharedVolume,
+        serviceAccount: options.serviceAccount,
         namespaceJobs: (job) => namespaceJobsOf(job, jobs.store, clusterUid),
       },
       onTransition: (key, { type, reason, message }) =>
@@ -114,6 +124,7 @@ export function jobController(options: ControllerOptions): Controller {
   });
   pods.onChange(addOwner);
   services.onChange(addOwner);
+  policies.onChange(addOwner);
   let cancelResync = () => {};
   let isClosed = false;
   const resync = () => {

@@ -20,6 +20,8 @@ export interface OperatorOptions {
   namespace?: string | undefined;
   /** True on a local cluster, whose kubelet gives all workers a shared persistent directory. */
   hasSharedVolume?: boolean;
+  /** The operator's own service account, as `namespace/name`. Jobs must not use it. */
+  serviceAccount?: string | undefined;
   /** Lease for leader election. Omit it only if there is a single replica. */
   lease?: LeaseFlags | undefined;
   /** Called when the lease is lost. The caller must exit, because another replica may take over. */
@@ -58,7 +60,7 @@ export async function startOperator(options: OperatorOptions): Promise<{ close()
   const client = new KubeClient({ ...requests, mayWriteForMs: () => leadership.mayWriteForMs() });
   const isForeign = (name: string) => leadership.isForeign(name);
   const images = { workerImage, gpuWorkerImage };
-  const scope = { client, namespace, isForeign, hasSharedVolume };
+  const scope = { client, namespace, isForeign, hasSharedVolume, serviceAccount: options.serviceAccount };
   const controller = jobController({ ...scope, ...images, clock, random, log, metrics, problems });
   metrics.watchLeadership(() => leadership.state === 'leader');
   const readinessProblems = () => {

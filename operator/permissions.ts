@@ -35,7 +35,7 @@ export const permissions: readonly Permission[] = [
     resource: 'trainingjobs/finalizers',
     verbs: ['update'],
     scope: 'jobs',
-    purpose: 'set blockOwnerDeletion on pods and services; OpenShift enforces this',
+    purpose: 'set blockOwnerDeletion on owned objects; OpenShift enforces this',
   },
   {
     group: '',
@@ -50,6 +50,14 @@ export const permissions: readonly Permission[] = [
     verbs: ['get', 'list', 'watch', 'create', 'patch'],
     scope: 'jobs',
     purpose: 'give workers DNS names for the rendezvous',
+  },
+  { group: '', resource: 'secrets', verbs: ['create'], scope: 'jobs', purpose: 'give each job its own credentials' },
+  {
+    group: 'networking.k8s.io',
+    resource: 'networkpolicies',
+    verbs: ['get', 'list', 'watch', 'create', 'patch'],
+    scope: 'jobs',
+    purpose: "restrict ingress to a job's workers",
   },
   { group: '', resource: 'events', verbs: ['create', 'patch'], scope: 'jobs', purpose: 'record events' },
   {

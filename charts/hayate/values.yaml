@@ -71,10 +71,9 @@ dashboards:
     grafana_folder: Hayate
 
 networkPolicies:
-  # Create NetworkPolicies that restrict ingress to the operator and the workers, and egress from the operator.
+  # Create a NetworkPolicy for the operator's ingress and egress.
+  # Each job always gets its own NetworkPolicy.
   enabled: false
-  # Existing namespaces that get the worker NetworkPolicy, in addition to the release namespace.
-  jobNamespaces: []
   # Ports on which the cluster's API server may listen.
   apiServerPorts:
     - 443

@@ -120,9 +120,9 @@ export class KubeClient {
   }
 
   /** Uses strict field validation. By default the server would silently drop unknown fields. */
-  async create<T extends KubeObject>(resource: Resource, object: T): Promise<T> {
+  async create<T extends KubeObject>(resource: Resource, object: T, options: { dryRun?: 'All' } = {}): Promise<T> {
     const path = pathOf(resource, object.metadata.namespace);
-    const query = { fieldValidation: 'Strict' };
+    const query = { fieldValidation: 'Strict', ...options };
     return (await this.#json('POST', path, { query, body: object, contentType: 'application/json' })) as T;
   }
 

@@ -3,6 +3,8 @@ import type { KubeObject, Resource } from './object.ts';
 
 export const podResource: Resource = { group: '', version: 'v1', plural: 'pods' };
 export const serviceResource: Resource = { group: '', version: 'v1', plural: 'services' };
+export const secretResource: Resource = { group: '', version: 'v1', plural: 'secrets' };
+export const networkPolicyResource: Resource = { group: 'networking.k8s.io', version: 'v1', plural: 'networkpolicies' };
 export const eventResource: Resource = { group: '', version: 'v1', plural: 'events' };
 
 /** A finished container, as a kubelet reports it. */
@@ -57,6 +59,17 @@ export interface Pod extends KubeObject {
 
 export interface Service extends KubeObject {
   spec: Plain<V1ServiceSpec>;
+}
+
+export interface Secret extends KubeObject {
+  type: string;
+  immutable?: boolean;
+  /** Values are base64-encoded. */
+  data: Record<string, string>;
+}
+
+export interface NetworkPolicy extends KubeObject {
+  spec: object;
 }
 
 /** core/v1 Event, as shown by `kubectl describe`. */

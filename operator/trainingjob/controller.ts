@@ -1,10 +1,11 @@
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Clock } from '../kube/clock.ts';
-import { isNotFound } from '../kube/errors.ts';
+import { ApiError, isNotFound } from '../kube/errors.ts';
 import type { EventContent, EventRecorder } from '../kube/events.ts';
 import { mergeDiff } from '../kube/merge-diff.ts';
 import type { Reconcile } from '../kube/runner.ts';
-import type { PlanSettings } from './decision.ts';
+import { CredentialsIssuer } from './credentials/issuer.ts';
+import type { Plan, PlanSettings } from './decision.ts';
 import { Delays } from './delays.ts';
 import { type Api, execute, jobResource } from './execute.ts';
 import { type Caches, type Observed, observe } from './observe.ts';
@@ -27,22 +28,44 @@ export interface ControllerParts {
 export function trainingJobController(parts: ControllerParts): Reconcile {
   const { caches, reports, api, clock, settings } = parts;
   const delays = new Delays(clock);
+  const issuer = new CredentialsIssuer(api);
   return async (key, signal) => {
     const observed = observe(key, caches, reports.latest(key), clock.nowMs(), delays.of(key));
     if (observed === undefined) {
       reports.forget(key);
       delays.forget(key);
+      issuer.forget(key);
       return {};
     }
-    const plan = planJob(observed, settings);
+    const { plan, failure } = await issueCredentials(issuer, key, observed, planJob(observed, settings));
     reports.follow(key, plan.reportSource);
-    const rejection = await execute(plan.actions, observed.identity.namespace, api, signal);
+    const rejection = failure ?? (await execute(plan.actions, observed.identity.namespace, api, signal));
     const { status, events, requeueAfterMs } =
       rejection === undefined ? plan : afterRejection(observed, plan, rejection);
     await writeStatus(observed, status, api); // Skipped if the status is unchanged.
     await recordEvents(parts, key, observed, events);
     return { requeueAfterMs, failure: rejection };
   };
+}
+
+/** Completes a plan that starts an attempt. If the Secret cannot be created, the attempt does not start. */
+async function issueCredentials(
+  issuer: CredentialsIssuer,
+  key: string,
+  observed: Observed,
+  plan: Plan,
+): Promise<{ plan: Plan; failure?: ApiError }> {
+  if (plan.credentialsRequest === undefined) {
+    issuer.forget(key);
+    return { plan };
+  }
+  try {
+    const credentials = await issuer.ensure(key, plan.credentialsRequest);
+    return { plan: { ...plan, status: { ...plan.status, credentials } } };
+  } catch (failure) {
+    if (!(failure instanceof ApiError)) throw failure;
+    return { plan: { actions: [], status: observed.status, events: [] }, failure };
+  }
 }
 
 async function writeStatus(observed: Observed, status: TrainingJobStatus, api: Api): Promise<void> {

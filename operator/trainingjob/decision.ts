@@ -1,6 +1,7 @@
+import type { CredentialsReference } from '@hayate/crds/credentials.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { NamespaceJobs } from '@hayate/crds/worker-config.ts';
-import type { Pod, Service } from '../kube/core.ts';
+import type { NetworkPolicy, Pod, Service } from '../kube/core.ts';
 import type { EventContent } from '../kube/events.ts';
 import type { Job } from './desired/labels.ts';
 import type { DeletePod } from './removal.ts';
@@ -9,6 +10,8 @@ import type { DeletePod } from './removal.ts';
 export type Action =
   | { kind: 'createService'; service: Service }
   | { kind: 'patchService'; name: string; patch: object }
+  | { kind: 'createNetworkPolicy'; policy: NetworkPolicy }
+  | { kind: 'patchNetworkPolicy'; name: string; patch: object }
   | { kind: 'createPod'; pod: Pod }
   | DeletePod
   | { kind: 'deleteJob'; name: string; uid: string };
@@ -23,6 +26,14 @@ export interface ReportSource {
   isStarting?: boolean;
 }
 
+/** Requests the Secret for an attempt that is about to start. */
+export interface CredentialsRequest {
+  job: Job;
+  attempt: number;
+  /** The previous attempt's Secret, unless a worker rejected it. */
+  reusable: CredentialsReference | undefined;
+}
+
 /** Output of the planner. A decision is first persisted in the status, and the next reconcile acts on it. */
 export interface Plan {
   actions: Action[];
@@ -30,9 +41,13 @@ export interface Plan {
   events: EventContent[];
   requeueAfterMs?: number;
   reportSource?: ReportSource;
+  /** If set, `status` is written only after the request succeeds, with its result in `status.credentials`. */
+  credentialsRequest?: CredentialsRequest;
 }
 
 export interface PlanSettings {
+  /** The operator's own service account, as `namespace/name`. Jobs must not use it. */
+  serviceAccount?: string | undefined;
   /** Default worker image. */
   workerImage: string;
   /** Default image for GPU workers. Falls back to `workerImage`. */

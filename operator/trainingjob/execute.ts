@@ -1,6 +1,6 @@
 import { apiVersion, resource } from '@hayate/crds/trainingjob.ts';
 import type { KubeClient } from '../kube/client.ts';
-import { podResource, serviceResource } from '../kube/core.ts';
+import { networkPolicyResource, podResource, serviceResource } from '../kube/core.ts';
 import { ApiError, isAlreadyExists, isConflict, isNotFound } from '../kube/errors.ts';
 import { controllerOf, type KubeObject, type Resource } from '../kube/object.ts';
 import type { Action } from './decision.ts';
@@ -40,6 +40,11 @@ async function perform(action: Action, namespace: string, api: Api): Promise<voi
       return create(podResource, action.pod, api);
     case 'patchService':
       await api.mergePatch(serviceResource, namespace, action.name, action.patch);
+      return;
+    case 'createNetworkPolicy':
+      return create(networkPolicyResource, action.policy, api);
+    case 'patchNetworkPolicy':
+      await api.mergePatch(networkPolicyResource, namespace, action.name, action.patch);
       return;
     case 'deletePod':
       return remove(podResource, namespace, action, api);

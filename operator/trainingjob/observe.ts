@@ -7,11 +7,12 @@ import {
   trainingJobStatus,
 } from '@hayate/crds/trainingjob.ts';
 import type { ReportedValidation, WorkerReport } from '@hayate/crds/worker-config.ts';
-import type { Pod, Service } from '../kube/core.ts';
+import type { NetworkPolicy, Pod, Service } from '../kube/core.ts';
 import { controllerOf, type KubeObject } from '../kube/object.ts';
 import type { Cache } from '../kube/store.ts';
 import { Delays, type TimeLeft } from './delays.ts';
 import type { Job } from './desired/labels.ts';
+import { networkPolicyName } from './desired/network-policy.ts';
 import { attemptOf } from './restart.ts';
 
 /** A stored TrainingJob. Another release may have written it, so spec and status must be validated before use. */
@@ -47,6 +48,7 @@ export interface Observed {
   /** Worker pods of other jobs in the namespace. */
   otherPods: () => Pod[];
   service: Service | undefined;
+  networkPolicy: NetworkPolicy | undefined;
   report: Reported | undefined;
   /** Set instead of `report` while rank 0 compiles. */
   compilation: (NonNullable<WorkerReport['compilation']> & { attempt: number }) | undefined;
@@ -59,6 +61,7 @@ export interface Caches {
   /** Indexed by the key of the controlling job. */
   pods: Cache<Pod>;
   services: Cache<Service>;
+  networkPolicies: Cache<NetworkPolicy>;
 }
 
 /** Reads a job's state from the caches, or returns undefined if it was deleted. The default `timeLeft` is stateless. */
@@ -80,6 +83,7 @@ export function observe(
     .filter(isOwned)
     .sort((a, b) => (a.metadata.name < b.metadata.name ? -1 : 1));
   const service = caches.services.get(key);
+  const policy = caches.networkPolicies.get(`${namespace}/${networkPolicyName(identity)}`);
   const written = trainingJobStatus.safeParse(stored.status ?? {});
   const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace }, spec: stored.spec };
   const checked = validateTrainingJob(manifest);
@@ -95,6 +99,7 @@ export function observe(
     pods,
     otherPods: () => caches.pods.list().filter((pod) => pod.metadata.namespace === namespace && !isOwned(pod)),
     service: service !== undefined && isOwned(service) ? service : undefined,
+    networkPolicy: policy !== undefined && isOwned(policy) ? policy : undefined,
     report: own !== undefined && own.compilation === undefined ? reported(own) : undefined,
     compilation: own?.compilation && { ...own.compilation, attempt: own.job.attempt },
     nowMs,

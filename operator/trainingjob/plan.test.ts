@@ -8,9 +8,10 @@ describe('planJob', () => {
   it('persists the attempt before it creates the service and the pods', () => {
     const cluster = new SimulatedCluster();
     cluster.reconcile();
-    assert.deepEqual(cluster.writes.slice(0, 4), [
+    assert.deepEqual(cluster.writes.slice(0, 5), [
       'status',
       'createService',
+      'createNetworkPolicy',
       'createPod vgg-w0-a1',
       'createPod vgg-w1-a1',
     ]);
@@ -64,7 +65,9 @@ describe('planJob', () => {
     const cluster = new SimulatedCluster();
     cluster.reconcile();
     const configs = cluster.podNames.map((name) => {
-      const parsed = parseWorkerConfig(cluster.pod(name).spec.containers[0]?.env?.at(-1)?.value);
+      const parsed = parseWorkerConfig(
+        cluster.pod(name).spec.containers[0]?.env?.find(({ name }) => name === 'HAYATE_CONFIG')?.value,
+      );
       assert.ok(parsed.ok, parsed.ok ? '' : parsed.problems.join());
       return parsed.config;
     });
@@ -131,7 +134,7 @@ describe('planJob', () => {
   it('recreates a missing pod if the group has never been complete', () => {
     const cluster = new SimulatedCluster();
     cluster.reconcileOnce();
-    cluster.reconcileOnce(2);
+    cluster.reconcileOnce(3);
     assert.deepEqual(cluster.podNames, ['vgg-w0-a1']);
     cluster.remove('vgg-w0-a1');
     cluster.reconcile();
@@ -159,7 +162,7 @@ describe('planJob', () => {
     assert.equal(running()?.reason, 'Waiting');
     assert.match(
       running()?.message ?? '',
-      /vgg-w0-a1 is waiting: its volumes are not mounted yet; .*: ConfigMap moons \(/,
+      /vgg-w0-a1 is waiting: its volumes are not mounted yet; .*: ConfigMap moons, Secret vgg-tls-1 \(/,
     );
   });
 

@@ -7,6 +7,7 @@ import { cleanUp } from './phases/finished.ts';
 import { planAttempt } from './phases/in-attempt.ts';
 import { rejectSpec } from './phases/invalid.ts';
 import { suspend } from './phases/suspended.ts';
+import { serviceAccountProblem } from './service-account.ts';
 
 /**
  * Pure planner for a TrainingJob. A job is in one of four states: finished, suspended, between attempts (attempt 0,
@@ -16,11 +17,13 @@ import { suspend } from './phases/suspended.ts';
  */
 export function planJob(observed: Observed, settings: PlanSettings): Plan {
   const { job, status } = observed;
-  // The garbage collector deletes the pods and the service.
+  // The garbage collector deletes everything that the job owns.
   if (observed.deleting) return { actions: [], status: observed.status, events: [] };
   if (job === undefined) return rejectSpec(observed);
   if (isFinished(status)) return cleanUp(observed, job);
   if (job.spec.suspend) return suspend(observed, job);
+  const problem = serviceAccountProblem(job, settings.serviceAccount);
+  if (problem !== undefined) return rejectSpec({ ...observed, problems: [problem] });
   if (isBetweenAttempts(status)) return prepareAttempt(observed, job);
   return withOverdueEvent(planAttempt(observed, job, settings), status);
 }

@@ -4,6 +4,7 @@ import { EngineError } from '../../worker/engine/engine.ts';
 const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => Promise<void> }>>> = {
   allreduce: () => import('./allreduce/allreduce.ts'),
   compare: () => import('./compare.ts'),
+  'cpu-time': () => import('./cpu-time.ts'),
   data: () => import('./data/main.ts'),
   shards: () => import('./data/shards.ts'),
   loss: () => import('./pytorch/loss-parity.ts'),

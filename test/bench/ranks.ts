@@ -1,6 +1,7 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import type { TransportSetting } from '../../worker/communication/transport/choose.ts';
+import { credentials } from '../security/credentials.ts';
 import type { FromRank, RankOptions, ToRank } from './rank-messages.ts';
 
 type RankResponse<K extends FromRank['kind']> = Extract<FromRank, { kind: K }>;
@@ -102,7 +103,18 @@ export async function startRanks(options: GroupOptions): Promise<RankProcess[]> 
     ({ host, enter }, rank) =>
       new RankProcess(
         script,
-        { host, port: 0, channels, rank, worldSize, fence, timeoutMs, connectTimeoutMs: 20_000, transport },
+        {
+          host,
+          port: 0,
+          channels,
+          rank,
+          worldSize,
+          fence,
+          credentials,
+          timeoutMs,
+          connectTimeoutMs: 20_000,
+          transport,
+        },
         envOf(rank),
         enter,
       ),

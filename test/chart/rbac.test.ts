@@ -31,6 +31,11 @@ function permissionsIn(...scopes: string[]): string[] {
 }
 
 describeChart('operator RBAC', () => {
+  it('tells the operator its own service account', () => {
+    const deployment = JSON.stringify(findObject('Deployment', 'hayate-operator', render()));
+    assert.match(deployment, /"serviceAccountName":"hayate-operator".*"--service-account=here\/hayate-operator"/);
+  });
+
   it('grants exactly the required permissions with scope=cluster', () => {
     const objects = render();
     assert.deepEqual(

@@ -6,6 +6,7 @@ import { type Channels, startChannels } from '../../worker/communication/channel
 import { type AllReduceInputs, planAllReduce } from '../../worker/communication/schedule/plan.ts';
 import type { LinkConstants } from '../../worker/communication/types.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';
+import { credentials } from '../security/credentials.ts';
 import type { FromRank, ToRank } from './exactness-rank.ts';
 
 const steps = 20;
@@ -47,6 +48,7 @@ class Ranks {
           channels: 1,
           rank,
           worldSize: size,
+          credentials,
           fence: { jobUid: 'exactness', attempt: 1 },
           timeoutMs: 60_000,
           connectTimeoutMs: 20_000,

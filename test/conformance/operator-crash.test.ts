@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { kubeconfig } from '@hayate/local/api/server.ts';
+import { networkPolicyResource } from '@hayate/operator/kube/core.ts';
 import { CrashProxy } from './crash-proxy.ts';
 import { manifest, Rig } from './rig.ts';
 
@@ -11,6 +12,7 @@ async function runScenario(crashAt: number, when: 'before' | 'after'): Promise<{
   const rig = await Rig.start();
   const proxy = new CrashProxy(rig.api.url, crashAt, when);
   const attempts = new Set<number>();
+  const mounted = new Set<string | undefined>();
   try {
     await rig.startOperator(kubeconfig(await proxy.listen()));
     await rig.apply(manifest('vgg'));
@@ -25,6 +27,8 @@ async function runScenario(crashAt: number, when: 'before' | 'after'): Promise<{
       attempts.add(status?.attempt ?? 0);
       await rig.finishTerminating();
       const alive = rig.pods().filter((pod) => pod.metadata.deletionTimestamp === undefined);
+      for (const { secret } of alive.flatMap(({ spec }) => spec.volumes ?? []))
+        if (secret) mounted.add(secret.secretName);
       const group = alive.filter((pod) => pod.metadata.name.endsWith(`-a${status?.attempt}`));
       assert.equal(new Set(alive.map((pod) => pod.metadata.name)).size, alive.length);
       for (const pod of group)
@@ -38,6 +42,10 @@ async function runScenario(crashAt: number, when: 'before' | 'after'): Promise<{
       return status?.phase === 'Succeeded' || status?.phase === 'Failed';
     });
     const status = rig.status('vgg')!;
+    assert.deepEqual([...mounted], [(await rig.mountedSecret()).metadata.name]);
+    // A crash between creating the Secret and recording it leaves an unused one, which the job also owns.
+    assert.ok((await rig.list('secrets')).length <= (replaced ? 2 : 1));
+    await rig.client.get(networkPolicyResource, 'default', 'vgg-workers');
     const seen = {
       phase: status.phase,
       attempts: [...attempts].sort((a, b) => a - b),

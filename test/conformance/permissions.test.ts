@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { resource } from '@hayate/crds/trainingjob.ts';
 import { kubeconfig } from '@hayate/local/api/server.ts';
-import { podResource, serviceResource } from '@hayate/operator/kube/core.ts';
+import { networkPolicyResource, podResource, serviceResource } from '@hayate/operator/kube/core.ts';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
 import { startOperator } from '@hayate/operator/main.ts';
 import { permissions } from '@hayate/operator/permissions.ts';
@@ -45,7 +45,15 @@ describe("the operator's RBAC permissions", () => {
       await rig.until('a repeated event', () => used.has('patch /events'));
       const pod = { metadata: { ...metadata, name: 'vgg-w1-a1' }, spec: { containers: [{ name: 'c', image: 'i' }] } };
       const taken = await rig.client.create(podResource, pod);
+      const policy = await rig.client.create(networkPolicyResource, { metadata: { ...metadata, name: 'vgg-workers' } });
       await rig.client.delete(serviceResource, 'default', 'vgg', { uid: uidOf(service) });
+      await rig.until('a GET of the policy', () => used.has('get networking.k8s.io/networkpolicies'));
+      assert.deepEqual(
+        rig.podNames().filter((name) => name !== 'vgg-w1-a1'),
+        [],
+        'no pod starts without its policy',
+      );
+      await rig.client.delete(networkPolicyResource, 'default', 'vgg-workers', { uid: uidOf(policy) });
       await rig.until('a GET of the pod', () => used.has('get /pods'));
       await rig.stop(taken);
       await rig.until(
@@ -56,9 +64,11 @@ describe("the operator's RBAC permissions", () => {
       // The operator never sends this request, but some API servers require the permission to set blockOwnerDeletion.
       const [owner] = rig.pods()[0]?.metadata.ownerReferences ?? [];
       if (owner?.blockOwnerDeletion === true) used.add(`update ${resource.group}/${resource.plural}/finalizers`);
-      // Break the service, then fail a worker.
+      // Break the service and the policy, then fail a worker.
       await rig.client.mergePatch(serviceResource, 'default', 'vgg', { spec: { publishNotReadyAddresses: false } });
       await rig.until('a repaired service', () => used.has('patch /services'));
+      await rig.client.mergePatch(networkPolicyResource, 'default', 'vgg-workers', { spec: { ingress: [{}] } });
+      await rig.until('a repaired policy', () => used.has('patch networking.k8s.io/networkpolicies'));
       await rig.end('vgg-w1-a1', 137);
       await rig.until('the next attempt', async () => {
         await rig.finishTerminating();
@@ -76,5 +86,9 @@ describe("the operator's RBAC permissions", () => {
       verbs.map((verb) => `${verb} ${group}/${name}`),
     );
     assert.deepEqual([...used].sort(), listed.sort());
+    assert.deepEqual(
+      listed.filter((permission) => permission.endsWith('/secrets')),
+      ['create /secrets'],
+    );
   });
 });

@@ -1,11 +1,20 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
+import { certificateDigest, credentialsMount } from '@hayate/crds/credentials.ts';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { apiVersion, resource, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { type EmbeddedApi, kubeconfig, startEmbeddedApi } from '@hayate/local/api/server.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { type Clock, systemClock } from '@hayate/operator/kube/clock.ts';
-import { type CoreEvent, eventResource, type Pod, podResource, type Service } from '@hayate/operator/kube/core.ts';
+import {
+  type CoreEvent,
+  eventResource,
+  type Pod,
+  podResource,
+  type Secret,
+  type Service,
+  secretResource,
+} from '@hayate/operator/kube/core.ts';
 import { isConflict, isNotFound } from '@hayate/operator/kube/errors.ts';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
 import { Reflector } from '@hayate/operator/kube/reflector.ts';
@@ -134,6 +143,22 @@ export class Rig {
   async list<T extends KubeObject>(plural: string): Promise<T[]> {
     const options = { namespace };
     return (await this.client.list<T>({ group: '', version: 'v1', plural }, options)).items;
+  }
+
+  /** Asserts that all pods mount the same Secret, that their job owns it, and that they expect its certificate. */
+  async mountedSecret(): Promise<Secret> {
+    const pods = this.pods();
+    const names = pods.map(
+      ({ spec }) => spec.volumes?.find(({ name }) => name === credentialsMount.volume)?.secret?.secretName,
+    );
+    assert.equal(new Set(names).size, 1);
+    const secret = await this.client.get<Secret>(secretResource, namespace, names[0]!);
+    for (const { metadata, spec } of pods) {
+      assert.deepEqual(secret.metadata.ownerReferences, metadata.ownerReferences);
+      const digest = spec.containers[0]?.env?.find(({ name }) => name === credentialsMount.digestVariable);
+      assert.equal(digest?.value, certificateDigest(atob(secret.data['tls.crt']!)));
+    }
+    return secret;
   }
 
   services(): Promise<Service[]> {

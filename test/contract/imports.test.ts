@@ -17,10 +17,11 @@ const offenders = (where: (source: Source) => boolean, forbidden: (target: strin
 
 /** Pure modules: no IO, clock or randomness. */
 const pure = [
-  /^crds\/(accelerator|communication|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|exit-codes|object-meta|nearest|failure-policy|pod-template|quantity|version)\.ts$/,
+  /^crds\/(accelerator|communication|credentials|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|exit-codes|object-meta|nearest|failure-policy|pod-template|quantity|version)\.ts$/,
   /^crds\/schema\//,
-  /^operator\/trainingjob\/(plan|decision|conditions|advice|restart|rejection|removal|startup|spec-change|metrics)\.ts$/,
   /^operator\/trainingjob\/status\/(end-attempt|straggler|status)\.ts$/,
+  /^operator\/trainingjob\/(plan|decision|conditions|advice|restart|rejection|removal|startup|spec-change|service-account|metrics)\.ts$/,
+  /^operator\/kube\/merge-diff\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|phases)\//,
   /^worker\/engine\/(engine|settings|tensor|kernel-call|computation|compiler|transfers|updates|diagnostics|uniform)\.ts$/,
@@ -118,10 +119,10 @@ describe('import rules', () => {
     );
   });
 
-  it('lets only transport/grpc.ts and the control service import gRPC', () => {
+  it('lets only transport/grpc.ts, mutual-tls.ts and the control service import gRPC', () => {
     assert.deepEqual(
       offenders(
-        (s) => s.file !== 'worker/communication/transport/grpc.ts' && !s.file.startsWith('worker/membership/'),
+        (s) => !/^worker\/(communication\/(transport\/grpc|auth\/mutual-tls)\.ts$|membership\/)/.test(s.file),
         (t) => t === '@grpc/grpc-js',
       ),
       [],

@@ -13,6 +13,7 @@ import {
   type WorkerConfig,
 } from '@hayate/crds/worker-config.ts';
 import { PortAllocator } from '@hayate/local/kubelet/port-allocator.ts';
+import { credentialsEnv } from '../security/credentials.ts';
 
 const main = path.resolve(import.meta.dirname, '../../worker/main.ts');
 
@@ -79,6 +80,7 @@ export class WorkerProcess {
         HAYATE_TERMINATION_LOG: log,
         HAYATE_POD_IP: localPodIp,
         [hostPortsVariable]: JSON.stringify(hostPorts),
+        ...credentialsEnv(mkdtempSync(path.join(directory, 'credentials-'))),
         ...env,
       },
       stdio: ['pipe', 'pipe', 'pipe'],

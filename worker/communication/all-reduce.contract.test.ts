@@ -5,6 +5,7 @@ import { Worker } from 'node:worker_threads';
 import type { ToThread } from '../../test/bench/allreduce/allreduce-thread.ts';
 import { referenceSum } from '../../test/bench/allreduce/reference.ts';
 import type { FromRank } from '../../test/bench/rank-messages.ts';
+import { credentials } from '../../test/security/credentials.ts';
 import { type Channels, type ChannelsOptions, startChannels } from './channels.ts';
 import { candidates } from './schedule/choose.ts';
 import type { AllReducePlan } from './types.ts';
@@ -41,7 +42,15 @@ function planOf(worldSize: number, way: number): AllReducePlan {
 /** Starts the ranks as threads of this process. */
 async function start(worldSize: number, options: Partial<ChannelsOptions>): Promise<Channels[]> {
   const fence = { jobUid: 'contract', attempt: 1 };
-  const common = { host: '127.0.0.1', port: 0, worldSize, fence, timeoutMs: 60_000, connectTimeoutMs: 60_000 };
+  const common = {
+    host: '127.0.0.1',
+    port: 0,
+    worldSize,
+    fence,
+    credentials,
+    timeoutMs: 60_000,
+    connectTimeoutMs: 60_000,
+  };
   const ranks = await Promise.all(
     Array.from({ length: worldSize }, (_, rank) =>
       startChannels({ ...common, rank, channels: 1 + (worldSize % 2), ...options }),

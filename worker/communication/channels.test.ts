@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { on } from 'node:events';
 import { Worker } from 'node:worker_threads';
+import { credentials } from '../../test/security/credentials.ts';
 import type { SharedAllReduce } from './all-reduce.ts';
 import { AllReduceError } from './all-reduce-error.ts';
 import { type Channels, type ChannelsOptions, startChannels } from './channels.ts';
@@ -18,6 +19,7 @@ const base: ChannelsOptions = {
   rank: 0,
   worldSize: 1,
   fence,
+  credentials,
   timeoutMs: 20_000,
   connectTimeoutMs: 10_000,
 };

@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
+import type { Credentials } from '@hayate/crds/credentials.ts';
 import type { SharedAllReduce } from './all-reduce.ts';
 import { AllReduceError, peerLostError, timeoutError } from './all-reduce-error.ts';
 import { layOutArena } from './arena.ts';
@@ -31,6 +32,7 @@ export interface ChannelsOptions {
   /** Defaults to 1. Ranks on the same host are consecutive. */
   ranksPerHost?: number;
   fence: Fence;
+  credentials: Credentials;
   /** Maximum wait for a single message before the all-reduce fails. */
   timeoutMs: number;
   connectTimeoutMs: number;
@@ -55,14 +57,15 @@ export function defaultChannels(cores: number): number {
 
 /** Starts to listen for other ranks. Rejects with AllReduceError `portInUse`. */
 export async function startChannels(options: ChannelsOptions): Promise<Channels> {
-  const { host, port, rank, worldSize } = options;
-  const transport = await chooseTransport(options.transport ?? 'Auto');
+  const { host, port, rank, worldSize, credentials } = options;
+  const transport = await chooseTransport(options.transport ?? 'Auto', credentials);
   const mesh = await Mesh.listen(transport.connector, {
     host,
     port,
     rank,
     worldSize,
     fence: fenceHash(options.fence),
+    credentials,
   });
   return new Channels(options, transport, mesh);
 }

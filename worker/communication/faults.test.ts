@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import type { ToThread } from '../../test/bench/allreduce/allreduce-thread.ts';
 import { type RankProcess, startRanks } from '../../test/bench/ranks.ts';
+import { credentials } from '../../test/security/credentials.ts';
 import type { AllReduceError } from './all-reduce-error.ts';
 import { startChannels } from './channels.ts';
 import { fenceHash } from './fence.ts';
@@ -72,7 +73,7 @@ describe('all-reduce with a faulty rank @integration', function () {
     for (const transport of ['Auto', 'GRPC'] as const)
       it(`names a rank that ${fault}, with transport ${transport}`, async () => {
         const fence = { jobUid: 'job', attempt: 1 };
-        const group = { host: '127.0.0.1', port: 0, worldSize: 2, transport };
+        const group = { host: '127.0.0.1', port: 0, worldSize: 2, transport, credentials };
         const honest = await startChannels({
           ...group,
           rank: 0,
@@ -81,7 +82,7 @@ describe('all-reduce with a faulty rank @integration', function () {
           timeoutMs: 500,
           connectTimeoutMs: 10_000,
         });
-        const { connector } = await chooseTransport(transport);
+        const { connector } = await chooseTransport(transport, credentials);
         const faulty = await Mesh.listen(connector, { ...group, rank: 1, fence: fenceHash(fence) });
         const ports = [honest.endpoint.port, faulty.port];
         await Promise.all([

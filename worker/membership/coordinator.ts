@@ -1,5 +1,7 @@
 import * as grpc from '@grpc/grpc-js';
+import type { Credentials } from '@hayate/crds/credentials.ts';
 import type { Straggler } from '@hayate/crds/worker-config.ts';
+import { listenWithTls, type TlsListener } from '../communication/auth/mutual-tls.ts';
 import { portInUse } from '../errors/port-in-use.ts';
 import { aggregateMetrics, MeanLoss } from './aggregate.ts';
 import { type CoordinatorMessage, channelOptions, type MemberMessage } from './channel.ts';
@@ -14,7 +16,6 @@ import {
   type ValidationDecision,
   type ValidationReport,
 } from './generated/control.ts';
-import { formatAddress } from './hosts.ts';
 import {
   type Effect,
   emptyQuorum,
@@ -30,6 +31,7 @@ export interface CoordinatorOptions {
   group: Group;
   host: string;
   port: number;
+  credentials: Credentials;
   heartbeatMs: number;
   /** Timeout for the hello on a new connection. */
   helloMs: number;
@@ -78,6 +80,7 @@ export class Coordinator {
   #state: readonly Uint8Array[] | undefined;
   readonly #executables = Promise.withResolvers<ReadonlyMap<string, Uint8Array>>();
   #group: Group;
+  #listener: TlsListener | undefined;
   port = 0;
 
   /** Starts to listen. Throws `PortInUseError`. */
@@ -85,14 +88,9 @@ export class Coordinator {
     // gRPC would print errors to stderr, but the worker's log reports them already.
     grpc.setLogVerbosity(grpc.logVerbosity.NONE);
     const coordinator = new Coordinator(options);
-    const address = formatAddress(options);
     try {
-      coordinator.port = await new Promise<number>((resolve, reject) => {
-        coordinator.#server.bindAsync(address, grpc.ServerCredentials.createInsecure(), (error, port) => {
-          if (error === null) resolve(port);
-          else reject(error);
-        });
-      });
+      coordinator.#listener = await listenWithTls(coordinator.#server, options, options.credentials);
+      coordinator.port = coordinator.#listener.port;
     } catch (cause) {
       await coordinator.close(0);
       throw portInUse(options.host, options.port, 'free it or set communication.port', cause);
@@ -167,7 +165,7 @@ export class Coordinator {
     clearInterval(this.#timer);
     await new Promise<void>((resolve) => {
       const timer = setTimeout(resolve, flushMs);
-      this.#server.tryShutdown(() => {
+      void this.#listener?.close().then(() => {
         clearTimeout(timer);
         resolve();
       });

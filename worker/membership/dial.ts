@@ -1,5 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import * as grpc from '@grpc/grpc-js';
+import type * as grpc from '@grpc/grpc-js';
+import type { Credentials } from '@hayate/crds/credentials.ts';
+import { describeCallError, tlsChannel } from '../communication/auth/mutual-tls.ts';
 import { type CoordinatorMessage, channelOptions, type MemberMessage } from './channel.ts';
 import type { Coordinator } from './coordinator.ts';
 import { type Chunk, ControlClient, type ExecutableRequest, type Hello, type Rejection } from './generated/control.ts';
@@ -37,9 +39,9 @@ const connectMs = 5000;
 /** A serialized executable is a protocol buffer, which has this limit. */
 const maxExecutableBytes = 2 ** 31;
 
-/** Connects to rank 0 at `address` (ip:port). Calls `onClosed` on failure. */
-export function grpcLink(address: string, owner: LinkOwner): Link {
-  const client = new ControlClient(address, grpc.credentials.createInsecure(), channelOptions);
+/** Connects to rank 0 at `address` (ip:port) over mutual TLS. Calls `onClosed` on failure. */
+export function grpcLink(address: string, credentials: Credentials, owner: LinkOwner): Link {
+  const client = new ControlClient(address, ...tlsChannel(credentials, channelOptions));
   const call = client.join();
   let closed = false;
   const close = (reason: string) => {
@@ -56,7 +58,7 @@ export function grpcLink(address: string, owner: LinkOwner): Link {
     if (body !== undefined) owner.onMessage(body);
   });
   call.on('end', () => close('its control connection closed'));
-  call.on('error', (error: grpc.ServiceError) => close(error.details || error.message));
+  call.on('error', (error: grpc.ServiceError) => close(describeCallError(error)));
   return {
     send: (body) => {
       if (!closed) call.write({ body });

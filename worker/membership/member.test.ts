@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { credentials } from '../../test/security/credentials.ts';
 import type { MemberMessage } from './channel.ts';
 import { grpcLink, type OpenLink } from './dial.ts';
 import { MemberMessage as Encoded } from './generated/control.ts';
@@ -31,7 +32,7 @@ describe('Member', () => {
       ...options,
       reach: () => {
         tries += 1;
-        return Promise.resolve((owner) => grpcLink(address, owner));
+        return Promise.resolve((owner) => grpcLink(address, credentials, owner));
       },
       retryMs: 5,
       rank0: address,

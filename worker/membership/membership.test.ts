@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { connect } from 'node:http2';
 import { createConnection, createServer } from 'node:net';
+import { credentials } from '../../test/security/credentials.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { Coordinator, type CoordinatorOptions } from './coordinator.ts';
 import { grpcLink, localLink } from './dial.ts';
@@ -50,6 +51,7 @@ describe('membership over gRPC', () => {
       host,
       port,
       heartbeatMs: 50,
+      credentials,
       helloMs: 300,
       clock,
       stopStep: () => 12,
@@ -70,7 +72,7 @@ describe('membership over gRPC', () => {
       hello: { jobUid, attempt, protocolVersion: changes.protocolVersion ?? protocolVersion, rank, worldSize },
       reach: () =>
         Promise.resolve((owner) =>
-          rank === 0 ? localLink(coordinator, owner) : grpcLink(`${host}:${coordinator.port}`, owner),
+          rank === 0 ? localLink(coordinator, owner) : grpcLink(`${host}:${coordinator.port}`, credentials, owner),
         ),
       rank0: `${host}:${coordinator.port}`,
       startupMs: 5000,
@@ -367,7 +369,8 @@ describe('membership over gRPC', () => {
     garbage.on('error', () => {}).resume();
     await new Promise((resolve) => garbage.once('close', resolve));
 
-    const session = connect(`http://${host}:${coordinator.port}`);
+    const { certificate: cert, privateKey: key } = credentials;
+    const session = connect(`https://${host}:${coordinator.port}`, { cert, key, rejectUnauthorized: false });
     session.on('error', () => {});
     opened.push({ close: () => session.destroy() });
     const knock = (path: string, body: Buffer) =>

@@ -55,6 +55,7 @@ async function openChannels(
     worldSize: config.worldSize,
     ranksPerHost: config.processesPerWorker,
     fence: { jobUid: config.job.uid, attempt: config.job.attempt },
+    credentials: group.credentials,
     timeoutMs: config.communication.timeoutSeconds * 1000,
     connectTimeoutMs: times.connectMs,
     transport: config.communication.transport,

@@ -1,4 +1,5 @@
 import { accessSync, constants, fstatSync } from 'node:fs';
+import { credentialsMount } from '@hayate/crds/credentials.ts';
 import { type HostPorts, hostPortsVariable } from '@hayate/crds/host-ports.ts';
 import { loopbackAddress, wildcardAddress } from '@hayate/crds/ip-families.ts';
 import { configVariable, telemetryPort } from '@hayate/crds/worker-config.ts';
@@ -25,6 +26,9 @@ export interface Environment {
   /** The user's compilation cache on a local cluster. Undefined on Kubernetes. */
   localCompilationCache: string | undefined;
   terminationLog: string | undefined;
+  /** Mount path of the job's Secret, and the expected digest of its certificate. */
+  credentialsDirectory: string | undefined;
+  certificateSha256: string | undefined;
   /** HAYATE_ENGINE. See choose-engine.ts. */
   engine: string | undefined;
   /** HAYATE_DEVICE: cpu or gpu, for jobs that do not request a GPU. */
@@ -51,6 +55,8 @@ export function readEnvironment(env: Readonly<Record<string, string | undefined>
     localCompilationCache: env['HAYATE_HOSTS_FILE'] === undefined ? undefined : defaultCacheDirectory(env),
     terminationLog:
       env['HAYATE_TERMINATION_LOG'] ?? (writable(defaultTerminationLog) ? defaultTerminationLog : undefined),
+    credentialsDirectory: env[credentialsMount.variable],
+    certificateSha256: env[credentialsMount.digestVariable],
     engine: env['HAYATE_ENGINE'],
     device: env['HAYATE_DEVICE'],
     nccl: Object.entries(env).flatMap(([name, value]) => (name.startsWith('NCCL_') ? `${name}=${value}` : [])),

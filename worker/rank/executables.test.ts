@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { credentials } from '../../test/security/credentials.ts';
 import { mergeConstants } from '../communication/calibrate.ts';
 import { Coordinator } from '../membership/coordinator.ts';
 import { grpcLink } from '../membership/dial.ts';
@@ -37,6 +38,7 @@ describe('sharing executables between ranks', () => {
       group: { ...hello, ...timing, startDeadlineMs: timing.startupMs, mergeConstants },
       host: '127.0.0.1',
       port: 0,
+      credentials,
       stopStep: () => 0,
       decide: () => assert.fail(),
     });
@@ -47,7 +49,7 @@ describe('sharing executables between ranks', () => {
       ...handlers,
       hello,
       rank0,
-      reach: async () => (owner) => grpcLink(rank0, owner),
+      reach: async () => (owner) => grpcLink(rank0, credentials, owner),
       onEnd: ended.resolve,
     });
     await member.join();
@@ -81,7 +83,7 @@ describe('sharing executables between ranks', () => {
 
   it('sends nothing to another job or attempt', async () => {
     await offer([Buffer.alloc(100)]);
-    const link = grpcLink(`127.0.0.1:${coordinator.port}`, { onMessage: ignore, onClosed: ignore });
+    const link = grpcLink(`127.0.0.1:${coordinator.port}`, credentials, { onMessage: ignore, onClosed: ignore });
     for (const other of [{ jobUid: 'other' }, { attempt: 2 }]) {
       await assert.rejects(link.fetchExecutable({ hello: { ...hello, ...other }, key: '0' }), /FAILED_PRECONDITION/);
     }

@@ -1,3 +1,4 @@
+import type { Credentials } from '@hayate/crds/credentials.ts';
 import { mergeConstants } from '../communication/calibrate.ts';
 import { Coordinator, type CoordinatorOptions } from '../membership/coordinator.ts';
 import { grpcLink, localLink, type OpenLink } from '../membership/dial.ts';
@@ -6,6 +7,7 @@ import { type Address, formatAddress, parseAddress, resolver } from '../membersh
 import { Member } from '../membership/member.ts';
 import { protocolVersion } from '../membership/quorum.ts';
 import { type Context, times } from './context.ts';
+import { readCredentials } from './credentials.ts';
 import { listenAddress } from './environment.ts';
 
 export interface GroupHandlers {
@@ -24,13 +26,14 @@ export interface GroupHandlers {
 /** This rank's handle to the process group. Only rank 0 has a coordinator. */
 export interface Group {
   member: Member;
+  credentials: Credentials;
   coordinator: Coordinator | undefined;
   /** The IP address or DNS name of each rank. */
   hosts: () => Promise<string[]>;
   close: () => Promise<void>;
 }
 
-/** Creates this rank's member and, on rank 0, starts the coordinator. Throws PortInUseError. */
+/** Creates this rank's member and, on rank 0, starts the coordinator. Throws PortInUseError or WorkerError. */
 export async function openGroup(context: Context, handlers: GroupHandlers): Promise<Group> {
   const { config, environment, clock, log } = context;
   const { uid: jobUid, attempt } = config.job;
@@ -39,6 +42,7 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
   const peers = config.peers.map(parseAddress);
   const rank0 = peers[0] ?? { host: environment.podIp, port: config.communication.port };
   const resolve = resolver(environment.hostsFile);
+  const credentials = readCredentials(environment);
   const coordinator =
     config.rank > 0
       ? undefined
@@ -54,6 +58,7 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
           },
           ...listenAddress(environment, config.communication.port),
           heartbeatMs: times.heartbeatMs,
+          credentials,
           helloMs: times.helloMs,
           clock,
           stopStep: handlers.stopStep,
@@ -63,7 +68,7 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
   const reach = async (signal: AbortSignal): Promise<OpenLink> => {
     if (coordinator !== undefined) return (owner) => localLink(coordinator, owner);
     const address = formatAddress(await resolve(rank0, signal));
-    return (owner) => grpcLink(address, owner);
+    return (owner) => grpcLink(address, credentials, owner);
   };
   const member = new Member({
     hello: { jobUid, attempt, protocolVersion, rank: config.rank, worldSize: config.worldSize },
@@ -90,5 +95,5 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
     const workers = await Promise.all(peers.map(addressOf));
     return workers.flatMap((host) => Array.from({ length: config.processesPerWorker }, () => host));
   };
-  return { member, coordinator, hosts, close: async () => await coordinator?.close(times.flushMs) };
+  return { member, credentials, coordinator, hosts, close: async () => await coordinator?.close(times.flushMs) };
 }

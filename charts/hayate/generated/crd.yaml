@@ -357,7 +357,7 @@ versions:
                       - BFloat16
                   transport:
                     type: string
-                    description: Transport for the all-reduce between CPU workers. TCP is several times faster than GRPC, which is intended for networks that allow nothing else. Auto uses TCP if the worker supports it. GPU workers use NCCL and accept only Auto.
+                    description: Transport for the all-reduce between CPU workers. Both authenticate their peers. TCP is several times faster, and GRPC also encrypts gradients. Auto uses TCP if the worker supports it. GPU workers use NCCL and accept only Auto.
                     default: Auto
                     enum:
                       - Auto
@@ -640,6 +640,19 @@ versions:
               selector:
                 type: string
                 maxLength: 512
+              credentials:
+                type: object
+                description: The Secret with which the workers authenticate each other.
+                required:
+                  - secretName
+                  - certificateSha256
+                properties:
+                  secretName:
+                    type: string
+                    maxLength: 253
+                  certificateSha256:
+                    type: string
+                    maxLength: 64
               compilation:
                 type: object
                 description: "XLA executables of rank 0 during startup. done includes those that were cached. time: when the counts last changed."

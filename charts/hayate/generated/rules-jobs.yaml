@@ -42,6 +42,22 @@
 - apiGroups:
     - ""
   resources:
+    - secrets
+  verbs:
+    - create
+- apiGroups:
+    - networking.k8s.io
+  resources:
+    - networkpolicies
+  verbs:
+    - get
+    - list
+    - watch
+    - create
+    - patch
+- apiGroups:
+    - ""
+  resources:
     - events
   verbs:
     - create

@@ -68,6 +68,7 @@ spec:
           args:
             - --worker-image={{ include "hayate.image" (list . "hayate-worker") }}
             - --gpu-worker-image={{ include "hayate.image" (list . "hayate-worker-gpu") }}
+            - --service-account={{ .Release.Namespace }}/hayate-operator
             - --leader-election
             - --lease-name=hayate-operator
             - --lease-namespace={{ .Release.Namespace }}

@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { volumePath } from '@hayate/crds/checkpoint.ts';
+import { credentialsMount } from '@hayate/crds/credentials.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
@@ -105,6 +106,8 @@ export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
   const { name, namespace, uid } = job.metadata;
   const { image, volumeMounts, securityContext } = worker.spec.containers[0] as Container;
   const { volumes, imagePullSecrets, securityContext: podSecurity, serviceAccountName, tolerations } = worker.spec;
+  // The reader does not need the job's Secret, which may have been deleted.
+  const isNeeded = (volume: { name: string }) => volume.name !== credentialsMount.volume;
   const owner = { apiVersion: `${resource.group}/${resource.version}`, kind: 'TrainingJob', name, uid };
   return {
     apiVersion: 'v1',
@@ -118,13 +121,13 @@ export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
         {
           name: 'reader',
           image,
-          volumeMounts,
+          volumeMounts: volumeMounts?.filter(isNeeded),
           securityContext,
           resources: readerResources,
           command: ['sleep', String(readerLifetimeSeconds)],
         },
       ],
-      volumes,
+      volumes: volumes?.filter(isNeeded),
       imagePullSecrets,
       securityContext: podSecurity,
       serviceAccountName,

@@ -3,6 +3,7 @@ import { dirname, join, relative } from 'node:path';
 import { type HostPorts } from '@hayate/crds/host-ports.ts';
 import type { Container } from '@hayate/operator/kube/core.ts';
 import { controllerOf } from '@hayate/operator/kube/object.ts';
+import { writeCredentials } from './inputs/credentials.ts';
 import { expand, podEnvironment } from './inputs/environment.ts';
 import type { PodInputs } from './inputs/pod-inputs.ts';
 import { writeProgram } from './inputs/program-files.ts';
@@ -110,12 +111,13 @@ export async function startPod(
   pod: Pod,
   hostPorts: HostPorts,
   gpus: readonly string[],
-  { configuration, program }: PodInputs,
+  { configuration, program, credentials }: PodInputs,
   host: PodHost,
 ): Promise<RunningChild | ExitStatus> {
   const container = pod.spec.containers[0];
   if (container === undefined) return startError('the pod has no container');
   const programFolder = join(host.directory.pods, pod.metadata.uid, 'program');
+  const credentialsFolder = join(host.directory.pods, pod.metadata.uid, 'credentials');
   const facts = {
     hostPorts,
     nodeName: host.nodeName,
@@ -123,6 +125,7 @@ export async function startPod(
     terminationLog: terminationLog(host.directory, pod),
     volume: host.directory.volume,
     ...(program === undefined ? {} : { program: programFolder }),
+    ...(credentials === undefined ? {} : { credentials: credentialsFolder }),
     gpus,
     capacity: host.capacity,
     configuration,
@@ -135,6 +138,7 @@ export async function startPod(
       mkdirSync(path, { recursive: true });
     }
     if (program !== undefined) writeProgram(programFolder, program);
+    if (credentials !== undefined) writeCredentials(credentialsFolder, credentials);
   } catch (error) {
     return unwritable(host.directory.work, error);
   }

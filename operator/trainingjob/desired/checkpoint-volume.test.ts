@@ -9,10 +9,12 @@ function clusterOf(checkpoint: object, podSpec: object = {}): SimulatedCluster {
   return cluster;
 }
 
-/** The worker's mounts and the pod's volumes, excluding the default scratch volumes. */
+/** The worker's mounts and the pod's volumes, excluding those that every worker has. */
 const volumesOf = ({ spec }: Pod) =>
   [spec.containers[0]?.['volumeMounts'], spec['volumes']].map((entries) =>
-    (entries as { name: string }[]).filter(({ name }) => !['worker-tmp', 'worker-shm'].includes(name)),
+    (entries as { name: string }[]).filter(
+      ({ name }) => !['worker-tmp', 'worker-shm', 'hayate-credentials'].includes(name),
+    ),
   );
 const volumeVariable = ({ spec }: Pod) => spec.containers[0]?.env?.find(({ name }) => name === 'HAYATE_VOLUME')?.value;
 const keptIn = (cluster: SimulatedCluster) => {

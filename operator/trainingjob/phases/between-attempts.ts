@@ -47,5 +47,12 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
     { type: 'Suspended', status: false, reason: 'Resumed', message },
     { type: 'Running', status: false, reason: 'Starting', message },
   ]);
-  return { actions: [], status: next, events: [normal('Started', message)] };
+  const failure = status.failures?.find((each) => each.attempt === status.attempt);
+  const reusable = failure?.class === 'credentials' ? undefined : status.credentials;
+  return {
+    actions: [],
+    status: next,
+    events: [normal('Started', message)],
+    credentialsRequest: { job, attempt, reusable },
+  };
 }

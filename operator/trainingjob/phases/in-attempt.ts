@@ -1,10 +1,14 @@
 import { acceleratorOf } from '@hayate/crds/accelerator.ts';
 import { publishedPort } from '@hayate/crds/host-ports.ts';
 import { telemetryPort } from '@hayate/crds/worker-config.ts';
+import type { Pod } from '../../kube/core.ts';
+import { mergeDiff } from '../../kube/merge-diff.ts';
 import { accepted, conditionOf, type DesiredCondition, isTrue, normal, warning } from '../conditions.ts';
 import type { Action, Plan, PlanSettings, ReportSource } from '../decision.ts';
 import { checkpointsPersistent, withCheckpointVolume } from '../desired/checkpoint-volume.ts';
+import { withCredentials } from '../desired/credentials.ts';
 import type { Job } from '../desired/labels.ts';
+import { desiredNetworkPolicy } from '../desired/network-policy.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { desiredService, serviceRepair } from '../desired/service.ts';
 import type { Observed } from '../observe.ts';
@@ -12,7 +16,7 @@ import { isTerminated, removePods } from '../removal.ts';
 import { causeGraceMs, indexOf, isUp, rootCause } from '../restart.ts';
 import { specChangeEvents } from '../spec-change.ts';
 import { checkStartup, compilationOf, type Member } from '../startup.ts';
-import { endAttempt, releaseNodes, rescale, succeed } from '../status/end-attempt.ts';
+import { endAttempt, releaseNodes, rescale, restartForCredentials, succeed } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers } from '../status/status.ts';
 import { stragglerEvents } from '../status/straggler.ts';
 import { groupOf } from './group.ts';
@@ -51,7 +55,11 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   if (removal.requeueAfterMs !== undefined) delaysMs.push(removal.requeueAfterMs);
   // Stale workers must terminate before new ones are created.
   const mayCreate = stale.length === 0 && !wasComplete && terminations.length === 0;
-  const create = mayCreate ? missing.map((index) => createPod(job, index, attempt, settings)) : [];
+  const create: Action[] = [];
+  for (const index of mayCreate ? missing : []) {
+    if (status.credentials === undefined) return restartForCredentials(observed, job);
+    create.push({ kind: 'createPod', pod: withCredentials(podOf(job, index, attempt, settings), status.credentials) });
+  }
 
   const conditions =
     startup === undefined ? runningConditions(attempt) : [accepted, removal.overdue ?? startup.condition];
@@ -66,7 +74,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const isNewMismatch = weights?.status === 'False' && conditionOf(status, 'InitialWeightsMatched')?.status !== 'False';
   const source = reportSource(job, attempt, members);
   return {
-    actions: [...removal.actions, ...serviceActions(observed, job), ...create],
+    actions: [...removal.actions, ...serviceActions(observed, job), ...networkPolicyActions(observed, job), ...create],
     status: next,
     events: [
       ...(began ? [normal('Running', `attempt ${attempt}: all workers are ready`)] : []),
@@ -79,11 +87,11 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   };
 }
 
-function createPod(job: Job, index: number, attempt: number, settings: PlanSettings): Action {
+function podOf(job: Job, index: number, attempt: number, settings: PlanSettings): Pod {
   const namespaceJobs = index === 0 ? settings.namespaceJobs?.(job) : undefined;
   const pod = desiredPod(job, index, attempt, imageOf(job, settings), namespaceJobs);
   const hasVolume = settings.hasSharedVolume === true;
-  return { kind: 'createPod', pod: hasVolume ? pod : withCheckpointVolume(pod, index, job.spec.checkpoint) };
+  return hasVolume ? pod : withCheckpointVolume(pod, index, job.spec.checkpoint);
 }
 
 function imageOf(job: Job, { workerImage, gpuWorkerImage }: PlanSettings): string {
@@ -125,4 +133,11 @@ function serviceActions(observed: Observed, job: Job): Action[] {
   if (observed.service === undefined) return [{ kind: 'createService', service: desiredService(job) }];
   const patch = serviceRepair(observed.service, job);
   return patch === undefined ? [] : [{ kind: 'patchService', name: job.name, patch }];
+}
+
+function networkPolicyActions({ networkPolicy }: Observed, job: Job): Action[] {
+  const policy = desiredNetworkPolicy(job);
+  if (networkPolicy === undefined) return [{ kind: 'createNetworkPolicy', policy }];
+  const spec = mergeDiff(networkPolicy.spec, policy.spec);
+  return spec === undefined ? [] : [{ kind: 'patchNetworkPolicy', name: policy.metadata.name, patch: { spec } }];
 }

@@ -55,6 +55,12 @@ export function rescale(observed: Observed, job: Job): Plan {
   return restartUncounted(observed, job, 'Scaled', message, new Date(observed.nowMs).toISOString());
 }
 
+/** Ends an attempt whose pods cannot be created, because the status was overwritten. Not counted as a failure. */
+export function restartForCredentials(observed: Observed, job: Job): Plan {
+  const message = 'status.credentials is missing; restarting all workers with a new Secret';
+  return restartUncounted(observed, job, 'CredentialsMissing', message, new Date(observed.nowMs).toISOString());
+}
+
 function restartUncounted(observed: Observed, job: Job, reason: string, message: string, nextTime: string): Plan {
   const { status } = observed;
   const { counted, uncounted = 0 } = { counted: 0, ...status.restarts };

@@ -1,6 +1,6 @@
 import { apiVersion, resource, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { labels, type WorkerReport } from '@hayate/crds/worker-config.ts';
-import type { Pod, Service, Terminated } from '../../kube/core.ts';
+import type { NetworkPolicy, Pod, Service, Terminated } from '../../kube/core.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
 import { Store } from '../../kube/store.ts';
 import type { Action, Plan } from '../decision.ts';
@@ -9,7 +9,7 @@ import { type Observed, observe, type StoredJob } from '../observe.ts';
 import { planJob } from '../plan.ts';
 
 const key = 'n/vgg';
-const settings = { workerImage: 'w:1', gpuWorkerImage: 'w-gpu:1' };
+const settings = { workerImage: 'w:1', gpuWorkerImage: 'w-gpu:1', serviceAccount: 'n/hayate-operator' };
 
 /** A minimal spec. `overrides` replace entire sections. */
 export function specOf(overrides: object = {}): object {
@@ -35,6 +35,7 @@ export class SimulatedCluster {
   readonly jobs = new Store<StoredJob>();
   readonly pods = new Store<Pod>(() => key);
   readonly services = new Store<Service>();
+  readonly networkPolicies = new Store<NetworkPolicy>();
   readonly #delays = new Delays({ nowMs: () => this.nowMs, monotonicMs: () => this.nowMs + this.setBackMs });
   #version = 0;
 
@@ -78,6 +79,10 @@ export class SimulatedCluster {
     const observed = this.observe();
     if (observed === undefined) return 0;
     const plan = planJob(observed, settings);
+    if (plan.credentialsRequest !== undefined) {
+      const { attempt, reusable } = plan.credentialsRequest;
+      plan.status.credentials = reusable ?? { secretName: `vgg-tls-${attempt}`, certificateSha256: 'digest' };
+    }
     const patch = mergeDiff(observed.written, plan.status);
     let left = writes;
     for (const action of plan.actions) {
@@ -173,6 +178,10 @@ export class SimulatedCluster {
       case 'createService':
         this.services.put({ ...action.service, metadata: this.#withCreatedMetadata(action.service.metadata) });
         break;
+      case 'createNetworkPolicy':
+        this.networkPolicies.put({ ...action.policy, metadata: this.#withCreatedMetadata(action.policy.metadata) });
+        break;
+      case 'patchNetworkPolicy':
       case 'patchService':
         break;
       case 'createPod':

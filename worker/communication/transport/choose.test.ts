@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { credentials } from '../../../test/security/credentials.ts';
 import { canBlock } from './blocking-socket.ts';
 import { chooseTransport } from './choose.ts';
 
@@ -6,12 +7,12 @@ describe('chooseTransport on macOS', () => {
   const onMacOs = () => canBlock('darwin');
 
   it('defaults to gRPC', async () => {
-    const { name, connector } = await chooseTransport('Auto', onMacOs);
+    const { name, connector } = await chooseTransport('Auto', credentials, onMacOs);
     connector.close();
     assert.equal(name, 'grpc');
   });
 
   it('rejects TCP and names the setting', async () => {
-    await assert.rejects(chooseTransport('TCP', onMacOs), /set communication\.transport to Auto/);
+    await assert.rejects(chooseTransport('TCP', credentials, onMacOs), /set communication\.transport to Auto/);
   });
 });

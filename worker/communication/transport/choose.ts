@@ -1,3 +1,4 @@
+import type { Credentials } from '@hayate/crds/credentials.ts';
 import { AllReduceError } from '../all-reduce-error.ts';
 import { canBlock } from './blocking-socket.ts';
 import type { Connector } from './connector.ts';
@@ -18,9 +19,13 @@ export interface Transport {
  * Chooses TCP if this runtime supports blocking sockets, and gRPC otherwise. Rejects if TCP is requested but
  * unsupported.
  */
-export async function chooseTransport(setting: TransportSetting, isBlocking = canBlock): Promise<Transport> {
+export async function chooseTransport(
+  setting: TransportSetting,
+  credentials: Credentials,
+  isBlocking = canBlock,
+): Promise<Transport> {
   if (setting === 'GRPC')
-    return { name: 'grpc', reason: 'communication.transport is GRPC', connector: new GrpcConnector() };
+    return { name: 'grpc', reason: 'communication.transport is GRPC', connector: new GrpcConnector(credentials) };
   if (await isBlocking()) {
     const reason = setting === 'TCP' ? 'communication.transport is TCP' : 'the fastest transport between CPUs';
     return { name: 'tcp', reason, connector: new TcpConnector() };
@@ -28,5 +33,5 @@ export async function chooseTransport(setting: TransportSetting, isBlocking = ca
   const why = `sockets of Node ${process.version} on ${process.platform} do not support blocking I/O`;
   if (setting === 'TCP')
     throw new AllReduceError('transportMissing', `${why}; set communication.transport to Auto or GRPC`);
-  return { name: 'grpc', reason: why, connector: new GrpcConnector() };
+  return { name: 'grpc', reason: why, connector: new GrpcConnector(credentials) };
 }

@@ -10,8 +10,8 @@ export interface Address {
 export interface Connector {
   /** The listening port. */
   readonly port: number;
-  /** Starts to listen. `accept` is called for each connection. Rejects if the port cannot be used. */
-  listen(address: Address, accept: (stream: Duplex) => void): Promise<void>;
+  /** Starts to listen. `accept` resolves to whether a connection is admitted. Rejects if the port cannot be used. */
+  listen(address: Address, accept: (stream: Duplex) => Promise<boolean>): Promise<void>;
   /** Connects to a peer and returns a paused stream. Rejects if the peer is unreachable. */
   dial(address: Address): Promise<Duplex>;
   /** Converts an event-loop stream into a connection for worker threads. */

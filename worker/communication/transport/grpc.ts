@@ -1,15 +1,17 @@
+import { once } from 'node:events';
 import type { Duplex } from 'node:stream';
 import {
   type ChannelOptions,
   Client,
-  credentials,
   logVerbosity,
   Metadata,
   Server,
-  ServerCredentials,
   type ServerDuplexStream,
+  type ServiceError,
   setLogVerbosity,
 } from '@grpc/grpc-js';
+import type { Credentials } from '@hayate/crds/credentials.ts';
+import { describeCallError, listenWithTls, type TlsListener, tlsChannel } from '../auth/mutual-tls.ts';
 import type { Connection } from './connection.ts';
 import type { Address, Connector } from './connector.ts';
 import { pump } from './ring-stream.ts';
@@ -20,7 +22,7 @@ setLogVerbosity(logVerbosity.NONE);
 const path = '/hayate.allreduce.v2.Connection/Open';
 const identity = (bytes: Buffer): Buffer => bytes;
 const maxMessageBytes = 1 << 20;
-const dialMs = 1000;
+const dialMs = 5000;
 
 const channelOptions: ChannelOptions = {
   // grpc-js servers ignore this window (grpc-node#3058), so at most 64 KiB are in flight from the client.
@@ -33,15 +35,21 @@ const channelOptions: ChannelOptions = {
 };
 
 /**
- * Tunnels each connection through a bidirectional gRPC stream. For networks that allow only gRPC, and runtimes without
- * blocking sockets.
+ * Tunnels each connection through a bidirectional gRPC stream with mutual TLS. For encrypted gradients, networks that
+ * allow only gRPC, and runtimes without blocking sockets.
  */
 export class GrpcConnector implements Connector {
   port = 0;
   readonly #server = new Server({ 'grpc.max_receive_message_length': maxMessageBytes });
   readonly #clients: Client[] = [];
+  readonly #credentials: Credentials;
+  #listener: TlsListener | undefined;
 
-  async listen({ host, port }: Address, accept: (stream: Duplex) => void): Promise<void> {
+  constructor(credentials: Credentials) {
+    this.#credentials = credentials;
+  }
+
+  async listen(address: Address, accept: (stream: Duplex) => Promise<boolean>): Promise<void> {
     const method = { path, requestStream: true, responseStream: true } as const;
     const serializers = {
       requestSerialize: identity,
@@ -51,23 +59,26 @@ export class GrpcConnector implements Connector {
     };
     const open = (call: ServerDuplexStream<Buffer, Buffer>) => {
       call.sendMetadata(new Metadata());
-      accept(call as unknown as Duplex);
+      void accept(call as unknown as Duplex);
     };
     this.#server.addService({ open: { ...method, ...serializers } }, { open });
-    this.port = await new Promise((resolve, reject) => {
-      this.#server.bindAsync(authority(host, port), ServerCredentials.createInsecure(), (cause, bound) =>
-        cause === null ? resolve(bound) : reject(cause),
-      );
-    });
+    this.#listener = await listenWithTls(this.#server, address, this.#credentials);
+    this.port = this.#listener.port;
   }
 
   async dial({ host, port }: Address): Promise<Duplex> {
-    const client = new Client(authority(host, port), credentials.createInsecure(), channelOptions);
+    const client = new Client(authority(host, port), ...tlsChannel(this.#credentials, channelOptions));
     this.#clients.push(client);
-    await new Promise<void>((resolve, reject) => {
-      client.waitForReady(Date.now() + dialMs, (error) => (error === undefined ? resolve() : reject(error)));
-    });
-    return client.makeBidiStreamRequest(path, identity, identity, new Metadata()) as unknown as Duplex;
+    const call = client.makeBidiStreamRequest(path, identity, identity, new Metadata()).on('error', () => {});
+    const signal = AbortSignal.timeout(dialMs);
+    try {
+      await once(call, 'metadata', { signal });
+      return call as unknown as Duplex;
+    } catch (cause) {
+      call.cancel();
+      client.close();
+      throw new Error(signal.aborted ? 'connect ETIMEDOUT' : describeCallError(cause as ServiceError), { cause });
+    }
   }
 
   detach(stream: Duplex): Connection {
@@ -76,6 +87,7 @@ export class GrpcConnector implements Connector {
 
   close(): void {
     for (const client of this.#clients) client.close();
+    void this.#listener?.close();
     this.#server.forceShutdown();
   }
 }

@@ -1,4 +1,4 @@
-/** The handshake that starts every connection. */
+/** The first message of every connection. See handshake.ts. */
 export interface Hello {
   /** See fenceHash in fence.ts. */
   fence: bigint;
@@ -9,8 +9,8 @@ export interface Hello {
 }
 
 export const helloBytes = 24;
-/** "HYT3". Other protocol versions use another value and are rejected. */
-const magic = 0x33_54_59_48;
+/** "HYT4". Other protocol versions use another value and are rejected. */
+const magic = 0x34_54_59_48;
 
 export function encodeHello({ fence, rank, worldSize, channel }: Hello): Buffer {
   const bytes = Buffer.alloc(helloBytes);

@@ -5,7 +5,7 @@ import { ConnectionClosedError } from './stream.ts';
 
 /** Control messages between two ranks. */
 const messageSchema = z.discriminatedUnion('kind', [
-  /** Responses to the handshake. */
+  /** Responses to the handshake of the link or of a data connection. */
   z.object({ kind: z.literal('accepted') }),
   z.object({ kind: z.literal('rejected'), reason: z.string() }),
   /** All connections between the two ranks are established. */
@@ -42,6 +42,10 @@ export class Link {
     stream.on('error', (error) => this.#onClosed(error.message));
     for (const end of ['end', 'close']) stream.on(end, () => this.#onClosed('it closed the connection'));
     stream.resume();
+  }
+
+  get isOpen(): boolean {
+    return this.#end === undefined;
   }
 
   send(message: LinkMessage): void {

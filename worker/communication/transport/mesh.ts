@@ -1,10 +1,13 @@
 import { lookup } from 'node:dns/promises';
 import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { Credentials } from '@hayate/crds/credentials.ts';
 import { AllReduceError, unreachableError } from '../all-reduce-error.ts';
+import { handshakeTimeoutMs } from '../auth/unauthenticated.ts';
 import { type Connection, resetConnection } from './connection.ts';
 import type { Address, Connector } from './connector.ts';
-import { decodeHello, encodeHello, type Hello } from './hello.ts';
+import { acceptHandshake, dialHandshake, handshakeKey } from './handshake.ts';
+import type { Hello } from './hello.ts';
 import { Link } from './link.ts';
 
 export interface MeshOptions {
@@ -14,9 +17,8 @@ export interface MeshOptions {
   rank: number;
   worldSize: number;
   fence: bigint;
+  credentials: Credentials;
 }
-
-const helloMs = 2000;
 
 const advice = 'network policies must let workers connect at communication.port and the ports after it';
 
@@ -28,6 +30,13 @@ class Peer {
   /** The most recent connection error. */
   why = `it did not dial this rank; ${advice}`;
   readonly connected = Promise.withResolvers<void>();
+  /** Set once this rank has confirmed all connections of a dialing peer. They are never replaced after that. */
+  isConfirmed = false;
+
+  /** Drops the data connections of a failed dial. */
+  discardConnections(): void {
+    for (const connection of this.connections.splice(0)) if (connection !== undefined) resetConnection(connection);
+  }
 
   has(channels: number): boolean {
     return Array.from({ length: channels }, (_, i) => this.connections[i + 1]).every((one) => one !== undefined);
@@ -43,6 +52,7 @@ export class Mesh {
   readonly #options: MeshOptions;
   readonly #connector: Connector;
   readonly #peers: Peer[];
+  readonly #key: Buffer;
   #channels: number | undefined;
   #isClosed = false;
 
@@ -67,6 +77,7 @@ export class Mesh {
   private constructor(connector: Connector, options: MeshOptions) {
     this.#connector = connector;
     this.#options = options;
+    this.#key = handshakeKey(options.credentials);
     this.#peers = Array.from({ length: options.worldSize }, () => new Peer());
   }
 
@@ -126,41 +137,47 @@ export class Mesh {
     return this.#peers.flatMap((_, rank) => (rank === this.#options.rank ? [] : [rank]));
   }
 
-  #accept(stream: Duplex): void {
-    const timer = setTimeout(() => stream.destroy(), helloMs);
+  async #accept(stream: Duplex): Promise<boolean> {
     stream.on('error', () => {});
-    stream.once('close', () => clearTimeout(timer));
-    stream.once('data', (bytes) => {
-      clearTimeout(timer);
-      const hello = decodeHello(bytes as Buffer);
-      const peer = hello === undefined ? undefined : this.#peers[hello.rank];
-      if (hello === undefined || peer === undefined) return void stream.destroy();
-      const reason = this.#rejection(hello);
-      if (hello.channel > 0) {
-        if (reason !== undefined) return void stream.destroy();
-        peer.connections[hello.channel] = this.#connector.detach(stream);
-        return this.#welcome(hello.rank);
-      }
+    const hello = await acceptHandshake(stream, this.#key, this.#options.rank).catch(() => undefined);
+    if (hello === undefined || stream.destroyed) {
+      stream.destroy();
+      return false;
+    }
+    const reason = this.#rejection(hello);
+    if (reason !== undefined) {
       const link = new Link(stream);
-      link.send(reason === undefined ? { kind: 'accepted' } : { kind: 'rejected', reason });
-      if (reason !== undefined) return link.close();
-      peer.link?.close();
-      peer.link = link;
-      return undefined;
-    });
+      link.send({ kind: 'rejected', reason });
+      link.close();
+      return false;
+    }
+    const peer = this.#peers[hello.rank]!;
+    if (hello.channel === 0) {
+      peer.discardConnections();
+      peer.link = new Link(stream);
+    } else {
+      peer.connections[hello.channel] = this.#connector.detach(stream);
+    }
+    peer.link?.send({ kind: 'accepted' });
+    this.#welcome(hello.rank);
+    return true;
   }
 
-  #rejection({ fence, rank, worldSize }: Hello): string | undefined {
+  #rejection({ fence, rank, worldSize, channel }: Hello): string | undefined {
     if (fence !== this.#options.fence) return 'it belongs to another attempt';
     const isPeer = worldSize === this.#options.worldSize && rank < this.#options.rank;
-    return isPeer ? undefined : `it does not expect rank ${rank} of ${worldSize}`;
+    if (!isPeer) return `it does not expect rank ${rank} of ${worldSize}`;
+    const { isConfirmed, link, connections } = this.#peers[rank]!;
+    const isLive = channel === 0 ? link?.isOpen === true : connections[channel] !== undefined;
+    return isConfirmed || isLive ? `rank ${rank} is already connected` : undefined;
   }
 
   /** Sends `connected` to a dialing rank once all its connections have arrived. */
   #welcome(rank: number): void {
     const peer = this.#peers[rank]!;
-    if (this.#channels === undefined || peer.link === undefined || !peer.has(this.#channels)) return;
+    if (this.#channels === undefined || peer.link?.isOpen !== true || !peer.has(this.#channels)) return;
     peer.link.send({ kind: 'connected' });
+    peer.isConfirmed = true;
     peer.connected.resolve();
   }
 
@@ -176,28 +193,44 @@ export class Mesh {
     }
   }
 
-  /** Opens the link and the data connections. Returns an error message, or undefined on success. */
-  async #open(rank: number, { host, port }: Address): Promise<string | undefined> {
+  /** Opens the link and the data connections. On failure, closes them so that the peer accepts a retry. */
+  async #open(rank: number, { host, port }: Address): Promise<undefined> {
     const peer = this.#peers[rank]!;
     // Resolve on every retry: DNS may return the address of a previous pod for 30 s.
     const address = { host: (await lookup(host)).address, port };
-    const link = new Link(await this.#reach(address, 0));
-    const response = await link.next();
-    if (response.kind !== 'accepted')
-      return response.kind === 'rejected' ? response.reason : 'it sent an unexpected handshake response';
-    for (let channel = 1; channel <= this.#channels!; channel++) {
-      peer.connections[channel] = this.#connector.detach(await this.#reach(address, channel));
+    const link = new Link(await this.#reach(rank, address, 0));
+    try {
+      await accepted(link);
+      for (let channel = 1; channel <= this.#channels!; channel++) {
+        peer.connections[channel] = this.#connector.detach(await this.#reach(rank, address, channel));
+        await accepted(link);
+      }
+      await link.next();
+      peer.link = link;
+    } catch (error) {
+      link.close();
+      if (!this.#isClosed) peer.discardConnections();
+      throw error;
     }
-    await link.next();
-    peer.link = link;
-    return undefined;
   }
 
-  async #reach(address: Address, channel: number): Promise<Duplex> {
+  async #reach(peerRank: number, address: Address, channel: number): Promise<Duplex> {
     const { fence, rank, worldSize } = this.#options;
     const stream = await this.#connector.dial(address);
     stream.on('error', () => {});
-    await new Promise((sent) => stream.write(encodeHello({ fence, rank, worldSize, channel }), sent));
-    return stream;
+    try {
+      await dialHandshake(stream, this.#key, { fence, rank, worldSize, channel }, peerRank);
+      return stream;
+    } catch (error) {
+      stream.destroy();
+      throw error;
+    }
   }
+}
+
+/** Waits until the peer acknowledges a connection. During a flood, it may have evicted the connection instead. */
+async function accepted(link: Link): Promise<void> {
+  const response = await Promise.race([link.next(), sleep(handshakeTimeoutMs, undefined, { ref: false })]);
+  if (response?.kind === 'accepted') return;
+  throw new Error(response?.kind === 'rejected' ? response.reason : 'it did not acknowledge the handshake');
 }

@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
+import { UnauthenticatedSockets } from '../auth/unauthenticated.ts';
 import { makeBlocking } from './blocking-socket.ts';
 import type { Connection } from './connection.ts';
 import type { Address, Connector } from './connector.ts';
@@ -12,14 +13,18 @@ export class TcpConnector implements Connector {
   readonly #server: Server = createServer({ noDelay: true });
   /** Kept because Node closes sockets that are garbage-collected. */
   readonly #sockets: Socket[] = [];
+  readonly #unauthenticated = new UnauthenticatedSockets();
 
   get port(): number {
     const address = this.#server.address();
     return address !== null && typeof address === 'object' ? address.port : 0;
   }
 
-  async listen(address: Address, accept: (stream: Duplex) => void): Promise<void> {
-    this.#server.on('connection', accept);
+  async listen(address: Address, accept: (stream: Duplex) => Promise<boolean>): Promise<void> {
+    this.#server.on('connection', (socket) => {
+      this.#unauthenticated.add(socket);
+      void accept(socket).then((isAdmitted) => isAdmitted && this.#unauthenticated.release(socket));
+    });
     this.#server.listen(address);
     await once(this.#server, 'listening');
   }
@@ -45,6 +50,7 @@ export class TcpConnector implements Connector {
 
   close(): void {
     this.#server.close();
+    this.#unauthenticated.close();
     for (const socket of this.#sockets) socket.destroy();
   }
 }

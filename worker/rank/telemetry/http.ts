@@ -1,6 +1,9 @@
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import { createServer as createTcpServer, type Server } from 'node:net';
 import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+import { UnauthenticatedSockets } from '../../communication/auth/unauthenticated.ts';
 import { portInUse } from '../../errors/port-in-use.ts';
+import { coalesce, maxHeaderBytes, serveFirstRequest } from './flood-protection.ts';
 
 export interface TelemetryOptions {
   host: string;
@@ -21,10 +24,22 @@ export interface TelemetryServer {
 
 /** Serves /metrics, /healthz, /readyz and /status, read-only. Throws PortInUseError. */
 export async function serveTelemetry(options: TelemetryOptions): Promise<TelemetryServer> {
-  const server = createServer({ maxHeaderSize: 8192, requestTimeout: 5000 }, (request, response) => {
-    handleRequest(options, request, response).catch(() => response.destroy());
+  const coalesced = {
+    ...options,
+    metrics: coalesce(options.metrics),
+    healthy: coalesce(options.healthy ?? (() => true)),
+    ready: coalesce(options.ready),
+    status: coalesce(options.status),
+  };
+  const http = createServer({ maxHeaderSize: maxHeaderBytes }, (request, response) => {
+    response.setHeader('connection', 'close');
+    handleRequest(coalesced, request, response).catch(() => response.destroy());
   });
-  server.maxConnections = 64;
+  const sockets = new UnauthenticatedSockets();
+  const server = createTcpServer({ allowHalfOpen: true, noDelay: true }, (socket) => {
+    sockets.add(socket);
+    serveFirstRequest(http, socket);
+  });
   await listen(server, options);
   const address = server.address();
   return {
@@ -32,7 +47,7 @@ export async function serveTelemetry(options: TelemetryOptions): Promise<Telemet
     close: () =>
       new Promise((resolve) => {
         server.close(() => resolve());
-        server.closeAllConnections();
+        sockets.close();
       }),
   };
 }

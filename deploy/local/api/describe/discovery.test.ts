@@ -91,7 +91,7 @@ describe('discovery', () => {
     const { groups } = groupList(types) as { groups: { name: string; versions: { groupVersion: string }[] }[] };
     assert.deepEqual(
       groups.map((g) => g.name),
-      ['coordination.k8s.io', 'apiextensions.k8s.io', 'hayate.dev'],
+      ['coordination.k8s.io', 'networking.k8s.io', 'apiextensions.k8s.io', 'hayate.dev'],
     );
     for (const group of groups) {
       assert.ok(groupDocument(types, group.name));

@@ -117,6 +117,8 @@ const builtIn: readonly ResourceType[] = [
     selectableFields: ['spec.clusterIP', 'spec.type'],
   }),
   core({ group: 'coordination.k8s.io', kind: 'Lease', plural: 'leases', shortNames: [] }),
+  // Stored but not enforced: local pods share the loopback address.
+  core({ group: 'networking.k8s.io', kind: 'NetworkPolicy', plural: 'networkpolicies', shortNames: ['netpol'] }),
   core({
     group: 'apiextensions.k8s.io',
     kind: 'CustomResourceDefinition',

@@ -1,4 +1,5 @@
 import { delimiter, dirname } from 'node:path';
+import { credentialsMount } from '@hayate/crds/credentials.ts';
 import { type HostPorts, hostPortsVariable, localPodIp } from '@hayate/crds/host-ports.ts';
 import { programMount } from '@hayate/crds/program.ts';
 import { parseQuantity } from '@hayate/crds/quantity.ts';
@@ -15,6 +16,8 @@ export interface PodRuntime {
   volume: string;
   /** Directory with the files of the program's ConfigMap, if any. */
   program?: string;
+  /** Directory with the files of the job's Secret, if any. */
+  credentials?: string;
   /** The pod's GPUs, as CUDA_VISIBLE_DEVICES ids. */
   gpus: readonly string[];
   /** Node capacity, the default for missing limits: `cpu` in cores, `memory` in bytes. */
@@ -79,6 +82,7 @@ export function podEnvironment(
   env['HAYATE_TERMINATION_LOG'] = facts.terminationLog;
   env['HAYATE_VOLUME'] = facts.volume;
   if (facts.program !== undefined) env[programMount.variable] = facts.program;
+  if (facts.credentials !== undefined) env[credentialsMount.variable] = facts.credentials;
   return env;
 }
 

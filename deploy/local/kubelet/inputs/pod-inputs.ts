@@ -1,11 +1,14 @@
+import type { Credentials } from '@hayate/crds/credentials.ts';
 import type { Pod } from '../pod.ts';
 import { type Configuration, type ReadSource, readConfiguration } from './configuration.ts';
+import { readCredentialsVolume } from './credentials.ts';
 import { type ProgramFiles, readProgram } from './program-files.ts';
 
-/** The environment values and program files that a pod gets from ConfigMaps and Secrets. */
+/** The environment values, program files and credentials that a pod gets from ConfigMaps and Secrets. */
 export interface PodInputs {
   configuration: Configuration;
   program: ProgramFiles | undefined;
+  credentials: Credentials | undefined;
 }
 
 /**
@@ -19,5 +22,10 @@ export async function readInputs(
   if (!needed.ok) return needed;
   const program = await readProgram(pod, read);
   if (!program.ok) return program;
-  return { ok: true, inputs: { configuration: needed.configuration, program: program.files } };
+  const secret = await readCredentialsVolume(pod, read);
+  if (!secret.ok) return secret;
+  return {
+    ok: true,
+    inputs: { configuration: needed.configuration, program: program.files, credentials: secret.credentials },
+  };
 }

@@ -1,0 +1,33 @@
+import { createHash } from 'node:crypto';
+import { z } from 'zod';
+
+/** A job's self-signed certificate and its private key, in PEM format. See docs/adr/0025-job-credentials.md. */
+export interface Credentials {
+  certificate: string;
+  privateKey: string;
+}
+
+/** Keys of the Secret, and therefore file names in its volume. */
+export const credentialsFiles = { certificate: 'tls.crt', privateKey: 'tls.key' } as const;
+
+/** Workers find the mounted Secret through `variable`, and verify it against the digest in `digestVariable`. */
+export const credentialsMount = {
+  volume: 'hayate-credentials',
+  path: '/var/run/secrets/hayate.dev',
+  variable: 'HAYATE_CREDENTIALS',
+  digestVariable: 'HAYATE_CERTIFICATE_SHA256',
+} as const;
+
+/** The DNS name in every job's certificate. It is never resolved: the certificate itself identifies the job. */
+export const tlsServerName = 'worker.hayate.invalid';
+
+export const credentialsReference = z.object({
+  secretName: z.string().max(253),
+  certificateSha256: z.string().max(64),
+});
+export type CredentialsReference = z.output<typeof credentialsReference>;
+
+/** Covers the whole PEM file, because a certificate appended to it would be trusted too. */
+export function certificateDigest(certificate: string): string {
+  return createHash('sha256').update(certificate).digest('hex');
+}

@@ -1,0 +1,25 @@
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { type Credentials, credentialsFiles, credentialsMount } from '@hayate/crds/credentials.ts';
+import type { Pod } from '../pod.ts';
+import type { ReadSource } from './configuration.ts';
+
+/** Reads the Secret of the pod's job. `credentials` is undefined if the pod has no such volume. */
+export async function readCredentialsVolume(
+  { spec }: Pod,
+  read: ReadSource,
+): Promise<{ ok: true; credentials: Credentials | undefined } | { ok: false; message: string }> {
+  const name = spec.volumes?.find((volume) => volume.name === credentialsMount.volume)?.secret?.secretName;
+  if (name === undefined) return { ok: true, credentials: undefined };
+  const values = await read({ kind: 'Secret', name, optional: false });
+  if (values === undefined) return { ok: false, message: `secret "${name}" not found` };
+  const { [credentialsFiles.certificate]: certificate = '', [credentialsFiles.privateKey]: privateKey = '' } = values;
+  return { ok: true, credentials: { certificate, privateKey } };
+}
+
+/** Only the owner may read the files, because other users of the machine can reach the workers' ports. */
+export function writeCredentials(directory: string, { certificate, privateKey }: Credentials): void {
+  mkdirSync(directory, { recursive: true, mode: 0o700 });
+  writeFileSync(join(directory, credentialsFiles.certificate), certificate, { mode: 0o600 });
+  writeFileSync(join(directory, credentialsFiles.privateKey), privateKey, { mode: 0o600 });
+}

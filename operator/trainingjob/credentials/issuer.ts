@@ -1,0 +1,52 @@
+import { type Credentials, type CredentialsReference, certificateDigest } from '@hayate/crds/credentials.ts';
+import type { KubeClient } from '../../kube/client.ts';
+import { secretResource } from '../../kube/core.ts';
+import { ApiError, isAlreadyExists } from '../../kube/errors.ts';
+import type { CredentialsRequest } from '../decision.ts';
+import { desiredSecret } from '../desired/credentials.ts';
+import type { Job } from '../desired/labels.ts';
+import { generateCredentials } from './certificate.ts';
+
+/** Provides each job with a Secret, using only the `create` verb. See docs/adr/0025-job-credentials.md. */
+export class CredentialsIssuer {
+  readonly #api: Pick<KubeClient, 'create'>;
+  /** By job key. A retry after a lost response or a status conflict must not create another Secret. */
+  readonly #generated = new Map<string, { uid: string; attempt: number; credentials: Credentials }>();
+
+  constructor(api: Pick<KubeClient, 'create'>) {
+    this.#api = api;
+  }
+
+  /** Returns `reusable` if its Secret still exists, and creates a new Secret otherwise. Rejects with ApiError. */
+  async ensure(key: string, { job, attempt, reusable }: CredentialsRequest): Promise<CredentialsReference> {
+    if (reusable !== undefined && !(await this.#isDeleted(job, reusable.secretName))) return reusable;
+    const known = this.#generated.get(key);
+    const isRetry = known?.uid === job.uid && known.attempt === attempt;
+    const credentials = isRetry ? known.credentials : await generateCredentials(job.uid);
+    this.#generated.set(key, { uid: job.uid, attempt, credentials });
+    const certificateSha256 = certificateDigest(credentials.certificate);
+    // The name is unpredictable, so an existing Secret of that name comes from an earlier call.
+    const secretName = `${job.name}-tls-${certificateSha256.slice(0, 16)}`;
+    await this.#api.create(secretResource, desiredSecret(job, secretName, credentials)).catch((error: unknown) => {
+      if (!isAlreadyExists(error)) throw error;
+    });
+    return { secretName, certificateSha256 };
+  }
+
+  /** Drops the job's private key from memory. */
+  forget(key: string): void {
+    this.#generated.delete(key);
+  }
+
+  async #isDeleted(job: Job, name: string): Promise<boolean> {
+    const probe = desiredSecret(job, name, await generateCredentials(job.uid));
+    try {
+      await this.#api.create(secretResource, probe, { dryRun: 'All' });
+      return true;
+    } catch (error) {
+      // Admission runs before the name check, so a full quota hides AlreadyExists. It must not block a restart.
+      if (error instanceof ApiError && !error.retryable) return false;
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,34 @@
+import {
+  type Credentials,
+  type CredentialsReference,
+  credentialsFiles,
+  credentialsMount,
+} from '@hayate/crds/credentials.ts';
+import type { Container, Pod, Secret } from '../../kube/core.ts';
+import { type Job, labelsOf, ownerOf } from './labels.ts';
+
+export function desiredSecret(job: Job, name: string, { certificate, privateKey }: Credentials): Secret {
+  return {
+    apiVersion: 'v1',
+    kind: 'Secret',
+    metadata: { name, namespace: job.namespace, labels: labelsOf(job, 'worker'), ownerReferences: [ownerOf(job)] },
+    type: 'kubernetes.io/tls',
+    immutable: true,
+    data: { [credentialsFiles.certificate]: btoa(certificate), [credentialsFiles.privateKey]: btoa(privateKey) },
+  };
+}
+
+/** Mounts the job's Secret in the worker's container only. */
+export function withCredentials(pod: Pod, { secretName, certificateSha256 }: CredentialsReference): Pod {
+  const [worker, ...others] = pod.spec.containers;
+  if (worker === undefined) return pod;
+  const { volume: name, path, variable, digestVariable } = credentialsMount;
+  const mounted: Container = {
+    ...worker,
+    env: [...(worker.env ?? []), { name: variable, value: path }, { name: digestVariable, value: certificateSha256 }],
+    volumeMounts: [...(worker.volumeMounts ?? []), { name, mountPath: path, readOnly: true }],
+  };
+  // The files keep the default mode: they belong to root, and the pod may have no fsGroup.
+  const volumes = [...(pod.spec.volumes ?? []), { name, secret: { secretName } }];
+  return { ...pod, spec: { ...pod.spec, volumes, containers: [mounted, ...others] } };
+}

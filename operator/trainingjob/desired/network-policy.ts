@@ -1,0 +1,30 @@
+import { labels, telemetryPort } from '@hayate/crds/worker-config.ts';
+import type { NetworkPolicy } from '../../kube/core.ts';
+import { type Job, labelsOf, ownerOf } from './labels.ts';
+
+export function networkPolicyName(job: Pick<Job, 'name'>): string {
+  return `${job.name}-workers`;
+}
+
+/**
+ * Protects NCCL, which has no authentication. The job's pods may connect to all ports, because NCCL uses ephemeral
+ * ones. Anyone may connect to the metrics port.
+ */
+export function desiredNetworkPolicy(job: Job): NetworkPolicy {
+  const podSelector = { matchLabels: { [labels.job]: job.name } };
+  return {
+    apiVersion: 'networking.k8s.io/v1',
+    kind: 'NetworkPolicy',
+    metadata: {
+      name: networkPolicyName(job),
+      namespace: job.namespace,
+      labels: labelsOf(job, 'worker'),
+      ownerReferences: [ownerOf(job)],
+    },
+    spec: {
+      podSelector,
+      policyTypes: ['Ingress'],
+      ingress: [{ from: [{ podSelector }] }, { ports: [{ port: telemetryPort, protocol: 'TCP' }] }],
+    },
+  };
+}
