@@ -264,6 +264,8 @@ export const finalReport = z.object({
     predictedPeakBytes: z.number(),
     measuredPeakBytes: z.number(),
     stockPeakBytes: z.number(),
+    /** The rank's peak resident memory, and the predicted request for its pod, which covers all ranks of the pod. */
+    host: z.object({ peakBytes: z.number(), podRequestBytes: z.number(), ranksPerPod: z.int() }).optional(),
     /** Peak of the GPU allocator, including library workspaces. Unset on the CPU. */
     devicePeakBytes: z.number().optional(),
     /**

@@ -34,3 +34,9 @@ export function table(rows: readonly (readonly string[])[]): string[] {
     return `  ${cells.join('  ')}`.trimEnd();
   });
 }
+
+/** A Kubernetes quantity, rounded up to a multiple of 256 MiB. */
+export function memoryRequest(bytes: number): string {
+  const mebibytes = 256 * Math.ceil(bytes / 2 ** 28);
+  return mebibytes % 1024 === 0 ? `${mebibytes / 1024}Gi` : `${mebibytes}Mi`;
+}

@@ -11,12 +11,14 @@ export class ExecError extends Error {
 /**
  * Runs a command in a container, like `kubectl exec`, and returns its stdout.
  * @param kubeconfig kubeconfig contents
+ * @param onOutput receives stdout in chunks; the result is then empty
  * @throws ExecError with the command's stderr, or the reason why it could not run
  */
 export async function execInPod(
   kubeconfig: string,
   pod: { namespace: string; name: string; container: string },
   command: readonly string[],
+  onOutput?: (chunk: Buffer) => void,
 ): Promise<Buffer> {
   const config = new KubeConfig();
   config.loadFromString(kubeconfig);
@@ -30,8 +32,8 @@ export async function execInPod(
       pod.name,
       pod.container,
       [...command],
-      collecting(out),
-      collecting(err),
+      sink(onOutput ?? ((chunk) => out.push(chunk))).on('error', reject),
+      sink((chunk) => err.push(chunk)),
       null,
       false,
       (status) => {
@@ -57,11 +59,15 @@ function reasonOf(error: unknown): string {
   return message ?? String(error);
 }
 
-function collecting(into: Buffer[]): Writable {
+function sink(onChunk: (chunk: Buffer) => void): Writable {
   return new Writable({
     write(chunk: Buffer, _, done) {
-      into.push(Buffer.from(chunk));
-      done();
+      try {
+        onChunk(Buffer.from(chunk));
+        done();
+      } catch (error) {
+        done(error as Error);
+      }
     },
   });
 }

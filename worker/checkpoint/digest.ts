@@ -1,12 +1,12 @@
 import { createHash } from 'node:crypto';
-import { setImmediate as yieldToEventLoop } from 'node:timers/promises';
 import type { StateTensor } from '../graph/saved-model.ts';
-import { tensorDigest } from './format.ts';
 import type { TrainingState } from './state.ts';
+import { allTensors, withoutSlots } from './state-buffer.ts';
+import { runTasks } from './tasks/pool.ts';
 
 /** States with equal digests are bitwise identical. */
 export interface StateDigests {
-  /** sha256 of every tensor, in order. */
+  /** sha256 of every tensor, in order. The frozen weights come last. */
   tensors: readonly string[];
   /** Covers the step, the position in the data and all tensors. Ranks compare it during rendezvous. */
   state: string;
@@ -14,35 +14,26 @@ export interface StateDigests {
   weights: string;
 }
 
-/** Hashes a state. Yields to the event loop between tensors, so that heartbeats continue. */
+/** sha256 of each tensor's bytes, in hexadecimal. */
+export function digestTensors(tensors: readonly StateTensor[]): Promise<string[]> {
+  return runTasks(tensors, () => ({ kind: 'sha256' }));
+}
+
 export async function digestState(state: TrainingState): Promise<StateDigests> {
-  const tensors: string[] = [];
-  for (const tensor of state.tensors) {
-    tensors.push(tensorDigest(tensor));
-    await yieldToEventLoop();
-  }
-  const lines = state.tensors.map((tensor, i) => line(tensor, tensors[i] ?? ''));
-  const frozen: string[] = [];
-  for (const tensor of state.frozen ?? []) {
-    frozen.push(line(tensor, tensorDigest(tensor)));
-    await yieldToEventLoop();
-  }
-  const variable = isVariable(state.tensors);
+  const all = allTensors(state);
+  const tensors = await digestTensors(all);
+  const lines = all.map((tensor, i) => line(tensor, tensors[i] ?? ''));
+  const variables = new Set(withoutSlots(state.tensors));
   return {
     tensors,
-    state: sha256([
-      `step ${state.step}, sample ${state.samples ?? 0}, skipped ${state.skippedSteps ?? 0}`,
-      ...lines,
-      ...frozen,
-    ]),
-    weights: sha256(lines.filter((_, i) => variable(state.tensors[i]?.name ?? ''))),
+    state: sha256([`step ${state.step}, sample ${state.samples ?? 0}, skipped ${state.skippedSteps ?? 0}`, ...lines]),
+    weights: sha256(lines.filter((_, i) => variables.has(all[i] as StateTensor))),
   };
 }
 
-/** Slots are named `<variable>/<slot>`. */
-function isVariable(tensors: readonly StateTensor[]): (name: string) => boolean {
-  const names = new Set(tensors.map((tensor) => tensor.name));
-  return (name) => !names.has(name.slice(0, Math.max(0, name.lastIndexOf('/'))));
+/** {@link StateDigests.weights}, without hashing the rest of the state. */
+export async function digestWeights({ step, tensors }: TrainingState): Promise<string> {
+  return (await digestState({ step, tensors: withoutSlots(tensors) })).weights;
 }
 
 function line(tensor: StateTensor, digest: string): string {

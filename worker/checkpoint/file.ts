@@ -53,6 +53,15 @@ export async function withFile<T>(
   }
 }
 
+export function memoryFile(content: Uint8Array): ReadableFile {
+  const read = async (offset: number, target: Uint8Array) => {
+    const part = content.subarray(offset, offset + target.length);
+    target.set(part);
+    return part.length;
+  };
+  return { bytes: content.length, read };
+}
+
 /** Reads up to `length` bytes at `offset`. Returns fewer only at end of file. */
 export async function readBytes(file: ReadableFile, offset = 0, length = file.bytes): Promise<Buffer> {
   const bytes = Buffer.alloc(length);

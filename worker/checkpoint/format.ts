@@ -1,10 +1,11 @@
 import { createHash } from 'node:crypto';
 import { z } from 'zod';
-import type { ModelMetadata, SavedModel, StateTensor } from '../graph/saved-model.ts';
+import type { ModelMetadata, SavedModel, TensorSpec } from '../graph/saved-model.ts';
 import type { SourceFile } from '../program/source-files.ts';
 import { type EarlyStoppingState, earlyStopping } from '../validation/early-stopping.ts';
 import { type History, historySchema, roundHistory } from './history.ts';
 import type { TrainingState } from './state.ts';
+import { byteChunks, totalBytes } from './state-buffer.ts';
 
 /*
  * A checkpoint is a safetensors file (https://huggingface.co/docs/safetensors): an 8-byte little-endian header length,
@@ -22,6 +23,7 @@ const maxHeaderBytes = 64 << 20;
 
 const digestText = z.string().regex(/^[0-9a-f]{64}$/);
 const name = z.string().min(1).max(1024);
+const shape = z.array(z.int().min(0)).max(16);
 const digests = z.array(z.strictObject({ name, sha256: digestText })).max(100_000);
 const metadataSchema = z.strictObject({
   jobUid: z.string().min(1).max(256),
@@ -34,9 +36,10 @@ const metadataSchema = z.strictObject({
     .max(10_000)
     .optional(),
   earlyStopping: earlyStopping.optional(),
-  /** Tensors of the training state, in file order. The frozen weights follow them. */
+  /** Tensors of the training state, in file order. */
   state: digests,
-  frozen: digests,
+  /** Stored once per job, in another file. See frozen.ts. */
+  frozen: z.array(z.strictObject({ name, shape, sha256: digestText })).max(100_000),
   model: z
     .strictObject({
       topology: z.record(z.string(), z.unknown()),
@@ -51,14 +54,12 @@ export type Metadata = z.output<typeof metadataSchema>;
 
 const tensorSchema = z.strictObject({
   dtype: z.literal('F32'),
-  shape: z.array(z.int().min(0)).max(16),
+  shape,
   data_offsets: z.tuple([z.int().min(0), z.int().min(0)]),
 });
 
 /** Location of a tensor in the file. */
-interface TensorLocation {
-  name: string;
-  shape: readonly number[];
+export interface TensorLocation extends TensorSpec {
   sha256: string;
   offset: number;
   bytes: number;
@@ -76,16 +77,11 @@ export interface Layout {
   history?: Metadata['history'];
   /** Tensors of the training state. */
   tensors: readonly TensorLocation[];
-  frozen: readonly TensorLocation[];
+  frozen: readonly (TensorSpec & { sha256: string })[];
   totalBytes: number;
 }
 
 export type Decoded<T> = { ok: true; value: T } | { ok: false; reason: string };
-
-/** sha256 of a tensor's bytes, in hexadecimal. */
-export function tensorDigest(tensor: StateTensor): string {
-  return createHash('sha256').update(bytesOf(tensor.data)).digest('hex');
-}
 
 /** Checkpoint contents other than the training state. */
 interface CheckpointExtras {
@@ -96,7 +92,7 @@ interface CheckpointExtras {
 
 /**
  * Serializes a state into chunks to be written in order. The chunks alias the tensor memory.
- * @param digests the {@link tensorDigest} of each tensor, in order
+ * @param digests sha256 of each tensor and then of each frozen weight, which the checkpoint only refers to
  */
 export function encodeCheckpoint(
   jobUid: string,
@@ -104,7 +100,7 @@ export function encodeCheckpoint(
   digests: readonly string[],
   { program = [], model, history }: CheckpointExtras = {},
 ): Uint8Array[] {
-  const { frozen = [] } = state;
+  const { tensors, frozen = [] } = state;
   const info: Metadata = {
     jobUid,
     step: state.step,
@@ -113,25 +109,28 @@ export function encodeCheckpoint(
     program: [...program],
     ...(state.earlyStopping && { earlyStopping: state.earlyStopping }),
     state: state.tensors.map((tensor, at) => ({ name: tensor.name, sha256: digests[at] ?? '' })),
-    frozen: frozen.map((tensor) => ({ name: tensor.name, sha256: tensorDigest(tensor) })),
+    frozen: frozen.map(({ name, shape }, at) => ({
+      name,
+      shape: [...shape],
+      sha256: digests[tensors.length + at] ?? '',
+    })),
     ...(model && { model: { topology: model.topology, weights: [...model.weights], metadata: model.metadata } }),
     ...(history && { history: roundHistory(history) }),
   };
-  const tensors = [...state.tensors, ...frozen];
   const header = safetensorsHeader(tensors, { sha256: '0'.repeat(64), hayate: JSON.stringify(info) });
   header.write(headerDigest(header), lengthBytes + headerPrefix.length, 'latin1');
-  return [header, ...tensors.map(({ data }) => bytesOf(data))].filter((chunk) => chunk.length > 0);
+  return [header, ...tensors.flatMap(({ data }) => byteChunks(data))];
 }
 
 /** Encodes the length prefix and header of a safetensors file that stores `tensors` contiguously. */
 export function safetensorsHeader(
-  tensors: readonly StateTensor[],
+  tensors: readonly TensorSpec[],
   metadata: Readonly<Record<string, string>>,
 ): Buffer<ArrayBuffer> {
   let end = 0;
   const entries = tensors.map((tensor) => {
     const start = end;
-    end += tensor.data.byteLength;
+    end += totalBytes([tensor]);
     return `,${JSON.stringify(tensor.name)}:${JSON.stringify({ dtype: 'F32', shape: tensor.shape, data_offsets: [start, end] })}`;
   });
   const json = Buffer.from(`{"__metadata__":${JSON.stringify(metadata)}${entries.join('')}}`);
@@ -164,8 +163,7 @@ export function decodeLayout(bytes: Uint8Array): Decoded<Layout> {
   try {
     const { __metadata__: metadata, ...tensors } = JSON.parse(header.toString('utf8', lengthBytes));
     const info = metadataSchema.parse(JSON.parse(metadata.hayate));
-    const layout = buildLayout(info, new Map(Object.entries(tensors)), headerEnd);
-    return bytes.length > layout.totalBytes ? invalid('longer than its header says') : { ok: true, value: layout };
+    return { ok: true, value: buildLayout(info, new Map(Object.entries(tensors)), headerEnd) };
   } catch {
     return invalid('its header does not describe a training state');
   }
@@ -184,34 +182,14 @@ function buildLayout(info: Metadata, entries: ReadonlyMap<string, unknown>, head
     return { name, shape, sha256, offset: headerEnd + offsets[0], bytes };
   };
   const tensors = info.state.map(locate);
-  const frozen = info.frozen.map(locate);
-  const { state: _, frozen: __, ...others } = info;
-  return { ...others, tensors, frozen, totalBytes: headerEnd + end };
-}
-
-/** Copies one tensor out of a complete file and verifies its checksum. */
-export function decodeTensor(
-  bytes: Uint8Array,
-  { name, shape, offset, ...location }: TensorLocation,
-): Decoded<StateTensor> {
-  const end = offset + location.bytes;
-  if (bytes.length < end) return invalid(`truncated in tensor ${name}`);
-  const data = new Float32Array(location.bytes / 4);
-  bytesOf(data).set(bytes.subarray(offset, end));
-  const tensor = { name, shape, data };
-  return tensorDigest(tensor) === location.sha256
-    ? { ok: true, value: tensor }
-    : invalid(`checksum mismatch in tensor ${name}`);
+  const { state: _, ...others } = info;
+  return { ...others, tensors, totalBytes: headerEnd + end };
 }
 
 /** sha256 of the length prefix and header, with the digest field zeroed. */
 function headerDigest(header: Buffer): string {
   const hash = createHash('sha256').update(header.subarray(0, digestEnd - 64));
   return hash.update('0'.repeat(64)).update(header.subarray(digestEnd)).digest('hex');
-}
-
-function bytesOf(data: Float32Array): Uint8Array {
-  return new Uint8Array(data.buffer, data.byteOffset, data.byteLength);
 }
 
 function invalid(reason: string): { ok: false; reason: string } {

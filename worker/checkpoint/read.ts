@@ -1,18 +1,19 @@
-import { setImmediate as yieldToEventLoop } from 'node:timers/promises';
 import type { Storage } from '../data/storage/storage.ts';
 import { StorageError } from '../data/storage/storage-error.ts';
-import type { StateTensor } from '../graph/saved-model.ts';
+import type { TensorSpec } from '../graph/saved-model.ts';
 import type { SourceFile } from '../program/source-files.ts';
-import { readBytes, type UnusableFile, withFile } from './file.ts';
-import { type Decoded, decodeLayout, decodeTensor, headBytes, type Layout, prefixBytes } from './format.ts';
+import { type ReadableFile, type UnusableFile, withFile } from './file.ts';
+import type { Decoded, Layout } from './format.ts';
+import { openFrozen } from './frozen.ts';
 import type { History } from './history.ts';
 import { type CheckpointFile, listCheckpoints } from './job-directory.ts';
 import type { TrainingState } from './state.ts';
+import { loadTensors, readLayout } from './tensor-file.ts';
 
 /** Conditions that a checkpoint must meet to be used. */
 export interface CheckpointRequirements {
   jobUid: string;
-  /** The model's state at step 0. Tensor names and shapes must match it. */
+  /** The state buffer. Names and shapes must match it. Reading overwrites it, even if the checkpoint is corrupt. */
   initial: TrainingState;
   /** Total steps of the job, which may depend on where it resumes. Later checkpoints are from another configuration. */
   steps: number | ((start: Pick<TrainingState, 'step' | 'samples'>) => number);
@@ -65,7 +66,7 @@ async function searchOnce(
   const usable: { file: CheckpointFile; layout: Layout }[] = [];
   const files = await listCheckpoints({ directory, jobUid: requirements.jobUid }, storage);
   for (const file of files.sort((a, b) => b.step - a.step || b.attempt - a.attempt)) {
-    const head = await readHead(file.path, storage);
+    const head = await withFile(file.path, storage, readLayout);
     const reason = head.ok ? jobMismatch(head.value, requirements) : undefined;
     if (!head.ok) skip(file, head);
     else if (reason !== undefined) skip(file, { ok: false, reason });
@@ -77,67 +78,40 @@ async function searchOnce(
     const newest = { ...file, step: layout.step, program: layout.program ?? [], history: layout.history };
     const mismatch = mismatchOf(layout, requirements.initial);
     if (mismatch !== undefined) return { state: undefined, newest: { ...newest, mismatch }, skipped, hasVanishedFiles };
-    const read = await readCheckpoint(file.path, layout, requirements, storage);
+    const read = await withFile(file.path, storage, (opened) =>
+      loadState({ ...opened, path: file.path }, requirements, storage),
+    );
     if (read.ok) return { state: read.value, newest, skipped, hasVanishedFiles };
     skip(file, read);
   }
   return { state: undefined, skipped, hasVanishedFiles };
 }
 
-/** Reads the header of a checkpoint file, not its tensors. */
-async function readHead(file: string, storage: Storage): Promise<Decoded<Layout> | UnusableFile> {
-  return await withFile(file, storage, async (handle) => {
-    const prefix = await readBytes(handle, 0, prefixBytes);
-    return decodeLayout(await readBytes(handle, 0, Math.max(headBytes(prefix), prefix.length)));
-  });
-}
-
-/** Reads a complete checkpoint, plus one byte to detect trailing data. */
-async function readCheckpoint(
-  file: string,
-  { totalBytes }: Layout,
+/** Validates a checkpoint and reads it into `requirements.initial`. Throws StorageError. */
+export async function loadState(
+  file: ReadableFile & { path: string },
   requirements: CheckpointRequirements,
   storage: Storage,
-): Promise<Decoded<TrainingState> | UnusableFile> {
-  return await withFile(file, storage, async (handle) =>
-    checkState(await readBytes(handle, 0, totalBytes + 1), requirements),
-  );
-}
-
-/** Validates and decodes an in-memory checkpoint. Yields to the event loop between tensors. */
-export async function checkState(
-  bytes: Uint8Array,
-  requirements: CheckpointRequirements,
 ): Promise<Decoded<TrainingState>> {
-  const layout = decodeLayout(bytes);
+  const layout = await readLayout(file);
   if (!layout.ok) return layout;
   const { step, samples, skippedSteps, earlyStopping } = layout.value;
   const wrong = jobMismatch(layout.value, requirements) ?? mismatchOf(layout.value, requirements.initial);
   if (wrong !== undefined) return { ok: false, reason: wrong };
-  const read: StateTensor[] = [];
-  for (const location of [...layout.value.tensors, ...layout.value.frozen]) {
-    const tensor = decodeTensor(bytes, location);
-    if (!tensor.ok) return tensor;
-    read.push(tensor.value);
-    await yieldToEventLoop();
-  }
-  const count = layout.value.tensors.length;
-  const frozen = read.slice(count);
+  const storedFrozen = await openFrozen(file.path, layout.value, storage);
+  if (!storedFrozen.ok) return storedFrozen;
+  const stored = [...layout.value.tensors.map((tensor) => ({ ...tensor, file })), ...storedFrozen.value];
+  const { tensors, frozen = [] } = requirements.initial;
+  const problem = await loadTensors(stored, [...tensors, ...frozen]);
+  if (problem !== undefined) return { ok: false, reason: problem };
   const state = {
     step,
     ...(samples !== undefined && { samples }),
     ...(skippedSteps !== undefined && { skippedSteps }),
-    tensors: read.slice(0, count),
+    tensors,
     ...(earlyStopping && { earlyStopping }),
   };
   return { ok: true, value: { ...state, ...(frozen.length > 0 && { frozen }) } };
-}
-
-/** Upper bound on the checkpoint size of this model, including the header. */
-export function maxCheckpointBytes(initial: TrainingState): number {
-  const all = [...initial.tensors, ...(initial.frozen ?? [])];
-  const header = all.reduce((sum, { name, shape }) => sum + 384 + 18 * name.length + 24 * shape.length, 1 << 20);
-  return all.reduce((sum, { data }) => sum + data.byteLength, header);
 }
 
 /** Returns why a checkpoint does not belong to this job, or undefined if it does. */
@@ -147,8 +121,6 @@ function jobMismatch({ jobUid, step, samples }: Layout, requirements: Checkpoint
   return step > steps ? `it is from step ${step}, beyond the job's ${steps} steps` : undefined;
 }
 
-type Named = Pick<StateTensor, 'name' | 'shape'>;
-
 function mismatchOf(
   { tensors, frozen }: Pick<Layout, 'tensors' | 'frozen'>,
   initial: TrainingState,
@@ -156,7 +128,7 @@ function mismatchOf(
   return modelProblem(tensors, initial.tensors) ?? modelProblem(frozen, initial.frozen ?? []);
 }
 
-function modelProblem(actual: readonly Named[], expected: readonly Named[]): string | undefined {
+function modelProblem(actual: readonly TensorSpec[], expected: readonly TensorSpec[]): string | undefined {
   for (const [i, { name, shape }] of expected.entries()) {
     const found = actual[i];
     if (found?.name !== name) return `model mismatch: ${found?.name ?? 'nothing'} where this one has ${name}`;

@@ -16,9 +16,8 @@ describe('buildTraining', () => {
 
   const build = async (changes: Partial<TrainingProgram> = {}, batchSize = 8, recycling = true) => {
     const program = { ...everything, ...changes };
-    return await describeTraining(
-      await buildTraining({ program, parameters: {}, batchSize, seed: 7, recycling, engine }),
-    );
+    const training = await buildTraining({ program, parameters: {}, batchSize, seed: 7, recycling, engine });
+    return { ...(await describeTraining(training)), initial: training.initial };
   };
 
   it('produces the same plan hash for the same program and a different one for any other', async () => {

@@ -1,4 +1,5 @@
 import type { TrainingState } from '../checkpoint/state.ts';
+import { allTensors, mapTensors, totalBytes } from '../checkpoint/state-buffer.ts';
 import { receiveBuffers } from '../communication/device/plan.ts';
 import type { Bucket } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
@@ -19,7 +20,8 @@ import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
 import { callProgram } from '../program/program-error.ts';
 import { type Monitor, monitorOf } from '../validation/monitor.ts';
 import { checkEpochs } from '../validation/schedule.ts';
-import { initialState } from './initial-state.ts';
+import { hostMemoryBytes, readAheadBytes } from './host-memory.ts';
+import { initialState, type StateInitializers, stateInitializers } from './initial-state.ts';
 import { checkOptimizer } from './optimizer/check-optimizer.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
 import { checkWeightDecayPatterns } from './optimizer/optimizer-steps.ts';
@@ -68,7 +70,9 @@ export interface CompiledTraining {
   plan: Plan;
   /** Set on a GPU: the size of the all-reduce's receive buffers, which are not part of the plan. */
   gpu: { receiveBytes: number } | undefined;
-  initial: TrainingState;
+  initializers: StateInitializers;
+  /** The state of step 0, allocated on first access. A worker initializes its state buffer instead. */
+  readonly initial: TrainingState;
   model: SavedModel;
   objective: Objective;
   /** Set if the program has validation data. */
@@ -84,19 +88,33 @@ export async function buildTraining(request: BuildRequest): Promise<CompiledTrai
   checkEpochs(program.validation ?? {}, data.samples);
   const planned = await planTraining({ ...request, example: data.example }, targetOf(engine));
   const countEngine = planned.counts && engine.compiler ? await openWasmEngine() : engine;
-  return { request, data, countEngine, ...planned };
+  let initial: TrainingState | undefined;
+  return {
+    request,
+    data,
+    countEngine,
+    ...planned,
+    get initial() {
+      initial ??= initialState(planned.initializers);
+      return initial;
+    },
+  };
 }
 
 /** Like {@link buildTraining}, but needs no engine. Used for predictions. */
 export async function planTraining(
   request: Omit<BuildRequest, 'engine'> & Pick<CaptureRequest<unknown>, 'example'>,
   target: PlanTarget,
-): Promise<Omit<CompiledTraining, 'request' | 'data' | 'countEngine'>> {
+): Promise<Omit<CompiledTraining, 'request' | 'data' | 'countEngine' | 'initial'>> {
   const { program, parameters, ranks = { worldSize: 1, order: 'Priority' }, compilation = {} } = request;
   const { compiler, bytesOf } = target;
   const optimizer = checkOptimizer(callProgram('optimizer', () => program.optimizer(parameters)));
-  const traced = await captureTraining({ ...request, fusedAttention: compiler !== undefined });
-  const { graph: captured, initial, described, objective, countGraph } = traced;
+  const traced = await captureTraining({
+    ...request,
+    fusedAttention: compiler !== undefined,
+    largeWeights: 'deferred',
+  });
+  const { graph: captured, described, objective, countGraph } = traced;
   checkWeightDecayPatterns(optimizer, captured);
 
   const whole = (optimizer.gradientAccumulationSteps ?? 1) > 1 ? withGradientAccumulation(captured) : captured;
@@ -127,7 +145,7 @@ export async function planTraining(
     buckets,
     counts,
     skipVote,
-    initial: { ...initialState(captured, initial, optimizer), frozen: described.frozen },
+    initializers: stateInitializers(traced, optimizer),
     model: { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) },
     objective,
     ...(validation &&
@@ -163,13 +181,26 @@ export function peakBytes(training: Pick<CompiledTraining, 'plan' | 'validation'
   return training.gpu === undefined ? planned : Math.ceil(allocatorMargin * planned) + training.gpu.receiveBytes;
 }
 
+/** See {@link hostMemoryBytes}. */
+export function hostBytes(planned: Awaited<ReturnType<typeof planTraining>>, worldSize: number): number {
+  return hostMemoryBytes({
+    device: planned.gpu === undefined ? 'cpu' : 'gpu',
+    peakBytes: peakBytes(planned),
+    stateBytes: totalBytes(allTensors(planned.initializers)),
+    gradientBytes: worldSize === 1 ? 0 : planned.buckets.reduce((sum, { elements }) => sum + 4 * elements, 0),
+    readAheadBytes: readAheadBytes(planned),
+  });
+}
+
 /** Builds the summary that is sent to the main thread and the other ranks. */
 export async function describeTraining(training: CompiledTraining): Promise<BuildSummary> {
-  const { request, captured: graph, initial, optimizer } = training;
+  const { request, captured: graph, initializers, optimizer } = training;
   return {
     kind: 'built',
     buckets: request.singleRank ? [] : allBuckets(training),
-    initial,
+    layout: mapTensors(initializers, ({ name, shape }) => ({ name, shape })),
+    hasInitialWeights: request.program.initialWeights !== undefined,
+    hostBytes: hostBytes(training, request.ranks?.worldSize ?? 1),
     ...describePlan(training),
     stockPeakBytes: await stockPeakBytes({ ...request, example: training.data.example }),
     engine: request.engine.name,

@@ -1,26 +1,58 @@
 import type { TrainingState } from '../checkpoint/state.ts';
+import { allTensors, mapTensors, type StateLayout } from '../checkpoint/state-buffer.ts';
+import { runTasks } from '../checkpoint/tasks/pool.ts';
+import { type Initialization, initializeTensor } from '../engine/fill.ts';
+import { elementsOf } from '../engine/tensor.ts';
+import { initializationOf } from '../engine/tfjs/large-weights.ts';
 import { slotNamesOf } from '../engine/updates.ts';
-import type { Graph, Variable } from '../graph/graph.ts';
-import type { StateTensor } from '../graph/saved-model.ts';
+import { type CapturedTraining } from '../graph/capture.ts';
+import type { Variable } from '../graph/graph.ts';
+import type { TensorSpec } from '../graph/saved-model.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 
-/** State at step 0: initial variable values and optimizer slots. */
-export function initialState(
-  graph: Pick<Graph, 'variables'>,
-  initial: readonly Float32Array[],
+/** Describes the state of step 0 without allocating it. */
+export type StateInitializers = StateLayout<TensorSpec & { initialization: Initialization }>;
+
+export function stateInitializers(
+  { graph, initial, described }: CapturedTraining,
   optimizer: OptimizerOptions,
-): TrainingState {
-  const start = optimizer.kind === 'adagrad' ? (optimizer.initialAccumulatorValue ?? 0.1) : 0;
-  // Untouched pages of zeros cost neither time nor memory.
-  const initialSlot = (length: number) =>
-    start === 0 ? new Float32Array(length) : new Float32Array(length).fill(start);
-  const tensors = graph.variables.flatMap((variable) => {
-    const data = initial[variable.index] as Float32Array;
-    return tensorNames(variable, optimizer).map((name, slot): StateTensor => {
-      return { name, shape: variable.shape, data: slot === 0 ? data : initialSlot(data.length) };
-    });
+): StateInitializers {
+  const slotValue = optimizer.kind === 'adagrad' ? (optimizer.initialAccumulatorValue ?? 0.1) : 0;
+  const tensors = graph.variables.flatMap((variable) =>
+    tensorNames(variable, optimizer).map((name, slot) => ({
+      name,
+      shape: variable.shape,
+      initialization: slot === 0 ? initializationOf(initial[variable.index] as Float32Array) : slotValue,
+    })),
+  );
+  const frozen = described.frozen.map(({ data, ...spec }) => ({ ...spec, initialization: initializationOf(data) }));
+  return { tensors, frozen };
+}
+
+/** Allocates and computes the state of step 0 on the calling thread. */
+export function initialState(initializers: StateInitializers): TrainingState {
+  const tensors = mapTensors(initializers, ({ name, shape, initialization }) => {
+    const data = new Float32Array(elementsOf(shape));
+    return { name, shape, data: initialization === 0 ? data : initializeTensor(data, initialization) };
   });
-  return { step: 0, tensors };
+  return { step: 0, ...tensors };
+}
+
+/** Computes the same values as {@link initialState} in place and in parallel, except for the `skipped` tensors. */
+export async function initializeState(
+  initializers: StateInitializers,
+  state: TrainingState,
+  skipped: readonly string[] = [],
+): Promise<void> {
+  const pending = new Map(allTensors(initializers).map(({ name, initialization }) => [name, initialization]));
+  for (const name of skipped) pending.delete(name);
+  const fills = [];
+  for (const tensor of allTensors(state)) {
+    const fill = pending.get(tensor.name);
+    if (typeof fill === 'function') initializeTensor(tensor.data, fill);
+    else if (fill !== undefined) fills.push({ ...tensor, fill });
+  }
+  await runTasks(fills, ({ fill }) => ({ kind: 'fill', fill }));
 }
 
 /**

@@ -31,6 +31,7 @@ export async function orderEvaluation(
   const { graph: captured, metrics } = await captureEvaluation({
     ...request,
     fusedAttention,
+    largeWeights: 'deferred',
     variables: trained.variables,
   });
   const { graph, actions } = compiler

@@ -1,4 +1,4 @@
-import type { TrainingState } from '../checkpoint/state.ts';
+import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { Layer } from '../communication/schedule/predict-step.ts';
 import type { Bucket } from '../communication/types.ts';
 import type { EngineName } from '../engine/engine.ts';
@@ -19,8 +19,10 @@ export interface BuildSummary extends PlanSummary {
   kind: 'built';
   /** Gradient buckets in layer order, then any bucket of counts. The all-reduce plan is built from them. */
   buckets: readonly Bucket[];
-  /** State at step 0, sampled from training.seed: variables and initial optimizer slots. */
-  initial: TrainingState;
+  layout: StateLayout;
+  hasInitialWeights: boolean;
+  /** Host memory to request for this rank. */
+  hostBytes: number;
   /** Predicted peak memory of the same model with the TensorFlow.js gradient tape. See graph/stock/stock.ts. */
   stockPeakBytes: number;
   engine: EngineName;

@@ -42,6 +42,8 @@ export interface Compiler {
   compile(computations: readonly Computation[], options: CompileOptions): Promise<string[]>;
   /** Reserves contiguous device memory for the planned peak, which limits fragmentation. */
   reserve(bytes: number): void;
+  /** Page-locks host memory until the engine is disposed, so that a GPU copies to it directly. Throws EngineError. */
+  pin(memory: Uint8Array): void;
   /** Allocates the buffers in which gradients are all-reduced. On GPUs, all ranks must call it at the same time. */
   allocateGradients(types: readonly TensorType[]): Handle[];
   /** Replaces the contents of a gradient buffer that was all-reduced on the host. */

@@ -21,3 +21,8 @@ export function elementsOf(shape: readonly number[]): number {
 export function bytesPerElement(dtype: string): number {
   return dtype === 'bool' ? 1 : 4;
 }
+
+export function allFinite(values: HostData): boolean {
+  for (let i = 0; i < values.length; i++) if (!Number.isFinite(values[i])) return false;
+  return true;
+}

@@ -39,7 +39,7 @@ import { type RecordedWeight, Recording } from './recording.ts';
 /** A program's training step as a graph. */
 export interface CapturedTraining {
   graph: Graph;
-  /** Initial values by variable index. They depend only on the seed. */
+  /** Initial values by variable index. They depend only on the seed. Deferred weights have placeholders. */
   initial: Float32Array[];
   /** Topology and frozen weights, for checkpoints and exports. */
   described: DescribedModel;

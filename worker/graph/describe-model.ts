@@ -44,9 +44,7 @@ export function describeModel(
     const changed = new Set(variables.map(({ name }) => name));
     return {
       model: { topology, weights: all.map(({ name, layersName }) => ({ name, layersName })) },
-      frozen: all
-        .filter(({ name }) => !changed.has(name))
-        .map(({ name, shape, data }) => ({ name, shape, data: data.slice() })),
+      frozen: all.filter(({ name }) => !changed.has(name)).map(({ name, shape, data }) => ({ name, shape, data })),
     };
   };
 }

@@ -2,7 +2,7 @@ import { withoutTfjsWarnings } from '../engine/capture/quiet.ts';
 import { generator, withRandomAsync } from '../engine/random.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { type LayersModel, tf } from '../engine/tf.ts';
-import { withLargeWeights } from '../engine/tfjs/large-weights.ts';
+import { type LargeWeights, withLargeWeights } from '../engine/tfjs/large-weights.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
 import { textOf } from '../program/program-error.ts';
 import { type Example, resizeExample } from './example.ts';
@@ -23,6 +23,8 @@ export interface CaptureRequest<P> {
   example?: Example | undefined;
   /** Records attention layers as Attention and AttentionGrad kernels, which only the XLA engine has. */
   fusedAttention?: boolean;
+  /** Defaults to `sampled`. */
+  largeWeights?: LargeWeights;
 }
 
 /** The example, resized to the requested batch size. */
@@ -37,10 +39,12 @@ export function exampleFor<P>({ example, batchSize }: CaptureRequest<P>, model: 
  * Builds the program's model. Layers without a seed get one that depends on `seed`. Throws {@link GraphError} if the
  * model cannot be trained.
  */
-export async function buildModel<P>(
-  { program, parameters, seed }: CaptureRequest<P>,
-  largeWeights: 'sampled' | 'zeros' = 'sampled',
-): Promise<LayersModel> {
+export async function buildModel<P>({
+  program,
+  parameters,
+  seed,
+  largeWeights = 'sampled',
+}: CaptureRequest<P>): Promise<LayersModel> {
   const build = () => withRandomAsync(generator(seed), () => program.model(tf, parameters));
   const model = await withoutTfjsWarnings(() => withLargeWeights(largeWeights, build));
   if (!(model instanceof tf.LayersModel)) throw notAModel(model);

@@ -1,9 +1,12 @@
 import type { Preprocessing } from '../program/pixels.ts';
 
-/** One named float32 tensor of the training state: a variable, or an optimizer slot `<variable>/<slot>`. */
-export interface StateTensor {
+export interface TensorSpec {
   name: string;
   shape: readonly number[];
+}
+
+/** One named float32 tensor of the training state: a variable, or an optimizer slot `<variable>/<slot>`. */
+export interface StateTensor extends TensorSpec {
   data: Float32Array;
 }
 

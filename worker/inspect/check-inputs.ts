@@ -32,7 +32,7 @@ export interface InputCheckRequest {
 /** Checks a program's first batch and its initial weights. Throws if either is invalid. */
 export async function checkInputs(
   { program, context, data, places, onRunning }: InputCheckRequest,
-  { graph, initial, model }: Pick<CompiledTraining, 'graph' | 'initial' | 'model'>,
+  { graph, initializers, model }: Pick<CompiledTraining, 'graph' | 'initializers' | 'model'>,
 ): Promise<InputCheck> {
   const skipped: string[] = [];
   onRunning('data');
@@ -55,7 +55,7 @@ export async function checkInputs(
   let initialWeights: readonly string[] = [];
   const check = async () => {
     const given = await loadPretrainedWeights(source, places);
-    initialWeights = matchMessages(matchWeights(initial, model.weights, given), source);
+    initialWeights = matchMessages(matchWeights(initializers, model.weights, given), source);
   };
   // Absolute paths and URLs may be reachable only from workers. A relative path must exist next to the program.
   const isExternal = isAbsolute(source) || URL.canParse(source);

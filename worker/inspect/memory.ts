@@ -1,7 +1,6 @@
-import { parameterCount, peakBytes, plannedPeakBytes, planTraining } from '../compile/build.ts';
+import { hostBytes, parameterCount, peakBytes, plannedPeakBytes, planTraining } from '../compile/build.ts';
+import { readAheadBytes } from '../compile/host-memory.ts';
 import type { PlanTarget } from '../compile/plan-target.ts';
-import { feedSpecs } from '../data/batch.ts';
-import { queueSize } from '../data/queue.ts';
 import { formatBytes } from '../format.ts';
 import { stockPeakBytes } from '../graph/stock/stock.ts';
 import { describeEvent } from '../memory/explain.ts';
@@ -15,6 +14,7 @@ type MemoryPrediction = Pick<
   | 'peakBytes'
   | 'baseBytes'
   | 'peakAt'
+  | 'hostBytes'
   | 'readAheadBytes'
   | 'allocatedBytes'
   | 'reusedBytes'
@@ -47,6 +47,7 @@ export async function predictMemory(
       moreBytes > 0
         ? `validation, which needs ${formatBytes(moreBytes)} more than a step`
         : describeEvent(graph, plan.steady.events[plan.peak.event]),
+    hostBytes: hostBytes(planned, request.ranks?.worldSize ?? 1),
     readAheadBytes: readAheadBytes(planned),
     allocatedBytes,
     reusedBytes: plannedBytes,
@@ -54,11 +55,4 @@ export async function predictMemory(
     optimizerCosts,
     stockPeakBytes: await stockPeakBytes(request),
   };
-}
-
-/** The prefetch queue, and the two accumulation windows that are held to count the loss terms ahead. */
-function readAheadBytes({ graph, counts, optimizer }: Planned): number {
-  const { slots, bytes } = queueSize(feedSpecs(graph));
-  const heldBatches = counts === undefined ? 0 : 2 * (optimizer.gradientAccumulationSteps ?? 1);
-  return bytes + (heldBatches * bytes) / slots;
 }

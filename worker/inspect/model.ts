@@ -4,7 +4,7 @@ import { locateJobs, type StoredJob } from '../checkpoint/locate.ts';
 import { isS3, joinLocation } from '../data/storage/location.ts';
 import { defaultStorage } from '../data/storage/open-storage.ts';
 import { pageName } from '../model-files/page/page.ts';
-import { type CheckpointModel, decodeModel, readModel } from '../model-files/read-model.ts';
+import { type CheckpointModel, readModel } from '../model-files/read-model.ts';
 import { allFormats, type ModelFormat, writeModel } from '../model-files/write-model.ts';
 
 /** Parses the file name of a checkpoint. Undefined for other files. */
@@ -14,11 +14,11 @@ export function stepOf(file: string): number | 'best' | undefined {
 }
 
 /**
- * Loads the model of a checkpoint from `file`, or from `bytes` if the file was downloaded.
+ * Opens the model of a checkpoint. The file must exist until the model is exported.
  * @throws StorageError if the checkpoint is unreadable or corrupt
  */
-export async function loadModel(file: string, bytes?: Uint8Array): Promise<CheckpointModel> {
-  return bytes === undefined ? readModel(file, defaultStorage) : decodeModel(file, bytes);
+export async function loadModel(file: string): Promise<CheckpointModel> {
+  return await readModel(file, defaultStorage);
 }
 
 /**

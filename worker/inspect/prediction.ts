@@ -29,6 +29,8 @@ export interface Prediction {
   baseBytes: number;
   /** Description of the operation at which the peak occurs. */
   peakAt: string;
+  /** Host memory to request for one rank. */
+  hostBytes: number;
   /** Host memory for prefetched batches. */
   readAheadBytes: number;
   /** Total size of the buffers allocated in a step. */

@@ -77,7 +77,8 @@ export class Coordinator {
   #validation: { step: number; byRank: Map<number, readonly MetricSum[]> } = { step: -1, byRank: new Map() };
   #quorum: Quorum = emptyQuorum;
   #lastTickMs: number;
-  #state: readonly Uint8Array[] | undefined;
+  #state: { chunks: readonly Uint8Array[]; pendingRanks: Set<number> } | undefined;
+  readonly #stateSent = Promise.withResolvers<void>();
   readonly #executables = Promise.withResolvers<ReadonlyMap<string, Uint8Array>>();
   #group: Group;
   #listener: TlsListener | undefined;
@@ -118,9 +119,10 @@ export class Coordinator {
     this.#timer = setInterval(() => this.#tick(), options.heartbeatMs);
   }
 
-  /** Publishes rank 0's state, in checkpoint format, for ranks whose state differs. */
-  offerState(chunks: readonly Uint8Array[]): void {
-    this.#state = chunks;
+  /** Publishes rank 0's state. Resolves when it has been sent to all `ranks`. */
+  offerState(chunks: readonly Uint8Array[], ranks: readonly number[]): Promise<void> {
+    this.#state = { chunks, pendingRanks: new Set(ranks) };
+    return this.#stateSent.promise;
   }
 
   /** Publishes rank 0's executables by key, and answers the ranks that wait for them. */
@@ -247,7 +249,12 @@ export class Coordinator {
   async #fetchState(call: FetchCall<Hello>): Promise<void> {
     call.on('error', () => {});
     if (!this.#isOfAttempt(call.request) || this.#state === undefined) return refuse(call, 'state');
-    await stream(call, this.#state);
+    const { chunks, pendingRanks } = this.#state;
+    if (pendingRanks.has(call.request.rank)) await stream(call, chunks);
+    if (!call.cancelled) pendingRanks.delete(call.request.rank);
+    if (pendingRanks.size === 0) this.#stateSent.resolve();
+    await this.#stateSent.promise;
+    call.end();
   }
 
   async #fetchExecutable(call: FetchCall<ExecutableRequest>): Promise<void> {
@@ -255,6 +262,7 @@ export class Coordinator {
     if (!this.#isOfAttempt(call.request.hello)) return refuse(call, 'executables');
     const entry = (await this.#executables.promise).get(call.request.key);
     await stream(call, entry === undefined ? [] : [entry]);
+    call.end();
   }
 
   #isOfAttempt(hello: Hello | undefined): boolean {
@@ -274,13 +282,15 @@ async function stream(call: FetchCall<unknown>, parts: readonly Uint8Array[]): P
       if (!hasCapacity) await drained(call);
     }
   }
-  call.end();
 }
 
 function drained(call: FetchCall<unknown>): Promise<void> {
   return new Promise((resolve) => {
-    call.once('drain', resolve);
-    call.once('cancelled', resolve);
+    const done = () => {
+      call.off('drain', done).off('cancelled', done);
+      resolve();
+    };
+    call.on('drain', done).on('cancelled', done);
   });
 }
 

@@ -9,8 +9,8 @@ import { type Chunk, ControlClient, type ExecutableRequest, type Hello, type Rej
 /** A member's connection to rank 0. */
 export interface Link {
   send: (message: MemberMessage) => void;
-  /** Rank 0's state in the checkpoint format. Rejects if it has more than `maxBytes`. */
-  fetchState: (hello: Hello, maxBytes: number) => Promise<Uint8Array>;
+  /** Fills `targets` in order with rank 0's state. Rejects if it has another size. */
+  fetchState: (hello: Hello, targets: readonly Uint8Array[]) => Promise<void>;
   /** Empty if rank 0 does not have the executable. */
   fetchExecutable: (request: ExecutableRequest) => Promise<Uint8Array>;
   close: () => void;
@@ -63,7 +63,7 @@ export function grpcLink(address: string, credentials: Credentials, owner: LinkO
     send: (body) => {
       if (!closed) call.write({ body });
     },
-    fetchState: (hello, maxBytes) => collect(client.fetchState(hello), 'state', maxBytes),
+    fetchState: (hello, targets) => scatter(client.fetchState(hello), targets),
     fetchExecutable: (request) => collect(client.fetchExecutable(request), 'executable', maxExecutableBytes),
     close: () => {
       closed = true;
@@ -71,6 +71,28 @@ export function grpcLink(address: string, credentials: Credentials, owner: LinkO
       client.close();
     },
   };
+}
+
+async function scatter(call: grpc.ClientReadableStream<Chunk>, targets: readonly Uint8Array[]): Promise<void> {
+  const expectedBytes = targets.reduce((sum, { length }) => sum + length, 0);
+  const remaining = targets.values();
+  let target: Uint8Array = new Uint8Array();
+  let bytes = 0;
+  for await (const { data } of call as AsyncIterable<Chunk>) {
+    bytes += data.length;
+    if (bytes > expectedBytes) {
+      call.cancel();
+      throw new Error(`rank 0's state is larger than ${expectedBytes} bytes`);
+    }
+    for (let at = 0; at < data.length; ) {
+      if (target.length === 0) target = remaining.next().value as Uint8Array;
+      const part = data.subarray(at, at + target.length);
+      target.set(part);
+      target = target.subarray(part.length);
+      at += part.length;
+    }
+  }
+  if (bytes < expectedBytes) throw new Error(`rank 0's state is smaller than ${expectedBytes} bytes`);
 }
 
 async function collect(call: grpc.ClientReadableStream<Chunk>, what: string, maxBytes: number): Promise<Uint8Array> {

@@ -137,10 +137,10 @@ export class Member {
     return start;
   }
 
-  /** Rank 0's state in the checkpoint format. */
-  async fetchState(maxBytes: number): Promise<Uint8Array> {
+  /** Receives rank 0's state into `targets`, and waits until it has been sent to all ranks that need it. */
+  async fetchState(targets: readonly Uint8Array[]): Promise<void> {
     if (this.#link === undefined) throw new Error('fetchState before join');
-    return await this.#orEnd(this.#link.fetchState(this.#options.hello, maxBytes));
+    await this.#orEnd(this.#link.fetchState(this.#options.hello, targets));
   }
 
   /** Records a completed step and its local loss for the next heartbeat. */

@@ -237,7 +237,7 @@ describe('membership over gRPC', () => {
     const first = members[1]!.member.done({ step: 5, weightsDigest: 'w' }).then(() => {
       completed = true;
     });
-    await members[2]!.member.fetchState(1).catch(() => {});
+    await members[2]!.member.fetchState([]).catch(() => {});
     assert.equal(completed, false);
     await Promise.all([first, ...[0, 2].map((r) => members[r]!.member.done({ step: 5, weightsDigest: 'w' }))]);
     assert.equal(completed, true);
@@ -331,15 +331,24 @@ describe('membership over gRPC', () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     const chunks = [Buffer.alloc(1_300_000, 1), Buffer.alloc(10, 2)];
-    coordinator.offerState(chunks);
+    const sent = coordinator.offerState(chunks, [1]);
     await Promise.all(await meet(members));
     await Promise.all(members.map((m) => m.member.shareConstants(constants)));
     const starts = await Promise.all(
       members.map((m, r) => m.member.ready(r === 1 ? { ...ready, stateDigest: 'ee' } : ready)),
     );
     assert.deepEqual(starts[0]?.fetching, [1]);
-    assert.deepEqual(await members[1]!.member.fetchState(2 << 20), Buffer.concat(chunks));
-    await assert.rejects(members[1]!.member.fetchState(1000), /larger than 1000 bytes/);
+    const barrier = members[2]!.member.fetchState([]);
+    assert.equal(
+      await Promise.race([sent, barrier, new Promise((resolve) => setTimeout(resolve, 50, 'waiting'))]),
+      'waiting',
+    );
+    const targets = [Buffer.alloc(7), Buffer.alloc(1_300_003)];
+    await Promise.all([members[1]!.member.fetchState(targets), sent, barrier]);
+    assert.deepEqual(Buffer.concat(targets), Buffer.concat(chunks));
+    void coordinator.offerState(chunks, [1, 2]);
+    await assert.rejects(members[1]!.member.fetchState([Buffer.alloc(1000)]), /larger than 1000 bytes/);
+    await assert.rejects(members[2]!.member.fetchState([Buffer.alloc(2 << 20)]), /smaller than 2097152 bytes/);
   });
 
   it('stops all ranks at a common step on a stop request', async () => {

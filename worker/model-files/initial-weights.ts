@@ -1,9 +1,10 @@
 import { weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
-import type { TrainingState } from '../checkpoint/state.ts';
-import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
+import type { StateLayout } from '../checkpoint/state-buffer.ts';
+import type { SavedModel } from '../graph/saved-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { callProgram, ProgramError } from '../program/program-error.ts';
 import { pytorchWeight, withRecurrentKernels } from './pytorch-weights.ts';
+import { type SourceTensor } from './source-tensor.ts';
 
 /** Evaluates the program's `initialWeights`. Throws ProgramError if its function throws. */
 export function initialWeightsSource(
@@ -15,7 +16,8 @@ export function initialWeightsSource(
 
 /** The result of matching a file's weights to a model by name. */
 export interface WeightMatch {
-  state: TrainingState;
+  /** The file's tensor for each matched weight. */
+  sources: ReadonlyMap<string, SourceTensor>;
   matched: readonly string[];
   /** Model weights that keep their random initialization. For a shape mismatch, both shapes follow the name. */
   missing: readonly string[];
@@ -26,13 +28,13 @@ export interface WeightMatch {
 }
 
 /**
- * Replaces the state's weights with those in `file` that match by name and shape. Hayate, tf.layers and PyTorch names
- * are accepted. The optimizer state is unchanged. Throws ProgramError if no weight matches.
+ * Matches the model's weights with those in `file` by name and shape, without reading values. Hayate, tf.layers and
+ * PyTorch names are accepted. Throws ProgramError if no weight matches.
  */
 export function matchWeights(
-  initial: TrainingState,
+  layout: StateLayout,
   weights: SavedModel['weights'],
-  file: readonly StateTensor[],
+  file: readonly SourceTensor[],
 ): WeightMatch {
   const given = withRecurrentKernels(file);
   const byName = new Map(given.map((tensor) => [tensor.name, tensor]));
@@ -40,8 +42,8 @@ export function matchWeights(
   const missing: string[] = [];
   const missingFrozen: string[] = [];
   const used = new Set<string>();
-  const fitted = new Map<string, StateTensor>();
-  const { tensors, frozen = [] } = initial;
+  const sources = new Map<string, SourceTensor>();
+  const { tensors, frozen = [] } = layout;
   const shapes = new Map([...tensors, ...frozen].map(({ name, shape }) => [name, shape]));
   const frozenNames = new Set(frozen.map(({ name }) => name));
   for (const { name, layersName } of weights) {
@@ -49,7 +51,7 @@ export function matchWeights(
     const found = byName.get(name) ?? byName.get(layersName) ?? pytorchWeight(name, shape, byName);
     if (found !== undefined) used.add(found.name);
     if (found?.shape.join() === shape.join()) {
-      fitted.set(name, { ...found, name });
+      sources.set(name, { ...found, name });
       matched.push(name);
       continue;
     }
@@ -59,9 +61,7 @@ export function matchWeights(
     if (frozenNames.has(name)) missingFrozen.push(label);
   }
   const unused = given.filter((tensor) => !used.has(tensor.name)).map(({ name }) => name);
-  const fit = (tensor: StateTensor) => fitted.get(tensor.name) ?? tensor;
-  const state = { ...initial, tensors: tensors.map(fit), ...(initial.frozen && { frozen: frozen.map(fit) }) };
-  const result = { state, matched, missing, missingFrozen, unused };
+  const result = { sources, matched, missing, missingFrozen, unused };
   if (matched.length === 0) {
     const theirs = unused.length === 0 ? '' : `, the file ${list(unused)}; give your layers the names in the file`;
     const message = `initialWeights has none of the model's weights: the model has ${list(missing)}${theirs}`;

@@ -1,33 +1,44 @@
 import { createHash } from 'node:crypto';
+import { digestTensors } from '../checkpoint/digest.ts';
 import type { History } from '../checkpoint/history.ts';
-import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
+import { byteChunks } from '../checkpoint/state-buffer.ts';
+import { type Content } from '../data/storage/storage.ts';
+import type { SavedModel } from '../graph/saved-model.ts';
+import { type ModelTensor, valuesOf } from './source-tensor.ts';
 
 /** A model to export: its topology and all weight values. */
 export interface TrainedModel {
   layers: SavedModel;
   /** Keyed by weight name. */
-  tensors: ReadonlyMap<string, StateTensor>;
+  tensors: ReadonlyMap<string, ModelTensor>;
   history?: History | undefined;
 }
 
-/** An exported file. Its content is the concatenation of `chunks`. */
 export interface ModelFile {
   name: string;
-  chunks: readonly Uint8Array[];
+  content: Content;
+}
+
+/** Streams `header` and then the bytes of `tensors`. */
+export function tensorContent(tensors: readonly ModelTensor[], header: readonly Uint8Array[] = []): Content {
+  return async function* chunks() {
+    yield* header;
+    for (const tensor of tensors) for await (const values of valuesOf(tensor)) yield* byteChunks(values);
+  };
 }
 
 /**
  * Serializes a model in the TensorFlow.js Layers format. The weights file has its digest in its name, so a model.json
  * is never paired with another model's weights. `model.json` is listed last so that it is written last.
  */
-export function layersFormat({ layers, tensors }: TrainedModel): ModelFile[] {
+export async function layersFormat({ layers, tensors }: TrainedModel): Promise<ModelFile[]> {
   const weights = layers.weights.flatMap(({ name, layersName }) => {
     const tensor = tensors.get(name);
     return tensor === undefined ? [] : [{ layersName, ...tensor }];
   });
-  const chunks = weights.map(({ data }) => new Uint8Array(data.buffer, data.byteOffset, data.byteLength));
-  const hash = createHash('sha256');
-  for (const chunk of chunks) hash.update(chunk);
+  const computed = (await digestTensors(weights.filter((tensor) => 'data' in tensor))).values();
+  const digests = weights.map((tensor) => ('data' in tensor ? computed.next().value : tensor.sha256));
+  const hash = createHash('sha256').update(digests.join());
   const file = `weights-${hash.digest('hex').slice(0, 12)}.bin`;
   const manifest = weights.map(({ layersName, shape }) => ({ name: layersName, shape, dtype: 'float32' }));
   const json = {
@@ -39,7 +50,7 @@ export function layersFormat({ layers, tensors }: TrainedModel): ModelFile[] {
     weightsManifest: [{ paths: [file], weights: manifest }],
   };
   return [
-    { name: file, chunks },
-    { name: 'model.json', chunks: [Buffer.from(JSON.stringify(json))] },
+    { name: file, content: tensorContent(weights) },
+    { name: 'model.json', content: [Buffer.from(JSON.stringify(json))] },
   ];
 }

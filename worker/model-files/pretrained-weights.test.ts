@@ -4,6 +4,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { digestState } from '../checkpoint/digest.ts';
 import { encodeCheckpoint } from '../checkpoint/format.ts';
+import { writeFrozen } from '../checkpoint/frozen.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
 import { loadPretrainedWeights, type WeightSourceContext } from './pretrained-weights.ts';
 
 const tensor = (name: string, number: number) => ({ name, shape: [1], data: Float32Array.of(number) });
@@ -23,6 +25,7 @@ describe('weights of an earlier job', () => {
       const slot = tensor('head/bias/momentum', 7);
       const state = { step, tensors: [tensor('head/bias', step), slot], frozen: [tensor('stem/bias', 1)] };
       const { tensors } = await digestState(state);
+      await writeFrozen(state.frozen, tensors.slice(2), { directory: checkpoints, jobUid: 'old' }, defaultStorage);
       await writeFile(
         path.join(folder, `step-${step}.safetensors`),
         encodeCheckpoint('old', state, tensors, { model }),

@@ -2,10 +2,10 @@ import { listCheckpoints } from '../checkpoint/job-directory.ts';
 import { earlierJob, type JobFile, missingJobMessage } from '../checkpoint/jobs.ts';
 import { defaultStorage } from '../data/storage/open-storage.ts';
 import { StorageError } from '../data/storage/storage-error.ts';
-import type { StateTensor } from '../graph/saved-model.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { readModel } from './read-model.ts';
 import { readWeights } from './read-weights.ts';
+import type { ModelTensor } from './source-tensor.ts';
 
 /** Context for resolving the path or job name in `initialWeights`. */
 export interface WeightSourceContext {
@@ -21,8 +21,8 @@ export function jobIn(source: string): string | undefined {
   return /^job:(.+)$/.exec(source)?.[1];
 }
 
-/** Loads all weights from an `initialWeights` source. Throws ProgramError if that fails. */
-export async function loadPretrainedWeights(source: string, context: WeightSourceContext): Promise<StateTensor[]> {
+/** Opens the weights of an `initialWeights` source. Throws ProgramError if that fails. */
+export async function loadPretrainedWeights(source: string, context: WeightSourceContext): Promise<ModelTensor[]> {
   const job = jobIn(source);
   return job === undefined ? await readWeights(source, context.program) : await weightsOfJob(job, context);
 }
@@ -30,7 +30,7 @@ export async function loadPretrainedWeights(source: string, context: WeightSourc
 async function weightsOfJob(
   name: string,
   { checkpoints: directory, job: current }: WeightSourceContext,
-): Promise<StateTensor[]> {
+): Promise<ModelTensor[]> {
   const job = await earlierJob(directory, { ...current, name }, defaultStorage);
   const files = job === undefined ? [] : await listCheckpoints({ directory, jobUid: job.uid }, defaultStorage);
   const problems: string[] = [];

@@ -1,4 +1,4 @@
-import type { StateTensor } from '../graph/saved-model.ts';
+import type { SourceTensor } from './source-tensor.ts';
 
 /** Maps tf.layers weight names to PyTorch parameter names. */
 const pytorchNames: Readonly<Record<string, string>> = {
@@ -20,8 +20,8 @@ const pytorchNames: Readonly<Record<string, string>> = {
 export function pytorchWeight(
   name: string,
   shape: readonly number[],
-  file: ReadonlyMap<string, StateTensor>,
-): StateTensor | undefined {
+  file: ReadonlyMap<string, SourceTensor>,
+): SourceTensor | undefined {
   const slash = name.lastIndexOf('/');
   const [layer, weightName] = [name.slice(0, slash), name.slice(slash + 1)];
   const weight = file.get(`${layer}.${pytorchNames[weightName]}`);
@@ -35,9 +35,9 @@ export function pytorchWeight(
  * `lstm_l1/kernel`, and the reverse direction becomes `lstm/kernel_2`. GRU weights are not converted, because
  * TensorFlow.js implements a different GRU variant.
  */
-export function withRecurrentKernels(file: readonly StateTensor[]): StateTensor[] {
+export function withRecurrentKernels(file: readonly SourceTensor[]): SourceTensor[] {
   const byName = new Map(file.map((tensor) => [tensor.name, tensor]));
-  const replaced = new Map<string, StateTensor[]>();
+  const replaced = new Map<string, SourceTensor[]>();
   for (const { name, shape } of file) {
     const [, module, suffix = '', layer = '0', reverse] = /^(.+)\.weight_hh(_l(\d+)(_reverse)?)?$/.exec(name) ?? [];
     const gates = (shape[0] ?? 0) / (shape[1] ?? 0);
@@ -51,7 +51,7 @@ export function withRecurrentKernels(file: readonly StateTensor[]): StateTensor[
     );
     // PyTorch's two biases are equivalent to their sum.
     const [one, other] = [found('bias_ih'), found('bias_hh')];
-    const sum = one && { ...one, name: as('bias'), data: one.data.map((value, at) => value + (other?.data[at] ?? 0)) };
+    const sum = one && { ...one, name: as('bias'), addend: other };
     replaced.set(
       `${module}${suffix}`,
       [...kernels, sum].flatMap((tensor) => tensor ?? []),
@@ -65,7 +65,7 @@ export function withRecurrentKernels(file: readonly StateTensor[]): StateTensor[
  * Whether a linear layer is a GPT-2 Conv1D, whose weight is already [inputs, outputs]. This is inferred from the bias
  * length. A square weight is ambiguous and counts only if another layer in the file is clearly a Conv1D.
  */
-function isConv1D(layer: string, file: ReadonlyMap<string, StateTensor>): boolean {
+function isConv1D(layer: string, file: ReadonlyMap<string, SourceTensor>): boolean {
   const sizes = (name: string) => {
     const { shape = [] } = file.get(`${name}.weight`) ?? {};
     const [inputs, outputs] = shape;
@@ -76,25 +76,11 @@ function isConv1D(layer: string, file: ReadonlyMap<string, StateTensor>): boolea
 }
 
 /** Transposes a PyTorch kernel to the TensorFlow axis order. */
-function transposeKernel(weightName: string, shape: readonly number[], found: StateTensor): StateTensor {
+function transposeKernel(weightName: string, shape: readonly number[], found: SourceTensor): SourceTensor {
   const [outputs = 1, inputs = 1, ...window] = found.shape;
-  const data = windowFirst(found.data, outputs, inputs);
-  if (weightName === 'kernel') return { ...found, data, shape: [...window, inputs, outputs] };
+  const transposed = { outputs, inputs };
+  if (weightName === 'kernel') return { ...found, transposed, shape: [...window, inputs, outputs] };
   // Both frameworks store the outputs of each depthwise channel contiguously, so a reshape suffices.
   const multiplier = shape.at(-1) ?? 1;
-  return { ...found, data, shape: [...window, (inputs * outputs) / multiplier, multiplier] };
-}
-
-/** Transposes [outputs, inputs, window] to [window, inputs, outputs]. */
-function windowFirst(data: Float32Array, outputs: number, inputs: number): Float32Array {
-  const window = data.length / (outputs * inputs);
-  const result = new Float32Array(data.length);
-  let to = 0;
-  for (let tap = 0; tap < window; tap++) {
-    for (let input = 0; input < inputs; input++) {
-      for (let output = 0; output < outputs; output++)
-        result[to++] = data[(output * inputs + input) * window + tap] as number;
-    }
-  }
-  return result;
+  return { ...found, transposed, shape: [...window, (inputs * outputs) / multiplier, multiplier] };
 }

@@ -6,19 +6,24 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { safetensorsHeader } from '../checkpoint/format.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import type { BuildSummary } from '../compile/summary.ts';
+import { allocateState } from '../checkpoint/state-buffer.ts';
 import { defaultStorage } from '../data/storage/open-storage.ts';
 import { type Tensor, tf } from '../engine/tf.ts';
 import { weightOrigins } from '../graph/model.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
 import { canonicalWeightNames } from '../graph/weight-names.ts';
+import { initialize } from '../rank/compute/initialize.ts';
 import type { Context } from '../rank/context.ts';
-import { firstState } from '../rank/initial-weights.ts';
+import { initializeWeights } from '../rank/initial-weights.ts';
 import { matchMessages, matchWeights } from './initial-weights.ts';
 import { readWeights } from './read-weights.ts';
+import { materialize } from './testing/materialize.ts';
 import { writeModel } from './write-model.ts';
 
 import '../engine/tfjs/cpu.ts';
+
+const loadWeights = async (source: string, directory: string) =>
+  await Array.fromAsync(await readWeights(source, directory), materialize);
 
 const tensor = (name: string, ...data: number[]): StateTensor => ({
   name,
@@ -53,7 +58,7 @@ describe('initial weights', () => {
   it('have the same names in both formats, regardless of generated layer names', async () => {
     const expected = [...model.tensors.values()];
     for (const file of ['model.json', 'model.safetensors'])
-      assert.deepEqual(await readWeights(file, folder), expected, file);
+      assert.deepEqual(await loadWeights(file, folder), expected, file);
   });
 
   it('lose the model name prefix that Keras 3 adds', () => {
@@ -66,15 +71,13 @@ describe('initial weights', () => {
 
   it('are resolved relative to the program, not the working directory', async () => {
     const tensors = [...model.tensors.values()];
-    const initial = {
-      step: 0,
-      tensors: tensors.map(({ name, shape }) => ({ name, shape, data: new Float32Array(9) })),
-    };
+    const state = allocateState({ tensors });
     const training = { program: { module: path.join(folder, 'train.ts') } };
     const config = { training, checkpoint: { directory: 'checkpoints' } };
     const context = { config, environment: {}, log: { info() {} } } as unknown as Context;
-    const built = { initial, initialWeights: './model.safetensors', model: model.layers } as unknown as BuildSummary;
-    assert.deepEqual((await firstState(context, built)).state.tensors, tensors);
+    const compute = { initialize: initialize.bind(undefined, { initializers: { tensors: [] }, model: model.layers }) };
+    await initializeWeights(context, compute, state, './model.safetensors');
+    assert.deepEqual(state.tensors, tensors);
   });
 
   it('are found in wrapped layers, such as the two LSTMs of a bidirectional layer', async () => {
@@ -98,7 +101,7 @@ describe('initial weights', () => {
     });
     await model.save(saved);
     const names = new Map([...weightOrigins(model).values()].map(({ name }, at) => [name, model.getWeights()[at]]));
-    const read = await readWeights(file, folder);
+    const read = await loadWeights(file, folder);
     assert.deepEqual(
       read.map(({ name, data }) => [name, ...data]),
       [...names].map(([name, tensor]) => [name, ...(tensor as Tensor).dataSync()]),
@@ -115,10 +118,57 @@ describe('initial weights', () => {
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
     try {
       const base = `http://127.0.0.1:${(server.address() as AddressInfo).port}/models`;
-      assert.deepEqual(await readWeights(`${base}/model.json`, '/'), [...model.tensors.values()]);
+      assert.deepEqual(await loadWeights(`${base}/model.json`, '/'), [...model.tensors.values()]);
       await assert.rejects(readWeights(`${base}/other.json`, '/'), /other\.json: the server responded with 404/);
     } finally {
       server.close();
+    }
+  });
+
+  it('are read with range requests, and only on demand', async () => {
+    const content = await readFile(path.join(folder, 'model.safetensors'));
+    let maxEnd = 0;
+    await using server = createServer(({ headers }, response) => {
+      const [first, last] = headers.range!.match(/\d+/g)!.map(Number) as [number, number];
+      maxEnd = Math.max(maxEnd, last + 1);
+      response.writeHead(206, { 'content-range': `bytes ${first}-${last}/${content.length}` });
+      response.end(content.subarray(first, last + 1));
+    });
+    await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
+    const opened = await readWeights(`http://127.0.0.1:${(server.address() as AddressInfo).port}/m.safetensors`, '/');
+    assert.equal(maxEnd, content.length - 12);
+    assert.deepEqual(await Array.fromAsync(opened, materialize), [...model.tensors.values()]);
+  });
+
+  it('are dequantized as in TensorFlow.js, across the shards of a model.json', async () => {
+    await tf.setBackend('cpu');
+    const weights = [
+      { name: 'a', shape: [3], dtype: 'float32', quantization: { dtype: 'uint8', scale: 0.1, min: -3 } },
+      { name: 'count', shape: [1], dtype: 'int32' },
+      { name: 'b', shape: [2], dtype: 'float32', quantization: { dtype: 'uint16', scale: 0.01, min: 1 } },
+      { name: 'c', shape: [2], dtype: 'float32', quantization: { dtype: 'float16' } },
+    ];
+    const bytes = Uint8Array.from({ length: 15 }, (_, at) => 17 * at);
+    await writeFile(path.join(folder, 'q1'), bytes.subarray(0, 8));
+    await writeFile(path.join(folder, 'q2'), bytes.subarray(8));
+    const json = { modelTopology: {}, weightsManifest: [{ paths: ['q1', 'q2'], weights }] };
+    await writeFile(path.join(folder, 'quantized.json'), JSON.stringify(json));
+    const expected = tf.io.decodeWeights(bytes.buffer, weights as never);
+    assert.deepEqual(
+      (await loadWeights('quantized.json', folder)).map(({ data }) => data),
+      ['a', 'b', 'c'].map((name) => expected[name]!.dataSync()),
+    );
+  });
+
+  it('are transposed correctly for any chunk size', async () => {
+    await tf.setBackend('cpu');
+    const data = Float32Array.from({ length: 60 }, (_, at) => at);
+    for (let size = 1; size <= 60; size++) {
+      async function* chunks() {
+        for (let at = 0; at < 60; at += size) yield data.subarray(at, at + size);
+      }
+      const read = await materialize({ name: '', shape: [5, 4, 3], transposed: { outputs: 3, inputs: 4 }, chunks });
+      assert.deepEqual(read.data, tf.transpose(tf.tensor(data, [3, 4, 5])).dataSync());
     }
   });
 
@@ -130,7 +180,7 @@ describe('initial weights', () => {
     }
     const files = Object.fromEntries(tensors.map(({ name }, at) => [name, `part-${at}.safetensors`]));
     await writeFile(path.join(folder, 'whole.index.json'), JSON.stringify({ metadata: {}, weight_map: files }));
-    assert.deepEqual(await readWeights('whole.index.json', folder), tensors);
+    assert.deepEqual(await loadWeights('whole.index.json', folder), tensors);
   });
 
   it('can be float16, bfloat16 or float64', async () => {
@@ -147,7 +197,7 @@ describe('initial weights', () => {
     length.writeBigUInt64LE(BigInt(json.length));
     const chunks = [length, json, Buffer.from(words.buffer), Buffer.from(doubles.buffer)];
     await writeFile(path.join(folder, 'halves.safetensors'), Buffer.concat(chunks));
-    const read = await readWeights('halves.safetensors', folder);
+    const read = await loadWeights('halves.safetensors', folder);
     assert.deepEqual(
       read.map(({ data }) => [...data]),
       [
@@ -173,8 +223,8 @@ describe('initial weights', () => {
     };
     const weights = [...model.layers.weights, { name: 'new/bias', layersName: 'new/bias' }];
     const given = [tensor('dense_Dense7/bias', 1, 2), tensor('head/bias', 5), tensor('tail/bias', 9)];
-    const { state, ...fit } = matchWeights(initial, weights, given);
-    assert.deepEqual(state.tensors, [tensor('dense1/bias', 1, 2), tensor('new/bias', 0), tensor('head/bias', 0, 0)]);
+    const { sources, ...fit } = matchWeights(initial, weights, given);
+    assert.deepEqual([...sources], [['dense1/bias', tensor('dense1/bias', 1, 2)]]);
     assert.deepEqual(fit, {
       matched: ['dense1/bias'],
       missing: ['head/bias ([2] here, [1] in the file)', 'new/bias'],
@@ -204,9 +254,9 @@ describe('initial weights', () => {
   it('trigger a warning if most are missing or a frozen one is', () => {
     const weights = ['a/bias', 'b/bias', 'c/bias'].map((name) => ({ name, layersName: name }));
     const [a, b, c] = weights.map(({ name }) => tensor(name, 0)) as [StateTensor, StateTensor, StateTensor];
-    const most = matchMessages(matchWeights({ step: 0, tensors: [a, b, c] }, weights, [a]), 'base.safetensors');
+    const most = matchMessages(matchWeights({ tensors: [a, b, c] }, weights, [a]), 'base.safetensors');
     assert.equal(most[0], 'WARNING: only 1 of the 3 weights of the model come from base.safetensors');
-    const frozen = matchMessages(matchWeights({ step: 0, tensors: [a], frozen: [b, c] }, weights, [a, b]), 'f');
+    const frozen = matchMessages(matchWeights({ tensors: [a], frozen: [b, c] }, weights, [a, b]), 'f');
     assert.match(frozen.join(), /^WARNING: .*never trained, since their layers have trainable: false: c\/bias/);
   });
 });

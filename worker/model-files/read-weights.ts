@@ -1,12 +1,40 @@
-import { stat } from 'node:fs/promises';
-import path from 'node:path';
-import { fileURLToPath, pathToFileURL } from 'node:url';
+import { fileURLToPath } from 'node:url';
 import { z } from 'zod';
 import { type ReadableFile, readBytes } from '../checkpoint/file.ts';
+import { decodeLayout } from '../checkpoint/format.ts';
+import { openFrozen } from '../checkpoint/frozen.ts';
+import { withoutSlots } from '../checkpoint/state-buffer.ts';
+import { resolveLocation } from '../data/storage/location.ts';
 import { defaultStorage } from '../data/storage/open-storage.ts';
-import type { StateTensor } from '../graph/saved-model.ts';
+import { StorageError } from '../data/storage/storage-error.ts';
+import { elementsOf } from '../engine/tensor.ts';
+import type { TensorSpec } from '../graph/saved-model.ts';
 import { canonicalWeightNames } from '../graph/weight-names.ts';
 import { ProgramError } from '../program/program-error.ts';
+import { floatChunks, type StoredValues, storedBytes } from './float-chunks.ts';
+import { streamed } from './read-model.ts';
+import type { StreamedTensor } from './source-tensor.ts';
+import { concatenate, isHttp, openWeightsFile, siblingOf } from './weights-file.ts';
+
+const manifestEntry = z.object({
+  name: z.string(),
+  shape: z.array(z.int().min(0)),
+  dtype: z.enum(['float32', 'int32', 'bool', 'complex64']),
+  quantization: z
+    .object({ dtype: z.enum(['uint8', 'uint16', 'float16']), scale: z.number().default(1), min: z.number().default(0) })
+    .optional(),
+});
+
+/** For tensors that are not float32, only the size of an element matters. */
+const manifestTypes = {
+  float32: 'F32',
+  int32: 'F32',
+  bool: 'U8',
+  complex64: 'F64',
+  uint8: 'U8',
+  uint16: 'U16',
+  float16: 'F16',
+} as const;
 
 /** The parts of a TensorFlow.js model.json needed to read its weights. */
 const modelJson = z.object({
@@ -14,7 +42,7 @@ const modelJson = z.object({
   weightsManifest: z.array(
     z.object({
       paths: z.array(z.string()),
-      weights: z.array(z.looseObject({ name: z.string(), shape: z.array(z.int()), dtype: z.string() })),
+      weights: z.array(manifestEntry),
     }),
   ),
 });
@@ -28,60 +56,52 @@ const safetensorsEntry = z.object({
   data_offsets: z.tuple([z.int().min(0), z.int().min(0)]),
 });
 
+/** Tensors of other types, such as integers, are ignored. */
+const floatType = z.enum(['F32', 'F64', 'F16', 'BF16']);
+/** The limit of the safetensors format. */
+const maxHeaderBytes = 100_000_000;
+
 /**
- * Reads all float weights from a model.json, a safetensors file or a model.safetensors.index.json. Generated layer
+ * Opens all float weights from a model.json, a safetensors file or a model.safetensors.index.json. Generated layer
  * names, which differ between processes, are replaced by Hayate's names such as `dense2/kernel`.
  * @param source a URL, or a path relative to `directory`
  * @throws ProgramError if the source cannot be read or parsed
  */
-export async function readWeights(source: string, directory: string): Promise<StateTensor[]> {
-  const url = /^(https?|file):/.test(source) ? new URL(source) : pathToFileURL(path.resolve(directory, source));
+export async function readWeights(source: string, directory: string): Promise<StreamedTensor[]> {
+  let location = source;
   try {
-    const bytes = await contentOf(url);
-    if (!url.pathname.endsWith('.json')) return withoutSlots(parseSafetensors(bytes));
-    const json = JSON.parse(bytes.toString('utf8'));
-    const split = shardIndex.safeParse(json).data;
-    return split === undefined ? await readLayersModel(url, json) : await readShards(url, split.weight_map);
+    if (!isHttp(source))
+      location = source.startsWith('file:') ? fileURLToPath(source) : resolveLocation(directory, source);
+    if (!(isHttp(location) ? new URL(location).pathname : location).endsWith('.json'))
+      return withoutSlots(await openSafetensors(location));
+    const json = JSON.parse((await readBytes(await openWeightsFile(location))).toString('utf8'));
+    const index = shardIndex.safeParse(json).data;
+    if (index === undefined) return await openLayersModel(location, json);
+    const shards = new Set(Object.values(index.weight_map));
+    return (await Array.fromAsync(shards, (name) => openSafetensors(siblingOf(location, name)))).flat();
   } catch (cause) {
-    const why = cause instanceof z.ZodError ? 'it is neither a model.json nor a safetensors file' : messageOf(cause);
-    throw new ProgramError('badWeights', `initialWeights cannot be read from ${url.href}: ${why}`, { cause });
+    throw weightsError(location, cause);
   }
 }
 
-async function contentOf(url: URL): Promise<Buffer> {
-  if (url.protocol === 'file:') {
-    // Node's readFile rejects files above 2 GiB.
-    const read: ReadableFile['read'] = (offset, target) => defaultStorage.read(fileURLToPath(url), offset, target);
-    return await readBytes({ bytes: (await stat(url)).size, read });
-  }
-  const response = await fetch(url);
-  if (!response.ok) throw new Error(`the server responded with ${response.status} ${response.statusText}`);
-  return Buffer.from(await response.arrayBuffer());
+/** Unavailable storage stays a StorageError, because a restart may succeed. */
+export function weightsError(source: string, cause: unknown): Error {
+  if (cause instanceof StorageError && cause.code !== 'unusable') return cause;
+  const why = cause instanceof z.ZodError ? 'it is neither a model.json nor a safetensors file' : messageOf(cause);
+  return new ProgramError('badWeights', `initialWeights cannot be read from ${source}: ${why}`, { cause });
 }
 
-/** Reads a sharded model. Shard paths are relative to the index. */
-async function readShards(url: URL, files: Readonly<Record<string, string>>): Promise<StateTensor[]> {
-  const found: StateTensor[] = [];
-  for (const file of new Set(Object.values(files)))
-    found.push(...parseSafetensors(await contentOf(new URL(file, url))));
-  return found;
-}
-
-async function readLayersModel(url: URL, json: unknown): Promise<StateTensor[]> {
+async function openLayersModel(location: string, json: unknown): Promise<StreamedTensor[]> {
   const { modelTopology, weightsManifest } = modelJson.parse(json);
-  // TensorFlow.js also decodes quantized weights. It is imported lazily because loading it takes a second.
-  const { tf } = await import('../engine/tf.ts');
-  await import('../engine/tfjs/cpu.ts');
-  await tf.setBackend('cpu');
-  const found: StateTensor[] = [];
+  const found: StreamedTensor[] = [];
   for (const { paths, weights } of weightsManifest) {
-    const chunks = await Promise.all(paths.map((file) => contentOf(new URL(file, url))));
-    const data = new Uint8Array(Buffer.concat(chunks)).buffer;
-    const tensors = tf.io.decodeWeights(data, weights as never);
-    for (const [name, tensor] of Object.entries(tensors)) {
-      if (tensor.dtype !== 'float32') continue;
-      found.push({ name, shape: tensor.shape, data: tensor.dataSync() as Float32Array });
-      tensor.dispose();
+    const file = concatenate(await Array.fromAsync(paths, (name) => openWeightsFile(siblingOf(location, name))));
+    let offset = 0;
+    for (const { dtype, quantization, ...spec } of weights) {
+      const type = manifestTypes[quantization?.dtype ?? dtype];
+      const values = { type, offset, elements: elementsOf(spec.shape), quantization };
+      if (dtype === 'float32') found.push(tensorIn(file, spec, values));
+      offset += storedBytes(values);
     }
   }
   const names = canonicalWeightNames(
@@ -91,43 +111,35 @@ async function readLayersModel(url: URL, json: unknown): Promise<StateTensor[]> 
   return found.map((tensor, at) => ({ ...tensor, name: names[at] as string }));
 }
 
-function parseSafetensors(bytes: Buffer): StateTensor[] {
-  const headerEnd = bytes.length < 8 ? Infinity : 8 + Number(bytes.readBigUInt64LE(0));
-  if (headerEnd > bytes.length) {
+async function openSafetensors(location: string): Promise<StreamedTensor[]> {
+  const file = await openWeightsFile(location);
+  const headerEnd = file.bytes < 8 ? Infinity : 8 + Number((await readBytes(file, 0, 8)).readBigUInt64LE(0));
+  if (headerEnd > Math.min(file.bytes, maxHeaderBytes)) {
     const advice =
       'export a PyTorch model with safetensors.torch.save_file, or a Keras model with tensorflowjs_converter';
     throw new Error(`it is truncated or not a safetensors file; ${advice}`);
   }
-  const { __metadata__: _, ...entries } = JSON.parse(bytes.toString('utf8', 8, headerEnd));
-  return Object.entries(entries).flatMap(([name, entry]): StateTensor[] => {
+  const header = await readBytes(file, 0, headerEnd);
+  const { __metadata__: _, ...entries } = JSON.parse(header.toString('utf8', 8));
+  const tensors = Object.entries(entries).flatMap(([name, entry]) => {
     const { dtype, shape, data_offsets: offsets } = safetensorsEntry.parse(entry);
-    const data = floatsOf(dtype, bytes.subarray(headerEnd + offsets[0], headerEnd + offsets[1]));
-    return data === undefined ? [] : [{ name, shape, data }];
+    const type = floatType.safeParse(dtype).data;
+    if (type === undefined) return [];
+    const values = { type, offset: headerEnd + offsets[0], elements: elementsOf(shape) };
+    if (storedBytes(values) !== offsets[1] - offsets[0])
+      throw new Error(`the size of ${name} does not match its shape`);
+    return [tensorIn(file, { name, shape }, values)];
   });
+  const checkpoint = decodeLayout(header);
+  if (!checkpoint.ok) return tensors;
+  const frozen = await openFrozen(location, checkpoint.value, defaultStorage);
+  if (!frozen.ok) throw new Error(`${frozen.reason}; use the output of hayate export`);
+  return [...tensors, ...frozen.value.map((tensor) => streamed(location, tensor))];
 }
 
-/** Omits the optimizer slots of a Hayate checkpoint, which are named `<weight>/<slot>`. */
-function withoutSlots(tensors: readonly StateTensor[]): StateTensor[] {
-  const names = new Set(tensors.map(({ name }) => name));
-  return tensors.filter(({ name }) => !names.has(name.slice(0, Math.max(0, name.lastIndexOf('/')))));
-}
-
-/** Converts to float32. Returns undefined for unsupported dtypes, such as integers. */
-function floatsOf(dtype: string, bytes: Buffer): Float32Array | undefined {
-  // Copy, because the data may not be aligned for a typed array.
-  const { buffer } = new Uint8Array(bytes);
-  switch (dtype) {
-    case 'F32':
-      return new Float32Array(buffer);
-    case 'F64':
-      return new Float32Array(new Float64Array(buffer));
-    case 'F16':
-      return new Float32Array(new Float16Array(buffer));
-    case 'BF16':
-      return new Float32Array(new Uint32Array(new Uint16Array(buffer)).map((word) => word << 16).buffer);
-    default:
-      return undefined;
-  }
+function tensorIn(file: ReadableFile, spec: TensorSpec, values: StoredValues): StreamedTensor {
+  if (values.offset + storedBytes(values) > file.bytes) throw new Error(`it is truncated in tensor ${spec.name}`);
+  return { ...spec, chunks: () => floatChunks(file, values) };
 }
 
 function messageOf(error: unknown): string {

@@ -5,7 +5,7 @@ import { joinLocation } from '../data/storage/location.ts';
 import type { Storage } from '../data/storage/storage.ts';
 import { storageError } from '../data/storage/storage-error.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
-import { layersFormat, type ModelFile, type TrainedModel } from './layers-format.ts';
+import { layersFormat, type ModelFile, type TrainedModel, tensorContent } from './layers-format.ts';
 import { pageName, reportPage } from './page/page.ts';
 
 /** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
@@ -21,16 +21,16 @@ export function trainedModel(layers: SavedModel, state: TrainingState, history?:
   };
 }
 
-export function filesOf(model: TrainedModel, format: ModelFormat): ModelFile[] {
+export async function filesOf(model: TrainedModel, format: ModelFormat): Promise<ModelFile[]> {
   switch (format) {
     case 'tfjs':
-      return layersFormat(model);
+      return await layersFormat(model);
     case 'safetensors':
       return [safetensorsFile(model)];
     case 'page':
       return model.history === undefined
         ? []
-        : [{ name: pageName, chunks: [Buffer.from(reportPage(model, model.history))] }];
+        : [{ name: pageName, content: [Buffer.from(reportPage(model, model.history))] }];
   }
 }
 
@@ -46,8 +46,8 @@ export async function writeModel(
 ): Promise<void> {
   try {
     await storage.abortWrites(folder).catch(() => {});
-    const files = formats.flatMap((format) => filesOf(model, format));
-    for (const { name, chunks } of files) await storage.write(joinLocation(folder, name), chunks);
+    const files = (await Array.fromAsync(formats, (format) => filesOf(model, format))).flat();
+    for (const { name, content } of files) await storage.write(joinLocation(folder, name), content);
     const written = new Set(files.map(({ name }) => name));
     const isOld = (name: string) => formats.includes('tfjs') && /^weights-[0-9a-f]{12}\.bin$/.test(name);
     for (const name of await storage.list(folder)) {
@@ -61,10 +61,7 @@ export async function writeModel(
 /** A model's weights as a safetensors file, without optimizer state. */
 export function safetensorsFile({ layers, tensors }: TrainedModel): ModelFile {
   const weights = layers.weights.flatMap(({ name }) => tensors.get(name) ?? []);
-  const data = weights.map(
-    (tensor) => new Uint8Array(tensor.data.buffer, tensor.data.byteOffset, tensor.data.byteLength),
-  );
   const entries = Object.entries(layers.metadata ?? {}).map(([key, value]) => [key, JSON.stringify(value)] as const);
   const metadata = { format: 'hayate', ...Object.fromEntries(entries) };
-  return { name: 'model.safetensors', chunks: [safetensorsHeader(weights, metadata), ...data] };
+  return { name: 'model.safetensors', content: tensorContent(weights, [safetensorsHeader(weights, metadata)]) };
 }

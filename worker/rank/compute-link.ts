@@ -7,19 +7,26 @@ import type { EngineName, EngineSettings } from '../engine/engine.ts';
 import { withLocation } from '../program/error-location.ts';
 import { textOf } from '../program/program-error.ts';
 import type { ValidationOutcome } from '../validation/early-stopping.ts';
+import { type Initialized, type InitializeRequest } from './compute/initialize.ts';
 import type { Connected, FromCompute, GradientAllReduce, ToCompute } from './compute/messages.ts';
+import { packMessage, unpackMessage } from './compute/pack.ts';
 import { serveStore } from './compute/store-proxy.ts';
 import { WorkerError } from './termination.ts';
 
 export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 
 /** Events that the compute thread emits during compilation and training. */
-export type Report = Exclude<FromCompute, { kind: 'built' | 'connected' | 'finished' | 'failed' | 'storeRequest' }>;
+export type Report = Exclude<
+  FromCompute,
+  { kind: 'built' | 'connected' | 'initialized' | 'finished' | 'failed' | 'storeRequest' }
+>;
 
 export interface ComputeHandlers {
   /** If omitted, the thread compiles every executable. */
   store?: ExecutableStore;
   onReport: (report: Report) => void;
+  /** Resolves when the states reported so far are no longer in use, so that the thread may overwrite them. */
+  flush?: () => Promise<void> | undefined;
   /** Called if the thread fails or exits unexpectedly. */
   onFailure: (error: WorkerError) => void;
 }
@@ -33,6 +40,7 @@ export class ComputeLink {
   readonly #finished = Promise.withResolvers<Finished>();
   /** See AllReduceWatchdog. */
   readonly #cancelled = new Int32Array(new SharedArrayBuffer(4));
+  #initialized = Promise.withResolvers<Initialized>();
   #over = false;
   #training = false;
   #stopAfter: number | undefined;
@@ -41,7 +49,7 @@ export class ComputeLink {
   constructor(entry: URL, handlers: ComputeHandlers) {
     this.#handlers = handlers;
     this.#thread = new Worker(entry, { name: 'compute' });
-    this.#thread.on('message', (message: FromCompute) => this.#onMessage(message));
+    this.#thread.on('message', (message: FromCompute) => this.#onMessage(unpackMessage(message)));
     this.#thread.on('error', (error) => this.#crashed(error));
     this.#thread.on('exit', (code) => this.#exited(code));
     process.once('exit', this.#cancel);
@@ -61,9 +69,17 @@ export class ComputeLink {
     return this.#connected.promise;
   }
 
-  /** Trains from `state`; resolves when the compute thread has finished or stopped. */
+  /** Fills the state buffer with the state of step 0. Calls must not overlap. */
+  initialize(request: InitializeRequest): Promise<Initialized> {
+    this.#initialized = Promise.withResolvers();
+    this.#post({ kind: 'initialize', ...request });
+    return this.#initialized.promise;
+  }
+
+  /** Trains from the state buffer, which snapshots overwrite. Resolves when training has finished or stopped. */
   train(state: TrainingState, allReduce: GradientAllReduce): Promise<Finished> {
     this.#post({ kind: 'start', state, allReduce });
+    void this.#release();
     this.#training = true;
     if (this.#stopAfter !== undefined) this.stop(this.#stopAfter);
     return this.#finished.promise;
@@ -92,7 +108,7 @@ export class ComputeLink {
   };
 
   #post(message: ToCompute, transfer: readonly MessagePort[] = []): void {
-    this.#thread.postMessage(message, [...transfer]);
+    this.#thread.postMessage(packMessage(message), [...transfer]);
   }
 
   #onMessage(message: FromCompute): void {
@@ -100,9 +116,16 @@ export class ComputeLink {
       void serveStore(this.#handlers.store, message).then((response) => this.#post(response));
     } else if (message.kind === 'built') this.#built.resolve(message);
     else if (message.kind === 'connected') this.#connected.resolve(message);
+    else if (message.kind === 'initialized') this.#initialized.resolve(message);
     else if (message.kind === 'finished') this.#finished.resolve(message);
     else if (message.kind === 'failed') this.#fail(new WorkerError(message));
     else this.#handlers.onReport(message);
+    if (message.kind === 'snapshot' || message.kind === 'best') void this.#release();
+  }
+
+  async #release(): Promise<void> {
+    await this.#handlers.flush?.();
+    this.#post({ kind: 'release' });
   }
 
   #crashed(cause: unknown): void {

@@ -1,44 +1,37 @@
 import { dirname } from 'node:path';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { BuildSummary } from '../compile/summary.ts';
-import { isPoorMatch, matchMessages, matchWeights } from '../model-files/initial-weights.ts';
-import { loadPretrainedWeights } from '../model-files/pretrained-weights.ts';
 import { programDirectory } from '../program/directory.ts';
-import { withLocation } from '../program/error-location.ts';
 import { moduleFile } from '../program/load.ts';
-import { ProgramError } from '../program/program-error.ts';
+import type { ComputeLink } from './compute-link.ts';
 import type { Context } from './context.ts';
 import { checkpointDirectory } from './restore.ts';
-import { WorkerError } from './termination.ts';
 
-/** Initial state of a run that has no checkpoint. */
-export interface InitialState {
-  state: TrainingState;
-  /** Human-readable summary of how the program's `initialWeights` match the model. */
-  initialWeights?: readonly string[];
+/** Whether a rank without a checkpoint skips initialization, because rank 0 probably has other weights. */
+export function expectsBroadcast({ config: { rank, job, checkpoint } }: Context, built: BuildSummary): boolean {
+  return rank > 0 && (job.attempt > 1 || checkpoint.resumeFrom !== undefined || built.hasInitialWeights);
 }
 
 /**
- * Returns random weights, or those from the program's `initialWeights`. Only rank 0 reads the file; the other ranks
- * fetch its state. Throws WorkerError if the file is unusable.
+ * Fills `state` with random weights, or with the program's `initialWeights`, which only rank 0 reads.
+ * @returns a human-readable summary of how `initialWeights` match the model
  */
-export async function firstState(context: Context, built: BuildSummary): Promise<InitialState> {
-  const { initial, initialWeights: source, model } = built;
-  if (source === undefined || model === undefined) return { state: initial };
+export async function initializeWeights(
+  context: Context,
+  compute: Pick<ComputeLink, 'initialize'>,
+  state: TrainingState,
+  source: string | undefined,
+): Promise<readonly string[] | undefined> {
   const module = moduleFile(context.config.training.program, programDirectory(process.env, process.cwd()));
-  try {
-    const given = await loadPretrainedWeights(source, {
-      program: module === undefined ? process.cwd() : dirname(module),
-      checkpoints: checkpointDirectory(context),
-      job: context.config.job,
-    });
-    const fit = matchWeights(initial, model.weights, given);
-    const initialWeights = matchMessages(fit, source);
-    context.log[isPoorMatch(fit) ? 'warn' : 'info'](initialWeights.join('; '));
-    return { state: fit.state, initialWeights };
-  } catch (cause) {
-    if (!(cause instanceof ProgramError)) throw cause;
-    const message = withLocation(cause.message, cause, module);
-    throw new WorkerError({ class: 'program', reason: 'BadWeights', message, blamedRank: 0 }, { cause });
-  }
+  const places = {
+    program: module === undefined ? process.cwd() : dirname(module),
+    checkpoints: checkpointDirectory(context),
+    job: context.config.job,
+  };
+  const { match } = await compute.initialize({
+    state,
+    ...(source !== undefined && { initialWeights: { source, context: places } }),
+  });
+  if (match !== undefined) context.log[match.isPoor ? 'warn' : 'info'](match.messages.join('; '));
+  return match?.messages;
 }

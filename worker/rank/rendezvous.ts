@@ -1,22 +1,22 @@
 import { createHash } from 'node:crypto';
 import { digestState } from '../checkpoint/digest.ts';
-import { encodeCheckpoint } from '../checkpoint/format.ts';
 import type { History } from '../checkpoint/history.ts';
-import { type CheckpointRequirements, checkState, maxCheckpointBytes } from '../checkpoint/read.ts';
 import type { RunResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
+import { allocateState } from '../checkpoint/state-buffer.ts';
 import { planAllReduce } from '../communication/schedule/plan.ts';
 import type { AllReducePlan, LinkConstants } from '../communication/types.ts';
 import type { BuildSummary } from '../compile/summary.ts';
 import { totalSteps } from '../data/epochs.ts';
 import type { Backend } from './backend.ts';
+import { broadcastState } from './broadcast.ts';
 import type { GradientAllReduce } from './compute/messages.ts';
+import { type ComputeLink } from './compute-link.ts';
 import type { Context } from './context.ts';
 import type { Group } from './group.ts';
-import { firstState } from './initial-weights.ts';
+import { expectsBroadcast, initializeWeights } from './initial-weights.ts';
 import { restore, trainingDigest } from './restore.ts';
 import type { Saver } from './saver.ts';
-import { WorkerError } from './termination.ts';
 
 export interface RendezvousResult {
   built: BuildSummary;
@@ -32,19 +32,22 @@ export interface RendezvousResult {
   outcome?: RunResult | undefined;
   /** Set if `state` was restored from a checkpoint. */
   history?: History | undefined;
-  /** See {@link firstState}. */
+  /** See {@link initializeWeights}. */
   initialWeights?: readonly string[] | undefined;
 }
 
 /** Agrees with all ranks on endpoints, link constants, plan and initial state. See quorum.ts for the phases. */
 export async function rendezvous(
   context: Context,
-  group: Group,
-  backend: Backend,
-  saver: Saver | undefined,
+  {
+    group,
+    backend,
+    compute,
+    saver,
+  }: { group: Group; backend: Backend; compute: ComputeLink; saver: Saver | undefined },
 ): Promise<RendezvousResult> {
-  const { config, log } = context;
-  const { member, coordinator } = group;
+  const { config } = context;
+  const { member } = group;
   const ranks = await member.sharePeerInfo(backend.peerInfo);
   const { built, constants: measured } = await backend.connect(ranks);
   const constants = await member.shareConstants(measured);
@@ -56,16 +59,21 @@ export async function rendezvous(
 
   const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
     totalSteps(config.training, built.datasetSize, start);
-  const requirements = { jobUid: config.job.uid, initial: built.initial, steps };
-  const { state: found, outcome, unusable, isFromOtherJob, history } = await restore(context, built.initial, steps);
-  const first = found === built.initial ? await firstState(context, built) : { state: found };
-  const { state: local, initialWeights } = first;
+  const buffer = allocateState(built.layout);
+  const { state: local, outcome, unusable, isFromOtherJob, history } = await restore(context, buffer, steps);
+  const isRestored = local !== buffer;
+  const isEmpty = !isRestored && expectsBroadcast(context, built);
+  const initialWeights =
+    isRestored || isEmpty ? undefined : await initializeWeights(context, compute, buffer, built.initialWeights);
+  const digests = isEmpty ? { state: '', tensors: [] } : await digestState(local);
   saver?.markUnusable(unusable);
-  saver?.setModel(built.model, local.frozen);
+  saver?.setModel(built.model, {
+    tensors: local.frozen ?? [],
+    digests: digests.tensors.slice(local.tensors.length),
+    isStored: isRestored && isFromOtherJob !== true,
+  });
   if (local.step < steps(local)) await saver?.checkFreeSpace(local);
   if (isFromOtherJob === true) saver?.save(local, history);
-  const digests = await digestState(local);
-  coordinator?.offerState(encodeCheckpoint(config.job.uid, local, digests.tensors));
   const start = await member.ready({
     plan: [
       { name: 'the training program', digest: sha256(context.program) },
@@ -79,28 +87,10 @@ export async function rendezvous(
     finished: outcome !== undefined,
   });
   const common = { built, plan, constants, allReduce, isFinished: start.finished };
-  if (!start.fetching.includes(config.rank))
-    return { ...common, steps: steps(local), state: local, outcome, history, initialWeights };
-
-  log.info(`fetching rank 0's state of step ${start.step}: the local state differs`);
-  const bytes = await member.fetchState(maxCheckpointBytes(built.initial));
-  const state = await verifyState(bytes, requirements, start.stateDigest, config.rank);
-  return { ...common, steps: steps(state), state };
+  const state = await broadcastState(context, { group, compute }, local, start);
+  return { ...common, steps: steps(state), state, ...(state === local && { outcome, history, initialWeights }) };
 }
 
 function sha256(value: object): string {
   return createHash('sha256').update(JSON.stringify(value)).digest('hex');
-}
-
-async function verifyState(
-  bytes: Uint8Array,
-  requirements: CheckpointRequirements,
-  digest: string,
-  rank: number,
-): Promise<TrainingState> {
-  const read = await checkState(bytes, requirements);
-  const problem = read.ok ? 'digest mismatch' : read.reason;
-  if (read.ok && (await digestState(read.value)).state === digest) return read.value;
-  const message = `rank ${rank} could not use rank 0's state: ${problem}`;
-  throw new WorkerError({ class: 'peerLost', reason: 'StateCorrupt', message, blamedRank: 0 });
 }

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import path from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import { digestState } from '../checkpoint/digest.ts';
+import { digestWeights } from '../checkpoint/digest.ts';
 import type { History } from '../checkpoint/history.ts';
 import { earlierJob, missingJobMessage } from '../checkpoint/jobs.ts';
 import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '../checkpoint/read.ts';
@@ -70,7 +70,7 @@ async function outcomeOf(context: Context, { state, newest }: CheckpointSearch):
   if (config.rank !== 0 || newest === undefined || state === undefined) return undefined;
   return await readResult(
     path.dirname(newest.path),
-    { training: trainingDigest(config), weightsDigest: async () => (await digestState(state)).weights },
+    { training: trainingDigest(config), weightsDigest: () => digestWeights(state) },
     jobStorage(context),
   );
 }

@@ -1,14 +1,18 @@
 import { findBestModel, writeBest } from '../checkpoint/best.ts';
-import { digestState } from '../checkpoint/digest.ts';
+import { digestTensors } from '../checkpoint/digest.ts';
 import { encodeCheckpoint } from '../checkpoint/format.ts';
+import { writeFrozen } from '../checkpoint/frozen.ts';
 import type { History } from '../checkpoint/history.ts';
 import { attemptDirectory, beginAttempt } from '../checkpoint/job-directory.ts';
 import { checkFreeSpace } from '../checkpoint/preflight.ts';
 import { type RunResult, writeResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
+import { withoutSlots } from '../checkpoint/state-buffer.ts';
+import { runTasks } from '../checkpoint/tasks/pool.ts';
 import { type WriteOptions, writeCheckpoint } from '../checkpoint/write.ts';
 import { joinLocation } from '../data/storage/location.ts';
 import { storageError } from '../data/storage/storage-error.ts';
+import { NonFiniteError } from '../errors/non-finite.ts';
 import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
 import { readModel } from '../model-files/read-model.ts';
 import { allFormats, trainedModel, writeModel } from '../model-files/write-model.ts';
@@ -33,6 +37,13 @@ interface Progress {
   history: History | undefined;
 }
 
+interface FrozenWeights {
+  tensors: readonly StateTensor[];
+  digests: readonly string[];
+  /** Whether this attempt has read them from the job's directory, or written them to it. */
+  isStored: boolean;
+}
+
 /** Writes checkpoints sequentially in the background. If several states are queued, only the newest is written. */
 export class Saver {
   readonly #options: SaverOptions;
@@ -42,7 +53,7 @@ export class Saver {
   /** Pending best model. It is written before the checkpoint that refers to it. */
   #best: Progress | undefined;
   #model: SavedModel | undefined;
-  #frozen: readonly StateTensor[] = [];
+  #frozen: FrozenWeights = { tensors: [], digests: [], isStored: false };
   #writing: Promise<void> | undefined;
   #savedStep = -1;
 
@@ -69,7 +80,7 @@ export class Saver {
   }
 
   /** Adds the model topology and frozen weights to later checkpoints, so that each can be exported as a model. */
-  setModel(model: SavedModel | undefined, frozen: readonly StateTensor[] = []): void {
+  setModel(model: SavedModel | undefined, frozen: FrozenWeights): void {
     this.#model = model;
     this.#frozen = frozen;
   }
@@ -94,20 +105,20 @@ export class Saver {
 
   /**
    * Exports the trained model, the best model (in `best/`) and the HTML report to a directory named after the job.
-   * Returns that directory. Throws StorageError.
+   * Returns that directory. Overwrites `state`, to load the best model without more memory. Throws StorageError.
    */
   async writeModel({ namespace, name }: JobName, state: TrainingState, history: History): Promise<string> {
     const { directory, storage } = this.#options;
     const outputPath = joinLocation(directory, 'models', namespace, name);
     const model = trainedModel(
       this.#model ?? { topology: {}, weights: [] },
-      { frozen: this.#frozen, ...state },
+      { frozen: this.#frozen.tensors, ...state },
       history,
     );
     await writeModel(outputPath, model, allFormats, storage);
     const best = await findBestModel(this.#options, storage);
     if (best !== undefined) {
-      const { model: kept } = await readModel(best, storage);
+      const { model: kept } = await readModel(best, storage, [...state.tensors, ...this.#frozen.tensors]);
       await writeModel(joinLocation(outputPath, 'best'), kept, ['tfjs', 'safetensors'], storage);
     }
     return outputPath;
@@ -129,13 +140,7 @@ export class Saver {
       for (let next = await this.#take(); next !== undefined; next = await this.#take()) {
         const { state, history } = next;
         if (state.step === this.#savedStep) continue;
-        const { tensors } = await digestState(state);
-        const { jobUid, program } = this.#options;
-        const chunks = encodeCheckpoint(jobUid, { frozen: this.#frozen, ...state }, tensors, {
-          program,
-          model: this.#model,
-          history,
-        });
+        const chunks = await this.#encode(state, history);
         const file = await writeCheckpoint(state.step, chunks, {
           ...this.#options,
           later: this.#later,
@@ -166,10 +171,25 @@ export class Saver {
   async #writeBest({ state, history }: Progress): Promise<void> {
     const weights = new Set(this.#model?.weights.map(({ name }) => name));
     const tensors = state.tensors.filter(({ name }) => weights.has(name));
-    const model = { step: state.step, tensors, frozen: this.#frozen };
-    const { jobUid } = this.#options;
-    const digests = await digestState(model);
-    const chunks = encodeCheckpoint(jobUid, model, digests.tensors, { model: this.#model, history });
+    const chunks = await this.#encode({ step: state.step, tensors }, history);
     await writeBest(chunks, { ...this.#options, later: this.#later });
+  }
+
+  /** Also stores the frozen weights that the result refers to. Throws NonFiniteError or StorageError. */
+  async #encode(state: TrainingState, history: History | undefined): Promise<Uint8Array[]> {
+    const { jobUid, program, storage } = this.#options;
+    const variables = withoutSlots(state.tensors);
+    // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.
+    const nonFinite = variables[(await runTasks(variables, () => ({ kind: 'allFinite' }))).lastIndexOf(false)];
+    if (nonFinite !== undefined) throw new NonFiniteError(state.step - 1, nonFinite.name);
+    const frozen = this.#frozen;
+    if (!frozen.isStored) await writeFrozen(frozen.tensors, frozen.digests, this.#options, storage);
+    frozen.isStored = true;
+    const digests = [...(await digestTensors(state.tensors)), ...frozen.digests];
+    return encodeCheckpoint(jobUid, { ...state, frozen: frozen.tensors }, digests, {
+      program,
+      model: this.#model,
+      history,
+    });
   }
 }

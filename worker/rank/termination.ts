@@ -2,6 +2,7 @@ import { exitCodes, type FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { TerminationMessage, WorkerReport } from '@hayate/crds/worker-config.ts';
 import { AllReduceError, allReduceClasses } from '../communication/all-reduce-error.ts';
 import { StorageError, type StorageErrorCode } from '../data/storage/storage-error.ts';
+import { NonFiniteError } from '../errors/non-finite.ts';
 import { PortInUseError } from '../errors/port-in-use.ts';
 import type { Termination } from '../errors/termination.ts';
 import { MembershipError } from '../membership/member.ts';
@@ -47,6 +48,7 @@ const storageTerminations: Readonly<Record<StorageErrorCode, { class: FailureCla
 /** Classifies any error. An unexpected one is `unknown`, with its stack. */
 export function terminationOf(error: unknown): Termination {
   if (error instanceof WorkerError) return error.termination;
+  if (error instanceof NonFiniteError) return { ...named('nonFinite', error.code, error), step: error.step };
   if (error instanceof MembershipError) return named(error.code, error.code, error);
   if (error instanceof AllReduceError) return named(allReduceClasses[error.code], error.code, error);
   if (error instanceof PortInUseError) return named('configuration', 'portInUse', error);

@@ -1,5 +1,5 @@
 import { cleanUp } from '../checkpoint/clean-up.ts';
-import { digestState } from '../checkpoint/digest.ts';
+import { digestWeights } from '../checkpoint/digest.ts';
 import type { ComputeLink, Finished } from './compute-link.ts';
 import type { Context } from './context.ts';
 import type { FirstFailure } from './first-failure.ts';
@@ -65,9 +65,8 @@ export async function train(compute: ComputeLink, agreed: RendezvousResult): Pro
   if (agreed.isFinished) {
     const { state } = agreed;
     const finished = { kind: 'finished', state, loss: undefined, stopped: false, measuredPeakBytes: 0 } as const;
-    return { finished, weightsDigest: (await digestState(state)).weights };
+    return { finished, weightsDigest: await digestWeights(state) };
   }
   const finished = await compute.train(agreed.state, agreed.allReduce);
-  const { weights } = await digestState(finished.state);
-  return { finished, weightsDigest: weights };
+  return { finished, weightsDigest: await digestWeights(finished.state) };
 }

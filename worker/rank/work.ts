@@ -66,11 +66,13 @@ export async function work(
         case 'validationReport':
           return group?.member.reportValidation(report.measured);
         case 'snapshot':
+          log.info(`the snapshot of step ${report.state.step} took ${report.pauseSeconds.toFixed(3)} s`);
           return saver?.save(tracker.attachTo(report.state), telemetry.history);
         case 'best':
           return saver?.saveBest(report.state, telemetry.history);
       }
     },
+    flush: () => saver?.flush(),
     onFailure: failure.fail,
   });
   open.defer(() => compute.close());
@@ -107,7 +109,7 @@ export async function work(
     const backend = await failure.race(openBackend(context, { group, compute, built: first, onFailure: failure.fail }));
     open.defer(backend.close);
     telemetry.countBytes(backend.sentBytes);
-    const agreed = await failure.race(rendezvous(context, group, backend, saver));
+    const agreed = await failure.race(rendezvous(context, { group, backend, compute, saver }));
     const { built, plan, constants, state } = agreed;
     for (const choice of built.choices) log.info(choice);
     log.info(

@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict';
+import { mkdtempDisposableSync, readFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { digestState } from '../checkpoint/digest.ts';
 import { encodeCheckpoint } from '../checkpoint/format.ts';
@@ -6,10 +8,11 @@ import { buildTraining, peakBytes } from '../compile/build.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { imageFolder } from '../data/image/folder.ts';
 import { transforms } from '../data/image/transforms.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
-import { decodeModel } from '../model-files/read-model.ts';
-import { filesOf } from '../model-files/write-model.ts';
+import { readModel } from '../model-files/read-model.ts';
+import { writeModel } from '../model-files/write-model.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
 import { trainSingleRank } from './testing/train-single-rank.ts';
 
@@ -81,12 +84,21 @@ for (const [name, tag] of [
     it('leave their classes and preprocessing in checkpoints and exports', async () => {
       const { initial, model } = await build(images);
       const checkpoint = encodeCheckpoint('uid', initial, (await digestState(initial)).tensors, { model });
-      const saved = decodeModel('checkpoint', Buffer.concat(checkpoint)).model;
-      const head = (format: 'tfjs' | 'safetensors') => Buffer.from(filesOf(saved, format).at(-1)?.chunks[0] ?? []);
+      using folder = mkdtempDisposableSync(`${tmpdir()}/hayate-metadata-`);
+      await defaultStorage.write(`${folder.path}/checkpoint`, checkpoint);
+      const saved = await readModel(`${folder.path}/checkpoint`, defaultStorage);
+      await writeModel(folder.path, saved.model, ['tfjs', 'safetensors'], defaultStorage);
+      const safetensors = readFileSync(`${folder.path}/model.safetensors`);
       const classes = ['diagonal', 'horizontal', 'vertical'];
       const preprocessing = { x: { shape: [4, 6, 3], transforms: [resize], mean, std } };
-      assert.deepEqual(JSON.parse(head('tfjs').toString()).userDefinedMetadata, { classes, preprocessing });
-      assert.equal(JSON.parse(head('safetensors').toString('utf8', 8)).__metadata__.classes, JSON.stringify(classes));
+      assert.deepEqual(JSON.parse(readFileSync(`${folder.path}/model.json`, 'utf8')).userDefinedMetadata, {
+        classes,
+        preprocessing,
+      });
+      assert.equal(
+        JSON.parse(safetensors.toString('utf8', 8, 8 + safetensors.readUInt32LE())).__metadata__.classes,
+        JSON.stringify(classes),
+      );
     });
   });
 }

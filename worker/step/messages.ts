@@ -6,6 +6,7 @@ import type { Reuse } from '../memory/measured-reuse.ts';
 import type { RecordedStep } from '../timeline/recorded-step.ts';
 import type { ValidationOutcome } from '../validation/early-stopping.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
+import { type SnapshotLock } from './snapshot-lock.ts';
 
 export interface StepDone {
   kind: 'step';
@@ -37,6 +38,11 @@ export interface RunRequest {
   training: CompiledTraining;
   reducer: GradientReducer;
   state: TrainingState;
+  /**
+   * If set, snapshots overwrite the tensors of `state` while nobody holds this lock, and their reader must check them
+   * for non-finite values. Otherwise each snapshot is a new copy.
+   */
+  snapshotLock?: SnapshotLock | undefined;
   rank: number;
   worldSize: number;
   steps: number;
@@ -64,7 +70,7 @@ export type TrainingEvent =
   /** Rank 0 only: the state that was just validated is the best so far. */
   | { kind: 'best'; state: TrainingState }
   /** Rank 0 only: a copy of the state for a periodic checkpoint. The final state is in {@link Finished}. */
-  | { kind: 'snapshot'; state: TrainingState };
+  | { kind: 'snapshot'; state: TrainingState; pauseSeconds: number };
 
 /** The result of the training loop. */
 export interface Finished {

@@ -24,6 +24,14 @@ export async function runTraining(request: RunRequest): Promise<Finished> {
 }
 
 /** The main thread writes the snapshot while training continues. The final state is saved from the loop's result. */
-function checkpoint({ rank, post }: RunRequest, trainer: Trainer): void {
-  if (rank === 0 && trainer.shouldContinue()) post({ kind: 'snapshot', state: trainer.snapshot() });
+function checkpoint({ rank, post, clock }: RunRequest, trainer: Trainer): void {
+  if (rank > 0 || !trainer.shouldContinue()) return;
+  // Waiting for slow storage would stall all ranks until their all-reduce times out.
+  if (!trainer.canSnapshot()) {
+    const message = `skipped the checkpoint of step ${trainer.completedSteps}: the previous one is still being written`;
+    return post({ kind: 'warning', message });
+  }
+  const startedMs = clock();
+  const state = trainer.snapshot();
+  post({ kind: 'snapshot', state, pauseSeconds: (clock() - startedMs) / 1000 });
 }

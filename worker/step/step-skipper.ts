@@ -1,3 +1,4 @@
+import { allFinite } from '../engine/tensor.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Event, Schedule } from '../memory/event.ts';
@@ -5,7 +6,7 @@ import type { RunRequest } from './messages.ts';
 import { readNow } from './readers.ts';
 import type { Reading, StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
-import { isFiniteArray, type Weights } from './weights.ts';
+import type { Weights } from './weights.ts';
 
 /**
  * Skips optimizer steps with non-finite values on all ranks, like `torch.amp.GradScaler.step`. All ranks see the same
@@ -57,7 +58,7 @@ export class StepSkipper {
   endStep(context: StepContext, step: number, accumulates: boolean, loss: Reading): number {
     const { engine, reducer } = context;
     engine.transfers?.wait(loss.transfer);
-    this.#foundNonFinite ||= !isFiniteArray(loss.data);
+    this.#foundNonFinite ||= !allFinite(loss.data);
     if (accumulates) return 0;
 
     reducer.submitCounts(this.#voteBucket, Float32Array.of(Number(this.#foundNonFinite)));
@@ -79,7 +80,7 @@ export class StepSkipper {
       return Boolean(read[0]?.data[0]);
     }
     return buckets.every(({ id, parts }) =>
-      parts.every((part) => isFiniteArray(context.reducer.reducedGradient({ ...part, bucket: id }))),
+      parts.every((part) => allFinite(context.reducer.reducedGradient({ ...part, bucket: id }))),
     );
   }
 

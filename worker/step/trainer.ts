@@ -1,4 +1,5 @@
 import type { TrainingState } from '../checkpoint/state.ts';
+import { withoutSlots } from '../checkpoint/state-buffer.ts';
 import { peakBytes } from '../compile/build.ts';
 import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
@@ -44,6 +45,8 @@ export class Trainer {
   #intervalStartMs: number | undefined;
   /** The step whose loss has not been read from the device yet. */
   #inFlight: InFlightStep | undefined;
+  /** The step of the last snapshot. */
+  #snapshotStep: number | undefined;
   #stop: Pick<Finished, 'stopped' | 'stoppedEarly'> | undefined;
 
   constructor(request: RunRequest) {
@@ -119,16 +122,31 @@ export class Trainer {
     return { validation: shouldValidate && !shouldStop, checkpoint: shouldCheckpoint };
   }
 
-  /** Copies weights and optimizer state to the host. The pipeline must be drained. */
+  /** False while the checkpoint writer reads an earlier step from the state buffer. */
+  canSnapshot(): boolean {
+    return this.#request.snapshotLock?.isHeld !== true || this.#snapshotStep === this.#completedSteps;
+  }
+
+  /** Copies weights and optimizer state to the host. Requires a drained pipeline and {@link canSnapshot}. */
   snapshot(): TrainingState {
-    const { state: start, worldSize, training } = this.#request;
+    const { state: start, worldSize, training, snapshotLock } = this.#request;
     const samples = (start.samples ?? 0) + (this.#completedSteps - start.step) * worldSize * training.request.batchSize;
     const { skippedSteps } = this.weights;
-    const state = { ...this.weights.save(this.#completedSteps), samples, ...(skippedSteps > 0 && { skippedSteps }) };
+    const state = { step: this.#completedSteps, tensors: this.#copyToHost(), samples, ...(skippedSteps > 0 && { skippedSteps }) };
     // Checked after the copy: an all-reduce that fails during it leaves invalid weights.
     this.context.reducer.check();
-    this.weights.diagnose(this.#completedSteps - 1, state);
+    if (snapshotLock === undefined || !this.shouldContinue()) this.weights.diagnose(this.#completedSteps - 1, state);
     return state;
+  }
+
+  #copyToHost(): TrainingState['tensors'] {
+    const { state, rank, snapshotLock } = this.#request;
+    if (snapshotLock === undefined) return this.weights.save(this.#completedSteps).tensors;
+    // Other ranks only compare their final weights.
+    const tensors = rank === 0 ? state.tensors : withoutSlots(state.tensors);
+    if (this.#snapshotStep !== this.#completedSteps) this.weights.save(this.#completedSteps, tensors);
+    this.#snapshotStep = this.#completedSteps;
+    return tensors;
   }
 
   /** Takes the final snapshot and frees device memory. */
@@ -137,6 +155,7 @@ export class Trainer {
     this.#lossScales?.close();
     await this.#batches.return?.();
     const measuredPeakBytes = engine.peakBytes();
+    await this.#request.snapshotLock?.released();
     const state = this.snapshot();
     for (const { value } of graph.constants) ledger.release(value);
     for (const { value, kind } of graph.residents ?? []) if (kind !== 'slot') ledger.release(value);

@@ -15,7 +15,7 @@ export interface Validator {
 
 /** Returns undefined if the program has no validation data or the request disables validation. */
 export function openValidator(
-  { training, state, rank, worldSize, steps, reportValidation, clock, post, stopAfter }: RunRequest,
+  { training, state, rank, worldSize, steps, reportValidation, clock, post, stopAfter, snapshotLock }: RunRequest,
   trainer: Trainer,
 ): Validator | undefined {
   const { validation, request, data, optimizer } = training;
@@ -49,7 +49,10 @@ export function openValidator(
     const step = trainer.completedSteps;
     // A stop request does not cancel the final validation.
     const measures = await evaluator.evaluate(() => step < steps && stopAfter() !== undefined);
-    const decision = measures && (await reportValidation({ step, measures }));
+    // A best model cannot be skipped. Until the decision, the other ranks wait without an all-reduce timeout.
+    if (savesBest) await snapshotLock?.released();
+    const isStopping = step < steps && stopAfter() !== undefined;
+    const decision = measures && !isStopping ? await reportValidation({ step, measures }) : undefined;
     if (decision === undefined) return trainer.stop();
     if (decision.isBest && savesBest) post({ kind: 'best', state: trainer.snapshot() });
     if (step < steps && decision.stopReason !== undefined) trainer.stop(decision.stopReason);

@@ -3,7 +3,7 @@ import { tensorNames } from '../compile/initial-state.ts';
 import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
 import { mayDecay, type OptimizerOps, optimizerOps } from '../compile/optimizer/optimizer-steps.ts';
 import type { EagerEngine, Engine } from '../engine/engine.ts';
-import { elementsOf, type Handle, type HostData } from '../engine/tensor.ts';
+import { allFinite, elementsOf, type Handle, type HostData } from '../engine/tensor.ts';
 import type { OptimizerStep, ReducedGradient } from '../engine/updates.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Constant, Graph, Value, Variable } from '../graph/graph.ts';
@@ -11,6 +11,7 @@ import type { StateTensor } from '../graph/saved-model.ts';
 import type { Pass } from '../memory/event.ts';
 import { Ledger } from '../memory/ledger.ts';
 import type { OptimizerOptions } from '../program/define.ts';
+import { download } from './download.ts';
 
 /** Variables and optimizer slots on an engine. */
 export class Weights {
@@ -125,7 +126,7 @@ export class Weights {
     // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.
     const found = this.#variables.findLast(
       ({ name, index, kind }) =>
-        kind !== 'accumulated' && !isFiniteArray(copies.get(name) ?? this.#engine.read(this.handleOf(index))),
+        kind !== 'accumulated' && !allFinite(copies.get(name) ?? this.#engine.read(this.handleOf(index))),
     );
     if (found !== undefined) throw this.#nonFinite(found.index, step);
   }
@@ -176,14 +177,21 @@ export class Weights {
     return new NonFiniteError(step, kind === 'trained' ? `the gradient of ${name}` : name);
   }
 
-  /** Copies the state to the host. Waits for all updates. */
-  save(step: number): TrainingState {
-    const tensors = this.#variables.flatMap((variable) =>
-      tensorNames(variable, this.#settings).map((name, slot): StateTensor => {
-        const { shape } = variable;
-        const data = this.#engine.read(this.#handles[variable.index]?.[slot] as Handle) as Float32Array;
-        return { name, shape, data };
-      }),
+  /**
+   * Copies the state to the host. Waits for all updates.
+   * @param targets the tensors to overwrite. By default, all tensors are copied to new memory.
+   */
+  save(step: number, targets?: readonly StateTensor[]): TrainingState {
+    const handles = new Map(
+      this.#variables.flatMap((variable) =>
+        tensorNames(variable, this.#settings).map((name, at) => [name, this.handleOf(variable.index, at - 1)]),
+      ),
+    );
+    const tensors =
+      targets ?? [...handles].map(([name, { shape }]) => ({ name, shape, data: new Float32Array(elementsOf(shape)) }));
+    download(
+      this.#engine,
+      tensors.map(({ name, data }) => ({ handle: handles.get(name) as Handle, data })),
     );
     return { step, tensors };
   }
@@ -191,11 +199,6 @@ export class Weights {
   free(): void {
     for (const handle of this.#handles.flat()) this.#engine.free(handle);
   }
-}
-
-export function isFiniteArray(values: HostData): boolean {
-  for (let i = 0; i < values.length; i++) if (!Number.isFinite(values[i])) return false;
-  return true;
 }
 
 /** Returns a ledger that holds all tensors that outlive a step. Allocates those that `weights` does not have. */

@@ -1,3 +1,5 @@
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
@@ -39,7 +41,12 @@ export async function* modelsOf(request: Source, step: CheckpointSelector, termi
   const isOnCluster = context !== undefined || namespace !== undefined;
   const localPath = isNamed && !isOnCluster ? latestRunOf(source, join(terminal.cwd, defaultDirectory)) : source;
   if (isNamed && (isOnCluster || localPath === undefined)) {
-    yield { job: source, ...(await fromCluster(request, step, terminal, env)) };
+    const downloads = await mkdtemp(join(tmpdir(), 'hayate-export-'));
+    try {
+      yield { job: source, ...(await fromCluster({ ...request, downloads }, step, terminal, env)) };
+    } finally {
+      await rm(downloads, { recursive: true });
+    }
     return;
   }
   const found = isS3Url(source) ? await findInS3(source, step, namespace) : findCheckpoints(localPath ?? source, step);
@@ -64,7 +71,12 @@ function clusterFor(source: string, env: Env, context: string | undefined) {
   }
 }
 
-async function fromCluster({ source, ...request }: Source, step: CheckpointSelector, terminal: Terminal, env: Env) {
+async function fromCluster(
+  { source, downloads, ...request }: Source & { downloads: string },
+  step: CheckpointSelector,
+  terminal: Terminal,
+  env: Env,
+) {
   const access = clusterFor(source, env, request.context);
   const { kubeconfig } = access;
   const namespace = request.namespace ?? access.namespace ?? 'default';
@@ -78,8 +90,8 @@ async function fromCluster({ source, ...request }: Source, step: CheckpointSelec
     const job = await client.get<TrainingJob>(resource, namespace, source);
     const { directory } = job.spec.checkpoint;
     if (isS3Url(directory)) return await load(`${directory}/${job.metadata.uid}`, step);
-    const { name, bytes } = await downloadCheckpoint(client, kubeconfig, job, step);
-    return await loadModel(name, bytes);
+    const file = await downloadCheckpoint(client, kubeconfig, job, step, downloads);
+    return await loadModel(file);
   } catch (error) {
     if (error instanceof ApiError) {
       const also = error.code === 404 ? `no local run has a job ${source}, and on ` : '';

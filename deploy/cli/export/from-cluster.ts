@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto';
-import { posix } from 'node:path';
+import { appendFileSync } from 'node:fs';
+import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { volumePath } from '@hayate/crds/checkpoint.ts';
 import { credentialsMount } from '@hayate/crds/credentials.ts';
@@ -15,12 +16,6 @@ import { stepOf } from '@hayate/worker/inspect/model.ts';
 import { CommandError } from '../command-error.ts';
 import { type CheckpointSelector, matchesSelector, noBest } from './find.ts';
 
-/** A checkpoint's file name and content. */
-export interface DownloadedCheckpoint {
-  name: string;
-  bytes: Buffer;
-}
-
 const startSeconds = 120;
 const readerLifetimeSeconds = 1800;
 /** Fallback image if the job sets none and its pods are gone. Only the operator knows the default worker image. */
@@ -32,6 +27,8 @@ const readerResources = { requests: { cpu: '100m', memory: '64Mi' }, limits: { c
  * Downloads the selected checkpoint of a job. Only worker 0 mounts the checkpoint volume; if it has terminated, a
  * temporary pod mounts the volume instead.
  * @param client client for the same cluster as `kubeconfig`
+ * @param destination local directory for the checkpoint and the job's frozen weights
+ * @returns the local path of the checkpoint
  * @throws CommandError or ExecError
  */
 export async function downloadCheckpoint(
@@ -39,7 +36,8 @@ export async function downloadCheckpoint(
   kubeconfig: string,
   job: TrainingJob,
   selector: CheckpointSelector,
-): Promise<DownloadedCheckpoint> {
+  destination: string,
+): Promise<string> {
   const { namespace, name } = job.metadata;
   const worker = await workerOf(client, job);
   const isRunning = worker.status?.phase === 'Running';
@@ -49,18 +47,23 @@ export async function downloadCheckpoint(
   }
   const reader = isRunning ? worker : await startReader(client, job, worker);
   const container = reader.spec.containers[0]?.name ?? 'worker';
-  const run = (command: readonly string[]) =>
-    execInPod(kubeconfig, { namespace, name: reader.metadata.name, container }, command);
+  const run = (command: readonly string[], onOutput?: (chunk: Buffer) => void) =>
+    execInPod(kubeconfig, { namespace, name: reader.metadata.name, container }, command, onOutput);
   try {
     const directory = posix.resolve(volumePath, job.spec.checkpoint.directory, job.metadata.uid);
     const listed = await run(['find', directory, '-name', '*.safetensors']);
-    const file = selectCheckpoint(listed.toString('utf8').split('\n'), selector);
+    const files = listed.toString('utf8').split('\n');
+    const file = selectCheckpoint(files, selector);
     if (file === undefined) {
       if (selector === 'best') throw new CommandError('BadInput', `job ${name} has ${noBest}`);
       const which = selector === undefined ? 'no checkpoint' : `no checkpoint of step ${selector}`;
       throw new CommandError('BadInput', `job ${name} has ${which} in ${directory}`);
     }
-    return { name: file, bytes: await run(['cat', file]) };
+    const localPath = (remote: string) => join(destination, posix.basename(remote));
+    // The exec stream has no backpressure, so only synchronous writes bound its memory.
+    for (const remote of [file, ...files.filter((other) => posix.basename(other).startsWith('frozen-'))])
+      await run(['cat', remote], (chunk) => appendFileSync(localPath(remote), chunk));
+    return localPath(file);
   } finally {
     if (!isRunning)
       await client.delete(podResource, namespace, reader.metadata.name, { uid: reader.metadata.uid as string });

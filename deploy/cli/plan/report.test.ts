@@ -17,6 +17,7 @@ const onCpu: Prediction = {
   peakBytes: 100 * mib,
   baseBytes: 10 * mib,
   peakAt: 'Conv2D → [64, 8] (layer 1, forward)',
+  hostBytes: 1200 * mib,
   readAheadBytes: 2 * mib,
   allocatedBytes: 160 * mib,
   reusedBytes: 80 * mib,
@@ -39,6 +40,7 @@ describe('predictionLines', () => {
       '            · 10.0 MiB for weights, optimizer state and constants',
       '            · 160 MiB allocated per step, 80.0 MiB (50.0 %) of it reusing freed memory',
       '            stock TensorFlow.js would need 400 MiB: 75.0 % saved',
+      '  host      request 1280Mi of memory per pod, plus any data that the program keeps in memory',
     ]);
     assert.match(text(onGpu), /device {4}GPU, matmul precision TF32 \(10-bit mantissa/);
   });
@@ -53,6 +55,7 @@ describe('predictionLines', () => {
 
   it('shows the world size if workers have several ranks', () => {
     const nodes = text({ ...onGpu, ranks: 16, batchSize: 8 });
+    assert.match(nodes, /request 9728Mi of memory per pod/);
     assert.match(
       nodes,
       /^vgg: 2 workers with 16 ranks, each 8 of 128 samples per step\n[^]* predicted peak per rank\n/,
@@ -97,6 +100,7 @@ describe('predictionEvent', () => {
         plannedReuseBytes: 80 * mib,
         readAheadBytes: 2 * mib,
         stockPeakBytes: 400 * mib,
+        podRequestBytes: 1200 * mib,
       },
     });
   });

@@ -1,6 +1,6 @@
 import { formatBytes, formatPercent } from '@hayate/worker/format.ts';
 import type { Prediction } from '@hayate/worker/inspect/prediction.ts';
-import { count } from '../format.ts';
+import { count, memoryRequest } from '../format.ts';
 import { scalingEvents, scalingLines } from './scaling-report.ts';
 
 /** Formats a prediction as text. */
@@ -29,10 +29,18 @@ export function predictionLines(prediction: Prediction): string[] {
     ...(stock > peakBytes
       ? [row('', `stock TensorFlow.js would need ${formatBytes(stock)}: ${formatPercent(1 - peakBytes / stock)} saved`)]
       : []),
+    row(
+      'host',
+      `request ${memoryRequest(podRequestBytes(prediction))} of memory per pod, plus any data that the program keeps in memory`,
+    ),
     ...prediction.optimizerCosts.map((cost, at) => row(at === 0 ? 'optimizer' : '', cost)),
     ...excludedMemory(prediction).map((what, at) => row(at === 0 ? 'excludes' : '', what)),
     ...(prediction.scaling === undefined ? [] : ['', ...scalingLines(prediction.scaling, batchSize, noun)]),
   ];
+}
+
+function podRequestBytes({ hostBytes, ranks, workers }: Prediction): number {
+  return (hostBytes * ranks) / workers;
 }
 
 function deviceText({ settings, engine }: Prediction): string {
@@ -68,7 +76,7 @@ function row(name: string, text: string): string {
 /** Formats a prediction for --json. */
 export function predictionEvent(prediction: Prediction): object {
   const { name, settings, engine, peakBytes, baseBytes, stockPeakBytes, scaling, ...others } = prediction;
-  const { allocatedBytes, reusedBytes, readAheadBytes, ...rest } = others;
+  const { allocatedBytes, reusedBytes, readAheadBytes, hostBytes: _, ...rest } = others;
   return {
     event: 'planned',
     job: name,
@@ -82,6 +90,7 @@ export function predictionEvent(prediction: Prediction): object {
       plannedReuseBytes: reusedBytes,
       readAheadBytes,
       stockPeakBytes,
+      podRequestBytes: podRequestBytes(prediction),
     },
     ...(scaling && { worlds: scalingEvents(scaling) }),
   };

@@ -4,7 +4,7 @@ import { type FailureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
 import type { FinalReport } from '@hayate/crds/worker-config.ts';
 import { formatBytes, formatMetrics, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
 import { reportUrl } from '@hayate/worker/inspect/model.ts';
-import { count } from '../format.ts';
+import { count, memoryRequest } from '../format.ts';
 import { sharedVolume } from '../run-directory.ts';
 import type { FollowedJob } from './follow.ts';
 import { isFinished, type JobState, lastRootCause, unrecoverableFailure } from './job-state.ts';
@@ -170,6 +170,7 @@ function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[]
     measured === predictedPeakBytes
       ? 'exactly as planned'
       : `planned ${first.device === 'gpu' ? 'at most ' : ''}${formatBytes(predictedPeakBytes)}`;
+  const host = hostMemory(ranks);
   const saved = formatPercent(1 - measured / stockPeakBytes);
   const stock =
     stockPeakBytes > 0 ? `would need ${formatBytes(stockPeakBytes)}: ${saved} saved` : 'cannot train this model';
@@ -177,7 +178,23 @@ function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[]
     row('memory', `${formatBytes(measured)} peak, ${comparison}`),
     ...deviceRow(ranks, predictedPeakBytes),
     row('', `stock TensorFlow.js ${stock}`),
+    ...(host
+      ? [
+          row(
+            'host',
+            `${formatBytes(host.peakBytes)} peak resident per rank; request ${memoryRequest(host.podRequestBytes)} of memory per pod`,
+          ),
+        ]
+      : []),
   ];
+}
+
+/** The request is the predicted one, or 10 % above the measured peak if that is more. */
+function hostMemory(ranks: readonly FinalReport[]): { peakBytes: number; podRequestBytes: number } | undefined {
+  const hosts = ranks.flatMap(({ memory }) => memory.host ?? []);
+  if (hosts.length === 0) return undefined;
+  const requests = hosts.flatMap((host) => [host.podRequestBytes, Math.ceil(1.1 * host.ranksPerPod * host.peakBytes)]);
+  return { peakBytes: Math.max(...hosts.map(({ peakBytes }) => peakBytes)), podRequestBytes: Math.max(...requests) };
 }
 
 /** Peak of the GPU allocator. The predicted peak is meant to be an upper bound for it. */
@@ -263,6 +280,7 @@ export function finishedEvent(result: JobResult): object {
       measuredPeakBytes: largest((r) => r.memory.measuredPeakBytes),
       stockPeakBytes: largest((r) => r.memory.stockPeakBytes),
       devicePeakBytes: devicePeakBytes(ranks) ?? null,
+      host: hostMemory(ranks) ?? null,
       plannedReuseBytes: first?.memory.plannedReuseBytes ?? null,
       measuredReuseBytes: first?.memory.measuredReuseBytes ?? null,
     },

@@ -358,6 +358,7 @@ describe('finishedEvent', () => {
         measuredPeakBytes: 6_962_544,
         stockPeakBytes: 18_664_652,
         devicePeakBytes: null,
+        host: null,
         plannedReuseBytes: null,
         measuredReuseBytes: null,
       },

@@ -1,6 +1,7 @@
 /** Process entry point for one training rank. It uses a worker's channels and compute thread, but no rendezvous. */
 import { setTimeout } from 'node:timers/promises';
-import { digestState } from '../../../worker/checkpoint/digest.ts';
+import { digestWeights } from '../../../worker/checkpoint/digest.ts';
+import { allocateState } from '../../../worker/checkpoint/state-buffer.ts';
 import type { Channels } from '../../../worker/communication/channels.ts';
 import type { BuildSummary } from '../../../worker/compile/summary.ts';
 import { ComputeLink, type Finished } from '../../../worker/rank/compute-link.ts';
@@ -69,8 +70,10 @@ async function connectGpus({ uniqueId, timeoutMs }: Command<'connect-gpus'>): Pr
 async function start({ plan }: Command<'train' | 'warm-up'>, channels: Channels): Promise<Finished> {
   if (compute === undefined || built === undefined) throw new Error('train must follow build');
   channels.onFailure(failure.fail);
+  const state = allocateState(built.layout);
+  await compute.initialize({ state });
   return compute.train(
-    built.initial,
+    state,
     built.device === undefined ? { kind: 'host', shared: await channels.open(plan) } : { kind: 'device', plan },
   );
 }
@@ -93,7 +96,7 @@ async function train(command: Command<'train'>, channels: Channels): Promise<Fro
     exposedSeconds: done.map(({ step }) => step.exposedSeconds),
     endedMs: done.map(({ endedMs }) => endedMs),
     loss,
-    weightsDigest: (await digestState(state)).weights,
+    weightsDigest: await digestWeights(state),
     measuredPeakBytes,
     allocatorPeakBytes: done.at(-1)?.step.deviceMemory?.peak ?? null,
     processPeakBytes: 1024 * process.resourceUsage().maxRSS,

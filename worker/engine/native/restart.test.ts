@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import { digestState } from '../../checkpoint/digest.ts';
 import { encodeCheckpoint } from '../../checkpoint/format.ts';
-import { checkState } from '../../checkpoint/read.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
+import { decodeState } from '../../checkpoint/testing/decode-state.ts';
 import { buildTraining } from '../../compile/build.ts';
 import { loadBuiltin } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
@@ -49,7 +49,7 @@ async function train(from?: TrainingState) {
 async function restored(state: TrainingState): Promise<TrainingState> {
   const { tensors } = await digestState(state);
   const bytes = Buffer.concat(encodeCheckpoint('job', state, tensors));
-  const read = await checkState(bytes, { jobUid: 'job', initial: state, steps });
+  const read = await decodeState(bytes, { jobUid: 'job', initial: state, steps });
   assert.ok(read.ok);
   return read.value;
 }

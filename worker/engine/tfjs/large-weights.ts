@@ -1,59 +1,92 @@
-import { tensor } from '@tensorflow/tfjs-core';
+import { MathBackendCPU } from '@tensorflow/tfjs-backend-cpu';
+import { backend, engine, type Tensor, tensor, tidy } from '@tensorflow/tfjs-core';
 import { layers } from '@tensorflow/tfjs-layers';
-import { generator } from '../random.ts';
+import { type Distribution, type Initialization, initializeTensor } from '../fill.ts';
+import { generator, withRandom } from '../random.ts';
 import { elementsOf } from '../tensor.ts';
-import { fillUniform } from '../uniform.ts';
-import { toNormal } from '../ziggurat.ts';
 import type { Initializer } from './layers/configured-layer.ts';
 
 /** Smaller weights keep the values that TensorFlow.js samples. */
 const minElements = 2 ** 17;
 
-/** Uniform in mean ± scale, or normal with a standard deviation of `scale`, truncated at `limit` times that. */
-interface Distribution {
-  mean: number;
-  scale: number;
-  limit?: number;
+/** The data of a `deferred` weight is an empty placeholder. See {@link initializationOf}. */
+export type LargeWeights = 'sampled' | 'deferred';
+
+const placeholders = new WeakMap<Float32Array, Initialization>();
+
+/** How to compute the weight that has this data. */
+export function initializationOf(data: Float32Array): Initialization {
+  return placeholders.get(data) ?? (() => data);
 }
 
 /**
  * Runs `build` with a faster sampler for large weights: TensorFlow.js takes a minute for 100 million. Distributions are
- * unchanged, and seeds come from Math.random. Initializers with their own seed are left alone.
- * @param values `zeros` skips sampling, for callers that need only shapes
+ * unchanged, and seeds come from Math.random. Initializers with their own seed keep their values.
  */
-export async function withLargeWeights<T>(values: 'sampled' | 'zeros', build: () => Promise<T>): Promise<T> {
+export async function withLargeWeights<T>(mode: LargeWeights, build: () => Promise<T>): Promise<T> {
   type AddWeight = (name: string, shape: number[], dtype?: string, initializer?: object, ...rest: unknown[]) => unknown;
   const prototype = layers.Layer.prototype as unknown as { addWeight: AddWeight };
   const { addWeight } = prototype;
+  let isBuilding = true;
   prototype.addWeight = function patched(name, shape, dtype, initializer, ...rest) {
     const isLarge = elementsOf(shape) >= minElements && (dtype ?? 'float32') === 'float32';
-    const distribution = isLarge ? distributionOf(initializer ?? {}, shape) : undefined;
-    const faster = distribution && {
-      apply: () => {
-        const data = new Float32Array(elementsOf(shape));
-        const key = [Math.floor(Math.random() * 2 ** 32), Math.floor(Math.random() * 2 ** 32)] as const;
-        if (values === 'sampled') sampleInto(data, distribution, key);
-        return tensor(data, shape);
-      },
+    const apply = () => {
+      const initialization = describeInitializer(initializer as Initializer, shape);
+      if (initialization === undefined) return (initializer as Initializer).apply(shape, 'float32');
+      const cpu = backend();
+      return mode === 'deferred' && cpu instanceof MathBackendCPU
+        ? deferredTensor(cpu, shape, initialization, () => isBuilding)
+        : tensor(initializeTensor(new Float32Array(elementsOf(shape)), initialization), shape);
     };
-    return addWeight.call(this, name, shape, dtype, faster ?? initializer, ...rest);
+    return addWeight.call(this, name, shape, dtype, isLarge ? { apply } : initializer, ...rest);
   };
   try {
     return await build();
   } finally {
     prototype.addWeight = addWeight;
+    isBuilding = false;
   }
 }
 
-type Config = Record<'minval' | 'maxval' | 'mean' | 'stddev' | 'scale', number> & {
+/** The tensor is materialized if the program reads it while it builds the model, for example to rescale it. */
+function deferredTensor(
+  cpu: MathBackendCPU,
+  shape: number[],
+  initialization: Initialization,
+  isBuilding: () => boolean,
+): Tensor {
+  let data: Float32Array = new Float32Array();
+  placeholders.set(data, initialization);
+  const deferred = engine().makeTensor(data, shape, 'float32');
+  const get = () => {
+    if (data.length === 0 && isBuilding()) data = initializeTensor(new Float32Array(elementsOf(shape)), initialization);
+    return data;
+  };
+  Object.defineProperty(cpu.data.get(deferred.dataId), 'values', { get });
+  return deferred;
+}
+
+/** Undefined for a custom initializer, which may have side effects and must run immediately. */
+function describeInitializer(initializer: Initializer, shape: number[]): Initialization | undefined {
+  const kind = (initializer as Partial<Initializer>).getClassName?.();
+  if (kind === 'Zeros' || kind === 'Ones') return kind === 'Zeros' ? 0 : 1;
+  if (kind === 'Constant') return (initializer.getConfig() as Config).value;
+  const distribution = distributionOf(initializer, shape);
+  if (distribution === undefined && kind !== 'Orthogonal') return undefined;
+  const stock = () => tidy(() => initializer.apply(shape, 'float32').dataSync<'float32'>());
+  const key = [Math.floor(Math.random() * 2 ** 32), Math.floor(Math.random() * 2 ** 32)] as const;
+  const hasSeed = typeof (initializer.getConfig() as Config).seed === 'number';
+  return distribution === undefined || hasSeed ? () => withRandom(generator(...key), stock) : { ...distribution, key };
+}
+
+type Config = Record<'minval' | 'maxval' | 'mean' | 'stddev' | 'scale' | 'value', number> & {
   seed?: number | null;
   mode: 'fanIn' | 'fanOut' | 'fanAvg';
   distribution: string;
 };
 
 function distributionOf(initializer: Partial<Initializer>, shape: number[]): Distribution | undefined {
-  const { seed, minval, maxval, mean, stddev, scale, mode, distribution } = (initializer.getConfig?.() ?? {}) as Config;
-  if (typeof seed === 'number') return undefined;
+  const { minval, maxval, mean, stddev, scale, mode, distribution } = (initializer.getConfig?.() ?? {}) as Config;
   const kind = initializer.getClassName?.();
   if (kind === 'RandomUniform') return { mean: (minval + maxval) / 2, scale: (maxval - minval) / 2 };
   if (kind === 'RandomNormal') return { mean, scale: stddev, limit: Infinity };
@@ -64,9 +97,4 @@ function distributionOf(initializer: Partial<Initializer>, shape: number[]): Dis
   return distribution === 'normal'
     ? { mean: 0, scale: Math.sqrt(variance), limit: 2 }
     : { mean: 0, scale: Math.sqrt(3 * variance) };
-}
-
-function sampleInto(data: Float32Array, { mean, scale, limit }: Distribution, key: readonly [number, number]): void {
-  fillUniform(limit === undefined ? { key, min: mean - scale, width: 2 * scale } : { key, min: 0, width: 1 }, data);
-  if (limit !== undefined) toNormal(data, mean, scale, limit, generator(...key));
 }

@@ -1,5 +1,5 @@
 import type { BackendWasm } from '@tensorflow/tfjs-backend-wasm';
-import type { DataId, TensorInfo } from '@tensorflow/tfjs-core';
+import type { backend_util, DataId, DataType, TensorInfo } from '@tensorflow/tfjs-core';
 import type { HostData } from '../tensor.ts';
 import { elementsOf } from '../tensor.ts';
 import type { Device } from './device.ts';
@@ -30,6 +30,16 @@ export class ShapeBackend extends MeteredWasm {
 
   constructor() {
     super(emptyModule());
+  }
+
+  override move(
+    dataId: DataId,
+    _values: backend_util.BackendValues | null,
+    shape: number[],
+    dtype: DataType,
+    refCount: number,
+  ): void {
+    super.move(dataId, null, shape, dtype, refCount);
   }
 
   /** Returns zeros. Some kernels read indices to check that they are in range. */

@@ -56,6 +56,7 @@ export class XlaEngine implements Engine {
       settings,
       compile: (computations, options) => executables.compile(computations, options),
       reserve: (bytes) => client.reserve(bytes),
+      pin: (memory) => client.pin(memory),
       allocateGradients: (types) => this.#allocateGradients(types),
       overwrite: (handle, data) => this.#replace(bufferOf(handle), this.#upload(data, bufferOf(handle))),
     };

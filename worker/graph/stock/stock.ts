@@ -13,7 +13,7 @@ import { stockOptimizer } from './stock-optimizer.ts';
  */
 export async function stockPeakBytes<P>(request: CaptureRequest<P>): Promise<number> {
   const { stock } = await shapeBackends();
-  const model = await buildModel(request, 'zeros');
+  const model = await buildModel({ ...request, largeWeights: 'deferred' });
   const { optimizer } = request.program;
   const minimizer = stockOptimizer(optimizer(request.parameters));
   const before = stock.meter.live;

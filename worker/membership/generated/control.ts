@@ -124,7 +124,7 @@ export interface PlanPart {
 export interface Start {
   readonly step: number;
   readonly stateDigest: string;
-  /** Ranks whose state differs from rank 0's. They must call FetchState first. */
+  /** Ranks whose state differs from rank 0's. If there are any, all ranks but rank 0 must call FetchState first. */
   readonly fetching: readonly number[];
   /** There is nothing left to train. */
   readonly finished: boolean;
@@ -2024,7 +2024,10 @@ export const ControlService = {
     responseSerialize: (value: CoordinatorMessage): Buffer => Buffer.from(CoordinatorMessage.encode(value).finish()),
     responseDeserialize: (value: Buffer): CoordinatorMessage => CoordinatorMessage.decode(value),
   },
-  /** Streams rank 0's training state in checkpoint format to a member whose state differs. */
+  /**
+   * Streams rank 0's training state to a member whose state differs, and nothing to other members. All streams end
+   * together, so the call is also a barrier.
+   */
   fetchState: {
     path: "/hayate.membership.v1.Control/FetchState" as const,
     requestStream: false as const,
@@ -2052,7 +2055,10 @@ export const ControlService = {
 export interface ControlServer extends UntypedServiceImplementation {
   /** One stream per member, open for the whole attempt. If it breaks, each end considers the other lost. */
   join: handleBidiStreamingCall<MemberMessage, CoordinatorMessage>;
-  /** Streams rank 0's training state in checkpoint format to a member whose state differs. */
+  /**
+   * Streams rank 0's training state to a member whose state differs, and nothing to other members. All streams end
+   * together, so the call is also a barrier.
+   */
   fetchState: handleServerStreamingCall<Hello, Chunk>;
   /**
    * Waits until rank 0 has compiled its step, then streams an executable with its checksum. The stream is empty if rank
@@ -2066,7 +2072,10 @@ export interface ControlClient extends Client {
   join(): ClientDuplexStream<MemberMessage, CoordinatorMessage>;
   join(options: Partial<CallOptions>): ClientDuplexStream<MemberMessage, CoordinatorMessage>;
   join(metadata: Metadata, options?: Partial<CallOptions>): ClientDuplexStream<MemberMessage, CoordinatorMessage>;
-  /** Streams rank 0's training state in checkpoint format to a member whose state differs. */
+  /**
+   * Streams rank 0's training state to a member whose state differs, and nothing to other members. All streams end
+   * together, so the call is also a barrier.
+   */
   fetchState(request: Hello, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
   fetchState(request: Hello, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
   /**

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { smallStateBytes, totalBytes } from '../../checkpoint/state-buffer.ts';
 import type { StateTensor } from '../../graph/saved-model.ts';
 import type { TrainedModel } from '../layers-format.ts';
 
@@ -50,7 +51,9 @@ export type DigitLayer =
 export function digitNetwork({ layers, tensors }: TrainedModel): DigitLayer[] | undefined {
   const topology = topologySchema.safeParse(layers.topology);
   if (!topology.success) return undefined;
-  const weights = layers.weights.flatMap(({ name }) => tensors.get(name) ?? []).values();
+  const all = layers.weights.flatMap(({ name }) => tensors.get(name) ?? []);
+  if (totalBytes(all) > smallStateBytes) return undefined;
+  const weights = all.filter((tensor) => 'data' in tensor).values();
   const parameters = () => {
     const [kernel, bias] = [weights.next().value, weights.next().value];
     return { shape: kernel?.shape ?? [], kernel: base64(kernel), bias: base64(bias) };

@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import type { History } from '../../checkpoint/history.ts';
+import { elementsOf } from '../../engine/tensor.ts';
 import { formatMetrics, formatPercent, formatSeconds } from '../../format.ts';
 import { recordedSeconds } from '../../timeline/replay.ts';
 import type { TrainedModel } from '../layers-format.ts';
@@ -63,7 +64,7 @@ function headline({ validations, spans }: History, isOfDigits: boolean): string 
 }
 
 function summary({ spans, workers, globalBatchSize }: History, { layers, tensors }: TrainedModel) {
-  const parameters = layers.weights.reduce((sum, { name }) => sum + (tensors.get(name)?.data.length ?? 0), 0);
+  const parameters = layers.weights.reduce((sum, { name }) => sum + elementsOf(tensors.get(name)?.shape ?? [0]), 0);
   const network = `The network has ${formatInteger(parameters)} parameters.`;
   const steps = sumOver(spans, () => 1);
   if (steps === 0) return network;

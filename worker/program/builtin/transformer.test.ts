@@ -25,8 +25,7 @@ for (const { name, count, sizes } of [
       await shapeBackends();
       const program = await loadBuiltin(name);
       const model = await buildModel(
-        { program, parameters: parseParameters(program, {}), batchSize: 1, seed: 1 },
-        'zeros',
+        { program, parameters: parseParameters(program, {}), batchSize: 1, seed: 1, largeWeights: 'deferred' },
       );
       assert.equal(model.countParams(), count);
       model.dispose();

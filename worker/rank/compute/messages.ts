@@ -9,12 +9,13 @@ import type { EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
 import type { Finished, TrainingEvent } from '../../step/messages.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
+import { type Initialized, type InitializeRequest } from './initialize.ts';
 import type { StoreRequest, StoreResponse } from './store-proxy.ts';
 
 /** Gradients are reduced either by host threads or directly between GPUs. */
 export type GradientAllReduce = { kind: 'host'; shared: SharedAllReduce } | { kind: 'device'; plan: AllReducePlan };
 
-/** Main thread → compute thread. Order: build, connect (GPU all-reduce only), start, and optionally stop. */
+/** Main thread → compute thread. Order: build, connect (GPU all-reduce only), initialize, start, and stop. */
 export type ToCompute =
   | {
       kind: 'build';
@@ -24,6 +25,10 @@ export type ToCompute =
     }
   /** Connect this rank's GPU to its peers, concurrently on all ranks. The response is `connected`. */
   | { kind: 'connect'; uniqueId: Uint8Array; watch: AllReduceWatchdog }
+  /** Not sent if the state comes from a checkpoint. The response is `initialized`. */
+  | ({ kind: 'initialize' } & InitializeRequest)
+  /** The checkpoint writer is done with a state. Sent once for `start`, and once for each `snapshot` and `best`. */
+  | { kind: 'release' }
   /** Train from `state`, which is bitwise identical on all ranks. */
   | { kind: 'start'; state: TrainingState; allReduce: GradientAllReduce }
   /**
@@ -48,6 +53,7 @@ export type FromCompute =
   | StoreRequest
   | BuildSummary
   | Connected
+  | Initialized
   | TrainingEvent
   | Finished
   | ComputeFailure;

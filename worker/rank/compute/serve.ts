@@ -1,16 +1,19 @@
 import type { MessagePort } from 'node:worker_threads';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { smallStateBytes, totalBytes } from '../../checkpoint/state-buffer.ts';
 import { planDeviceAllReduce } from '../../communication/device/plan.ts';
 import { openAllReduce } from '../../communication/open.ts';
 import { buildTraining, type CompiledTraining, describeTraining } from '../../compile/build.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
 import { totalSteps } from '../../data/epochs.ts';
+import { StorageError } from '../../data/storage/storage-error.ts';
 import { calibrateDevices } from '../../engine/calibrate-devices.ts';
 import type { DeviceAllReduce } from '../../engine/device-all-reduce.ts';
 import type { Engine, EngineName, EngineSettings } from '../../engine/engine.ts';
 import { openEngine } from '../../engine/open.ts';
 import { failureOf, withDoctorHint } from '../../errors/classify.ts';
+import { type StateTensor } from '../../graph/saved-model.ts';
 import type { ValidationReport } from '../../membership/generated/control.ts';
 import { layerNames, memoryProfile } from '../../memory/profile.ts';
 import { initialWeightsSource } from '../../model-files/initial-weights.ts';
@@ -23,8 +26,11 @@ import type { GradientReducer } from '../../step/gradient-reducer.ts';
 import { HostReducer } from '../../step/host-reducer.ts';
 import { singleRankReducer } from '../../step/loopback.ts';
 import { runTraining } from '../../step/run.ts';
+import { SnapshotLock } from '../../step/snapshot-lock.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
+import { initialize } from './initialize.ts';
 import type { FromCompute, GradientAllReduce, ToCompute } from './messages.ts';
+import { packMessage, unpackMessage } from './pack.ts';
 import { StoreProxy } from './store-proxy.ts';
 
 export interface ProgramAndEngine {
@@ -41,7 +47,7 @@ export function serveCompute(
   change: (opened: ProgramAndEngine) => ProgramAndEngine = (opened) => opened,
 ): void {
   const compute = new Compute(port, change);
-  port.on('message', (message: ToCompute) => void compute.handle(message));
+  port.on('message', (message: ToCompute) => void compute.handle(unpackMessage(message)));
 }
 
 type Build = Extract<ToCompute, { kind: 'build' }>;
@@ -52,6 +58,7 @@ class Compute {
   readonly #port: MessagePort;
   readonly #change: (opened: ProgramAndEngine) => ProgramAndEngine;
   readonly #store = new StoreProxy((request) => this.#post(request));
+  readonly #snapshotLock = new SnapshotLock();
   #built: { training: CompiledTraining; config: WorkerConfig; steps: number } | undefined;
   /** Path of the program's module. */
   #module: string | undefined;
@@ -69,7 +76,9 @@ class Compute {
     try {
       await this.#dispatch(message);
     } catch (error) {
-      this.#post(failureOf(error, this.#stepsDone, this.#module));
+      if (error instanceof StorageError)
+        this.#post({ kind: 'failed', class: 'storage', reason: 'Storage', message: error.message });
+      else this.#post(failureOf(error, this.#stepsDone, this.#module));
     }
   }
 
@@ -79,6 +88,10 @@ class Compute {
         return this.#build(message);
       case 'connect':
         return this.#connect(message);
+      case 'initialize':
+        return this.#post(await initialize(this.#requireBuilt().training, message));
+      case 'release':
+        return this.#snapshotLock.release();
       case 'start':
         return this.#start(message);
       case 'storeResponse':
@@ -141,8 +154,12 @@ class Compute {
     const steps = totalSteps(config.training, training.data.samples, state);
     this.#built = { training, config, steps };
     this.#stepsDone = state.step;
+    this.#snapshotLock.acquire();
+    const isLarge = totalBytes(state.tensors) > smallStateBytes;
+    if (isLarge && config.rank === 0) this.#pin(state);
     const finished = await runTraining({
       training,
+      snapshotLock: isLarge ? this.#snapshotLock : undefined,
       reducer: openReducer(training, allReduce, state.step, config),
       state,
       rank: config.rank,
@@ -158,6 +175,19 @@ class Compute {
     this.#post(finished);
   }
 
+  /** Page-locks the part of the state buffer that snapshots overwrite. */
+  #pin({ tensors }: Start['state']): void {
+    const memory = new Uint8Array((tensors[0] as StateTensor).data.buffer, 0, totalBytes(tensors));
+    try {
+      this.#requireBuilt().training.request.engine.compiler?.pin(memory);
+    } catch (error) {
+      this.#post({
+        kind: 'warning',
+        message: `checkpoints will pause training for longer: ${(error as Error).message}`,
+      });
+    }
+  }
+
   async #requestDecision(measured: ValidationReport): Promise<ValidationOutcome | undefined> {
     const { promise, resolve } = Promise.withResolvers<ValidationOutcome | undefined>();
     this.#pendingValidation = { isLast: measured.step === this.#requireBuilt().steps, resolve };
@@ -170,14 +200,10 @@ class Compute {
     return this.#built;
   }
 
-  /** Posts a message, transferring tensors without copying. */
   #post(message: FromCompute): void {
     if (message.kind === 'step') this.#stepsDone = message.step;
-    const tensors = 'state' in message ? message.state.tensors : [];
-    this.#port.postMessage(
-      message,
-      tensors.map(({ data }) => data.buffer as ArrayBuffer),
-    );
+    if (message.kind === 'snapshot' || message.kind === 'best') this.#snapshotLock.acquire();
+    this.#port.postMessage(packMessage(message));
   }
 }
 

@@ -199,7 +199,7 @@ function memoryNow(
 /** The report that each rank writes when it finishes. */
 export function finalReport(
   run: Run,
-  end: { seconds: number; bytesByCollective: Readonly<Record<string, number>> },
+  end: { seconds: number; bytesByCollective: Readonly<Record<string, number>>; host?: FinalReport['memory']['host'] },
 ): FinalReport {
   if (run.outcome !== undefined) return run.outcome.final;
   const buckets = run.agreed?.plan.buckets ?? [];
@@ -234,6 +234,7 @@ export function finalReport(
       predictedPeakBytes: run.built?.predictedPeakBytes ?? 0,
       measuredPeakBytes: run.measuredPeakBytes,
       stockPeakBytes: run.built?.stockPeakBytes ?? 0,
+      ...(end.host && { host: end.host }),
       ...(run.deviceMemory === undefined ? {} : { devicePeakBytes: run.deviceMemory.peak }),
       ...(run.reuse === undefined
         ? {}

@@ -56,7 +56,9 @@ function config(): WorkerConfig {
 const built: BuildSummary = {
   kind: 'built',
   buckets: [],
-  initial: { step: 0, tensors: [] },
+  layout: { tensors: [] },
+  hasInitialWeights: false,
+  hostBytes: 0,
   planHash: '',
   predictedPeakBytes: 10,
   stockPeakBytes: 20,

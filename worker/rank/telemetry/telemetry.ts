@@ -245,7 +245,10 @@ export class Telemetry {
   async report(): Promise<RunResult> {
     const seconds = (this.#context.clock() - this.#startedMs) / 1000;
     const bytesByCollective = await this.#bytesByCollective();
-    const final = finalReport(this.#run, { seconds, bytesByCollective });
+    const ranksPerPod = this.#context.config.processesPerWorker;
+    const podRequestBytes = ranksPerPod * (this.#run.built?.hostBytes ?? 0);
+    const host = { peakBytes: 1024 * process.resourceUsage().maxRSS, podRequestBytes, ranksPerPod };
+    const final = finalReport(this.#run, { seconds, bytesByCollective, host });
     if (await isWritable('.')) await writeReport('.', final);
     return { report: workerReport(this.#run), final };
   }

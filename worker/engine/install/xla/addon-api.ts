@@ -54,6 +54,7 @@ export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'cl
   adoptProbedStream(): void;
   memory(): DeviceMemory;
   reserve(bytes: number): void;
+  pin(memory: Uint8Array): void;
   dispose(): void;
 }
 

@@ -25,6 +25,8 @@ export class AddonClient implements PjrtClient {
   readonly plugin: LoadedPlugin;
   readonly native: NativeClient;
   readonly #targets = new Map<Transfer, ArrayBufferView>();
+  /** Must outlive their registration with the driver. */
+  readonly #pinned: Uint8Array[] = [];
   readonly #hostMarksMs: number[] = [];
 
   constructor(plugin: LoadedPlugin, native: NativeClient, description: Description) {
@@ -156,6 +158,12 @@ export class AddonClient implements PjrtClient {
     } catch {
       // The step may still fit in smaller regions.
     }
+  }
+
+  pin(memory: Uint8Array): void {
+    if (this.platform !== 'cuda') return;
+    attempt('page-locking host memory', () => this.native.pin(memory));
+    this.#pinned.push(memory);
   }
 
   dispose(): void {

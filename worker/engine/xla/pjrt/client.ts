@@ -55,5 +55,7 @@ export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clea
   resetPeak(): void;
   /** Grows the allocator's pool by one region of at least this size, which limits fragmentation. Best effort. */
   reserve(bytes: number): void;
+  /** Page-locks host memory until the client is disposed. Does nothing on the CPU. */
+  pin(memory: Uint8Array): void;
   dispose(): void;
 }

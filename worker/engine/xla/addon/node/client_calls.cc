@@ -56,6 +56,7 @@ void AddGpuCalls(const Exports& exports) {
   exports.Add("clearMarks", [](Call call) { call.clock().Clear(); });
   exports.Add("resetPeak", [](Call call) { call.client().plugin.ClearMemoryStats(); });
   exports.Add("reserve", [](Call call) { call.client().Reserve(call.integer(0)); });
+  exports.Add("pin", [](Call call) { call.client().Pin(call.span(0)); });
   exports.Add("memory", [](Call call) {
     const auto stats = call.client().MemoryStats();
     const int64_t arena_bytes = call.state().all_reduce ? call.state().all_reduce->arena_bytes() : 0;

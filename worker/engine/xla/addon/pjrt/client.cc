@@ -19,6 +19,11 @@ Client::~Client() {
   Synchronize();
   for (const auto& [id, transfer] : transfers_) transfer.AwaitIgnoringError();
   while (!buffers_.empty()) Destroy(buffers_.begin()->first);
+  try {
+    for (void* const memory : pinned_) PJRT_CALL(plugin, Client_DmaUnmap, .client = plugin.client, .data = memory);
+  } catch (const Failure&) {
+    // After a device failure, every driver call fails.
+  }
 }
 
 Id Client::StartCompile(std::string text, std::string options) {
@@ -142,6 +147,11 @@ void Client::Reserve(int64_t bytes) {
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
   plugin.ClearMemoryStats();
+}
+
+void Client::Pin(std::span<char> memory) {
+  PJRT_CALL(plugin, Client_DmaMap, .client = plugin.client, .data = memory.data(), .size = memory.size());
+  pinned_.push_back(memory.data());
 }
 
 Id Client::Adopt(PJRT_Buffer* buffer) {

@@ -55,6 +55,8 @@ class Client {
   PJRT_Device_MemoryStats_Args MemoryStats() const;
   // Allocates and frees one buffer, whose memory stays in the allocator's pool.
   void Reserve(int64_t bytes);
+  // Page-locks host memory, which must outlive the client. Transfers then bypass XLA's staging buffers.
+  void Pin(std::span<char> memory);
 
   Plugin& plugin;
 
@@ -67,6 +69,7 @@ class Client {
   std::unordered_map<Id, std::unique_ptr<Executable>> executables_;
   std::unordered_map<Id, PJRT_Buffer*> buffers_;
   std::unordered_map<Id, Event> transfers_;
+  std::vector<void*> pinned_;
   // CPU only, since there is no stream to synchronize with.
   std::deque<Event> executions_;
 };

@@ -1,0 +1,34 @@
+import { feedSpecs } from '../data/batch.ts';
+import { queueSize } from '../data/queue.ts';
+import type { Graph } from '../graph/graph.ts';
+import type { OptimizerOptions } from '../program/define.ts';
+import type { CountPlan } from './plan-counts.ts';
+
+/** Allowance for Node.js, its threads and the engine's libraries. On a GPU they include CUDA and XLA's compiler. */
+const runtimeBytes = { cpu: 2 ** 30, gpu: 6 * 2 ** 30 };
+
+interface RankMemory {
+  device: 'cpu' | 'gpu';
+  /** Predicted peak of the engine. */
+  peakBytes: number;
+  stateBytes: number;
+  /** Of the all-reduce, or 0 for a single rank. */
+  gradientBytes: number;
+  readAheadBytes: number;
+}
+
+/** Host memory to request for one rank. It excludes what the program allocates itself, such as a dataset. */
+export function hostMemoryBytes({ device, peakBytes, stateBytes, gradientBytes, readAheadBytes }: RankMemory): number {
+  return runtimeBytes[device] + stateBytes + readAheadBytes + (device === 'cpu' ? peakBytes + gradientBytes : 0);
+}
+
+/** The prefetch queue, and the two accumulation windows that are held to count the loss terms ahead. */
+export function readAheadBytes(planned: {
+  graph: Graph;
+  counts: CountPlan | undefined;
+  optimizer: OptimizerOptions;
+}): number {
+  const { slots, bytes } = queueSize(feedSpecs(planned.graph));
+  const heldBatches = planned.counts === undefined ? 0 : 2 * (planned.optimizer.gradientAccumulationSteps ?? 1);
+  return bytes + (heldBatches * bytes) / slots;
+}

@@ -1,0 +1,52 @@
+import type { ReadableFile } from '../checkpoint/file.ts';
+import { chunkBytes } from '../checkpoint/state-buffer.ts';
+
+const storedArrays = {
+  F32: Float32Array,
+  F64: Float64Array,
+  F16: Float16Array,
+  BF16: Uint16Array,
+  U8: Uint8Array,
+  U16: Uint16Array,
+};
+
+/** The safetensors name of an element type. */
+export type StoredType = keyof typeof storedArrays;
+
+export interface StoredValues {
+  type: StoredType;
+  /** In bytes. */
+  offset: number;
+  elements: number;
+  /** A stored integer q stands for q × scale + min. */
+  quantization?: { scale: number; min: number } | undefined;
+}
+
+export function storedBytes({ type, elements }: StoredValues): number {
+  return elements * storedArrays[type].BYTES_PER_ELEMENT;
+}
+
+/** Reads values and converts them to float32. All chunks share one buffer. Throws if the file ends early. */
+export async function* floatChunks(file: ReadableFile, values: StoredValues): AsyncGenerator<Float32Array> {
+  const { type, offset, elements, quantization } = values;
+  const stored = new storedArrays[type](Math.min(elements, chunkBytes / 4));
+  const floats = stored instanceof Float32Array ? stored : new Float32Array(stored.length);
+  for (let at = 0; at < elements; at += stored.length) {
+    const length = Math.min(stored.length, elements - at);
+    const bytes = new Uint8Array(stored.buffer, 0, length * stored.BYTES_PER_ELEMENT);
+    if ((await file.read(offset + at * stored.BYTES_PER_ELEMENT, bytes)) < bytes.length)
+      throw new Error('it is truncated');
+    if (type === 'BF16') widenBfloat16(stored as Uint16Array, new Int32Array(floats.buffer));
+    else if (floats !== stored) floats.set(stored);
+    if (quantization !== undefined) dequantize(floats, quantization.scale, quantization.min);
+    yield floats.subarray(0, length);
+  }
+}
+
+function widenBfloat16(halves: Uint16Array, words: Int32Array): void {
+  for (let i = 0; i < halves.length; i++) words[i] = (halves[i] as number) << 16;
+}
+
+function dequantize(values: Float32Array, scale: number, min: number): void {
+  for (let i = 0; i < values.length; i++) values[i] = (values[i] as number) * scale + min;
+}

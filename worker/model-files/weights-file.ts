@@ -1,0 +1,59 @@
+import { stat } from 'node:fs/promises';
+import { memoryFile, openFile, type ReadableFile } from '../checkpoint/file.ts';
+import { isS3, joinLocation } from '../data/storage/location.ts';
+import { defaultStorage } from '../data/storage/open-storage.ts';
+
+export function isHttp(location: string): boolean {
+  return /^https?:/.test(location);
+}
+
+/** Resolves a name in an index or manifest. */
+export function siblingOf(location: string, name: string): string {
+  if (isHttp(location)) return new URL(name, location).href;
+  return isHttp(name) ? name : joinLocation(location, '..', name);
+}
+
+/** Opens a path, an `s3://` URL or an HTTP URL for ranged reads. */
+export async function openWeightsFile(location: string): Promise<ReadableFile> {
+  if (isHttp(location)) return await openHttp(location);
+  const file = await openFile(location, defaultStorage, { followLinks: true });
+  if (file.ok) return file;
+  // Throws ENOENT, from which `hayate validate` concludes that only the workers may have the file.
+  if (!isS3(location)) await stat(location);
+  throw new Error(file.reason);
+}
+
+/** A file is held in memory only if its server ignores range requests. */
+async function openHttp(url: string): Promise<ReadableFile> {
+  const get = async (start: number, end: number) => {
+    const response = await fetch(url, { headers: { range: `bytes=${start}-${end - 1}` } });
+    if (!response.ok) throw new Error(`the server responded with ${response.status} ${response.statusText}`);
+    return response;
+  };
+  const probe = await get(0, 1);
+  const content = await Array.fromAsync<Uint8Array>(probe.body ?? []);
+  if (probe.status !== 206) return concatenate(content.map(memoryFile));
+  const bytes = Number(probe.headers.get('content-range')?.split('/')[1]);
+  if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');
+  const read = async (offset: number, target: Uint8Array) => {
+    const end = Math.min(bytes, offset + target.length);
+    if (end <= offset) return 0;
+    const received = new Uint8Array(await (await get(offset, end)).arrayBuffer());
+    target.set(received);
+    return received.length;
+  };
+  return { bytes, read };
+}
+
+export function concatenate(files: readonly ReadableFile[]): ReadableFile {
+  const read = async (offset: number, target: Uint8Array) => {
+    let [start, done] = [0, 0];
+    for (const file of files) {
+      const at = offset + done - start;
+      if (done < target.length && at >= 0 && at < file.bytes) done += await file.read(at, target.subarray(done));
+      start += file.bytes;
+    }
+    return done;
+  };
+  return { bytes: files.reduce((sum, { bytes }) => sum + bytes, 0), read };
+}

@@ -1,0 +1,39 @@
+import { digestState } from '../checkpoint/digest.ts';
+import type { TrainingState } from '../checkpoint/state.ts';
+import { allTensors, byteChunks, withoutSlots } from '../checkpoint/state-buffer.ts';
+import type { Start } from '../membership/generated/control.ts';
+import type { ComputeLink } from './compute-link.ts';
+import type { Context } from './context.ts';
+import type { Group } from './group.ts';
+import { WorkerError } from './termination.ts';
+
+/** The stream starts with the counters of the state, as JSON padded to this size. The tensors follow. */
+const headerBytes = 1024;
+
+/**
+ * Copies rank 0's state into the state buffers of the ranks in `start.fetching`. It is a barrier, so that the transfer
+ * does not count against the timeout of the first all-reduce.
+ */
+export async function broadcastState(
+  { config: { rank }, log }: Context,
+  { group: { member, coordinator }, compute }: { group: Group; compute: ComputeLink },
+  local: TrainingState,
+  { step, stateDigest, fetching }: Start,
+): Promise<TrainingState> {
+  if (fetching.length === 0) return local;
+  const { tensors, frozen = [], earlyStopping: _, ...counters } = local;
+  // Every rank can compute the optimizer slots of step 0.
+  const sent = step === 0 ? withoutSlots(allTensors(local)) : allTensors(local);
+  const header = Buffer.from(JSON.stringify(counters).padEnd(headerBytes));
+  const chunks = [header, ...sent.flatMap(({ data }) => byteChunks(data))];
+  if (!fetching.includes(rank)) {
+    await (coordinator?.offerState(chunks, fetching) ?? member.fetchState([]));
+    return local;
+  }
+  log.info(`fetching rank 0's state of step ${step}: the local state differs`);
+  await Promise.all([member.fetchState(chunks), step === 0 && compute.initialize({ state: local, slotsOnly: true })]);
+  const state = { ...(JSON.parse(header.toString()) as typeof counters), tensors, frozen };
+  if ((await digestState(state)).state === stateDigest) return state;
+  const message = `rank ${rank} could not use rank 0's state: digest mismatch`;
+  throw new WorkerError({ class: 'peerLost', reason: 'StateCorrupt', message, blamedRank: 0 });
+}

@@ -1,0 +1,50 @@
+import type { TrainingState } from '../../checkpoint/state.ts';
+import { allTensors, withoutSlots } from '../../checkpoint/state-buffer.ts';
+import type { CompiledTraining } from '../../compile/build.ts';
+import { initializeState } from '../../compile/initial-state.ts';
+import { isPoorMatch, matchMessages, matchWeights } from '../../model-files/initial-weights.ts';
+import { loadPretrainedWeights, type WeightSourceContext } from '../../model-files/pretrained-weights.ts';
+import { weightsError } from '../../model-files/read-weights.ts';
+import { readTensor } from '../../model-files/source-tensor.ts';
+
+export interface InitializeRequest {
+  /** The state buffer. */
+  state: TrainingState;
+  /** Set if the weights come from rank 0. */
+  slotsOnly?: boolean;
+  initialWeights?: { source: string; context: WeightSourceContext };
+}
+
+export interface Initialized {
+  kind: 'initialized';
+  /** How the program's `initialWeights` match the model. */
+  match?: { messages: string[]; isPoor: boolean };
+}
+
+/** Fills the state buffer with the state of step 0. Throws ProgramError if the initial weights are unusable. */
+export async function initialize(
+  { initializers, model }: Pick<CompiledTraining, 'initializers' | 'model'>,
+  { state, slotsOnly = false, initialWeights }: InitializeRequest,
+): Promise<Initialized> {
+  if (initialWeights === undefined) {
+    const received = slotsOnly ? withoutSlots(allTensors(state)) : [];
+    await initializeState(
+      initializers,
+      state,
+      received.map(({ name }) => name),
+    );
+    return { kind: 'initialized' };
+  }
+  const { source, context } = initialWeights;
+  const fit = matchWeights(state, model.weights, await loadPretrainedWeights(source, context));
+  try {
+    for (const { name, data } of allTensors(state)) {
+      const tensor = fit.sources.get(name);
+      if (tensor !== undefined) await readTensor(tensor, data);
+    }
+  } catch (cause) {
+    throw weightsError(source, cause);
+  }
+  await initializeState(initializers, state, fit.matched);
+  return { kind: 'initialized', match: { messages: matchMessages(fit, source), isPoor: isPoorMatch(fit) } };
+}

@@ -1,0 +1,20 @@
+import type { TrainingState } from '../../checkpoint/state.ts';
+import {
+  mapTensors,
+  type PackedTensor,
+  packTensor,
+  type StateLayout,
+  unpackTensor,
+} from '../../checkpoint/state-buffer.ts';
+
+/** Prepares a message between the main thread and the compute thread for postMessage. See {@link PackedTensor}. */
+export function packMessage(message: { kind: string; state?: TrainingState }): object {
+  const { state, ...rest } = message;
+  return state === undefined ? message : { ...rest, packedState: { ...state, ...mapTensors(state, packTensor) } };
+}
+
+export function unpackMessage<T extends object>(message: T): T {
+  const { packedState, ...rest } = message as { packedState?: StateLayout<PackedTensor> };
+  if (packedState === undefined) return message;
+  return { ...rest, state: { ...packedState, ...mapTensors(packedState, unpackTensor) } } as T;
+}
