@@ -172,13 +172,18 @@ export function plannedPeakBytes({ plan, validation }: Pick<CompiledTraining, 'p
   return Math.max(plan.peak.bytes, plan.baseBytes + (validation?.evaluation.extraBytes ?? 0));
 }
 
-/** XLA's allocator may hand out a larger block than was requested. See docs/benchmarks.md for the measured excess. */
-const allocatorMargin = 1.15;
+/**
+ * XLA's allocator does not split a free block that exceeds a request by less than its size and 128 MiB. The margin
+ * covers one such block, or 15 % if that is more. It is empirical; see docs/benchmarks.md.
+ */
+function allocatorMargin(plannedBytes: number): number {
+  return Math.ceil(Math.max(0.15 * plannedBytes, Math.min(plannedBytes, 128 * 2 ** 20)));
+}
 
 /** The predicted peak: exact on a CPU, and an upper bound for the allocator's peak on a GPU. */
 export function peakBytes(training: Pick<CompiledTraining, 'plan' | 'validation' | 'gpu'>): number {
   const planned = plannedPeakBytes(training);
-  return training.gpu === undefined ? planned : Math.ceil(allocatorMargin * planned) + training.gpu.receiveBytes;
+  return training.gpu === undefined ? planned : planned + allocatorMargin(planned) + training.gpu.receiveBytes;
 }
 
 /** See {@link hostMemoryBytes}. */

@@ -69,6 +69,11 @@ export interface Constant {
 export type Resident = { value: ValueId } & (
   | { kind: 'slot'; variable: number; slot: number }
   | { kind: 'gradients' }
+  /**
+   * The host reads the loss during the next step. A new buffer for it would shift the addresses of that step, and XLA
+   * would have to update its CUDA graphs every time.
+   */
+  | { kind: 'loss' }
   /** Whether all losses so far were finite. */
   | { kind: 'lossIsFinite' }
 );

@@ -213,6 +213,7 @@ export function openLedger(engine: Engine, graph: Graph, weights: Weights): Ledg
   for (const resident of graph.residents ?? []) {
     const { kind, value } = resident;
     if (kind === 'slot') ledger.hold(value, weights.handleOf(resident.variable, resident.slot));
+    else if (kind === 'loss') ledger.hold(value, engine.upload(Float32Array.of(0), [], 'float32'));
     else if (kind === 'lossIsFinite') ledger.hold(value, engine.upload(Uint8Array.of(1), [], 'bool'));
     else gradients.push(graph.values[value] as Value);
   }

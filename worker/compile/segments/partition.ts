@@ -13,7 +13,7 @@ export interface Partition {
 }
 
 /** More segments overlap more communication and save more memory, but each costs a launch and prevents some fusion. */
-const maxForwardSegments = 12;
+const maxForwardSegments = 8;
 /** In the units of `nodeCost`. With less work per segment, the GPU would wait for the host. */
 const minSegmentCost = 1e9;
 /** Rules out cuts within an unrolled recurrent layer, where hundreds of small tensors are live. */

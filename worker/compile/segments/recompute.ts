@@ -7,13 +7,19 @@ import { isContraction, isFusible } from './kernel-kinds.ts';
  *
  * - reshapes;
  * - whatever does not depend on the batch, such as dropout masks, unless it is a contraction;
- * - with `recycling`, fusible functions of a single saved activation, such as a normalization or a GELU. A function of
- *   two, such as a residual sum, is saved, because that usually frees both operands.
+ * - with `recycling`, fusible functions of a single saved activation, such as a layer normalization. A function of two,
+ *   such as a residual sum, is saved, because that usually frees both operands.
+ *
+ * An activation between two contractions is saved too. Recomputing it would take an extra pass over the largest
+ * tensors of the model, because a contraction cannot fuse its input.
  */
 export function recomputedNodes(graph: Graph, recycling: boolean): Set<Node> {
   const activations = dependentsOf(graph.nodes, graph.feeds);
   const sizeOf = (id: ValueId) => elementsOf((graph.values[id] as Value).shape);
   const compared = comparedValues(graph);
+  const contractions = graph.nodes.filter(isContraction);
+  const products = new Set(contractions.flatMap(({ outputs }) => outputs));
+  const factors = new Set(contractions.flatMap(inputsOf).map((id) => rootOf(graph, id)));
   const recomputed = new Set<Node>();
   /** The saved activations, without statistics and other broadcast operands, behind each recomputed value. */
   const sources = new Map<ValueId, ValueId[]>();
@@ -22,12 +28,8 @@ export function recomputedNodes(graph: Graph, recycling: boolean): Set<Node> {
     const operands = inputsOf(node).filter((id) => activations.has(id));
     const saved = new Set(operands.flatMap((id) => sources.get(id) ?? [id]));
     const large = [...saved].filter((id) => 2 * sizeOf(id) > sizeOf(output));
-    const isCheap =
-      !process.env['HAYATE_TRY']?.includes('keep') &&
-      recycling &&
-      node.role === 'forward' &&
-      isFusible(node) &&
-      large.length <= 1;
+    const isBetween = factors.has(output) && large.some((id) => products.has(id));
+    const isCheap = recycling && node.role === 'forward' && isFusible(node) && large.length <= 1 && !isBetween;
     const isFree = node.kernel === 'Reshape' || node.kernel === 'BatchNormMovingAverages';
     if (compared.has(output) || !(isFree || (operands.length === 0 ? !isContraction(node) : isCheap))) continue;
     recomputed.add(node);

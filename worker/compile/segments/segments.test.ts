@@ -108,13 +108,13 @@ describe('segmentTraining of a transformer', () => {
     assert.ok(texts.length >= 11 && new Set(texts).size <= 7, `${new Set(texts).size} of ${texts.length} differ`);
   });
 
-  it('saves ten hidden states per block: q, k, v, the attention, two residual sums and the MLP input of four', () => {
+  it('saves 14 hidden states per block: q, k, v, the attention, two residual sums, and four on each side of GELU', () => {
     const { nodes, values } = segment().graph;
     const hidden = 4 * 32 * 16;
     const sizes = nodes[2]!.outputs.map((id) => elementsOf(values[id]!.shape)).filter((size) => size >= hidden);
     assert.equal(
       sizes.reduce((sum, size) => sum + size),
-      10 * hidden,
+      14 * hidden,
     );
   });
 

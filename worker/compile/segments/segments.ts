@@ -72,7 +72,7 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
     ? stepActions(parts, true)
     : undefined;
   const finiteCheck = skipsNonFinite ? checkBuffers(outliner, buffers) : undefined;
-  const residents = [...updates.residents, ...buffers.map(({ value }): Resident => ({ kind: 'gradients', value }))];
+  const residents: Resident[] = [{ kind: 'loss', value: loss }, ...updates.residents, ...buffers.map(({ value }): Resident => ({ kind: 'gradients', value }))];
   return {
     graph: { ...outliner.graph(), loss, residents },
     buckets: buffers.flatMap(({ buckets }) => buckets.map(({ bucket }) => bucket)),
@@ -98,8 +98,9 @@ function stepActions(
 ): Action[] {
   const { middle, source } = outliner;
   const segments = outliner.segments(2 * middle);
-  outliner.expose(segments[middle] as SegmentBuilder, source.loss as ValueId, loss);
-  if (!skipsNonFinite) updates.checkLoss(segments[middle] as SegmentBuilder, source.loss as ValueId);
+  const withLoss = segments[middle] as SegmentBuilder;
+  withLoss.assign(loss, withLoss.use(source.loss as ValueId));
+  if (!skipsNonFinite) updates.checkLoss(withLoss, source.loss as ValueId);
 
   const reduced = accumulates ? [] : buffers;
   for (const buffer of reduced) packGradients(segments[buffer.segment] as SegmentBuilder, buffer);
@@ -108,7 +109,7 @@ function stepActions(
   );
   applyLocally({ outliner, updates }, segments, local, accumulates);
 
-  const { uploads, runs } = outliner.link(segments, [loss]);
+  const { uploads, runs } = outliner.link(segments, []);
   const firstUse = ({ variables }: DeferredUpdate) =>
     segments.findIndex(({ parameters }, at) => at === middle || variables.some((id) => parameters.has(id)));
   const due = Map.groupBy(deferred, firstUse);

@@ -38,13 +38,12 @@ export class Executables {
       }
     };
     await Promise.all(Array.from({ length: this.#concurrency }, work));
+    // Each segment gets its own instance. A shared one would update its CUDA graphs for other addresses in every call.
     const used = new Set<string>();
     for (const { computation, key } of modules) {
-      let executable = this.#byKey.get(key) as Executable;
-      if (used.has(key) && !process.env['HAYATE_TRY']?.includes('shared'))
-        executable = this.#client.deserialize(this.#client.serialize(executable));
+      const shared = this.#byKey.get(key) as Executable;
+      this.#byComputation.set(computation, used.has(key) ? this.#client.deserialize(this.#client.serialize(shared)) : shared);
       used.add(key);
-      this.#byComputation.set(computation, executable);
     }
     return [...new Set(modules.flatMap(({ notes }) => notes))];
   }
