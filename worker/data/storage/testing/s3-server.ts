@@ -33,7 +33,7 @@ export interface S3Server {
  * @param host address of the proxy, for clients in a network namespace of the test
  */
 export async function startS3Server(host = '127.0.0.1'): Promise<S3Server> {
-  const weed = await install();
+  const weed = await installSeaweedFs();
   const directory = mkdtempSync(path.join(tmpdir(), 'hayate-s3-'));
   const portFlags = ['s3', 'master', 'volume', 'filer'].flatMap((name) => [`-${name}.port`, `-${name}.port.grpc`]);
   const ports = await freePorts(portFlags.length);
@@ -108,7 +108,8 @@ async function freePorts(count: number): Promise<number[]> {
   return ports;
 }
 
-async function install(): Promise<string> {
+/** Returns the path of `weed`. */
+export async function installSeaweedFs(): Promise<string> {
   const cache = path.join(process.env['XDG_CACHE_HOME'] ?? path.join(homedir(), '.cache'), 'hayate');
   const weed = path.join(cache, `weed-${version}`);
   if (existsSync(weed)) return weed;
