@@ -175,6 +175,7 @@ const communication = {
   algorithm: 'Auto',
   transport: 'Auto',
   port: 29_600,
+  heartbeatTimeoutSeconds: 30,
   timeoutSeconds,
 } as const;
 

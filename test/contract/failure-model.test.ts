@@ -1,0 +1,33 @@
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+
+const docs = path.resolve(import.meta.dirname, '../../docs');
+const read = (file: string) => readFileSync(path.join(docs, file), 'utf8');
+
+/** A link's optional title is part of the test's title. */
+const linksOf = (entry: string) => [...entry.matchAll(/\[test\]\((\S+\.test\.ts)(?: (["'])(.*?)\2)?\)/g)];
+const titlesOf = (file: string) => [...read(file).matchAll(/\bit\(\s*(['"`])(.*?)\1,/g)].map((match) => match[2]!);
+
+describe('the failure model', () => {
+  const [failures = ''] = read('failure-model.md').split('\n## Limitations');
+  const entries = failures.match(/^- .*(\n {2}.*)*/gm) ?? [];
+
+  it('links every entry to a test', () => {
+    assert.ok(entries.length > 50);
+    assert.deepEqual(
+      entries.filter((entry) => linksOf(entry).length === 0),
+      [],
+    );
+  });
+
+  it('links only to tests that exist', () => {
+    const broken = linksOf(failures).filter(
+      ([, file = '', , part = '']) => !titlesOf(file).some((title) => title.includes(part)),
+    );
+    assert.deepEqual(
+      broken.map(([link]) => link),
+      [],
+    );
+  });
+});
