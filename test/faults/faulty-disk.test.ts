@@ -9,6 +9,8 @@ import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { createJob, freshCluster, mnistJob, waitForJob } from '../e2e/local-cluster.ts';
 import { small, type WorkerGroupOptions, WorkerRig } from '../e2e/worker-group.ts';
 
+const overdue = ({ status }: TrainingJob) =>
+  status?.conditions?.find(({ type }) => type === 'CheckpointOverdue')?.status;
 const endless = { steps: 1_000_000, parameters: { batchMs: 20 } };
 
 describe('a faulty checkpoint volume @e2e', function () {
@@ -54,6 +56,25 @@ describe('a faulty checkpoint volume @e2e', function () {
     worker.signal('SIGTERM');
     assert.equal((await worker.ended).code, 143, worker.output);
     assert.match(worker.output, /without a final checkpoint; raise terminationGracePeriodSeconds/);
+  });
+
+  it('sets CheckpointOverdue while fsync hangs, and recovers without a restart @long', async () => {
+    const cluster = await freshCluster();
+    try {
+      const containers = [{ name: 'worker', env: Object.entries(env).map(([name, value]) => ({ name, value })) }];
+      const workers = { replicas: 1, template: { spec: { containers } } };
+      await createJob(
+        cluster,
+        mnistJob('job', { workers, training: { program: small, globalBatchSize: 8, ...endless } }),
+      );
+      await waitForJob(cluster, 'job', ({ status }) => status?.phase === 'Running', 90_000);
+      inject('hang');
+      await waitForJob(cluster, 'job', (job) => overdue(job) === 'True', 90_000);
+      repair('hang');
+      assert.equal((await waitForJob(cluster, 'job', (job) => overdue(job) === 'False', 90_000)).status?.attempt, 1);
+    } finally {
+      await cluster.remove();
+    }
   });
 
   it("uses the pod's grace period for a final checkpoint that takes 35 s @long", async () => {

@@ -1,23 +1,23 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { CheckpointWatchdog, overdueAfterMs } from './checkpoint-watchdog.ts';
+import { StorageError } from '../data/storage/storage-error.ts';
+import { overdueAfterMs, watchWrite } from './checkpoint-watchdog.ts';
 
-describe('CheckpointWatchdog', () => {
-  it('reports each late checkpoint once, and none that was saved', async () => {
-    const overdue: number[] = [];
-    const watchdog = new CheckpointWatchdog(
-      () => 1,
-      (step) => overdue.push(step),
-    );
-    watchdog.queued(10);
-    watchdog.saved(10);
-    for (const step of [10, 20, 30, 40]) watchdog.queued(step);
+describe('the checkpoint watchdog', () => {
+  const isOverdue = async (write: () => Promise<void>) => {
+    let overdue = false;
+    await watchWrite(Promise.resolve().then(write), 1, () => {
+      overdue = true;
+    }).catch(() => {});
     await sleep(5);
-    watchdog.saved(20);
-    await sleep(5);
-    watchdog.saved(40);
-    await sleep(5);
-    assert.deepEqual(overdue, [20, 40]);
+    return overdue;
+  };
+
+  it('reports a late write and a storage failure, and nothing else', async () => {
+    assert.equal(await isOverdue(() => sleep(5)), true);
+    assert.equal(await isOverdue(() => Promise.reject(new StorageError('full', 'full'))), true);
+    assert.equal(await isOverdue(() => Promise.resolve()), false);
+    assert.equal(await isOverdue(() => Promise.reject(new Error('non-finite weights'))), false);
   });
 
   it('allows more time for a larger model', () => {

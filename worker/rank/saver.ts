@@ -21,7 +21,8 @@ import type { SourceFile } from '../program/source-files.ts';
 export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
   /** Source files of the training program. */
   program: readonly SourceFile[];
-  onQueued: (step: number) => void;
+  /** Observes each write. A late best model counts too, since it delays the checkpoints. */
+  watch: <T>(step: number, write: Promise<T>) => Promise<T>;
   onSaved: (step: number, file: string) => void;
   /** Called with the StorageError of a checkpoint that could not be written. */
   onFailure: (error: unknown) => void;
@@ -87,7 +88,6 @@ export class Saver {
 
   /** Queues a checkpoint. */
   save(state: TrainingState, history: History | undefined): void {
-    this.#options.onQueued(state.step);
     this.#next = { state, history };
     this.#writing ??= this.#run();
   }
@@ -138,14 +138,9 @@ export class Saver {
   async #run(): Promise<void> {
     try {
       for (let next = await this.#take(); next !== undefined; next = await this.#take()) {
-        const { state, history } = next;
+        const { state } = next;
         if (state.step === this.#savedStep) continue;
-        const chunks = await this.#encode(state, history);
-        const file = await writeCheckpoint(state.step, chunks, {
-          ...this.#options,
-          later: this.#later,
-          unusable: this.#unusable,
-        });
+        const file = await this.#options.watch(state.step, this.#writeCheckpoint(next));
         this.#savedStep = state.step;
         this.#unusable.delete(file);
         this.#options.onSaved(state.step, file);
@@ -161,10 +156,19 @@ export class Saver {
   async #take(): Promise<Progress | undefined> {
     const best = this.#best;
     this.#best = undefined;
-    if (best !== undefined) await this.#writeBest(best);
+    if (best !== undefined) await this.#options.watch(best.state.step, this.#writeBest(best));
     const next = this.#next;
     this.#next = undefined;
     return next;
+  }
+
+  async #writeCheckpoint({ state, history }: Progress): Promise<string> {
+    const chunks = await this.#encode(state, history);
+    return await writeCheckpoint(state.step, chunks, {
+      ...this.#options,
+      later: this.#later,
+      unusable: this.#unusable,
+    });
   }
 
   /** Omits optimizer state, since training never resumes from the best model. */

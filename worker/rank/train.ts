@@ -29,11 +29,8 @@ export function openSaver(context: Context, failure: FirstFailure, telemetry: Te
       log.info(`wrote ${file}`);
       telemetry.saved(step);
     },
-    onQueued: (step) => telemetry.checkpoints.queued(step),
-    onFailure: (error) => {
-      telemetry.checkpoints.failed();
-      failure.fail(error);
-    },
+    watch: (step, write) => telemetry.watchCheckpoint(step, write),
+    onFailure: failure.fail,
   });
 }
 

@@ -13,7 +13,7 @@ import type { StepTotals } from '../../membership/generated/control.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { RecordedStep } from '../../timeline/recorded-step.ts';
-import { CheckpointWatchdog, overdueAfterMs } from '../checkpoint-watchdog.ts';
+import { overdueAfterMs, watchWrite } from '../checkpoint-watchdog.ts';
 import type { Finished } from '../compute-link.ts';
 import type { Context } from '../context.ts';
 import { telemetryAddress } from '../environment.ts';
@@ -45,7 +45,6 @@ interface RestoredRun {
 
 /** Maintains this rank's metrics, status, TensorBoard logs and final report. */
 export class Telemetry {
-  readonly checkpoints: CheckpointWatchdog;
   readonly #context: Context;
   readonly #startedMs: number;
   readonly #metrics: Metrics;
@@ -60,15 +59,6 @@ export class Telemetry {
   constructor(context: Context) {
     this.#context = context;
     this.#startedMs = context.clock();
-    const { timeoutSeconds = defaultStorageTimeoutSeconds, directory } = context.config.checkpoint;
-    this.checkpoints = new CheckpointWatchdog(
-      () => overdueAfterMs(timeoutSeconds, this.#run.built?.parameters ?? 0),
-      (step) => {
-        if (this.#run.overdueCheckpointStep !== undefined) return;
-        context.log.warn(`the checkpoint of step ${step} is overdue; check the storage of ${directory}`);
-        this.#run = { ...this.#run, overdueCheckpointStep: step };
-      },
-    );
     this.#run = beginRun(context.config, context.engine, context.settings);
     this.#compilation = new CompilationTracker(context.config.rank, context.clock, (line) => context.log.info(line));
     this.#metrics = createMetrics({
@@ -206,8 +196,17 @@ export class Telemetry {
     this.#metrics.loss(loss);
   }
 
+  /** Marks the checkpoint of `step` as overdue if `write` is late or fails. */
+  watchCheckpoint<T>(step: number, write: Promise<T>): Promise<T> {
+    const { timeoutSeconds = defaultStorageTimeoutSeconds, directory } = this.#context.config.checkpoint;
+    return watchWrite(write, overdueAfterMs(timeoutSeconds, this.#run.built?.parameters ?? 0), () => {
+      if (this.#run.overdueCheckpointStep !== undefined) return;
+      this.#context.log.warn(`the checkpoint of step ${step} is overdue; check the storage of ${directory}`);
+      this.#run = { ...this.#run, overdueCheckpointStep: step };
+    });
+  }
+
   saved(step: number): void {
-    this.checkpoints.saved(step);
     this.#run = {
       ...this.#run,
       overdueCheckpointStep: undefined,
