@@ -320,17 +320,12 @@ export const invalidSamples: readonly Sample[] = [
   { what: 'a reserved port', manifest: spec({ communication: { port: 80 } }), field: 'spec.communication.port' },
   { what: 'recycling as a string', manifest: spec({ memory: { recycling: 'yes' } }), field: 'spec.memory.recycling' },
   {
-    what: 'an empty directory name',
-    manifest: spec({ checkpoint: { directory: '' } }),
-    field: 'spec.checkpoint.directory',
-  },
-  {
     what: 'a directory that is too long',
     manifest: spec({ checkpoint: { directory: 'x'.repeat(5000) } }),
     field: 'spec.checkpoint.directory',
   },
-  ...['gs://models/a', 'https://host/a', 's3:/models', 'S3://models', 's3://', 's3://models/..'].map((directory) => ({
-    what: `the checkpoint directory ${directory}`,
+  ...['', 'gs://models/a', 'https://a', 's3:/models', 'S3://models', 's3://', 's3://models/..'].map((directory) => ({
+    what: `the checkpoint directory "${directory}"`,
     manifest: spec({ checkpoint: { directory } }),
     field: 'spec.checkpoint.directory',
   })),
