@@ -158,6 +158,14 @@ describe('the results of ranks that share a GPU @gpu', function () {
     assert.ok(Math.abs(actual! - expected!) < 1e-3, `${actual} on GPUs, ${expected} on CPUs`);
   });
 
+  it('skip a step in which one rank has a NaN batch, as CPU ranks do', async () => {
+    const job = { worldSize: 2, steps: 12, maxSkippedSteps: 1, parameters: { fault: { rank: 1, step: 4, kind: 'nan' } } };
+    const runs = await completeBoth({ ...job, ...onGpus }, { ...job, env: { HAYATE_ENGINE: 'wasm' } });
+    assert.match(outputs(runs[0].workers), /skipped step 5 /);
+    const [actual, expected] = runs.map(({ reports }) => reports[0]?.loss);
+    assert.ok(Math.abs(actual! - expected!) < 1e-3, `${actual} on GPUs, ${expected} on CPUs`);
+  });
+
   it('are not saved if a gradient is not finite: exit 14, naming the variable', async () => {
     const workers = rig.start({ ...onGpus, program: programNamed('singular'), worldSize: 2, everySteps: 1 });
     const ends = await Promise.all(workers.map(({ ended }) => ended));

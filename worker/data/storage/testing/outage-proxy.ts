@@ -58,6 +58,7 @@ export class OutageProxy {
     if (kind === 'unavailable') return void incoming.resume().on('end', () => response.writeHead(503).end());
     const target = { host: '127.0.0.1', port: this.#targetPort, method, path, headers, agent: false };
     const forwarded = request(target, (answer) => {
+      if (response.destroyed) return void answer.destroy();
       if (kind === 'lostResponse') return void answer.resume().on('end', () => response.destroy());
       response.writeHead(answer.statusCode ?? 502, answer.headers);
       if (kind === undefined) pipeline(answer, response, () => {});
