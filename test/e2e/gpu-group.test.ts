@@ -159,7 +159,12 @@ describe('the results of ranks that share a GPU @gpu', function () {
   });
 
   it('skip a step in which one rank has a NaN batch, as CPU ranks do', async () => {
-    const job = { worldSize: 2, steps: 12, maxSkippedSteps: 1, parameters: { fault: { rank: 1, step: 4, kind: 'nan' } } };
+    const job = {
+      worldSize: 2,
+      steps: 12,
+      maxSkippedSteps: 1,
+      parameters: { fault: { rank: 1, step: 4, kind: 'nan' } },
+    };
     const runs = await completeBoth({ ...job, ...onGpus }, { ...job, env: { HAYATE_ENGINE: 'wasm' } });
     assert.match(outputs(runs[0].workers), /skipped step 5 /);
     const [actual, expected] = runs.map(({ reports }) => reports[0]?.loss);

@@ -1,5 +1,4 @@
-import { allFinite } from '../engine/tensor.ts';
-import { elementsOf } from '../engine/tensor.ts';
+import { allFinite, elementsOf } from '../engine/tensor.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Event, Schedule } from '../memory/event.ts';
 import type { RunRequest } from './messages.ts';

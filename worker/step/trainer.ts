@@ -132,7 +132,12 @@ export class Trainer {
     const { state: start, worldSize, training, snapshotLock } = this.#request;
     const samples = (start.samples ?? 0) + (this.#completedSteps - start.step) * worldSize * training.request.batchSize;
     const { skippedSteps } = this.weights;
-    const state = { step: this.#completedSteps, tensors: this.#copyToHost(), samples, ...(skippedSteps > 0 && { skippedSteps }) };
+    const state = {
+      step: this.#completedSteps,
+      tensors: this.#copyToHost(),
+      samples,
+      ...(skippedSteps > 0 && { skippedSteps }),
+    };
     // Checked after the copy: an all-reduce that fails during it leaves invalid weights.
     this.context.reducer.check();
     if (snapshotLock === undefined || !this.shouldContinue()) this.weights.diagnose(this.#completedSteps - 1, state);

@@ -72,7 +72,11 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
     ? stepActions(parts, true)
     : undefined;
   const finiteCheck = skipsNonFinite ? checkBuffers(outliner, buffers) : undefined;
-  const residents: Resident[] = [{ kind: 'loss', value: loss }, ...updates.residents, ...buffers.map(({ value }): Resident => ({ kind: 'gradients', value }))];
+  const residents: Resident[] = [
+    { kind: 'loss', value: loss },
+    ...updates.residents,
+    ...buffers.map(({ value }): Resident => ({ kind: 'gradients', value })),
+  ];
   return {
     graph: { ...outliner.graph(), loss, residents },
     buckets: buffers.flatMap(({ buckets }) => buckets.map(({ bucket }) => bucket)),

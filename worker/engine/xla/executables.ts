@@ -42,7 +42,10 @@ export class Executables {
     const used = new Set<string>();
     for (const { computation, key } of modules) {
       const shared = this.#byKey.get(key) as Executable;
-      this.#byComputation.set(computation, used.has(key) ? this.#client.deserialize(this.#client.serialize(shared)) : shared);
+      this.#byComputation.set(
+        computation,
+        used.has(key) ? this.#client.deserialize(this.#client.serialize(shared)) : shared,
+      );
       used.add(key);
     }
     return [...new Set(modules.flatMap(({ notes }) => notes))];

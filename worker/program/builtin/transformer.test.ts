@@ -24,9 +24,13 @@ for (const { name, count, sizes } of [
     it(`has ${count} parameters`, async () => {
       await shapeBackends();
       const program = await loadBuiltin(name);
-      const model = await buildModel(
-        { program, parameters: parseParameters(program, {}), batchSize: 1, seed: 1, largeWeights: 'deferred' },
-      );
+      const model = await buildModel({
+        program,
+        parameters: parseParameters(program, {}),
+        batchSize: 1,
+        seed: 1,
+        largeWeights: 'deferred',
+      });
       assert.equal(model.countParams(), count);
       model.dispose();
     });
