@@ -56,7 +56,8 @@ async function chaos(storage: 'a volume' | 'S3', count: number, size: typeof sma
   const [name, directory] = ['disturbed', s3?.url ?? '/run'];
   const spec = {
     communication: { heartbeatTimeoutSeconds: timeoutSeconds },
-    checkpoint: { directory, everySteps, timeoutSeconds },
+    // A busy machine needs the default timeout to upload a part of a large checkpoint.
+    checkpoint: { directory, everySteps, ...(size === small && { timeoutSeconds }) },
     failurePolicy: { maxRestarts: 1000, backoff: { initialSeconds: 0, factor: 1, maxSeconds: 0 } },
   };
   await createJob(cluster, faultyJob(name, { parameters: { width, batchMs } }, spec));

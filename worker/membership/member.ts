@@ -55,7 +55,7 @@ export interface MemberOptions {
 /** Maximum length of a failure message. An oversized message would break the connection. */
 const maxCharacters = 2048;
 
-/** A rank that has failed or exited is identified within this time. Waiting for a silent one would delay the restart. */
+/** A rank that has failed or exited is identified within this time. Waiting for a silent one would delay restarts. */
 const maxBlameMs = 3000;
 
 /** One rank's side of the control protocol. Call the methods in declaration order. */

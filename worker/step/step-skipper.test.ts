@@ -82,7 +82,7 @@ for (const name of ['wasm', 'native', 'xla'] as const) {
 
     it("matches PyTorch's Adam and LambdaLR if optimizer.step() is skipped", async () => {
       const losses = postedOf(await train(program, 2, { steps: 6 }), 'step');
-      assert.ok(Math.abs(losses.at(-1)!.loss! - 0.9209524) < 1e-6);
+      assert.ok(Math.abs(Number(losses.at(-1)?.loss) - 0.9209524) < 1e-6);
     });
 
     it('fails at the first non-finite step beyond maxSkippedSteps', async () => {
