@@ -3,6 +3,7 @@ import { EngineError } from '../../worker/engine/engine.ts';
 /** `npm run bench -- NAME [options] [--json]` */
 const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => Promise<void> }>>> = {
   allreduce: () => import('./allreduce/allreduce.ts'),
+  checkpoint: () => import('./checkpoint/main.ts'),
   compare: () => import('./compare.ts'),
   'cpu-time': () => import('./cpu-time.ts'),
   data: () => import('./data/main.ts'),

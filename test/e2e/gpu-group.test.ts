@@ -1,3 +1,4 @@
+import { engineEnvOf } from './engine-env.ts';
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -9,12 +10,7 @@ import { type Completed, complete, exitsOf, outputs, programNamed } from './outc
 import { isAlive, rankPids } from './rank-processes.ts';
 import { range, type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker-group.ts';
 
-/** Environment variables that locate the installed engine and configure its GPU. */
-const engineEnv = Object.fromEntries(
-  Object.entries(env).filter(([name]) =>
-    /^(HOME|XDG_CACHE_HOME|LD_PRELOAD|LD_LIBRARY_PATH|(HAYATE|XLA|NCCL|CUDA)_.*)$/.test(name),
-  ),
-) as Record<string, string>;
+const engineEnv = engineEnvOf(env);
 
 /** Lets NCCL ranks share a GPU, and leaves capacity for the other ranks' kernels. */
 const shared = { NCCL_MULTI_RANK_GPU_ENABLE: '1', NCCL_MAX_CTAS: '8', HAYATE_GPU_MEMORY_LIMIT_MIB: '2048' };

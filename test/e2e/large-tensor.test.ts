@@ -1,0 +1,60 @@
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { mkdtempDisposableSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { digestTensors } from '../../worker/checkpoint/digest.ts';
+import { encodeCheckpoint } from '../../worker/checkpoint/format.ts';
+import { readNewest } from '../../worker/checkpoint/read.ts';
+import { allocateState } from '../../worker/checkpoint/state-buffer.ts';
+import { writeCheckpoint } from '../../worker/checkpoint/write.ts';
+import { initializeState } from '../../worker/compile/initial-state.ts';
+import { defaultStorage as storage } from '../../worker/data/storage/open-storage.ts';
+import { openEngine } from '../../worker/engine/open.ts';
+import { readModel } from '../../worker/model-files/read-model.ts';
+import { readWeights } from '../../worker/model-files/read-weights.ts';
+import { readTensor } from '../../worker/model-files/source-tensor.ts';
+import { writeModel } from '../../worker/model-files/write-model.ts';
+import { download } from '../../worker/step/download.ts';
+
+describe('a tensor above 4 GiB @long', function () {
+  this.timeout(900_000);
+
+  it('is initialized, hashed, checkpointed, restored, exported, imported and copied through the engines', async () => {
+    using folder = mkdtempDisposableSync(`${tmpdir()}/hayate-large-tensor-`);
+    const initializers = {
+      tensors: [
+        { name: 'table', shape: [300_000, 3584], initialization: { mean: 2, scale: 1, key: [1, 2] as const } },
+        { name: 'bias', shape: [2], initialization: 7 },
+      ],
+    };
+    const state = allocateState(initializers);
+    const { data, shape } = state.tensors[0]!;
+    await initializeState(initializers, state);
+    assert.ok(data.byteLength > 2 ** 32 && data.at(-1)! >= 1);
+    assert.deepEqual([...state.tensors[1]!.data], [7, 7]);
+    const digests = await digestTensors(state.tensors);
+    const restores = async (load: () => unknown) => {
+      data.fill(0);
+      await load();
+      assert.deepEqual(await digestTensors(state.tensors), digests);
+    };
+
+    const model = { topology: {}, weights: [{ name: 'table', layersName: 'table' }] };
+    const location = { directory: folder.path, jobUid: 'job', attempt: 1, keep: 1, storage };
+    const file = await writeCheckpoint(0, encodeCheckpoint('job', state, digests, { model }), location);
+    await restores(() => readNewest(folder.path, { jobUid: 'job', initial: state, steps: 1 }, storage));
+
+    await writeModel(folder.path, (await readModel(file, storage)).model, ['safetensors'], storage);
+    const command = `tail -c ${data.byteLength} model.safetensors | openssl sha256 -r`;
+    assert.equal(execFileSync('sh', ['-c', command], { cwd: folder.path }).toString('utf8', 0, 64), digests[0]);
+    await restores(async () => readTensor((await readWeights('model.safetensors', folder.path))[0]!, data));
+
+    for (const name of ['native', 'xla'] as const) {
+      const engine = await openEngine(name);
+      const handle = engine.upload(data, shape, 'float32');
+      await restores(() => download(engine, [{ handle, data }]));
+      engine.free(handle);
+      engine.dispose();
+    }
+  });
+});

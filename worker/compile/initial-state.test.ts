@@ -1,0 +1,57 @@
+import assert from 'node:assert/strict';
+import { digestTensors } from '../checkpoint/digest.ts';
+import { allocateState, allTensors, totalBytes, withoutSlots } from '../checkpoint/state-buffer.ts';
+import { hostFloat32 } from '../engine/engine.ts';
+import { captureTraining } from '../graph/capture.ts';
+import { stockPeakBytes } from '../graph/stock/stock.ts';
+import type { TrainingProgram } from '../program/define.ts';
+import { plain } from '../step/testing/small-programs.ts';
+import { hostBytes, planTraining } from './build.ts';
+import { initializeState, initialState } from './initial-state.ts';
+import { estimatedTarget } from './plan-target.ts';
+
+const requestFor = (model: TrainingProgram['model']) => {
+  const program: TrainingProgram = { ...plain, model, loss: 'meanSquaredError', optimizer: () => ({ kind: 'adam', learningRate: 0.1 }) };
+  return { program, parameters: {}, batchSize: 2, seed: 3, recycling: true };
+};
+const target = estimatedTarget(hostFloat32);
+
+describe('deferred initialization', function () {
+  this.timeout(60_000);
+
+  it('plans a model with 30 GiB of weights without allocating them', async () => {
+    const request = requestFor((tf) => {
+      const initializers = ['glorotNormal', 'ones', 'orthogonal', tf.initializers.heUniform({ seed: 1 }), 'zeros'];
+      const layers = initializers.map((kernelInitializer, at) => tf.layers.dense({ inputShape: [40_000], units: 40_000, kernelInitializer, trainable: at > 0 }));
+      return tf.sequential({ layers });
+    });
+    const residentBytes = process.memoryUsage.rss();
+    const planned = await planTraining(request, target);
+    const stateBytes = 4 * 40_000 * 40_001 * (1 + 4 * 3);
+    assert.equal(totalBytes(allTensors(planned.initializers)), stateBytes);
+    assert.ok(hostBytes(planned, 1) > 2 * stateBytes);
+    assert.ok((await stockPeakBytes(request)) > stateBytes);
+    assert.ok(process.memoryUsage.rss() - residentBytes < 2 ** 29);
+  });
+
+  it('gives the values of immediate initialization, also on threads and if the program reads a weight', async () => {
+    const request = requestFor((tf) => {
+      const model = tf.sequential({
+        layers: [
+          tf.layers.dense({ inputShape: [512], units: 256, kernelInitializer: tf.initializers.heUniform({ seed: 1 }) }),
+          tf.layers.dense({ units: 512 }),
+          tf.layers.dense({ units: 3000 }),
+        ],
+      });
+      model.layers[1]!.setWeights(model.layers[1]!.getWeights().map((weight) => weight.mul(2)));
+      return model;
+    });
+    const { initializers } = await planTraining(request, target);
+    const state = allocateState(initializers);
+    // The remains of a corrupt checkpoint.
+    for (const { data } of state.tensors) data.fill(Number.NaN, -1);
+    await initializeState(initializers, state);
+    assert.deepEqual(withoutSlots(state.tensors).map(({ data }) => data), (await captureTraining(request)).initial);
+    assert.deepEqual(await digestTensors(state.tensors), await digestTensors(initialState(initializers).tensors));
+  });
+});

@@ -1,0 +1,73 @@
+import assert from 'node:assert/strict';
+import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { digestTensors } from '../checkpoint/digest.ts';
+import { readNewest } from '../checkpoint/read.ts';
+import { allocateState } from '../checkpoint/state-buffer.ts';
+import { defaultStorage as storage } from '../data/storage/open-storage.ts';
+import { readModel } from '../model-files/read-model.ts';
+import { readWeights } from '../model-files/read-weights.ts';
+import { writeModel } from '../model-files/write-model.ts';
+import { packMessage, unpackMessage } from './compute/pack.ts';
+import { Saver } from './saver.ts';
+import { terminationOf } from './termination.ts';
+
+const layout = { tensors: [{ name: 'head', shape: [5_000_000] }], frozen: [{ name: 'stem', shape: [3] }] };
+
+describe('Saver with a state buffer', function () {
+  this.timeout(60_000);
+  let directory: string;
+  beforeEach(() => {
+    directory = mkdtempSync(`${tmpdir()}/hayate-saver-`);
+  });
+  afterEach(() => rmSync(directory, { recursive: true }));
+
+  /** Returns the failures. */
+  async function save(lastValue: number): Promise<unknown[]> {
+    const failures: unknown[] = [];
+    const handlers = { onQueued() {}, onSaved() {}, onFailure: (error: unknown) => failures.push(error) };
+    const saver = new Saver({ directory, jobUid: 'job', attempt: 1, keep: 1, program: [], storage, ...handlers });
+    const { tensors, frozen = [] } = allocateState(layout);
+    tensors[0]!.data.fill(lastValue, -1);
+    const model = { topology: {}, weights: ['head', 'stem'].map((name) => ({ name, layersName: name })) };
+    saver.setModel(model, { tensors: frozen, digests: await digestTensors(frozen), isStored: false });
+    saver.save({ step: 4, tensors }, undefined);
+    await saver.flush();
+    return failures;
+  }
+  const find = (prefix: string) => globSync(`${directory}/**/${prefix}-*`)[0]!;
+  const corrupt = (file: string) => writeFileSync(file, readFileSync(file).with(-1, 1));
+
+  it('never writes non-finite weights', async () => {
+    const termination = terminationOf((await save(Infinity))[0]);
+    assert.equal(termination.class, 'nonFinite');
+    assert.match(termination.message, /^head became NaN or infinite in step 4/);
+    assert.equal(find('step'), undefined);
+  });
+
+  it('writes checkpoints that are usable only with intact frozen weights', async () => {
+    assert.deepEqual(await save(1), []);
+    assert.deepEqual((await readWeights(find('step'), '/')).map(({ name }) => name), ['head', 'stem']);
+    const search = () => readNewest(directory, { jobUid: 'job', initial: allocateState(layout), steps: 9 }, storage);
+    assert.equal((await search()).state?.step, 4);
+    corrupt(find('frozen'));
+    assert.equal((await search()).skipped[0]?.reason, 'checksum mismatch in tensor stem');
+    rmSync(find('frozen'));
+    assert.match((await search()).skipped[0]!.reason, /frozen weights are in frozen-.*: it does not exist/);
+  });
+
+  it('writes checksums that a streaming export verifies', async () => {
+    await save(1);
+    corrupt(find('step'));
+    const { model } = await readModel(find('step'), storage);
+    await assert.rejects(writeModel(directory, model, ['tfjs'], storage), /checksum mismatch in tensor head/);
+    assert.equal(find('weights'), undefined);
+  });
+
+  it('receives tensors beyond 4 GiB from the compute thread without a copy', () => {
+    const state = allocateState({ tensors: [{ name: 'a', shape: [2 ** 30 + 1] }, { name: 'b', shape: [1] }] });
+    const received = unpackMessage(structuredClone(packMessage({ kind: 'best', state }))) as { state: typeof state };
+    state.tensors[1]!.data[0] = 5;
+    assert.deepEqual(received.state.tensors.map(({ data }) => [data.length, data[0]]), [[2 ** 30 + 1, 0], [1, 5]]);
+  });
+});
