@@ -1,4 +1,3 @@
-import { engineEnvOf } from './engine-env.ts';
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -6,6 +5,7 @@ import * as fc from 'fast-check';
 import { installProblem } from '../../worker/engine/install/installed.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { type Mps, startMps } from '../../worker/engine/xla/nccl/mps.ts';
+import { engineEnvOf } from './engine-env.ts';
 import { type Completed, complete, exitsOf, outputs, programNamed } from './outcomes.ts';
 import { isAlive, rankPids } from './rank-processes.ts';
 import { range, type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker-group.ts';

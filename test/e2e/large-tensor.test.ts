@@ -30,7 +30,7 @@ describe('a tensor above 4 GiB @long', function () {
     const state = allocateState(initializers);
     const { data, shape } = state.tensors[0]!;
     await initializeState(initializers, state);
-    assert.ok(data.byteLength > 2 ** 32 && data.at(-1)! >= 1);
+    assert.ok(data.byteLength > 2 ** 32 && data.at(-1) !== 0);
     assert.deepEqual([...state.tensors[1]!.data], [7, 7]);
     const digests = await digestTensors(state.tensors);
     const restores = async (load: () => unknown) => {

@@ -11,7 +11,12 @@ import { initializeState, initialState } from './initial-state.ts';
 import { estimatedTarget } from './plan-target.ts';
 
 const requestFor = (model: TrainingProgram['model']) => {
-  const program: TrainingProgram = { ...plain, model, loss: 'meanSquaredError', optimizer: () => ({ kind: 'adam', learningRate: 0.1 }) };
+  const program: TrainingProgram = {
+    ...plain,
+    model,
+    loss: 'meanSquaredError',
+    optimizer: () => ({ kind: 'adam', learningRate: 0.1 }),
+  };
   return { program, parameters: {}, batchSize: 2, seed: 3, recycling: true };
 };
 const target = estimatedTarget(hostFloat32);
@@ -22,7 +27,9 @@ describe('deferred initialization', function () {
   it('plans a model with 30 GiB of weights without allocating them', async () => {
     const request = requestFor((tf) => {
       const initializers = ['glorotNormal', 'ones', 'orthogonal', tf.initializers.heUniform({ seed: 1 }), 'zeros'];
-      const layers = initializers.map((kernelInitializer, at) => tf.layers.dense({ inputShape: [40_000], units: 40_000, kernelInitializer, trainable: at > 0 }));
+      const layers = initializers.map((kernelInitializer, at) =>
+        tf.layers.dense({ inputShape: [40_000], units: 40_000, kernelInitializer, trainable: at > 0 }),
+      );
       return tf.sequential({ layers });
     });
     const residentBytes = process.memoryUsage.rss();
@@ -51,7 +58,10 @@ describe('deferred initialization', function () {
     // The remains of a corrupt checkpoint.
     for (const { data } of state.tensors) data.fill(Number.NaN, -1);
     await initializeState(initializers, state);
-    assert.deepEqual(withoutSlots(state.tensors).map(({ data }) => data), (await captureTraining(request)).initial);
+    assert.deepEqual(
+      withoutSlots(state.tensors).map(({ data }) => data),
+      (await captureTraining(request)).initial,
+    );
     assert.deepEqual(await digestTensors(state.tensors), await digestTensors(initialState(initializers).tensors));
   });
 });

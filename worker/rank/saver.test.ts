@@ -25,7 +25,11 @@ describe('Saver with a state buffer', function () {
   /** Returns the failures. */
   async function save(lastValue: number): Promise<unknown[]> {
     const failures: unknown[] = [];
-    const handlers = { onQueued() {}, onSaved() {}, onFailure: (error: unknown) => failures.push(error) };
+    const handlers = {
+      watch: <T>(_: number, write: Promise<T>) => write,
+      onSaved() {},
+      onFailure: (error: unknown) => failures.push(error),
+    };
     const saver = new Saver({ directory, jobUid: 'job', attempt: 1, keep: 1, program: [], storage, ...handlers });
     const { tensors, frozen = [] } = allocateState(layout);
     tensors[0]!.data.fill(lastValue, -1);
@@ -36,7 +40,7 @@ describe('Saver with a state buffer', function () {
     return failures;
   }
   const find = (prefix: string) => globSync(`${directory}/**/${prefix}-*`)[0]!;
-  const corrupt = (file: string) => writeFileSync(file, readFileSync(file).with(-1, 1));
+  const corrupt = (file: string) => writeFileSync(file, new Uint8Array(readFileSync(file)).fill(1, -1));
 
   it('never writes non-finite weights', async () => {
     const termination = terminationOf((await save(Infinity))[0]);
@@ -47,7 +51,10 @@ describe('Saver with a state buffer', function () {
 
   it('writes checkpoints that are usable only with intact frozen weights', async () => {
     assert.deepEqual(await save(1), []);
-    assert.deepEqual((await readWeights(find('step'), '/')).map(({ name }) => name), ['head', 'stem']);
+    assert.deepEqual(
+      (await readWeights(find('step'), '/')).map(({ name }) => name),
+      ['head', 'stem'],
+    );
     const search = () => readNewest(directory, { jobUid: 'job', initial: allocateState(layout), steps: 9 }, storage);
     assert.equal((await search()).state?.step, 4);
     corrupt(find('frozen'));
@@ -65,9 +72,20 @@ describe('Saver with a state buffer', function () {
   });
 
   it('receives tensors beyond 4 GiB from the compute thread without a copy', () => {
-    const state = allocateState({ tensors: [{ name: 'a', shape: [2 ** 30 + 1] }, { name: 'b', shape: [1] }] });
+    const state = allocateState({
+      tensors: [
+        { name: 'a', shape: [2 ** 30 + 1] },
+        { name: 'b', shape: [1] },
+      ],
+    });
     const received = unpackMessage(structuredClone(packMessage({ kind: 'best', state }))) as { state: typeof state };
     state.tensors[1]!.data[0] = 5;
-    assert.deepEqual(received.state.tensors.map(({ data }) => [data.length, data[0]]), [[2 ** 30 + 1, 0], [1, 5]]);
+    assert.deepEqual(
+      received.state.tensors.map(({ data }) => [data.length, data[0]]),
+      [
+        [2 ** 30 + 1, 0],
+        [1, 5],
+      ],
+    );
   });
 });

@@ -9,7 +9,15 @@ import { bits, postedOf, trainSingleRank } from './testing/train-single-rank.ts'
 describe('snapshots in the state buffer', () => {
   it('skip periodic checkpoints while the writer is busy, and wait for it before a best or final model', async () => {
     const program = { ...everything, validation: { ...everything.validation!, everySteps: 6 } };
-    const build = async () => await buildTraining({ program, parameters: {}, batchSize: 8, seed: 7, recycling: true, engine: await openEngine('wasm') });
+    const build = async () =>
+      await buildTraining({
+        program,
+        parameters: {},
+        batchSize: 8,
+        seed: 7,
+        recycling: true,
+        engine: await openEngine('wasm'),
+      });
     const expected = await trainSingleRank(await build(), { checkpointEverySteps: 2 });
     const copies = [...postedOf(expected, 'snapshot'), expected.finished].map(({ state }) => bits(state));
 
@@ -24,7 +32,8 @@ describe('snapshots in the state buffer', () => {
     const written: unknown[] = [];
     const skipped: string[] = [];
     const post = (event: TrainingEvent) => {
-      if (event.kind === 'warning') skipped.push(...(/(?<=skipped the checkpoint of step )\d+/.exec(event.message) ?? []));
+      if (event.kind === 'warning')
+        skipped.push(...(/(?<=skipped the checkpoint of step )\d+/.exec(event.message) ?? []));
       if (event.kind !== 'snapshot' && event.kind !== 'best') return;
       snapshotLock.acquire();
       writes.push(() => {
@@ -34,9 +43,19 @@ describe('snapshots in the state buffer', () => {
     };
     const training = await build();
     const reportValidation = async () => ({ isBest: true });
-    const { finished } = await trainSingleRank(training, { checkpointEverySteps: 2, snapshotLock, post, reportValidation });
+    const { finished } = await trainSingleRank(training, {
+      checkpointEverySteps: 2,
+      snapshotLock,
+      post,
+      reportValidation,
+    });
     assert.deepEqual(skipped, ['4', '8', '10']);
-    assert.deepEqual(written, [['snapshot', copies[0]], ['best', copies[2]], ['snapshot', copies[2]], ['best', copies[5]]]);
+    assert.deepEqual(written, [
+      ['snapshot', copies[0]],
+      ['best', copies[2]],
+      ['snapshot', copies[2]],
+      ['best', copies[5]],
+    ]);
     assert.equal(finished.state.tensors, training.initial.tensors);
   });
 });

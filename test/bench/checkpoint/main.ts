@@ -23,7 +23,12 @@ export async function run(args: string[]): Promise<void> {
   const { device, measure = device === 'gpu' ? 'time' : 'memory' } = values;
   if (device !== 'cpu' && device !== 'gpu') throw new RangeError('--device must be cpu or gpu');
   if (measure !== 'memory' && measure !== 'time') throw new RangeError('--measure must be memory or time');
-  const job = { ...timeouts, device, parameters: JSON.parse(values.parameters), env: engineEnvOf(process.env) } as const;
+  const job = {
+    ...timeouts,
+    device,
+    parameters: JSON.parse(values.parameters),
+    env: engineEnvOf(process.env),
+  } as const;
   const rig = new WorkerRig();
   try {
     const { results, lines, log } = await (measure === 'memory' ? measureMemory : measureTime)(rig, job);
@@ -37,7 +42,14 @@ export async function run(args: string[]): Promise<void> {
 /** Peak resident memory of one rank with 135M parameters and AdamW. */
 async function measureMemory(rig: WorkerRig, base: WorkerGroupOptions) {
   const parameters = { layers: 32, width: 2056, ...base.parameters };
-  const job = { ...base, program: programNamed('large-state'), parameters, worldSize: 1, globalBatchSize: 2, everySteps: 2 };
+  const job = {
+    ...base,
+    program: programNamed('large-state'),
+    parameters,
+    worldSize: 1,
+    globalBatchSize: 2,
+    everySteps: 2,
+  };
   const { peakResidentBytes: startPeakBytes, log } = await trainAndKill(rig, job, 2);
   const { peakResidentBytes: restartPeakBytes, stateBytes, memory, reports } = await resume(rig, job);
   const [{ engine }, planBytes] = [reports[0]!, memory.predictedPeakBytes];
@@ -53,10 +65,18 @@ async function measureMemory(rig: WorkerRig, base: WorkerGroupOptions) {
 
 /** Time to the first step and checkpoint pause of GPT-2 on two ranks. */
 async function measureTime(rig: WorkerRig, base: WorkerGroupOptions) {
-  const job = { ...base, program: { builtin: 'gpt2' }, precision: 'BFloat16', worldSize: 2, globalBatchSize: 16, everySteps: 10 } as const;
+  const job = {
+    ...base,
+    program: { builtin: 'gpt2' },
+    precision: 'BFloat16',
+    worldSize: 2,
+    globalBatchSize: 16,
+    everySteps: 10,
+  } as const;
   // Each run has its own MPS server, since new clients can hang after a client was killed.
   const train = (jobUid: string, checkpoints: number) => {
-    const withEnv = (env: NodeJS.ProcessEnv) => trainAndKill(rig, { ...job, jobUid, env: { ...engineEnvOf(env), HAYATE_ENGINE: 'xla' } }, checkpoints);
+    const withEnv = (env: NodeJS.ProcessEnv) =>
+      trainAndKill(rig, { ...job, jobUid, env: { ...engineEnvOf(env), HAYATE_ENGINE: 'xla' } }, checkpoints);
     return base.device === 'gpu' ? onSharedGpu(2, process.env, withEnv) : withEnv(process.env);
   };
   const warmUp = await train('warm-up', 0);

@@ -9,7 +9,12 @@ const samples = (width: number) => ({
 
 /** Square dense layers with AdamW: a large state and little compute. */
 export default defineTraining({
-  parameters: z.object({ layers: z.int(), width: z.int(), frozenLayers: z.int().default(0), weights: z.string().optional() }),
+  parameters: z.object({
+    layers: z.int(),
+    width: z.int(),
+    frozenLayers: z.int().default(0),
+    weights: z.string().optional(),
+  }),
   model: (tf, { layers, width, frozenLayers }) =>
     tf.sequential({
       layers: Array.from({ length: layers }, (_, at) =>

@@ -181,6 +181,8 @@ class Compute {
     try {
       this.#requireBuilt().training.request.engine.compiler?.pin(memory);
     } catch (error) {
+      // Takes the page faults now, instead of during the first snapshot.
+      for (let at = 0; at < memory.length; at += 4096) Atomics.or(memory, at, 0);
       this.#post({
         kind: 'warning',
         message: `checkpoints will pause training for longer: ${(error as Error).message}`,
