@@ -28,11 +28,13 @@ export async function run(argv: string[]): Promise<void> {
   const rows = [];
   for (let pair = 0; pair < Number(values.pairs); pair++) {
     const [before, after] = await measure([new baseline.WorkerRig(), new WorkerRig()], Number(values.seconds));
+    console.error(`pair ${pair + 1}: ${JSON.stringify({ before, after })}`);
     rows.push({
       'baseline ms': before!.totalMs,
       'current ms': after!.totalMs,
       'change %': (100 * (after!.totalMs - before!.totalMs)) / before!.totalMs,
-      'of which main threads %': (100 * (after!.mainMs - before!.mainMs)) / before!.totalMs,
+      // Heartbeats, and therefore TLS, cost time per second rather than per step.
+      'added on main threads, ms/s': after!.mainMsPerSecond - before!.mainMsPerSecond,
     });
   }
   for (const name of Object.keys(rows[0] ?? {})) {
@@ -45,12 +47,12 @@ export async function run(argv: string[]): Promise<void> {
 
 /** CPU time per step of each rig's job, summed over its ranks. */
 async function measure(rigs: readonly WorkerRig[], seconds: number) {
-  const setting = { worldSize: 2, steps: 1e7, everySteps: 1e7, globalBatchSize: 64, startupSeconds: 300 };
+  const setting = { worldSize: 2, steps: 1e7, everySteps: 1e7, globalBatchSize: 2048, startupSeconds: 300 };
   try {
     // Both checkouts reserve the same ports, so the ports come from this one.
     const jobs = rigs.map((rig) => {
       const ports = [nextHostPorts(), nextHostPorts()];
-      const config = { ...rig.config({ ...setting, program: { builtin: 'mnist' } }), peers: ports.map(controlAddress) };
+      const config = { ...rig.config(setting), peers: ports.map(controlAddress) };
       return ports.map((own, rank) => rig.startOne(config, rank, own, { HAYATE_ENGINE: 'wasm' }));
     });
     await Promise.all(jobs.flat().map((worker) => worker.waitForOutput(/training \d+ parameters/)));
@@ -61,7 +63,11 @@ async function measure(rigs: readonly WorkerRig[], seconds: number) {
     return (await sampleAll()).map((end, index) => {
       const start = starts[index]!;
       const steps = end.step - start.step;
-      return { totalMs: (end.totalMs - start.totalMs) / steps, mainMs: (end.mainMs - start.mainMs) / steps };
+      return {
+        totalMs: (end.totalMs - start.totalMs) / steps,
+        mainMsPerSecond: (end.mainMs - start.mainMs) / seconds,
+        steps,
+      };
     });
   } finally {
     await Promise.all(rigs.map((rig) => rig.close()));

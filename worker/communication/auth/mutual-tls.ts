@@ -3,6 +3,7 @@ import type { AddressInfo, Socket } from 'node:net';
 import { createSecureContext, createServer, type SecureContextOptions } from 'node:tls';
 import * as grpc from '@grpc/grpc-js';
 import { type Credentials, tlsServerName } from '@hayate/crds/credentials.ts';
+import { ConnectionRateLimit, listenBacklog } from './rate-limit.ts';
 import { UnauthenticatedSockets } from './unauthenticated.ts';
 
 export interface TlsListener {
@@ -36,13 +37,14 @@ export async function listenWithTls(
     rejectUnauthorized: true,
     ALPNProtocols: ['h2'],
     noDelay: true,
+    blockList: new ConnectionRateLimit(),
   });
   listener.on('connection', (socket: Socket) => unauthenticated.add(socket));
   listener.on('secureConnection', (socket) => {
     unauthenticated.release(socket);
     injector.injectConnection(socket.on('error', () => {}));
   });
-  await once(listener.listen(port, host), 'listening');
+  await once(listener.listen(port, host, listenBacklog), 'listening');
   return {
     port: (listener.address() as AddressInfo).port,
     close: () => {

@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
+import { ConnectionRateLimit, listenBacklog } from '../auth/rate-limit.ts';
 import { UnauthenticatedSockets } from '../auth/unauthenticated.ts';
 import { makeBlocking } from './blocking-socket.ts';
 import type { Connection } from './connection.ts';
@@ -10,7 +11,7 @@ const dialMs = 5000;
 
 /** TCP with Nagle's algorithm disabled. Worker threads get blocking sockets. */
 export class TcpConnector implements Connector {
-  readonly #server: Server = createServer({ noDelay: true });
+  readonly #server: Server = createServer({ noDelay: true, blockList: new ConnectionRateLimit() });
   /** Kept because Node closes sockets that are garbage-collected. */
   readonly #sockets: Socket[] = [];
   readonly #unauthenticated = new UnauthenticatedSockets();
@@ -25,7 +26,7 @@ export class TcpConnector implements Connector {
       this.#unauthenticated.add(socket);
       void accept(socket).then((isAdmitted) => isAdmitted && this.#unauthenticated.release(socket));
     });
-    this.#server.listen(address);
+    this.#server.listen({ ...address, backlog: listenBacklog });
     await once(this.#server, 'listening');
   }
 

@@ -1,6 +1,7 @@
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import { createServer as createTcpServer, type Server } from 'node:net';
 import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+import { ConnectionRateLimit, listenBacklog } from '../../communication/auth/rate-limit.ts';
 import { UnauthenticatedSockets } from '../../communication/auth/unauthenticated.ts';
 import { portInUse } from '../../errors/port-in-use.ts';
 import { coalesce, maxHeaderBytes, serveFirstRequest } from './flood-protection.ts';
@@ -36,10 +37,13 @@ export async function serveTelemetry(options: TelemetryOptions): Promise<Telemet
     handleRequest(coalesced, request, response).catch(() => response.destroy());
   });
   const sockets = new UnauthenticatedSockets();
-  const server = createTcpServer({ allowHalfOpen: true, noDelay: true }, (socket) => {
-    sockets.add(socket);
-    serveFirstRequest(http, socket);
-  });
+  const server = createTcpServer(
+    { allowHalfOpen: true, noDelay: true, blockList: new ConnectionRateLimit() },
+    (socket) => {
+      sockets.add(socket);
+      serveFirstRequest(http, socket);
+    },
+  );
   await listen(server, options);
   const address = server.address();
   return {
@@ -57,7 +61,7 @@ function listen(server: Server, { host, port }: TelemetryOptions): Promise<void>
     server.once('error', (cause) => {
       reject(portInUse(host, port, 'telemetry needs it: stop the other program or use another address', cause));
     });
-    server.listen(port, host, () => resolve());
+    server.listen(port, host, listenBacklog, () => resolve());
   });
 }
 

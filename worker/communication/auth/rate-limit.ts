@@ -1,0 +1,31 @@
+import { BlockList } from 'node:net';
+
+const maxConnectionsPerSecond = 128;
+
+/** A full accept queue drops SYN packets, and each retransmission costs a probe at least a second. */
+export const listenBacklog = 4096;
+
+/**
+ * Limits new connections per remote address. As a server's `blockList`, it runs before Node creates a socket, so the
+ * accept queue drains quickly. Loopback is exempt, because local workers and sidecar proxies share it with probes.
+ */
+export class ConnectionRateLimit extends BlockList {
+  readonly #counts = new Map<unknown, number>();
+  readonly #clock: () => number;
+  #second = 0;
+
+  constructor(clock = () => performance.now()) {
+    super();
+    this.#clock = clock;
+  }
+
+  override check(address: unknown): boolean {
+    if (/^(::ffff:)?127\.|^::1$/.test(String(address))) return false;
+    const second = Math.floor(this.#clock() / 1000);
+    if (second !== this.#second) this.#counts.clear();
+    this.#second = second;
+    const count = (this.#counts.get(address) ?? 0) + 1;
+    this.#counts.set(address, count);
+    return count > maxConnectionsPerSecond;
+  }
+}
