@@ -8,6 +8,7 @@ import { grpcLink, localLink } from './dial.ts';
 import type { Hello, PeerInfo, Ready, Stop, ValidationDecision } from './generated/control.ts';
 import { Member, type MemberOptions, MembershipError } from './member.ts';
 import { protocolVersion } from './quorum.ts';
+import { rawCall } from './testing/raw-call.ts';
 
 const host = '127.0.0.1';
 const constants: LinkConstants = {
@@ -382,22 +383,7 @@ describe('membership over gRPC', () => {
     const session = connect(`https://${host}:${coordinator.port}`, { cert, key, rejectUnauthorized: false });
     session.on('error', () => {});
     opened.push({ close: () => session.destroy() });
-    const knock = (path: string, body: Buffer) =>
-      new Promise<string>((resolve) => {
-        const headers = { ':method': 'POST', ':path': path, 'content-type': 'application/grpc', te: 'trailers' };
-        const stream = session.request(headers);
-        let status = '';
-        const note = (h: Record<string, unknown>) => {
-          status = typeof h['grpc-status'] === 'string' ? h['grpc-status'] : status;
-        };
-        stream
-          .on('response', note)
-          .on('trailers', note)
-          .on('error', () => {});
-        stream.on('close', () => resolve(status)).on('end', () => stream.close());
-        stream.resume();
-        stream.write(body);
-      });
+    const knock = (path: string, body: Buffer) => rawCall(session, path, body);
     const framed = (payload: Buffer) => Buffer.concat([Buffer.from([0, 0, 0, 0, payload.length]), payload]);
     const join = '/hayate.membership.v1.Control/Join';
     assert.notEqual(await knock(join, framed(Buffer.from([0x0a, 0x7f]))), '0', 'a field past the end');
