@@ -22,8 +22,8 @@ export interface Computation {
   /** The output of a kernel is converted to its declared type. */
   values: readonly TensorType[];
   parameters: readonly number[];
-  /** In topological order. `origin` names the layer in error messages. */
-  calls: readonly (KernelCall & { origin?: string })[];
+  /** In topological order. `origin` names the layer in error messages. `isFloat32` opts out of bfloat16. */
+  calls: readonly (KernelCall & { origin?: string; isFloat32?: boolean })[];
   /** Returned in new buffers. */
   results: readonly number[];
   /** In-place updates through buffer donation: `value` overwrites the parameter at position `parameter`. */

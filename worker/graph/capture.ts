@@ -267,10 +267,13 @@ interface Taping {
   state: { activeTape: TapeNode[] };
 }
 
-function predict({ model, attention }: Session, { tensors, list }: Feeds, training: boolean) {
+/** Applies the model. Forward nodes recorded afterwards belong to the loss and the metrics. */
+function predict({ model, attention, recording }: Session, { tensors, list }: Feeds, training: boolean) {
   const inputs = tensors.map((tensor, index) => normalizeInput(tensor, list[index]?.preprocessing));
   const apply = () => model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training });
-  return withOutputMasks(withFusedAttention(attention, apply) as Tensor | Tensor[]);
+  const outputs = withOutputMasks(withFusedAttention(attention, apply) as Tensor | Tensor[]);
+  recording.isLoss = true;
+  return outputs;
 }
 
 /** New values of the weights that the forward pass assigned, such as moving averages, by weight name. */

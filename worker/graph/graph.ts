@@ -32,6 +32,8 @@ export interface Node extends KernelCall {
    */
   layer: number;
   role: Role;
+  /** Part of a loss, regularizer or metric, or of its gradient, rather than of the model. */
+  isLoss?: boolean;
 }
 
 /**

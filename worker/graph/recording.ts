@@ -62,6 +62,8 @@ export class Recording implements Recorder {
   /** Role and layer of the nodes recorded from now on. */
   role: Role = 'forward';
   backwardLayer: number | undefined;
+  /** See {@link Node.isLoss}. */
+  isLoss = false;
   /** The latest result of Math.random, which seeds the next random tensor. Cleared once that tensor is created. */
   pendingSeed: number | undefined;
 
@@ -286,6 +288,7 @@ export class Recording implements Recorder {
   private addNode(kernel: string, inputs: Node['inputs'], attrs: Attrs, outputs: ValueId[]): void {
     const layer = this.backwardLayer ?? Math.max(1, ...outputs.map((id) => this.layers[id] ?? 0));
     const node: Node = { id: this.nodes.length, kernel, inputs, attrs, outputs, layer, role: this.role };
+    if (this.isLoss) node.isLoss = true;
     this.nodes.push(node);
     const stack = this.role === 'forward' ? new Error('computed here') : undefined;
     for (const id of outputs) {

@@ -3,7 +3,7 @@ import { AllReduceError } from '../communication/all-reduce-error.ts';
 import { type BuildRequest, buildTraining } from '../compile/build.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
-import type { Batch, LossFunction, TrainingProgram } from '../program/define.ts';
+import type { Batch, LossFunction, Tensor, TrainingProgram } from '../program/define.ts';
 import { singleRankReducer } from './loopback.ts';
 import type { TrainingEvent } from './messages.ts';
 import { everything, plain } from './testing/small-programs.ts';
@@ -32,6 +32,20 @@ const failingInStep3 = (value: number): TrainingProgram => ({
     for (let step = 1; ; step++) yield { x: new Float32Array(16).fill(step === 3 ? value : 1), y: new Float32Array(8) };
   },
 });
+
+/** The loss is the variance E[p²] − E[p]² of predictions that bfloat16 holds exactly: 101 and 103, so it is 1. */
+const varianceLoss: TrainingProgram = {
+  model: (tf) =>
+    tf.sequential({
+      layers: [tf.layers.dense({ inputShape: [1], units: 1, useBias: false, kernelInitializer: 'ones' })],
+    }),
+  loss: ((tf, _, prediction) => {
+    const mean = (x: Tensor) => tf.matMul(tf.fill([1, 8], 1 / 8), x);
+    return tf.sum(tf.sub(mean(tf.mul(prediction, prediction)), tf.square(mean(prediction))));
+  }) satisfies LossFunction,
+  optimizer: () => ({ kind: 'sgd', learningRate: 0.25 }),
+  data: () => ({ numSamples: 8, x: Float32Array.of(101, 103, 101, 103, 101, 103, 101, 103), y: new Float32Array(8) }),
+};
 
 describe('runTraining on the XLA engine @native', () => {
   let engine: Engine;
@@ -68,6 +82,15 @@ describe('runTraining on the XLA engine @native', () => {
     assert.ok(difference > 1e-4 && difference < 0.02, `the losses differ by ${difference}`);
     for (const { data } of result.finished.state.tensors)
       assert.ok(new Uint32Array(data.buffer).some((word) => word & 0xffff));
+  });
+
+  it('computes the products and matmuls of a loss in float32 with bfloat16', async () => {
+    const mixed = await openTestEngine('xla', { precision: 'bfloat16' });
+    const training = await build(mixed, varianceLoss, { singleRank: true, forwardSegments: 1 });
+    const result = await trainSingleRank(training, { steps: 2 });
+    mixed.dispose();
+    // The loss is w², so each step halves w.
+    assert.deepEqual(lossesOf(result), [1, 0.25]);
   });
 
   for (const singleRank of [true, false]) {

@@ -16,10 +16,10 @@ const withStatistics = new Set(['Attention', 'BatchNormTrainingGrad']);
 /**
  * The element type of each value, by id. With bfloat16 (Micikevicius et al. 2018, "Mixed Precision Training"):
  *
- * - Contractions produce bf16, and activations computed from bf16 stay bf16. Unlike with PyTorch's autocast, this
- *   includes the residual stream.
+ * - The model's contractions produce bf16, and activations computed from bf16 stay bf16. Unlike with PyTorch's
+ *   autocast, this includes the residual stream.
  * - Weights, reductions, softmax and sums of weight gradients are f32.
- * - So is everything between the last contraction and its gradient, which covers any loss.
+ * - So is everything between the model's last contraction and its gradient, which covers any loss.
  */
 export function assignElementTypes(graph: Graph, precision: EngineSettings['precision']): ElementType[] {
   const types = graph.values.map(({ dtype }) => elementTypes[dtype]);
@@ -29,7 +29,7 @@ export function assignElementTypes(graph: Graph, precision: EngineSettings['prec
   const ofLoss = lossNodes(graph);
   const sizeOf = (id: ValueId) => elementsOf((graph.values[id] as Value).shape);
   const producesBf16 = (node: Node): boolean => {
-    if (isContraction(node)) return true;
+    if (isModelContraction(node)) return true;
     const inputs = inputsOf(node);
     const largest = inputs.reduce((size, id) => Math.max(size, sizeOf(id)), 0);
     if (!inputs.some((id) => types[id] === 'bf16' && sizeOf(id) === largest)) return false;
@@ -45,18 +45,31 @@ export function assignElementTypes(graph: Graph, precision: EngineSettings['prec
   return types;
 }
 
-/** Forward nodes that no contraction depends on, and backward nodes that depend on no backward contraction. */
+/**
+ * Whether a node widens bf16 inputs before it computes. Losses such as SSIM subtract nearly equal products, which bf16
+ * would turn into noise. The fused cross-entropy widens the logits itself, without storing a copy.
+ */
+export function computesInFloat32({ isLoss, kernel }: Node): boolean {
+  return isLoss === true && !/^(Reshape|SoftmaxCrossEntropy)/.test(kernel);
+}
+
+function isModelContraction(node: Node): boolean {
+  return isContraction(node) && !node.isLoss;
+}
+
+/** Forward nodes that no contraction of the model depends on, and backward nodes that depend on no gradient of one. */
 function lossNodes({ nodes }: Graph): Set<Node> {
   const found = new Set<Node>();
   const before = new Set<ValueId>();
   for (const node of nodes.filter(({ role }) => role === 'forward').reverse()) {
-    if (isContraction(node) || node.outputs.some((id) => before.has(id)))
+    if (isModelContraction(node) || node.outputs.some((id) => before.has(id)))
       for (const id of inputsOf(node)) before.add(id);
     else found.add(node);
   }
   const after = new Set<ValueId>();
   for (const node of nodes.filter(({ role }) => role !== 'forward')) {
-    if (isContraction(node) || inputsOf(node).some((id) => after.has(id))) for (const id of node.outputs) after.add(id);
+    if (isModelContraction(node) || inputsOf(node).some((id) => after.has(id)))
+      for (const id of node.outputs) after.add(id);
     else found.add(node);
   }
   return found;

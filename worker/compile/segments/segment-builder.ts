@@ -1,6 +1,7 @@
 import type { Computation, TensorType } from '../../engine/computation.ts';
 import { type KernelAttrs, type KernelCall, mapInputs } from '../../engine/kernel-call.ts';
 import type { Node, RandomInput, ValueId } from '../../graph/graph.ts';
+import { computesInFloat32 } from './mixed-precision.ts';
 import type { StepValues } from './step-values.ts';
 
 /** Index into the values of one computation. */
@@ -108,7 +109,8 @@ export class SegmentBuilder {
 
   #emit(node: Node): void {
     const inputs = mapInputs(node, (id) => this.use(id));
-    const call = { kernel: node.kernel, inputs, attrs: node.attrs, origin: this.#step.originOf(node) };
+    const { kernel, attrs } = node;
+    const call = { kernel, inputs, attrs, origin: this.#step.originOf(node), isFloat32: computesInFloat32(node) };
     const types = node.outputs.map((id) => this.#step.typeOf(id));
     this.callAll(call, types).forEach((local, at) => this.#locals.set(node.outputs[at] as ValueId, local));
   }

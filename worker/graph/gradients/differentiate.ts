@@ -54,6 +54,7 @@ export function differentiate(
     if (sought.length === 0 || !step.outputs.some((id) => needed.has(id) && localGradients.has(id))) continue;
     recording.backwardLayer = Math.max(1, ...step.outputs.map((id) => recording.layerOf(id)));
     recording.role = 'inputGradient';
+    recording.isLoss = recording.producerOf(step.outputs[0] as ValueId)?.isLoss === true;
     const first = recording.nodes.length;
     const thunks = thunksOf(recording, step, step.outputs.map(total));
     const weightsFirst = [...sought].sort(([, a], [, b]) => Number(fromBatch.has(a)) - Number(fromBatch.has(b)));
@@ -68,6 +69,7 @@ export function differentiate(
     assignRoles(recording.nodes, first, batchGradients);
   }
 
+  recording.isLoss = false;
   const gradients = new Map<ValueId, ValueId>();
   for (const id of sources) {
     recording.role = 'weightGradient';

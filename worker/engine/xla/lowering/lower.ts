@@ -67,11 +67,14 @@ function lowerCall(call: Computation['calls'][number], tensorOf: (id: number) =>
     const origin = call.origin === undefined ? '' : ` (in ${call.origin})`;
     throw new EngineError('kernelMissing', `the xla engine has no ${call.kernel}${origin}; write the model without it`);
   }
+  const widens = call.isFloat32 === true && context.precision === 'bfloat16';
   const inputs = mapInputs(call, (id) => {
     const tensor = tensorOf(id);
-    return tensor.type === 'ui8' ? f32(tensor) : tensor;
+    return tensor.type === 'ui8' || (widens && tensor.type === 'bf16') ? f32(tensor) : tensor;
   });
-  return [lowering(inputs as never, call.attrs as never, context)].flat();
+  return [
+    lowering(inputs as never, call.attrs as never, widens ? { ...context, precision: 'float32' } : context),
+  ].flat();
 }
 
 function coerce(x: Tensor, { shape, type }: TensorType): Tensor {
