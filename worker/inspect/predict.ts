@@ -203,7 +203,9 @@ async function workersEngine(
   try {
     return { engine: await openEngine(choice.engine, settings), settings };
   } catch (error) {
-    if (error instanceof EngineError && error.code === 'engineMissing') return { engine: undefined, settings };
-    throw error;
+    if (!(error instanceof EngineError && error.code === 'engineMissing')) throw error;
+    // Planning a GPU job without a GPU is normal, but a plugin that the user chose is expected to load.
+    if (forced.engine === 'xla' || env['HAYATE_XLA_PLUGIN']) console.error(error.message);
+    return { engine: undefined, settings };
   }
 }

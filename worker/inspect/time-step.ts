@@ -7,7 +7,8 @@ const maxMs = 3000;
 
 /**
  * Measures the single-rank step time in seconds. Runs a few steps and returns the fastest, since other processes can
- * only slow a step down. Throws the same errors as {@link buildTraining}.
+ * only slow a step down. An asynchronous engine may report two steps at once, so its steps are averaged instead.
+ * Throws the same errors as {@link buildTraining}.
  * @param clock monotonic milliseconds
  */
 export async function timeStep(request: BuildRequest, clock: () => number): Promise<number> {
@@ -29,5 +30,6 @@ export async function timeStep(request: BuildRequest, clock: () => number): Prom
     // The first step is slow because it compiles kernels and allocates memory.
     stopAfter: () => (steps.length > 1 && clock() - startedMs > maxMs ? 0 : undefined),
   });
-  return Math.min(...steps);
+  if (request.engine.compiler === undefined) return Math.min(...steps);
+  return steps.slice(1).reduce((sum, seconds) => sum + seconds) / (steps.length - 1);
 }

@@ -7,7 +7,17 @@ import type { BucketRegion, GradientReducer } from './gradient-reducer.ts';
 
 /** Copies gradients into the host all-reduce buffers. An eager engine updates variables directly from them. */
 export class HostReducer implements GradientReducer {
-  readonly clock: StepClock = { now: monotonicMs, between: (from, to) => to - from, forget: () => {} };
+  readonly clock: StepClock = {
+    now: () => {
+      // A mark waits for XLA's CPU plugin. Otherwise a segment's time would count as the next gradient copy.
+      if (this.#engine.compiler !== undefined) this.#engine.mark();
+      return monotonicMs();
+    },
+    between: (from, to) => to - from,
+    forget: () => {
+      if (this.#engine.compiler !== undefined) this.#engine.clearMarks();
+    },
+  };
   readonly #engine: Engine;
   readonly #allReduce: AllReduce;
 
