@@ -40,7 +40,7 @@ const varianceLoss: TrainingProgram = {
       layers: [tf.layers.dense({ inputShape: [1], units: 1, useBias: false, kernelInitializer: 'ones' })],
     }),
   loss: ((tf, _, prediction) => {
-    const mean = (x: Tensor) => tf.matMul(tf.fill([1, 8], 1 / 8), x);
+    const mean = (x: Tensor) => tf.matMul(tf.div(tf.ones([1, 8]), 8), x);
     return tf.sum(tf.sub(mean(tf.mul(prediction, prediction)), tf.square(mean(prediction))));
   }) satisfies LossFunction,
   optimizer: () => ({ kind: 'sgd', learningRate: 0.25 }),
