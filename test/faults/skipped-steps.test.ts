@@ -21,7 +21,8 @@ describe('training.maxSkippedSteps', function () {
   ] satisfies [string, string, WorkerGroupOptions][]) {
     it(`skips a window on all ranks if one has a non-finite batch, and resumes exactly: ${fault} ${tag}`, async () => {
       const common = { ...options, program, worldSize: 2, everySteps: 2 };
-      const parameters = { at: 4, gradientAccumulationSteps: 2 };
+      // With this width, buckets contain padding.
+      const parameters = { width: 10, at: 4, gradientAccumulationSteps: 2 };
       const expected = await complete(rig, {
         ...common,
         jobUid: 'clean',

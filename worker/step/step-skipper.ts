@@ -78,9 +78,13 @@ export class StepSkipper {
       const { read } = trainStep(plan.finiteCheck, { ...context, reader: readNow(context.engine) }, [], step);
       return Boolean(read[0]?.data[0]);
     }
-    return buckets.every(({ id, parts }) =>
-      parts.every((part) => allFinite(context.reducer.reducedGradient({ ...part, bucket: id }))),
+    const sums = buckets.map(({ id, elements }) =>
+      context.reducer.reducedGradient({ bucket: id, offset: 0, length: elements }),
     );
+    const nonFinite = sums.filter((sum) => !allFinite(sum));
+    // The all-reduce also writes NaN to the padding between gradients, which no later step overwrites.
+    for (const sum of nonFinite) sum.fill(0);
+    return nonFinite.length === 0;
   }
 
   #skip(step: number): void {
