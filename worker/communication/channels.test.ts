@@ -78,6 +78,15 @@ describe('startChannels', () => {
     await Promise.all(workers.splice(0).map((worker) => worker.terminate()));
   });
 
+  it('reports a non-finite gradient as such on its own rank, even if a peer detects it first', async () => {
+    const pair = await startPair();
+    started.push(...pair);
+    const failure = new Promise<AllReduceError>((resolve) => pair[0]!.onFailure(resolve));
+    pair[1]!.abort(new AllReduceError('nonFinite', 'rank 0 computed NaN', { blamedRank: 0 }));
+    const { code, message, blamedRank } = await failure;
+    assert.deepEqual([code, message, blamedRank], ['nonFinite', 'rank 0 computed NaN', 0]);
+  });
+
   it('all-reduces between compute threads', async () => {
     const pair = await startPair();
     started.push(...pair);

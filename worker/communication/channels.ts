@@ -280,10 +280,12 @@ export class Channels {
     if (message.kind === 'waiting') this.#stalls.recordWait(rank, message.for, performance.now());
     if (message.kind !== 'failed') return;
     const { code, message: text, blamedRank = rank } = message;
-    // Reports of a lost, timed-out or corrupting rank are forwarded unchanged, even by the blamed rank. Any other
-    // failure, such as a NaN, is treated as the loss of the reporting rank.
-    const isOfAllReduce = code === 'peerLost' || code === 'allReduceTimeout' || code === 'corruptFrame';
     const original = new AllReduceError(code, text, { blamedRank });
+    // As a lost peer, the blamed rank would be fenced, and the job would restart only to fail again.
+    if (code === 'nonFinite') return this.abort(original);
+    // Reports of a lost, timed-out or corrupting rank are forwarded unchanged, even by the blamed rank. Any other
+    // failure is treated as the loss of the reporting rank.
+    const isOfAllReduce = code === 'peerLost' || code === 'allReduceTimeout' || code === 'corruptFrame';
     const asPeerLost = new AllReduceError('peerLost', `rank ${rank} aborted the all-reduce: ${text}`, { blamedRank });
     const isBlamed = blamedRank === this.#options.rank;
     this.abort(isOfAllReduce && !isBlamed ? original : asPeerLost, toRecord(isOfAllReduce ? original : asPeerLost));
