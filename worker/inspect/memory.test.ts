@@ -35,6 +35,7 @@ describe('predictMemory', () => {
       await predictMemory({ ...request, singleRank: true, ranks: { worldSize: 1, order } }, gpu),
       await predictMemory({ ...request, ranks: { worldSize: 2, order } }, gpu),
     ];
-    assert.ok(two.baseBytes > one.baseBytes && two.peakBytes - two.baseBytes >= one.peakBytes - one.baseBytes);
+    assert.equal(two.baseBytes - one.baseBytes, 4 * one.parameters);
+    assert.ok(two.peakBytes - one.peakBytes >= 2 * 4 * one.parameters, 'a gradient buffer and a receive buffer');
   });
 });
