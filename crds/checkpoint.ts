@@ -73,11 +73,11 @@ export const checkpoint = z
       ),
     resumeFrom: z
       .string()
-      .min(1)
-      .max(253)
+      .max(4096)
+      .regex(/^([a-z0-9][a-z0-9.-]*|s3:[/]{2}[a-z0-9.-]+[/].+)$/)
       .optional()
       .describe(
-        'Name of an earlier TrainingJob to resume from. Its latest checkpoint is used until this job has saved one. The earlier job must have the same namespace and directory, and may have been deleted. This job fails if there is no compatible checkpoint.',
+        'An earlier TrainingJob to resume from: its name, or the s3:// URL of its model or job directory. Its latest checkpoint is used until this job has saved one. A name refers to the same namespace and directory. The earlier job may have been deleted. This job fails if there is no compatible checkpoint.',
       ),
     acceptChangedProgram: z
       .boolean()

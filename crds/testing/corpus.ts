@@ -329,16 +329,16 @@ export const invalidSamples: readonly Sample[] = [
     manifest: spec({ checkpoint: { directory } }),
     field: 'spec.checkpoint.directory',
   })),
-  {
-    what: 'an invalid PVC name',
-    manifest: spec({ checkpoint: { volumeClaimName: 'My_Claim' } }),
+  ...['My_Claim', ''].map((volumeClaimName) => ({
+    what: `the PVC name "${volumeClaimName}"`,
+    manifest: spec({ checkpoint: { volumeClaimName } }),
     field: 'spec.checkpoint.volumeClaimName',
-  },
-  {
-    what: 'an empty PVC name',
-    manifest: spec({ checkpoint: { volumeClaimName: '' } }),
-    field: 'spec.checkpoint.volumeClaimName',
-  },
+  })),
+  ...['gs://models/a', 's3:/models/a', '/volume/a'].map((resumeFrom) => ({
+    what: `resumeFrom "${resumeFrom}"`,
+    manifest: spec({ checkpoint: { resumeFrom } }),
+    field: 'spec.checkpoint.resumeFrom',
+  })),
   {
     what: 'a checkpoint directory outside the PVC',
     manifest: spec({ checkpoint: { volumeClaimName: 'data', directory: '/volumes/x' } }),

@@ -102,6 +102,15 @@ describe('a job in S3 @e2e', function () {
     assert.match(await outputOf(worker), /resuming from the checkpoint of step 10 of job job.*wrote \S+step-20/s);
   });
 
+  it('resumes from the URL of a job in another directory', async () => {
+    await outputOf(start({ steps: 10 }));
+    const next = { jobUid: 'uid-2', jobName: 'next', checkpointDirectory: 'checkpoints' };
+    const resume = (name: string) =>
+      start({ ...next, checkpoint: { resumeFrom: `${directory}/models/default/${name}` } });
+    assert.match(await outputOf(resume('typo'), 2), /typo has no checkpoint/);
+    assert.match(await outputOf(resume('job')), /resuming from the checkpoint of step 10 of job s3:/);
+  });
+
   it('reads dataset shards and initial weights', async () => {
     const tokens = new Uint8Array(Uint16Array.from({ length: 41 }, (_, at) => at % 8).buffer);
     for (const shard of ['00', '01']) await storage.write(`${directory}/data/${shard}.bin`, [tokens]);
@@ -118,6 +127,9 @@ describe('a job in S3 @e2e', function () {
     await storage.write(`${directory}/a.bin`, [bytes]);
     assert.deepEqual(await readRange(new S3File(`${directory}/a.bin`, storage), 7, bytes.length), bytes.slice(7));
     await assert.rejects(new S3File(`${directory}/*.bin`, storage).size(), /no such object; .* globs are not expanded/);
+    const credentials = { accessKeyId: 'test', secretAccessKey: 'rotated' };
+    const denied = new S3Storage({ timeoutMs: () => 60_000 }, { ...server.config, credentials });
+    await assert.rejects(new S3File(`${directory}/a.bin`, denied).size(), { code: 'dataThrew' });
     server.proxy.fail('reset');
     await assert.rejects(new S3File(`${directory}/a.bin`, impatient).size(), DataUnavailableError);
   });

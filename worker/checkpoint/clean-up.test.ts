@@ -35,6 +35,7 @@ describe("cleanup of other jobs' checkpoints", () => {
     ['the cluster of the job is unknown', 'keep', { clusterUid: undefined }, {}, 1000],
     ['the job belongs to another namespace', 'keep', { namespace: 'others' }, {}, 1000],
     ['the job may be newer than the job list', 'keep', { createdTime: current.createdTime }, {}, 1000],
+    ['resumeFrom is the URL of the job', 'keep', {}, { resumeFrom: 's3://bucket/old/' }, 1000],
     ['resumeFrom names the job', 'keep', {}, { resumeFrom: 'net' }, 1000],
   ];
   for (const [what, action, job, known, missedSeconds] of cases) {

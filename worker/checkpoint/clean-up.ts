@@ -3,7 +3,7 @@ import { joinLocation } from '../data/storage/location.ts';
 import type { Storage } from '../data/storage/storage.ts';
 import { modifiedMs } from './file.ts';
 import { jobDirectory, jobFileName } from './job-directory.ts';
-import { type JobFile, listJobs } from './jobs.ts';
+import { isNamedBy, type JobFile, listJobs } from './jobs.ts';
 
 /** Marker file in a job's directory. Its mtime records when a worker first found the job missing from the cluster. */
 const markerName = 'job-is-deleted';
@@ -15,7 +15,7 @@ export type CleanupAction = 'keep' | 'unmark' | 'mark' | 'delete';
 export interface CurrentJob extends NamespaceJobs {
   namespace: string;
   uid: string;
-  /** Name of an earlier job to resume from: checkpoints of jobs with this name are kept. */
+  /** checkpoint.resumeFrom. The checkpoints of the jobs that it names are kept. */
   resumeFrom?: string | undefined;
 }
 
@@ -36,7 +36,7 @@ export function cleanupAction(
   if (ttl === undefined || createdTime === undefined) return 'keep';
   if (Date.parse(createdTime) >= Date.parse(current.createdTime)) return 'keep';
   if (missingSeconds === undefined) return 'mark';
-  return missingSeconds >= ttl && job.name !== current.resumeFrom ? 'delete' : 'keep';
+  return missingSeconds >= ttl && !isNamedBy(job, current.resumeFrom ?? '') ? 'delete' : 'keep';
 }
 
 /**

@@ -90,7 +90,8 @@ export async function beginAttempt(
 ): Promise<LaterAttempts> {
   const { attempt } = location;
   const attemptPath = attemptDirectory(location);
-  let existed = false;
+  // Applies if the listing fails. A brief loss of permissions during a restart must not fail the job permanently.
+  let existed = attempt > 1;
   try {
     existed = (await storage.list(jobDirectory(location))).length > 0;
     await storage.createDirectory(attemptPath);

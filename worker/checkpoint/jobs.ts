@@ -1,3 +1,4 @@
+import { basename } from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
 import { isS3, joinLocation } from '../data/storage/location.ts';
@@ -59,6 +60,11 @@ export async function lastWrittenMs(directory: string, jobUid: string, storage: 
     if (timeMs !== undefined) times.push(timeMs);
   }
   return times.length === 0 ? undefined : Math.max(...times);
+}
+
+/** Whether checkpoint.resumeFrom is the job's name, or a URL that ends with its name or UID. */
+export function isNamedBy({ name, uid }: JobFile, resumeFrom: string): boolean {
+  return [name, uid].includes(basename(resumeFrom));
 }
 
 /** Error message for when {@link earlierJob} finds no job. */

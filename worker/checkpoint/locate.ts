@@ -6,6 +6,8 @@ import { listCheckpoints } from './job-directory.ts';
 import { type JobFile, lastWrittenMs, listJobs, readJob } from './jobs.ts';
 
 export interface StoredJob extends JobFile {
+  /** Its checkpoint.directory. */
+  directory: string;
   /** Its checkpoints and its best model. */
   files: string[];
 }
@@ -24,7 +26,7 @@ export async function locateJobs(location: string, storage: Storage): Promise<St
     if (writtenMs === undefined || writtenMs < (latest.get(key)?.writtenMs ?? 0)) continue;
     const files = (await listCheckpoints({ directory, jobUid: job.uid }, storage)).map((file) => file.path);
     const best = await findBestModel({ directory, jobUid: job.uid }, storage);
-    latest.set(key, { job: { ...job, files: files.concat(best ?? []) }, writtenMs });
+    latest.set(key, { job: { ...job, directory, files: files.concat(best ?? []) }, writtenMs });
   }
   return [...latest.values()].map(({ job }) => job);
 }

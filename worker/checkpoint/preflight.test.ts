@@ -5,7 +5,7 @@ import path from 'node:path';
 import { defaultStorage } from '../data/storage/open-storage.ts';
 import type { Storage } from '../data/storage/storage.ts';
 import { StorageError } from '../data/storage/storage-error.ts';
-import { faultyDisk } from '../data/storage/testing/faulty-disk.ts';
+import { errno, faultyDisk } from '../data/storage/testing/faulty-disk.ts';
 import { beginAttempt } from './job-directory.ts';
 import { checkFreeSpace } from './preflight.ts';
 
@@ -56,6 +56,12 @@ describe('storage checks at the start of an attempt', () => {
     assert.match(await startFailure(failingWith('EIO')), /^failed: /);
     mkdirSync(path.join(directory, 'job/1'), { recursive: true });
     assert.match(await startFailure(failingWith('EROFS')), /^failed: it is read-only/);
+  });
+
+  it('retry if a restarted job cannot list its directory', async () => {
+    const denied = faultyDisk({ readdir: () => Promise.reject(errno('EACCES')) });
+    await assert.rejects(beginAttempt({ directory, jobUid: 'job', attempt: 1 }, {}, denied), { code: 'unusable' });
+    await assert.rejects(beginAttempt({ directory, jobUid: 'job', attempt: 2 }, {}, denied), { code: 'failed' });
   });
 
   it('require space for one checkpoint if the volume reports its size', async () => {

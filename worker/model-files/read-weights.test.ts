@@ -140,6 +140,23 @@ describe('initial weights', () => {
     assert.deepEqual(await Array.fromAsync(opened, materialize), [...model.tensors.values()]);
   });
 
+  it('survive a failed range request, and restart the job if the server is unavailable', async () => {
+    const content = await readFile(path.join(folder, 'model.safetensors'));
+    let requests = 0;
+    await using server = createServer(({ headers }, response) => {
+      if (++requests === 1) return void response.destroy();
+      if (requests === 2 || requests === 4) return void response.writeHead(503).end();
+      const [first, last] = headers.range!.match(/\d+/g)!.map(Number) as [number, number];
+      response.writeHead(206, { 'content-range': `bytes ${first}-${last}/${content.length}` });
+      response.end(content.subarray(first, last + 1));
+    });
+    await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/m.safetensors`;
+    await assert.rejects(readWeights(url, '/'), { name: 'StorageError', code: 'failed' });
+    await assert.rejects(readWeights(url, '/'), { name: 'StorageError', code: 'failed', message: /503/ });
+    assert.deepEqual(await loadWeights(url, '/'), [...model.tensors.values()]);
+  });
+
   it('are dequantized as in TensorFlow.js, across the shards of a model.json', async () => {
     await tf.setBackend('cpu');
     const weights = [

@@ -1,7 +1,10 @@
 import { stat } from 'node:fs/promises';
 import { memoryFile, openFile, type ReadableFile } from '../checkpoint/file.ts';
+import { HttpFile, isTransientStatus } from '../data/shards/http.ts';
 import { isS3, joinLocation } from '../data/storage/location.ts';
 import { defaultStorage } from '../data/storage/open-storage.ts';
+import { StorageError } from '../data/storage/storage-error.ts';
+import { ProgramError, textOf } from '../program/program-error.ts';
 
 export function isHttp(location: string): boolean {
   return /^https?:/.test(location);
@@ -25,24 +28,32 @@ export async function openWeightsFile(location: string): Promise<ReadableFile> {
 
 /** A file is held in memory only if its server ignores range requests. */
 async function openHttp(url: string): Promise<ReadableFile> {
-  const get = async (start: number, end: number) => {
-    const response = await fetch(url, { headers: { range: `bytes=${start}-${end - 1}` } });
-    if (!response.ok) throw new Error(`the server responded with ${response.status} ${response.statusText}`);
-    return response;
+  const file = new HttpFile(new URL(url), { warn() {} });
+  const unavailable = (cause: Error): never => {
+    if (cause instanceof ProgramError && !cause.retryable) throw cause;
+    const why = textOf(cause.cause ?? cause);
+    throw new StorageError('failed', `${file.name} is unavailable: ${why}; check the URL and its server`, cause);
   };
-  const probe = await get(0, 1);
-  const content = await Array.fromAsync<Uint8Array>(probe.body ?? []);
+  // Not retried, so that `hayate validate` does not wait for a server that only the workers can reach.
+  const probe = await fetch(url, { headers: { range: 'bytes=0-0' } }).catch(unavailable);
+  if (!probe.ok) {
+    const error = new Error(`the server responded with ${probe.status} ${probe.statusText}`);
+    if (isTransientStatus(probe.status)) unavailable(error);
+    throw error;
+  }
+  const content = await Array.fromAsync<Uint8Array>(probe.body ?? []).catch(unavailable);
   if (probe.status !== 206) return concatenate(content.map(memoryFile));
   const bytes = Number(probe.headers.get('content-range')?.split('/')[1]);
   if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');
   const read = async (offset: number, target: Uint8Array) => {
-    const end = Math.min(bytes, offset + target.length);
-    if (end <= offset) return 0;
-    const received = new Uint8Array(await (await get(offset, end)).arrayBuffer());
-    target.set(received);
-    return received.length;
+    let done = 0;
+    for await (const chunk of file.stream(offset, Math.min(bytes, offset + target.length))) {
+      target.set(chunk, done);
+      done += chunk.length;
+    }
+    return done;
   };
-  return { bytes, read };
+  return { bytes, read: (offset, target) => read(offset, target).catch(unavailable) };
 }
 
 export function concatenate(files: readonly ReadableFile[]): ReadableFile {

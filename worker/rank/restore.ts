@@ -3,11 +3,12 @@ import path from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { digestWeights } from '../checkpoint/digest.ts';
 import type { History } from '../checkpoint/history.ts';
-import { earlierJob, missingJobMessage } from '../checkpoint/jobs.ts';
+import { earlierJob, isNamedBy, missingJobMessage } from '../checkpoint/jobs.ts';
+import { locateJobs } from '../checkpoint/locate.ts';
 import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '../checkpoint/read.ts';
 import { type RunResult, readResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { resolveLocation } from '../data/storage/location.ts';
+import { isS3, resolveLocation } from '../data/storage/location.ts';
 import { changesBetween } from '../program/source-files.ts';
 import type { Context } from './context.ts';
 import { jobStorage } from './job-storage.ts';
@@ -42,7 +43,7 @@ export async function restore(
   steps: CheckpointRequirements['steps'],
 ): Promise<Restored> {
   const { config, log } = context;
-  const own = await findCheckpoint(context, initial, steps, config.job.uid);
+  const own = await findCheckpoint(context, initial, steps, config.job);
   const unusable = own.skipped.map(({ file }) => file);
   const { resumeFrom } = config.checkpoint;
   const isOwn = own.newest !== undefined || resumeFrom === undefined;
@@ -84,10 +85,10 @@ async function findCheckpoint(
   context: Context,
   initial: TrainingState,
   steps: CheckpointRequirements['steps'],
-  jobUid: string,
+  { uid: jobUid, directory = checkpointDirectory(context) }: { uid: string; directory?: string },
 ): Promise<CheckpointSearch> {
   const requirements = { jobUid, initial, steps };
-  const found = await readNewest(checkpointDirectory(context), requirements, jobStorage(context));
+  const found = await readNewest(directory, requirements, jobStorage(context));
   for (const { file, reason } of found.skipped) context.log.warn(`checkpoint ${file} is not used: ${reason}`);
   return found;
 }
@@ -103,13 +104,19 @@ async function findInEarlierJob(
 ): Promise<CheckpointSearch> {
   const { namespace, uid } = context.config.job;
   const directory = checkpointDirectory(context);
-  const job = await earlierJob(directory, { namespace, name, uid }, jobStorage(context));
+  const storage = jobStorage(context);
+  const job = isS3(name)
+    ? (await locateJobs(name, storage)).find((stored) => isNamedBy(stored, name))
+    : await earlierJob(directory, { namespace, name, uid }, storage);
   const found: CheckpointSearch =
-    job === undefined ? { state: undefined, skipped: [] } : await findCheckpoint(context, initial, steps, job.uid);
+    job === undefined ? { state: undefined, skipped: [] } : await findCheckpoint(context, initial, steps, job);
   if (found.newest !== undefined || context.config.rank !== 0) return found;
+  const missing = isS3(name)
+    ? `${name} has no checkpoint, or is neither DIRECTORY/models/NAMESPACE/NAME nor DIRECTORY/UID`
+    : missingJobMessage(directory, { namespace, name });
   const why =
     job === undefined
-      ? missingJobMessage(directory, { namespace, name })
+      ? missing
       : `no checkpoint of job ${name} can be used: ${found.skipped.map(({ file, reason }) => `${path.basename(file)}: ${reason}`).join(', ')}`;
   const advice = 'correct checkpoint.resumeFrom or checkpoint.directory, or omit resumeFrom to start from scratch';
   throw configurationError({ reason: 'NothingToResume', message: `${why}; ${advice}` });

@@ -5,11 +5,12 @@ import { digestTensors } from '../checkpoint/digest.ts';
 import { readNewest } from '../checkpoint/read.ts';
 import { allocateState } from '../checkpoint/state-buffer.ts';
 import { defaultStorage as storage } from '../data/storage/open-storage.ts';
+import { faultyDisk } from '../data/storage/testing/faulty-disk.ts';
 import { readModel } from '../model-files/read-model.ts';
 import { readWeights } from '../model-files/read-weights.ts';
 import { writeModel } from '../model-files/write-model.ts';
 import { packMessage, unpackMessage } from './compute/pack.ts';
-import { Saver } from './saver.ts';
+import { Saver, type SaverOptions } from './saver.ts';
 import { terminationOf } from './termination.ts';
 
 const layout = { tensors: [{ name: 'head', shape: [5_000_000] }], frozen: [{ name: 'stem', shape: [3] }] };
@@ -22,15 +23,24 @@ describe('Saver with a state buffer', function () {
   });
   afterEach(() => rmSync(directory, { recursive: true }));
 
+  const open = (changes: Partial<SaverOptions>) =>
+    new Saver({
+      directory,
+      jobUid: 'job',
+      attempt: 1,
+      keep: 1,
+      program: [],
+      storage,
+      watch: (_, write) => write,
+      onSaved() {},
+      onFailure: assert.ifError,
+      ...changes,
+    });
+
   /** Returns the failures. */
   async function save(lastValue: number): Promise<unknown[]> {
     const failures: unknown[] = [];
-    const handlers = {
-      watch: <T>(_: number, write: Promise<T>) => write,
-      onSaved() {},
-      onFailure: (error: unknown) => failures.push(error),
-    };
-    const saver = new Saver({ directory, jobUid: 'job', attempt: 1, keep: 1, program: [], storage, ...handlers });
+    const saver = open({ onFailure: (error) => failures.push(error) });
     const { tensors, frozen = [] } = allocateState(layout);
     tensors[0]!.data.fill(lastValue, -1);
     const model = { topology: {}, weights: ['head', 'stem'].map((name) => ({ name, layersName: name })) };
@@ -61,6 +71,27 @@ describe('Saver with a state buffer', function () {
     assert.equal((await search()).skipped[0]?.reason, 'checksum mismatch in tensor stem');
     rmSync(find('frozen'));
     assert.match((await search()).skipped[0]!.reason, /frozen weights are in frozen-.*: it does not exist/);
+  });
+
+  it('needs no free space for frozen weights that are already stored', async () => {
+    const saver = open({ storage: faultyDisk({ statfs: async () => ({ blocks: 9, bavail: 1, bsize: 20_000_000 }) }) });
+    const state = allocateState(layout);
+    saver.setModel(undefined, { tensors: state.frozen!, digests: [], isStored: false });
+    await assert.rejects(saver.checkFreeSpace(state), { code: 'noSpace' });
+    saver.setModel(undefined, { tensors: state.frozen!, digests: [], isStored: true });
+    await saver.checkFreeSpace(state);
+  });
+
+  it('writes a best model that is queued during the previous one, before the next checkpoint', async () => {
+    const steps: number[] = [];
+    const saver = open({ watch: (step, write) => write.finally(() => steps.push(step)) });
+    for (const step of [1, 2]) saver.saveBest({ step, tensors: [] }, undefined);
+    await saver.flush();
+    assert.deepEqual(steps.splice(0), [1, 2]);
+    for (const step of [3, 4]) saver.saveBest({ step, tensors: [] }, undefined);
+    saver.save({ step: 5, tensors: [] }, undefined);
+    await saver.flush();
+    assert.deepEqual(steps, [3, 4, 5]);
   });
 
   it('writes checksums that a streaming export verifies', async () => {

@@ -72,7 +72,8 @@ export class Saver {
 
   /** Throws StorageError if there is not enough space for a checkpoint of `state`. */
   async checkFreeSpace(state: TrainingState): Promise<void> {
-    await checkFreeSpace(attemptDirectory(this.#options), state, this.#options.storage);
+    const unwritten = this.#frozen.isStored ? { ...state, frozen: [] } : state;
+    await checkFreeSpace(attemptDirectory(this.#options), unwritten, this.#options.storage);
   }
 
   /** Excludes unusable files from the `keep` count. */
@@ -152,14 +153,16 @@ export class Saver {
     }
   }
 
-  /** Writes any pending best model, then dequeues the next checkpoint. */
+  /** Dequeues the next checkpoint, and writes the best model that precedes it. */
   async #take(): Promise<Progress | undefined> {
-    const best = this.#best;
-    this.#best = undefined;
-    if (best !== undefined) await this.#options.watch(best.state.step, this.#writeBest(best));
-    const next = this.#next;
-    this.#next = undefined;
-    return next;
+    for (;;) {
+      // Dequeued together, so that a series of best models cannot starve the checkpoint.
+      const [best, next] = [this.#best, this.#next];
+      this.#best = undefined;
+      this.#next = undefined;
+      if (best !== undefined) await this.#options.watch(best.state.step, this.#writeBest(best));
+      if (best === undefined || next !== undefined) return next;
+    }
   }
 
   async #writeCheckpoint({ state, history }: Progress): Promise<string> {

@@ -6,7 +6,7 @@ export interface AfterStepInputs {
   accumulates: boolean;
   gradientAccumulationSteps: number;
   checkpointEverySteps: number;
-  /** checkpoint.everySeconds has passed on rank 0. */
+  /** On rank 0: checkpoint.everySeconds has passed, or a postponed checkpoint can be taken. */
   isCheckpointTime?: boolean;
   isValidationStep: boolean;
   /** The step after which a stop was requested, if any. */

@@ -28,6 +28,7 @@ function checkpoint({ rank, post, clock }: RunRequest, trainer: Trainer): void {
   if (rank > 0 || !trainer.shouldContinue()) return;
   // Waiting for slow storage would stall all ranks until their all-reduce times out.
   if (!trainer.canSnapshot()) {
+    trainer.postponeCheckpoint();
     const message = `skipped the checkpoint of step ${trainer.completedSteps}: the previous one is still being written`;
     return post({ kind: 'warning', message });
   }

@@ -7,17 +7,32 @@ import { everything } from './testing/small-programs.ts';
 import { bits, postedOf, trainSingleRank } from './testing/train-single-rank.ts';
 
 describe('snapshots in the state buffer', () => {
+  const program = { ...everything, validation: { ...everything.validation!, everySteps: 6 } };
+  const build = async () =>
+    await buildTraining({
+      program,
+      parameters: {},
+      batchSize: 8,
+      seed: 7,
+      recycling: true,
+      engine: await openEngine('wasm'),
+    });
+
+  it('make up for a skipped checkpoint as soon as the writer is idle', async () => {
+    const snapshotLock = new SnapshotLock();
+    snapshotLock.acquire();
+    const written: unknown[] = [];
+    const post = (event: TrainingEvent) => {
+      if (event.kind === 'step' && event.step === 9) snapshotLock.release();
+      if (event.kind === 'snapshot') written.push(bits(event.state));
+    };
+    const changes = { steps: 14, reportValidation: undefined };
+    await trainSingleRank(await build(), { ...changes, checkpointEverySteps: 8, snapshotLock, post });
+    const expected = await trainSingleRank(await build(), { ...changes, checkpointEverySteps: 10 });
+    assert.deepEqual(written, [bits(postedOf(expected, 'snapshot')[0]!.state)]);
+  });
+
   it('skip periodic checkpoints while the writer is busy, and wait for it before a best or final model', async () => {
-    const program = { ...everything, validation: { ...everything.validation!, everySteps: 6 } };
-    const build = async () =>
-      await buildTraining({
-        program,
-        parameters: {},
-        batchSize: 8,
-        seed: 7,
-        recycling: true,
-        engine: await openEngine('wasm'),
-      });
     const expected = await trainSingleRank(await build(), { checkpointEverySteps: 2 });
     const copies = [...postedOf(expected, 'snapshot'), expected.finished].map(({ state }) => bits(state));
 

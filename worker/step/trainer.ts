@@ -43,6 +43,7 @@ export class Trainer {
   #hasPendingUpdate = false;
   /** When the first step after the last checkpoint began. A slow snapshot must not use up the next interval. */
   #intervalStartMs: number | undefined;
+  #hasSkippedCheckpoint = false;
   /** The step whose loss has not been read from the device yet. */
   #inFlight: InFlightStep | undefined;
   /** The step of the last snapshot. */
@@ -105,10 +106,13 @@ export class Trainer {
     const position = { step, steps, accumulates, gradientAccumulationSteps, checkpointEverySteps, isValidationStep };
     const { shouldStop, shouldValidate, shouldCheckpoint, shouldDrain } = afterStep({
       ...position,
-      isCheckpointTime: isCheckpointTime(),
+      isCheckpointTime: isCheckpointTime() || (this.#hasSkippedCheckpoint && this.canSnapshot()),
       stopAfter: stopAfter(),
     });
-    if (shouldCheckpoint) this.#intervalStartMs = undefined;
+    if (shouldCheckpoint) {
+      this.#intervalStartMs = undefined;
+      this.#hasSkippedCheckpoint = false;
+    }
     if (shouldStop) this.stop();
     this.#recordings?.ended(step, shouldDrain || accumulates);
     if (this.#skipper !== undefined) {
@@ -125,6 +129,11 @@ export class Trainer {
   /** False while the checkpoint writer reads an earlier step from the state buffer. */
   canSnapshot(): boolean {
     return this.#request.snapshotLock?.isHeld !== true || this.#snapshotStep === this.#completedSteps;
+  }
+
+  /** Makes a checkpoint due after the first update at which {@link canSnapshot} holds. */
+  postponeCheckpoint(): void {
+    this.#hasSkippedCheckpoint = true;
   }
 
   /** Copies weights and optimizer state to the host. Requires a drained pipeline and {@link canSnapshot}. */

@@ -454,9 +454,9 @@ versions:
                     format: int32
                   resumeFrom:
                     type: string
-                    description: Name of an earlier TrainingJob to resume from. Its latest checkpoint is used until this job has saved one. The earlier job must have the same namespace and directory, and may have been deleted. This job fails if there is no compatible checkpoint.
-                    minLength: 1
-                    maxLength: 253
+                    description: "An earlier TrainingJob to resume from: its name, or the s3:// URL of its model or job directory. Its latest checkpoint is used until this job has saved one. A name refers to the same namespace and directory. The earlier job may have been deleted. This job fails if there is no compatible checkpoint."
+                    maxLength: 4096
+                    pattern: ^([a-z0-9][a-z0-9.-]*|s3:[/]{2}[a-z0-9.-]+[/].+)$
                   acceptChangedProgram:
                     type: boolean
                     description: Resume from a checkpoint even if training.program.module or one of its imports has changed since it was saved. Otherwise the job fails and lists the changed files.

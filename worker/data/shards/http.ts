@@ -20,6 +20,10 @@ interface HttpOptions {
   retry?: RetryPolicy;
 }
 
+export function isTransientStatus(status: number): boolean {
+  return status === 408 || status === 429 || status >= 500;
+}
+
 /** A file that is read with range requests (RFC 9110, section 14). */
 export class HttpFile {
   /** Omits the query, which may hold a signature. */
@@ -93,7 +97,7 @@ export class HttpFile {
 
   /** Returns the file offset of the response body. Only a ProgramError is permanent. */
   #accept({ status, headers }: Response, offset: number): number {
-    if (status === 408 || status === 429 || status >= 500) throw new Error(`HTTP ${status}`);
+    if (isTransientStatus(status)) throw new Error(`HTTP ${status}`);
     if (![200, 206, 416].includes(status)) throw this.#invalid(`HTTP ${status}; check the URL and headers`);
     const [, first = 0, total] = /^bytes (?:(\d+)-\d+|\*)\/(\d+)?/.exec(headers.get('content-range') ?? '') ?? [];
     const length = headers.has('content-encoding') ? undefined : (headers.get('content-length') ?? undefined);

@@ -38,6 +38,7 @@ export class S3File {
   readonly #fail = (cause: unknown): never => {
     const message = `cannot read ${this.name}: ${typeof cause === 'string' ? cause : textOf(cause)}`;
     if (cause instanceof S3Error && cause.isTransient) throw new DataUnavailableError(message, { cause });
-    throw new ProgramError('badBatch', message, { cause });
+    // A restart picks up rotated credentials.
+    throw new ProgramError(cause instanceof S3Error ? 'dataThrew' : 'badBatch', message, { cause });
   };
 }

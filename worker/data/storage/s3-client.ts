@@ -16,6 +16,7 @@ export class S3Requests {
   readonly #options: StorageOptions;
   readonly #config: S3ClientConfig;
   #client: Promise<S3> | undefined;
+  #hadCredentials = false;
 
   /** @param config overrides the SDK's standard variables and configuration files */
   constructor(options: StorageOptions, config: S3ClientConfig) {
@@ -36,10 +37,12 @@ export class S3Requests {
     const timed: Try['timed'] = (step) => withDeadline(step, timeoutMs);
     const tryOnce = async () => {
       const abort = new AbortController();
-      return await operation({ s3, options: { abortSignal: abort.signal }, timed }).catch((error: unknown) => {
+      const result = await operation({ s3, options: { abortSignal: abort.signal }, timed }).catch((error: unknown) => {
         abort.abort();
-        throw new S3Error(error);
+        throw new S3Error(error, this.#hadCredentials);
       });
+      this.#hadCredentials = true;
+      return result;
     };
     return await withRetries(tryOnce, {
       shouldRetry: (error, _, elapsedMs) => (error as S3Error).isTransient && elapsedMs < timeoutMs(),
@@ -78,7 +81,8 @@ export class S3Error extends Error {
   readonly code: string;
   readonly isTransient: boolean;
 
-  constructor(cause: unknown) {
+  /** @param hadCredentials an earlier request succeeded, so missing credentials mean that a refresh failed */
+  constructor(cause: unknown, hadCredentials: boolean) {
     const { name = '', message, $metadata, $fault } = cause as Partial<S3ServiceException>;
     const status = $metadata?.httpStatusCode ?? 0;
     // A missing credentials file must not look like a missing object.
@@ -86,7 +90,7 @@ export class S3Error extends Error {
     super(status >= 300 ? `${name} (HTTP ${status})` : message || errno, { cause });
     const isNetworkError = $fault === undefined && (name === 'TimeoutError' || /^E(?!RR_INVALID)/.test(errno ?? ''));
     const isServerError = [408, 429, 500, 502, 503, 504].includes(status) || transientNames.has(name);
-    this.isTransient = isNetworkError || isServerError;
+    this.isTransient = isNetworkError || isServerError || (hadCredentials && name === 'CredentialsProviderError');
     this.code = errnoCodes[name] ?? errnoCodesByStatus[status] ?? errno ?? name;
   }
 }

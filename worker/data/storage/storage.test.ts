@@ -203,6 +203,19 @@ describe('S3 storage @e2e', () => {
     await assert.rejects(storage.list('s3://missing/d'), { code: 'NoSuchBucket', isTransient: false });
   });
 
+  it('retries a failed refresh of credentials, but not their absence', async () => {
+    let failures = 1;
+    const credentials = async () => {
+      if (failures-- > 0) throw Object.assign(new Error('no credentials'), { name: 'CredentialsProviderError' });
+      return Object.assign({ expiration: new Date() }, server.config.credentials);
+    };
+    storage = open(50_000, { credentials });
+    await assert.rejects(storage.list(root), { code: 'CredentialsProviderError', isTransient: false });
+    await storage.write(at('f'), text('x'));
+    failures = 2;
+    assert.equal(String(await read('f')), 'x');
+  });
+
   it('lists more than one page @long', async () => {
     for (let n = 0; n < 1001; n++) await storage.write(at(String(n)), []);
     assert.equal((await storage.list(root)).length, 1001);
