@@ -20,15 +20,14 @@ describe('snapshots in the state buffer', () => {
 
   it('make up for a skipped checkpoint as soon as the writer is idle', async () => {
     const snapshotLock = new SnapshotLock();
-    snapshotLock.acquire();
     const written: unknown[] = [];
     const post = (event: TrainingEvent) => {
+      if (event.kind === 'step' && event.step === 7) snapshotLock.acquire();
       if (event.kind === 'step' && event.step === 9) snapshotLock.release();
       if (event.kind === 'snapshot') written.push(bits(event.state));
     };
-    const changes = { steps: 14, reportValidation: undefined };
-    await trainSingleRank(await build(), { ...changes, checkpointEverySteps: 8, snapshotLock, post });
-    const expected = await trainSingleRank(await build(), { ...changes, checkpointEverySteps: 10 });
+    await trainSingleRank(await build(), { checkpointEverySteps: 8, snapshotLock, post });
+    const expected = await trainSingleRank(await build(), { checkpointEverySteps: 10 });
     assert.deepEqual(written, [bits(postedOf(expected, 'snapshot')[0]!.state)]);
   });
 

@@ -1,6 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import { type WorkerConfig, workerReport } from '@hayate/crds/worker-config.ts';
 import type { Logger } from 'pino';
 import { Registry } from 'prom-client';
@@ -58,21 +59,27 @@ export async function launchRanks({ config, environment, env, log, stopping }: L
   if (stopping.aborted) stopAll();
   else stopping.addEventListener('abort', stopAll, { once: true });
   try {
-    return workerExit((await waitForExits(ranks, log)) as [ProcessExit, ...ProcessExit[]]);
+    return workerExit((await waitForExits(ranks, { log, stopping })) as [ProcessExit, ...ProcessExit[]]);
   } finally {
     rmSync(directory, { recursive: true, force: true });
   }
 }
 
 /** Waits for all ranks to exit. After one fails, kills any that outlast the grace period. */
-async function waitForExits(ranks: readonly RankProcess[], log: Logger): Promise<ProcessExit[]> {
+export async function waitForExits(
+  ranks: readonly Pick<RankProcess, 'ended' | 'killLeftover'>[],
+  { log, stopping }: Pick<LaunchOptions, 'log' | 'stopping'>,
+  graceMs = exitGraceMs,
+): Promise<ProcessExit[]> {
   let timer: NodeJS.Timeout | undefined;
   const killLeftovers = () => ranks.forEach((rank) => rank.killLeftover());
   const ends = await Promise.all(
     ranks.map(async ({ ended }) => {
       const end = await ended;
       if (end.logged === undefined) log.error(describeSilentExit(end).message);
-      if (end.code !== 0) timer ??= setTimeout(killLeftovers, exitGraceMs);
+      // A rank exits early if a preempted peer is killed, but rank 0 may still be writing the final checkpoint.
+      const isGraceful = stopping.aborted && end.code === exitCodes.terminated;
+      if (end.code !== 0 && !isGraceful) timer ??= setTimeout(killLeftovers, graceMs);
       return end;
     }),
   );
