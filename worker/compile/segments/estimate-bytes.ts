@@ -13,9 +13,9 @@ export function estimateSegmentBytes({ values, calls, results, updates, paramete
   const stored = new Set<number>();
   for (const [at, call] of [...calls.entries()].reverse()) {
     const isView = call.kernel === 'Reshape';
-    const isFused = isFusible(call) || /^(Sum|Mean|ApplyOptimizer|SoftmaxCrossEntropyGrad)$/.test(call.kernel);
+    const isFused = isFusible(call) || /^(ApplyOptimizer|SoftmaxCrossEntropyGrad)$/.test(call.kernel);
     const output = call.outputs[0] as number;
-    const needsStoredInputs = isView ? stored.delete(output) : !isFused;
+    const needsStoredInputs = isView ? stored.delete(output) : !isFused && !/^(Sum|Mean)$/.test(call.kernel);
     if (!isFused) for (const id of call.outputs) stored.add(id);
     for (const id of Object.values(call.inputs).flat()) {
       lastUse.set(id, Math.max(lastUse.get(id) ?? at, stored.has(output) ? at : (lastUse.get(output) ?? at)));
