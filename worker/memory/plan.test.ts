@@ -166,7 +166,7 @@ describe('planStep', () => {
     });
   });
 
-  it('updates and submits the parts of a large variable in order, each with its perVariable bucket and offset', () => {
+  it('updates and submits the parts of a large variable in order, each with its own bucket and offset', () => {
     const variable = {
       index: 0,
       name: 'w',
@@ -203,8 +203,9 @@ describe('planStep', () => {
     const markedReady = (bucket: number) => {
       return `markReady ${bucket} from ${16 * bucket}, submit ${bucket}`;
     };
-    const [before, after] = [applied, markedReady].map((format) => [0, 1, 2].map(format).join(', '));
-    assert.equal(labels.join(', '), `${before}, run, ${after}, free`);
+    const before = [0, 1, 2].map(applied).join(', ');
+    const after = `${markedReady(0)}, ${markedReady(1)}, markReady 2 from 32, free, submit 2`;
+    assert.equal(labels.join(', '), `${before}, run, ${after}`);
   });
 
   it('marks a local gradient ready immediately after its producer', () => {

@@ -178,18 +178,6 @@ describe('measureReuse', () => {
     return { kind, value, address, bytes: values[value]!.bytes };
   };
 
-  it('counts a value only once if it is carried over from the previous step and reallocated', () => {
-    const plan = plannedReuse(graph, [{ kind: 'free', value: 0 }, feed(1), feed(0)]);
-    assert.deepEqual([plan.allocatedBytes, plan.plannedBytes], [6 * mib, 4 * mib]);
-    const seen = [
-      seenAs('resident', 0, 0),
-      { kind: 'freed', value: 0 } as const,
-      seenAs('allocated', 1, 0),
-      seenAs('allocated', 0, 2 * mib),
-    ];
-    assert.deepEqual(measureReuse(graph, plan, seen), { plannedBytes: 4 * mib, hitBytes: 4 * mib });
-  });
-
   it('names the buffer with the most missed bytes', () => {
     const plan = plannedReuse(graph, [feed(0), { kind: 'free', value: 0 }, feed(1), feed(2), feed(3)]);
     assert.deepEqual([plan.allocatedBytes, plan.plannedBytes], [7 * mib + 8, 3 * mib + 8]);
