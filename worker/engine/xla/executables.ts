@@ -105,6 +105,5 @@ function gpuOptions(deterministic: boolean): XlaOptions {
     xla_allow_excess_precision: false,
     // cuBLASLt adds biases and residuals in its epilogue, and needs far less autotuning than Triton.
     xla_gpu_enable_triton_gemm: false,
-    ...JSON.parse(process.env['HAYATE_TRY_OPTIONS'] ?? '{}'),
   };
 }

@@ -10,9 +10,7 @@ import {
   reshape,
   reverse,
   type Shape,
-  sizeOf,
   slice,
-  sliceAxis,
   stack,
   transpose,
   unstack,
@@ -20,7 +18,7 @@ import {
 import { sum } from '../stablehlo/reduce.ts';
 import { convert, f32 } from '../stablehlo/types.ts';
 import { type EpilogueAttrs, type EpilogueInputs, epilogue } from './activation.ts';
-import { type Context, type Inputs, type Lowering, type Lowerings, trying } from './lowering.ts';
+import { type Context, type Inputs, type Lowering, type Lowerings } from './lowering.ts';
 import { backwardPadding, forwardPadding, imageStrides, spatialAxes, tapOffsets, taps } from './spatial.ts';
 
 /** The three passes of one way to convolve NHWC images with an HWIO filter. Results need only the right size. */
@@ -89,61 +87,12 @@ function patchMatMul(window: Window, precision: Precision): Algorithm {
   };
 }
 
-/** Tensor cores need a multiple of this many channels. */
-const channelAlignment = 8;
-
-/** Turns a strided convolution of few channels, such as RGB, into an unstrided one that suits tensor cores. */
-function spaceToDepth(window: Window, precision: Precision): Algorithm {
-  const { batchSize, inChannels, outChannels, filterShape } = window;
-  const [height, width] = spatialAxes(window);
-  const [rows, columns] = [Math.ceil(height.filter / height.stride), Math.ceil(width.filter / width.stride)];
-  const depth = height.stride * width.stride * inChannels;
-  const aligned = Math.ceil(depth / channelAlignment) * channelAlignment;
-  /** From [n, height, width, c] to `shape`, by moving each cell of one stride into the last axis. */
-  const fold = (x: Tensor, top: number, left: number, shape: Shape) => {
-    const [n, h, w, c] = shape as [number, number, number, number];
-    const [bottom, right] = [h * height.stride - top - sizeOf(x, 1), w * width.stride - left - sizeOf(x, 2)];
-    const padded = pad(convert(x, operandType(precision)), [
-      [0, 0],
-      [top, bottom],
-      [left, right],
-    ]);
-    const cellRow = width.stride * sizeOf(x, 3);
-    const cells = transpose(reshape(padded, [n * h, height.stride, w, cellRow]), [0, 2, 1, 3]);
-    return reshape(
-      pad(reshape(cells, [n * h * w, height.stride * cellRow]), [
-        [0, 0],
-        [0, c - height.stride * cellRow],
-      ]),
-      shape,
-    );
-  };
-  const imageShape = [batchSize, height.output + rows - 1, width.output + columns - 1, aligned];
-  const foldImage = (x: Tensor) => fold(x, height.before, width.before, imageShape);
-  const folded = direct(
-    convWindow(imageShape, [rows, columns, aligned, outChannels], { strides: 1, pad: 'valid' }),
-    1,
-    precision,
-  );
-  return {
-    forward: (x, filter) => {
-      const asImage = reshape(filter, [1, height.filter, width.filter, inChannels * outChannels]);
-      return folded.forward(foldImage(x), fold(asImage, 0, 0, [1, rows, columns, aligned * outChannels]));
-    },
-    inputGradient: direct(window, 1, precision).inputGradient,
-    filterGradient: (x, dy) => {
-      const gradient = sliceAxis(folded.filterGradient(foldImage(x), dy), 2, 0, depth);
-      const cells = reshape(gradient, [rows, columns, height.stride, width.stride * inChannels * outChannels]);
-      const paddedShape = [rows * height.stride, columns * width.stride, inChannels, outChannels];
-      return slice(reshape(transpose(cells, [0, 2, 1, 3]), paddedShape), [0, 0, 0, 0], filterShape);
-    },
-  };
-}
-
-/** A depthwise convolution with a multiplier of 1 as one multiply-add for each tap, which XLA fuses into one loop. */
+/**
+ * A depthwise convolution with a multiplier of 1 as one multiply-add for each tap, which XLA fuses into one loop. With
+ * cuDNN's grouped kernels, the first step of MobileNetV2 takes 20 s in every process.
+ */
 function shiftedProducts(window: Window, precision: Precision): Algorithm {
-  const rounded = (x: Tensor) => convert(x, operandType(precision));
-  const stored = (x: Tensor) => (trying('dwFuse') ? rounded(x) : materialize(rounded(x)));
+  const stored = (x: Tensor) => materialize(convert(x, operandType(precision)));
   const weightedSum = (shifted: Tensor[], filter: Tensor) => {
     const weights = unstack(reshape(filter, [shifted.length, window.inChannels]), 0);
     return stored(shifted.map((tap, at) => mul(f32(tap), weights[at] as Tensor)).reduce(add));
@@ -164,25 +113,15 @@ function shiftedProducts(window: Window, precision: Precision): Algorithm {
 
 function chooseAlgorithm(window: Window, isDepthwise: boolean, { precision }: Context): Algorithm {
   if (isDepthwise) {
-    const grouped = direct(window, window.inChannels, precision);
-    if (window.outChannels !== window.inChannels) return grouped;
-    const shifted = shiftedProducts(window, precision);
-    return {
-      forward: (trying('dwForward') ? shifted : grouped).forward,
-      inputGradient: (trying('dwInput') ? shifted : grouped).inputGradient,
-      filterGradient: (trying('dwFilter') ? shifted : grouped).filterGradient,
-    };
+    const { inChannels, outChannels } = window;
+    return outChannels === inChannels ? shiftedProducts(window, precision) : direct(window, inChannels, precision);
   }
   const isTiling = spatialAxes(window).every(
     ({ filter, extent, stride, before, after }) =>
       filter === stride && extent === stride && before === 0 && after === 0,
   );
-  const isMatMul = window.filterHeight * window.filterWidth === 1 ? trying('dot1x1') : !trying('patchConv');
-  if (isTiling && isMatMul) return patchMatMul(window, precision);
-  const isStrided = spatialAxes(window).every(({ stride, dilation }) => stride > 1 && dilation === 1);
-  if (trying('spaceToDepth') && isStrided && window.inChannels < channelAlignment)
-    return spaceToDepth(window, precision);
-  return direct(window, 1, precision);
+  const hasPatches = isTiling && window.filterHeight * window.filterWidth > 1;
+  return hasPatches ? patchMatMul(window, precision) : direct(window, 1, precision);
 }
 
 function forward(isDepthwise: boolean): Lowering {

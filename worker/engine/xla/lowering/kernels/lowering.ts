@@ -28,8 +28,3 @@ export type Lowerings = Readonly<Record<string, Lowering>>;
 export function axisOf(axis: number, rank: number): number {
   return axis < 0 ? axis + rank : axis;
 }
-
-/** TEMPORARY: selects an alternative lowering for a measurement. */
-export function trying(name: string): boolean {
-  return process.env['HAYATE_TRY']?.includes(name) === true;
-}

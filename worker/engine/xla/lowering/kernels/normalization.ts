@@ -2,10 +2,10 @@ import { elementsOf } from '../../../tensor.ts';
 import { add, compare, div, max, min, mul, pow, rsqrt, select, square, sub } from '../stablehlo/arithmetic.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import { range, reshape, sliceAxis } from '../stablehlo/movement.ts';
-import { mean, reduceNeighbors, reduceTogether, sum } from '../stablehlo/reduce.ts';
+import { mean, reduceNeighbors, reduceTogether } from '../stablehlo/reduce.ts';
 import { f32 } from '../stablehlo/types.ts';
 import { type EpilogueAttrs, epilogue, reluGrad } from './activation.ts';
-import { type Context, type Inputs, type Lowerings, trying } from './lowering.ts';
+import { type Context, type Inputs, type Lowerings } from './lowering.ts';
 
 type BatchNormAttrs = EpilogueAttrs & { epsilon: number; momentum: number };
 type Statistics = Inputs<'mean' | 'variance'>;
@@ -19,7 +19,6 @@ const inverseDeviation = (variance: Tensor, epsilon: number) => rsqrt(add(f32(va
 
 /** One reduction of both tensors. XLA reduces in two stages, and fuses only the first stages of separate reductions. */
 function channelSums(a: Tensor, b: Tensor): [Tensor, Tensor] {
-  if (trying('separateSums')) return [sum(a, batchAxes(a)), sum(b, batchAxes(b))];
   return reduceTogether([a, b], [0, 0], batchAxes(a), (a1, b1, a2, b2) => [add(a1, a2), add(b1, b2)]) as [
     Tensor,
     Tensor,
@@ -38,7 +37,7 @@ function statistics({ x }: Inputs<'x'>, _: unknown, { precision }: Context): [Te
     const average = div(total, countOf(x));
     return [average, max(sub(div(squares, countOf(x)), square(average)), 0)];
   };
-  if (x.type === 'bf16' || trying('unshiftedStats')) return moments(f32(x));
+  if (x.type === 'bf16') return moments(f32(x));
   const corner = axes.reduce((rest, axis) => sliceAxis(rest, axis, 0, 1), x);
   const shift = reshape(corner, x.shape.slice(-1));
   const [offset, variance] = moments(sub(x, shift));
@@ -48,9 +47,7 @@ function statistics({ x }: Inputs<'x'>, _: unknown, { precision }: Context): [Te
 function normalize(inputs: BatchNormInputs & Statistics, attrs: BatchNormAttrs): Tensor {
   const { x, gamma, beta, residual } = inputs;
   const scale = mul(gamma, inverseDeviation(inputs.variance, attrs.epsilon));
-  const y = trying('foldMean')
-    ? add(mul(x, scale), sub(beta, mul(inputs.mean, scale)))
-    : add(mul(sub(f32(x), inputs.mean), scale), beta);
+  const y = add(mul(sub(f32(x), inputs.mean), scale), beta);
   return epilogue(residual === undefined ? y : add(y, residual), {}, attrs);
 }
 
@@ -83,7 +80,7 @@ function batchNormGrad(
   // XLA would otherwise store the masked gradient between the passes.
   const masked = (applyMask: (margin: Tensor) => Tensor) => {
     if (y === undefined) return f32(inputs.dy);
-    if (beta === undefined || trying('savedMask')) return f32(reluGrad({ dy: inputs.dy, y }, attrs));
+    if (beta === undefined) return f32(reluGrad({ dy: inputs.dy, y }, attrs));
     const output = add(mul(centered, scale), beta);
     return applyMask(attrs.limit === undefined ? output : min(output, sub(attrs.limit, output)));
   };

@@ -7,7 +7,7 @@ import { broadcast, materialize, type Padding, pad, range, reshape, type Shape, 
 import { reduceWindow, type SlidingWindow, windowAttributes } from '../stablehlo/reduce.ts';
 import { convert, f32 } from '../stablehlo/types.ts';
 import { reluGrad } from './activation.ts';
-import { type Inputs, type Lowering, type Lowerings, trying } from './lowering.ts';
+import { type Inputs, type Lowering, type Lowerings } from './lowering.ts';
 import { backwardPadding, forwardPadding, imageStrides, type SpatialAxis, spatialAxes, taps } from './spatial.ts';
 
 /** Larger windows use XLA's loops, because unrolling them compiles slowly. */
@@ -47,7 +47,6 @@ function avgPoolGrad({ dy, input }: Inputs<'dy', 'input'>, attrs: { inputShape?:
 
 function maxPool({ x }: Inputs<'x'>, attrs: KernelAttrs): Tensor {
   const window = poolWindow(x.shape, attrs);
-  if (trying('poolTaps') && isUnrolled(window)) return taps(x, window, -Infinity).reduce(max);
   return reduceWindow('max', x, sliding(window));
 }
 
@@ -117,7 +116,7 @@ function scatterGradient(x: Tensor, dy: Tensor, window: Window): Tensor {
 function maxPoolGrad(hasRelu: boolean): Lowering {
   return ({ dy, input: x }: Inputs<'dy' | 'input'>, attrs: KernelAttrs) => {
     const window = poolWindow(x.shape, attrs);
-    if (isUnrolled(window) && !trying('poolScatter')) return gatherGradient(x, dy, window, hasRelu);
+    if (isUnrolled(window)) return gatherGradient(x, dy, window, hasRelu);
     const dx = scatterGradient(x, dy, window);
     return hasRelu ? reluGrad({ dy: dx, y: x }) : dx;
   };

@@ -1,11 +1,11 @@
-import { abs, add, compare, div, exp, inBounds, log, max, mul, negate, select, sub } from '../stablehlo/arithmetic.ts';
+import { compare, div, exp, inBounds, log, mul, negate, select, sub } from '../stablehlo/arithmetic.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import { gather } from '../stablehlo/gather.ts';
 import { broadcast, range, reshape, sizeOf } from '../stablehlo/movement.ts';
-import { mean, reduce, reduceTogether, sum } from '../stablehlo/reduce.ts';
+import { mean, reduce, sum } from '../stablehlo/reduce.ts';
 import { f32, isFloat } from '../stablehlo/types.ts';
 import { oneHotMask } from './indexing.ts';
-import { type Inputs, type Lowerings, trying } from './lowering.ts';
+import { type Inputs, type Lowerings } from './lowering.ts';
 
 /** Broadcasts one value for each row along the last axis of `like`. */
 export function perRow(values: Tensor, like: Tensor): Tensor {
@@ -19,18 +19,6 @@ export function softmaxStatistics(x: Tensor): [Tensor, Tensor] {
   return [maximum, sum(exp(sub(x, perRow(maximum, x))), axes)];
 }
 
-/** {@link softmaxStatistics} of a matrix in one pass (Milakov and Gimelshein, 2018). */
-function onlineStatistics(x: Tensor): [Tensor, Tensor] {
-  // Finite, because the difference of two infinities is NaN.
-  const lowest = -3e38;
-  const operands = [max(f32(x), lowest), x.builder.constant(1, 'f32', x.shape)];
-  return reduceTogether(operands, [lowest, 0], [1], (a, sumA, b, sumB) => {
-    const isFirst = compare(a, '>=', b);
-    const rescaled = mul(select(isFirst, sumB, sumA), exp(negate(abs(sub(a, b)))));
-    return [select(isFirst, a, b), add(select(isFirst, sumA, sumB), rescaled)];
-  }) as [Tensor, Tensor];
-}
-
 export function softmax(x: Tensor): Tensor {
   const [maximum, total] = softmaxStatistics(x);
   return div(exp(sub(x, perRow(maximum, x))), perRow(total, x));
@@ -38,7 +26,7 @@ export function softmax(x: Tensor): Tensor {
 
 /** Log-probabilities of `selected`: all logits, or one of each row. A loss and its gradient share the reductions. */
 function logSoftmax(logits: Tensor, selected: Tensor): Tensor {
-  const [maximum, total] = trying('onlineSoftmax') ? onlineStatistics(logits) : softmaxStatistics(logits);
+  const [maximum, total] = softmaxStatistics(logits);
   return sub(sub(selected, perRow(maximum, selected)), perRow(log(total), selected));
 }
 
