@@ -5,6 +5,7 @@ import { serveHealth } from './health.ts';
 import { jobController } from './job-controller.ts';
 import { KubeClient } from './kube/client.ts';
 import { type Clock, systemClock } from './kube/clock.ts';
+import { type RateLimit, RateLimiter } from './kube/rate-limiter.ts';
 import { Leadership } from './leadership.ts';
 import { OperatorMetrics } from './metrics.ts';
 import { type Log, Problems } from './problems.ts';
@@ -38,6 +39,8 @@ export interface OperatorOptions {
 
 /** Timeout of lease requests. Two of them fit within the renew deadline. */
 const leaseTimeoutMs = 4000;
+/** Applies to the controller only. The lease has its own client, so that a renewal never queues behind pod requests. */
+const rateLimit: RateLimit = { requestsPerSecond: 200, burst: 200 };
 
 /**
  * Starts the operator and resolves once it is the leader and its caches have synced. `close` waits for running
@@ -57,7 +60,8 @@ export async function startOperator(options: OperatorOptions): Promise<{ close()
   };
   const leaseClient = new KubeClient({ ...requests, requestTimeoutMs: leaseTimeoutMs });
   const leadership = new Leadership({ client: leaseClient, namespace, lease, clock, random, log, problems });
-  const client = new KubeClient({ ...requests, mayWriteForMs: () => leadership.mayWriteForMs() });
+  const rateLimiter = new RateLimiter(rateLimit, clock);
+  const client = new KubeClient({ ...requests, rateLimiter, mayWriteForMs: () => leadership.mayWriteForMs() });
   const isForeign = (name: string) => leadership.isForeign(name);
   const images = { workerImage, gpuWorkerImage };
   const scope = { client, namespace, isForeign, hasSharedVolume, serviceAccount: options.serviceAccount };

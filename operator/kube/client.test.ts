@@ -3,6 +3,8 @@ import { KubeClient } from './client.ts';
 import { systemClock } from './clock.ts';
 import { ApiError, isAlreadyExists, isConflict, isNotFound } from './errors.ts';
 import type { KubeObject } from './object.ts';
+import { RateLimiter } from './rate-limiter.ts';
+import { ManualClock } from './testing/manual-clock.ts';
 import { sendError, TestApi } from './testing/test-api.ts';
 
 const things = { group: '', version: 'v1', plural: 'things' };
@@ -37,6 +39,20 @@ describe('KubeClient', () => {
     const created = await client.create(things, thing);
     assert.deepEqual(created.spec, thing.spec);
     assert.deepEqual(api.requests, ['POST /api/v1/namespaces/n/things']);
+  });
+
+  it('does not send a throttled write if the lease expired while it waited', async () => {
+    const clock = new ManualClock();
+    const rateLimiter = new RateLimiter({ requestsPerSecond: 1, burst: 1 }, clock);
+    let leaseMs = 30_000;
+    client = new KubeClient({ kubeconfig, clock, random: () => 0.5, rateLimiter, mayWriteForMs: () => leaseMs });
+    await client.create(things, thing);
+    const throttled = client.create(things, thing);
+    assert.deepEqual(clock.waitingMs, [1000]);
+    leaseMs = 0;
+    clock.advance(1000);
+    await assert.rejects(throttled, { reason: 'NotLeading' });
+    assert.equal(api.requests.length, 1);
   });
 
   it('requests strict field validation', async () => {

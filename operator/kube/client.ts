@@ -5,6 +5,7 @@ import { type Clock, sleep } from './clock.ts';
 import { podResource } from './core.ts';
 import { ApiError, errorFromResponse } from './errors.ts';
 import { type KubeObject, pathOf, type Resource } from './object.ts';
+import type { RateLimiter } from './rate-limiter.ts';
 import { type WatchEvent, watchEvents } from './watch-lines.ts';
 
 type Method = 'GET' | 'POST' | 'PATCH' | 'DELETE';
@@ -57,6 +58,8 @@ export interface ClientOptions {
   /** Remaining time in which this process may write. At 0, writes are rejected. Unlimited by default. */
   mayWriteForMs?: (() => number) | undefined;
   requestTimeoutMs?: number;
+  /** Throttles all requests, including retries, except watches and logs. Unlimited by default. */
+  rateLimiter?: RateLimiter;
 }
 
 const defaultTimeoutMs = 30_000;
@@ -219,6 +222,8 @@ export class KubeClient {
     const tries = method === 'GET' || method === 'DELETE' ? maxIdempotentAttempts : 1;
     const { requestTimeoutMs = defaultTimeoutMs } = this.#options;
     for (let attempt = 1; ; attempt++) {
+      // Wait before the leadership check, since the lease may expire in the meantime.
+      await this.#options.rateLimiter?.wait(content.signal);
       try {
         const timeout = AbortSignal.timeout(Math.min(requestTimeoutMs, this.#allowedMs(method, path)));
         const signal = content.signal === undefined ? timeout : AbortSignal.any([content.signal, timeout]);

@@ -5,10 +5,11 @@ import type { EventContent, EventRecorder } from '../kube/events.ts';
 import { mergeDiff } from '../kube/merge-diff.ts';
 import type { Reconcile } from '../kube/runner.ts';
 import { CredentialsIssuer } from './credentials/issuer.ts';
-import type { Plan, PlanSettings } from './decision.ts';
+import type { Action, Plan, PlanSettings } from './decision.ts';
 import { Delays } from './delays.ts';
 import { type Api, execute, jobResource } from './execute.ts';
 import { type Caches, type Observed, observe } from './observe.ts';
+import { isObsolete } from './obsolete.ts';
 import { planJob } from './plan.ts';
 import { afterRejection } from './rejection.ts';
 import type { ReportReader } from './status/progress.ts';
@@ -39,7 +40,8 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
     }
     const { plan, failure } = await issueCredentials(issuer, key, observed, planJob(observed, settings));
     reports.follow(key, plan.reportSource);
-    const rejection = failure ?? (await execute(plan.actions, observed.identity.namespace, api, signal));
+    const shouldSkip = (action: Action) => isObsolete(action, observed.stored, caches);
+    const rejection = failure ?? (await execute(plan.actions, observed.identity.namespace, api, signal, shouldSkip));
     const { status, events, requeueAfterMs } =
       rejection === undefined ? plan : afterRejection(observed, plan, rejection);
     await writeStatus(observed, status, api); // Skipped if the status is unchanged.

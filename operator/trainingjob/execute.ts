@@ -3,6 +3,7 @@ import type { KubeClient } from '../kube/client.ts';
 import { networkPolicyResource, podResource, serviceResource } from '../kube/core.ts';
 import { ApiError, isAlreadyExists, isConflict, isNotFound } from '../kube/errors.ts';
 import { controllerOf, type KubeObject, type Resource } from '../kube/object.ts';
+import { slowStartBatches } from './batches.ts';
 import type { Action } from './decision.ts';
 
 export const jobResource: Resource = { group: resource.group, version: resource.version, plural: resource.plural };
@@ -11,23 +12,25 @@ export const jobResource: Resource = { group: resource.group, version: resource.
 export type Api = Pick<KubeClient, 'get' | 'create' | 'mergePatch' | 'patchStatus' | 'delete'>;
 
 /**
- * Executes actions in order and stops at the first failure. The error is returned instead of thrown, because the status
- * must still be written. Creating an existing object or deleting a missing one is not a failure.
+ * Executes actions in {@link slowStartBatches} and stops after the first batch with a failure. The error is returned
+ * instead of thrown, because the status must still be written. Creating an existing object or deleting a missing one is
+ * not a failure. `shouldSkip` is evaluated right before each batch.
  */
 export async function execute(
   actions: readonly Action[],
   namespace: string,
   api: Api,
   signal: AbortSignal,
+  shouldSkip: (action: Action) => boolean = () => false,
 ): Promise<ApiError | undefined> {
-  for (const action of actions) {
+  for (const batch of slowStartBatches(actions)) {
     if (signal.aborted) return new ApiError(0, 'Stopping', 'the operator is stopping');
-    try {
-      await perform(action, namespace, api);
-    } catch (error) {
-      if (error instanceof ApiError) return error;
-      throw error;
-    }
+    const requests = batch.filter((action) => !shouldSkip(action)).map((action) => perform(action, namespace, api));
+    // No request may outlive the reconcile, or it would race with the next one.
+    const failure = (await Promise.allSettled(requests)).find((result) => result.status === 'rejected');
+    if (failure === undefined) continue;
+    if (failure.reason instanceof ApiError) return failure.reason;
+    throw failure.reason;
   }
   return undefined;
 }

@@ -1,0 +1,30 @@
+import type { Action } from './decision.ts';
+
+/** Bounds the requests of one job that wait in the rate limiter, and so the delay for other jobs and for a suspend. */
+const maxBatchSize = 16;
+/**
+ * A large job yields its reconcile worker after this many actions. The watch events of its pods put it at the back of
+ * the work queue, and the next plan contains the remaining actions.
+ */
+const maxActionsPerReconcile = 128;
+
+/**
+ * Splits the actions of one reconcile into batches of concurrent requests. Consecutive pod creations or deletions use
+ * the Job controller's slow start: batch sizes double from 1, so that an invalid template or an exhausted quota costs
+ * one request instead of one per pod. Any other action is a batch of its own.
+ */
+export function slowStartBatches(actions: readonly Action[]): Action[][] {
+  const batches: Action[][] = [];
+  let batch: Action[] = [];
+  let size = 1;
+  for (const action of actions.slice(0, maxActionsPerReconcile)) {
+    const continues = action.kind === batch[0]?.kind && (action.kind === 'createPod' || action.kind === 'deletePod');
+    if (!continues || batch.length === size) {
+      size = continues ? Math.min(2 * size, maxBatchSize) : 1;
+      batch = [];
+      batches.push(batch);
+    }
+    batch.push(action);
+  }
+  return batches;
+}

@@ -1,0 +1,18 @@
+import { controllerOf, keyOf } from '../kube/object.ts';
+import type { Action } from './decision.ts';
+import type { Caches, StoredJob } from './observe.ts';
+
+/**
+ * True if the caches changed after `action` was planned for `job`, so that it should be skipped: the job was suspended,
+ * edited or deleted, or a write of the previous reconcile has reached the cache. Each such change requeues the job.
+ */
+export function isObsolete(action: Action, job: StoredJob, { jobs, pods }: Pick<Caches, 'jobs' | 'pods'>): boolean {
+  const { uid, generation, namespace = '' } = job.metadata;
+  if (action.kind === 'deletePod') return pods.get(`${namespace}/${action.name}`) === undefined;
+  if (action.kind !== 'createPod') return false;
+  const current = jobs.get(keyOf(job))?.metadata;
+  if (current === undefined || current.deletionTimestamp !== undefined) return true;
+  if (current.uid !== uid || current.generation !== generation) return true;
+  const pod = pods.get(keyOf(action.pod));
+  return pod !== undefined && controllerOf(pod)?.uid === uid;
+}
