@@ -10,7 +10,7 @@ interface Workers {
 }
 
 interface Container {
-  resources?: { limits?: Record<string, unknown> | undefined } | undefined;
+  resources?: { limits?: Record<string, unknown> | undefined; claims?: unknown[] | undefined } | undefined;
 }
 
 /** Matches GPU and MIG resource names: `amd.com/gpu`, `gpu.intel.com/i915`, `nvidia.com/mig-1g.10gb`. */
@@ -33,11 +33,25 @@ function isGpu([name, count]: [string, string]): boolean {
 
 /**
  * Returns the extended resource allocated to each worker process: `resourceName`, or `nvidia.com/gpu` if the worker
- * container's limits request it. An empty string means CPU.
+ * container's limits request it. Otherwise returns an empty string.
  */
 export function acceleratorOf(workers: Workers): string {
   if (workers.resourceName !== '') return workers.resourceName;
   return gpuLimits(workers).some(([name]) => name === gpuResource) ? gpuResource : '';
+}
+
+/**
+ * True if the workers get their GPUs by Dynamic Resource Allocation (KEP-4381): the worker container has resource
+ * claims and no GPU extended resource. A manifest does not show a claim's device class, so any claim counts as a GPU.
+ * If that is wrong, the worker fails at startup, whereas the opposite mistake would silently leave GPUs idle.
+ */
+export function claimsGpus(workers: Workers): boolean {
+  const claims = workers.template.spec?.containers?.[0]?.resources?.claims ?? [];
+  return claims.length > 0 && acceleratorOf(workers) === '';
+}
+
+export function deviceOf(workers: Workers): 'cpu' | 'gpu' {
+  return acceleratorOf(workers) !== '' || claimsGpus(workers) ? 'gpu' : 'cpu';
 }
 
 /** True if the worker container requests GPUs that would stay idle because `resourceName` is empty. */
@@ -63,27 +77,33 @@ export const limits = z.looseObject({
   ...(Object.fromEntries(otherGpus.map((name) => [name, count])) as Record<(typeof otherGpus)[number], typeof count>),
 });
 
-/** CEL fragments for the worker container's limits. `workers` is the path to spec.workers. */
-function limitsIn(workers: string) {
+/** CEL fragments for the worker container's limits and claims. `workers` is the path to spec.workers. */
+function resourcesIn(workers: string) {
   const spec = `${workers}.template.spec`;
   const first = `${spec}.containers[0]`;
-  const exist = [
+  const hasResources = [
     `has(${spec})`,
     `has(${spec}.containers)`,
     `size(${spec}.containers) > 0`,
     `has(${first}.resources)`,
-    `has(${first}.resources.limits)`,
   ].join(' && ');
+  const exist = `${hasResources} && has(${first}.resources.limits)`;
+  const hasClaims = `${hasResources} && has(${first}.resources.claims) && size(${first}.resources.claims) > 0`;
   // CEL escapes characters that are invalid in identifiers.
   const path = (name: string) =>
     `${first}.resources.limits.${name.replaceAll('.', '__dot__').replaceAll('/', '__slash__')}`;
-  return { exist, has: (name: string) => `has(${path(name)})`, text: (name: string) => `string(${path(name)})` };
+  return {
+    exist,
+    hasClaims,
+    has: (name: string) => `has(${path(name)})`,
+    text: (name: string) => `string(${path(name)})`,
+  };
 }
 
-/** CEL expression: the worker container requests NVIDIA GPUs. */
+/** CEL expression: the worker container requests NVIDIA GPUs or has resource claims. */
 export function requestsGpu(workers: string): string {
-  const { exist, has, text } = limitsIn(workers);
-  return `(${exist} && ${has(gpuResource)} && ${text(gpuResource)} != '0')`;
+  const { exist, hasClaims, has, text } = resourcesIn(workers);
+  return `((${exist} && ${has(gpuResource)} && ${text(gpuResource)} != '0') || (${hasClaims}))`;
 }
 
 /** CEL equivalent of {@link hasIdleGpus}, for the GPU resources listed in {@link limits}. */
@@ -95,7 +115,7 @@ export const noIdleGpus = {
 };
 
 function idleGpusRule(): string {
-  const { exist, has, text } = limitsIn('self');
+  const { exist, has, text } = resourcesIn('self');
   const idle = otherGpus.map((name) => `(${has(name)} && ${text(name)} != '0')`);
   return `self.resourceName != '' || !(${exist}) || !(${idle.join(' || ')})`;
 }
@@ -109,7 +129,7 @@ export const gpuForEachProcess = {
 };
 
 function gpuForEachProcessRule(): string {
-  const { exist, has, text } = limitsIn('self');
+  const { exist, has, text } = resourcesIn('self');
   const differs = [gpuResource, ...otherGpus].map((name) => {
     const isNamed = `self.resourceName == '${name}'`;
     const isSelected =

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { acceleratorOf, requestsGpu } from './accelerator.ts';
+import { deviceOf, requestsGpu } from './accelerator.ts';
 import { type CelRule, cel } from './cel-rule.ts';
 import { checkpoint } from './checkpoint.ts';
 import { communication, transport } from './communication.ts';
@@ -178,12 +178,12 @@ export const trainingJobSpec = z
     // Run this check even if another field is invalid, so that all problems are reported at once.
     when: ({ value }) => divisibleParts.safeParse(value).success,
   })
-  .refine((s) => s.training.precision !== 'TF32' || acceleratorOf(s.workers) !== '', {
+  .refine((s) => s.training.precision !== 'TF32' || deviceOf(s.workers) === 'gpu', {
     message: tf32NeedsGpu.message,
     path: ['training', 'precision'],
     when: ({ value }) => precisionParts.safeParse(value).success,
   })
-  .refine((s) => s.communication.transport === 'Auto' || acceleratorOf(s.workers) === '', {
+  .refine((s) => s.communication.transport === 'Auto' || deviceOf(s.workers) === 'cpu', {
     message: transportOfGpus.message,
     path: ['communication', 'transport'],
     when: ({ value }) => transportParts.safeParse(value).success,

@@ -43,10 +43,10 @@ spec:
                 - rule: self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize % (self.workers.replicas * self.workers.processesPerWorker) == 0
                   message: training.globalBatchSize must be a multiple of workers.replicas × workers.processesPerWorker
                   fieldPath: .training.globalBatchSize
-                - rule: self.training.precision != 'TF32' || self.workers.resourceName != '' || (has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.limits) && has(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) && string(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) != '0')
+                - rule: self.training.precision != 'TF32' || self.workers.resourceName != '' || ((has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.limits) && has(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) && string(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) != '0') || (has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.claims) && size(self.workers.template.spec.containers[0].resources.claims) > 0))
                   message: TF32 requires a GPU; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32
                   fieldPath: .training.precision
-                - rule: self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !(has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.limits) && has(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) && string(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) != '0'))
+                - rule: self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !((has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.limits) && has(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) && string(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) != '0') || (has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.claims) && size(self.workers.template.spec.containers[0].resources.claims) > 0)))
                   message: GPU workers use NCCL; omit communication.transport or set it to Auto
                   fieldPath: .communication.transport
                 - rule: self.suspend || oldSelf.suspend || self.workers == oldSelf.workers
@@ -94,7 +94,7 @@ spec:
                       format: int32
                     resourceName:
                       type: string
-                      description: Extended resource to allocate once per process, for example nvidia.com/gpu. If set, workers run on GPUs and fail if none is available. If empty, nvidia.com/gpu is used if the limits of the first container request it; otherwise workers run on the CPU.
+                      description: Extended resource to allocate once per process, for example nvidia.com/gpu. If set, workers run on GPUs and fail if none is available. If empty, nvidia.com/gpu is used if the limits of the first container request it. Workers with neither that limit nor resources.claims run on the CPU.
                       default: ""
                       maxLength: 253
                     template:
@@ -198,6 +198,20 @@ spec:
                                               - type: string
                                             x-kubernetes-int-or-string: true
                                         x-kubernetes-preserve-unknown-fields: true
+                                      claims:
+                                        type: array
+                                        description: Entries of the pod's resourceClaims that this container uses. A worker with claims runs on GPUs.
+                                        maxItems: 64
+                                        items:
+                                          type: object
+                                          required:
+                                            - name
+                                          properties:
+                                            name:
+                                              type: string
+                                              minLength: 1
+                                              maxLength: 63
+                                          x-kubernetes-preserve-unknown-fields: true
                                     x-kubernetes-preserve-unknown-fields: true
                                 x-kubernetes-preserve-unknown-fields: true
                             restartPolicy:

@@ -7,6 +7,11 @@ const environmentVariable = z.looseObject({
   value: z.string().max(32_768).optional(),
 });
 
+const claims = z
+  .array(z.looseObject({ name: z.string().min(1).max(63) }))
+  .max(64)
+  .describe("Entries of the pod's resourceClaims that this container uses. A worker with claims runs on GPUs.");
+
 const container = z.looseObject({
   name: z.string().min(1).max(63),
   image: z.string().max(512).optional().describe("Container image. Defaults to the operator's worker image."),
@@ -14,7 +19,7 @@ const container = z.looseObject({
   args: z.array(z.string().max(4096)).max(256).optional(),
   workingDir: z.string().max(4096).optional(),
   env: z.array(environmentVariable).max(256).optional(),
-  resources: z.looseObject({ limits: limits.optional() }).optional(),
+  resources: z.looseObject({ limits: limits.optional(), claims: claims.optional() }).optional(),
 });
 
 const podTemplate = z.looseObject({
@@ -63,7 +68,7 @@ export const workers = z
       .max(253)
       .default('')
       .describe(
-        'Extended resource to allocate once per process, for example nvidia.com/gpu. If set, workers run on GPUs and fail if none is available. If empty, nvidia.com/gpu is used if the limits of the first container request it; otherwise workers run on the CPU.',
+        'Extended resource to allocate once per process, for example nvidia.com/gpu. If set, workers run on GPUs and fail if none is available. If empty, nvidia.com/gpu is used if the limits of the first container request it. Workers with neither that limit nor resources.claims run on the CPU.',
       ),
     template: podTemplate
       .refine((t) => !t.spec?.containers?.some((c) => c.env?.some((e) => e.name.startsWith('HAYATE_'))), {

@@ -48,6 +48,13 @@ describe('job metrics', () => {
     assert.deepEqual(await values('workers_ready'), { '': 2 });
   });
 
+  it('count one GPU per process for resource claims', async () => {
+    const template = { spec: { containers: [{ name: 'worker', resources: { claims: [{ name: 'gpu' }] } }] } };
+    begin(specOf({ workers: { replicas: 2, processesPerWorker: 3, template } }));
+    startAll();
+    assert.deepEqual(await values('gpus'), { '': 6 });
+  });
+
   it('omit jobs that another operator manages', async () => {
     assert.notDeepEqual(await values('phase'), {});
     foreign.push('n');

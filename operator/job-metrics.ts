@@ -1,5 +1,10 @@
-import { acceleratorOf } from '@hayate/crds/accelerator.ts';
-import { type TrainingJobStatus, trainingJobSpec, trainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { acceleratorOf, claimsGpus } from '@hayate/crds/accelerator.ts';
+import {
+  type TrainingJobSpec,
+  type TrainingJobStatus,
+  trainingJobSpec,
+  trainingJobStatus,
+} from '@hayate/crds/trainingjob.ts';
 import { Counter, Gauge, type Registry } from 'prom-client';
 import type { Clock } from './kube/clock.ts';
 import type { Pod } from './kube/core.ts';
@@ -7,6 +12,8 @@ import { keyOf } from './kube/object.ts';
 import { type JobSnapshot, jobMetrics } from './trainingjob/metrics.ts';
 import type { Caches, StoredJob } from './trainingjob/observe.ts';
 import { scheduledMs } from './trainingjob/startup.ts';
+
+type Workers = TrainingJobSpec['workers'];
 
 /**
  * Registers the per-job metrics. They are computed from the caches on each scrape, so deleted jobs disappear.
@@ -45,12 +52,12 @@ function observer(
   isForeign: (namespace: string) => boolean,
 ) {
   /** Cached objects are immutable, so each is parsed once. */
-  const parsed = new WeakMap<StoredJob, { status: TrainingJobStatus; resourceName: string }>();
+  const parsed = new WeakMap<StoredJob, { status: TrainingJobStatus; workers: Workers | undefined }>();
   const parse = (job: StoredJob) => {
     const workers = trainingJobSpec.safeParse(job.spec).data?.workers;
     return {
       status: trainingJobStatus.safeParse(job.status ?? {}).data ?? {},
-      resourceName: workers === undefined ? '' : acceleratorOf(workers),
+      workers,
     };
   };
   let gpuSeconds = new Map<string, number>();
@@ -62,9 +69,9 @@ function observer(
     const managed = jobs.list().filter(({ metadata }) => !isForeign(metadata.namespace ?? ''));
     const seen = managed.map((job) => {
       const { metadata } = job;
-      const { status, resourceName } = parsed.get(job) ?? parse(job);
-      parsed.set(job, { status, resourceName });
-      const gpus = allocatedGpus(pods.indexed(keyOf(job)), resourceName);
+      const { status, workers } = parsed.get(job) ?? parse(job);
+      parsed.set(job, { status, workers });
+      const gpus = workers === undefined ? 0 : allocatedGpus(pods.indexed(keyOf(job)), workers);
       const uid = metadata.uid ?? '';
       return {
         metadata,
@@ -82,9 +89,12 @@ function observer(
 }
 
 /** GPUs allocated to pods that are scheduled and have not terminated. */
-function allocatedGpus(pods: readonly Pod[], resourceName: string): number {
+function allocatedGpus(pods: readonly Pod[], workers: Workers): number {
   const isTerminated = ({ status }: Pod) => status?.phase === 'Succeeded' || status?.phase === 'Failed';
   const holding = pods.filter((pod) => scheduledMs(pod) !== undefined && !isTerminated(pod));
+  // The operator cannot read ResourceClaims, but each process uses one GPU.
+  if (claimsGpus(workers)) return holding.length * workers.processesPerWorker;
+  const resourceName = acceleratorOf(workers);
   return holding
     .flatMap(({ spec }) => spec.containers)
     .reduce((sum, { resources }) => sum + Number(resources?.limits?.[resourceName] ?? 0), 0);

@@ -32,6 +32,14 @@ describe('requireGpus', () => {
     assert.equal(errorFor(['x', 'y'], job('a', 2, 'nvidia.com/gpu'), job('b', 1, 'nvidia.com/gpu')), undefined);
   });
 
+  it('rejects resource claims unless resourceName requests the GPUs', () => {
+    const template = '{ spec: { containers: [{ name: worker, resources: { claims: [{ name: gpu }] } }] } }';
+    const claiming = (resourceName: string) =>
+      job('a', 1, resourceName).replace('replicas', `template: ${template}, replicas`);
+    assert.match(errorFor(['x'], claiming('')) ?? '', /resource claims, which need a cluster/);
+    assert.equal(errorFor(['x'], claiming('nvidia.com/gpu')), undefined);
+  });
+
   it('says how many are missing, and what to do', () => {
     assert.equal(
       errorFor(['x'], job('a', 4, 'nvidia.com/gpu')),

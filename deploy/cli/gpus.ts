@@ -1,4 +1,4 @@
-import { acceleratorOf, gpuResource } from '@hayate/crds/accelerator.ts';
+import { acceleratorOf, claimsGpus, gpuResource } from '@hayate/crds/accelerator.ts';
 import { type TrainingJobSpec, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { worldSizeOf } from '@hayate/crds/world-size.ts';
 import { allocateGpus, type OfferedGpus, type VisibleGpus, visibleGpus } from '@hayate/worker/inspect/gpus.ts';
@@ -19,10 +19,13 @@ export function offerGpus(jobs: readonly Manifest[], devices: VisibleGpus, env: 
 const workersOf = ({ object }: Manifest) => trainingJobSpec.parse(object.spec).workers;
 const requestsGpus = (workers: TrainingJobSpec['workers']) => acceleratorOf(workers) === gpuResource;
 
-/** @throws CommandError that lists every job with more ranks than this machine has GPUs */
+/** @throws CommandError that lists every job with resource claims or with more ranks than this machine has GPUs */
 export function requireGpus(jobs: readonly Manifest[], gpus: readonly string[]): void {
   const problems = jobs.flatMap((job) => {
     const workers = workersOf(job);
+    if (claimsGpus(workers)) {
+      return `${job.file}: ${job.name} gets its GPUs by resource claims, which need a cluster; to run it on this machine, set workers.resourceName to ${gpuResource}, or remove resources.claims to train on the CPU`;
+    }
     const resourceName = acceleratorOf(workers);
     if (resourceName === '') return [];
     const has = resourceName === gpuResource ? gpus.length : 0;

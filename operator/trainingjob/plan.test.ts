@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { parseWorkerConfig } from '@hayate/crds/worker-config.ts';
+import { configVariable, parseWorkerConfig } from '@hayate/crds/worker-config.ts';
 import { runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 const second = 1000;
@@ -59,6 +59,19 @@ describe('planJob', () => {
       return cluster.pod('vgg-w0-a1').spec.containers[0]?.image;
     });
     assert.deepEqual(images, ['w:1', 'w-gpu:1', 'mine:2']);
+  });
+
+  it('runs a worker with a resource claim on the GPU, without adding an extended resource', () => {
+    const resourceClaims = [{ name: 'gpu', resourceClaimTemplateName: 'one-gpu' }];
+    const resources = { claims: [{ name: 'gpu', request: 'gpu' }] };
+    const template = { spec: { resourceClaims, containers: [{ name: 'worker', resources }] } };
+    const cluster = new SimulatedCluster(specOf({ workers: { replicas: 2, template } }));
+    cluster.reconcile();
+    const { spec } = cluster.pod('vgg-w1-a1');
+    const [worker] = spec.containers;
+    assert.deepEqual([spec.resourceClaims, worker?.resources, worker?.image], [resourceClaims, resources, 'w-gpu:1']);
+    const parsed = parseWorkerConfig(worker?.env?.find(({ name }) => name === configVariable)?.value);
+    assert.equal(parsed.ok && parsed.config.device, 'gpu');
   });
 
   it('gives every worker the same peers and a distinct rank', () => {

@@ -1,5 +1,5 @@
 import { dirname } from 'node:path';
-import { acceleratorOf } from '@hayate/crds/accelerator.ts';
+import { deviceOf } from '@hayate/crds/accelerator.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { worldSizeOf } from '@hayate/crds/world-size.ts';
 import { estimatedTarget, targetOf } from '../compile/plan-target.ts';
@@ -192,7 +192,7 @@ async function workersEngine(
   { workers, training }: TrainingJobSpec,
   env: Env,
 ): Promise<{ engine: Engine | undefined; settings: EngineSettings }> {
-  const device = acceleratorOf(workers) === '' ? 'cpu' : 'gpu';
+  const device = deviceOf(workers);
   const forced = { engine: env['HAYATE_ENGINE'], device: env['HAYATE_DEVICE'] };
   const choice = chooseEngine(forced, { device, ...training }, (on) => isInstalled(env, on));
   if (!choice.ok) {

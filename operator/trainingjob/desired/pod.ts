@@ -1,4 +1,4 @@
-import { acceleratorOf } from '@hayate/crds/accelerator.ts';
+import { acceleratorOf, deviceOf } from '@hayate/crds/accelerator.ts';
 import {
   configVariable,
   encodeWorkerConfig,
@@ -121,7 +121,7 @@ function configOf(job: Job, index: number, attempt: number, namespaceJobs?: Name
     worldSize: worldSizeOf(workers),
     processesPerWorker,
     peers: `${job.name}-w{worker}.${job.name}.${job.namespace}.svc:${communication.port}`,
-    device: acceleratorOf(workers) === '' ? 'cpu' : 'gpu',
+    device: deviceOf(workers),
     training: { ...training, program: withoutMount(training.program) },
     communication,
     memory,

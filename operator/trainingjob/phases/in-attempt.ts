@@ -1,4 +1,4 @@
-import { acceleratorOf } from '@hayate/crds/accelerator.ts';
+import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { publishedPort } from '@hayate/crds/host-ports.ts';
 import { telemetryPort } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../../kube/core.ts';
@@ -95,7 +95,7 @@ function podOf(job: Job, index: number, attempt: number, settings: PlanSettings)
 }
 
 function imageOf(job: Job, { workerImage, gpuWorkerImage }: PlanSettings): string {
-  return (acceleratorOf(job.spec.workers) === '' ? undefined : gpuWorkerImage) ?? workerImage;
+  return (deviceOf(job.spec.workers) === 'cpu' ? undefined : gpuWorkerImage) ?? workerImage;
 }
 
 function runningConditions(attempt: number): DesiredCondition[] {

@@ -37,6 +37,26 @@ describe('the TrainingJob CRD on the embedded server', () => {
     });
   }
 
+  const claiming = { name: 'a', resources: { claims: [{ name: 'gpu', request: 'gpu' }] } };
+  for (const [what, containers, field] of [
+    ['a claim of the worker as a GPU', [claiming], 'spec.communication.transport'],
+    ['a claim of a sidecar as no GPU', [{ name: 'worker' }, claiming], 'spec.training.precision'],
+    ['empty claims as no GPU', [{ name: 'worker', resources: { claims: [] } }], 'spec.training.precision'],
+  ] as const) {
+    it(`treats ${what}, like the manifest check`, () => {
+      // TF32 requires a GPU and TCP a CPU, so the rejected field shows the device.
+      const spec = {
+        workers: { replicas: 1, template: { spec: { containers } } },
+        training: { program: { builtin: 'mnist' }, globalBatchSize: 8, steps: 1, precision: 'TF32' },
+        communication: { transport: 'TCP' },
+      };
+      const manifest = { ...(validSamples[0]!.manifest as object), spec };
+      assert.deepEqual(admit(manifest).fields, [field]);
+      const checked = validateTrainingJob(manifest);
+      assert.deepEqual(checked.ok ? [] : checked.problems.map(({ message }) => message.split(':')[0]), [field]);
+    });
+  }
+
   type Job = {
     spec: {
       suspend: boolean;
