@@ -1,8 +1,63 @@
 import { z } from 'zod';
+import { type CelRule, cel } from './cel-rule.ts';
+
+const matchers = ['onExitCodes', 'onReasons', 'onPodConditions'] as const;
+/** The API server estimates the cost of {@link consistent} from the fourth power of this bound. */
+const maxItems = 16;
+const names = z.array(z.string().min(1).max(316)).min(1).max(maxItems);
+
+const oneMatcher: CelRule = {
+  rule: `${matchers.map((name) => `(has(self.${name}) ? 1 : 0)`).join(' + ')} == 1`,
+  message: 'set exactly one of onExitCodes, onReasons and onPodConditions',
+};
+
+const rule = z
+  .object({
+    action: z
+      .enum(['FailJob', 'Restart', 'RestartAndIgnoreMaxRestarts'])
+      .meta({ maxLength: 32 })
+      .describe('Restart counts toward maxRestarts; RestartAndIgnoreMaxRestarts does not.'),
+    onExitCodes: z
+      .array(z.int32().min(1).max(255))
+      .min(1)
+      .max(maxItems)
+      .optional()
+      .describe('Exit codes of the failed container.'),
+    onReasons: names
+      .optional()
+      .describe('Reasons in status.failures, such as OOMKilled, or capitalized classes, such as NonFinite.'),
+    onPodConditions: names.optional().describe('Types of true conditions of the failed pod, such as DisruptionTarget.'),
+  })
+  .refine((r) => matchers.filter((name) => r[name] !== undefined).length === 1, oneMatcher.message)
+  .meta(cel(oneMatcher));
+
+export type FailureRule = z.output<typeof rule>;
+
+const overlaps = matchers.map((name) => `(has(a.${name}) && has(b.${name}) && a.${name}.exists(v, v in b.${name}))`);
+const consistent: CelRule = {
+  rule: `self.all(a, self.all(b, a.action == b.action || !(${overlaps.join(' || ')})))`,
+  message: 'rules with different actions list the same exit code, reason or pod condition; remove it from one of them',
+};
+
+function contradict(a: FailureRule, b: FailureRule): boolean {
+  return a.action !== b.action && matchers.some((name) => a[name]?.some((v) => b[name]?.some((w) => v === w)));
+}
+
+const rules = z
+  .array(rule)
+  .max(maxItems)
+  .refine((all) => !all.some((a) => all.some((b) => contradict(a, b))), consistent.message)
+  .meta(cel(consistent))
+  .describe('The first rule that matches the root cause of a failed attempt overrides its default handling.');
 
 const backoff = z
   .object({
-    initialSeconds: z.number().min(0).max(86_400).default(5).describe('Delay before the first restart.'),
+    initialSeconds: z
+      .number()
+      .min(0)
+      .max(86_400)
+      .default(5)
+      .describe('Delay before the second consecutive restart. The first has none.'),
     factor: z.number().min(1).max(10).default(2).describe('Multiplier applied to the delay after each restart.'),
     maxSeconds: z.number().min(0).max(86_400).default(300).describe('Maximum delay.'),
     resetAfterSeconds: z
@@ -10,9 +65,11 @@ const backoff = z
       .min(1)
       .max(604_800)
       .default(1800)
-      .describe('The delay resets to initialSeconds after an attempt has run this long.'),
+      .describe(
+        'The backoff resets after an attempt has run this long. If the attempt then saves a checkpoint, earlier restarts no longer count toward maxRestarts.',
+      ),
   })
-  .describe('Exponential backoff between restarts.');
+  .describe('Exponential backoff between restarts. Jitter shortens each delay by up to 20 %.');
 
 /** `spec.failurePolicy` of a TrainingJob. */
 export const failurePolicy = z
@@ -23,8 +80,9 @@ export const failurePolicy = z
       .max(1000)
       .default(10)
       .describe(
-        'Maximum number of restarts after failures over the lifetime of the job. The next failure marks the job as Failed.',
+        'Maximum number of restarts after failures without sustained progress (see backoff.resetAfterSeconds). The next failure marks the job as Failed.',
       ),
+    rules: rules.optional(),
     backoff: backoff.default({ initialSeconds: 5, factor: 2, maxSeconds: 300, resetAfterSeconds: 1800 }),
     forceDeleteAfterSeconds: z
       .int32()

@@ -264,10 +264,15 @@ export const trainingJobStatus = z.object({
       'Current attempt number, incremented each time the workers are started. Pods and messages from earlier attempts are ignored.',
     ),
   restarts: z
-    .object({ counted: z.int32(), uncounted: z.int32().optional(), nextTime: time.optional() })
+    .object({
+      counted: z.int32(),
+      recovered: z.int32().optional(),
+      uncounted: z.int32().optional(),
+      nextTime: time.optional(),
+    })
     .optional()
     .describe(
-      'counted: restarts after failures, limited by failurePolicy.maxRestarts. uncounted: other restarts, for example after an eviction. nextTime: time of the next restart.',
+      'counted: restarts after failures. recovered: those that were followed by sustained progress; failurePolicy.maxRestarts limits the rest. uncounted: other restarts, for example after an eviction. nextTime: time of the next restart.',
     ),
   workers: z
     .object({

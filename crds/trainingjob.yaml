@@ -493,14 +493,65 @@ spec:
                   properties:
                     maxRestarts:
                       type: integer
-                      description: Maximum number of restarts after failures over the lifetime of the job. The next failure marks the job as Failed.
+                      description: Maximum number of restarts after failures without sustained progress (see backoff.resetAfterSeconds). The next failure marks the job as Failed.
                       default: 10
                       minimum: 0
                       maximum: 1000
                       format: int32
+                    rules:
+                      type: array
+                      description: The first rule that matches the root cause of a failed attempt overrides its default handling.
+                      maxItems: 16
+                      x-kubernetes-validations:
+                        - rule: self.all(a, self.all(b, a.action == b.action || !((has(a.onExitCodes) && has(b.onExitCodes) && a.onExitCodes.exists(v, v in b.onExitCodes)) || (has(a.onReasons) && has(b.onReasons) && a.onReasons.exists(v, v in b.onReasons)) || (has(a.onPodConditions) && has(b.onPodConditions) && a.onPodConditions.exists(v, v in b.onPodConditions)))))
+                          message: rules with different actions list the same exit code, reason or pod condition; remove it from one of them
+                      items:
+                        type: object
+                        required:
+                          - action
+                        x-kubernetes-validations:
+                          - rule: "(has(self.onExitCodes) ? 1 : 0) + (has(self.onReasons) ? 1 : 0) + (has(self.onPodConditions) ? 1 : 0) == 1"
+                            message: set exactly one of onExitCodes, onReasons and onPodConditions
+                        properties:
+                          action:
+                            type: string
+                            description: Restart counts toward maxRestarts; RestartAndIgnoreMaxRestarts does not.
+                            enum:
+                              - FailJob
+                              - Restart
+                              - RestartAndIgnoreMaxRestarts
+                            maxLength: 32
+                          onExitCodes:
+                            type: array
+                            description: Exit codes of the failed container.
+                            minItems: 1
+                            maxItems: 16
+                            items:
+                              type: integer
+                              minimum: 1
+                              maximum: 255
+                              format: int32
+                          onReasons:
+                            type: array
+                            description: Reasons in status.failures, such as OOMKilled, or capitalized classes, such as NonFinite.
+                            minItems: 1
+                            maxItems: 16
+                            items:
+                              type: string
+                              minLength: 1
+                              maxLength: 316
+                          onPodConditions:
+                            type: array
+                            description: Types of true conditions of the failed pod, such as DisruptionTarget.
+                            minItems: 1
+                            maxItems: 16
+                            items:
+                              type: string
+                              minLength: 1
+                              maxLength: 316
                     backoff:
                       type: object
-                      description: Exponential backoff between restarts.
+                      description: Exponential backoff between restarts. Jitter shortens each delay by up to 20 %.
                       default:
                         initialSeconds: 5
                         factor: 2
@@ -509,7 +560,7 @@ spec:
                       properties:
                         initialSeconds:
                           type: number
-                          description: Delay before the first restart.
+                          description: Delay before the second consecutive restart. The first has none.
                           default: 5
                           minimum: 0
                           maximum: 86400
@@ -527,7 +578,7 @@ spec:
                           maximum: 86400
                         resetAfterSeconds:
                           type: number
-                          description: The delay resets to initialSeconds after an attempt has run this long.
+                          description: The backoff resets after an attempt has run this long. If the attempt then saves a checkpoint, earlier restarts no longer count toward maxRestarts.
                           default: 1800
                           minimum: 1
                           maximum: 604800
@@ -596,11 +647,16 @@ spec:
                   format: int32
                 restarts:
                   type: object
-                  description: "counted: restarts after failures, limited by failurePolicy.maxRestarts. uncounted: other restarts, for example after an eviction. nextTime: time of the next restart."
+                  description: "counted: restarts after failures. recovered: those that were followed by sustained progress; failurePolicy.maxRestarts limits the rest. uncounted: other restarts, for example after an eviction. nextTime: time of the next restart."
                   required:
                     - counted
                   properties:
                     counted:
+                      type: integer
+                      minimum: -2147483648
+                      maximum: 2147483647
+                      format: int32
+                    recovered:
                       type: integer
                       minimum: -2147483648
                       maximum: 2147483647

@@ -55,6 +55,7 @@ const allFields = {
   checkpoint: { everySteps: 1, keep: 1000, directory: '/volume/x', volumeClaimName: 'data.1' },
   failurePolicy: {
     maxRestarts: 0,
+    rules: [{ action: 'FailJob', onExitCodes: [1, 255] }],
     backoff: { initialSeconds: 0.5, factor: 1.5, maxSeconds: 86_400, resetAfterSeconds: 1 },
   },
   limits: { startupSeconds: 86_400 },

@@ -6,17 +6,14 @@ const second = 1000;
 const trainerOnly = { containers: [{ name: 'trainer' }] };
 
 describe('planJob, after a failure', () => {
-  it('restarts all workers after the backoff, counting simultaneous failures once', () => {
+  it('restarts all workers immediately, counting simultaneous failures once', () => {
     const cluster = runningCluster();
     cluster.terminate('vgg-w0-a1', 10);
     cluster.terminate('vgg-w1-a1', 137);
-    cluster.reconcile();
+    cluster.reconcileOnce();
     assert.equal(cluster.status.phase, 'Restarting');
-    assert.deepEqual(cluster.status.restarts, { counted: 1, nextTime: '2026-01-01T00:00:05.000Z' });
+    assert.deepEqual(cluster.status.restarts, { counted: 1, nextTime: '2026-01-01T00:00:00.000Z' });
     assert.equal(cluster.status.failures?.[0]?.pod, 'vgg-w1-a1');
-    assert.deepEqual(cluster.podNames, []);
-    assert.equal(cluster.plan()?.requeueAfterMs, 5 * second);
-    cluster.nowMs += 5 * second;
     cluster.reconcile();
     assert.deepEqual(cluster.podNames, ['vgg-w0-a2', 'vgg-w1-a2']);
     assert.deepEqual(cluster.status.restarts, { counted: 1 });
@@ -69,11 +66,13 @@ describe('planJob, after a failure', () => {
 
   it('keeps the backoff and the startup timeout if the clock is set back', () => {
     const cluster = runningCluster({ limits: { startupSeconds: 30 } });
-    for (const name of cluster.podNames) cluster.terminate(name, 137);
+    for (const name of cluster.podNames) cluster.terminate(name, 21);
     cluster.reconcile();
+    const backoffMs = Date.parse(cluster.status.restarts?.nextTime ?? '') - cluster.nowMs;
+    assert.deepEqual(cluster.podNames, []);
     cluster.nowMs += 2 * second;
     cluster.setClockBack(3600 * second);
-    assert.equal(cluster.plan()?.requeueAfterMs, 3 * second);
+    assert.equal(cluster.plan()?.requeueAfterMs, backoffMs - 2 * second);
     cluster.nowMs += 3 * second;
     cluster.reconcile();
     assert.equal(cluster.status.attempt, 2);

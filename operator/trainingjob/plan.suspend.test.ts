@@ -59,7 +59,7 @@ describe('planJob: suspend', () => {
   it('cancels a pending restart without counting another', () => {
     const cluster = runningCluster();
     for (const name of cluster.podNames) cluster.terminate(name, 137);
-    cluster.reconcile();
+    cluster.reconcileOnce();
     cluster.edit({ suspend: true });
     cluster.reconcile();
     cluster.edit({ suspend: false });

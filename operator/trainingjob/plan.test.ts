@@ -137,9 +137,7 @@ describe('planJob', () => {
       for (const name of cluster.podNames) cluster.terminate(name, 0);
       for (const name of gone) cluster.remove(name);
       cluster.reconcile();
-      assert.deepEqual(cluster.status.restarts, { counted: 0, uncounted: 1, nextTime: '2026-01-01T00:00:05.000Z' });
-      cluster.nowMs += 5 * second;
-      cluster.reconcile();
+      assert.deepEqual(cluster.status.restarts, { counted: 0, uncounted: 1 });
       assert.deepEqual(cluster.podNames, ['vgg-w0-a2', 'vgg-w1-a2']);
     }
   });
@@ -207,9 +205,8 @@ describe('planJob', () => {
     cluster.reconcile();
     const stale = { ...cluster.pod('vgg-w0-a1'), status: { phase: 'Running' } };
     for (const name of ['vgg-w0-a1', 'vgg-w1-a1']) cluster.terminate(name, 137);
-    cluster.reconcile();
+    while (cluster.status.attempt === 1) cluster.reconcileOnce();
     cluster.pods.put({ ...stale, metadata: { ...stale.metadata, resourceVersion: '99999' } });
-    cluster.nowMs += 5 * second;
     cluster.reconcile();
     assert.deepEqual(cluster.podNames, ['vgg-w0-a1']);
     assert.notEqual(cluster.pod('vgg-w0-a1').metadata.deletionTimestamp, undefined);

@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import * as fc from 'fast-check';
-import { decideRestart, delaySeconds, rootCause, type Termination } from './restart.ts';
+import { backoffMs, delaySeconds } from './failure/backoff.ts';
+import { decideRestart } from './failure/policy.ts';
+import { rootCause, type Termination } from './restart.ts';
 import { SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 const termination = (rank: number, kind: Termination['class'], timeMs = 0): Termination => ({
@@ -113,16 +115,23 @@ describe('delaySeconds', () => {
 
   it('doubles with each consecutive failure, up to maxSeconds', () => {
     assert.deepEqual(
-      [1, 2, 3, 4, 5, 6, 7, 8].map((n) =>
+      [1, 2, 3, 4, 5, 6, 7, 8, 9].map((n) =>
         delaySeconds(at(...Array.from({ length: n }, (_, i) => i * 20)), policy.backoff),
       ),
-      [5, 10, 20, 40, 80, 160, 300, 300],
+      [0, 5, 10, 20, 40, 80, 160, 300, 300],
     );
   });
 
+  it('is jittered per job, by at most 20 %', () => {
+    const spec = trainingJobSpec.parse(specOf());
+    const delays = Array.from({ length: 100 }, (_, i) => backoffMs({ uid: `${i}-job`, spec }, at(0, 1)));
+    assert.ok(delays.every((ms) => ms >= 4000 && ms <= 5000));
+    assert.ok(Math.max(...delays) - Math.min(...delays) > 800);
+  });
+
   it('resets after an attempt ran for resetAfterSeconds, excluding its backoff', () => {
-    assert.equal(delaySeconds(at(0, 1800 + 5), policy.backoff), 5);
-    assert.equal(delaySeconds(at(0, 1800 + 4), policy.backoff), 10);
+    assert.equal(delaySeconds(at(0, 0, 1800 + 5), policy.backoff), 0);
+    assert.equal(delaySeconds(at(0, 0, 1800 + 4), policy.backoff), 10);
   });
 });
 

@@ -1,12 +1,5 @@
-import {
-  causeDistances,
-  type FailureClass,
-  failureClass,
-  failureMessages,
-  permanentClasses,
-} from '@hayate/crds/exit-codes.ts';
-import { timestamp } from '@hayate/crds/object-meta.ts';
-import type { Failure, TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { causeDistances, type FailureClass, failureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
+import type { Failure } from '@hayate/crds/trainingjob.ts';
 import {
   configVariable,
   labels,
@@ -19,7 +12,7 @@ import { withAdvice } from './advice.ts';
 import { defaultWorkerName } from './desired/pod.ts';
 
 /** Why a worker terminated, derived from its exit code or from the state of its pod. */
-type CauseClass =
+export type CauseClass =
   | FailureClass
   | 'podDeleted'
   | 'podFailed'
@@ -33,6 +26,8 @@ export interface Termination {
   class: CauseClass;
   rank: number;
   pod: string;
+  /** Types of the pod's true conditions. */
+  podConditions?: readonly string[];
   exitCode?: number;
   reason: string;
   message: string;
@@ -140,7 +135,7 @@ function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termina
   return {
     class: kind,
     rank: reported !== undefined && reported.rank >= 0 ? reported.rank : firstRankOf(pod),
-    pod: pod.metadata.name,
+    ...podDetails(pod),
     exitCode: terminated.exitCode,
     reason: reported?.reason || terminated.reason || capitalised(kind),
     message: isTooLarge
@@ -159,7 +154,12 @@ export function podTermination(
   message: string,
   nowMs: number,
 ): Termination {
-  return { class: kind, rank: firstRankOf(pod), pod: pod.metadata.name, reason, message, timeMs: nowMs };
+  return { class: kind, rank: firstRankOf(pod), ...podDetails(pod), reason, message, timeMs: nowMs };
+}
+
+function podDetails({ metadata, status }: Pod) {
+  const podConditions = (status?.conditions ?? []).filter((c) => c.status === 'True').map(({ type }) => type);
+  return { pod: metadata.name, podConditions };
 }
 
 /** Classes that only indicate that the worker or a peer was stopped externally. */
@@ -272,14 +272,6 @@ export function rootCause(
   return shouldWait ? { kind: 'wait', delayMs: leftMs } : { kind: 'known', termination };
 }
 
-/** These causes are external to the job, so their restarts do not count toward `failurePolicy.maxRestarts`. */
-const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['evicted', 'exitCodeUnknown', 'noSpace']);
-
-/** `counted` is true if the restart counts toward `failurePolicy.maxRestarts`. */
-export type RestartDecision =
-  | { kind: 'restart'; counted: boolean; failures: Failure[]; delaySeconds: number; reason: string; message: string }
-  | { kind: 'fail'; failures: Failure[]; reason: string; message: string };
-
 /**
  * Failure causes that start with SIGTERM. All workers stop after the same step, and rank 0 needs time to save a
  * checkpoint.
@@ -298,89 +290,7 @@ export function graceSeconds(pod: Pod, last: Failure | undefined): number | unde
   return Math.min(survivorGraceSeconds, pod.spec.terminationGracePeriodSeconds ?? survivorGraceSeconds);
 }
 
-const historyLength = 10;
-
-/** Decides whether a failed attempt restarts or fails the job. `failures` is the updated history, newest first. */
-export function decideRestart(
-  termination: Termination,
-  attempt: number,
-  history: readonly Failure[],
-  restarts: number,
-  policy: TrainingJobSpec['failurePolicy'],
-): RestartDecision {
-  const failures = [recordOf(termination, attempt), ...history].slice(0, historyLength);
-  const reason = capitalised(termination.class);
-  const message = describe(termination);
-  const isPermanent = termination.class === 'podRejected' || permanentClasses.has(termination.class as FailureClass);
-  if (isPermanent) return { kind: 'fail', failures, reason, message };
-  if (isRecurringDataError(failures)) {
-    return { kind: 'fail', failures, reason, message: `${message}; the previous attempt failed in the same step` };
-  }
-  const counted = !uncountedCauses.has(termination.class);
-  if (counted && restarts >= policy.maxRestarts) {
-    const used =
-      policy.maxRestarts === 0
-        ? 'failurePolicy.maxRestarts is 0'
-        : `failurePolicy.maxRestarts (${policy.maxRestarts}) is reached`;
-    return { kind: 'fail', failures, reason: 'MaxRestartsReached', message: `${message}; ${used}` };
-  }
-  return { kind: 'restart', counted, failures, delaySeconds: delaySeconds(failures, policy.backoff), reason, message };
-}
-
-/** An error of the program's `data` is taken to be transient until two consecutive attempts fail in the same step. */
-function isRecurringDataError([last, previous]: readonly Failure[]): boolean {
-  if (last?.class !== 'dataFailed' || previous?.class !== 'dataFailed') return false;
-  return previous.attempt === last.attempt - 1 && previous.step === last.step;
-}
-
-/** Formats a termination: pod, exit code and the worker's message. */
-function describe(termination: Termination): string {
-  if (termination.class === 'podRejected')
-    return `the API server rejected a pod: ${termination.message}`.slice(0, 1024);
-  const code = termination.exitCode === undefined ? '' : ` (exit code ${termination.exitCode})`;
-  return `${termination.pod} (rank ${termination.rank}) failed first${code}: ${termination.reason}: ${termination.message}`.slice(
-    0,
-    1024,
-  );
-}
-
-function recordOf(termination: Termination, attempt: number): Failure {
-  return {
-    attempt,
-    class: termination.class,
-    rank: termination.rank,
-    pod: termination.pod,
-    ...(termination.exitCode === undefined ? {} : { exitCode: termination.exitCode }),
-    reason: termination.reason.slice(0, 256),
-    message: termination.message.slice(0, 1024),
-    ...(termination.step === undefined ? {} : { step: termination.step }),
-    time: timestamp(termination.timeMs),
-  };
-}
-
-/**
- * Backoff before the next attempt: initialSeconds · factor^(k−1) for the k-th consecutive failure, capped at
- * maxSeconds. k resets after an attempt has run for resetAfterSeconds. The delay depends only on the history, so it
- * survives operator restarts. An empty history counts as one failure.
- */
-export function delaySeconds(
-  newestFirst: readonly Failure[],
-  backoff: TrainingJobSpec['failurePolicy']['backoff'],
-): number {
-  const delayOf = (streak: number) =>
-    Math.min(backoff.maxSeconds, backoff.initialSeconds * backoff.factor ** (streak - 1));
-  let streak = 0;
-  let previousMs: number | undefined;
-  for (const failure of newestFirst.toReversed()) {
-    const timeMs = Date.parse(failure.time);
-    const ranSeconds = previousMs === undefined ? 0 : (timeMs - previousMs) / 1000 - delayOf(streak);
-    streak = previousMs === undefined || ranSeconds >= backoff.resetAfterSeconds ? 1 : streak + 1;
-    previousMs = timeMs;
-  }
-  return delayOf(Math.max(1, streak));
-}
-
 /** Converts a class to a condition reason: `allReduceTimeout` → `AllReduceTimeout`. */
-function capitalised(word: string): string {
+export function capitalised(word: string): string {
   return word.charAt(0).toUpperCase() + word.slice(1);
 }

@@ -3,6 +3,7 @@ import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Pod, Volume } from '../kube/core.ts';
 import { type DesiredCondition, startMessage } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
+import { hashToUnit } from './failure/backoff.ts';
 import type { Observed } from './observe.ts';
 import { isUp, podTermination, stuckContainer, type Termination, type WorkerState } from './restart.ts';
 
@@ -144,13 +145,6 @@ function startupTimeout(observed: Observed, job: Job, members: readonly Member[]
 export function rescheduleDelayMs({ uid, spec: { limits, failurePolicy } }: Job, attempt: number): number {
   const maxDurationMs = Math.min(limits.startupSeconds, failurePolicy.backoff.maxSeconds) * 1000;
   return Math.round(maxDurationMs * hashToUnit(`${uid}/${attempt}`));
-}
-
-/** Hashes a string to a number in [0, 1) (FNV-1a). */
-function hashToUnit(text: string): number {
-  let hash = 0x811c9dc5;
-  for (const character of text) hash = Math.imul(hash ^ (character.codePointAt(0) ?? 0), 0x01000193) >>> 0;
-  return hash / 2 ** 32;
 }
 
 /** A scheduled pod that is waiting for its volumes. */

@@ -67,9 +67,10 @@ describe('the operator on the embedded API', () => {
   });
 
   it('persists the backoff across an operator restart', async () => {
-    await rig.apply(manifest('vgg', { failurePolicy: { backoff: { initialSeconds: 0.8 } } }));
+    await rig.apply(manifest('vgg', { failurePolicy: { backoff: { initialSeconds: 1 } } }));
     await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1');
-    for (const name of rig.podNames()) await rig.end(name, 137);
+    // A data error has a backoff even before the first restart.
+    for (const name of rig.podNames()) await rig.end(name, 21);
     await rig.untilPhase('vgg', 'Restarting');
     await rig.stopOperator();
     const nextMs = Date.parse(rig.status('vgg')!.restarts!.nextTime!);

@@ -23,7 +23,7 @@ const pure = [
   /^operator\/trainingjob\/(plan|decision|conditions|advice|restart|rejection|removal|startup|spec-change|service-account|metrics)\.ts$/,
   /^operator\/kube\/merge-diff\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
-  /^operator\/trainingjob\/(desired|phases)\//,
+  /^operator\/trainingjob\/(desired|failure|phases)\//,
   /^worker\/engine\/(engine|settings|tensor|kernel-call|computation|compiler|transfers|updates|diagnostics|uniform)\.ts$/,
   /^worker\/graph\/graph\.ts/,
   /^worker\/memory\/(event|lifetimes|order|plan|actions|ref-counts|intervals|explain|planned-reuse|measured-reuse|simulate|profile)\.ts$/,

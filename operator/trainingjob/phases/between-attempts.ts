@@ -3,9 +3,9 @@ import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { accepted, conditionOf, normal, startMessage } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
+import { backoffMs } from '../failure/backoff.ts';
 import type { Observed } from '../observe.ts';
 import { isTerminated, removePods } from '../removal.ts';
-import { delaySeconds } from '../restart.ts';
 import { rescheduleDelayMs } from '../startup.ts';
 import { completeStatus, countWorkers, noWorkers } from '../status/status.ts';
 
@@ -14,9 +14,7 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
   const { status, nowMs } = observed;
   const pods = observed.pods.filter((pod) => !isTerminated(pod));
   const releasedNodes = conditionOf(status, 'Restarting')?.reason === 'PartiallyScheduled';
-  const delayMs = releasedNodes
-    ? rescheduleDelayMs(job, status.attempt ?? 0)
-    : delaySeconds(status.failures ?? [], job.spec.failurePolicy.backoff) * 1000;
+  const delayMs = releasedNodes ? rescheduleDelayMs(job, status.attempt ?? 0) : backoffMs(job, status.failures ?? []);
   const { nextTime } = status.restarts ?? {};
   const nextMs = nextTime === undefined ? nowMs : Date.parse(nextTime);
   const waitMs = observed.timeLeft('next attempt', delayMs, nextMs - delayMs);

@@ -11,6 +11,7 @@ import type { Job } from '../desired/labels.ts';
 import { desiredNetworkPolicy } from '../desired/network-policy.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { desiredService, serviceRepair } from '../desired/service.ts';
+import { withRecoveredBudget } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import { isTerminated, removePods } from '../removal.ts';
 import { causeGraceMs, indexOf, isUp, rootCause } from '../restart.ts';
@@ -75,7 +76,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const source = reportSource(job, attempt, members);
   return {
     actions: [...removal.actions, ...serviceActions(observed, job), ...networkPolicyActions(observed, job), ...create],
-    status: next,
+    status: withRecoveredBudget(next, job.spec.failurePolicy.backoff.resetAfterSeconds, observed.nowMs),
     events: [
       ...(began ? [normal('Running', `attempt ${attempt}: all workers are ready`)] : []),
       ...(isNewMismatch ? [warning('InitialWeightsMismatch', weights.message)] : []),

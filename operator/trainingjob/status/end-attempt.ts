@@ -2,8 +2,10 @@ import { timestamp } from '@hayate/crds/object-meta.ts';
 import { accepted, normal, warning } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
+import { backoffMs } from '../failure/backoff.ts';
+import { decideRestart } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
-import { decideRestart, type Termination } from '../restart.ts';
+import type { Termination } from '../restart.ts';
 import { rescheduleDelayMs } from '../startup.ts';
 import { completeStatus, countWorkers } from './status.ts';
 
@@ -11,8 +13,14 @@ import { completeStatus, countWorkers } from './status.ts';
 export function endAttempt(observed: Observed, job: Job, termination: Termination): Plan {
   const { status, nowMs } = observed;
   const attempt = status.attempt ?? 0;
-  const { counted, uncounted = 0 } = { counted: 0, ...status.restarts };
-  const decision = decideRestart(termination, attempt, status.failures ?? [], counted, job.spec.failurePolicy);
+  const { counted, recovered = 0, uncounted = 0 } = { counted: 0, ...status.restarts };
+  const decision = decideRestart(
+    termination,
+    attempt,
+    status.failures ?? [],
+    counted - recovered,
+    job.spec.failurePolicy,
+  );
   const { reason, failures } = decision;
   const base = { ...status, failures, workers: countWorkers(observed, job) };
   const message = `attempt ${attempt}: ${decision.message}`;
@@ -25,14 +33,16 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
     ]);
     return { actions: [], status: next, events: [warning('Failed', message)] };
   }
-  const nextTime = new Date(nowMs + decision.delaySeconds * 1000).toISOString();
+  const delayMs = backoffMs(job, failures);
+  const nextTime = new Date(nowMs + delayMs).toISOString();
   const restarts = decision.counted ? { counted: counted + 1 } : { counted, uncounted: uncounted + 1 };
   const next = completeStatus(observed, { ...base, restarts: { ...status.restarts, ...restarts, nextTime } }, [
     accepted,
     { type: 'Running', status: false, reason, message },
     { type: 'Restarting', status: true, reason, message },
   ]);
-  const event = warning('Restarting', `${message}; restarting all workers in ${decision.delaySeconds} s`);
+  const when = delayMs === 0 ? '' : ` in ${Math.ceil(delayMs / 1000)} s`;
+  const event = warning('Restarting', `${message}; restarting all workers${when}`);
   return { actions: [], status: next, events: [event] };
 }
 
@@ -64,7 +74,7 @@ export function restartForCredentials(observed: Observed, job: Job): Plan {
 function restartUncounted(observed: Observed, job: Job, reason: string, message: string, nextTime: string): Plan {
   const { status } = observed;
   const { counted, uncounted = 0 } = { counted: 0, ...status.restarts };
-  const restarts = { counted, uncounted: uncounted + 1, nextTime };
+  const restarts = { ...status.restarts, counted, uncounted: uncounted + 1, nextTime };
   const next = completeStatus(observed, { ...status, restarts, workers: countWorkers(observed, job) }, [
     accepted,
     { type: 'Running', status: false, reason, message },

@@ -239,3 +239,12 @@ export function runningCluster(overrides: object = {}): SimulatedCluster {
   cluster.reconcile();
   return cluster;
 }
+
+/** Reconciles after a failure until the pods of the next attempt exist, skipping the backoff. */
+export function completeRestart(cluster: SimulatedCluster): void {
+  cluster.reconcile();
+  for (const { metadata } of cluster.pods.list()) if (metadata.deletionTimestamp) cluster.remove(metadata.name);
+  const { nextTime } = cluster.status.restarts ?? {};
+  if (nextTime !== undefined) cluster.nowMs = Date.parse(nextTime);
+  cluster.reconcile();
+}

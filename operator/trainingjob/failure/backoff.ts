@@ -1,0 +1,41 @@
+import type { Failure, TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import type { Job } from '../desired/labels.ts';
+
+const maxJitter = 0.2;
+
+/** {@link delaySeconds} with jitter. It depends only on the job and its status, so it survives operator restarts. */
+export function backoffMs({ uid, spec }: Pick<Job, 'uid' | 'spec'>, newestFirst: readonly Failure[]): number {
+  const jitter = maxJitter * hashToUnit(`${newestFirst[0]?.attempt}/${uid}`);
+  return Math.round(delaySeconds(newestFirst, spec.failurePolicy.backoff) * 1000 * (1 - jitter));
+}
+
+/**
+ * Backoff after the k-th consecutive failure: none for k = 1, then initialSeconds · factor^(k−2), capped at maxSeconds.
+ * k resets after an attempt has run for resetAfterSeconds.
+ */
+export function delaySeconds(
+  newestFirst: readonly Failure[],
+  backoff: TrainingJobSpec['failurePolicy']['backoff'],
+): number {
+  let streak = 0;
+  let seconds = 0;
+  let previousMs = Number.NEGATIVE_INFINITY;
+  for (const failure of newestFirst.toReversed()) {
+    const timeMs = Date.parse(failure.time);
+    const ranSeconds = (timeMs - previousMs) / 1000 - seconds;
+    streak = ranSeconds >= backoff.resetAfterSeconds ? 1 : streak + 1;
+    // A data error is retried only once, so the data source needs time to recover.
+    const isImmediate = streak === 1 && failure.class !== 'dataFailed';
+    const exponential = backoff.initialSeconds * backoff.factor ** Math.max(0, streak - 2);
+    seconds = isImmediate ? 0 : Math.min(backoff.maxSeconds, exponential);
+    previousMs = timeMs;
+  }
+  return seconds;
+}
+
+/** Hashes a string to a number in [0, 1) (FNV-1a). */
+export function hashToUnit(text: string): number {
+  let hash = 0x811c9dc5;
+  for (const character of text) hash = Math.imul(hash ^ (character.codePointAt(0) ?? 0), 0x01000193) >>> 0;
+  return hash / 2 ** 32;
+}

@@ -1,0 +1,56 @@
+import assert from 'node:assert/strict';
+import { completeRestart, runningCluster } from '../testing/simulated-cluster.ts';
+
+describe('failurePolicy.rules', () => {
+  const rules = [
+    { action: 'FailJob', onReasons: ['OOMKilled'] },
+    { action: 'RestartAndIgnoreMaxRestarts', onExitCodes: [42, 137] },
+    { action: 'Restart', onReasons: ['NonFinite'] },
+    { action: 'Restart', onPodConditions: ['DisruptionTarget'] },
+  ];
+
+  for (const [title, exitCode, reason, failed, restarts] of [
+    ['apply in order', 137, 'OOMKilled', 'True FailurePolicy', { counted: 0 }],
+    ['restart without counting', 42, 'Error', undefined, { counted: 0, uncounted: 1 }],
+    ['retry a non-retryable class', 14, 'Error', undefined, { counted: 1 }],
+    ['keep the default if none matches', 3, 'Error', 'True Program', { counted: 0 }],
+  ] as const) {
+    it(title, () => {
+      const cluster = runningCluster({ failurePolicy: { rules } });
+      cluster.terminate('vgg-w1-a1', exitCode, { reason });
+      completeRestart(cluster);
+      assert.deepEqual([cluster.condition('Failed'), cluster.status.restarts], [failed, restarts]);
+    });
+  }
+
+  it('match pod conditions', () => {
+    const cluster = runningCluster({ failurePolicy: { rules, maxRestarts: 0 } });
+    cluster.evict('vgg-w1-a1', 'PreemptionByScheduler');
+    cluster.reconcile();
+    assert.equal(cluster.condition('Failed'), 'True MaxRestartsReached');
+  });
+});
+
+describe('the restart budget', () => {
+  it('recovers only with a checkpoint after resetAfterSeconds of training', () => {
+    for (const [savedSeconds, attempt] of [
+      [1799, 2],
+      [1800, 3],
+    ] as const) {
+      const cluster = runningCluster({ failurePolicy: { maxRestarts: 1 } });
+      cluster.terminate('vgg-w0-a1', 137);
+      completeRestart(cluster);
+      for (const name of cluster.podNames) cluster.run(name);
+      cluster.reconcile();
+      const checkpoint = { step: 2, time: new Date(cluster.nowMs + savedSeconds * 1000).toISOString() };
+      cluster.status.checkpoint = checkpoint;
+      cluster.nowMs += 3_600_000;
+      cluster.reconcile();
+      for (let last = 2; last <= attempt; last++) {
+        cluster.terminate(`vgg-w0-a${last}`, 137);
+        completeRestart(cluster);
+      }
+      assert.deepEqual([cluster.condition('Failed'), cluster.status.attempt], ['True MaxRestartsReached', attempt]);
+    }
+  });
+});

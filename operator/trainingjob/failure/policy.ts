@@ -1,0 +1,108 @@
+import { type FailureClass, permanentClasses } from '@hayate/crds/exit-codes.ts';
+import type { FailureRule } from '@hayate/crds/failure-policy.ts';
+import { timestamp } from '@hayate/crds/object-meta.ts';
+import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { conditionOf } from '../conditions.ts';
+import { type CauseClass, capitalised, type Termination } from '../restart.ts';
+
+/** These causes are external to the job, so their restarts do not count toward `failurePolicy.maxRestarts`. */
+const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['evicted', 'exitCodeUnknown', 'noSpace']);
+
+/** `counted` is true if the restart counts toward `failurePolicy.maxRestarts`. */
+export type RestartDecision =
+  | { kind: 'restart'; counted: boolean; failures: Failure[]; reason: string; message: string }
+  | { kind: 'fail'; failures: Failure[]; reason: string; message: string };
+
+const historyLength = 10;
+
+/** Decides whether a failed attempt restarts or fails the job. `failures` is the updated history, newest first. */
+export function decideRestart(
+  termination: Termination,
+  attempt: number,
+  history: readonly Failure[],
+  restarts: number,
+  policy: TrainingJobSpec['failurePolicy'],
+): RestartDecision {
+  const failures = [recordOf(termination, attempt), ...history].slice(0, historyLength);
+  const reason = capitalised(termination.class);
+  const message = describe(termination);
+  const { rules = [] } = policy;
+  const index = rules.findIndex((rule) => matches(rule, termination));
+  const action = rules[index]?.action;
+  if (action === 'FailJob') {
+    return {
+      kind: 'fail',
+      failures,
+      reason: 'FailurePolicy',
+      message: `${message}; failurePolicy.rules[${index}] fails the job`,
+    };
+  }
+  const isPermanent = termination.class === 'podRejected' || permanentClasses.has(termination.class as FailureClass);
+  if (action === undefined && isPermanent) return { kind: 'fail', failures, reason, message };
+  if (action === undefined && isRecurringDataError(failures)) {
+    return { kind: 'fail', failures, reason, message: `${message}; the previous attempt failed in the same step` };
+  }
+  const counted = action === undefined ? !uncountedCauses.has(termination.class) : action === 'Restart';
+  if (counted && restarts >= policy.maxRestarts) {
+    const used =
+      policy.maxRestarts === 0
+        ? 'failurePolicy.maxRestarts is 0'
+        : `failurePolicy.maxRestarts (${policy.maxRestarts}) is reached`;
+    return { kind: 'fail', failures, reason: 'MaxRestartsReached', message: `${message}; ${used}` };
+  }
+  return { kind: 'restart', counted, failures, reason, message };
+}
+
+function matches({ onExitCodes = [], onReasons = [], onPodConditions = [] }: FailureRule, cause: Termination): boolean {
+  return (
+    onExitCodes.some((code) => code === cause.exitCode) ||
+    onReasons.some((reason) => reason === cause.reason || reason === capitalised(cause.class)) ||
+    onPodConditions.some((type) => cause.podConditions?.includes(type))
+  );
+}
+
+/** An error of the program's `data` is taken to be transient until two consecutive attempts fail in the same step. */
+function isRecurringDataError([last, previous]: readonly Failure[]): boolean {
+  if (last?.class !== 'dataFailed' || previous?.class !== 'dataFailed') return false;
+  return previous.attempt === last.attempt - 1 && previous.step === last.step;
+}
+
+/** Formats a termination: pod, exit code and the worker's message. */
+function describe(termination: Termination): string {
+  if (termination.class === 'podRejected')
+    return `the API server rejected a pod: ${termination.message}`.slice(0, 1024);
+  const code = termination.exitCode === undefined ? '' : ` (exit code ${termination.exitCode})`;
+  return `${termination.pod} (rank ${termination.rank}) failed first${code}: ${termination.reason}: ${termination.message}`.slice(
+    0,
+    1024,
+  );
+}
+
+function recordOf(termination: Termination, attempt: number): Failure {
+  return {
+    attempt,
+    class: termination.class,
+    rank: termination.rank,
+    pod: termination.pod,
+    ...(termination.exitCode === undefined ? {} : { exitCode: termination.exitCode }),
+    reason: termination.reason.slice(0, 256),
+    message: termination.message.slice(0, 1024),
+    ...(termination.step === undefined ? {} : { step: termination.step }),
+    time: timestamp(termination.timeMs),
+  };
+}
+
+/**
+ * Restores the restart budget once the running attempt saves a checkpoint after `afterSeconds` of training. Time alone
+ * is not enough: a job that always crashes before its next checkpoint would restart forever.
+ */
+export function withRecoveredBudget(status: TrainingJobStatus, afterSeconds: number, nowMs: number): TrainingJobStatus {
+  const { restarts, checkpoint } = status;
+  const running = conditionOf(status, 'Running');
+  if (running?.status !== 'True' || checkpoint === undefined || !restarts?.counted) return status;
+  // The clock of rank 0's node may be ahead.
+  const trainedMs = Math.min(nowMs, Date.parse(checkpoint.time)) - Date.parse(running.lastTransitionTime);
+  return trainedMs < afterSeconds * 1000
+    ? status
+    : { ...status, restarts: { ...restarts, recovered: restarts.counted } };
+}

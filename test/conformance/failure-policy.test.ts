@@ -1,0 +1,27 @@
+import assert from 'node:assert/strict';
+import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
+import { manifest, Rig } from './rig.ts';
+
+describe('failure policies on the embedded API', () => {
+  let rig: Rig;
+
+  beforeEach(async () => {
+    rig = await Rig.start();
+  });
+
+  afterEach(() => rig.close());
+
+  it('rejects contradictory and ambiguous rules, as the CLI does', async () => {
+    const jobWith = (...rules: object[]) => manifest('vgg', { failurePolicy: { rules } });
+    const rejects = async (message: RegExp, ...rules: object[]) => {
+      await assert.rejects(rig.apply(jobWith(...rules)), message);
+      assert.match(JSON.stringify(validateTrainingJob(jobWith(...rules))), message);
+    };
+    for (const matcher of [{ onExitCodes: [1] }, { onReasons: ['A'] }, { onPodConditions: ['B'] }]) {
+      await rejects(/different actions/, { action: 'FailJob', ...matcher }, { action: 'Restart', ...matcher });
+    }
+    await rejects(/exactly one of/, { action: 'FailJob' });
+    await rejects(/exactly one of/, { action: 'FailJob', onExitCodes: [1], onReasons: ['A'] });
+    await rig.apply(jobWith({ action: 'FailJob', onExitCodes: [1] }, { action: 'Restart', onExitCodes: [2] }));
+  });
+});
