@@ -5,6 +5,7 @@ import { checkpoint } from './checkpoint.ts';
 import { communication, transport } from './communication.ts';
 import { credentialsReference } from './credentials.ts';
 import { failurePolicy } from './failure-policy.ts';
+import { managedBy, managedByImmutable } from './managed-by.ts';
 import type { ObjectMeta } from './object-meta.ts';
 import { program } from './program.ts';
 import { workers } from './workers.ts';
@@ -157,6 +158,14 @@ export const trainingJobSpec = z
     memory: memory.default({ recycling: true }),
     checkpoint: checkpoint.default({ everySteps: 100, keep: 2, directory: 'checkpoints' }),
     failurePolicy,
+    activeDeadlineSeconds: z
+      .int32()
+      .min(1)
+      .optional()
+      .describe(
+        'The job fails this long after status.startTime, including scheduling and restarts. Suspending the job resets the timer.',
+      ),
+    managedBy,
     limits: z
       .object({
         startupSeconds: z
@@ -188,7 +197,9 @@ export const trainingJobSpec = z
     path: ['communication', 'transport'],
     when: ({ value }) => transportParts.safeParse(value).success,
   })
-  .meta(cel(batchSizeDivisible, tf32NeedsGpu, transportOfGpus, ...suspendedOnly.map(whileSuspended)));
+  .meta(
+    cel(batchSizeDivisible, tf32NeedsGpu, transportOfGpus, ...suspendedOnly.map(whileSuspended), managedByImmutable),
+  );
 
 const time = z.iso.datetime();
 const decimal = z.string().max(32).describe('A decimal number encoded as a string.');

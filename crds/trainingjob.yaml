@@ -58,6 +58,9 @@ spec:
                 - rule: self.suspend || oldSelf.suspend || self.communication.port == oldSelf.communication.port
                   message: communication.port can change only while suspend is true
                   fieldPath: .communication.port
+                - rule: "has(self.managedBy) ? has(oldSelf.managedBy) && self.managedBy == oldSelf.managedBy : !has(oldSelf.managedBy)"
+                  message: managedBy is immutable; delete the job and apply it again
+                  fieldPath: .managedBy
               properties:
                 suspend:
                   type: boolean
@@ -589,6 +592,17 @@ spec:
                       minimum: 0
                       maximum: 86400
                       format: int32
+                activeDeadlineSeconds:
+                  type: integer
+                  description: The job fails this long after status.startTime, including scheduling and restarts. Suspending the job resets the timer.
+                  minimum: 1
+                  maximum: 2147483647
+                  format: int32
+                managedBy:
+                  type: string
+                  description: Controller that manages the job, as a domain-prefixed path. The operator ignores the job unless this is unset or hayate.dev/trainingjob-controller. Immutable.
+                  maxLength: 63
+                  pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?[/][-A-Za-z0-9._~/]+$
                 limits:
                   type: object
                   description: Timeouts.

@@ -1,4 +1,5 @@
 import { acceleratorOf, claimsGpus } from '@hayate/crds/accelerator.ts';
+import { isManagedExternally } from '@hayate/crds/managed-by.ts';
 import {
   type TrainingJobSpec,
   type TrainingJobStatus,
@@ -66,7 +67,9 @@ function observer(
   return (): (JobSnapshot & Pick<StoredJob, 'metadata'>)[] => {
     const nowMs = clock.monotonicMs();
     const elapsedSeconds = (nowMs - lastMs) / 1000;
-    const managed = jobs.list().filter(({ metadata }) => !isForeign(metadata.namespace ?? ''));
+    const managed = jobs
+      .list()
+      .filter(({ metadata, spec }) => !isForeign(metadata.namespace ?? '') && !isManagedExternally(spec));
     const seen = managed.map((job) => {
       const { metadata } = job;
       const { status, workers } = parsed.get(job) ?? parse(job);

@@ -1,3 +1,4 @@
+import { isManagedExternally } from '@hayate/crds/managed-by.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import {
   apiVersion,
@@ -64,7 +65,10 @@ export interface Caches {
   networkPolicies: Cache<NetworkPolicy>;
 }
 
-/** Reads a job's state from the caches, or returns undefined if it was deleted. The default `timeLeft` is stateless. */
+/**
+ * Reads a job's state from the caches. Returns undefined if the job was deleted or another controller manages it. The
+ * default `timeLeft` is stateless.
+ */
 export function observe(
   key: string,
   caches: Caches,
@@ -73,7 +77,7 @@ export function observe(
   timeLeft: TimeLeft = new Delays({ nowMs: () => nowMs, monotonicMs: () => nowMs }).of(key),
 ): Observed | undefined {
   const stored = caches.jobs.get(key);
-  if (stored === undefined) return undefined;
+  if (stored === undefined || isManagedExternally(stored.spec)) return undefined;
   const { name, namespace = '', uid = '', generation = 0, labels = {}, deletionTimestamp } = stored.metadata;
   const identity = { name, namespace, uid, generation };
   const isOwned = (object: KubeObject) => controllerOf(object)?.uid === uid;

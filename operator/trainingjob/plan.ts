@@ -3,6 +3,7 @@ import { conditionOf, isFinished, isTrue, warning } from './conditions.ts';
 import type { Plan, PlanSettings } from './decision.ts';
 import type { Observed } from './observe.ts';
 import { prepareAttempt } from './phases/between-attempts.ts';
+import { withDeadline } from './phases/deadline.ts';
 import { cleanUp } from './phases/finished.ts';
 import { planAttempt } from './phases/in-attempt.ts';
 import { rejectSpec } from './phases/invalid.ts';
@@ -24,8 +25,8 @@ export function planJob(observed: Observed, settings: PlanSettings): Plan {
   if (job.spec.suspend) return suspend(observed, job);
   const problem = serviceAccountProblem(job, settings.serviceAccount);
   if (problem !== undefined) return rejectSpec({ ...observed, problems: [problem] });
-  if (isBetweenAttempts(status)) return prepareAttempt(observed, job);
-  return withOverdueEvent(planAttempt(observed, job, settings), status);
+  if (isBetweenAttempts(status)) return withDeadline(observed, job, prepareAttempt(observed, job));
+  return withDeadline(observed, job, withOverdueEvent(planAttempt(observed, job, settings), status));
 }
 
 function withOverdueEvent(plan: Plan, before: TrainingJobStatus): Plan {

@@ -18,6 +18,7 @@ export type CauseClass =
   | 'podFailed'
   | 'podRejected'
   | 'evicted'
+  | 'deadlineExceeded'
   | 'exitCodeUnknown'
   | 'startupTimeout';
 
@@ -96,13 +97,13 @@ export function workerState(pod: Pod, nowMs: number): WorkerState {
   const terminated = status?.state?.terminated;
   if (terminated !== undefined) {
     if (terminated.exitCode === 0) return { kind: 'succeeded' };
-    return { kind: 'failed', termination: orEvicted(pod, terminationOf(pod, terminated, nowMs)) };
+    return { kind: 'failed', termination: withPodCause(pod, terminationOf(pod, terminated, nowMs)) };
   }
   if (pod.status?.phase === 'Succeeded') return { kind: 'succeeded' };
   if (pod.status?.phase === 'Failed') {
     const reason = pod.status.reason ?? 'PodFailed';
     const message = pod.status.message ?? 'the pod failed without an exit code of its worker';
-    return { kind: 'failed', termination: orEvicted(pod, podTermination(pod, 'podFailed', reason, message, nowMs)) };
+    return { kind: 'failed', termination: withPodCause(pod, podTermination(pod, 'podFailed', reason, message, nowMs)) };
   }
   if (pod.metadata.deletionTimestamp !== undefined || disruptionOf(pod) !== undefined) {
     const termination = podTermination(
@@ -112,7 +113,7 @@ export function workerState(pod: Pod, nowMs: number): WorkerState {
       'the pod was deleted while the job was running',
       nowMs,
     );
-    return { kind: 'failed', termination: orEvicted(pod, termination) };
+    return { kind: 'failed', termination: withPodCause(pod, termination) };
   }
   if (status?.state?.running !== undefined) return { kind: 'running', ready: status.ready === true };
   const stuck = stuckContainer(pod);
@@ -180,17 +181,27 @@ function disruptionOf({ status }: Pod) {
 }
 
 /**
- * Reclassifies an externally stopped worker as evicted if its pod was evicted, preempted, or rejected by the kubelet
- * (OutOfcpu, OutOfmemory and so on). A worker that failed by itself keeps its class.
+ * Reclassifies an externally stopped worker if its pod exceeded its deadline, or was evicted, preempted, or rejected by
+ * the kubelet (OutOfcpu, OutOfmemory and so on). A worker that failed by itself keeps its class.
  */
-function orEvicted(pod: Pod, termination: Termination): Termination {
+function withPodCause(pod: Pod, termination: Termination): Termination {
   if (!stoppedClasses.has(termination.class)) return termination;
+  if (isPastDeadline(pod, termination)) {
+    const message = 'the pod was active longer than activeDeadlineSeconds of workers.template';
+    return { ...termination, class: 'deadlineExceeded', reason: 'DeadlineExceeded', message };
+  }
   const disruption = disruptionOf(pod);
   const noCapacity = pod.status?.reason?.startsWith('OutOf') === true;
   if (disruption === undefined && !noCapacity) return termination;
   const reason = disruption?.reason ?? pod.status?.reason ?? 'Evicted';
   const message = disruption?.message ?? pod.status?.message ?? 'the pod was evicted from its node';
   return { ...termination, class: 'evicted', reason, message };
+}
+
+/** The kubelet may report the worker's exit before the pod's reason. */
+function isPastDeadline({ spec, status }: Pod, { timeMs }: Termination): boolean {
+  const activeSeconds = (timeMs - Date.parse(status?.startTime ?? '')) / 1000;
+  return status?.reason === 'DeadlineExceeded' || activeSeconds >= (spec.activeDeadlineSeconds ?? Infinity);
 }
 
 function parseMessage(text: string | undefined): TerminationMessage | undefined {
@@ -249,6 +260,7 @@ const distances: Readonly<Record<CauseClass, number>> = {
   podFailed: 0,
   podRejected: 0,
   evicted: 0,
+  deadlineExceeded: 0,
 };
 
 /** Time to wait for the root cause if workers have reported only lost peers. */
@@ -276,7 +288,13 @@ export function rootCause(
  * Failure causes that start with SIGTERM. All workers stop after the same step, and rank 0 needs time to save a
  * checkpoint.
  */
-const gracefulCauses: ReadonlySet<string> = new Set<CauseClass>(['terminated', 'podDeleted', 'podFailed', 'evicted']);
+const gracefulCauses: ReadonlySet<string> = new Set<CauseClass>([
+  'terminated',
+  'podDeleted',
+  'podFailed',
+  'evicted',
+  'deadlineExceeded',
+]);
 
 /** After a failure, the other workers need about 4 s to notice it, agree on its cause and exit. */
 const survivorGraceSeconds = 5;

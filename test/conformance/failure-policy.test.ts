@@ -11,6 +11,18 @@ describe('failure policies on the embedded API', () => {
 
   afterEach(() => rig.close());
 
+  it("fails a job at its deadline, but ignores another controller's job", async () => {
+    await rig.startOperator();
+    await rig.apply(manifest('other', { activeDeadlineSeconds: 1, managedBy: 'kueue.x-k8s.io/multikueue' }));
+    await rig.apply(manifest('vgg', { activeDeadlineSeconds: 1, managedBy: 'hayate.dev/trainingjob-controller' }));
+    await rig.untilPhase('vgg', 'Failed');
+    assert.equal(rig.condition('vgg', 'Failed'), 'True DeadlineExceeded');
+    await rig.untilPods();
+    assert.equal(rig.status('other')?.phase, undefined);
+    for (const managedBy of [null, 'example.com/x'])
+      await assert.rejects(rig.edit('other', { managedBy }), /immutable/);
+  });
+
   it('rejects contradictory and ambiguous rules, as the CLI does', async () => {
     const jobWith = (...rules: object[]) => manifest('vgg', { failurePolicy: { rules } });
     const rejects = async (message: RegExp, ...rules: object[]) => {

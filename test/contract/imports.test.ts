@@ -17,7 +17,7 @@ const offenders = (where: (source: Source) => boolean, forbidden: (target: strin
 
 /** Pure modules: no IO, clock or randomness. */
 const pure = [
-  /^crds\/(accelerator|communication|credentials|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|exit-codes|object-meta|nearest|failure-policy|pod-template|quantity|version)\.ts$/,
+  /^crds\/(accelerator|communication|credentials|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|exit-codes|object-meta|nearest|failure-policy|managed-by|pod-template|quantity|version)\.ts$/,
   /^crds\/schema\//,
   /^operator\/trainingjob\/status\/(end-attempt|straggler|status)\.ts$/,
   /^operator\/trainingjob\/(plan|decision|conditions|advice|restart|rejection|removal|startup|spec-change|service-account|metrics)\.ts$/,

@@ -1,9 +1,15 @@
-import { type FailureClass, permanentClasses } from '@hayate/crds/exit-codes.ts';
+import { permanentClasses } from '@hayate/crds/exit-codes.ts';
 import type { FailureRule } from '@hayate/crds/failure-policy.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { conditionOf } from '../conditions.ts';
 import { type CauseClass, capitalised, type Termination } from '../restart.ts';
+
+const permanentCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
+  ...permanentClasses,
+  'podRejected',
+  'deadlineExceeded',
+]);
 
 /** These causes are external to the job, so their restarts do not count toward `failurePolicy.maxRestarts`. */
 const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['evicted', 'exitCodeUnknown', 'noSpace']);
@@ -37,7 +43,7 @@ export function decideRestart(
       message: `${message}; failurePolicy.rules[${index}] fails the job`,
     };
   }
-  const isPermanent = termination.class === 'podRejected' || permanentClasses.has(termination.class as FailureClass);
+  const isPermanent = permanentCauses.has(termination.class);
   if (action === undefined && isPermanent) return { kind: 'fail', failures, reason, message };
   if (action === undefined && isRecurringDataError(failures)) {
     return { kind: 'fail', failures, reason, message: `${message}; the previous attempt failed in the same step` };

@@ -1,5 +1,6 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Pod } from '../../kube/core.ts';
+import { conditionOf } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import type { Observed } from '../observe.ts';
@@ -13,8 +14,10 @@ import { withProgress, withReady } from '../status/status.ts';
  */
 export function cleanUp(observed: Observed, job: Job): Plan {
   const { pods, cleanup, status, nowMs } = { ...observed, cleanup: job.spec.cleanup };
+  // After a deadline, the workers are healthy and would keep training.
+  const mustStop = conditionOf(status, 'Failed')?.reason === 'DeadlineExceeded';
   const toDelete = pods.filter((pod) => {
-    if (cleanup.pods === 'None') return false;
+    if (cleanup.pods === 'None' && !mustStop) return false;
     return cleanup.pods === 'All' || isUnfinished(pod, nowMs);
   });
   const { overdue: _, ...removal } = removePods(observed, job, toDelete);

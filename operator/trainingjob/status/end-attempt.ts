@@ -24,15 +24,7 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
   const { reason, failures } = decision;
   const base = { ...status, failures, workers: countWorkers(observed, job) };
   const message = `attempt ${attempt}: ${decision.message}`;
-  if (decision.kind === 'fail') {
-    const next = completeStatus(observed, { ...base, completionTime: timestamp(nowMs) }, [
-      accepted,
-      { type: 'Running', status: false, reason: 'Failed', message },
-      { type: 'Restarting', status: false, reason: 'Failed', message },
-      { type: 'Failed', status: true, reason, message },
-    ]);
-    return { actions: [], status: next, events: [warning('Failed', message)] };
-  }
+  if (decision.kind === 'fail') return fail({ ...observed, status: base }, reason, message);
   const delayMs = backoffMs(job, failures);
   const nextTime = new Date(nowMs + delayMs).toISOString();
   const restarts = decision.counted ? { counted: counted + 1 } : { counted, uncounted: uncounted + 1 };
@@ -44,6 +36,19 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
   const when = delayMs === 0 ? '' : ` in ${Math.ceil(delayMs / 1000)} s`;
   const event = warning('Restarting', `${message}; restarting all workers${when}`);
   return { actions: [], status: next, events: [event] };
+}
+
+/** Marks the job as failed, and cancels a pending restart. */
+export function fail(observed: Observed, reason: string, message: string): Plan {
+  const { status, nowMs } = observed;
+  const { nextTime: _, ...restarts } = { counted: 0, ...status.restarts };
+  const next = completeStatus(observed, { ...status, restarts, completionTime: timestamp(nowMs) }, [
+    accepted,
+    { type: 'Running', status: false, reason: 'Failed', message },
+    { type: 'Restarting', status: false, reason: 'Failed', message },
+    { type: 'Failed', status: true, reason, message },
+  ]);
+  return { actions: [], status: next, events: [warning('Failed', message)] };
 }
 
 /** Ends a partially scheduled attempt, to be retried later. Not counted as a failure. */
