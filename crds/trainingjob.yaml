@@ -915,6 +915,9 @@ spec:
                       pod:
                         type: string
                         maxLength: 253
+                      container:
+                        type: string
+                        maxLength: 63
                       exitCode:
                         type: integer
                         minimum: -2147483648
@@ -926,6 +929,10 @@ spec:
                       message:
                         type: string
                         maxLength: 1024
+                      logTail:
+                        type: string
+                        description: Last output of a container that exited without a report.
+                        maxLength: 2048
                       step:
                         type: integer
                         format: int64

@@ -29,7 +29,9 @@ export interface Termination {
   pod: string;
   /** Types of the pod's true conditions. */
   podConditions?: readonly string[];
+  container?: string | undefined;
   exitCode?: number;
+  logTail?: string | undefined;
   reason: string;
   message: string;
   step?: number;
@@ -103,7 +105,8 @@ export function workerState(pod: Pod, nowMs: number): WorkerState {
   if (pod.status?.phase === 'Failed') {
     const reason = pod.status.reason ?? 'PodFailed';
     const message = pod.status.message ?? 'the pod failed without an exit code of its worker';
-    return { kind: 'failed', termination: withPodCause(pod, podTermination(pod, 'podFailed', reason, message, nowMs)) };
+    const termination = podTermination(pod, 'podFailed', reason, message, nowMs);
+    return { kind: 'failed', termination: withPodCause(pod, { ...termination, ...initFailureOf(pod) }) };
   }
   if (pod.metadata.deletionTimestamp !== undefined || disruptionOf(pod) !== undefined) {
     const termination = podTermination(
@@ -128,20 +131,45 @@ const tooLarge = /argument list too long|E2BIG/;
 /** Exit code that kubelets report for a container that could not be started. */
 const startFailed = 128;
 
+/** Leaves room for the pod, container and reason in an event, so that the last log line is not truncated. */
+const excerptLength = 700;
+
+function logTailOf({ message = '' }: Terminated): string | undefined {
+  return message.trim().slice(-2048) || undefined;
+}
+
+/** Details of the init container that failed the pod. Sidecars are skipped: the kubelet kills them afterwards. */
+function initFailureOf({ spec, status }: Pod) {
+  for (const { name, restartPolicy } of spec.initContainers ?? []) {
+    const terminated = status?.initContainerStatuses?.find((each) => each.name === name)?.state?.terminated;
+    if (restartPolicy === 'Always' || terminated === undefined || terminated.exitCode === 0) continue;
+    const logTail = logTailOf(terminated);
+    const message = `init container ${name}: ${logTail?.slice(-excerptLength) ?? 'no output'}`;
+    return { container: name, exitCode: terminated.exitCode, reason: terminated.reason || 'Error', message, logTail };
+  }
+  return undefined;
+}
+
 function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termination {
   const reported = parseMessage(terminated.message);
   const finishedMs = Date.parse(terminated.finishedAt ?? '');
   const isTooLarge = terminated.exitCode === startFailed && tooLarge.test(terminated.message ?? '');
   const kind = isTooLarge ? 'configuration' : failureClass(terminated.exitCode);
+  const logTail = reported === undefined ? logTailOf(terminated) : undefined;
+  // Log lines do not explain a signal. A single line may be the node's explanation.
+  const isUnrelated = (kind === 'killed' || kind === 'terminated') && logTail?.includes('\n') === true;
+  const excerpt = isUnrelated ? undefined : logTail?.slice(-excerptLength);
   return {
     class: kind,
     rank: reported !== undefined && reported.rank >= 0 ? reported.rank : firstRankOf(pod),
     ...podDetails(pod),
+    container: workerContainer(pod)?.name,
     exitCode: terminated.exitCode,
+    logTail,
     reason: reported?.reason || terminated.reason || capitalised(kind),
     message: isTooLarge
       ? 'the environment variables exceed the limit of the kernel; shorten training.parameters or env of the container'
-      : reported?.message || (terminated.message ?? '').slice(-1024).trim() || failureMessages[kind],
+      : reported?.message || excerpt || failureMessages[kind],
     ...(reported?.step === undefined ? {} : { step: reported.step }),
     timeMs: Number.isNaN(finishedMs) ? nowMs : finishedMs,
   };
@@ -192,7 +220,10 @@ function withPodCause(pod: Pod, termination: Termination): Termination {
   }
   const disruption = disruptionOf(pod);
   const noCapacity = pod.status?.reason?.startsWith('OutOf') === true;
-  if (disruption === undefined && !noCapacity) return termination;
+  if (disruption === undefined && !noCapacity) {
+    const { reason, message } = pod.status ?? {};
+    return reason ? { ...termination, reason, message: message || termination.message } : termination;
+  }
   const reason = disruption?.reason ?? pod.status?.reason ?? 'Evicted';
   const message = disruption?.message ?? pod.status?.message ?? 'the pod was evicted from its node';
   return { ...termination, class: 'evicted', reason, message };
@@ -242,13 +273,25 @@ function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): str
   if (unscheduled?.reason === 'SchedulingGated') {
     return withAdvice(`SchedulingGated: ${unscheduled.message ?? 'waiting for queue admission'}`);
   }
-  if (stuck === undefined) return undefined;
-  const { image, reason, message } = stuck;
-  if (reason === 'CreateContainerConfigError') return withAdvice(`${reason}: ${message}`);
-  if (reason !== 'ErrImagePull' && reason !== 'ImagePullBackOff') return reason;
+  if (unscheduled?.reason !== undefined) return explained(unscheduled);
+  if (stuck === undefined) return otherWaitingProblem(pod);
+  const { image, reason } = stuck;
+  if (reason !== 'ErrImagePull' && reason !== 'ImagePullBackOff') return explained(stuck);
   // A kubelet alternates between these two reasons while it retries. One message for both keeps the status from
   // changing each time.
   return `ImagePullBackOff: check that the image ${image} exists and that the nodes may pull it (imagePullSecrets)`;
+}
+
+/** Any waiting reason but those of a normal start. */
+function otherWaitingProblem({ status }: Pod): string | undefined {
+  const waiting = [...(status?.initContainerStatuses ?? []), ...(status?.containerStatuses ?? [])]
+    .flatMap(({ state }) => state?.waiting ?? [])
+    .find(({ reason = '' }) => !['', 'ContainerCreating', 'PodInitializing'].includes(reason));
+  return waiting && explained(waiting);
+}
+
+function explained({ reason = '', message = '' }: { reason?: string; message?: string }): string {
+  return message === '' ? reason : withAdvice(`${reason}: ${message}`);
 }
 
 /** {@link causeDistances}, extended with the classes that only the operator detects. */

@@ -17,6 +17,7 @@ describe('withPodDefaults', () => {
       containers: [
         {
           name: 'worker',
+          terminationMessagePolicy: 'FallbackToLogsOnError',
           securityContext: { ...secure, readOnlyRootFilesystem: true },
           volumeMounts: [
             { name: 'worker-tmp', mountPath: '/tmp' },

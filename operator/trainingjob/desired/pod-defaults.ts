@@ -18,6 +18,9 @@ const scratch = [
   { name: 'worker-shm', mountPath: '/dev/shm', emptyDir: { medium: 'Memory' } },
 ] as const;
 
+/** The kubelet copies the log tail of a failed container to the pod status, so the operator needs no log access. */
+const logFallback = { terminationMessagePolicy: 'FallbackToLogsOnError' };
+
 /**
  * Adds defaults so that a worker pod meets the restricted Pod Security Standard. Fields set in the template take
  * precedence. Mounts are merged by path and volumes by name, so a template can define `worker-shm` to set its size.
@@ -37,9 +40,12 @@ export function withPodDefaults(spec: Pod['spec']): Pod['spec'] {
     ...spec,
     securityContext: podSecurity(spec),
     volumes: [...volumes, ...ours.map(({ name, emptyDir }) => ({ name, emptyDir }))],
-    ...(initContainers === undefined ? {} : { initContainers: initContainers.map((one) => secured(one)) }),
+    ...(initContainers === undefined
+      ? {}
+      : { initContainers: initContainers.map((one) => secured({ ...logFallback, ...one })) }),
     containers: [
       {
+        ...logFallback,
         ...secured(worker, { readOnlyRootFilesystem: true }),
         volumeMounts: [...mounts, ...missing.map(({ name, mountPath }) => ({ name, mountPath }))],
       },

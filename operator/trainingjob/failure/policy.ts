@@ -90,9 +90,11 @@ function recordOf(termination: Termination, attempt: number): Failure {
     class: termination.class,
     rank: termination.rank,
     pod: termination.pod,
+    ...(termination.container === undefined ? {} : { container: termination.container }),
     ...(termination.exitCode === undefined ? {} : { exitCode: termination.exitCode }),
     reason: termination.reason.slice(0, 256),
     message: termination.message.slice(0, 1024),
+    ...(termination.logTail === undefined ? {} : { logTail: termination.logTail }),
     ...(termination.step === undefined ? {} : { step: termination.step }),
     time: timestamp(termination.timeMs),
   };

@@ -1,6 +1,6 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { accepted, conditionOf, normal, startMessage } from '../conditions.ts';
+import { accepted, conditionOf, type DesiredCondition, normal, startMessage } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { backoffMs } from '../failure/backoff.ts';
@@ -20,12 +20,16 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
   const waitMs = observed.timeLeft('next attempt', delayMs, nextMs - delayMs);
   if (pods.length > 0) {
     const { overdue, ...removal } = removePods(observed, job, pods);
-    const conditions = overdue === undefined ? [accepted] : [accepted, overdue];
+    const conditions = overdue === undefined ? waitingConditions(status) : [accepted, overdue];
     const next = completeStatus(observed, { ...status, workers: countWorkers(observed, job) }, conditions);
     return { ...removal, status: next, events: [] };
   }
   if (waitMs > 0) {
-    const next = completeStatus(observed, { ...status, workers: countWorkers(observed, job) }, [accepted]);
+    const next = completeStatus(
+      observed,
+      { ...status, workers: countWorkers(observed, job) },
+      waitingConditions(status),
+    );
     return { actions: [], status: next, events: [], requeueAfterMs: waitMs };
   }
   const attempt = (status.attempt ?? 0) + 1;
@@ -53,4 +57,11 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
     events: [normal('Started', message)],
     credentialsRequest: { job, attempt, reusable },
   };
+}
+
+/** Restores the cause of the restart in the Running condition, which may still report a pod that is gone by now. */
+function waitingConditions(status: TrainingJobStatus): DesiredCondition[] {
+  const restarting = conditionOf(status, 'Restarting');
+  if (restarting?.status !== 'True') return [accepted];
+  return [accepted, { type: 'Running', status: false, reason: restarting.reason, message: restarting.message }];
 }

@@ -1,0 +1,74 @@
+import assert from 'node:assert/strict';
+import { conditionOf } from './conditions.ts';
+import { completeRestart, runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
+
+const messageOf = ({ status }: SimulatedCluster) => conditionOf(status, 'Running')?.message ?? '';
+
+describe('the cause in the status', () => {
+  it('keeps the log tail of a worker that left no report', () => {
+    const log = `${'loading\n'.repeat(200)}cannot open libexample.so`;
+    for (const [exitCode, message] of [
+      [127, /libexample\.so$/],
+      [137, /killed by a signal$/],
+    ] as const) {
+      const cluster = runningCluster();
+      assert.equal(cluster.pod('vgg-w0-a1').spec.containers[0]?.terminationMessagePolicy, 'FallbackToLogsOnError');
+      cluster.terminate('vgg-w0-a1', exitCode, { message: log });
+      cluster.reconcile();
+      assert.match(messageOf(cluster), message);
+      completeRestart(cluster);
+      assert.partialDeepStrictEqual(cluster.status.failures, [{ container: 'worker', exitCode, logTail: log }]);
+    }
+  });
+
+  it('names the init container that failed', () => {
+    const initContainers = [
+      { name: 'proxy', image: 'i', restartPolicy: 'Always' },
+      { name: 'clone', image: 'i' },
+    ];
+    const cluster = new SimulatedCluster(specOf({ workers: { replicas: 1, template: { spec: { initContainers } } } }));
+    cluster.reconcile();
+    const initContainerStatuses = [
+      { name: 'proxy', state: { terminated: { exitCode: 137 } } },
+      { name: 'clone', state: { terminated: { exitCode: 7, message: 'repository not found\n' } } },
+    ];
+    cluster.change('vgg-w0-a1', { phase: 'Failed', initContainerStatuses });
+    cluster.reconcileOnce();
+    assert.match(messageOf(cluster), /\(exit code 7\): Error: init container clone: repository not found$/);
+    assert.equal(cluster.status.failures?.[0]?.container, 'clone');
+  });
+
+  it("keeps the kubelet's reason for stopping a worker", () => {
+    const cluster = runningCluster();
+    cluster.terminate('vgg-w0-a1', 137);
+    cluster.change('vgg-w0-a1', { reason: 'Evicted', message: 'ephemeral storage exceeds the limit' });
+    cluster.reconcile();
+    assert.match(messageOf(cluster), /Evicted: ephemeral storage exceeds the limit$/);
+  });
+
+  it('keeps any reason for which a pod waits', () => {
+    const why = { reason: 'Novel', message: 'details' };
+    for (const status of [
+      { conditions: [{ type: 'PodScheduled', status: 'False', ...why }] },
+      { containerStatuses: [{ name: 'worker', state: { waiting: why } }] },
+    ]) {
+      const cluster = new SimulatedCluster();
+      cluster.reconcile();
+      cluster.change('vgg-w0-a1', status);
+      cluster.reconcile();
+      assert.match(messageOf(cluster), /is waiting: Novel: details$/);
+    }
+  });
+
+  it('replaces the message about a terminating pod once it is gone', () => {
+    const cluster = runningCluster({ failurePolicy: { backoff: { initialSeconds: 300 } } });
+    cluster.terminate('vgg-w0-a1', 21);
+    cluster.reconcile();
+    cluster.nowMs += 10_000;
+    cluster.reconcile();
+    assert.match(messageOf(cluster), /force-deleted/);
+    cluster.remove('vgg-w1-a1');
+    cluster.reconcile();
+    assert.match(messageOf(cluster), /failed first \(exit code 21\)/);
+  });
+});
