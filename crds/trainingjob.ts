@@ -232,6 +232,7 @@ const failure = z.object({
   class: z.string().max(64),
   rank: z.int32().optional(),
   pod: z.string().max(253).optional(),
+  node: z.string().max(253).optional(),
   container: z.string().max(63).optional(),
   exitCode: z.int32().optional(),
   reason: z.string().max(256),
@@ -309,6 +310,12 @@ export const trainingJobStatus = z.object({
   progress: progress.optional(),
   checkpoint: z.object({ step: z.int(), time }).optional(),
   failures: z.array(failure).max(10).optional(),
+  avoidedNodes: z
+    .object({ names: z.array(z.string().max(253)).max(10), required: z.boolean() })
+    .optional()
+    .describe(
+      'Nodes that the current attempt avoids after recent failures. required is false if the job did not fit on the other nodes.',
+    ),
   conditions: z
     .array(condition)
     .max(16)

@@ -915,6 +915,9 @@ spec:
                       pod:
                         type: string
                         maxLength: 253
+                      node:
+                        type: string
+                        maxLength: 253
                       container:
                         type: string
                         maxLength: 63
@@ -939,6 +942,21 @@ spec:
                       time:
                         type: string
                         format: date-time
+                avoidedNodes:
+                  type: object
+                  description: Nodes that the current attempt avoids after recent failures. required is false if the job did not fit on the other nodes.
+                  required:
+                    - names
+                    - required
+                  properties:
+                    names:
+                      type: array
+                      maxItems: 10
+                      items:
+                        type: string
+                        maxLength: 253
+                    required:
+                      type: boolean
                 conditions:
                   type: array
                   maxItems: 16

@@ -46,6 +46,7 @@ export interface Pod extends KubeObject {
     phase?: string;
     reason?: string;
     message?: string;
+    nominatedNodeName?: string;
     hostIP?: string;
     podIP?: string;
     podIPs?: { ip: string }[];

@@ -27,6 +27,7 @@ export interface Termination {
   class: CauseClass;
   rank: number;
   pod: string;
+  node?: string | undefined;
   /** Types of the pod's true conditions. */
   podConditions?: readonly string[];
   container?: string | undefined;
@@ -186,9 +187,9 @@ export function podTermination(
   return { class: kind, rank: firstRankOf(pod), ...podDetails(pod), reason, message, timeMs: nowMs };
 }
 
-function podDetails({ metadata, status }: Pod) {
+function podDetails({ metadata, spec, status }: Pod) {
   const podConditions = (status?.conditions ?? []).filter((c) => c.status === 'True').map(({ type }) => type);
-  return { pod: metadata.name, podConditions };
+  return { pod: metadata.name, node: spec.nodeName || undefined, podConditions };
 }
 
 /** Classes that only indicate that the worker or a peer was stopped externally. */

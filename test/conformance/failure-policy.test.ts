@@ -23,6 +23,21 @@ describe('failure policies on the embedded API', () => {
       await assert.rejects(rig.edit('other', { managedBy }), /immutable/);
   });
 
+  it('avoids a node with a device fault across an operator restart', async () => {
+    await rig.startOperator();
+    await rig.apply(manifest('vgg'));
+    await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1');
+    await rig.end('vgg-w0-a1', 18);
+    await rig.untilPhase('vgg', 'Restarting');
+    await rig.stopOperator();
+    await rig.startOperator();
+    await rig.until('the next attempt', async () => {
+      await rig.finishTerminating();
+      return rig.podNames().join() === 'vgg-w0-a2,vgg-w1-a2';
+    });
+    for (const { spec } of rig.pods()) assert.match(JSON.stringify(spec.affinity), /"NotIn","values":\["here"\]/);
+  });
+
   it('rejects contradictory and ambiguous rules, as the CLI does', async () => {
     const jobWith = (...rules: object[]) => manifest('vgg', { failurePolicy: { rules } });
     const rejects = async (message: RegExp, ...rules: object[]) => {

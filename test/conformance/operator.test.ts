@@ -58,6 +58,7 @@ describe('the operator on the embedded API', () => {
       class: 'outOfMemory',
       rank: 2,
       pod: 'vgg-w2-a1',
+      node: 'here',
       container: 'worker',
       exitCode: 12,
       reason: 'DeviceMemory',

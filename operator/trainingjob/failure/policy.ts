@@ -21,13 +21,17 @@ export type RestartDecision =
 
 const historyLength = 10;
 
-/** Decides whether a failed attempt restarts or fails the job. `failures` is the updated history, newest first. */
+/**
+ * Decides whether a failed attempt restarts or fails the job. `failures` is the updated history, newest first.
+ * @param isNodeSuspect true if a non-retryable failure may not recur on another node
+ */
 export function decideRestart(
   termination: Termination,
   attempt: number,
   history: readonly Failure[],
   restarts: number,
   policy: TrainingJobSpec['failurePolicy'],
+  isNodeSuspect = false,
 ): RestartDecision {
   const failures = [recordOf(termination, attempt), ...history].slice(0, historyLength);
   const reason = capitalised(termination.class);
@@ -43,7 +47,7 @@ export function decideRestart(
       message: `${message}; failurePolicy.rules[${index}] fails the job`,
     };
   }
-  const isPermanent = permanentCauses.has(termination.class);
+  const isPermanent = permanentCauses.has(termination.class) && !isNodeSuspect;
   if (action === undefined && isPermanent) return { kind: 'fail', failures, reason, message };
   if (action === undefined && isRecurringDataError(failures)) {
     return { kind: 'fail', failures, reason, message: `${message}; the previous attempt failed in the same step` };
@@ -77,8 +81,9 @@ function isRecurringDataError([last, previous]: readonly Failure[]): boolean {
 function describe(termination: Termination): string {
   if (termination.class === 'podRejected')
     return `the API server rejected a pod: ${termination.message}`.slice(0, 1024);
+  const node = termination.node === undefined ? '' : ` on node ${termination.node}`;
   const code = termination.exitCode === undefined ? '' : ` (exit code ${termination.exitCode})`;
-  return `${termination.pod} (rank ${termination.rank}) failed first${code}: ${termination.reason}: ${termination.message}`.slice(
+  return `${termination.pod} (rank ${termination.rank}) failed first${node}${code}: ${termination.reason}: ${termination.message}`.slice(
     0,
     1024,
   );
@@ -90,6 +95,7 @@ function recordOf(termination: Termination, attempt: number): Failure {
     class: termination.class,
     rank: termination.rank,
     pod: termination.pod,
+    ...(termination.node === undefined ? {} : { node: termination.node }),
     ...(termination.container === undefined ? {} : { container: termination.container }),
     ...(termination.exitCode === undefined ? {} : { exitCode: termination.exitCode }),
     reason: termination.reason.slice(0, 256),

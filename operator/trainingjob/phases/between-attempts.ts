@@ -3,6 +3,7 @@ import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { accepted, conditionOf, type DesiredCondition, normal, startMessage } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
+import { nodesToAvoid } from '../failure/avoided-nodes.ts';
 import { backoffMs } from '../failure/backoff.ts';
 import type { Observed } from '../observe.ts';
 import { isTerminated, removePods } from '../removal.ts';
@@ -35,8 +36,11 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
   const attempt = (status.attempt ?? 0) + 1;
   const message = startMessage(attempt, job.spec.workers.replicas);
   const { nextTime: _over, ...restarts } = { counted: 0, ...status.restarts };
+  const { avoidedNodes: _previous, ...kept } = status;
+  const avoidedNodes = nodesToAvoid(job, status, nowMs);
   const started: TrainingJobStatus = {
-    ...status,
+    ...kept,
+    ...(avoidedNodes && { avoidedNodes }),
     attempt,
     restarts,
     workers: { ...noWorkers, desired: job.spec.workers.replicas, summary: `0/${job.spec.workers.replicas}` },

@@ -11,13 +11,21 @@ import type { Job } from '../desired/labels.ts';
 import { desiredNetworkPolicy } from '../desired/network-policy.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { desiredService, serviceRepair } from '../desired/service.ts';
+import { needsAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
 import { withRecoveredBudget } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import { isTerminated, removePods } from '../removal.ts';
 import { causeGraceMs, indexOf, isUp, rootCause } from '../restart.ts';
 import { specChangeEvents } from '../spec-change.ts';
 import { checkStartup, compilationOf, type Member } from '../startup.ts';
-import { endAttempt, releaseNodes, rescale, restartForCredentials, succeed } from '../status/end-attempt.ts';
+import {
+  allowAvoidedNodes,
+  endAttempt,
+  releaseNodes,
+  rescale,
+  restartForCredentials,
+  succeed,
+} from '../status/end-attempt.ts';
 import { completeStatus, countWorkers } from '../status/status.ts';
 import { stragglerEvents } from '../status/straggler.ts';
 import { groupOf } from './group.ts';
@@ -44,6 +52,9 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
     return succeed(observed, job);
   }
 
+  const memberPods = members.map(({ pod }) => pod);
+  if (needsAvoidedNodes(status.avoidedNodes, memberPods)) return allowAvoidedNodes(observed, job);
+
   const allReady = members.length === size && members.every(({ state }) => isUp(state));
   const isRunning = isTrue(status, 'Running') || allReady;
   const startup = isRunning ? undefined : checkStartup(observed, job, members);
@@ -59,7 +70,8 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const create: Action[] = [];
   for (const index of mayCreate ? missing : []) {
     if (status.credentials === undefined) return restartForCredentials(observed, job);
-    create.push({ kind: 'createPod', pod: withCredentials(podOf(job, index, attempt, settings), status.credentials) });
+    const pod = withAvoidedNodes(podOf(job, index, attempt, settings), status.avoidedNodes);
+    create.push({ kind: 'createPod', pod: withCredentials(pod, status.credentials) });
   }
 
   const conditions =

@@ -2,6 +2,7 @@ import { timestamp } from '@hayate/crds/object-meta.ts';
 import { accepted, normal, warning } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
+import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
 import { backoffMs } from '../failure/backoff.ts';
 import { decideRestart } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
@@ -20,6 +21,7 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
     status.failures ?? [],
     counted - recovered,
     job.spec.failurePolicy,
+    isNodeSuspect(termination, status, observed.pods),
   );
   const { reason, failures } = decision;
   const base = { ...status, failures, workers: countWorkers(observed, job) };
@@ -62,6 +64,13 @@ export function releaseNodes(observed: Observed, job: Job, why: string): Plan {
     `${why}; all pods are deleted, and the next attempt starts after ${nextTime}`,
     nextTime,
   );
+}
+
+/** Ends an attempt that does not fit without its avoided nodes, since pod affinity is immutable. Not counted. */
+export function allowAvoidedNodes(observed: Observed, job: Job): Plan {
+  const names = observed.status.avoidedNodes?.names.join(', ');
+  const message = `the workers are unschedulable without ${names}; the next attempt may use these nodes despite recent failures`;
+  return restartUncounted(observed, job, avoidedNodesNeeded, message, new Date(observed.nowMs).toISOString());
 }
 
 /** Ends the attempt because `workers.replicas` changed. Not counted as a failure. */

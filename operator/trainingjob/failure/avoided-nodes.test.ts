@@ -1,0 +1,73 @@
+import assert from 'node:assert/strict';
+import { completeRestart, runningCluster, type SimulatedCluster } from '../testing/simulated-cluster.ts';
+
+/** Fails worker 0 on `nodes[0]` and starts the next attempt. */
+function failOn(cluster: SimulatedCluster, exitCode: number, nodes = ['bad', 'good'], reason = 'Error'): void {
+  for (const [index, name] of cluster.podNames.entries()) cluster.pod(name).spec.nodeName = nodes[index]!;
+  cluster.terminate(cluster.podNames[0]!, exitCode, { reason });
+  completeRestart(cluster);
+}
+
+const affinityOf = (cluster: SimulatedCluster) => cluster.pod(cluster.podNames[1]!).spec.affinity?.nodeAffinity;
+const matchFields = [{ key: 'metadata.name', operator: 'NotIn', values: ['bad'] }];
+const required = (nodeSelectorTerms: object[]) => ({
+  requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms },
+});
+
+describe('a failing node', () => {
+  it('is recorded, and avoided for an hour after a device fault', () => {
+    for (const [exitCode, reason] of [
+      [18, 'Error'],
+      [15, 'Error'],
+      [137, 'UnexpectedAdmissionError'],
+    ] as const) {
+      const cluster = runningCluster();
+      failOn(cluster, exitCode, undefined, reason);
+      assert.equal(cluster.status.failures?.[0]?.node, 'bad');
+      assert.deepEqual(affinityOf(cluster), required([{ matchFields }]));
+      cluster.nowMs += 3_600_000;
+      failOn(cluster, 137, ['good', 'good']);
+      assert.deepEqual([cluster.status.avoidedNodes, affinityOf(cluster)], [undefined, undefined]);
+    }
+  });
+
+  it("is avoided after a second crash, within each of the template's terms", () => {
+    const terms = ['a', 'b'].map((key) => ({ matchExpressions: [{ key, operator: 'Exists' }] }));
+    const template = { spec: { affinity: { nodeAffinity: required(terms) } } };
+    const cluster = runningCluster({ workers: { replicas: 2, template } });
+    failOn(cluster, 137, undefined, 'OOMKilled');
+    failOn(cluster, 139);
+    assert.deepEqual(affinityOf(cluster), required(terms));
+    failOn(cluster, 139);
+    assert.deepEqual(affinityOf(cluster), required(terms.map((term) => ({ ...term, matchFields }))));
+  });
+
+  it('is allowed again without delay if the job fits nowhere else', () => {
+    const cluster = runningCluster();
+    failOn(cluster, 137);
+    failOn(cluster, 18);
+    for (const name of ['vgg-w0-a3', 'vgg-w0-a4']) {
+      cluster.schedule(name, { reason: 'Unschedulable', message: '0/1 nodes are available' });
+      cluster.reconcile();
+    }
+    assert.equal(cluster.condition('Restarting'), 'True AvoidedNodesNeeded');
+    assert.deepEqual(cluster.status.restarts, { counted: 2, uncounted: 1 });
+    assert.deepEqual(affinityOf(cluster), {
+      preferredDuringSchedulingIgnoredDuringExecution: [{ weight: 100, preference: { matchFields } }],
+    });
+  });
+
+  it('is not avoided if the template pins the job to it', () => {
+    const cluster = runningCluster({ workers: { replicas: 2, template: { spec: { nodeName: 'bad' } } } });
+    failOn(cluster, 18, ['bad', 'bad']);
+    assert.equal(affinityOf(cluster), undefined);
+  });
+
+  it('is not blamed for a missing engine if it is the only node, or if the failure recurs', () => {
+    for (const attempts of [['a a'], ['a b', 'b c']]) {
+      const cluster = runningCluster();
+      for (const nodes of attempts) failOn(cluster, 15, nodes.split(' '));
+      assert.deepEqual([cluster.condition('Failed'), cluster.status.attempt], ['True EngineMissing', attempts.length]);
+    }
+  });
+});

@@ -1,0 +1,77 @@
+import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import type { Pod } from '../../kube/core.ts';
+import { conditionOf } from '../conditions.ts';
+import type { Job } from '../desired/labels.ts';
+import type { CauseClass, Termination } from '../restart.ts';
+
+type AvoidedNodes = TrainingJobStatus['avoidedNodes'];
+
+const avoidForMs = 3_600_000;
+
+/** Reason of the restart after which avoidance is only a preference. */
+export const avoidedNodesNeeded = 'AvoidedNodesNeeded';
+
+/** Classes that point to the node only if they recur on it. */
+const ambiguous: ReadonlySet<string> = new Set<CauseClass>(['killed', 'unknown', 'podFailed', 'startupTimeout']);
+
+function isDeviceFault({ class: kind, reason }: Failure): boolean {
+  return kind === 'deviceFailed' || kind === 'engineMissing' || reason === 'UnexpectedAdmissionError';
+}
+
+function recentFailures({ failures = [] }: TrainingJobStatus, nowMs: number): Failure[] {
+  return failures.filter(({ time }) => nowMs - Date.parse(time) < avoidForMs);
+}
+
+/** Nodes for the next attempt to avoid: those with a device fault or two ambiguous failures in the last hour. */
+export function nodesToAvoid({ spec }: Job, status: TrainingJobStatus, nowMs: number): AvoidedNodes {
+  // A pinned pod bypasses the scheduler, and the kubelet would reject its affinity.
+  if (spec.workers.template.spec?.['nodeName']) return undefined;
+  const recent = recentFailures(status, nowMs);
+  const suspects = recent.filter((failure) => ambiguous.has(failure.class) && failure.reason !== 'OOMKilled');
+  const repeated = suspects.filter((a) => suspects.some((b) => a !== b && a.node === b.node));
+  const names = new Set([...recent.filter(isDeviceFault), ...repeated].flatMap(({ node }) => node ?? []));
+  if (names.size === 0) return undefined;
+  return { names: [...names].sort(), required: conditionOf(status, 'Restarting')?.reason !== avoidedNodesNeeded };
+}
+
+/**
+ * A missing engine is a fault of either the image or the node. One retry tells them apart, if the job's pods show that
+ * another node exists.
+ */
+export function isNodeSuspect(cause: Termination, status: TrainingJobStatus, pods: readonly Pod[]): boolean {
+  if (cause.class !== 'engineMissing' || status.failures?.[0]?.class === 'engineMissing') return false;
+  return pods.some(({ spec }) => spec.nodeName !== undefined && spec.nodeName !== cause.node);
+}
+
+/** True if the attempt excludes nodes and a pod fits on none of the others. */
+export function needsAvoidedNodes(avoided: AvoidedNodes, pods: readonly Pod[]): boolean {
+  if (avoided?.required !== true) return false;
+  const conditions = pods.flatMap(({ status }) => status?.conditions ?? []);
+  // A nominated pod is unschedulable only until its preemption victims have terminated.
+  if (pods.some(({ spec, status }) => spec.nodeName === undefined && status?.nominatedNodeName)) return false;
+  return conditions.some(({ type, reason }) => type === 'PodScheduled' && reason === 'Unschedulable');
+}
+
+/**
+ * Adds the avoided nodes to the template's node affinity. A preference is only the fallback, because the scheduler's
+ * other scores favor a faulty node, which is usually idle.
+ */
+export function withAvoidedNodes(pod: Pod, avoided: AvoidedNodes): Pod {
+  if (avoided === undefined) return pod;
+  // A field selector takes exactly one value.
+  const matchFields = avoided.names.map((name) => ({ key: 'metadata.name', operator: 'NotIn', values: [name] }));
+  const nodeAffinity = { ...pod.spec.affinity?.nodeAffinity };
+  if (avoided.required) {
+    const terms = nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms ?? [{}];
+    // Terms are ORed, so each must exclude the nodes.
+    nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution = {
+      nodeSelectorTerms: terms.map((term) => ({ ...term, matchFields: [...(term.matchFields ?? []), ...matchFields] })),
+    };
+  } else {
+    nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution = [
+      ...(nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution ?? []),
+      { weight: 100, preference: { matchFields } },
+    ];
+  }
+  return { ...pod, spec: { ...pod.spec, affinity: { ...pod.spec.affinity, nodeAffinity } } };
+}
