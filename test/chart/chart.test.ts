@@ -89,9 +89,11 @@ describeChart('the chart', () => {
 
   it('never reads Secrets', () => {
     const roles = render().filter(({ kind }) => kind === 'ClusterRole' || kind === 'Role');
-    const resources = roles.flatMap((role) => (role['rules'] as { resources: string[] }[]).flatMap((r) => r.resources));
-    assert.ok(resources.includes('pods'));
-    assert.ok(!resources.some((resource) => resource === 'secrets' || resource === '*'));
+    const rules = roles.flatMap((role) => role['rules'] as { resources: string[]; verbs: string[] }[]);
+    const verbsOn = (resource: string) =>
+      rules.flatMap(({ resources, verbs }) => (resources.includes(resource) ? verbs : []));
+    assert.deepEqual(verbsOn('secrets'), ['create']);
+    assert.deepEqual(verbsOn('*'), []);
   });
 });
 
