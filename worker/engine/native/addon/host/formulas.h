@@ -105,7 +105,7 @@ FORMULA void UpdateElement(const UpdateRule& r, const Updated& u, size_t i, doub
   if (kKind == kLamb) u.variable[i] = (float)(u.variable[i] - (r.rate * trust) * LambChange(r, u, i));
 }
 
-// For kinds that measure: adds the squares of an element to the sums of a lane.
+// For the norm passes: adds the squares of an element to one set of partial sums.
 template <int kKind>
 FORMULA void MeasureElement(const UpdateRule& r, const Updated& u, size_t i, double gradient, double* first,
                             double* second) {

@@ -89,7 +89,7 @@ function patchMatMul(window: Window, precision: Precision): Algorithm {
 
 /**
  * A depthwise convolution with a multiplier of 1 as one multiply-add for each tap, which XLA fuses into one loop. With
- * cuDNN's grouped kernels, the first step of MobileNetV2 takes 20 s in every process.
+ * cuDNN's grouped kernels, the first step of MobileNetV2 took about 20 s in every process of a prototype.
  */
 function shiftedProducts(window: Window, precision: Precision): Algorithm {
   const stored = (x: Tensor) => materialize(convert(x, operandType(precision)));
