@@ -9,5 +9,6 @@ export { webDataset } from './data/shards/web-dataset.ts';
 export { textDataset } from './data/text/text-dataset.ts';
 export { tokenDataset } from './data/text/token-dataset.ts';
 export { loadTokenizer } from './data/text/tokenizer.ts';
+export { fromConfig } from './model-files/hugging-face/build-model.ts';
 export * from './program/define.ts';
 export * from './program/layers.ts';

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { z } from 'zod';
 import type { ModelMetadata, SavedModel, TensorSpec } from '../graph/saved-model.ts';
+import type { PretrainedInfo } from '../program/pretrained.ts';
 import type { SourceFile } from '../program/source-files.ts';
 import { type EarlyStoppingState, earlyStopping } from '../validation/early-stopping.ts';
 import { type History, historySchema, roundHistory } from './history.ts';
@@ -45,6 +46,7 @@ const metadataSchema = z.strictObject({
       topology: z.record(z.string(), z.unknown()),
       weights: z.array(z.strictObject({ name, layersName: name })).max(100_000),
       metadata: z.custom<ModelMetadata>((value) => typeof value === 'object' && value !== null).optional(),
+      pretrained: z.custom<PretrainedInfo>((value) => typeof value === 'object' && value !== null).optional(),
     })
     .optional(),
   /** An unreadable history, e.g. from another version, is dropped so that the weights stay usable. */
@@ -114,7 +116,7 @@ export function encodeCheckpoint(
       shape: [...shape],
       sha256: digests[tensors.length + at] ?? '',
     })),
-    ...(model && { model: { topology: model.topology, weights: [...model.weights], metadata: model.metadata } }),
+    ...(model && { model: { ...model, weights: [...model.weights] } }),
     ...(history && { history: roundHistory(history) }),
   };
   const header = safetensorsHeader(tensors, { sha256: '0'.repeat(64), hayate: JSON.stringify(info) });

@@ -1,4 +1,5 @@
 import type { LayersModel, Tensor } from '../engine/tf.ts';
+import { pretrainedInfoOf } from '../program/pretrained.ts';
 import type { Variable } from './graph.ts';
 import { leafLayers } from './layers.ts';
 import type { WeightOrigin } from './recording.ts';
@@ -40,10 +41,15 @@ export function describeModel(
       },
     ];
   });
+  const pretrained = pretrainedInfoOf(leafLayers(model));
   return (variables) => {
     const changed = new Set(variables.map(({ name }) => name));
     return {
-      model: { topology, weights: all.map(({ name, layersName }) => ({ name, layersName })) },
+      model: {
+        topology,
+        weights: all.map(({ name, layersName }) => ({ name, layersName })),
+        ...(pretrained && { pretrained }),
+      },
       frozen: all.filter(({ name }) => !changed.has(name)).map(({ name, shape, data }) => ({ name, shape, data })),
     };
   };

@@ -1,4 +1,5 @@
 import type { Preprocessing } from '../program/pixels.ts';
+import type { PretrainedInfo } from '../program/pretrained.ts';
 
 export interface TensorSpec {
   name: string;
@@ -17,6 +18,8 @@ export interface SavedModel {
   /** All weights in layer order, with their checkpoint names and their tf.layers names. */
   weights: readonly { name: string; layersName: string }[];
   metadata?: ModelMetadata | undefined;
+  /** Set for a Hugging Face model. */
+  pretrained?: PretrainedInfo | undefined;
 }
 
 /** What inference needs to know about the training data. */

@@ -2,6 +2,7 @@ import { createRequire } from 'node:module';
 import { z } from 'zod';
 import type { LayersModel } from '../engine/tf.ts';
 import type { LayerOptions } from '../engine/tfjs/layers/configured-layer.ts';
+import type { LoraDenseOptions } from '../engine/tfjs/layers/lora.ts';
 import type { MultiHeadAttentionOptions } from '../engine/tfjs/layers/multi-head-attention.ts';
 import type { PositionEmbeddingOptions } from '../engine/tfjs/layers/position-embedding.ts';
 import type * as registered from '../engine/tfjs/layers/register.ts';
@@ -38,10 +39,22 @@ export function multiHeadAttention(settings: MultiHeadAttentionOptions): Layer {
         : options({ theta: positive }),
     ).optional(),
     useBias: flag,
-    dropout: z.number(mustBe('at least 0 and below 1')).min(0).lt(1).optional(),
+    dropout,
     kernelInitializer: initializer,
     outputInitializer: initializer,
+    lora: options({ ...lora, targets: z.array(z.enum(['q', 'k', 'v', 'qkv', 'output'])) }).optional(),
   });
+}
+
+/**
+ * A frozen dense layer with a LoRA adapter, like Keras's `Dense` after `enable_lora` (Hu et al., 2021). It computes
+ * x · kernel + bias + alpha / rank · dropout(x) · lora_a · lora_b over the last axis. `lora_b` starts at 0.
+ * @throws TypeError if an option or the shape of the input is invalid
+ * @example
+ * const projection = loraDense({ units: 768, rank: 8, alpha: 16 });
+ */
+export function loraDense(settings: LoraDenseOptions): Layer {
+  return create('loraDense', settings, { ...lora, units: integer(1), useBias: flag, kernelInitializer: initializer });
 }
 
 /**
@@ -105,6 +118,8 @@ export function classTokenPooling(settings: LayerOptions = {}): Layer {
 
 const flag = z.boolean(mustBe('true or false')).optional();
 const positive = z.number(mustBe('a positive number')).positive();
+const dropout = z.number(mustBe('at least 0 and below 1')).min(0).lt(1).optional();
+const lora = { rank: integer(1), alpha: positive.optional(), dropout };
 const initializer = matching(
   (value) => isRecord(value) && 'apply' in value,
   mustBe('an initializer such as tf.initializers.heNormal({})'),

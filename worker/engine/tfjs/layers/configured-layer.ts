@@ -40,9 +40,14 @@ export abstract class ConfiguredLayer<Options extends LayerOptions> extends laye
   }
 
   /** @param initializer an instance, or its saved form if the layer was loaded */
-  protected createWeight(name: string, shape: number[], initializer = initializers.zeros()): LayerVariable {
+  protected createWeight(
+    name: string,
+    shape: number[],
+    initializer = initializers.zeros(),
+    { trainable = true } = {},
+  ): LayerVariable {
     const { kernelInitializer } = denseWith(initializer) as unknown as { kernelInitializer: Initializer };
-    return this.addWeight(name, shape, 'float32', kernelInitializer);
+    return this.addWeight(name, shape, 'float32', kernelInitializer, undefined, trainable);
   }
 
   /** Throws TypeError unless `shape` is `[batchSize, length, features]`. */

@@ -3,7 +3,11 @@ import { initializers, type Shape } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
 import { dotProductAttention } from './dot-product-attention.ts';
 import { kerasMaskOf } from './keras-masks.ts';
+import { type Adapter, createAdapter, type LoraOptions } from './lora.ts';
 import { type Rotary, rotate } from './rotary.ts';
+
+/** `qkv` is one adapter for the fused projection of self-attention, as for GPT-2's `c_attn`. */
+type LoraTarget = 'q' | 'k' | 'v' | 'qkv' | 'output';
 
 export interface MultiHeadAttentionOptions extends LayerOptions {
   /** Query heads. */
@@ -24,6 +28,8 @@ export interface MultiHeadAttentionOptions extends LayerOptions {
   kernelInitializer?: Initializer;
   /** For the output projection. Default: `kernelInitializer`. */
   outputInitializer?: Initializer;
+  /** Freezes the projections, and adds a LoRA adapter to each of `targets`. Default: none. */
+  lora?: LoraOptions & { targets: readonly LoraTarget[] };
 }
 
 /** Maps `[…, features]` to `[rows, units]`. */
@@ -34,8 +40,9 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
   static readonly className = 'MultiHeadAttention';
   private headDim = 0;
   private isCrossAttention = false;
-  private projectInputs!: (x: tf.Tensor, context: tf.Tensor) => tf.Tensor[];
+  private projectInputs!: (x: tf.Tensor, context: tf.Tensor, training: boolean) => tf.Tensor[];
   private projectOutput!: Projection;
+  private readonly adapters = new Map<LoraTarget, Adapter>();
 
   override build(shapes: Shape | Shape[]): void {
     const { x, context } = this.parseShapes(shapes);
@@ -46,12 +53,21 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
     const [queryUnits, keyUnits] = [numHeads * headDim, numKeyValueHeads * headDim];
     if (context === undefined) {
       const qkv = this.projection('qkv', x[2], queryUnits + 2 * keyUnits);
-      this.projectInputs = (input) => tf.split(qkv(input), [queryUnits, keyUnits, keyUnits], 1);
+      this.projectInputs = (input, _context, training) =>
+        tf.split(this.adapt('qkv', input, qkv(input), training), [queryUnits, keyUnits, keyUnits], 1);
     } else {
       const [q, kv] = [this.projection('q', x[2], queryUnits), this.projection('kv', context[2], 2 * keyUnits)];
       this.projectInputs = (input, source) => [q(input), ...tf.split(kv(source), 2, 1)];
     }
     this.projectOutput = this.projection('output', queryUnits, x[2], outputInitializer);
+    const keys = [(context ?? x)[2], keyUnits] as const;
+    this.buildAdapters({
+      q: [x[2], queryUnits],
+      k: keys,
+      v: keys,
+      qkv: [x[2], queryUnits + 2 * keyUnits],
+      output: [queryUnits, x[2]],
+    });
     this.built = true;
   }
 
@@ -65,28 +81,48 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
   protected forward([x, ...others]: [tf.Tensor, ...tf.Tensor[]], training: boolean): tf.Tensor {
     const { causal = false, dropout = 0, rotary } = this.options;
     const context = others.find(({ rank }) => rank === 3) ?? x;
-    const [q, k, v] = this.projectInputs(x, context) as QueryKeyValue;
+    const [q, k, v] = this.projectInputs(x, context, training) as QueryKeyValue;
     const heads = (rows: tf.Tensor, of: tf.Tensor) =>
       tf.reshape<tf.Rank.R4>(rows, [...(of.shape.slice(0, 2) as [number, number]), -1, this.headDim]);
     const positioned = (tensor: tf.Tensor4D) => (rotary ? rotate(tensor, rotary) : tensor);
     const explicitMask = others.find(({ rank }) => rank === 2);
     const y = dotProductAttention({
-      q: positioned(heads(q, x)),
-      k: positioned(heads(k, context)),
-      v: heads(v, context),
+      q: positioned(heads(this.adapt('q', x, q, training), x)),
+      k: positioned(heads(this.adapt('k', context, k, training), context)),
+      v: heads(this.adapt('v', context, v, training), context),
       mask: explicitMask ? tf.notEqual(tf.cast(explicitMask, 'float32'), 0) : kerasMaskOf(context),
       causal,
       scale: this.headDim ** -0.5,
       dropout: training ? dropout : 0,
       layerName: this.name,
     });
-    return tf.reshape(this.projectOutput(y), x.shape);
+    return tf.reshape(this.adapt('output', y, this.projectOutput(y), training), x.shape);
+  }
+
+  private buildAdapters(shapes: Record<LoraTarget, readonly [number, number]>): void {
+    const { lora } = this.options;
+    if (lora === undefined) return;
+    if (this.isCrossAttention && lora.targets.includes('qkv'))
+      throw new TypeError(`${this.name}: cross-attention has no fused projection; use the LoRA targets q, k and v`);
+    for (const target of new Set(lora.targets)) {
+      const adapter = createAdapter(lora, shapes[target], (name, ...rest) =>
+        this.createWeight(`${target}_${name}`, ...rest),
+      );
+      this.adapters.set(target, adapter);
+    }
+  }
+
+  private adapt(target: LoraTarget, inputs: tf.Tensor, outputs: tf.Tensor, training: boolean): tf.Tensor {
+    return this.adapters.get(target)?.(inputs, outputs, training) ?? outputs;
   }
 
   private projection(name: string, features: number, units: number, initializer?: Initializer): Projection {
     const { useBias = true, kernelInitializer = initializers.glorotUniform({}) } = this.options;
-    const kernel = this.createWeight(`${name}_kernel`, [features, units], initializer ?? kernelInitializer);
-    const bias = useBias ? this.createWeight(`${name}_bias`, [units]) : undefined;
+    const trainable = this.options.lora === undefined;
+    const kernel = this.createWeight(`${name}_kernel`, [features, units], initializer ?? kernelInitializer, {
+      trainable,
+    });
+    const bias = useBias ? this.createWeight(`${name}_bias`, [units], undefined, { trainable }) : undefined;
     return (x) =>
       tf.fused.matMul({ a: tf.reshape(x, [-1, features]), b: kernel.read(), ...(bias && { bias: bias.read() }) });
   }

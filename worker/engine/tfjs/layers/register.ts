@@ -2,6 +2,7 @@
 import { serialization } from '@tensorflow/tfjs-core';
 import { ClassToken, ClassTokenPooling } from './class-token.ts';
 import { trackKerasMasks } from './keras-masks.ts';
+import { LoraDense } from './lora.ts';
 import { MultiHeadAttention } from './multi-head-attention.ts';
 import { PositionEmbedding } from './position-embedding.ts';
 import { RmsNormalization } from './rms-normalization.ts';
@@ -10,6 +11,7 @@ import { TiedOutputHead } from './tied-output-head.ts';
 export const layerClasses = {
   classToken: ClassToken,
   classTokenPooling: ClassTokenPooling,
+  loraDense: LoraDense,
   multiHeadAttention: MultiHeadAttention,
   positionEmbedding: PositionEmbedding,
   rmsNormalization: RmsNormalization,

@@ -1,0 +1,59 @@
+import { z } from 'zod';
+import { classTokenPooling } from '../../../program/layers.ts';
+import { defineArchitecture, only, probability, size } from './architecture.ts';
+import { activation, sequential } from './modules.ts';
+
+/** The Vision Transformer (Dosovitskiy et al., 2020). */
+export const vit = defineArchitecture({
+  classes: { classifier: 'ViTForImageClassification' },
+  config: z.object({
+    image_size: size.default(224),
+    patch_size: size.default(16),
+    num_channels: size.default(3),
+    hidden_size: size.default(768),
+    intermediate_size: size.default(3072),
+    num_hidden_layers: size.default(12),
+    num_attention_heads: size.default(12),
+    hidden_act: activation.default('gelu'),
+    layer_norm_eps: z.number().positive().default(1e-12),
+    hidden_dropout_prob: probability.default(0),
+    attention_probs_dropout_prob: probability.default(0),
+    qkv_bias: only(true),
+  }),
+  unusedSettings: /^(encoder_stride|pooler_\w+)$/,
+  loraTargets: ['query', 'value'],
+
+  build(nn, config, { numLabels = 2 }) {
+    const { image_size, patch_size, hidden_size, layer_norm_eps: epsilon, hidden_dropout_prob: dropout } = config;
+    const inputs = nn.tf.input({ name: 'pixel_values', shape: [image_size, image_size, config.num_channels] });
+    const patches = { filters: hidden_size, kernelSize: patch_size, strides: patch_size };
+    let x = sequential(
+      inputs,
+      nn.conv2d('vit.embeddings.patch_embeddings.projection', patches),
+      nn.tf.layers.reshape({ targetShape: [Math.floor(image_size / patch_size) ** 2, hidden_size] }),
+      nn.classToken('vit.embeddings.cls_token'),
+      nn.positionEmbedding('vit.embeddings.position_embeddings'),
+      nn.dropout(dropout),
+    );
+    for (let layer = 0; layer < config.num_hidden_layers; layer++) {
+      const at = `vit.encoder.layer.${layer}`;
+      const attention = nn.attention(`${at}.attention`, {
+        projections: { q: 'attention.query', k: 'attention.key', v: 'attention.value', output: 'output.dense' },
+        numHeads: config.num_attention_heads,
+        headDim: hidden_size / config.num_attention_heads,
+        dropout: config.attention_probs_dropout_prob,
+      });
+      x = nn.residual(x, nn.layerNorm(`${at}.layernorm_before`, epsilon), attention, nn.dropout(dropout));
+      x = nn.residual(
+        x,
+        nn.layerNorm(`${at}.layernorm_after`, epsilon),
+        nn.linear(`${at}.intermediate.dense`, config.intermediate_size),
+        nn.activation(config.hidden_act),
+        nn.linear(`${at}.output.dense`, hidden_size),
+        nn.dropout(dropout),
+      );
+    }
+    const head = [nn.layerNorm('vit.layernorm', epsilon), classTokenPooling(), nn.head('classifier', numLabels)];
+    return { inputs, outputs: sequential(x, ...head) };
+  },
+});

@@ -1,0 +1,114 @@
+import { z } from 'zod';
+import type { LayersModel, Tf } from '../../engine/tf.ts';
+import { optionProblems } from '../../program/options.ts';
+import { type PretrainedInfo, pretrainedLayers } from '../../program/pretrained.ts';
+import { probability, size } from './architectures/architecture.ts';
+import { type LoraConfig, LoraTargets, loraConfig } from './architectures/lora-targets.ts';
+import { Modules } from './architectures/modules.ts';
+import { type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
+
+export interface BuildOptions {
+  /** Tokens per sample. Required for text models. */
+  sequenceLength?: number;
+  /** Class names by label. Builds a classifier, whose head is newly initialized unless the pretrained one fits. */
+  labels?: readonly string[];
+  /** Freezes the model, except for a classification head, and adds LoRA adapters. */
+  lora?: LoraConfig | undefined;
+  /** Dropout rate of the attention weights. Fused attention needs 0. Default: that of config.json. */
+  attentionDropout?: number;
+}
+
+const buildOptions = z.strictObject({
+  sequenceLength: size.optional(),
+  labels: z.array(z.string()).min(1).optional(),
+  lora: loraConfig.optional(),
+  attentionDropout: probability.optional(),
+});
+
+export interface ModelBuilder {
+  /** Returns a model that outputs logits. Throws ProgramError if an option does not fit the architecture. */
+  build: (tf: Tf, options?: BuildOptions) => LayersModel;
+}
+
+/**
+ * Like `fromPretrained`, but with random weights: `AutoModel.from_config` of transformers for PyTorch.
+ * @param config the content of a config.json; omitted settings have the defaults of transformers
+ * @throws ProgramError if the architecture or a setting is not supported
+ * @example
+ * const llama7b = fromConfig({ model_type: 'llama' });
+ * const model: TrainingProgram['model'] = (tf) => llama7b.build(tf, { sequenceLength: 2048, lora: { rank: 16 } });
+ */
+export function fromConfig(config: Json): ModelBuilder {
+  const parsed = parseConfig('fromConfig', config);
+  return { build: (tf, options) => buildModel(tf, parsed, { source: undefined, files: {} }, options) };
+}
+
+/** Builds the layers without reading weights, which rank 0 later loads into its state buffer. */
+export function buildModel(
+  tf: Tf,
+  config: ParsedConfig,
+  origin: Pick<PretrainedInfo, 'source' | 'files'>,
+  given: BuildOptions = {},
+): LayersModel {
+  const { name, architecture, settings } = config;
+  const { data: options } = buildOptions.safeParse(given);
+  if (options === undefined) throw modelError(name, ...optionProblems(buildOptions, given, 'options'));
+  const { className, labels } = selectHead(config, options.labels);
+  const lora = options.lora && new LoraTargets(options.lora, architecture.loraTargets);
+  const { attentionDropout, sequenceLength: length } = options;
+  const nn = new Modules(tf, { initializerRange: settings.initializer_range, lora, attentionDropout });
+  const sequenceLength = (maxLength: number) => {
+    if (length !== undefined && length <= maxLength) return length;
+    throw modelError(name, `sequenceLength must be from 1 to ${maxLength}, not ${length}`);
+  };
+  const model = tf.model(architecture.build(nn, settings, { sequenceLength, numLabels: labels?.length }));
+  const problems = lora?.problems() ?? [];
+  if (problems.length > 0) throw modelError(name, ...problems);
+
+  const described = { ...origin, weights: nn.weights, config: exportedConfig(config.json, className, labels) };
+  const info = { ...described, adapterConfig: lora && adapterConfig(described, className, lora) };
+  for (const layer of model.layers) pretrainedLayers.set(layer, info);
+  return model;
+}
+
+function selectHead({ name, architecture, settings }: ParsedConfig, labels: readonly string[] | undefined) {
+  const { languageModel, classifier } = architecture.classes;
+  if (labels !== undefined) {
+    if (classifier === undefined) throw modelError(name, `${languageModel} is not a classifier; remove labels`);
+    return { className: classifier, labels };
+  }
+  const [className = languageModel ?? (classifier as string)] = settings.architectures;
+  if (className === languageModel) return { className, labels };
+  if (className === classifier)
+    return { className, labels: Object.values(settings.id2label ?? ['LABEL_0', 'LABEL_1']) };
+  const advice = classifier === undefined ? `use a ${languageModel}` : `set labels to load it as ${classifier}`;
+  throw modelError(name, `the architecture ${className} is not supported; ${advice}`);
+}
+
+function exportedConfig({ torch_dtype: _, ...json }: Json, className: string, labels?: readonly string[]): Json {
+  const classes = labels && {
+    id2label: Object.fromEntries(labels.entries()),
+    label2id: Object.fromEntries(labels.map((label, id) => [label, id])),
+  };
+  return { ...json, ...classes, architectures: [className], dtype: 'float32' };
+}
+
+function adapterConfig(
+  { source, weights, config }: Omit<PretrainedInfo, 'adapterConfig'>,
+  className: string,
+  { options, selected }: LoraTargets,
+): Json {
+  const heads = new Set(weights.filter(({ role }) => role === 'head').map(({ name }) => name.split('/')[0]));
+  return {
+    peft_type: 'LORA',
+    task_type: /CausalLM$|LMHeadModel$/.test(className) ? 'CAUSAL_LM' : null,
+    base_model_name_or_path: source?.name ?? null,
+    revision: source?.commit ?? null,
+    r: options.rank,
+    lora_alpha: options.alpha,
+    lora_dropout: options.dropout,
+    target_modules: selected,
+    modules_to_save: heads.size > 0 ? [...heads] : null,
+    fan_in_fan_out: config['model_type'] === 'gpt2',
+  };
+}

@@ -1,0 +1,42 @@
+/** How a weight is stored in a PyTorch state dict. */
+export interface WeightMapping {
+  /** The name in Hayate's checkpoints. */
+  name: string;
+  /** Several keys are concatenated along the output axis, as for a fused query, key and value projection. */
+  keys: readonly string[];
+  /** The size of that axis for each key, if there are several. */
+  units?: readonly number[];
+  /** PyTorch's shape is `[outputs, inputs, …window]` if `transposed`, and has a leading axis of 1 if `batched`. */
+  layout: 'same' | 'transposed' | 'batched';
+  /** A `head` may be absent from the pretrained weights, and an `adapter` always is. */
+  role: 'backbone' | 'head' | 'adapter';
+}
+
+export interface PretrainedSource {
+  /** `owner/name` on the Hub, or the absolute path of a folder. */
+  name: string;
+  /** Set for the Hub. */
+  commit?: string | undefined;
+}
+
+/** What is needed to load and export a Hugging Face model. Checkpoints store it, so an export needs no Hub. */
+export interface PretrainedInfo {
+  /** Undefined for random weights. */
+  source: PretrainedSource | undefined;
+  config: Readonly<Record<string, unknown>>;
+  /** PEFT's adapter_config.json. */
+  adapterConfig: Readonly<Record<string, unknown>> | undefined;
+  weights: readonly WeightMapping[];
+  /** Tokenizer and preprocessor files by name, gzipped and in base64. */
+  files: Readonly<Record<string, string>>;
+}
+
+/** Keyed by layer instead of by model, because a program may reuse the layers in a model of its own. */
+export const pretrainedLayers = new WeakMap<object, PretrainedInfo>();
+
+/** Throws if the layers come from several Hugging Face models, whose weight names would collide. */
+export function pretrainedInfoOf(layers: readonly object[]): PretrainedInfo | undefined {
+  const [info, ...others] = new Set(layers.flatMap((layer) => pretrainedLayers.get(layer) ?? []));
+  if (others.length > 0) throw new Error('it contains several Hugging Face models, but only one is supported');
+  return info;
+}
