@@ -416,6 +416,9 @@ spec:
                       type: boolean
                       description: Free each buffer after its last use so that its memory is reused within the step. If false, all buffers stay live until the end of the step, which is useful as a baseline.
                       default: true
+                    shardOptimizer:
+                      type: boolean
+                      description: Shard the optimizer state over all ranks (ZeRO-1). If unset, it is sharded if the memory budget requires it.
                 checkpoint:
                   type: object
                   description: Checkpoint settings. A checkpoint holds the weights, optimizer state, step and data position.

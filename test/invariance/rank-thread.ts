@@ -1,36 +1,42 @@
 // Runs the training loop of one rank for each job that it receives. The ranks all-reduce over a BroadcastChannel.
-import { BroadcastChannel, parentPort, receiveMessageOnPort, workerData } from 'node:worker_threads';
-import type { TrainingState } from '../../worker/checkpoint/state.ts';
-import { buildTraining } from '../../worker/compile/build.ts';
-import { allBuckets } from '../../worker/compile/plan-counts.ts';
-import type { DeviceAllReduce } from '../../worker/engine/device-all-reduce.ts';
-import type { Engine, EngineName } from '../../worker/engine/engine.ts';
-import { openEngine } from '../../worker/engine/open.ts';
-import { EmulatedAllReduce } from '../../worker/engine/testing/emulated-all-reduce.ts';
-import { splitWarnings } from '../../worker/inspect/split-warnings.ts';
-import type { MetricSum } from '../../worker/membership/generated/control.ts';
-import type { TrainingProgram } from '../../worker/program/define.ts';
-import { DeviceReducer } from '../../worker/step/device-reducer.ts';
-import { HostReducer } from '../../worker/step/host-reducer.ts';
-import { runTraining } from '../../worker/step/run.ts';
-import { cases } from './cases.ts';
-import { type ProgramSpec, randomProgram } from './programs.ts';
+import { BroadcastChannel, parentPort, receiveMessageOnPort, workerData } from "node:worker_threads";
+import type { TrainingState } from "../../worker/checkpoint/state.ts";
+import { buildTraining } from "../../worker/compile/build.ts";
+import { allBuckets } from "../../worker/compile/plan-counts.ts";
+import type { StepOptions } from "../../worker/compile/plan-step.ts";
+import type { DeviceAllReduce } from "../../worker/engine/device-all-reduce.ts";
+import type { Engine, EngineName } from "../../worker/engine/engine.ts";
+import { openEngine } from "../../worker/engine/open.ts";
+import { EmulatedAllReduce } from "../../worker/engine/testing/emulated-all-reduce.ts";
+import { splitWarnings } from "../../worker/inspect/split-warnings.ts";
+import type { MetricSum } from "../../worker/membership/generated/control.ts";
+import type { TrainingProgram } from "../../worker/program/define.ts";
+import { DeviceReducer } from "../../worker/step/device-reducer.ts";
+import { HostReducer } from "../../worker/step/host-reducer.ts";
+import { runTraining } from "../../worker/step/run.ts";
+import { cases } from "./cases.ts";
+import { type ProgramSpec, randomProgram } from "./programs.ts";
+import { shardedProgram } from "./sharded-program.ts";
 
 export interface Job {
-  program: ProgramSpec | keyof typeof cases;
+  program: ProgramSpec | keyof typeof cases | Parameters<typeof shardedProgram>;
   /** Samples per optimizer update. */
   samples: number;
   updates: number;
   worldSize?: number;
   accumulation?: number;
   engine?: EngineName;
-  reducer?: 'host' | 'device';
+  reducer?: "host" | "device";
   stopAfter?: number;
   state?: TrainingState;
+  step?: Partial<StepOptions>;
+  /** The clock advances by one second per step. */
+  checkpointEverySeconds?: number;
 }
 
 export interface RankResult {
   state: TrainingState;
+  checkpoints: TrainingState[];
   /** One per optimizer update. */
   losses: number[];
   measures: readonly MetricSum[];
@@ -46,9 +52,9 @@ interface Message {
 }
 
 const rank = workerData as number;
-const channel = new BroadcastChannel('all-reduce');
+const channel = new BroadcastChannel("all-reduce");
 const inbox: Message[] = [];
-channel.addEventListener('message', (event) => inbox.push((event as MessageEvent).data as Message));
+channel.addEventListener("message", (event) => inbox.push((event as MessageEvent).data as Message));
 const sleeper = new Int32Array(new SharedArrayBuffer(4));
 
 /** Mirrors the buckets of the other threads into `group`. */
@@ -85,12 +91,12 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
     };
     const wait = (bucket: number) => {
       receive(bucket);
-      return 0;
+      return host.await(bucket);
     };
     return new HostReducer(engine, { ...host, submit, await: wait });
   }
   const { buckets } = group;
-  const start: DeviceAllReduce['start'] = (bucket, tensor, first) => {
+  const start: DeviceAllReduce["start"] = (bucket, tensor, first) => {
     send(bucket, engine.read(tensor).slice(first, first + buckets[bucket]!.elements) as Float32Array);
     return device.start(bucket, tensor, first);
   };
@@ -109,11 +115,16 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
   return new DeviceReducer(engine, { ...device, start, join, startFromHost, awaitOnHost });
 }
 
+function programOf({ program }: Job): TrainingProgram {
+  if (typeof program === "string") return cases[program];
+  return Array.isArray(program) ? shardedProgram(...program) : randomProgram(program);
+}
+
 async function train(id: number, job: Job, opened: Engine): Promise<RankResult> {
   const { worldSize = 1, accumulation = 1 } = job;
-  const program: TrainingProgram = typeof job.program === 'string' ? cases[job.program] : randomProgram(job.program);
+  const program = programOf(job);
   const group = new EmulatedAllReduce(worldSize);
-  const engine = job.reducer === 'device' ? group.attach(opened, rank) : opened;
+  const engine = job.reducer === "device" ? group.attach(opened, rank) : opened;
   const batchSize = job.samples / worldSize / accumulation;
   const training = await buildTraining({
     program: { ...program, optimizer: () => ({ ...program.optimizer({}), gradientAccumulationSteps: accumulation }) },
@@ -124,12 +135,15 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     engine,
     rank,
     singleRank: worldSize === 1,
-    ranks: { worldSize, order: 'Priority' },
+    ranks: { worldSize, order: "Priority" },
+    ...job.step,
   });
   group.buckets = allBuckets(training);
-  let measures: RankResult['measures'] = [];
+  let measures: RankResult["measures"] = [];
   const warnings = splitWarnings(training, { batchSize, worldSize });
   const losses: number[] = [];
+  const checkpoints: TrainingState[] = [];
+  let batches = 0;
   const { state } = await runTraining({
     training,
     reducer: openReducer(engine, group, id, worldSize),
@@ -138,9 +152,12 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     worldSize,
     steps: job.updates * accumulation,
     checkpointEverySteps: 5,
-    clock: () => 0,
+    checkpointEverySeconds: job.checkpointEverySeconds,
+    clock: () => 1000 * batches,
     post: (event) => {
-      if (event.kind !== 'step') return;
+      if (event.kind === "snapshot") checkpoints.push(event.state);
+      if (event.kind !== "step") return;
+      batches += 1;
       if (event.step % accumulation === 0) losses.push(event.loss ?? Number.NaN);
       if (event.warning !== undefined) warnings.push(event.warning);
     },
@@ -151,15 +168,15 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     },
   });
   engine.allReduce?.close();
-  return { state, losses, measures, warnings };
+  return { state, checkpoints, losses, measures, warnings };
 }
 
 async function respond({ id, job }: { id: number; job: Job }): Promise<void> {
-  const engine = await openEngine(job.reducer === 'device' ? 'xla' : (job.engine ?? 'wasm'));
+  const engine = await openEngine(job.reducer === "device" ? "xla" : (job.engine ?? "wasm"));
   const result = await train(id, job, engine).catch((error: unknown) => error);
   engine.dispose();
   parentPort?.postMessage(result);
 }
 
-parentPort?.on('message', (message: { id: number; job: Job }) => void respond(message));
-parentPort?.postMessage('ready');
+parentPort?.on("message", (message: { id: number; job: Job }) => void respond(message));
+parentPort?.postMessage("ready");

@@ -1,8 +1,8 @@
-import { formatBytes } from '../format.ts';
-import { scratchBytes } from './reduce/kernel.ts';
-import type { Route } from './schedule/routes.ts';
-import { stateBytes } from './shared-state.ts';
-import type { AllReducePlan } from './types.ts';
+import { formatBytes } from "../format.ts";
+import { scratchBytes } from "./reduce/kernel.ts";
+import type { Route } from "./schedule/routes.ts";
+import { stateBytes } from "./shared-state.ts";
+import type { AllReducePlan } from "./types.ts";
 
 /** Addresses of one thread's private buffers. */
 export interface ThreadSlots {
@@ -50,13 +50,14 @@ export function layOutArena(
     };
   };
   const ofSmallBuckets = buckets.map(({ elements }, id) =>
-    routes[id]!.by === 'computeThread' && worldSize > 1 ? 4 * elements : 0,
+    routes[id]!.by === "computeThread" && worldSize > 1 ? 4 * elements : 0,
   );
   const arena = {
     channels: Array.from({ length: channels }, () => thread(chunkBytes)),
     computeThread: thread(Math.max(0, ...ofSmallBuckets)),
-    buckets: buckets.map(({ elements }) => take(4 * elements)),
+    buckets: [] as number[],
   };
+  for (const { elements, aliasOf } of buckets) arena.buckets.push(arena.buckets[aliasOf ?? -1] ?? take(4 * elements));
   if (end > 2 ** 32)
     throw new RangeError(
       `the all-reduce needs ${formatBytes(end)} of shared memory, but the limit is 4 GiB; use a model with fewer parameters`,

@@ -2,8 +2,10 @@
  * All-reduce algorithms. One-shot is an all-gather followed by a local reduction. Two-shot is a reduce-scatter followed
  * by an all-gather.
  */
-export const collectives = ['one-shot', 'recursive-doubling', 'two-shot'] as const;
+export const collectives = ["one-shot", "recursive-doubling", "two-shot"] as const;
 export type Collective = (typeof collectives)[number];
+
+export type Phase = "reduce-scatter" | "all-gather";
 
 /** A range of a variable's gradient within a bucket, in elements. */
 export interface BucketPart {
@@ -27,10 +29,21 @@ export interface Bucket {
   holdsCounts?: boolean;
   /** 2 if the bucket is all-reduced in bfloat16. Defaults to 4. */
   elementBytes?: number | undefined;
+  /** Set if the bucket runs only one phase of two-shot. See schedule/sharding.ts. */
+  phase?: Phase | undefined;
+  /** With {@link phase}: the number of shards, which is the world size. */
+  shards?: number;
+  /** The earlier bucket whose memory this one shares. */
+  aliasOf?: number;
 }
 
-export function bucketBytes({ elements, elementBytes = 4 }: Pick<Bucket, 'elements' | 'elementBytes'>): number {
+export function bucketBytes({ elements, elementBytes = 4 }: Pick<Bucket, "elements" | "elementBytes">): number {
   return elements * elementBytes;
+}
+
+/** Excludes counts, norms and all-gathers. */
+export function gradientBuckets(buckets: readonly Bucket[]): Bucket[] {
+  return buckets.filter(({ parts }) => parts.length > 0);
 }
 
 /** Cost model parameters (Hockney, LogGP). Calibrated at startup and identical on all ranks. */
@@ -64,7 +77,7 @@ export interface Ranks {
 
 /** The communication schedule. All ranks must agree on it before the first step. */
 export interface AllReducePlan extends Ranks {
-  order: 'Priority' | 'FIFO';
+  order: "Priority" | "FIFO";
   /** Maximum message size. */
   chunkBytes: number;
   /** Maximum bytes that a channel reduces without preemption. Defaults to 4 MiB. */
@@ -75,4 +88,4 @@ export interface AllReducePlan extends Ranks {
 }
 
 /** The part of a plan on which costs depend. Without `chunkBytes` a message carries a whole bucket. */
-export type RanksAndChunks = Ranks & Partial<Pick<AllReducePlan, 'chunkBytes'>>;
+export type RanksAndChunks = Ranks & Partial<Pick<AllReducePlan, "chunkBytes">>;

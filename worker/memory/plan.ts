@@ -1,9 +1,10 @@
-import type { Bucket } from '../communication/types.ts';
-import type { Graph, Node, ValueId } from '../graph/graph.ts';
-import { stepActions } from './actions.ts';
-import type { Action, Event, Passes, Schedule } from './event.ts';
-import { definedBy, lifetimes } from './lifetimes.ts';
-import { type Peak, simulate } from './simulate.ts';
+import { shardElements } from "../communication/schedule/sharding.ts";
+import type { Bucket } from "../communication/types.ts";
+import type { Graph, Node, ValueId } from "../graph/graph.ts";
+import { stepActions } from "./actions.ts";
+import type { Action, Event, Passes, Schedule } from "./event.ts";
+import { definedBy, lifetimes } from "./lifetimes.ts";
+import { type Peak, simulate } from "./simulate.ts";
 
 /*
  * Static memory planning for a training step.
@@ -34,6 +35,8 @@ export interface PlanRequest {
   buckets: readonly Bucket[];
   /** Number of variable-sized state tensors that the optimizer keeps per trainable variable. */
   optimizerSlots: number;
+  /** The number of ranks over which those tensors are sharded. Defaults to 1. */
+  shards?: number;
   /** Defaults to a single update pass. */
   passes?: Passes;
   /** Temporary bytes of each weight constraint, by variable index. */
@@ -59,6 +62,8 @@ export interface Plan extends Schedules {
   drain: Schedule;
   /** If the XLA engine skips non-finite steps: reads whether all reduced gradients are finite. */
   finiteCheck?: Schedule;
+  /** If the XLA engine shards the optimizer: all-gathers and reads each slot. */
+  slotGathers?: readonly Schedule[];
   /** Resident memory: variables, optimizer slots, constants and gradient buffers. */
   baseBytes: number;
   /** Peak memory over all step variants. `event` indexes `steady.events`. */
@@ -70,13 +75,14 @@ export interface StepVariants {
   actions: readonly Action[];
   accumulating?: readonly Action[] | undefined;
   finiteCheck?: readonly Action[] | undefined;
+  slotGathers?: readonly (readonly Action[])[] | undefined;
 }
 
 /** Plans a step. Without buckets or `singleRank` it plans no updates. Deterministic, so all ranks get the same plan. */
 export function planStep(request: PlanRequest): Plan {
   const { graph, buckets, passes, singleRank = false } = request;
   const actionsOf = (accumulates: boolean) => stepActions(graph, buckets, { singleRank, passes, accumulates });
-  const hasAccumulators = graph.variables.some(({ kind }) => kind === 'accumulated');
+  const hasAccumulators = graph.variables.some(({ kind }) => kind === "accumulated");
   return planMemory(
     { actions: actionsOf(false), accumulating: hasAccumulators ? actionsOf(true) : undefined },
     request,
@@ -84,12 +90,13 @@ export function planStep(request: PlanRequest): Plan {
 }
 
 /** Plans the lifetimes and the memory of a step whose order is given. */
-export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'buckets' | 'passes'>): Plan {
+export function planMemory(variants: StepVariants, request: Omit<PlanRequest, "buckets" | "passes">): Plan {
   const { graph, nodeBytes, optimizerSlots, constraintBytes, singleRank = false, recycling } = request;
-  const baseBytes = persistentBytes(graph, optimizerSlots);
+  const baseBytes = persistentBytes(graph, optimizerSlots, request.shards);
   const events = withFrees(graph, variants.actions, recycling);
   const accumulating = withFrees(graph, variants.accumulating ?? [], recycling);
   const finiteCheck = withFrees(graph, variants.finiteCheck ?? [], recycling);
+  const slotGathers = (variants.slotGathers ?? []).map((actions) => withFrees(graph, actions, true));
   const simulated = (part: readonly Event[]) => simulate(graph, part, baseBytes, nodeBytes, constraintBytes);
   const scheduleOf = (part: readonly Event[]): Schedule => ({ events: part, liveBytes: simulated(part).liveBytes });
   const schedulesOf = (all: readonly Event[]): Schedules => {
@@ -101,10 +108,14 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
     ...(variants.accumulating && { accumulating: schedulesOf(accumulating) }),
     drain: scheduleOf(splitDeferred(graph, events, singleRank).deferred),
     ...(variants.finiteCheck && { finiteCheck: scheduleOf(finiteCheck) }),
+    ...(variants.slotGathers && { slotGathers: slotGathers.map(scheduleOf) }),
     baseBytes,
     peak: {
       ...peak,
-      bytes: Math.max(peak.bytes, simulated(accumulating).peak.bytes, simulated(finiteCheck).peak.bytes),
+      bytes: Math.max(
+        peak.bytes,
+        ...[accumulating, finiteCheck, ...slotGathers].map((part) => simulated(part).peak.bytes),
+      ),
     },
   };
 }
@@ -119,18 +130,18 @@ function splitDeferred(
   const [deferred, current]: [Event[], Event[]] = [[], []];
   for (const event of events) {
     const isDeferred =
-      ['await', 'copyBack', 'update', 'average'].includes(event.kind) ||
-      (event.kind === 'optimizerScalars' && event.isDeferred) ||
-      (event.kind === 'run' && graph.nodes[event.node]?.role === 'update') ||
-      (event.kind === 'constrain' && !singleRank) ||
-      (event.kind === 'free' && deferredValues.has(event.value));
+      ["await", "copyBack", "update", "average", "reduceNorms", "updateShard", "applyGathered"].includes(event.kind) ||
+      ("isDeferred" in event && event.isDeferred) ||
+      (event.kind === "run" && graph.nodes[event.node]?.role === "update") ||
+      (event.kind === "constrain" && !singleRank) ||
+      (event.kind === "free" && deferredValues.has(event.value));
     if (isDeferred) for (const value of definedBy(graph, event)) deferredValues.add(value);
     (isDeferred ? deferred : current).push(event);
   }
   return { deferred, current };
 }
 
-function persistentBytes(graph: Graph, optimizerSlots: number): number {
+function persistentBytes(graph: Graph, optimizerSlots: number, shards = 1): number {
   const bytesOf = (id: ValueId) => graph.values[id]?.bytes ?? 0;
   const constants = [...graph.constants, ...(graph.residents ?? [])].reduce(
     (sum, { value }) => sum + bytesOf(value),
@@ -138,7 +149,8 @@ function persistentBytes(graph: Graph, optimizerSlots: number): number {
   );
   return graph.variables.reduce((sum, { value, kind, constraint }) => {
     const constants = constraint?.constants.reduce((more, { data }) => more + data.byteLength, 0) ?? 0;
-    return sum + bytesOf(value) * (kind === 'trained' ? 1 + optimizerSlots : 1) + constants;
+    const slots = kind === "trained" ? optimizerSlots * 4 * shardElements(bytesOf(value) / 4, shards) : 0;
+    return sum + bytesOf(value) + slots + constants;
   }, constants);
 }
 
@@ -153,6 +165,6 @@ function withFrees(graph: Graph, actions: readonly Action[], recycling: boolean)
   }
   return actions.flatMap((action, at): Event[] => [
     action,
-    ...(dying.get(at) ?? []).map((value): Event => ({ kind: 'free', value })),
+    ...(dying.get(at) ?? []).map((value): Event => ({ kind: "free", value })),
   ]);
 }

@@ -22,7 +22,10 @@ export interface AfterStep {
   shouldDrain: boolean;
 }
 
-/** All ranks reach the same decision, except that rank 0 drains alone for a timed checkpoint, which sends nothing. */
+/**
+ * All ranks reach the same decision, except that rank 0 drains alone for a timed checkpoint, which sends nothing. With
+ * a sharded optimizer, the ranks agree on that too.
+ */
 export function afterStep(inputs: AfterStepInputs): AfterStep {
   const {
     step,

@@ -1,13 +1,13 @@
-import { AllReduceError } from '../communication/all-reduce-error.ts';
-import type { CompiledTraining } from '../compile/build.ts';
-import { NonFiniteError } from '../errors/non-finite.ts';
-import type { Reuse } from '../memory/measured-reuse.ts';
-import type { Deviations } from './deviations.ts';
-import type { GradientReducer } from './gradient-reducer.ts';
-import type { StepDone } from './messages.ts';
-import type { Reading, StepContext } from './step-context.ts';
-import { trainStep } from './train-step.ts';
-import type { Weights } from './weights.ts';
+import { AllReduceError } from "../communication/all-reduce-error.ts";
+import { gradientBuckets } from "../communication/types.ts";
+import type { CompiledTraining } from "../compile/build.ts";
+import { NonFiniteError } from "../errors/non-finite.ts";
+import type { Reuse } from "../memory/measured-reuse.ts";
+import type { Deviations } from "./deviations.ts";
+import type { GradientReducer } from "./gradient-reducer.ts";
+import type { StepDone } from "./messages.ts";
+import type { Reading } from "./step-context.ts";
+import type { Weights } from "./weights.ts";
 
 /** A step that may still be running on the device. */
 export interface InFlightStep {
@@ -26,7 +26,6 @@ export interface StepReporterOptions {
   training: CompiledTraining;
   reducer: GradientReducer;
   weights: Weights;
-  context: StepContext;
   deviations: Deviations;
   /** Monotonic milliseconds. */
   clock: () => number;
@@ -52,12 +51,12 @@ export class StepReporter {
   }
 
   /**
-   * @param pending the one-based step whose reduced gradients have not been applied yet
+   * @param hasPendingUpdate whether gradient buckets are in flight
    * @throws NonFiniteError or AllReduceError
    */
   end(
     { step, accumulates, startedMs, dataSeconds, exposedSeconds, loss: reading, reuse }: InFlightStep,
-    pending: number | undefined,
+    hasPendingUpdate: boolean,
   ): void {
     const { training, reducer, weights, deviations, clock, post } = this.#options;
     const { engine } = training.request;
@@ -65,9 +64,9 @@ export class StepReporter {
     reducer.check();
     const loss = reading?.data[0] ?? Number.NaN;
     if (!Number.isFinite(loss) && training.skipVote === undefined) {
-      if (pending !== undefined) this.#awaitAllReduce(pending);
+      if (hasPendingUpdate) this.#awaitAllReduce();
       weights.diagnose(step - 2);
-      throw new NonFiniteError(step - 1, 'the loss');
+      throw new NonFiniteError(step - 1, "the loss");
     }
     this.#record(loss, accumulates);
     const measuredPeakBytes = engine.peakBytes();
@@ -76,7 +75,7 @@ export class StepReporter {
     const sinceMs = Math.max(startedMs, this.#lastMs);
     this.#lastMs = clock();
     post({
-      kind: 'step',
+      kind: "step",
       step,
       loss: this.#loss,
       learningRate: weights.learningRateOf(step - 1),
@@ -104,10 +103,10 @@ export class StepReporter {
    * A non-finite loss implies non-finite gradients. Awaiting the host all-reduce then raises an error that blames the
    * same rank everywhere.
    */
-  #awaitAllReduce(step: number): void {
-    const { training, context } = this.#options;
+  #awaitAllReduce(): void {
+    const { training, reducer } = this.#options;
     try {
-      trainStep(training.plan.drain, context, [], step);
+      for (const { id } of gradientBuckets(training.buckets)) reducer.await(id);
     } catch (error) {
       if (error instanceof AllReduceError) throw error;
     }

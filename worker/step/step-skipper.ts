@@ -1,15 +1,16 @@
-import { allFinite, elementsOf } from '../engine/tensor.ts';
-import { NonFiniteError } from '../errors/non-finite.ts';
-import type { Event, Schedule } from '../memory/event.ts';
-import type { RunRequest } from './messages.ts';
-import { readNow } from './readers.ts';
-import type { Reading, StepContext } from './step-context.ts';
-import { trainStep } from './train-step.ts';
-import type { Weights } from './weights.ts';
+import { gradientBuckets } from "../communication/types.ts";
+import { allFinite, elementsOf } from "../engine/tensor.ts";
+import { NonFiniteError } from "../errors/non-finite.ts";
+import type { Event, Schedule } from "../memory/event.ts";
+import type { RunRequest } from "./messages.ts";
+import { readNow } from "./readers.ts";
+import type { Reading, StepContext } from "./step-context.ts";
+import { trainStep } from "./train-step.ts";
+import type { Weights } from "./weights.ts";
 
 /**
- * Skips optimizer steps with non-finite values on all ranks, like `torch.amp.GradScaler.step`. All ranks see the same
- * reduced gradients, and vote on what only one of them can see, such as its loss. With gradient accumulation, the whole
+ * Skips optimizer steps with non-finite values on all ranks, like `torch.amp.GradScaler.step`. The ranks vote,
+ * because only one of them can see a loss or a shard of a reduced gradient. With gradient accumulation, the whole
  * window is skipped. As in PyTorch, the data and the learning rate schedule advance; unlike in PyTorch, moving averages
  * are unchanged too.
  */
@@ -25,7 +26,7 @@ export class StepSkipper {
   #averages: Map<number, Float32Array>;
 
   /** For {@link StepContext}. On an eager engine, records non-finite local assignments instead of throwing. */
-  readonly optimizer: StepContext['optimizer'] = {
+  readonly optimizer: StepContext["optimizer"] = {
     update: (...args) => this.#weights.update(...args),
     average: (...args) => this.#weights.average(...args),
     scalarsOf: (step) => this.#weights.scalarsOf(step),
@@ -35,7 +36,10 @@ export class StepSkipper {
 
   constructor(request: RunRequest, weights: Weights, voteBucket: number) {
     const { drain, baseBytes } = request.training.plan;
-    const isWait = ({ kind }: Event) => kind === 'await' || kind === 'copyBack';
+    const gradients = new Set(gradientBuckets(request.training.buckets).map(({ id }) => id));
+    const isWait = (event: Event) =>
+      (event.kind === "await" && gradients.has(event.bucket)) ||
+      (event.kind === "copyBack" && event.buckets.some((bucket) => gradients.has(bucket)));
     const waits = drain.events.filter(isWait);
     this.#waits = { events: waits, liveBytes: waits.map(() => baseBytes) };
     this.#updates = {
@@ -60,10 +64,10 @@ export class StepSkipper {
     this.#foundNonFinite ||= !allFinite(loss.data);
     if (accumulates) return 0;
 
-    reducer.submitCounts(this.#voteBucket, Float32Array.of(Number(this.#foundNonFinite)));
     const { exposedSeconds } = trainStep(this.#waits, context, [], step);
     const hasFiniteGradients = this.#checkGradients(context, step);
-    if (reducer.awaitCounts(this.#voteBucket)[0] === 0 && hasFiniteGradients) {
+    reducer.submitCounts(this.#voteBucket, Float32Array.of(Number(this.#foundNonFinite || !hasFiniteGradients)));
+    if (reducer.awaitCounts(this.#voteBucket)[0] === 0) {
       trainStep(this.#updates, context, [], step);
       this.#averages = this.#copyAverages();
     } else {
@@ -78,7 +82,7 @@ export class StepSkipper {
       const { read } = trainStep(plan.finiteCheck, { ...context, reader: readNow(context.engine) }, [], step);
       return Boolean(read[0]?.data[0]);
     }
-    const sums = buckets.map(({ id, elements }) =>
+    const sums = gradientBuckets(buckets).map(({ id, elements }) =>
       context.reducer.reducedGradient({ bucket: id, offset: 0, length: elements }),
     );
     const nonFinite = sums.filter((sum) => !allFinite(sum));
@@ -91,18 +95,18 @@ export class StepSkipper {
     const { training, rank, post } = this.#request;
     const { maxSkippedSteps = 0 } = training.request;
     const weights = this.#weights;
-    const what = this.#foundNonFinite ? `the loss or a gradient of rank ${rank}` : 'a loss or gradient';
+    const what = this.#foundNonFinite ? `the loss or a gradient of rank ${rank}` : "a loss or gradient";
     if (weights.skippedSteps >= maxSkippedSteps) {
       throw new NonFiniteError(step - 1, `training.maxSkippedSteps (${maxSkippedSteps}) is reached, and ${what}`);
     }
     weights.skippedSteps += 1;
     for (const [variable, data] of this.#averages) weights.overwrite(variable, data);
     for (const { kind, index, shape } of training.graph.variables) {
-      if (kind === 'accumulated') weights.overwrite(index, new Float32Array(elementsOf(shape)));
+      if (kind === "accumulated") weights.overwrite(index, new Float32Array(elementsOf(shape)));
     }
     if (rank === 0 || this.#foundNonFinite) {
       const count = `${weights.skippedSteps} of at most ${maxSkippedSteps}`;
-      post({ kind: 'warning', message: `skipped step ${step} (${count}): ${what} is NaN or infinite` });
+      post({ kind: "warning", message: `skipped step ${step} (${count}): ${what} is NaN or infinite` });
     }
     this.#foundNonFinite = false;
   }
@@ -110,7 +114,7 @@ export class StepSkipper {
   /** Steps that only accumulate assign moving averages immediately, so a skipped window must restore them. */
   #copyAverages(): Map<number, Float32Array> {
     const { graph, plan, request } = this.#request.training;
-    const averaged = plan.accumulating ? graph.variables.filter(({ kind }) => kind === 'averaged') : [];
+    const averaged = plan.accumulating ? graph.variables.filter(({ kind }) => kind === "averaged") : [];
     return new Map(
       averaged.map(({ index }) => [index, request.engine.read(this.#weights.handleOf(index)) as Float32Array]),
     );

@@ -1,23 +1,27 @@
-import type { TrainingState } from '../checkpoint/state.ts';
-import { withoutSlots } from '../checkpoint/state-buffer.ts';
-import { peakBytes } from '../compile/build.ts';
-import { feedSpecs } from '../data/batch.ts';
-import type { PreparedBatch } from '../data/queue.ts';
-import type { RecordedStep } from '../timeline/recorded-step.ts';
-import { Recordings } from '../timeline/recordings.ts';
-import { afterStep } from './after-step.ts';
-import { Constraints } from './constraints.ts';
-import { DataStallDetector } from './data-stall.ts';
-import { Deviations } from './deviations.ts';
-import { LossScales } from './loss-scales.ts';
-import type { Finished, RunRequest } from './messages.ts';
-import { StepReader } from './readers.ts';
-import type { Reading, StepContext } from './step-context.ts';
-import { type InFlightStep, StepReporter } from './step-reporter.ts';
-import { StepSkipper } from './step-skipper.ts';
-import { trainStep } from './train-step.ts';
-import { watchedStep, watchReuse } from './watch-reuse.ts';
-import { openLedger, Weights } from './weights.ts';
+import type { TrainingState } from "../checkpoint/state.ts";
+import { withoutSlots } from "../checkpoint/state-buffer.ts";
+import { shardOf } from "../communication/collective/sharded.ts";
+import { shardingOf } from "../communication/schedule/sharding.ts";
+import { peakBytes } from "../compile/build.ts";
+import { feedSpecs } from "../data/batch.ts";
+import type { PreparedBatch } from "../data/queue.ts";
+import type { RecordedStep } from "../timeline/recorded-step.ts";
+import { Recordings } from "../timeline/recordings.ts";
+import { afterStep } from "./after-step.ts";
+import { Consolidator } from "./consolidator.ts";
+import { Constraints } from "./constraints.ts";
+import { DataStallDetector } from "./data-stall.ts";
+import { Deviations } from "./deviations.ts";
+import { EagerShards } from "./eager-shards.ts";
+import { LossScales } from "./loss-scales.ts";
+import type { Finished, RunRequest } from "./messages.ts";
+import { StepReader } from "./readers.ts";
+import type { Reading, StepContext } from "./step-context.ts";
+import { type InFlightStep, StepReporter } from "./step-reporter.ts";
+import { StepSkipper } from "./step-skipper.ts";
+import { trainStep } from "./train-step.ts";
+import { watchedStep, watchReuse } from "./watch-reuse.ts";
+import { openLedger, Weights } from "./weights.ts";
 
 /**
  * Owns the weights of one rank and the state that spans steps. Steps overlap in two ways: the optimizer update of step
@@ -33,6 +37,7 @@ export class Trainer {
   readonly #losses: StepReader;
   readonly #constraints: Constraints;
   readonly #skipper: StepSkipper | undefined;
+  readonly #consolidator: Consolidator | undefined;
   readonly #reporter: StepReporter;
   readonly #recordings: Recordings | undefined;
   readonly #dataStalls = new DataStallDetector();
@@ -48,14 +53,16 @@ export class Trainer {
   #inFlight: InFlightStep | undefined;
   /** The step of the last snapshot. */
   #snapshotStep: number | undefined;
-  #stop: Pick<Finished, 'stopped' | 'stoppedEarly'> | undefined;
+  #stop: Pick<Finished, "stopped" | "stoppedEarly"> | undefined;
 
   constructor(request: RunRequest) {
-    const { training, reducer, state, rank, worldSize, steps, clock, post } = request;
+    const { training, reducer, state, rank, worldSize, ranksPerHost = 1, steps, clock, post } = request;
     const { graph } = training;
     const { engine, seed, batchSize } = training.request;
     engine.compiler?.reserve(peakBytes(training));
-    const weights = new Weights(engine, graph.variables, training.optimizer, worldSize, state, steps);
+    const sharding = shardingOf(training.buckets);
+    const owned = sharding && { index: shardOf(rank, { worldSize, ranksPerHost }), count: worldSize };
+    const weights = new Weights(engine, graph.variables, training.optimizer, worldSize, state, steps, owned);
     const ledger = openLedger(engine, graph, weights);
     this.#request = request;
     this.#completedSteps = state.step;
@@ -63,11 +70,13 @@ export class Trainer {
     this.#losses = new StepReader(engine);
     this.#skipper = training.skipVote && new StepSkipper(request, weights, training.skipVote.id);
     const optimizer = this.#skipper?.optimizer ?? weights;
-    const context = { graph, engine, reducer, ledger, optimizer, reader: this.#losses.read, seed, rank };
+    const shards = sharding && !engine.compiler ? new EagerShards(training, sharding, weights, reducer) : undefined;
+    this.#consolidator = sharding && new Consolidator(request, sharding, shards);
+    const context = { graph, engine, reducer, ledger, optimizer, shards, reader: this.#losses.read, seed, rank };
     this.#constraints = new Constraints(training, weights, context);
     this.context = { ...context, constrain: (variable, step) => this.#constraints.apply(variable, step) };
     const deviations = new Deviations(graph, peakBytes(training), ledger);
-    this.#reporter = new StepReporter({ training, reducer, weights, context: this.context, deviations, clock, post });
+    this.#reporter = new StepReporter({ training, reducer, weights, deviations, clock, post });
     this.#recordings = openRecordings(request);
     const shard = { rank, worldSize, batchSize, seed, startStep: state.step, startSample: state.samples ?? 0, steps };
     this.#batches = training.data.training(feedSpecs(graph), shard);
@@ -106,12 +115,13 @@ export class Trainer {
     const position = { step, steps, accumulates, gradientAccumulationSteps, checkpointEverySteps, isValidationStep };
     const { shouldStop, shouldValidate, shouldCheckpoint, shouldDrain } = afterStep({
       ...position,
-      isCheckpointTime: isCheckpointTime() || (this.#hasSkippedCheckpoint && this.canSnapshot()),
+      isCheckpointTime: !accumulates && this.#agreeOnCheckpoint(isCheckpointTime()),
       stopAfter: stopAfter(),
     });
     if (shouldCheckpoint) {
       this.#intervalStartMs = undefined;
       this.#hasSkippedCheckpoint = false;
+      this.#consolidator?.cancelVote();
     }
     if (shouldStop) this.stop();
     this.#recordings?.ended(step, shouldDrain || accumulates);
@@ -123,6 +133,7 @@ export class Trainer {
     this.#hasPendingUpdate = !shouldDrain && !accumulates && this.#skipper === undefined;
     const { transfers } = this.context.engine;
     if (shouldDrain || (transfers?.arrived(current.loss?.transfer ?? 0) ?? true)) this.#reportInFlight();
+    if (shouldDrain) this.#consolidator?.consolidate(this.context);
     return { validation: shouldValidate && !shouldStop, checkpoint: shouldCheckpoint };
   }
 
@@ -153,12 +164,14 @@ export class Trainer {
     return state;
   }
 
-  #copyToHost(): TrainingState['tensors'] {
+  #copyToHost(): TrainingState["tensors"] {
     const { state, rank, snapshotLock } = this.#request;
-    if (snapshotLock === undefined) return this.weights.save(this.#completedSteps).tensors;
+    if (snapshotLock === undefined)
+      return this.weights.save(this.#completedSteps, undefined, this.#consolidator?.slots).tensors;
     // Other ranks only compare their final weights.
     const tensors = rank === 0 ? state.tensors : withoutSlots(state.tensors);
-    if (this.#snapshotStep !== this.#completedSteps) this.weights.save(this.#completedSteps, tensors);
+    if (this.#snapshotStep !== this.#completedSteps)
+      this.weights.save(this.#completedSteps, tensors, this.#consolidator?.slots);
     this.#snapshotStep = this.#completedSteps;
     return tensors;
   }
@@ -167,15 +180,16 @@ export class Trainer {
   async finish(): Promise<Finished> {
     const { graph, engine, ledger } = this.context;
     this.#lossScales?.close();
+    this.#consolidator?.cancelVote();
     await this.#batches.return?.();
     const measuredPeakBytes = engine.peakBytes();
     await this.#request.snapshotLock?.released();
     const state = this.snapshot();
     for (const { value } of graph.constants) ledger.release(value);
-    for (const { value, kind } of graph.residents ?? []) if (kind !== 'slot') ledger.release(value);
+    for (const { value, kind } of graph.residents ?? []) if (kind !== "slot") ledger.release(value);
     this.#constraints.free();
     this.weights.free();
-    return { kind: 'finished', state, loss: this.#reporter.loss, stopped: false, ...this.#stop, measuredPeakBytes };
+    return { kind: "finished", state, loss: this.#reporter.loss, stopped: false, ...this.#stop, measuredPeakBytes };
   }
 
   /** Starts the interval of checkpoint.everySeconds unless it is running. The result tells whether it has passed. */
@@ -187,17 +201,22 @@ export class Trainer {
     return () => clock() >= dueMs;
   }
 
+  #agreeOnCheckpoint(isIntervalOver: boolean): boolean {
+    const isWanted = isIntervalOver || (this.#hasSkippedCheckpoint && this.canSnapshot());
+    return this.#consolidator?.agreeOnCheckpoint(isWanted) ?? isWanted;
+  }
+
   async #nextBatch() {
     const { clock, post } = this.#request;
     const startedMs = clock();
     this.#dataMs = 0;
     const feeds = await (this.#lossScales?.next() ?? this.#load());
     const warning = this.#dataStalls.ready(startedMs, startedMs + this.#dataMs);
-    if (warning !== undefined) post({ kind: 'warning', message: warning });
+    if (warning !== undefined) post({ kind: "warning", message: warning });
     return { feeds, startedMs, dataSeconds: this.#dataMs / 1000 };
   }
 
-  async #load(): Promise<PreparedBatch['feeds']> {
+  async #load(): Promise<PreparedBatch["feeds"]> {
     const { clock } = this.#request;
     const startedMs = clock();
     const { feeds } = (await this.#batches.next()).value as PreparedBatch;
@@ -205,7 +224,7 @@ export class Trainer {
     return feeds;
   }
 
-  #forwardBackward(feeds: PreparedBatch['feeds'], accumulates: boolean) {
+  #forwardBackward(feeds: PreparedBatch["feeds"], accumulates: boolean) {
     const { training, state } = this.#request;
     const step = this.#completedSteps;
     const variants = accumulates ? (training.plan.accumulating ?? training.plan) : training.plan;
@@ -220,19 +239,19 @@ export class Trainer {
 
   #reportInFlight(): void {
     if (this.#inFlight === undefined) return;
-    this.#reporter.end(this.#inFlight, this.#hasPendingUpdate ? this.#completedSteps : undefined);
+    this.#reporter.end(this.#inFlight, this.#hasPendingUpdate);
     this.#inFlight = undefined;
   }
 }
 
-/** Rank 0 records timelines of some steps, unless it is the only rank or steps never overlap. */
+/** Rank 0 records timelines of some steps, if they overlap with an all-reduce. */
 function openRecordings({ training, reducer, state, rank, worldSize, post }: RunRequest): Recordings | undefined {
-  if (rank > 0 || worldSize === 1 || training.skipVote !== undefined) return undefined;
+  if (rank > 0 || worldSize === 1 || training.skipVote !== undefined || shardingOf(training.buckets)) return undefined;
   const options = {
     graph: training.graph,
     bucketLayers: training.buckets.map(({ layer }) => layer),
     transferOf: (bucket: number) => reducer.transferOf(bucket),
-    onRecorded: (recorded: RecordedStep) => post({ kind: 'recorded', recorded }),
+    onRecorded: (recorded: RecordedStep) => post({ kind: "recorded", recorded }),
     clock: reducer.clock,
   };
   return new Recordings(options, state.step);

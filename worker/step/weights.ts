@@ -1,22 +1,30 @@
-import type { TrainingState } from '../checkpoint/state.ts';
-import { tensorNames } from '../compile/initial-state.ts';
-import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
-import { mayDecay, type OptimizerOps, optimizerOps } from '../compile/optimizer/optimizer-steps.ts';
-import type { EagerEngine, Engine } from '../engine/engine.ts';
-import { allFinite, elementsOf, type Handle, type HostData } from '../engine/tensor.ts';
-import type { OptimizerStep, ReducedGradient } from '../engine/updates.ts';
-import { NonFiniteError } from '../errors/non-finite.ts';
-import type { Constant, Graph, Value, Variable } from '../graph/graph.ts';
-import type { StateTensor } from '../graph/saved-model.ts';
-import type { Pass } from '../memory/event.ts';
-import { Ledger } from '../memory/ledger.ts';
-import type { OptimizerOptions } from '../program/define.ts';
-import { download } from './download.ts';
+import type { TrainingState } from "../checkpoint/state.ts";
+import { shardElements } from "../communication/schedule/sharding.ts";
+import { tensorNames } from "../compile/initial-state.ts";
+import { learningRateAt } from "../compile/optimizer/learning-rate.ts";
+import { mayDecay, type OptimizerOps, optimizerOps } from "../compile/optimizer/optimizer-steps.ts";
+import type { EagerEngine, Engine } from "../engine/engine.ts";
+import { allFinite, elementsOf, type Handle, type HostData } from "../engine/tensor.ts";
+import type { OptimizerStep, ReducedGradient } from "../engine/updates.ts";
+import { NonFiniteError } from "../errors/non-finite.ts";
+import type { Constant, Graph, Value, Variable } from "../graph/graph.ts";
+import type { StateTensor } from "../graph/saved-model.ts";
+import type { Pass } from "../memory/event.ts";
+import { Ledger } from "../memory/ledger.ts";
+import type { OptimizerOptions } from "../program/define.ts";
+import { download } from "./download.ts";
+
+/** A rank's part of the optimizer state. See communication/schedule/sharding.ts. */
+interface Shard {
+  index: number;
+  count: number;
+}
 
 /** Variables and optimizer slots on an engine. */
 export class Weights {
   /** See {@link TrainingState.skippedSteps}. */
   skippedSteps: number;
+  readonly shard: Shard;
   readonly #engine: Engine;
   readonly #variables: readonly Variable[];
   readonly #settings: OptimizerOptions;
@@ -42,7 +50,9 @@ export class Weights {
     worldSize: number,
     state: TrainingState,
     steps: number,
+    shard: Shard = { index: 0, count: 1 },
   ) {
+    this.shard = shard;
     this.#frozen = new Map(state.frozen?.map((tensor) => [tensor.name, tensor]));
     const given = new Map(state.tensors.map((tensor) => [tensor.name, tensor]));
     this.#engine = engine;
@@ -55,9 +65,12 @@ export class Weights {
     this.#decays = variables.map(({ name }) => mayDecay(settings, name));
     this.#handles = variables.map((variable) => {
       const { shape, kind } = variable;
-      const upload = (data: Float32Array) => engine.upload(data, shape, 'float32');
-      if (kind === 'accumulated') return [upload(new Float32Array(elementsOf(shape)))];
-      return tensorNames(variable, settings).map((name) => upload((given.get(name) as StateTensor).data));
+      const upload = (data: Float32Array) => engine.upload(data, shape, "float32");
+      if (kind === "accumulated") return [upload(new Float32Array(elementsOf(shape)))];
+      return tensorNames(variable, settings).map((name, at) => {
+        const { data } = given.get(name) as StateTensor;
+        return at === 0 || shard.count === 1 ? upload(data) : uploadShard(engine, data, shard);
+      });
     });
   }
 
@@ -83,7 +96,7 @@ export class Weights {
     const rate = this.learningRateOf(step);
     const { update } = this.#opsOf(step, rate, false);
     const corrections =
-      'step' in update ? [update.beta1, update.beta2].map((beta) => 1 / (1 - beta ** update.step)) : [1, 1];
+      "step" in update ? [update.beta1, update.beta2].map((beta) => 1 / (1 - beta ** update.step)) : [1, 1];
     return Float32Array.of(rate, this.#gradientScale(step), ...corrections);
   }
 
@@ -91,12 +104,17 @@ export class Weights {
    * Runs an optimizer pass with the reduced gradient of the zero-based `step`, or with a slice of it that starts at
    * element `first` of the variable. Throws {@link NonFiniteError}.
    */
-  update(variable: number, sum: ReducedGradient, step: number, first = 0, pass: Pass = 'update'): void {
+  update(variable: number, sum: ReducedGradient, step: number, first = 0, pass: Pass = "update"): void {
     const [handle, ...slots] = this.#handles[variable] as [Handle, ...Handle[]];
     const op = this.#stepOf(variable, step, first, pass);
     if (!this.#eager.update(handle, slots, sum, this.#gradientScale(step), op, first)) {
       throw this.#nonFinite(variable, step);
     }
+  }
+
+  /** The update rule and the gradient scale for the gradient of the zero-based `step`. */
+  updateOf(variable: number, step: number): { op: OptimizerStep; scale: number } {
+    return { op: this.#stepOf(variable, step, 0, "update"), scale: this.#gradientScale(step) };
   }
 
   /** Sets the variable to its mean across ranks. The arguments are as for {@link update}. */
@@ -105,8 +123,8 @@ export class Weights {
   }
 
   /** Applies a local gradient without an all-reduce. Throws {@link NonFiniteError}. */
-  apply(variable: number, localGradient: Handle, step: number, pass: Pass = 'update'): void {
-    if (this.#variables[variable]?.kind === 'trained') this.update(variable, localGradient, step, 0, pass);
+  apply(variable: number, localGradient: Handle, step: number, pass: Pass = "update"): void {
+    if (this.#variables[variable]?.kind === "trained") this.update(variable, localGradient, step, 0, pass);
     else this.assign(variable, localGradient, 1, step);
   }
 
@@ -126,7 +144,7 @@ export class Weights {
     // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.
     const found = this.#variables.findLast(
       ({ name, index, kind }) =>
-        kind !== 'accumulated' && !allFinite(copies.get(name) ?? this.#engine.read(this.handleOf(index))),
+        kind !== "accumulated" && !allFinite(copies.get(name) ?? this.#engine.read(this.handleOf(index))),
     );
     if (found !== undefined) throw this.#nonFinite(found.index, step);
   }
@@ -163,10 +181,10 @@ export class Weights {
       const [decaying, exempt] = [true, false].map((decays) => this.#opsOf(step, rate, decays));
       this.#ops = { of: step, decaying: decaying as OptimizerOps, exempt: exempt as OptimizerOps };
     }
-    const op = this.#ops[this.#decays[variable] ? 'decaying' : 'exempt'][pass];
-    if (!('starts' in op)) return op;
+    const op = this.#ops[this.#decays[variable] ? "decaying" : "exempt"][pass];
+    if (!("starts" in op)) return op;
     const { clip = {} } = this.#settings;
-    const isCommon = pass === 'gradientNorm' && 'globalNorm' in clip;
+    const isCommon = pass === "gradientNorm" && "globalNorm" in clip;
     const starts = isCommon ? this.#normStep !== step : first === 0;
     this.#normStep = step;
     return { ...op, starts };
@@ -174,31 +192,47 @@ export class Weights {
 
   #nonFinite(variable: number, step: number): NonFiniteError {
     const { kind, name } = this.#variables[variable] as Variable;
-    return new NonFiniteError(step, kind === 'trained' ? `the gradient of ${name}` : name);
+    return new NonFiniteError(step, kind === "trained" ? `the gradient of ${name}` : name);
   }
 
   /**
    * Copies the state to the host. Waits for all updates.
    * @param targets the tensors to overwrite. By default, all tensors are copied to new memory.
+   * @param consolidated the whole slots of a sharded optimizer. Sharded slots that it lacks are omitted.
    */
-  save(step: number, targets?: readonly StateTensor[]): TrainingState {
-    const handles = new Map(
-      this.#variables.flatMap((variable) =>
-        tensorNames(variable, this.#settings).map((name, at) => [name, this.handleOf(variable.index, at - 1)]),
-      ),
-    );
+  save(
+    step: number,
+    targets?: readonly StateTensor[],
+    consolidated?: ReadonlyMap<string, Float32Array>,
+  ): TrainingState {
+    const sources = new Map<string, { shape: readonly number[]; source: Handle | Float32Array }>();
+    for (const variable of this.#variables) {
+      for (const [at, name] of tensorNames(variable, this.#settings).entries()) {
+        const source = at > 0 && this.shard.count > 1 ? consolidated?.get(name) : this.handleOf(variable.index, at - 1);
+        if (source !== undefined) sources.set(name, { shape: variable.shape, source });
+      }
+    }
     const tensors =
-      targets ?? [...handles].map(([name, { shape }]) => ({ name, shape, data: new Float32Array(elementsOf(shape)) }));
-    download(
-      this.#engine,
-      tensors.map(({ name, data }) => ({ handle: handles.get(name) as Handle, data })),
-    );
+      targets ?? [...sources].map(([name, { shape }]) => ({ name, shape, data: new Float32Array(elementsOf(shape)) }));
+    const onDevice = [];
+    for (const { name, data } of tensors) {
+      const source = sources.get(name)?.source;
+      if (source instanceof Float32Array) data.set(source);
+      else onDevice.push({ handle: source as Handle, data });
+    }
+    download(this.#engine, onDevice);
     return { step, tensors };
   }
 
   free(): void {
     for (const handle of this.#handles.flat()) this.#engine.free(handle);
   }
+}
+
+function uploadShard(engine: Engine, whole: Float32Array, { index, count }: Shard): Handle {
+  const data = new Float32Array(shardElements(whole.length, count));
+  data.set(whole.subarray(index * data.length, (index + 1) * data.length));
+  return engine.upload(data, [data.length], "float32");
 }
 
 /** Returns a ledger that holds all tensors that outlive a step. Allocates those that `weights` does not have. */
@@ -212,13 +246,14 @@ export function openLedger(engine: Engine, graph: Graph, weights: Weights): Ledg
   const gradients: Value[] = [];
   for (const resident of graph.residents ?? []) {
     const { kind, value } = resident;
-    if (kind === 'slot') ledger.hold(value, weights.handleOf(resident.variable, resident.slot));
-    else if (kind === 'loss') ledger.hold(value, engine.upload(Float32Array.of(0), [], 'float32'));
-    else if (kind === 'lossIsFinite') ledger.hold(value, engine.upload(Uint8Array.of(1), [], 'bool'));
+    if (kind === "slot") ledger.hold(value, weights.handleOf(resident.variable, resident.slot));
+    else if (kind === "loss") ledger.hold(value, engine.upload(Float32Array.of(0), [], "float32"));
+    else if (kind === "lossIsFinite") ledger.hold(value, engine.upload(Uint8Array.of(1), [], "bool"));
+    else if (kind === "shardIndex") ledger.hold(value, engine.upload(Int32Array.of(weights.shard.index), [], "int32"));
     else gradients.push(graph.values[value] as Value);
   }
   if (gradients.length > 0) {
-    const types = gradients.map(({ shape, storage = 'f32' }) => ({ shape, type: storage }));
+    const types = gradients.map(({ shape, storage = "f32" }) => ({ shape, type: storage }));
     ledger.holdAll(
       gradients.map(({ id }) => id),
       engine.compiler?.allocateGradients(types) ?? [],

@@ -1,5 +1,5 @@
-import type { Ranks } from '../types.ts';
-import type { Group } from './groups.ts';
+import type { Phase, Ranks } from "../types.ts";
+import type { Group } from "./groups.ts";
 
 /** Parameters of a collective on one rank. */
 export interface CollectiveShape extends Ranks {
@@ -7,6 +7,8 @@ export interface CollectiveShape extends Ranks {
   /** Maximum elements per message. A multiple of 16, so that chunks are 64-byte aligned. */
   chunkElements: number;
   rank: number;
+  /** Runs only this phase of two-shot. */
+  phase?: Phase | undefined;
 }
 
 /** A range of elements. */
@@ -15,14 +17,14 @@ export interface Chunk {
   length: number;
 }
 
-/** Payload type: an input to the reduction, or the sum over all ranks. */
-export type Content = 'localGradient' | 'sum';
+/** Payload type: an input to the reduction, or a final value that is received in place, usually the sum. */
+export type Content = "localGradient" | "sum";
 
 /** One operation of a rank's program. Steps run sequentially. */
 export type Step =
-  | ({ kind: 'send'; to: readonly number[]; content: Content } & Chunk)
-  | ({ kind: 'receive'; from: number; content: Content } & Chunk)
+  | ({ kind: "send"; to: readonly number[]; content: Content } & Chunk)
+  | ({ kind: "receive"; from: number; content: Content } & Chunk)
   /** Reduces the local gradient in place with the chunks last received from the other `ranks`. */
-  | ({ kind: 'add'; ranks: Group } & Chunk)
+  | ({ kind: "add"; ranks: Group } & Chunk)
   /** Waits until the buffers of all but the last `maxPending` sent messages can be reused. */
-  | { kind: 'flush'; maxPending: number };
+  | { kind: "flush"; maxPending: number };

@@ -1,24 +1,34 @@
-import type { Bucket } from '../../communication/types.ts';
-import { elementBytes } from '../../engine/computation.ts';
-import { elementsOf } from '../../engine/tensor.ts';
-import type { ValueId, Variable } from '../../graph/graph.ts';
-import type { LocalId, SegmentBuilder } from './segment-builder.ts';
-import type { StepValues } from './step-values.ts';
+import { reduceScatterBucket, shardBytes, shardElements } from "../../communication/schedule/sharding.ts";
+import type { Bucket } from "../../communication/types.ts";
+import { elementBytes } from "../../engine/computation.ts";
+import { elementsOf } from "../../engine/tensor.ts";
+import type { ValueId, Variable } from "../../graph/graph.ts";
+import type { Action } from "../../memory/event.ts";
+import type { LocalId, SegmentBuilder } from "./segment-builder.ts";
+import type { StepValues } from "./step-values.ts";
 
 /** A resident 1-D tensor into which one backward segment writes its gradients, and where they are all-reduced. */
 export interface GradientBuffer {
   value: ValueId;
   segment: number;
-  /** Offsets are in elements. */
-  members: readonly { variable: Variable; offset: number }[];
+  /** In elements, or in columns if the optimizer is sharded. */
+  members: readonly { variable: Variable; offset: number; length: number }[];
   /** Consecutive ranges of the buffer, each starting at element `first`. */
   buckets: readonly { bucket: Bucket; first: number }[];
 }
 
 export interface GradientBufferOptions {
-  gradientType: 'f32' | 'bf16';
+  gradientType: "f32" | "bf16";
   /** A multiple of 64. */
   maxBucketBytes: number;
+  /** Above 1, the optimizer is sharded, and buffers have the layout of communication/schedule/sharding.ts. */
+  shards?: number;
+}
+
+/** Applies the previous step's reduced gradients. It has segments of its own, so that a drain can run it alone. */
+export interface DeferredUpdate {
+  variables: readonly ValueId[];
+  actions: readonly Action[];
 }
 
 /**
@@ -29,10 +39,10 @@ export function planGradientBuffers(
   step: StepValues,
   variables: readonly Variable[],
   segmentOf: (variable: Variable) => number,
-  { gradientType, maxBucketBytes }: GradientBufferOptions,
+  { gradientType, maxBucketBytes, shards = 1 }: GradientBufferOptions,
 ): GradientBuffer[] {
-  const typeOf = ({ kind }: Variable) => (kind === 'trained' ? gradientType : 'f32');
-  const ordered = variables.filter(({ kind }) => kind !== 'accumulated').sort((a, b) => segmentOf(b) - segmentOf(a));
+  const typeOf = ({ kind }: Variable) => (kind === "trained" ? gradientType : "f32");
+  const ordered = variables.filter(({ kind }) => kind !== "accumulated").sort((a, b) => segmentOf(b) - segmentOf(a));
   const groups = Map.groupBy(ordered, (variable) => `${segmentOf(variable)} ${typeOf(variable)}`);
   let id = 0;
   return [...groups.values()].map((group) => {
@@ -40,42 +50,58 @@ export function planGradientBuffers(
     const layer = Math.min(...ordered.filter((each) => segmentOf(each) <= segment).map((each) => each.layer));
     let total = 0;
     const members = group.map((variable) => {
-      const offset = total;
-      total += elementsOf(variable.shape);
-      return { variable, offset };
+      const [offset, length] = [total, shardElements(elementsOf(variable.shape), shards)];
+      total += length;
+      return { variable, offset, length };
     });
-    const size = maxBucketBytes / elementBytes[type];
+    const size = shardBytes(maxBucketBytes, shards) / elementBytes[type];
     const buckets = Array.from({ length: Math.ceil(total / size) }, (_, at) => {
       const [first, elements] = [at * size, Math.min(size, total - at * size)];
       const parts = partsOf(members, first, first + elements);
-      return { first, bucket: { id: id++, layer, elements, parts, ...(type === 'bf16' && { elementBytes: 2 }) } };
+      const bucket = { id: id++, layer, elements, parts, ...(type === "bf16" && { elementBytes: 2 }) };
+      return { first: shards * first, bucket: shards > 1 ? reduceScatterBucket(bucket, shards) : bucket };
     });
-    return { value: step.add({ shape: [total], type }), segment, members, buckets };
+    const shape = [buckets.reduce((sum, { bucket }) => sum + bucket.elements, 0)];
+    return { value: step.add({ shape, type }), segment, members, buckets };
   });
 }
 
-function partsOf(members: GradientBuffer['members'], start: number, end: number): Bucket['parts'] {
-  return members.flatMap(({ variable, offset }) => {
-    const [from, to] = [Math.max(start, offset), Math.min(end, offset + elementsOf(variable.shape))];
+function partsOf(members: GradientBuffer["members"], start: number, end: number): Bucket["parts"] {
+  return members.flatMap(({ variable, offset, length }) => {
+    const [from, to] = [Math.max(start, offset), Math.min(end, offset + length)];
     return from < to
       ? [{ variable: variable.index, first: from - offset, offset: from - start, length: to - from }]
       : [];
   });
 }
 
+/** Starts the collectives of a buffer. */
+export function submissions({ value, buckets }: GradientBuffer, isDeferred = false): Action[] {
+  return buckets.flatMap(({ bucket: { id, elements }, first }): Action[] => [
+    { kind: "markReady", value, first, bucket: id, offset: 0, length: elements, ...(isDeferred && { isDeferred }) },
+    { kind: "submit", bucket: id, ...(isDeferred && { isDeferred }) },
+  ]);
+}
+
+/** Makes the results of a buffer's collectives visible to later segments. */
+export function waits({ value, buckets }: GradientBuffer): Action[] {
+  const ids = buckets.map(({ bucket }) => bucket.id);
+  return [...ids.map((bucket): Action => ({ kind: "await", bucket })), { kind: "copyBack", value, buckets: ids }];
+}
+
 export function packGradients(segment: SegmentBuilder, { value, members }: GradientBuffer): void {
   const buffer = segment.typeOf(segment.use(value));
   const tensors = members.map(({ variable }) => {
     const shape = [elementsOf(variable.shape)];
-    return segment.call('Reshape', { x: segment.use(variable.localGradient) }, { ...buffer, shape }, { shape });
+    return segment.call("Reshape", { x: segment.use(variable.localGradient) }, { ...buffer, shape }, { shape });
   });
-  segment.assign(value, segment.call('Concat', { tensors }, buffer, { axis: 0 }));
+  segment.assign(value, segment.call("Concat", { tensors }, buffer, { axis: 0 }));
 }
 
 export function unpackGradients(segment: SegmentBuilder, { value, members }: GradientBuffer): [Variable, LocalId][] {
   return members.map(({ variable, offset }) => {
     const { shape } = variable;
     const range = { begin: [offset], size: [elementsOf(shape)] };
-    return [variable, segment.call('Slice', { x: segment.use(value) }, { shape, type: 'f32' }, range)];
+    return [variable, segment.call("Slice", { x: segment.use(value) }, { shape, type: "f32" }, range)];
   });
 }

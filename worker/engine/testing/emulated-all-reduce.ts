@@ -1,11 +1,11 @@
-import assert from 'node:assert/strict';
-import type { AllReduce } from '../../communication/all-reduce.ts';
-import { type SumTree, sumTree } from '../../communication/schedule/tree.ts';
-import type { Bucket } from '../../communication/types.ts';
-import type { DeviceAllReduce } from '../device-all-reduce.ts';
-import type { Engine } from '../engine.ts';
-import type { Handle } from '../tensor.ts';
-import { extendEngine } from './test-engines.ts';
+import assert from "node:assert/strict";
+import type { AllReduce } from "../../communication/all-reduce.ts";
+import { type SumTree, sumTree } from "../../communication/schedule/tree.ts";
+import type { Bucket } from "../../communication/types.ts";
+import type { DeviceAllReduce } from "../device-all-reduce.ts";
+import type { Engine } from "../engine.ts";
+import type { Handle } from "../tensor.ts";
+import { extendEngine } from "./test-engines.ts";
 
 /** Overwrites a gradient while its all-reduce is in flight, so that tests detect premature use. */
 const poisonValue = -123.25;
@@ -34,7 +34,9 @@ export class EmulatedAllReduce {
 
   /** Returns a rank's host all-reduce. */
   onHost(rank: number): AllReduce {
-    const outgoing = this.buckets.map(({ elements }) => new Float32Array(elements));
+    const outgoing: Float32Array[] = [];
+    for (const { elements, aliasOf = -1 } of this.buckets)
+      outgoing.push(outgoing[aliasOf] ?? new Float32Array(elements));
     const rounds = this.buckets.map(() => 0);
     return {
       outgoing: (bucket) => outgoing[bucket] as Float32Array,
@@ -43,8 +45,11 @@ export class EmulatedAllReduce {
         rounds[bucket] = round;
         this.#submit({ bucket, round, rank }, (outgoing[bucket] as Float32Array).slice());
       },
-      await: () => 0,
-      reduced: (bucket) => this.#sumOf(bucket, rounds[bucket] ?? 0),
+      await: (bucket) => {
+        outgoing[bucket]?.set(this.#resultOf(bucket, rounds[bucket] ?? 0, rank));
+        return 0;
+      },
+      reduced: (bucket) => outgoing[bucket] as Float32Array,
       transfer: () => undefined,
     };
   }
@@ -63,8 +68,8 @@ export class EmulatedAllReduce {
       engine.compiler?.overwrite(tensor, all);
     };
     const allReduce: DeviceAllReduce = {
-      device: 'emulated',
-      library: 'none',
+      device: "emulated",
+      library: "none",
       getUniqueId: () => new Uint8Array(),
       connect: () => {},
       prepare: () => {},
@@ -73,7 +78,10 @@ export class EmulatedAllReduce {
         host().outgoing(bucket).set(values);
         host().submit(bucket);
       },
-      awaitOnHost: (bucket) => host().reduced(bucket),
+      awaitOnHost: (bucket) => {
+        host().await(bucket);
+        return host().reduced(bucket).slice();
+      },
       start: (bucket, tensor, first) => {
         const now = { tensor, first, round: (started.get(bucket)?.round ?? 0) + 1 };
         const gradient = this.#read(engine, bucket, now);
@@ -85,7 +93,7 @@ export class EmulatedAllReduce {
         const now = started.get(bucket) as Started;
         const isUntouched = this.#read(engine, bucket, now).every((number) => number === poisonValue);
         assert.ok(isUntouched, `bucket ${bucket} was modified during its all-reduce`);
-        write(this.#sumOf(bucket, now.round), now);
+        write(this.#resultOf(bucket, now.round, rank), now);
       },
       waitedSeconds: () => 0,
       check: () => {},
@@ -107,10 +115,21 @@ export class EmulatedAllReduce {
     return numbers;
   }
 
+  /** A reduce-scatter poisons the shards of other ranks. */
+  #resultOf(bucket: number, round: number, rank: number): Float32Array {
+    const { phase, elements } = this.buckets[bucket] as Bucket;
+    const inputs = this.#gradients.get(`${bucket} ${round}`);
+    const ownerOf = (at: number) => Math.floor((at * this.#worldSize) / elements);
+    return this.#sumOf(bucket, round).map((sum, at) => {
+      if (phase === "all-gather") return inputs?.[ownerOf(at)]?.[at] as number;
+      return phase === undefined || ownerOf(at) === rank ? sum : poisonValue;
+    });
+  }
+
   #sumOf(bucket: number, round: number): Float32Array {
     const gradients = this.#gradients.get(`${bucket} ${round}`) ?? [];
     const added = (tree: SumTree): Float32Array => {
-      if (typeof tree === 'number') {
+      if (typeof tree === "number") {
         const gradient = gradients[tree];
         assert.ok(gradient, `rank ${tree} has not started bucket ${bucket}`);
         return gradient;
