@@ -1,34 +1,34 @@
-import { z } from "zod";
-import { deviceOf, requestsGpu } from "./accelerator.ts";
-import { type CelRule, cel } from "./cel-rule.ts";
-import { checkpoint } from "./checkpoint.ts";
-import { communication, transport } from "./communication.ts";
-import { credentialsReference } from "./credentials.ts";
-import { failurePolicy } from "./failure-policy.ts";
-import { managedBy, managedByImmutable } from "./managed-by.ts";
-import type { ObjectMeta } from "./object-meta.ts";
-import { program } from "./program.ts";
-import { workers } from "./workers.ts";
-import { batchSizeDivisible, worldSizeOf } from "./world-size.ts";
+import { z } from 'zod';
+import { deviceOf, requestsGpu } from './accelerator.ts';
+import { type CelRule, cel } from './cel-rule.ts';
+import { checkpoint } from './checkpoint.ts';
+import { communication, transport } from './communication.ts';
+import { credentialsReference } from './credentials.ts';
+import { failurePolicy } from './failure-policy.ts';
+import { managedBy, managedByImmutable } from './managed-by.ts';
+import type { ObjectMeta } from './object-meta.ts';
+import { program } from './program.ts';
+import { workers } from './workers.ts';
+import { batchSizeDivisible, worldSizeOf } from './world-size.ts';
 
 /** API group, version and names of the custom resource. */
 export const resource = {
-  group: "hayate.dev",
-  version: "v1alpha1",
-  kind: "TrainingJob",
-  listKind: "TrainingJobList",
-  plural: "trainingjobs",
-  singular: "trainingjob",
-  shortNames: ["tj"],
-  categories: ["all"],
+  group: 'hayate.dev',
+  version: 'v1alpha1',
+  kind: 'TrainingJob',
+  listKind: 'TrainingJobList',
+  plural: 'trainingjobs',
+  singular: 'trainingjob',
+  shortNames: ['tj'],
+  categories: ['all'],
 } as const;
 
 export const apiVersion = `${resource.group}/${resource.version}`;
 
 const stepsOrEpochs: CelRule = {
-  rule: "has(self.steps) != has(self.epochs)",
-  message: "set exactly one of steps and epochs",
-  fieldPath: ".steps",
+  rule: 'has(self.steps) != has(self.epochs)',
+  message: 'set exactly one of steps and epochs',
+  fieldPath: '.steps',
 };
 
 const training = z
@@ -43,26 +43,26 @@ const training = z
       .min(1)
       .max(1_048_576)
       .describe(
-        "Samples per step across all ranks. Must be a multiple of workers.replicas × workers.processesPerWorker.",
+        'Samples per step across all ranks. Must be a multiple of workers.replicas × workers.processesPerWorker.',
       ),
     steps: z
       .int32()
       .min(1)
       .optional()
-      .describe("Number of training steps. Exactly one of steps and epochs must be set."),
+      .describe('Number of training steps. Exactly one of steps and epochs must be set.'),
     epochs: z
       .int32()
       .min(1)
       .optional()
       .describe(
-        "Number of passes over the training data, whose size the program must declare. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.",
+        'Number of passes over the training data, whose size the program must declare. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.',
       ),
-    seed: z.int32().min(0).default(42).describe("Random seed for weight initialization, data shuffling and dropout."),
+    seed: z.int32().min(0).default(42).describe('Random seed for weight initialization, data shuffling and dropout.'),
     precision: z
-      .enum(["Float32", "TF32", "BFloat16"])
-      .default("Float32")
+      .enum(['Float32', 'TF32', 'BFloat16'])
+      .default('Float32')
       .describe(
-        "Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires workers.resourceName and an Ampere or newer GPU. BFloat16 is the fastest: mixed precision with bfloat16 matmuls, convolutions, attention and activations, and float32 weights, optimizer state, normalization statistics, softmax and loss. It requires an Ampere or newer GPU, or HAYATE_ENGINE=xla on CPUs; other CPU engines log a warning and use float32.",
+        'Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires workers.resourceName and an Ampere or newer GPU. BFloat16 is the fastest: mixed precision with bfloat16 matmuls, convolutions, attention and activations, and float32 weights, optimizer state, normalization statistics, softmax and loss. It requires an Ampere or newer GPU, or HAYATE_ENGINE=xla on CPUs; other CPU engines log a warning and use float32.',
       ),
     maxSkippedSteps: z
       .int32()
@@ -75,16 +75,16 @@ const training = z
       .boolean()
       .optional()
       .describe(
-        "Use only deterministic GPU kernels, so that repeated and restarted runs produce bitwise identical weights. Steps may be slower. Defaults to false. All ranks hold identical weights regardless, and CPU runs are always deterministic.",
+        'Use only deterministic GPU kernels, so that repeated and restarted runs produce bitwise identical weights. Steps may be slower. Defaults to false. All ranks hold identical weights regardless, and CPU runs are always deterministic.',
       ),
   })
   .refine((t) => (t.steps === undefined) !== (t.epochs === undefined), {
     message: stepsOrEpochs.message,
-    path: ["steps"],
+    path: ['steps'],
     when: ({ value }) => z.looseObject({}).safeParse(value).success,
   })
   .meta(cel(stepsOrEpochs))
-  .describe("The training program and its hyperparameters.");
+  .describe('The training program and its hyperparameters.');
 
 const memory = z
   .object({
@@ -92,26 +92,26 @@ const memory = z
       .boolean()
       .default(true)
       .describe(
-        "Free each buffer after its last use so that its memory is reused within the step. If false, all buffers stay live until the end of the step, which is useful as a baseline.",
+        'Free each buffer after its last use so that its memory is reused within the step. If false, all buffers stay live until the end of the step, which is useful as a baseline.',
       ),
     shardOptimizer: z
       .boolean()
       .optional()
       .describe(
-        "Shard the optimizer state over all ranks (ZeRO-1). If unset, it is sharded if the memory budget requires it.",
+        'Shard the optimizer state over all ranks (ZeRO-1). If unset, it is sharded if the memory budget requires it.',
       ),
   })
-  .describe("Device memory planning.");
+  .describe('Device memory planning.');
 
 const cleanup = z
   .object({
     pods: z
-      .enum(["None", "Running", "All"])
-      .default("Running")
-      .describe("Which pods are deleted when the job has finished."),
-    ttlSecondsAfterFinished: z.int32().min(0).optional().describe("Time after which a finished job is deleted."),
+      .enum(['None', 'Running', 'All'])
+      .default('Running')
+      .describe('Which pods are deleted when the job has finished.'),
+    ttlSecondsAfterFinished: z.int32().min(0).optional().describe('Time after which a finished job is deleted.'),
   })
-  .describe("Cleanup policy for finished jobs.");
+  .describe('Cleanup policy for finished jobs.');
 
 const divisibleParts = z.looseObject({
   workers: z.looseObject({ replicas: workers.shape.replicas, processesPerWorker: workers.shape.processesPerWorker }),
@@ -119,16 +119,16 @@ const divisibleParts = z.looseObject({
 });
 
 const tf32NeedsGpu: CelRule = {
-  rule: `self.training.precision != 'TF32' || self.workers.resourceName != '' || ${requestsGpu("self.workers")}`,
+  rule: `self.training.precision != 'TF32' || self.workers.resourceName != '' || ${requestsGpu('self.workers')}`,
   message:
-    "TF32 requires a GPU; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32",
-  fieldPath: ".training.precision",
+    'TF32 requires a GPU; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32',
+  fieldPath: '.training.precision',
 };
 
 const transportOfGpus: CelRule = {
-  rule: `self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !${requestsGpu("self.workers")})`,
-  message: "GPU workers use NCCL; omit communication.transport or set it to Auto",
-  fieldPath: ".communication.transport",
+  rule: `self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !${requestsGpu('self.workers')})`,
+  message: 'GPU workers use NCCL; omit communication.transport or set it to Auto',
+  fieldPath: '.communication.transport',
 };
 
 const transportParts = z.looseObject({
@@ -148,7 +148,7 @@ const whileSuspended = (path: string): CelRule => ({
 });
 
 /** Fields that can change only while the job is suspended. */
-const suspendedOnly = ["workers", "training", "communication.port"] as const;
+const suspendedOnly = ['workers', 'training', 'communication.port'] as const;
 
 export const trainingJobSpec = z
   .object({
@@ -162,14 +162,14 @@ export const trainingJobSpec = z
     training,
     communication,
     memory: memory.default({ recycling: true }),
-    checkpoint: checkpoint.default({ everySteps: 100, keep: 2, directory: "checkpoints" }),
+    checkpoint: checkpoint.default({ everySteps: 100, keep: 2, directory: 'checkpoints' }),
     failurePolicy,
     activeDeadlineSeconds: z
       .int32()
       .min(1)
       .optional()
       .describe(
-        "The job fails this long after status.startTime, including scheduling and restarts. Suspending the job resets the timer.",
+        'The job fails this long after status.startTime, including scheduling and restarts. Suspending the job resets the timer.',
       ),
     managedBy,
     limits: z
@@ -180,27 +180,27 @@ export const trainingJobSpec = z
           .max(86_400)
           .default(900)
           .describe(
-            "Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation. If only some workers are scheduled after this time, the job releases their nodes and retries later.",
+            'Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation. If only some workers are scheduled after this time, the job releases their nodes and retries later.',
           ),
       })
       .default({ startupSeconds: 900 })
-      .describe("Timeouts."),
-    cleanup: cleanup.default({ pods: "Running" }),
+      .describe('Timeouts.'),
+    cleanup: cleanup.default({ pods: 'Running' }),
   })
   .refine((s) => s.training.globalBatchSize % worldSizeOf(s.workers) === 0, {
     message: batchSizeDivisible.message,
-    path: ["training", "globalBatchSize"],
+    path: ['training', 'globalBatchSize'],
     // Run this check even if another field is invalid, so that all problems are reported at once.
     when: ({ value }) => divisibleParts.safeParse(value).success,
   })
-  .refine((s) => s.training.precision !== "TF32" || deviceOf(s.workers) === "gpu", {
+  .refine((s) => s.training.precision !== 'TF32' || deviceOf(s.workers) === 'gpu', {
     message: tf32NeedsGpu.message,
-    path: ["training", "precision"],
+    path: ['training', 'precision'],
     when: ({ value }) => precisionParts.safeParse(value).success,
   })
-  .refine((s) => s.communication.transport === "Auto" || deviceOf(s.workers) === "cpu", {
+  .refine((s) => s.communication.transport === 'Auto' || deviceOf(s.workers) === 'cpu', {
     message: transportOfGpus.message,
-    path: ["communication", "transport"],
+    path: ['communication', 'transport'],
     when: ({ value }) => transportParts.safeParse(value).success,
   })
   .meta(
@@ -208,25 +208,25 @@ export const trainingJobSpec = z
   );
 
 const time = z.iso.datetime();
-const decimal = z.string().max(32).describe("A decimal number encoded as a string.");
+const decimal = z.string().max(32).describe('A decimal number encoded as a string.');
 
 /** The conditions that this release sets. */
 export type ConditionType =
-  | "Accepted"
-  | "CheckpointOverdue"
-  | "CheckpointsPersistent"
-  | "InitialWeightsMatched"
-  | "Running"
-  | "Restarting"
-  | "Straggler"
-  | "Suspended"
-  | "Succeeded"
-  | "Failed";
+  | 'Accepted'
+  | 'CheckpointOverdue'
+  | 'CheckpointsPersistent'
+  | 'InitialWeightsMatched'
+  | 'Running'
+  | 'Restarting'
+  | 'Straggler'
+  | 'Suspended'
+  | 'Succeeded'
+  | 'Failed';
 
 const condition = z.object({
   // Not an enum: after a rollback, the operator must read conditions written by a newer version.
   type: z.string().min(1).max(316),
-  status: z.enum(["True", "False", "Unknown"]),
+  status: z.enum(['True', 'False', 'Unknown']),
   observedGeneration: z.int().optional(),
   lastTransitionTime: time,
   reason: z.string().min(1).max(1024),
@@ -243,12 +243,12 @@ const failure = z.object({
   exitCode: z.int32().optional(),
   reason: z.string().max(256),
   message: z.string().max(1024),
-  logTail: z.string().max(2048).optional().describe("Last output of a container that exited without a report."),
+  logTail: z.string().max(2048).optional().describe('Last output of a container that exited without a report.'),
   step: z.int().optional(),
   time,
 });
 
-export const phases = ["Pending", "Starting", "Running", "Restarting", "Suspended", "Succeeded", "Failed"] as const;
+export const phases = ['Pending', 'Starting', 'Running', 'Restarting', 'Suspended', 'Succeeded', 'Failed'] as const;
 export type Phase = (typeof phases)[number];
 
 const validation = z.object({ step: z.int(), metrics: z.record(z.string(), decimal) });
@@ -258,16 +258,16 @@ export const progress = z.object({
   step: z.int(),
   totalSteps: z.int(),
   loss: decimal.optional(),
-  validation: validation.optional().describe("Latest validation metrics."),
-  best: validation.optional().describe("Validation metrics of the best model so far."),
-  stoppedEarly: z.string().max(1024).optional().describe("Reason for early stopping."),
+  validation: validation.optional().describe('Latest validation metrics.'),
+  best: validation.optional().describe('Validation metrics of the best model so far.'),
+  stoppedEarly: z.string().max(1024).optional().describe('Reason for early stopping.'),
   samplesPerSecond: decimal.optional(),
   stepSeconds: decimal.optional(),
-  firstStepSeconds: decimal.optional().describe("Elapsed time of the first step after compilation, while it runs."),
+  firstStepSeconds: decimal.optional().describe('Elapsed time of the first step after compilation, while it runs.'),
   exposedCommunicationSeconds: decimal.optional(),
   stepLowerBoundSeconds: decimal
     .optional()
-    .describe("Lower bound on the step time, assuming an optimal all-reduce schedule."),
+    .describe('Lower bound on the step time, assuming an optimal all-reduce schedule.'),
   memory: z.object({ predicted: decimal, measured: decimal, device: decimal.optional() }).optional(),
   engine: z.string().max(64).optional(),
   weightsDigest: z.string().max(128).optional(),
@@ -281,7 +281,7 @@ export const trainingJobStatus = z.object({
     .int32()
     .optional()
     .describe(
-      "Current attempt number, incremented each time the workers are started. Pods and messages from earlier attempts are ignored.",
+      'Current attempt number, incremented each time the workers are started. Pods and messages from earlier attempts are ignored.',
     ),
   restarts: z
     .object({
@@ -292,7 +292,7 @@ export const trainingJobStatus = z.object({
     })
     .optional()
     .describe(
-      "counted: restarts after failures. recovered: those that were followed by sustained progress; failurePolicy.maxRestarts limits the rest. uncounted: other restarts, for example after an eviction. nextTime: time of the next restart.",
+      'counted: restarts after failures. recovered: those that were followed by sustained progress; failurePolicy.maxRestarts limits the rest. uncounted: other restarts, for example after an eviction. nextTime: time of the next restart.',
     ),
   workers: z
     .object({
@@ -306,12 +306,12 @@ export const trainingJobStatus = z.object({
     .optional(),
   replicas: z.int32().optional(),
   selector: z.string().max(512).optional(),
-  credentials: credentialsReference.optional().describe("The Secret with which the workers authenticate each other."),
+  credentials: credentialsReference.optional().describe('The Secret with which the workers authenticate each other.'),
   compilation: z
     .object({ attempt: z.int32(), done: z.int32(), cached: z.int32(), total: z.int32(), time })
     .optional()
     .describe(
-      "XLA executables of rank 0 during startup. done includes those that were cached. time: when the counts last changed.",
+      'XLA executables of rank 0 during startup. done includes those that were cached. time: when the counts last changed.',
     ),
   progress: progress.optional(),
   checkpoint: z.object({ step: z.int(), time }).optional(),
@@ -320,15 +320,15 @@ export const trainingJobStatus = z.object({
     .object({ names: z.array(z.string().max(253)).max(10), required: z.boolean() })
     .optional()
     .describe(
-      "Nodes that the current attempt avoids after recent failures. required is false if the job did not fit on the other nodes.",
+      'Nodes that the current attempt avoids after recent failures. required is false if the job did not fit on the other nodes.',
     ),
   conditions: z
     .array(condition)
     .max(16)
     .optional()
-    .meta({ "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"] }),
+    .meta({ 'x-kubernetes-list-type': 'map', 'x-kubernetes-list-map-keys': ['type'] }),
   startTime: time.optional(),
-  attemptStartTime: time.optional().describe("Start time of the current attempt."),
+  attemptStartTime: time.optional().describe('Start time of the current attempt.'),
   completionTime: time.optional(),
 });
 
@@ -355,7 +355,7 @@ export const rootRules: readonly CelRule[] = [
   {
     rule: `self.metadata.name.matches('${namePattern.source}')`,
     message:
-      "metadata.name must be lower case letters, digits and dashes, starting with a letter, since a Service gets the same name",
+      'metadata.name must be lower case letters, digits and dashes, starting with a letter, since a Service gets the same name',
   },
 ];
 

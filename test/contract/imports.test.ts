@@ -1,14 +1,14 @@
-import assert from "node:assert/strict";
-import { globSync, readdirSync, readFileSync } from "node:fs";
-import path from "node:path";
-import { findCycles, parseSource, type Source } from "./import-graph.ts";
+import assert from 'node:assert/strict';
+import { globSync, readdirSync, readFileSync } from 'node:fs';
+import path from 'node:path';
+import { findCycles, parseSource, type Source } from './import-graph.ts';
 
-const root = path.resolve(import.meta.dirname, "../..");
-const isTestHelper = (file: string) => file.includes("/testing/");
+const root = path.resolve(import.meta.dirname, '../..');
+const isTestHelper = (file: string) => file.includes('/testing/');
 
-const sources = globSync("{crds,operator,worker,deploy,charts}/**/*.ts", { cwd: root })
-  .filter((file) => !file.includes("node_modules") && !file.endsWith(".test.ts"))
-  .map((file) => parseSource(file, readFileSync(path.join(root, file), "utf8")));
+const sources = globSync('{crds,operator,worker,deploy,charts}/**/*.ts', { cwd: root })
+  .filter((file) => !file.includes('node_modules') && !file.endsWith('.test.ts'))
+  .map((file) => parseSource(file, readFileSync(path.join(root, file), 'utf8')));
 
 const offenders = (where: (source: Source) => boolean, forbidden: (target: string, source: Source) => boolean) =>
   sources
@@ -37,35 +37,35 @@ const pure = [
   /^worker\/validation\/early-stopping\.ts$/,
   /^worker\/format\.ts$/,
 ];
-const isPure = (file: string) => pure.some((pattern) => pattern.test(file)) && !file.includes("contract");
+const isPure = (file: string) => pure.some((pattern) => pattern.test(file)) && !file.includes('contract');
 
 /** The entries of worker/, lowest layer first. Each may import only earlier ones, types included. */
 const workerLayers = [
-  "package.json",
-  "format.ts",
-  "communication",
-  "engine",
-  "program",
-  "graph",
-  "errors",
-  "data",
-  "memory",
-  "timeline",
-  "membership",
-  "validation",
-  "checkpoint",
-  "model-files",
-  "compile",
-  "step",
-  "rank",
-  "inspect",
-  "api.ts",
-  "main.ts",
+  'package.json',
+  'format.ts',
+  'communication',
+  'engine',
+  'program',
+  'graph',
+  'errors',
+  'data',
+  'memory',
+  'timeline',
+  'membership',
+  'validation',
+  'checkpoint',
+  'model-files',
+  'compile',
+  'step',
+  'rank',
+  'inspect',
+  'api.ts',
+  'main.ts',
 ];
 const layerOf = (file: string) => workerLayers.findIndex((entry) => `${file}/`.startsWith(`worker/${entry}/`));
 
-describe("import rules", () => {
-  it("finds the sources", () => {
+describe('import rules', () => {
+  it('finds the sources', () => {
     assert.ok(sources.length > 80, `only ${sources.length} sources found`);
     for (const pattern of pure)
       assert.ok(
@@ -74,125 +74,125 @@ describe("import rules", () => {
       );
   });
 
-  it("keeps crds independent of operator, worker and deploy", () => {
+  it('keeps crds independent of operator, worker and deploy', () => {
     const found = offenders(
-      (s) => s.file.startsWith("crds/") && !s.file.startsWith("crds/examples/"),
+      (s) => s.file.startsWith('crds/') && !s.file.startsWith('crds/examples/'),
       (target) => /^(operator|worker|deploy)\//.test(target),
     );
     assert.deepEqual(found, []);
   });
 
-  it("keeps operator and worker apart", () => {
+  it('keeps operator and worker apart', () => {
     assert.deepEqual(
       offenders(
-        (s) => s.file.startsWith("operator/"),
+        (s) => s.file.startsWith('operator/'),
         (t) => /^(worker|deploy)\//.test(t),
       ),
       [],
     );
     assert.deepEqual(
       offenders(
-        (s) => s.file.startsWith("worker/"),
+        (s) => s.file.startsWith('worker/'),
         (t) => /^(operator|deploy)\//.test(t),
       ),
       [],
     );
   });
 
-  it("keeps operator/kube independent of TrainingJobs", () => {
+  it('keeps operator/kube independent of TrainingJobs', () => {
     assert.deepEqual(
       offenders(
-        (s) => s.file.startsWith("operator/kube/"),
+        (s) => s.file.startsWith('operator/kube/'),
         (t) => /^(crds\/(?!object-meta)|operator\/(?!kube\/))/.test(t),
       ),
       [],
     );
   });
 
-  it("lets only client.ts, core.ts, exec.ts and kubeconfig.ts import a Kubernetes client library", () => {
+  it('lets only client.ts, core.ts, exec.ts and kubeconfig.ts import a Kubernetes client library', () => {
     assert.deepEqual(
       offenders(
         (s) => !/^operator\/kube\/(client|core|exec|kubeconfig)\.ts$/.test(s.file),
-        (t) => t === "undici" || t.startsWith("@kubernetes/"),
+        (t) => t === 'undici' || t.startsWith('@kubernetes/'),
       ),
       [],
     );
   });
 
-  it("lets only transport/grpc.ts, mutual-tls.ts and the control service import gRPC", () => {
+  it('lets only transport/grpc.ts, mutual-tls.ts and the control service import gRPC', () => {
     assert.deepEqual(
       offenders(
         (s) => !/^worker\/(communication\/(transport\/grpc|auth\/mutual-tls)\.ts$|membership\/)/.test(s.file),
-        (t) => t === "@grpc/grpc-js",
+        (t) => t === '@grpc/grpc-js',
       ),
       [],
     );
   });
 
-  it("lets only the engine import TensorFlow.js", () => {
+  it('lets only the engine import TensorFlow.js', () => {
     assert.deepEqual(
       offenders(
-        (s) => !s.file.startsWith("worker/engine/"),
-        (t) => t.startsWith("@tensorflow/"),
+        (s) => !s.file.startsWith('worker/engine/'),
+        (t) => t.startsWith('@tensorflow/'),
       ),
       [],
     );
   });
 
-  it("has no cycles between files or directories at any depth, types included", () => {
+  it('has no cycles between files or directories at any depth, types included', () => {
     // Examples are user programs: they import the worker, and nothing imports them.
-    const product = sources.filter(({ file }) => !isTestHelper(file) && !file.startsWith("crds/examples/"));
+    const product = sources.filter(({ file }) => !isTestHelper(file) && !file.startsWith('crds/examples/'));
     assert.deepEqual(findCycles(product), []);
   });
 
-  it("keeps worker/ at 20 entries or fewer, each assigned to a layer", () => {
-    const entries = readdirSync(path.join(root, "worker")).filter((name) => !/^\.|^node_modules$/.test(name));
+  it('keeps worker/ at 20 entries or fewer, each assigned to a layer', () => {
+    const entries = readdirSync(path.join(root, 'worker')).filter((name) => !/^\.|^node_modules$/.test(name));
     assert.deepEqual(
       entries.filter((name) => !workerLayers.includes(name)),
       [],
     );
-    assert.ok(entries.length <= 20, entries.join(" "));
+    assert.ok(entries.length <= 20, entries.join(' '));
   });
 
-  it("lets each layer of worker/ import only lower layers", () => {
+  it('lets each layer of worker/ import only lower layers', () => {
     const found = offenders(
-      (s) => s.file.startsWith("worker/") && !isTestHelper(s.file),
+      (s) => s.file.startsWith('worker/') && !isTestHelper(s.file),
       (t, s) => layerOf(t) > layerOf(s.file),
     );
     assert.deepEqual(found, []);
   });
 
-  it("lets the CLI import only a small interface of the worker, types included", () => {
-    const imports = sources.filter(({ file }) => file.startsWith("deploy/cli/")).flatMap((source) => source.imports);
-    assert.deepEqual([...new Set(imports.filter((target) => target.startsWith("worker/")))].sort(), [
-      "worker/engine/install/prepare.ts",
-      "worker/format.ts",
-      "worker/inspect/dry-run.ts",
-      "worker/inspect/gpus.ts",
-      "worker/inspect/model.ts",
-      "worker/inspect/prediction.ts",
-      "worker/inspect/recording.ts",
-      "worker/program/program-files.ts",
+  it('lets the CLI import only a small interface of the worker, types included', () => {
+    const imports = sources.filter(({ file }) => file.startsWith('deploy/cli/')).flatMap((source) => source.imports);
+    assert.deepEqual([...new Set(imports.filter((target) => target.startsWith('worker/')))].sort(), [
+      'worker/engine/install/prepare.ts',
+      'worker/format.ts',
+      'worker/inspect/dry-run.ts',
+      'worker/inspect/gpus.ts',
+      'worker/inspect/model.ts',
+      'worker/inspect/prediction.ts',
+      'worker/inspect/recording.ts',
+      'worker/program/program-files.ts',
     ]);
   });
 
-  it("lets nothing else in worker/ import worker/inspect", () => {
+  it('lets nothing else in worker/ import worker/inspect', () => {
     const found = offenders(
       (s) => /^worker\/(?!inspect\/)/.test(s.file),
-      (t) => t.startsWith("worker/inspect/"),
+      (t) => t.startsWith('worker/inspect/'),
     );
     assert.deepEqual(found, []);
   });
 
-  it("lets only tests import from testing/ directories", () => {
+  it('lets only tests import from testing/ directories', () => {
     assert.deepEqual(
       offenders((s) => !isTestHelper(s.file), isTestHelper),
       [],
     );
   });
 
-  it("lets pure files import pure files only", () => {
-    const allowed = new Set(["crds/package.json", "zod", "node:crypto", "node:path/posix", "node:util", "node:zlib"]);
+  it('lets pure files import pure files only', () => {
+    const allowed = new Set(['crds/package.json', 'zod', 'node:crypto', 'node:path/posix', 'node:util', 'node:zlib']);
     const found = offenders(
       (s) => isPure(s.file),
       (t, s) => !isPure(t) && !allowed.has(t) && s.runtimeImports.includes(t),
@@ -200,7 +200,7 @@ describe("import rules", () => {
     assert.deepEqual(found, []);
   });
 
-  it("lets pure files read no clock, randomness or environment", () => {
+  it('lets pure files read no clock, randomness or environment', () => {
     const found = sources
       .filter((s) => isPure(s.file) && /Date\.now\(|new Date\(\)|Math\.random\(|process\.(env|argv|pid)/.test(s.text))
       .map((s) => s.file);

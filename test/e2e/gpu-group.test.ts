@@ -1,26 +1,26 @@
-import assert from "node:assert/strict";
-import { env } from "node:process";
-import { setTimeout as sleep } from "node:timers/promises";
-import * as fc from "fast-check";
-import { installProblem } from "../../worker/engine/install/installed.ts";
-import { skipTest } from "../../worker/engine/testing/skip.ts";
-import { type Mps, startMps } from "../../worker/engine/xla/nccl/mps.ts";
-import { engineEnvOf } from "./engine-env.ts";
-import { type Completed, complete, exitsOf, outputs, programNamed } from "./outcomes.ts";
-import { isAlive, rankPids } from "./rank-processes.ts";
-import { range, type WorkerGroupOptions, type WorkerProcess, WorkerRig } from "./worker-group.ts";
+import assert from 'node:assert/strict';
+import { env } from 'node:process';
+import { setTimeout as sleep } from 'node:timers/promises';
+import * as fc from 'fast-check';
+import { installProblem } from '../../worker/engine/install/installed.ts';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
+import { type Mps, startMps } from '../../worker/engine/xla/nccl/mps.ts';
+import { engineEnvOf } from './engine-env.ts';
+import { type Completed, complete, exitsOf, outputs, programNamed } from './outcomes.ts';
+import { isAlive, rankPids } from './rank-processes.ts';
+import { range, type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker-group.ts';
 
 const engineEnv = engineEnvOf(env);
 
 /** Lets NCCL ranks share a GPU, and leaves capacity for the other ranks' kernels. */
-const shared = { NCCL_MULTI_RANK_GPU_ENABLE: "1", NCCL_MAX_CTAS: "8", HAYATE_GPU_MEMORY_LIMIT_MIB: "2048" };
+const shared = { NCCL_MULTI_RANK_GPU_ENABLE: '1', NCCL_MAX_CTAS: '8', HAYATE_GPU_MEMORY_LIMIT_MIB: '2048' };
 /** HAYATE_TEST_DEVICE=cpu is a dry run on XLA's CPU plugin, which all-reduces through the host. */
-const isDryRun = env["HAYATE_TEST_DEVICE"] === "cpu";
-const onGpus = { device: isDryRun ? "cpu" : "gpu", env: { ...engineEnv, ...shared, HAYATE_ENGINE: "xla" } } as const;
+const isDryRun = env['HAYATE_TEST_DEVICE'] === 'cpu';
+const onGpus = { device: isDryRun ? 'cpu' : 'gpu', env: { ...engineEnv, ...shared, HAYATE_ENGINE: 'xla' } } as const;
 /** Kills per world size, and steps per run. See CONTRIBUTING.md. */
-const kills = Number(env["KILLS"] ?? 1);
-const steps = Number(env["STEPS"] ?? 20);
-const images = { ...onGpus, program: programNamed("convolutional"), deterministic: true, steps, everySteps: 5 };
+const kills = Number(env['KILLS'] ?? 1);
+const steps = Number(env['STEPS'] ?? 20);
+const images = { ...onGpus, program: programNamed('convolutional'), deterministic: true, steps, everySteps: 5 };
 const long: WorkerGroupOptions = { ...onGpus, steps: 100_000, parameters: { batchMs: 20 }, everySteps: 100_000 };
 const connecting = isDryRun ? /built the model/ : /NCCL_DEBUG=INFO shows/;
 const peerAccess = /all-reduce through peer-to-peer GPU memory/;
@@ -40,8 +40,8 @@ async function restartMps(): Promise<void> {
 function shareOneGpu(suite: Mocha.Suite): void {
   suite.timeout(180_000 * kills);
   before(function () {
-    if (!isDryRun && env["HAYATE_TEST_DEVICE"] !== "gpu") skipTest(this, "HAYATE_TEST_DEVICE is not gpu");
-    const problem = installProblem(env, isDryRun ? "xla" : "gpu");
+    if (!isDryRun && env['HAYATE_TEST_DEVICE'] !== 'gpu') skipTest(this, 'HAYATE_TEST_DEVICE is not gpu');
+    const problem = installProblem(env, isDryRun ? 'xla' : 'gpu');
     if (problem !== undefined) skipTest(this, problem);
   });
   beforeEach(async () => {
@@ -71,21 +71,21 @@ const inOneWorker = (worldSize: number) => ({
   env: { ...onGpus.env, CUDA_VISIBLE_DEVICES: range(worldSize).fill(0).join() },
 });
 /** Slows an attempt down and keeps it from finishing, so that it can be killed. The batches do not change. */
-const unfinished = { parameters: { batchMs: 20, fault: { rank: 0, step: steps - 1, kind: "hang" } } };
+const unfinished = { parameters: { batchMs: 20, fault: { rank: 0, step: steps - 1, kind: 'hang' } } };
 const bytesSent = ({ reports }: Completed) =>
   reports.map(({ communication }) => Object.values(communication.bytesByCollective).reduce((sum, n) => sum + n, 0));
 
-describe("the results of ranks that share a GPU @gpu", function () {
+describe('the results of ranks that share a GPU @gpu', function () {
   shareOneGpu(this);
 
-  for (const worldSize of env["KILLS"] === undefined ? [2, 4] : [2, 3, 4]) {
+  for (const worldSize of env['KILLS'] === undefined ? [2, 4] : [2, 3, 4]) {
     it(`are bitwise identical on ${worldSize} ranks despite kills, with training.deterministic`, async () => {
       const killed = fc.record({ victim: fc.nat(worldSize - 1), afterMs: fc.nat(100) });
       for (const [at, { victim, afterMs }] of fc.sample(killed, { seed: worldSize, numRuns: kills }).entries()) {
         const workers = rig.start({ ...images, ...unfinished, worldSize, attempt: at + 1 });
         await (at === 0 ? workers[0]!.waitForOutput(/wrote .*step-/) : started(workers));
         await sleep(afterMs * (1 + at));
-        workers[victim]?.signal("SIGKILL");
+        workers[victim]?.signal('SIGKILL');
         const ends = await exitsOf(workers.filter(({ rank }) => rank !== victim));
         for (const end of ends) assert.deepEqual(end, [10, victim], outputs(workers));
         for (const { output } of workers.slice(1)) assert.match(output, / 0 compiled, \d+ from rank 0/);
@@ -98,7 +98,7 @@ describe("the results of ranks that share a GPU @gpu", function () {
     });
   }
 
-  it("are bitwise identical on 3 ranks with messages, and with peer access despite kills", async () => {
+  it('are bitwise identical on 3 ranks with messages, and with peer access despite kills', async () => {
     for (const attempt of range(kills)) {
       const [worker] = rig.start({ ...images, ...unfinished, ...inOneWorker(3), attempt: attempt + 1 }) as [
         WorkerProcess,
@@ -108,7 +108,7 @@ describe("the results of ranks that share a GPU @gpu", function () {
       const ranks = rankPids(worker);
       const victim = attempt % 3;
       const killedMs = performance.now();
-      process.kill(ranks[victim]!, "SIGKILL");
+      process.kill(ranks[victim]!, 'SIGKILL');
       const { code, termination, atMs } = await worker.ended;
       assert.deepEqual([code, termination?.rank], [137, victim], worker.output);
       assert.ok(atMs - killedMs < 3000, `took ${Math.round(atMs - killedMs)} ms`);
@@ -123,11 +123,11 @@ describe("the results of ranks that share a GPU @gpu", function () {
     assert.equal(resumed.digest, baseline.digest);
   });
 
-  it("are bitwise identical with every collective, within the predicted memory", async () => {
-    const runs = await completeBoth({ ...images, algorithm: "OneShot" }, { ...images, algorithm: "TwoShot" });
+  it('are bitwise identical with every collective, within the predicted memory', async () => {
+    const runs = await completeBoth({ ...images, algorithm: 'OneShot' }, { ...images, algorithm: 'TwoShot' });
     assert.equal(runs[0].digest, runs[1].digest);
     for (const run of runs) {
-      assert.ok(run.reports[0]?.communication.limits?.causes, "rank 0 recorded no step with the GPU clock");
+      assert.ok(run.reports[0]?.communication.limits?.causes, 'rank 0 recorded no step with the GPU clock');
       assert.ok(bytesSent(run).every((bytes) => bytes > 0));
       for (const { memory } of run.reports) {
         assert.ok(
@@ -138,16 +138,16 @@ describe("the results of ranks that share a GPU @gpu", function () {
     }
   });
 
-  it("are identical on all ranks without training.deterministic, with float32 and bfloat16 gradients", async () => {
-    const job = { ...images, deterministic: false, algorithm: "TwoShot" } as const;
-    const [full, half] = await completeBoth(job, { ...job, precision: "BFloat16", gradientPrecision: "BFloat16" });
+  it('are identical on all ranks without training.deterministic, with float32 and bfloat16 gradients', async () => {
+    const job = { ...images, deterministic: false, algorithm: 'TwoShot' } as const;
+    const [full, half] = await completeBoth(job, { ...job, precision: 'BFloat16', gradientPrecision: 'BFloat16' });
     const [expected, actual] = [full.reports[0]!.loss!, half.reports[0]!.loss!];
     assert.ok(actual !== expected && Math.abs(actual / expected - 1) < 0.05, `${actual}, but ${expected} in float32`);
     const share = bytesSent(half)[0]! / bytesSent(full)[0]!;
     assert.ok(Math.abs(share - (isDryRun ? 1 : 0.5)) < 0.01, `sent ${share} times the bytes`);
   });
 
-  it("equal those of an unsharded run within rounding if the optimizer is sharded, also after resuming", async () => {
+  it('equal those of an unsharded run within rounding if the optimizer is sharded, also after resuming', async () => {
     const sharded = { ...images, shardOptimizer: true };
     const [, baseline] = await completeBoth({ ...sharded, ...inOneWorker(3), steps: 8 }, images);
     const resumed = await complete(rig, { ...sharded, attempt: 2 });
@@ -156,28 +156,28 @@ describe("the results of ranks that share a GPU @gpu", function () {
     assert.ok(Math.abs(actual! / expected! - 1) < 1e-3, `${actual} sharded, ${expected} unsharded`);
   });
 
-  it("normalize a masked loss by the global token count, as CPU ranks do", async () => {
-    const job = { program: programNamed("padded"), worldSize: 2, globalBatchSize: 2, steps: 12 };
-    const runs = await completeBoth({ ...job, ...onGpus }, { ...job, env: { HAYATE_ENGINE: "wasm" } });
+  it('normalize a masked loss by the global token count, as CPU ranks do', async () => {
+    const job = { program: programNamed('padded'), worldSize: 2, globalBatchSize: 2, steps: 12 };
+    const runs = await completeBoth({ ...job, ...onGpus }, { ...job, env: { HAYATE_ENGINE: 'wasm' } });
     const [actual, expected] = runs.map(({ reports }) => reports[0]?.loss);
     assert.ok(Math.abs(actual! - expected!) < 1e-3, `${actual} on GPUs, ${expected} on CPUs`);
   });
 
-  it("skip a step in which one rank has a NaN batch, as CPU ranks do", async () => {
+  it('skip a step in which one rank has a NaN batch, as CPU ranks do', async () => {
     const job = {
       worldSize: 2,
       steps: 12,
       maxSkippedSteps: 1,
-      parameters: { fault: { rank: 1, step: 4, kind: "nan" } },
+      parameters: { fault: { rank: 1, step: 4, kind: 'nan' } },
     };
-    const runs = await completeBoth({ ...job, ...onGpus }, { ...job, env: { HAYATE_ENGINE: "wasm" } });
+    const runs = await completeBoth({ ...job, ...onGpus }, { ...job, env: { HAYATE_ENGINE: 'wasm' } });
     assert.match(outputs(runs[0].workers), /skipped step 5 /);
     const [actual, expected] = runs.map(({ reports }) => reports[0]?.loss);
     assert.ok(Math.abs(actual! - expected!) < 1e-3, `${actual} on GPUs, ${expected} on CPUs`);
   });
 
-  it("are not saved if a gradient is not finite: exit 14, naming the variable", async () => {
-    const workers = rig.start({ ...onGpus, program: programNamed("singular"), worldSize: 2, everySteps: 1 });
+  it('are not saved if a gradient is not finite: exit 14, naming the variable', async () => {
+    const workers = rig.start({ ...onGpus, program: programNamed('singular'), worldSize: 2, everySteps: 1 });
     const ends = await Promise.all(workers.map(({ ended }) => ended));
     assert.ok(
       ends.some(({ code }) => code === 14),
@@ -185,30 +185,30 @@ describe("the results of ranks that share a GPU @gpu", function () {
     );
     // The host all-reduce detects it before the update does.
     const expected = isDryRun ? /gradients that are NaN or infinite, for layer/ : /the gradient of dense/;
-    for (const { termination } of ends) assert.match(termination?.message ?? "", expected);
+    for (const { termination } of ends) assert.match(termination?.message ?? '', expected);
     assert.deepEqual(rig.checkpoints(), []);
   });
 
-  it("are not saved if the GPU is out of memory: exit 12", async function () {
-    if (isDryRun) skipTest(this, "the CPU plugin has no memory limit");
+  it('are not saved if the GPU is out of memory: exit 12', async function () {
+    if (isDryRun) skipTest(this, 'the CPU plugin has no memory limit');
     const [only] = rig.start({
       ...onGpus,
-      program: programNamed("wide"),
+      program: programNamed('wide'),
       worldSize: 1,
       globalBatchSize: 4096,
       everySteps: 1,
     });
     const { code, termination } = await only!.ended;
     assert.equal(code, 12, only!.output);
-    assert.match(termination?.message ?? "", /memory/);
+    assert.match(termination?.message ?? '', /memory/);
     assert.deepEqual(rig.checkpoints(), []);
   });
 });
 
-describe("after a fault, ranks that share a GPU @gpu", function () {
+describe('after a fault, ranks that share a GPU @gpu', function () {
   shareOneGpu(this);
 
-  it("exit 10 within 2 s and name a rank that dies during connection or training", async () => {
+  it('exit 10 within 2 s and name a rank that dies during connection or training', async () => {
     for (const [attempt, [victim, when]] of (
       [
         [2, connecting],
@@ -220,7 +220,7 @@ describe("after a fault, ranks that share a GPU @gpu", function () {
       const workers = rig.start({ ...long, attempt: attempt + 1 });
       await Promise.all(workers.map((worker) => worker.waitForOutput(when)));
       const killedMs = performance.now();
-      workers[victim]?.signal("SIGKILL");
+      workers[victim]?.signal('SIGKILL');
       const survivors = workers.filter(({ rank }) => rank !== victim);
       assert.deepEqual(
         await exitsOf(survivors),
@@ -232,10 +232,10 @@ describe("after a fault, ranks that share a GPU @gpu", function () {
     }
   });
 
-  it("declare a rank lost after 2 s without heartbeats", async () => {
+  it('declare a rank lost after 2 s without heartbeats', async () => {
     const workers = rig.start({ ...long, heartbeatTimeoutSeconds: 2 });
     await started(workers);
-    workers[1]?.signal("SIGSTOP");
+    workers[1]?.signal('SIGSTOP');
     const survivors = workers.filter(({ rank }) => rank !== 1);
     assert.deepEqual(
       await exitsOf(survivors),
@@ -247,19 +247,19 @@ describe("after a fault, ranks that share a GPU @gpu", function () {
     );
   });
 
-  it("exit 15 and name the setting to change if NCCL cannot connect them", async function () {
-    if (isDryRun) skipTest(this, "the CPU plugin does not use NCCL");
-    const workers = rig.start({ ...long, env: { ...long.env, NCCL_MULTI_RANK_GPU_ENABLE: "0" } });
+  it('exit 15 and name the setting to change if NCCL cannot connect them', async function () {
+    if (isDryRun) skipTest(this, 'the CPU plugin does not use NCCL');
+    const workers = rig.start({ ...long, env: { ...long.env, NCCL_MULTI_RANK_GPU_ENABLE: '0' } });
     const ends = await Promise.all(workers.map(({ ended }) => ended));
     assert.ok(
       ends.some(({ code }) => code === 15),
       outputs(workers),
     );
-    for (const { termination } of ends) assert.match(termination?.message ?? "", /HAYATE_SHARE_GPU/);
+    for (const { termination } of ends) assert.match(termination?.message ?? '', /HAYATE_SHARE_GPU/);
   });
 
-  it("name the rank whose data loader hangs", async () => {
-    const parameters = { fault: { rank: 1, step: 1, kind: "hang" } };
+  it('name the rank whose data loader hangs', async () => {
+    const parameters = { fault: { rank: 1, step: 1, kind: 'hang' } };
     const workers = rig.start({ ...long, parameters, timeoutSeconds: 10 });
     assert.deepEqual(
       await exitsOf(workers),
@@ -272,8 +272,8 @@ describe("after a fault, ranks that share a GPU @gpu", function () {
     );
   });
 
-  it("exit 14 on the rank with non-finite values and 10 on the others, naming that rank", async () => {
-    const workers = rig.start({ ...long, parameters: { fault: { rank: 1, step: 4, kind: "nan" } } });
+  it('exit 14 on the rank with non-finite values and 10 on the others, naming that rank', async () => {
+    const workers = rig.start({ ...long, parameters: { fault: { rank: 1, step: 4, kind: 'nan' } } });
     assert.deepEqual(
       await exitsOf(workers),
       [
@@ -285,11 +285,11 @@ describe("after a fault, ranks that share a GPU @gpu", function () {
     );
   });
 
-  it("exit immediately on SIGTERM while connecting", async () => {
+  it('exit immediately on SIGTERM while connecting', async () => {
     const workers = rig.start(long);
     await Promise.all(workers.map((worker) => worker.waitForOutput(connecting)));
     const signalledMs = performance.now();
-    workers[1]?.signal("SIGTERM");
+    workers[1]?.signal('SIGTERM');
     assert.deepEqual(
       await exitsOf(workers),
       [

@@ -1,13 +1,13 @@
-import assert from "node:assert/strict";
-import { complete, outputs } from "./outcomes.ts";
-import { WorkerRig } from "./worker-group.ts";
+import assert from 'node:assert/strict';
+import { complete, outputs } from './outcomes.ts';
+import { WorkerRig } from './worker-group.ts';
 
-describe("workers with a sharded optimizer @e2e", function () {
+describe('workers with a sharded optimizer @e2e', function () {
   this.timeout(180_000);
   const rigs: WorkerRig[] = [];
   after(() => Promise.all(rigs.map((rig) => rig.close())));
 
-  it("end with the weights of unsharded workers, with two ranks per worker and then at another world size", async () => {
+  it('end with the weights of unsharded workers, with two ranks per worker and then at another world size', async () => {
     const digests = [];
     for (const shardOptimizer of [true, false]) {
       const rig = new WorkerRig();
@@ -16,7 +16,7 @@ describe("workers with a sharded optimizer @e2e", function () {
       await complete(rig, { ...job, worldSize: 4, processesPerWorker: 2, steps: 6 });
       const { digest, workers } = await complete(rig, { ...job, worldSize: 2, steps: 12, attempt: 2 });
       assert.match(outputs(workers), /from step 6 /);
-      assert.equal(outputs(workers).includes("sharded over 2 ranks"), shardOptimizer);
+      assert.equal(outputs(workers).includes('sharded over 2 ranks'), shardOptimizer);
       digests.push(digest);
     }
     assert.equal(digests[0], digests[1]);

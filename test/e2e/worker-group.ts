@@ -1,8 +1,8 @@
-import { type ChildProcess, spawn } from "node:child_process";
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import path from "node:path";
-import { type HostPorts, hostPortsVariable, localPodIp } from "@hayate/crds/host-ports.ts";
+import { type ChildProcess, spawn } from 'node:child_process';
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { type HostPorts, hostPortsVariable, localPodIp } from '@hayate/crds/host-ports.ts';
 import {
   configVariable,
   encodeWorkerConfig,
@@ -11,17 +11,17 @@ import {
   type TerminationMessage,
   terminationMessage,
   type WorkerConfig,
-} from "@hayate/crds/worker-config.ts";
-import { PortAllocator } from "@hayate/local/kubelet/port-allocator.ts";
-import { credentialsEnv } from "../security/credentials.ts";
+} from '@hayate/crds/worker-config.ts';
+import { PortAllocator } from '@hayate/local/kubelet/port-allocator.ts';
+import { credentialsEnv } from '../security/credentials.ts';
 
-const main = path.resolve(import.meta.dirname, "../../worker/main.ts");
+const main = path.resolve(import.meta.dirname, '../../worker/main.ts');
 
 /** Program for tests, see programs/small.ts. */
-export const small = { module: path.resolve(import.meta.dirname, "programs/small.ts") };
+export const small = { module: path.resolve(import.meta.dirname, 'programs/small.ts') };
 
 /** A program that runs out of memory on the wasm engine. Its batch size is 4096. */
-export const large = { module: path.resolve(import.meta.dirname, "programs/large.ts") };
+export const large = { module: path.resolve(import.meta.dirname, 'programs/large.ts') };
 
 export interface WorkerGroupOptions {
   worldSize?: number;
@@ -31,10 +31,10 @@ export interface WorkerGroupOptions {
   steps?: number;
   epochs?: number;
   everySteps?: number;
-  program?: WorkerConfig["training"]["program"];
+  program?: WorkerConfig['training']['program'];
   parameters?: Record<string, unknown>;
   globalBatchSize?: number;
-  algorithm?: WorkerConfig["communication"]["algorithm"];
+  algorithm?: WorkerConfig['communication']['algorithm'];
   timeoutSeconds?: number;
   heartbeatTimeoutSeconds?: number;
   maxSkippedSteps?: number;
@@ -42,13 +42,13 @@ export interface WorkerGroupOptions {
   startupSeconds?: number;
   checkpointDirectory?: string;
   /** Other fields of `checkpoint`. */
-  checkpoint?: Partial<WorkerConfig["checkpoint"]>;
+  checkpoint?: Partial<WorkerConfig['checkpoint']>;
   gracePeriodSeconds?: number;
   jobName?: string;
-  device?: WorkerConfig["device"];
-  precision?: WorkerConfig["training"]["precision"];
+  device?: WorkerConfig['device'];
+  precision?: WorkerConfig['training']['precision'];
   deterministic?: boolean;
-  gradientPrecision?: WorkerConfig["communication"]["gradientPrecision"];
+  gradientPrecision?: WorkerConfig['communication']['gradientPrecision'];
   env?: Record<string, string>;
 }
 
@@ -66,37 +66,37 @@ export class WorkerProcess {
   readonly hostPorts: HostPorts;
   readonly ended: Promise<ExitStatus>;
   readonly #child: ChildProcess;
-  #output = "";
+  #output = '';
   #listeners: (() => void)[] = [];
 
   constructor(rank: number, hostPorts: HostPorts, directory: string, env: Record<string, string>, cwd = directory) {
     this.rank = rank;
     this.hostPorts = hostPorts;
     const log = path.join(directory, `termination-${rank}`);
-    writeFileSync(log, "");
+    writeFileSync(log, '');
     this.#child = spawn(process.execPath, [main], {
       cwd,
       env: {
-        PATH: process.env["PATH"] ?? "",
+        PATH: process.env['PATH'] ?? '',
         HAYATE_TERMINATION_LOG: log,
         HAYATE_POD_IP: localPodIp,
         [hostPortsVariable]: JSON.stringify(hostPorts),
-        ...credentialsEnv(mkdtempSync(path.join(directory, "credentials-"))),
+        ...credentialsEnv(mkdtempSync(path.join(directory, 'credentials-'))),
         ...env,
       },
-      stdio: ["pipe", "pipe", "pipe"],
+      stdio: ['pipe', 'pipe', 'pipe'],
     });
     const onData = (text: Buffer) => {
       this.#output += text.toString();
       for (const check of this.#listeners) check();
     };
-    this.#child.stdout?.on("data", onData);
-    this.#child.stderr?.on("data", onData);
-    this.#child.stdin?.on("error", () => {});
+    this.#child.stdout?.on('data', onData);
+    this.#child.stderr?.on('data', onData);
+    this.#child.stdin?.on('error', () => {});
     this.ended = new Promise((resolve) => {
-      this.#child.on("close", (code, signal) => {
-        const text = readFileSync(log, "utf8");
-        const termination = text === "" ? undefined : terminationMessage.parse(JSON.parse(text));
+      this.#child.on('close', (code, signal) => {
+        const text = readFileSync(log, 'utf8');
+        const termination = text === '' ? undefined : terminationMessage.parse(JSON.parse(text));
         resolve({ code, signal, atMs: performance.now(), termination });
       });
     });
@@ -158,7 +158,7 @@ export const controlAddress = (hostPorts: HostPorts) => `${localPodIp}:${hostPor
 
 /** Owns the processes and directories of one test. `close` cleans them up. */
 export class WorkerRig {
-  readonly directory = mkdtempSync(path.join(tmpdir(), "hayate-worker-"));
+  readonly directory = mkdtempSync(path.join(tmpdir(), 'hayate-worker-'));
   workingDirectory = this.directory;
   readonly #workers: WorkerProcess[] = [];
 
@@ -189,12 +189,12 @@ export class WorkerRig {
   }
 
   config(setting: WorkerGroupOptions): WorkerConfig {
-    const { worldSize = 3, attempt = 1, jobUid = "uid-1", steps = 20, everySteps = 100 } = setting;
-    const { program = small, parameters = {}, globalBatchSize = 4 * worldSize, algorithm = "Auto" } = setting;
-    const { timeoutSeconds = 30, startupSeconds = 60, checkpointDirectory = "checkpoints" } = setting;
-    const { device = "cpu", precision = "Float32", jobName = "job", checkpoint, processesPerWorker = 1 } = setting;
+    const { worldSize = 3, attempt = 1, jobUid = 'uid-1', steps = 20, everySteps = 100 } = setting;
+    const { program = small, parameters = {}, globalBatchSize = 4 * worldSize, algorithm = 'Auto' } = setting;
+    const { timeoutSeconds = 30, startupSeconds = 60, checkpointDirectory = 'checkpoints' } = setting;
+    const { device = 'cpu', precision = 'Float32', jobName = 'job', checkpoint, processesPerWorker = 1 } = setting;
     return {
-      job: { uid: jobUid, namespace: "default", name: jobName, attempt },
+      job: { uid: jobUid, namespace: 'default', name: jobName, attempt },
       rank: 0,
       worldSize,
       processesPerWorker,
@@ -211,10 +211,10 @@ export class WorkerRig {
         maxSkippedSteps: setting.maxSkippedSteps,
       },
       communication: {
-        order: "Priority",
+        order: 'Priority',
         algorithm,
         gradientPrecision: setting.gradientPrecision,
-        transport: "Auto",
+        transport: 'Auto',
         port: 29_600,
         heartbeatTimeoutSeconds: setting.heartbeatTimeoutSeconds ?? 30,
         timeoutSeconds,
@@ -234,8 +234,8 @@ export class WorkerRig {
   }
 
   /** Checkpoints below a checkpoint.directory, oldest first: `<uid>/<attempt>/step-N.safetensors`. */
-  checkpoints(directory = "checkpoints"): string[] {
-    const names = readdirSync(path.join(this.directory, directory), { recursive: true, encoding: "utf8" });
+  checkpoints(directory = 'checkpoints'): string[] {
+    const names = readdirSync(path.join(this.directory, directory), { recursive: true, encoding: 'utf8' });
     const step = (name: string) => Number(/step-(\d+)/.exec(name)?.[1]);
     return names.filter((name) => /\/step-\d+\.safetensors$/.test(name)).sort((a, b) => step(a) - step(b));
   }
@@ -243,17 +243,17 @@ export class WorkerRig {
   /** Final reports, indexed by rank. */
   reports(worldSize: number): FinalReport[] {
     return range(worldSize).map((rank) =>
-      finalReport.parse(JSON.parse(readFileSync(path.join(this.directory, "reports", `${rank}.json`), "utf8"))),
+      finalReport.parse(JSON.parse(readFileSync(path.join(this.directory, 'reports', `${rank}.json`), 'utf8'))),
     );
   }
 
   clearReports(): void {
-    rmSync(path.join(this.directory, "reports"), { recursive: true, force: true });
-    mkdirSync(path.join(this.directory, "reports"));
+    rmSync(path.join(this.directory, 'reports'), { recursive: true, force: true });
+    mkdirSync(path.join(this.directory, 'reports'));
   }
 
   async close(): Promise<void> {
-    for (const worker of this.#workers) worker.signal("SIGKILL");
+    for (const worker of this.#workers) worker.signal('SIGKILL');
     await Promise.all(this.#workers.map(({ ended }) => ended));
     rmSync(this.directory, { recursive: true });
   }

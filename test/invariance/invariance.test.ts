@@ -1,13 +1,13 @@
-import assert from "node:assert/strict";
-import { once } from "node:events";
-import { Worker } from "node:worker_threads";
-import * as fc from "fast-check";
-import { withoutSlots } from "../../worker/checkpoint/state-buffer.ts";
-import type { EngineName } from "../../worker/engine/engine.ts";
-import { aggregateMetrics } from "../../worker/membership/aggregate.ts";
-import type { OptimizerOptions } from "../../worker/program/define.ts";
-import { programSpecs } from "./programs.ts";
-import type { Job, RankResult } from "./rank-thread.ts";
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { Worker } from 'node:worker_threads';
+import * as fc from 'fast-check';
+import { withoutSlots } from '../../worker/checkpoint/state-buffer.ts';
+import type { EngineName } from '../../worker/engine/engine.ts';
+import { aggregateMetrics } from '../../worker/membership/aggregate.ts';
+import type { OptimizerOptions } from '../../worker/program/define.ts';
+import { programSpecs } from './programs.ts';
+import type { Job, RankResult } from './rank-thread.ts';
 
 const threads: Worker[] = [];
 let jobs = 0;
@@ -17,7 +17,7 @@ async function train(job: Job) {
   const results = await Promise.all(
     threads.slice(0, job.worldSize ?? 1).map(async (thread) => {
       thread.postMessage({ id, job });
-      const [result] = (await once(thread, "message")) as [RankResult | Error];
+      const [result] = (await once(thread, 'message')) as [RankResult | Error];
       if (result instanceof Error) throw result;
       return result;
     }),
@@ -48,7 +48,7 @@ const splits = fc.constantFrom([2, 1], [3, 1], [1, 2], [1, 6], [2, 3], [3, 2]);
 
 /** The seed is fixed, because rounding could move a score across a threshold of a metric. */
 async function checkRandomPrograms(engine: EngineName, numRuns: number): Promise<void> {
-  const reducers = engine === "xla" ? fc.constantFrom("host", "device") : fc.constant("host");
+  const reducers = engine === 'xla' ? fc.constantFrom('host', 'device') : fc.constant('host');
   const property = fc.asyncProperty(
     programSpecs,
     splits,
@@ -66,15 +66,15 @@ async function checkRandomPrograms(engine: EngineName, numRuns: number): Promise
   await fc.assert(property, { numRuns, seed: 1, endOnFailure: true });
 }
 
-const adamw = { kind: "adamw", learningRate: 0.01, weightDecay: { rate: 0.5, except: ["*/bias"] } } as const;
+const adamw = { kind: 'adamw', learningRate: 0.01, weightDecay: { rate: 0.5, except: ['*/bias'] } } as const;
 const shardedOptimizers: Record<string, OptimizerOptions> = {
   AdamW: adamw,
-  "momentum and a global norm": { kind: "momentum", learningRate: 0.1, momentum: 0.9, clip: { globalNorm: 0.5 } },
-  "LAMB and per-variable norms": { kind: "lamb", learningRate: 0.05, weightDecay: 0.5, clip: { norm: 0.5 } },
+  'momentum and a global norm': { kind: 'momentum', learningRate: 0.1, momentum: 0.9, clip: { globalNorm: 0.5 } },
+  'LAMB and per-variable norms': { kind: 'lamb', learningRate: 0.05, weightDecay: 0.5, clip: { norm: 0.5 } },
 };
 
 /** The unsharded optimizers, which are the reference here, are tested against TensorFlow.js and PyTorch. */
-function testSharding(setup: Pick<Job, "engine" | "reducer">): void {
+function testSharding(setup: Pick<Job, 'engine' | 'reducer'>): void {
   const step = { shardOptimizer: true, bucketSizes: { bucketBytes: 768, maxBytes: 768 } };
   const base = { samples: 24, updates: 4, worldSize: 3 };
 
@@ -88,7 +88,7 @@ function testSharding(setup: Pick<Job, "engine" | "reducer">): void {
     });
   }
 
-  it("resumes from a timed checkpoint at another world size, with accumulation and a skipped step", async () => {
+  it('resumes from a timed checkpoint at another world size, with accumulation and a skipped step', async () => {
     const job: Job = { ...base, program: [adamw, 0], accumulation: 2, updates: 6, step: { maxSkippedSteps: 1 } };
     const sharded = { ...job, ...setup, step: { ...job.step, ...step } };
     const [state] = (await train({ ...sharded, checkpointEverySeconds: 0 })).checkpoints;
@@ -98,26 +98,26 @@ function testSharding(setup: Pick<Job, "engine" | "reducer">): void {
   });
 }
 
-describe("splitting the global batch over ranks, accumulation steps and validation batches", function () {
+describe('splitting the global batch over ranks, accumulation steps and validation batches', function () {
   this.timeout(180_000);
   before(async () => {
     threads.push(
-      ...[0, 1, 2].map((rank) => new Worker(new URL("./rank-thread.ts", import.meta.url), { workerData: rank })),
+      ...[0, 1, 2].map((rank) => new Worker(new URL('./rank-thread.ts', import.meta.url), { workerData: rank })),
     );
-    await Promise.all(threads.map((thread) => once(thread, "message")));
+    await Promise.all(threads.map((thread) => once(thread, 'message')));
   });
   after(() => Promise.all(threads.splice(0).map((thread) => thread.terminate())));
 
-  it("does not change the losses, gradients or metrics of random programs", () => checkRandomPrograms("wasm", 5));
-  it("does not change them on the native engine @native", () => checkRandomPrograms("native", 8));
-  it("does not change them on the XLA engine @native", () => checkRandomPrograms("xla", 4));
-  it("does not change them for 200 programs @long", () => checkRandomPrograms("wasm", 200)).timeout(1_800_000);
+  it('does not change the losses, gradients or metrics of random programs', () => checkRandomPrograms('wasm', 5));
+  it('does not change them on the native engine @native', () => checkRandomPrograms('native', 8));
+  it('does not change them on the XLA engine @native', () => checkRandomPrograms('xla', 4));
+  it('does not change them for 200 programs @long', () => checkRandomPrograms('wasm', 200)).timeout(1_800_000);
 
-  describe("a sharded optimizer", () => testSharding({}));
-  describe("a sharded optimizer on the native engine @native", () => testSharding({ engine: "native" }));
-  describe("a sharded optimizer on the XLA engine @native", () => testSharding({ reducer: "device" }));
+  describe('a sharded optimizer', () => testSharding({}));
+  describe('a sharded optimizer on the native engine @native', () => testSharding({ engine: 'native' }));
+  describe('a sharded optimizer on the XLA engine @native', () => testSharding({ reducer: 'device' }));
 
-  for (const program of ["tokenMean", "sumAndCount", "kerasMask"] as const) {
+  for (const program of ['tokenMean', 'sumAndCount', 'kerasMask'] as const) {
     it(`weights every token equally: ${program}`, async () => {
       const entropy = -0.9 * Math.log(0.9) - 0.1 * Math.log(0.1);
       for (const split of [{}, { worldSize: 2 }, { accumulation: 2 }]) {
@@ -129,24 +129,24 @@ describe("splitting the global batch over ranks, accumulation steps and validati
     });
   }
 
-  it("lets a rank or a whole batch without tokens contribute zero", async () => {
+  it('lets a rank or a whole batch without tokens contribute zero', async () => {
     const job = { samples: 2, updates: 2, worldSize: 2 };
     // The first update moves the biases to −1 and 1.
-    assertClose((await train({ ...job, program: "emptyRank" })).losses, [Math.LN2, Math.log1p(Math.exp(-2))]);
-    const { losses, metrics } = await train({ ...job, program: "emptyBatch" });
-    assertClose([...losses, metrics["p1"]], [0, 0, 0.5], 0);
+    assertClose((await train({ ...job, program: 'emptyRank' })).losses, [Math.LN2, Math.log1p(Math.exp(-2))]);
+    const { losses, metrics } = await train({ ...job, program: 'emptyBatch' });
+    assertClose([...losses, metrics['p1']], [0, 0, 0.5], 0);
   });
 
-  it("normalizes an incomplete last accumulation window by its own count", async () => {
-    const partial = await train({ program: "tokenMean", samples: 4, updates: 1.5, accumulation: 4 });
-    assertClose(partial.weights, (await train({ program: "tokenMean", samples: 2, updates: 2 })).weights);
+  it('normalizes an incomplete last accumulation window by its own count', async () => {
+    const partial = await train({ program: 'tokenMean', samples: 4, updates: 1.5, accumulation: 4 });
+    assertClose(partial.weights, (await train({ program: 'tokenMean', samples: 2, updates: 2 })).weights);
   });
 
-  for (const reducer of ["host", "device"] as const) {
-    it(`stops with counts in flight and resumes to identical weights: ${reducer} reducer${reducer === "device" ? " @native" : ""}`, async () => {
+  for (const reducer of ['host', 'device'] as const) {
+    it(`stops with counts in flight and resumes to identical weights: ${reducer} reducer${reducer === 'device' ? ' @native' : ''}`, async () => {
       const program = {
         ...fc.sample(programSpecs, { seed: 1 })[0]!,
-        heads: ["tokens" as const],
+        heads: ['tokens' as const],
         ignoredFraction: 0.5 as const,
       };
       const job = { program, samples: 6, updates: 4, worldSize: 2, accumulation: 3, reducer };
@@ -156,37 +156,37 @@ describe("splitting the global batch over ranks, accumulation steps and validati
     });
   }
 
-  it("reports an F1 score of 0 for a model that never finds the rare class", async () => {
-    const { metrics } = await train({ program: "rareClass", samples: 60, updates: 5, worldSize: 2 });
+  it('reports an F1 score of 0 for a model that never finds the rare class', async () => {
+    const { metrics } = await train({ program: 'rareClass', samples: 60, updates: 5, worldSize: 2 });
     assertClose(metrics, { accuracy: 0.95, precision: 0, recall: 0, f1Score: 0, macroF1Score: 95 / 195, auc: 0.5 });
   });
 
-  it("accepts the label -100 in a custom loss, and warns if that divides by its own count", async () => {
-    const { losses, warnings } = await train({ program: "ownCount", samples: 2, updates: 1 });
+  it('accepts the label -100 in a custom loss, and warns if that divides by its own count', async () => {
+    const { losses, warnings } = await train({ program: 'ownCount', samples: 2, updates: 1 });
     assertClose(losses, [Math.log(3)]);
     assert.match(warnings.join(), /^the loss divides by a sum over the batch .* return \{ sum, count \}/);
   });
 
-  it("warns that batch normalization uses the biased variance of each rank", async () => {
+  it('warns that batch normalization uses the biased variance of each rank', async () => {
     for (const worldSize of [1, 2]) {
-      const { metrics, warnings } = await train({ program: "batchNorm", samples: 4, updates: 400, worldSize });
+      const { metrics, warnings } = await train({ program: 'batchNorm', samples: 4, updates: 400, worldSize });
       const n = 4 / worldSize;
       assertClose(metrics, { loss: n / (n - 1) }, 0.1);
       assert.match(warnings.join(), worldSize === 1 ? /^$/ : /^batch normalization .* 2 of the 4 samples/);
     }
   });
 
-  it("warns that a contrastive loss sees only the negatives of its rank", async () => {
+  it('warns that a contrastive loss sees only the negatives of its rank', async () => {
     for (const worldSize of [1, 2]) {
-      const { losses, warnings } = await train({ program: "contrastive", samples: 8, updates: 1, worldSize });
+      const { losses, warnings } = await train({ program: 'contrastive', samples: 8, updates: 1, worldSize });
       assertClose(losses, [Math.log(8 / worldSize)]);
       assert.match(warnings.join(), worldSize === 1 ? /^$/ : /^samples are compared .* only 4 of the 8 samples/);
     }
   });
 
-  it("rejects a negative count, and an ignored sample without ignoreIndex", async () => {
+  it('rejects a negative count, and an ignored sample without ignoreIndex', async () => {
     const job = { samples: 2, updates: 1 };
-    await assert.rejects(train({ ...job, program: "negativeCount" }), /step 1: the count of the loss is -791;/);
-    await assert.rejects(train({ ...job, program: "ignoredSample" }), /to ignore it, write .* ignoreIndex: -100/);
+    await assert.rejects(train({ ...job, program: 'negativeCount' }), /step 1: the count of the loss is -791;/);
+    await assert.rejects(train({ ...job, program: 'ignoredSample' }), /to ignore it, write .* ignoreIndex: -100/);
   });
 });

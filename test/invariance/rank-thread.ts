@@ -1,22 +1,22 @@
 // Runs the training loop of one rank for each job that it receives. The ranks all-reduce over a BroadcastChannel.
-import { BroadcastChannel, parentPort, receiveMessageOnPort, workerData } from "node:worker_threads";
-import type { TrainingState } from "../../worker/checkpoint/state.ts";
-import { buildTraining } from "../../worker/compile/build.ts";
-import { allBuckets } from "../../worker/compile/plan-counts.ts";
-import type { StepOptions } from "../../worker/compile/plan-step.ts";
-import type { DeviceAllReduce } from "../../worker/engine/device-all-reduce.ts";
-import type { Engine, EngineName } from "../../worker/engine/engine.ts";
-import { openEngine } from "../../worker/engine/open.ts";
-import { EmulatedAllReduce } from "../../worker/engine/testing/emulated-all-reduce.ts";
-import { splitWarnings } from "../../worker/inspect/split-warnings.ts";
-import type { MetricSum } from "../../worker/membership/generated/control.ts";
-import type { TrainingProgram } from "../../worker/program/define.ts";
-import { DeviceReducer } from "../../worker/step/device-reducer.ts";
-import { HostReducer } from "../../worker/step/host-reducer.ts";
-import { runTraining } from "../../worker/step/run.ts";
-import { cases } from "./cases.ts";
-import { type ProgramSpec, randomProgram } from "./programs.ts";
-import { shardedProgram } from "./sharded-program.ts";
+import { BroadcastChannel, parentPort, receiveMessageOnPort, workerData } from 'node:worker_threads';
+import type { TrainingState } from '../../worker/checkpoint/state.ts';
+import { buildTraining } from '../../worker/compile/build.ts';
+import { allBuckets } from '../../worker/compile/plan-counts.ts';
+import type { StepOptions } from '../../worker/compile/plan-step.ts';
+import type { DeviceAllReduce } from '../../worker/engine/device-all-reduce.ts';
+import type { Engine, EngineName } from '../../worker/engine/engine.ts';
+import { openEngine } from '../../worker/engine/open.ts';
+import { EmulatedAllReduce } from '../../worker/engine/testing/emulated-all-reduce.ts';
+import { splitWarnings } from '../../worker/inspect/split-warnings.ts';
+import type { MetricSum } from '../../worker/membership/generated/control.ts';
+import type { TrainingProgram } from '../../worker/program/define.ts';
+import { DeviceReducer } from '../../worker/step/device-reducer.ts';
+import { HostReducer } from '../../worker/step/host-reducer.ts';
+import { runTraining } from '../../worker/step/run.ts';
+import { cases } from './cases.ts';
+import { type ProgramSpec, randomProgram } from './programs.ts';
+import { shardedProgram } from './sharded-program.ts';
 
 export interface Job {
   program: ProgramSpec | keyof typeof cases | Parameters<typeof shardedProgram>;
@@ -26,7 +26,7 @@ export interface Job {
   worldSize?: number;
   accumulation?: number;
   engine?: EngineName;
-  reducer?: "host" | "device";
+  reducer?: 'host' | 'device';
   stopAfter?: number;
   state?: TrainingState;
   step?: Partial<StepOptions>;
@@ -52,9 +52,9 @@ interface Message {
 }
 
 const rank = workerData as number;
-const channel = new BroadcastChannel("all-reduce");
+const channel = new BroadcastChannel('all-reduce');
 const inbox: Message[] = [];
-channel.addEventListener("message", (event) => inbox.push((event as MessageEvent).data as Message));
+channel.addEventListener('message', (event) => inbox.push((event as MessageEvent).data as Message));
 const sleeper = new Int32Array(new SharedArrayBuffer(4));
 
 /** Mirrors the buckets of the other threads into `group`. */
@@ -96,7 +96,7 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
     return new HostReducer(engine, { ...host, submit, await: wait });
   }
   const { buckets } = group;
-  const start: DeviceAllReduce["start"] = (bucket, tensor, first) => {
+  const start: DeviceAllReduce['start'] = (bucket, tensor, first) => {
     send(bucket, engine.read(tensor).slice(first, first + buckets[bucket]!.elements) as Float32Array);
     return device.start(bucket, tensor, first);
   };
@@ -116,7 +116,7 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
 }
 
 function programOf({ program }: Job): TrainingProgram {
-  if (typeof program === "string") return cases[program];
+  if (typeof program === 'string') return cases[program];
   return Array.isArray(program) ? shardedProgram(...program) : randomProgram(program);
 }
 
@@ -124,7 +124,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
   const { worldSize = 1, accumulation = 1 } = job;
   const program = programOf(job);
   const group = new EmulatedAllReduce(worldSize);
-  const engine = job.reducer === "device" ? group.attach(opened, rank) : opened;
+  const engine = job.reducer === 'device' ? group.attach(opened, rank) : opened;
   const batchSize = job.samples / worldSize / accumulation;
   const training = await buildTraining({
     program: { ...program, optimizer: () => ({ ...program.optimizer({}), gradientAccumulationSteps: accumulation }) },
@@ -135,11 +135,11 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     engine,
     rank,
     singleRank: worldSize === 1,
-    ranks: { worldSize, order: "Priority" },
+    ranks: { worldSize, order: 'Priority' },
     ...job.step,
   });
   group.buckets = allBuckets(training);
-  let measures: RankResult["measures"] = [];
+  let measures: RankResult['measures'] = [];
   const warnings = splitWarnings(training, { batchSize, worldSize });
   const losses: number[] = [];
   const checkpoints: TrainingState[] = [];
@@ -155,8 +155,8 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     checkpointEverySeconds: job.checkpointEverySeconds,
     clock: () => 1000 * batches,
     post: (event) => {
-      if (event.kind === "snapshot") checkpoints.push(event.state);
-      if (event.kind !== "step") return;
+      if (event.kind === 'snapshot') checkpoints.push(event.state);
+      if (event.kind !== 'step') return;
       batches += 1;
       if (event.step % accumulation === 0) losses.push(event.loss ?? Number.NaN);
       if (event.warning !== undefined) warnings.push(event.warning);
@@ -172,11 +172,11 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
 }
 
 async function respond({ id, job }: { id: number; job: Job }): Promise<void> {
-  const engine = await openEngine(job.reducer === "device" ? "xla" : (job.engine ?? "wasm"));
+  const engine = await openEngine(job.reducer === 'device' ? 'xla' : (job.engine ?? 'wasm'));
   const result = await train(id, job, engine).catch((error: unknown) => error);
   engine.dispose();
   parentPort?.postMessage(result);
 }
 
-parentPort?.on("message", (message: { id: number; job: Job }) => void respond(message));
-parentPort?.postMessage("ready");
+parentPort?.on('message', (message: { id: number; job: Job }) => void respond(message));
+parentPort?.postMessage('ready');

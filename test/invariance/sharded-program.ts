@@ -1,4 +1,4 @@
-import type { OptimizerOptions, TrainingProgram } from "../../worker/program/define.ts";
+import type { OptimizerOptions, TrainingProgram } from '../../worker/program/define.ts';
 
 /**
  * Has variables that span several buckets, that do not divide evenly, and that are smaller than the world size, as well
@@ -9,12 +9,12 @@ export function shardedProgram(optimizer: OptimizerOptions, nanStep?: number): T
     model: (tf) =>
       tf.sequential({
         layers: [
-          tf.layers.dense({ inputShape: [13], units: 37, activation: "tanh" }),
+          tf.layers.dense({ inputShape: [13], units: 37, activation: 'tanh' }),
           tf.layers.batchNormalization(),
           tf.layers.dense({ units: 1, kernelConstraint: tf.constraints.maxNorm({ maxValue: 0.9 }) }),
         ],
       }),
-    loss: "meanSquaredError",
+    loss: 'meanSquaredError',
     optimizer: () => optimizer,
     *data({ rank, batchSize, startStep }) {
       for (let step = startStep; ; step += 1) {

@@ -1,8 +1,8 @@
-import { formatBytes } from "../format.ts";
-import { scratchBytes } from "./reduce/kernel.ts";
-import type { Route } from "./schedule/routes.ts";
-import { stateBytes } from "./shared-state.ts";
-import type { AllReducePlan } from "./types.ts";
+import { formatBytes } from '../format.ts';
+import { scratchBytes } from './reduce/kernel.ts';
+import type { Route } from './schedule/routes.ts';
+import { stateBytes } from './shared-state.ts';
+import type { AllReducePlan } from './types.ts';
 
 /** Addresses of one thread's private buffers. */
 export interface ThreadSlots {
@@ -50,7 +50,7 @@ export function layOutArena(
     };
   };
   const ofSmallBuckets = buckets.map(({ elements }, id) =>
-    routes[id]!.by === "computeThread" && worldSize > 1 ? 4 * elements : 0,
+    routes[id]!.by === 'computeThread' && worldSize > 1 ? 4 * elements : 0,
   );
   const arena = {
     channels: Array.from({ length: channels }, () => thread(chunkBytes)),

@@ -5,18 +5,18 @@
  * therefore picks its highest-priority ready slice, and the other ranks wait until theirs is ready. If no
  * higher-priority bucket can follow in this step, rank 0 schedules all remaining slices of the bucket back to back.
  */
-import { workerData } from "node:worker_threads";
-import type { SharedAllReduce } from "./all-reduce.ts";
-import { AllReduceError, corruptFrameError } from "./all-reduce-error.ts";
-import { receivers } from "./collective/chunks.ts";
-import { allRanks } from "./collective/groups.ts";
-import { programOf } from "./collective/program.ts";
-import type { Step } from "./collective/step.ts";
-import { CollectiveExecutor } from "./collective-executor.ts";
-import { pipelineSlices } from "./pipeline-slices.ts";
-import type { Slice } from "./schedule/routes.ts";
-import { toRecord } from "./shared-state.ts";
-import { Ring } from "./transport/ring.ts";
+import { workerData } from 'node:worker_threads';
+import type { SharedAllReduce } from './all-reduce.ts';
+import { AllReduceError, corruptFrameError } from './all-reduce-error.ts';
+import { receivers } from './collective/chunks.ts';
+import { allRanks } from './collective/groups.ts';
+import { programOf } from './collective/program.ts';
+import type { Step } from './collective/step.ts';
+import { CollectiveExecutor } from './collective-executor.ts';
+import { pipelineSlices } from './pipeline-slices.ts';
+import type { Slice } from './schedule/routes.ts';
+import { toRecord } from './shared-state.ts';
+import { Ring } from './transport/ring.ts';
 
 export interface CommThreadData {
   channel: number;
@@ -44,13 +44,13 @@ const others = receivers(rank, allRanks(worldSize));
 const lastLayer = plan.buckets.reduce((last, { layer }) => Math.max(last, layer), 0);
 const workItems = plan.buckets.flatMap(({ id, layer, collective, phase }): Work[] => {
   const route = routes[id]!;
-  const assigned = route.by === "channels" ? route.slices.filter((slice) => slice.channel === channel) : [];
+  const assigned = route.by === 'channels' ? route.slices.filter((slice) => slice.channel === channel) : [];
   const slices = assigned.map((slice) => {
     const shape = { elements: slice.length, chunkElements: plan.chunkBytes / 4, worldSize, rank, ranksPerHost, phase };
     return { ...slice, program: programOf(collective, shape) };
   });
   // The forward pass starts after the last reduce-scatter, so no all-gather may delay one.
-  const priority = phase === "all-gather" ? lastLayer + layer : layer;
+  const priority = phase === 'all-gather' ? lastLayer + layer : layer;
   return slices.length === 0 ? [] : [{ bucket: id, priority, slices, done: 0 }];
 });
 
@@ -74,7 +74,7 @@ function next(): Turn | undefined {
   if (rank === 0) {
     const { bucket } = urgent;
     const slices = isLast(urgent) ? slicesLeft(urgent) : 1;
-    chunks.send(others, { plan: number, step: ~bucket, bucket, content: "turn", offset: slices }, 0, 0);
+    chunks.send(others, { plan: number, step: ~bucket, bucket, content: 'turn', offset: slices }, 0, 0);
     return { work: urgent, slices };
   }
   const { bucket, slices } = chunks.receiveTurn(number, urgent.bucket);
@@ -92,7 +92,7 @@ function slicesLeft({ slices, done }: Work): number {
 function isLast({ bucket, priority }: Work): boolean {
   const steps = state.submitted(bucket);
   return (
-    plan.order === "FIFO" ||
+    plan.order === 'FIFO' ||
     workItems.every((other) => other.priority >= priority || other.done >= steps * other.slices.length)
   );
 }
@@ -106,7 +106,7 @@ function isSubmitted({ bucket, slices, done }: Work): boolean {
  * first.
  */
 function mostUrgent(): Work | undefined {
-  const urgency = plan.order === "Priority" ? (work: Work) => work.priority : (work: Work) => state.ticket(work.bucket);
+  const urgency = plan.order === 'Priority' ? (work: Work) => work.priority : (work: Work) => state.ticket(work.bucket);
   return workItems.filter(isSubmitted).reduce<Work | undefined>((best, work) => {
     return best === undefined || urgency(work) < urgency(best) ? work : best;
   }, undefined);

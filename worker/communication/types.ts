@@ -2,10 +2,10 @@
  * All-reduce algorithms. One-shot is an all-gather followed by a local reduction. Two-shot is a reduce-scatter followed
  * by an all-gather.
  */
-export const collectives = ["one-shot", "recursive-doubling", "two-shot"] as const;
+export const collectives = ['one-shot', 'recursive-doubling', 'two-shot'] as const;
 export type Collective = (typeof collectives)[number];
 
-export type Phase = "reduce-scatter" | "all-gather";
+export type Phase = 'reduce-scatter' | 'all-gather';
 
 /** A range of a variable's gradient within a bucket, in elements. */
 export interface BucketPart {
@@ -37,7 +37,7 @@ export interface Bucket {
   aliasOf?: number;
 }
 
-export function bucketBytes({ elements, elementBytes = 4 }: Pick<Bucket, "elements" | "elementBytes">): number {
+export function bucketBytes({ elements, elementBytes = 4 }: Pick<Bucket, 'elements' | 'elementBytes'>): number {
   return elements * elementBytes;
 }
 
@@ -77,7 +77,7 @@ export interface Ranks {
 
 /** The communication schedule. All ranks must agree on it before the first step. */
 export interface AllReducePlan extends Ranks {
-  order: "Priority" | "FIFO";
+  order: 'Priority' | 'FIFO';
   /** Maximum message size. */
   chunkBytes: number;
   /** Maximum bytes that a channel reduces without preemption. Defaults to 4 MiB. */
@@ -88,4 +88,4 @@ export interface AllReducePlan extends Ranks {
 }
 
 /** The part of a plan on which costs depend. Without `chunkBytes` a message carries a whole bucket. */
-export type RanksAndChunks = Ranks & Partial<Pick<AllReducePlan, "chunkBytes">>;
+export type RanksAndChunks = Ranks & Partial<Pick<AllReducePlan, 'chunkBytes'>>;

@@ -1,37 +1,37 @@
-import type { TrainingState } from "../checkpoint/state.ts";
-import { allTensors, mapTensors, totalBytes } from "../checkpoint/state-buffer.ts";
-import { receiveBuffers } from "../communication/device/plan.ts";
-import { shardingOf } from "../communication/schedule/sharding.ts";
-import { type Bucket, gradientBuckets } from "../communication/types.ts";
-import { ProgramData } from "../data/program-data.ts";
-import type { DataSource } from "../data/source.ts";
-import { type CompileOptions, computationOf } from "../engine/compiler.ts";
-import type { Engine } from "../engine/engine.ts";
-import { openWasmEngine } from "../engine/tfjs/wasm.ts";
-import { withGradientAccumulation } from "../graph/accumulate.ts";
-import { captureTraining } from "../graph/capture.ts";
-import { estimateLayerCosts } from "../graph/cost-model.ts";
-import type { Graph } from "../graph/graph.ts";
-import type { Objective } from "../graph/loss/objective.ts";
-import type { CaptureRequest } from "../graph/model.ts";
-import type { SavedModel } from "../graph/saved-model.ts";
-import { stockPeakBytes } from "../graph/stock/stock.ts";
-import type { Plan } from "../memory/plan.ts";
-import type { OptimizerOptions, TrainingProgram } from "../program/define.ts";
-import { callProgram } from "../program/program-error.ts";
-import { type Monitor, monitorOf } from "../validation/monitor.ts";
-import { checkEpochs } from "../validation/schedule.ts";
-import { hostMemoryBytes, readAheadBytes } from "./host-memory.ts";
-import { initialState, type StateInitializers, stateInitializers } from "./initial-state.ts";
-import { checkOptimizer } from "./optimizer/check-optimizer.ts";
-import { optimizerCosts } from "./optimizer/optimizer-costs.ts";
-import { checkWeightDecayPatterns } from "./optimizer/optimizer-steps.ts";
-import { allBuckets, type CountPlan, planCounts, planSkipVote } from "./plan-counts.ts";
-import { type EvaluationPlan, orderEvaluation } from "./plan-evaluation.ts";
-import { planHash } from "./plan-hash.ts";
-import { eagerStep, type StepOptions, segmentedStep } from "./plan-step.ts";
-import { type PlanTarget, targetOf } from "./plan-target.ts";
-import type { BuildSummary, PlanSummary } from "./summary.ts";
+import type { TrainingState } from '../checkpoint/state.ts';
+import { allTensors, mapTensors, totalBytes } from '../checkpoint/state-buffer.ts';
+import { receiveBuffers } from '../communication/device/plan.ts';
+import { shardingOf } from '../communication/schedule/sharding.ts';
+import { type Bucket, gradientBuckets } from '../communication/types.ts';
+import { ProgramData } from '../data/program-data.ts';
+import type { DataSource } from '../data/source.ts';
+import { type CompileOptions, computationOf } from '../engine/compiler.ts';
+import type { Engine } from '../engine/engine.ts';
+import { openWasmEngine } from '../engine/tfjs/wasm.ts';
+import { withGradientAccumulation } from '../graph/accumulate.ts';
+import { captureTraining } from '../graph/capture.ts';
+import { estimateLayerCosts } from '../graph/cost-model.ts';
+import type { Graph } from '../graph/graph.ts';
+import type { Objective } from '../graph/loss/objective.ts';
+import type { CaptureRequest } from '../graph/model.ts';
+import type { SavedModel } from '../graph/saved-model.ts';
+import { stockPeakBytes } from '../graph/stock/stock.ts';
+import type { Plan } from '../memory/plan.ts';
+import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
+import { callProgram } from '../program/program-error.ts';
+import { type Monitor, monitorOf } from '../validation/monitor.ts';
+import { checkEpochs } from '../validation/schedule.ts';
+import { hostMemoryBytes, readAheadBytes } from './host-memory.ts';
+import { initialState, type StateInitializers, stateInitializers } from './initial-state.ts';
+import { checkOptimizer } from './optimizer/check-optimizer.ts';
+import { optimizerCosts } from './optimizer/optimizer-costs.ts';
+import { checkWeightDecayPatterns } from './optimizer/optimizer-steps.ts';
+import { allBuckets, type CountPlan, planCounts, planSkipVote } from './plan-counts.ts';
+import { type EvaluationPlan, orderEvaluation } from './plan-evaluation.ts';
+import { planHash } from './plan-hash.ts';
+import { eagerStep, type StepOptions, segmentedStep } from './plan-step.ts';
+import { type PlanTarget, targetOf } from './plan-target.ts';
+import type { BuildSummary, PlanSummary } from './summary.ts';
 
 export interface BuildRequest extends StepOptions {
   program: TrainingProgram;
@@ -104,16 +104,16 @@ export async function buildTraining(request: BuildRequest): Promise<CompiledTrai
 
 /** Like {@link buildTraining}, but needs no engine. Used for predictions. */
 export async function planTraining(
-  request: Omit<BuildRequest, "engine"> & Pick<CaptureRequest<unknown>, "example">,
+  request: Omit<BuildRequest, 'engine'> & Pick<CaptureRequest<unknown>, 'example'>,
   target: PlanTarget,
-): Promise<Omit<CompiledTraining, "request" | "data" | "countEngine" | "initial">> {
-  const { program, parameters, ranks = { worldSize: 1, order: "Priority" }, compilation = {} } = request;
+): Promise<Omit<CompiledTraining, 'request' | 'data' | 'countEngine' | 'initial'>> {
+  const { program, parameters, ranks = { worldSize: 1, order: 'Priority' }, compilation = {} } = request;
   const { compiler, bytesOf } = target;
-  const optimizer = checkOptimizer(callProgram("optimizer", () => program.optimizer(parameters)));
+  const optimizer = checkOptimizer(callProgram('optimizer', () => program.optimizer(parameters)));
   const traced = await captureTraining({
     ...request,
     fusedAttention: compiler !== undefined,
-    largeWeights: "deferred",
+    largeWeights: 'deferred',
   });
   const { graph: captured, described, objective, countGraph } = traced;
   checkWeightDecayPatterns(optimizer, captured);
@@ -142,7 +142,7 @@ export async function planTraining(
     captured,
     notes: notes === undefined ? [] : [describeSegments(graph, plan), ...traced.notes, ...notes],
     plan,
-    gpu: compiler?.settings.device === "gpu" ? { receiveBytes: 4 * (urgent + bulk) } : undefined,
+    gpu: compiler?.settings.device === 'gpu' ? { receiveBytes: 4 * (urgent + bulk) } : undefined,
     buckets,
     counts,
     skipVote,
@@ -163,13 +163,13 @@ export async function planTraining(
 }
 
 function describeSegments({ nodes }: Graph, { steady }: Plan): string {
-  const roles = steady.events.flatMap((event) => (event.kind === "run" ? [nodes[event.node]?.role] : []));
+  const roles = steady.events.flatMap((event) => (event.kind === 'run' ? [nodes[event.node]?.role] : []));
   const counts = [...Map.groupBy(roles, (role) => role)].map(([role, { length }]) => `${length} ${role}`);
-  return roles.length === 1 ? "XLA runs a step as one segment" : `XLA runs a step as segments: ${counts.join(", ")}`;
+  return roles.length === 1 ? 'XLA runs a step as one segment' : `XLA runs a step as segments: ${counts.join(', ')}`;
 }
 
 /** Peak live bytes on this rank, across training and validation. */
-export function plannedPeakBytes({ plan, validation }: Pick<CompiledTraining, "plan" | "validation">): number {
+export function plannedPeakBytes({ plan, validation }: Pick<CompiledTraining, 'plan' | 'validation'>): number {
   return Math.max(plan.peak.bytes, plan.baseBytes + (validation?.evaluation.extraBytes ?? 0));
 }
 
@@ -182,7 +182,7 @@ function allocatorMargin(plannedBytes: number): number {
 }
 
 /** The predicted peak: exact on a CPU, and an upper bound for the allocator's peak on a GPU. */
-export function peakBytes(training: Pick<CompiledTraining, "plan" | "validation" | "gpu">): number {
+export function peakBytes(training: Pick<CompiledTraining, 'plan' | 'validation' | 'gpu'>): number {
   const planned = plannedPeakBytes(training);
   return training.gpu === undefined ? planned : planned + allocatorMargin(planned) + training.gpu.receiveBytes;
 }
@@ -190,7 +190,7 @@ export function peakBytes(training: Pick<CompiledTraining, "plan" | "validation"
 /** See {@link hostMemoryBytes}. */
 export function hostBytes(planned: Awaited<ReturnType<typeof planTraining>>, worldSize: number): number {
   return hostMemoryBytes({
-    device: planned.gpu === undefined ? "cpu" : "gpu",
+    device: planned.gpu === undefined ? 'cpu' : 'gpu',
     peakBytes: peakBytes(planned),
     stateBytes: totalBytes(allTensors(planned.initializers)),
     gradientBytes:
@@ -203,7 +203,7 @@ export function hostBytes(planned: Awaited<ReturnType<typeof planTraining>>, wor
 export async function describeTraining(training: CompiledTraining): Promise<BuildSummary> {
   const { request, captured: graph, initializers, optimizer } = training;
   return {
-    kind: "built",
+    kind: 'built',
     buckets: request.singleRank ? [] : allBuckets(training),
     layout: mapTensors(initializers, ({ name, shape }) => ({ name, shape })),
     hasInitialWeights: request.program.initialWeights !== undefined,

@@ -3,19 +3,19 @@ import {
   defaultMaxBucketBytes,
   planBuckets,
   planReduceScatters,
-} from "../communication/schedule/buckets.ts";
-import { shardBuckets } from "../communication/schedule/sharding.ts";
-import type { AllReducePlan, Bucket } from "../communication/types.ts";
-import type { EngineSettings } from "../engine/engine.ts";
-import { elementsOf } from "../engine/tensor.ts";
-import { slotNamesOf } from "../engine/updates.ts";
-import type { Graph, Node } from "../graph/graph.ts";
-import { onePass } from "../memory/actions.ts";
-import { type Plan, planMemory, planStep } from "../memory/plan.ts";
-import type { OptimizerOptions } from "../program/define.ts";
-import { clipsByNorm, passesOf } from "./optimizer/optimizer-steps.ts";
-import type { PlanTarget } from "./plan-target.ts";
-import { segmentTraining } from "./segments/segments.ts";
+} from '../communication/schedule/buckets.ts';
+import { shardBuckets } from '../communication/schedule/sharding.ts';
+import type { AllReducePlan, Bucket } from '../communication/types.ts';
+import type { EngineSettings } from '../engine/engine.ts';
+import { elementsOf } from '../engine/tensor.ts';
+import { slotNamesOf } from '../engine/updates.ts';
+import type { Graph, Node } from '../graph/graph.ts';
+import { onePass } from '../memory/actions.ts';
+import { type Plan, planMemory, planStep } from '../memory/plan.ts';
+import type { OptimizerOptions } from '../program/define.ts';
+import { clipsByNorm, passesOf } from './optimizer/optimizer-steps.ts';
+import type { PlanTarget } from './plan-target.ts';
+import { segmentTraining } from './segments/segments.ts';
 
 export interface StepOptions {
   recycling: boolean;
@@ -24,13 +24,13 @@ export interface StepOptions {
   /** If positive, even a single rank collects its gradients in buckets, so that they can be checked before updates. */
   maxSkippedSteps?: number | undefined;
   /** Defaults to one rank. */
-  ranks?: Pick<AllReducePlan, "worldSize" | "order">;
+  ranks?: Pick<AllReducePlan, 'worldSize' | 'order'>;
   /** Shards the optimizer state over all ranks (ZeRO-1, ADR 30). Gradients are then always reduced in f32. */
   shardOptimizer?: boolean | undefined;
   /** Overrides the default bucket sizes. */
   bucketSizes?: BucketSizes;
   /** The element type in which the XLA engine all-reduces gradients. Defaults to f32. */
-  gradientType?: "f32" | "bf16";
+  gradientType?: 'f32' | 'bf16';
   /** Overrides the number of segments into which the XLA engine cuts the forward pass. */
   forwardSegments?: number | undefined;
 }
@@ -40,7 +40,7 @@ export interface OrderedStep {
   graph: Graph;
   buckets: readonly Bucket[];
   /** `globalNormBytes` is the part of the peak that is due to gradients waiting for their global norm, if known. */
-  plan: (bytesOf: PlanTarget["bytesOf"]) => { plan: Plan; globalNormBytes: number };
+  plan: (bytesOf: PlanTarget['bytesOf']) => { plan: Plan; globalNormBytes: number };
 }
 
 /** For an engine that runs one kernel at a time. */
@@ -48,7 +48,7 @@ export function eagerStep(graph: Graph, optimizer: OptimizerOptions, options: St
   const { recycling, bucketSizes, maxSkippedSteps } = options;
   const singleRank = options.singleRank === true && !maxSkippedSteps;
   const sizes = graph.variables
-    .filter(({ kind }) => kind !== "accumulated")
+    .filter(({ kind }) => kind !== 'accumulated')
     .map(({ index, layer, shape }) => ({ index, layer, elements: elementsOf(shape) }));
   const shards = shardsOf(options);
   const norms = clipsByNorm(optimizer) ? graph.variables.length : 0;
@@ -57,7 +57,7 @@ export function eagerStep(graph: Graph, optimizer: OptimizerOptions, options: St
       ? shardBuckets(planReduceScatters(sizes, shards, bucketSizes), norms)
       : planBuckets(singleRank ? [] : sizes, bucketSizes);
   const passes = passesOf(optimizer);
-  const plan: OrderedStep["plan"] = (bytesOf) => {
+  const plan: OrderedStep['plan'] = (bytesOf) => {
     const request = {
       graph,
       nodeBytes: bytesOf(graph),
@@ -84,7 +84,7 @@ export function segmentedStep(
 ): OrderedStep {
   const { recycling, singleRank, ranks, bucketSizes, forwardSegments, maxSkippedSteps } = options;
   const shards = shardsOf(options);
-  const gradientType = singleRank || shards > 1 ? "f32" : (options.gradientType ?? "f32");
+  const gradientType = singleRank || shards > 1 ? 'f32' : (options.gradientType ?? 'f32');
   const maxBucketBytes = bucketSizes?.maxBytes ?? defaultMaxBucketBytes;
   const skipsNonFinite = Boolean(maxSkippedSteps);
   const allReduce =
@@ -100,7 +100,7 @@ export function segmentedStep(
     skipsNonFinite,
   });
   const { graph, buckets } = step;
-  const plan: OrderedStep["plan"] = (bytesOf) => ({
+  const plan: OrderedStep['plan'] = (bytesOf) => ({
     plan: planMemory(step, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling }),
     globalNormBytes: 0,
   });
@@ -111,7 +111,7 @@ function shardsOf({ shardOptimizer, ranks }: StepOptions): number {
   return shardOptimizer ? (ranks?.worldSize ?? 1) : 1;
 }
 
-function constraintBytes(graph: Graph, bytesOf: PlanTarget["bytesOf"], recycling: boolean) {
+function constraintBytes(graph: Graph, bytesOf: PlanTarget['bytesOf'], recycling: boolean) {
   return new Map(
     graph.variables.flatMap(({ index, constraint }) => {
       if (constraint === undefined) return [];

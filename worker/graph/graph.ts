@@ -1,7 +1,7 @@
-import type { ElementType } from "../engine/computation.ts";
-import type { KernelCall } from "../engine/kernel-call.ts";
-import type { DType } from "../engine/tensor.ts";
-import type { Preprocessing } from "../program/pixels.ts";
+import type { ElementType } from '../engine/computation.ts';
+import type { KernelCall } from '../engine/kernel-call.ts';
+import type { DType } from '../engine/tensor.ts';
+import type { Preprocessing } from '../program/pixels.ts';
 
 /** Index into {@link Graph.values}. */
 export type ValueId = number;
@@ -21,7 +21,7 @@ export interface Value {
 }
 
 /** `backward` and `update` are roles of whole segments. */
-export type Role = "forward" | "inputGradient" | "weightGradient" | "backward" | "update";
+export type Role = 'forward' | 'inputGradient' | 'weightGradient' | 'backward' | 'update';
 
 /** One kernel call. Its inputs and outputs are graph values. */
 export interface Node extends KernelCall {
@@ -50,7 +50,7 @@ export interface Variable {
   /** The logical shape. The shape of `value` is in storage order. */
   shape: readonly number[];
   layer: number;
-  kind: "trained" | "averaged" | "accumulated";
+  kind: 'trained' | 'averaged' | 'accumulated';
   localGradient: ValueId;
   /** A graph that reassigns this variable after each update. See constraint.ts. */
   constraint?: Graph | undefined;
@@ -69,28 +69,28 @@ export interface Constant {
 
 /** State besides the variables that the segments of a step update in place. */
 export type Resident = { value: ValueId } & (
-  | { kind: "slot"; variable: number; slot: number }
-  | { kind: "gradients" }
+  | { kind: 'slot'; variable: number; slot: number }
+  | { kind: 'gradients' }
   /** Which shard of the optimizer state this rank owns. */
-  | { kind: "shardIndex" }
+  | { kind: 'shardIndex' }
   /**
    * The host reads the loss during the next step. A new buffer for it would shift the addresses of that step, and XLA
    * would have to update its CUDA graphs every time.
    */
-  | { kind: "loss" }
+  | { kind: 'loss' }
   /** Whether all losses so far were finite. */
-  | { kind: "lossIsFinite" }
+  | { kind: 'lossIsFinite' }
 );
 
 /** A random tensor that is resampled at every step. See random-input.ts. */
 export interface RandomInput {
   value: ValueId;
-  distribution: { kind: "uniform"; min: number; max: number } | { kind: "normal"; mean: number; stddev: number };
+  distribution: { kind: 'uniform'; min: number; max: number } | { kind: 'normal'; mean: number; stddev: number };
 }
 
 /** A tensor supplied by each batch: a model input, labels or sample weights. */
 export interface Feed {
-  part: "x" | "y" | "sampleWeight";
+  part: 'x' | 'y' | 'sampleWeight';
   /** The key within that part of the batch, or the part's name if it is a single array. */
   name: string;
   value: ValueId;
@@ -101,8 +101,8 @@ export interface Feed {
 }
 
 /** A scalar that normalizes a loss term by its global count. See loss/normalize.ts. */
-export interface LossScaleFeed extends Pick<Feed, "name" | "value"> {
-  part: "lossScale";
+export interface LossScaleFeed extends Pick<Feed, 'name' | 'value'> {
+  part: 'lossScale';
 }
 
 /**
@@ -125,18 +125,18 @@ export interface Graph {
 }
 
 /** The value that owns the buffer of `id`. */
-export function rootOf(graph: Pick<Graph, "values">, id: ValueId): ValueId {
+export function rootOf(graph: Pick<Graph, 'values'>, id: ValueId): ValueId {
   return graph.values[id]?.aliasOf ?? id;
 }
 
 /** All values that a node reads, in input order. */
 export function inputsOf(node: Node): ValueId[] {
-  return Object.values(node.inputs).flatMap((input) => (typeof input === "number" ? [input] : [...input]));
+  return Object.values(node.inputs).flatMap((input) => (typeof input === 'number' ? [input] : [...input]));
 }
 
 /** The feeds that the data loader supplies. */
-export function batchFeeds(graph: Pick<Graph, "feeds">): Feed[] {
-  return graph.feeds.filter((feed) => feed.part !== "lossScale");
+export function batchFeeds(graph: Pick<Graph, 'feeds'>): Feed[] {
+  return graph.feeds.filter((feed) => feed.part !== 'lossScale');
 }
 
 /** The sources and all values that are computed from them. */

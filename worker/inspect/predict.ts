@@ -1,29 +1,29 @@
-import { dirname } from "node:path";
-import { deviceOf } from "@hayate/crds/accelerator.ts";
-import type { TrainingJobSpec } from "@hayate/crds/trainingjob.ts";
-import { worldSizeOf } from "@hayate/crds/world-size.ts";
-import { estimatedTarget, targetOf } from "../compile/plan-target.ts";
-import { totalSteps } from "../data/epochs.ts";
-import { ProgramData } from "../data/program-data.ts";
-import { resolveLocation } from "../data/storage/location.ts";
-import { chooseEngine } from "../engine/choose-engine.ts";
-import type { CompileOptions } from "../engine/compiler.ts";
-import { type Engine, EngineError, type EngineSettings } from "../engine/engine.ts";
-import { isInstalled } from "../engine/install/installed.ts";
-import { openEngine } from "../engine/open.ts";
-import { defaultCacheDirectory, openDirectoryStore } from "../engine/xla/executable-cache.ts";
-import { failureOf } from "../errors/classify.ts";
-import { needsExample } from "../graph/loss/objective.ts";
-import type { DataContext, TrainingProgram } from "../program/define.ts";
-import { programDirectory } from "../program/directory.ts";
-import { loadProgram, moduleFile } from "../program/load.ts";
-import { parseParameters } from "../program/parameters.ts";
-import { checkEpochs } from "../validation/schedule.ts";
-import { checkInputs, type InputCheck } from "./check-inputs.ts";
-import { type Planned, predictMemory } from "./memory.ts";
-import { DryRunError, type DryRunOptions, type Prediction } from "./prediction.ts";
-import { predictScaling } from "./scaling.ts";
-import { splitWarnings } from "./split-warnings.ts";
+import { dirname } from 'node:path';
+import { deviceOf } from '@hayate/crds/accelerator.ts';
+import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { worldSizeOf } from '@hayate/crds/world-size.ts';
+import { estimatedTarget, targetOf } from '../compile/plan-target.ts';
+import { totalSteps } from '../data/epochs.ts';
+import { ProgramData } from '../data/program-data.ts';
+import { resolveLocation } from '../data/storage/location.ts';
+import { chooseEngine } from '../engine/choose-engine.ts';
+import type { CompileOptions } from '../engine/compiler.ts';
+import { type Engine, EngineError, type EngineSettings } from '../engine/engine.ts';
+import { isInstalled } from '../engine/install/installed.ts';
+import { openEngine } from '../engine/open.ts';
+import { defaultCacheDirectory, openDirectoryStore } from '../engine/xla/executable-cache.ts';
+import { failureOf } from '../errors/classify.ts';
+import { needsExample } from '../graph/loss/objective.ts';
+import type { DataContext, TrainingProgram } from '../program/define.ts';
+import { programDirectory } from '../program/directory.ts';
+import { loadProgram, moduleFile } from '../program/load.ts';
+import { parseParameters } from '../program/parameters.ts';
+import { checkEpochs } from '../validation/schedule.ts';
+import { checkInputs, type InputCheck } from './check-inputs.ts';
+import { type Planned, predictMemory } from './memory.ts';
+import { DryRunError, type DryRunOptions, type Prediction } from './prediction.ts';
+import { predictScaling } from './scaling.ts';
+import { splitWarnings } from './split-warnings.ts';
 
 type Env = Readonly<Record<string, string | undefined>>;
 
@@ -62,7 +62,7 @@ export async function predict(
   const batchSize = training.globalBatchSize / ranks;
   const directory = programDirectory(env, cwd);
   try {
-    onRunning("module");
+    onRunning('module');
     const loaded = await loadProgram(training.program, directory);
     onRunning(undefined);
     const program = instrument(loaded, onRunning);
@@ -77,7 +77,7 @@ export async function predict(
       startSample: 0,
     };
     const needsData = needsExample(program.loss) || (training.epochs ?? program.validation?.everyEpochs) !== undefined;
-    if (needsData) onRunning("data");
+    if (needsData) onRunning('data');
     const data = needsData ? await dataOf(loaded, context) : undefined;
     onRunning(undefined);
     if (data !== undefined) checkEpochs(program.validation ?? {}, data.samples);
@@ -93,7 +93,7 @@ export async function predict(
       shardOptimizer: memory.shardOptimizer,
       singleRank: ranks === 1,
       maxSkippedSteps: training.maxSkippedSteps,
-      gradientType: communication.gradientPrecision === "BFloat16" ? ("bf16" as const) : ("f32" as const),
+      gradientType: communication.gradientPrecision === 'BFloat16' ? ('bf16' as const) : ('f32' as const),
       compilation: compileOptions(job.name, env),
       ranks: { worldSize: ranks, order: communication.order },
     };
@@ -108,7 +108,7 @@ export async function predict(
       const places = {
         program: module === undefined ? directory : dirname(module),
         checkpoints: resolveLocation(volume, spec.checkpoint.directory),
-        job: { namespace: job.namespace, uid: "" },
+        job: { namespace: job.namespace, uid: '' },
       };
       files = await checkInputs({ program: loaded, context, data, places, onRunning }, planned);
       onRunning(undefined);
@@ -162,7 +162,7 @@ function compileOptions(job: string, env: Env): CompileOptions {
 /** Wraps a program's functions to report when they start and return. */
 function instrument(program: TrainingProgram, onRunning: OnRunning): TrainingProgram {
   const parts = Object.entries(program).map(([name, part]: [string, unknown]) => {
-    if (typeof part !== "function") return [name, part];
+    if (typeof part !== 'function') return [name, part];
     const run = (...args: unknown[]): unknown => {
       onRunning(name);
       const returned: unknown = part.apply(program, args);
@@ -179,7 +179,7 @@ function instrument(program: TrainingProgram, onRunning: OnRunning): TrainingPro
 /** Opens a program's data and reads its first batch. Returns undefined if it is unavailable locally. */
 async function dataOf(
   program: TrainingProgram,
-  context: Omit<DataContext<unknown>, "tf">,
+  context: Omit<DataContext<unknown>, 'tf'>,
 ): Promise<ProgramData | undefined> {
   try {
     return await ProgramData.open(program, context);
@@ -194,19 +194,19 @@ async function workersEngine(
   env: Env,
 ): Promise<{ engine: Engine | undefined; settings: EngineSettings }> {
   const device = deviceOf(workers);
-  const forced = { engine: env["HAYATE_ENGINE"], device: env["HAYATE_DEVICE"] };
+  const forced = { engine: env['HAYATE_ENGINE'], device: env['HAYATE_DEVICE'] };
   const choice = chooseEngine(forced, { device, ...training }, (on) => isInstalled(env, on));
   if (!choice.ok) {
-    if (choice.class === "engineMissing") return { engine: undefined, settings: choice.settings };
-    throw new DryRunError(choice.problems.join("; "));
+    if (choice.class === 'engineMissing') return { engine: undefined, settings: choice.settings };
+    throw new DryRunError(choice.problems.join('; '));
   }
   const { settings } = choice;
   try {
     return { engine: await openEngine(choice.engine, settings), settings };
   } catch (error) {
-    if (!(error instanceof EngineError && error.code === "engineMissing")) throw error;
+    if (!(error instanceof EngineError && error.code === 'engineMissing')) throw error;
     // Planning a GPU job without a GPU is normal, but a plugin that the user chose is expected to load.
-    if (forced.engine === "xla" || env["HAYATE_XLA_PLUGIN"]) console.error(error.message);
+    if (forced.engine === 'xla' || env['HAYATE_XLA_PLUGIN']) console.error(error.message);
     return { engine: undefined, settings };
   }
 }

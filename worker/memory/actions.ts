@@ -1,10 +1,10 @@
-import { rowsOf, shardingOf } from "../communication/schedule/sharding.ts";
-import type { Bucket } from "../communication/types.ts";
-import { elementsOf } from "../engine/tensor.ts";
-import { type Graph, inputsOf, type Node, rootOf, type ValueId, type Variable } from "../graph/graph.ts";
-import type { Action, Passes } from "./event.ts";
-import { orderNodes } from "./order.ts";
-import { shardedUpdates, variablesOf } from "./sharded-actions.ts";
+import { rowsOf, shardingOf } from '../communication/schedule/sharding.ts';
+import type { Bucket } from '../communication/types.ts';
+import { elementsOf } from '../engine/tensor.ts';
+import { type Graph, inputsOf, type Node, rootOf, type ValueId, type Variable } from '../graph/graph.ts';
+import type { Action, Passes } from './event.ts';
+import { orderNodes } from './order.ts';
+import { shardedUpdates, variablesOf } from './sharded-actions.ts';
 
 /** A local gradient that can be applied, because the step no longer reads its variable. */
 interface Applicable {
@@ -13,7 +13,7 @@ interface Applicable {
 }
 
 /** An update that needs no norm. */
-export const onePass: Passes = { all: [], perVariable: ["update"] };
+export const onePass: Passes = { all: [], perVariable: ['update'] };
 
 export interface ActionOptions {
   /** The world size is 1. */
@@ -50,7 +50,7 @@ export function stepActions(
   const prepare = preparations(graph, buckets, passes, actions);
   // Store accumulators before marking gradients ready, because the all-reduce may overwrite a gradient in place.
   const accumulatedFirst = graph.variables.toSorted(
-    (a, b) => Number(b.kind === "accumulated") - Number(a.kind === "accumulated"),
+    (a, b) => Number(b.kind === 'accumulated') - Number(a.kind === 'accumulated'),
   );
   const waiting = Map.groupBy(accumulatedFirst, ({ localGradient }) => localGradient);
 
@@ -60,11 +60,11 @@ export function stepActions(
   const apply = applying(graph, actions, accumulates ? onePass : passes);
 
   const markReady = ({ index, value, localGradient, kind }: Variable, at: number): void => {
-    if (kind === "accumulated") {
-      actions.push({ kind: "accumulate", variable: index, value: localGradient, isLast: !accumulates });
+    if (kind === 'accumulated') {
+      actions.push({ kind: 'accumulate', variable: index, value: localGradient, isLast: !accumulates });
       return;
     }
-    if (accumulates && kind === "trained") {
+    if (accumulates && kind === 'trained') {
       prepare(rootOf(graph, value));
       return;
     }
@@ -79,10 +79,10 @@ export function stepActions(
     prepare(rootOf(graph, value)); // apply the previous reduced gradient before the bucket is refilled
     prepare(rootOf(graph, localGradient));
     for (const { variable: _, ...slice } of parts) {
-      actions.push({ kind: "markReady", value: localGradient, ...slice });
+      actions.push({ kind: 'markReady', value: localGradient, ...slice });
       const left = (missing.get(slice.bucket) ?? 0) - 1;
       missing.set(slice.bucket, left);
-      if (left === 0) actions.push({ kind: "submit", bucket: slice.bucket });
+      if (left === 0) actions.push({ kind: 'submit', bucket: slice.bucket });
     }
   };
   const markAllReady = (localGradient: ValueId, at: number): void => {
@@ -92,7 +92,7 @@ export function stepActions(
 
   nodes.forEach((node, at) => {
     for (const id of inputsOf(node)) prepare(rootOf(graph, id));
-    actions.push({ kind: "run", node: node.id });
+    actions.push({ kind: 'run', node: node.id });
     for (const id of node.outputs) markAllReady(id, at);
     apply(applicable.get(at) ?? []);
   });
@@ -100,7 +100,7 @@ export function stepActions(
   apply(applicable.get(nodes.length) ?? [], true);
   for (const value of [...(graph.loss === undefined ? [] : [graph.loss]), ...graph.outputs]) {
     prepare(rootOf(graph, value));
-    actions.push({ kind: "read", value });
+    actions.push({ kind: 'read', value });
   }
   return actions;
 }
@@ -113,8 +113,8 @@ function preparations(
   actions: Action[],
 ): (root: ValueId) => void {
   const first = new Map<ValueId, (readonly Action[])[]>();
-  graph.feeds.forEach(({ value }, feed) => first.set(value, [[{ kind: "feed", feed, value }]]));
-  graph.randomInputs.forEach(({ value }, draw) => first.set(value, [[{ kind: "draw", draw, value }]]));
+  graph.feeds.forEach(({ value }, feed) => first.set(value, [[{ kind: 'feed', feed, value }]]));
+  graph.randomInputs.forEach(({ value }, draw) => first.set(value, [[{ kind: 'draw', draw, value }]]));
   const sharding = shardingOf(buckets);
   const pending = sharding
     ? shardedUpdates(graph, sharding)
@@ -144,7 +144,7 @@ function preparations(
  */
 function awaitGroups(graph: Graph, buckets: readonly Bucket[], { all, perVariable }: Passes): (readonly Bucket[])[] {
   const groups = Map.groupBy(buckets, ({ id, parts: [part] }) => {
-    if (all.length > 0) return "all";
+    if (all.length > 0) return 'all';
     const isWhole = perVariable.length > 1 || graph.variables[part?.variable ?? -1]?.constraint !== undefined;
     return isWhole ? part?.variable : `bucket ${id}`; // a split variable never shares its buckets
   });
@@ -153,23 +153,23 @@ function awaitGroups(graph: Graph, buckets: readonly Bucket[], { all, perVariabl
 
 function updateActions(graph: Graph, buckets: readonly Bucket[], { all, perVariable }: Passes): Action[] {
   const parts = buckets.flatMap(({ id, parts }) => parts.map((part) => ({ ...part, bucket: id })));
-  const isTrained = ({ variable }: { variable: number }) => graph.variables[variable]?.kind === "trained";
+  const isTrained = ({ variable }: { variable: number }) => graph.variables[variable]?.kind === 'trained';
   return [
-    ...buckets.map(({ id }): Action => ({ kind: "await", bucket: id })),
-    ...all.flatMap((pass) => parts.filter(isTrained).map((part): Action => ({ kind: "update", pass, ...part }))),
+    ...buckets.map(({ id }): Action => ({ kind: 'await', bucket: id })),
+    ...all.flatMap((pass) => parts.filter(isTrained).map((part): Action => ({ kind: 'update', pass, ...part }))),
     ...[...Map.groupBy(parts, ({ variable }) => variable)].flatMap(([variable, ofOne]): Action[] =>
       isTrained({ variable })
         ? [
-            ...perVariable.flatMap((pass) => ofOne.map((part): Action => ({ kind: "update", pass, ...part }))),
+            ...perVariable.flatMap((pass) => ofOne.map((part): Action => ({ kind: 'update', pass, ...part }))),
             ...constraining(graph, variable),
           ]
-        : ofOne.map((part) => ({ kind: "average", ...part })),
+        : ofOne.map((part) => ({ kind: 'average', ...part })),
     ),
   ];
 }
 
 function constraining(graph: Graph, variable: number): Action[] {
-  return graph.variables[variable]?.constraint === undefined ? [] : [{ kind: "constrain", variable }];
+  return graph.variables[variable]?.constraint === undefined ? [] : [{ kind: 'constrain', variable }];
 }
 
 /** Returns a function that emits the updates of local gradients: at once, or at the end if they need a global norm. */
@@ -179,16 +179,16 @@ function applying(
   { all, perVariable }: Passes,
 ): (ready: readonly Applicable[], isEnd?: boolean) => void {
   const waiting: Applicable[] = [];
-  const isTrained = ({ variable }: Applicable) => graph.variables[variable]?.kind === "trained";
+  const isTrained = ({ variable }: Applicable) => graph.variables[variable]?.kind === 'trained';
   return (ready, isEnd = false) => {
     waiting.push(...ready);
     if (!isEnd && all.length > 0) return;
     const applicable = waiting.splice(0);
-    const over = (passes: Passes["perVariable"], some: readonly Applicable[]) =>
-      passes.flatMap((pass) => some.map((each): Action => ({ kind: "apply", pass, ...each })));
+    const over = (passes: Passes['perVariable'], some: readonly Applicable[]) =>
+      passes.flatMap((pass) => some.map((each): Action => ({ kind: 'apply', pass, ...each })));
     actions.push(...over(all, applicable.filter(isTrained)));
     for (const each of applicable) {
-      actions.push(...over(isTrained(each) ? perVariable : ["update"], [each]), ...constraining(graph, each.variable));
+      actions.push(...over(isTrained(each) ? perVariable : ['update'], [each]), ...constraining(graph, each.variable));
     }
   };
 }

@@ -1,7 +1,7 @@
-import type { ValueId } from "../graph/graph.ts";
+import type { ValueId } from '../graph/graph.ts';
 
 /** An optimizer pass over a gradient. `update` changes the variable; the others compute the norms it needs. */
-export type Pass = "gradientNorm" | "lambNorms" | "update";
+export type Pass = 'gradientNorm' | 'lambNorms' | 'update';
 
 export interface Passes {
   /** Passes over all trainable variables before any is updated. */
@@ -13,37 +13,37 @@ export interface Passes {
 /** One operation of the compute thread. Events are serializable and refer to graph entries and buckets by index. */
 export type Event =
   /** Uploads one tensor of the batch. */
-  | { kind: "feed"; feed: number; value: ValueId }
+  | { kind: 'feed'; feed: number; value: ValueId }
   /** Samples a random input for this step. */
-  | { kind: "draw"; draw: number; value: ValueId }
+  | { kind: 'draw'; draw: number; value: ValueId }
   /** Uploads the keys from which a segment generates these random inputs. */
-  | { kind: "randomKeys"; draws: readonly number[]; value: ValueId }
+  | { kind: 'randomKeys'; draws: readonly number[]; value: ValueId }
   /** Uploads the learning rate and related scalars of this step or, if `isDeferred`, of the previous one. */
-  | { kind: "optimizerScalars"; value: ValueId; isDeferred: boolean }
+  | { kind: 'optimizerScalars'; value: ValueId; isDeferred: boolean }
   /** Makes the compute thread or GPU stream wait for the bucket's all-reduce. */
-  | { kind: "await"; bucket: number }
+  | { kind: 'await'; bucket: number }
   /** Applies a slice of the reduced bucket to a trainable variable in place, starting at element `first`. */
-  | { kind: "update"; pass: Pass; variable: number; first: number; bucket: number; offset: number; length: number }
+  | { kind: 'update'; pass: Pass; variable: number; first: number; bucket: number; offset: number; length: number }
   /** Applies the local gradient to a variable in place, without an all-reduce. */
-  | { kind: "apply"; pass: Pass; variable: number; value: ValueId }
+  | { kind: 'apply'; pass: Pass; variable: number; value: ValueId }
   /** Overwrites an assigned variable with its mean across ranks, starting at element `first`. */
-  | { kind: "average"; variable: number; first: number; bucket: number; offset: number; length: number }
+  | { kind: 'average'; variable: number; first: number; bucket: number; offset: number; length: number }
   /** Sharded optimizer: all-reduces the squared norms of the gradient shards. */
-  | { kind: "reduceNorms" }
+  | { kind: 'reduceNorms' }
   /** Sharded optimizer: replaces this rank's shard of a reduced gradient with the input of the all-gather. */
-  | { kind: "updateShard"; variable: number }
+  | { kind: 'updateShard'; variable: number }
   /** Sharded optimizer: updates the whole variable from the result of the all-gather. */
-  | { kind: "applyGathered"; variable: number }
+  | { kind: 'applyGathered'; variable: number }
   /** Applies the variable's weight constraint after an update. */
-  | { kind: "constrain"; variable: number }
+  | { kind: 'constrain'; variable: number }
   /** Stores the running gradient total `value` in its accumulator, or zeroes the accumulator if `isLast` is set. */
-  | { kind: "accumulate"; variable: number; value: ValueId; isLast: boolean }
+  | { kind: 'accumulate'; variable: number; value: ValueId; isLast: boolean }
   /** Copies buckets that were all-reduced on the host back into their gradient buffer. */
-  | { kind: "copyBack"; value: ValueId; buckets: readonly number[] }
-  | { kind: "run"; node: number }
+  | { kind: 'copyBack'; value: ValueId; buckets: readonly number[] }
+  | { kind: 'run'; node: number }
   /** Copies a slice of a final local gradient, starting at `first`, into the bucket. A GPU needs no copy. */
   | {
-      kind: "markReady";
+      kind: 'markReady';
       value: ValueId;
       first: number;
       bucket: number;
@@ -52,14 +52,14 @@ export type Event =
       isDeferred?: true;
     }
   /** Starts the all-reduce of a complete bucket. If `isDeferred`, it is part of the previous step's update. */
-  | { kind: "submit"; bucket: number; isDeferred?: true }
+  | { kind: 'submit'; bucket: number; isDeferred?: true }
   /** Copies a value to the host. */
-  | { kind: "read"; value: ValueId }
+  | { kind: 'read'; value: ValueId }
   /** Frees one value. Its buffer is freed with the last alias. */
-  | { kind: "free"; value: ValueId };
+  | { kind: 'free'; value: ValueId };
 
 /** The events that exist before liveness analysis. */
-export type Action = Exclude<Event, { kind: "free" }>;
+export type Action = Exclude<Event, { kind: 'free' }>;
 
 /** Events in order, with the engine's live bytes after each. */
 export interface Schedule {

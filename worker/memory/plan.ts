@@ -1,10 +1,10 @@
-import { shardElements } from "../communication/schedule/sharding.ts";
-import type { Bucket } from "../communication/types.ts";
-import type { Graph, Node, ValueId } from "../graph/graph.ts";
-import { stepActions } from "./actions.ts";
-import type { Action, Event, Passes, Schedule } from "./event.ts";
-import { definedBy, lifetimes } from "./lifetimes.ts";
-import { type Peak, simulate } from "./simulate.ts";
+import { shardElements } from '../communication/schedule/sharding.ts';
+import type { Bucket } from '../communication/types.ts';
+import type { Graph, Node, ValueId } from '../graph/graph.ts';
+import { stepActions } from './actions.ts';
+import type { Action, Event, Passes, Schedule } from './event.ts';
+import { definedBy, lifetimes } from './lifetimes.ts';
+import { type Peak, simulate } from './simulate.ts';
 
 /*
  * Static memory planning for a training step.
@@ -82,7 +82,7 @@ export interface StepVariants {
 export function planStep(request: PlanRequest): Plan {
   const { graph, buckets, passes, singleRank = false } = request;
   const actionsOf = (accumulates: boolean) => stepActions(graph, buckets, { singleRank, passes, accumulates });
-  const hasAccumulators = graph.variables.some(({ kind }) => kind === "accumulated");
+  const hasAccumulators = graph.variables.some(({ kind }) => kind === 'accumulated');
   return planMemory(
     { actions: actionsOf(false), accumulating: hasAccumulators ? actionsOf(true) : undefined },
     request,
@@ -90,7 +90,7 @@ export function planStep(request: PlanRequest): Plan {
 }
 
 /** Plans the lifetimes and the memory of a step whose order is given. */
-export function planMemory(variants: StepVariants, request: Omit<PlanRequest, "buckets" | "passes">): Plan {
+export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'buckets' | 'passes'>): Plan {
   const { graph, nodeBytes, optimizerSlots, constraintBytes, singleRank = false, recycling } = request;
   const baseBytes = persistentBytes(graph, optimizerSlots, request.shards);
   const events = withFrees(graph, variants.actions, recycling);
@@ -130,11 +130,11 @@ function splitDeferred(
   const [deferred, current]: [Event[], Event[]] = [[], []];
   for (const event of events) {
     const isDeferred =
-      ["await", "copyBack", "update", "average", "reduceNorms", "updateShard", "applyGathered"].includes(event.kind) ||
-      ("isDeferred" in event && event.isDeferred) ||
-      (event.kind === "run" && graph.nodes[event.node]?.role === "update") ||
-      (event.kind === "constrain" && !singleRank) ||
-      (event.kind === "free" && deferredValues.has(event.value));
+      ['await', 'copyBack', 'update', 'average', 'reduceNorms', 'updateShard', 'applyGathered'].includes(event.kind) ||
+      ('isDeferred' in event && event.isDeferred) ||
+      (event.kind === 'run' && graph.nodes[event.node]?.role === 'update') ||
+      (event.kind === 'constrain' && !singleRank) ||
+      (event.kind === 'free' && deferredValues.has(event.value));
     if (isDeferred) for (const value of definedBy(graph, event)) deferredValues.add(value);
     (isDeferred ? deferred : current).push(event);
   }
@@ -149,7 +149,7 @@ function persistentBytes(graph: Graph, optimizerSlots: number, shards = 1): numb
   );
   return graph.variables.reduce((sum, { value, kind, constraint }) => {
     const constants = constraint?.constants.reduce((more, { data }) => more + data.byteLength, 0) ?? 0;
-    const slots = kind === "trained" ? optimizerSlots * 4 * shardElements(bytesOf(value) / 4, shards) : 0;
+    const slots = kind === 'trained' ? optimizerSlots * 4 * shardElements(bytesOf(value) / 4, shards) : 0;
     return sum + bytesOf(value) + slots + constants;
   }, constants);
 }
@@ -165,6 +165,6 @@ function withFrees(graph: Graph, actions: readonly Action[], recycling: boolean)
   }
   return actions.flatMap((action, at): Event[] => [
     action,
-    ...(dying.get(at) ?? []).map((value): Event => ({ kind: "free", value })),
+    ...(dying.get(at) ?? []).map((value): Event => ({ kind: 'free', value })),
   ]);
 }

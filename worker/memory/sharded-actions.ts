@@ -1,7 +1,7 @@
-import type { Sharding } from "../communication/schedule/sharding.ts";
-import type { Bucket } from "../communication/types.ts";
-import type { Graph } from "../graph/graph.ts";
-import type { Action } from "./event.ts";
+import type { Sharding } from '../communication/schedule/sharding.ts';
+import type { Bucket } from '../communication/types.ts';
+import type { Graph } from '../graph/graph.ts';
+import type { Action } from './event.ts';
 
 /** Actions that must run once, before the first use of any of these variables. */
 export interface PendingUpdate {
@@ -16,11 +16,11 @@ export interface PendingUpdate {
 export function shardedUpdates(graph: Graph, { reduceScatters, allGatherOf, norms }: Sharding): PendingUpdate[] {
   // A split variable never shares its buckets.
   const groups = [...Map.groupBy(reduceScatters, ({ parts }) => parts[0]?.variable).values()];
-  const waits = (buckets: readonly Bucket[]) => buckets.map(({ id }): Action => ({ kind: "await", bucket: id }));
+  const waits = (buckets: readonly Bucket[]) => buckets.map(({ id }): Action => ({ kind: 'await', bucket: id }));
   const updates = groups.flatMap((group): Action[] => [
     ...(norms === undefined ? waits(group) : []),
-    ...variablesOf(group).map((variable): Action => ({ kind: "updateShard", variable })),
-    ...group.map(({ id }): Action => ({ kind: "submit", bucket: allGatherOf(id), isDeferred: true })),
+    ...variablesOf(group).map((variable): Action => ({ kind: 'updateShard', variable })),
+    ...group.map(({ id }): Action => ({ kind: 'submit', bucket: allGatherOf(id), isDeferred: true })),
   ]);
   const gathers = groups.map((group): PendingUpdate => {
     const variables = variablesOf(group);
@@ -28,13 +28,13 @@ export function shardedUpdates(graph: Graph, { reduceScatters, allGatherOf, norm
     return {
       variables,
       actions: [
-        ...group.map(({ id }): Action => ({ kind: "await", bucket: allGatherOf(id) })),
-        ...variables.map((variable): Action => ({ kind: "applyGathered", variable })),
-        ...constrained.map((variable): Action => ({ kind: "constrain", variable })),
+        ...group.map(({ id }): Action => ({ kind: 'await', bucket: allGatherOf(id) })),
+        ...variables.map((variable): Action => ({ kind: 'applyGathered', variable })),
+        ...constrained.map((variable): Action => ({ kind: 'constrain', variable })),
       ],
     };
   });
-  const clipping: Action[] = norms === undefined ? [] : [...waits(reduceScatters), { kind: "reduceNorms" }];
+  const clipping: Action[] = norms === undefined ? [] : [...waits(reduceScatters), { kind: 'reduceNorms' }];
   return [{ variables: variablesOf(reduceScatters), actions: [...clipping, ...updates] }, ...gathers];
 }
 

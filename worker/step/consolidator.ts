@@ -1,14 +1,14 @@
-import type { Sharding } from "../communication/schedule/sharding.ts";
-import { tensorNames } from "../compile/initial-state.ts";
-import { elementsOf } from "../engine/tensor.ts";
-import { slotNamesOf } from "../engine/updates.ts";
-import type { Variable } from "../graph/graph.ts";
-import { variablesOf } from "../memory/sharded-actions.ts";
-import { download } from "./download.ts";
-import type { RunRequest } from "./messages.ts";
-import type { StepContext } from "./step-context.ts";
-import { trainStep } from "./train-step.ts";
-import type { EagerShards } from "./eager-shards.ts";
+import type { Sharding } from '../communication/schedule/sharding.ts';
+import { tensorNames } from '../compile/initial-state.ts';
+import { elementsOf } from '../engine/tensor.ts';
+import { slotNamesOf } from '../engine/updates.ts';
+import type { Variable } from '../graph/graph.ts';
+import { variablesOf } from '../memory/sharded-actions.ts';
+import { download } from './download.ts';
+import type { EagerShards } from './eager-shards.ts';
+import type { RunRequest } from './messages.ts';
+import type { StepContext } from './step-context.ts';
+import { trainStep } from './train-step.ts';
 
 /**
  * Collects a sharded optimizer's state on rank 0, like `ZeroRedundancyOptimizer.consolidate_state_dict`, so that
@@ -46,9 +46,9 @@ export class Consolidator {
   /** Updates {@link slots}. All ranks call it after every drain. Throws AllReduceError. */
   consolidate(context: StepContext): void {
     const { graph, optimizer, plan } = this.#request.training;
-    const trained = variablesOf(this.#sharding.reduceScatters).filter((at) => graph.variables[at]?.kind === "trained");
+    const trained = variablesOf(this.#sharding.reduceScatters).filter((at) => graph.variables[at]?.kind === 'trained');
     for (const slot of slotNamesOf(optimizer).keys()) {
-      const reader: StepContext["reader"] = (handle, which) => {
+      const reader: StepContext['reader'] = (handle, which) => {
         const data = this.#target(trained[which] as number, slot);
         if (data !== undefined) download(context.engine, [{ handle, data }]);
         return { data: data ?? new Float32Array(), transfer: 0 };

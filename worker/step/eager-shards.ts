@@ -1,12 +1,12 @@
-import { rowOf, rowsOf, type Sharding, shardElements } from "../communication/schedule/sharding.ts";
-import type { CompiledTraining } from "../compile/build.ts";
-import type { EagerEngine } from "../engine/engine.ts";
-import { elementsOf } from "../engine/tensor.ts";
-import { clipFactor } from "../engine/tfjs/norms.ts";
-import { type OptimizerStep, slotNamesOf } from "../engine/updates.ts";
-import type { Variable } from "../graph/graph.ts";
-import type { GradientReducer } from "./gradient-reducer.ts";
-import type { Weights } from "./weights.ts";
+import { rowOf, rowsOf, type Sharding, shardElements } from '../communication/schedule/sharding.ts';
+import type { CompiledTraining } from '../compile/build.ts';
+import type { EagerEngine } from '../engine/engine.ts';
+import { elementsOf } from '../engine/tensor.ts';
+import { clipFactor } from '../engine/tfjs/norms.ts';
+import { type OptimizerStep, slotNamesOf } from '../engine/updates.ts';
+import type { Variable } from '../graph/graph.ts';
+import type { GradientReducer } from './gradient-reducer.ts';
+import type { Weights } from './weights.ts';
 
 /** Bucket memory that holds a range of a tensor, starting at element `first`. */
 interface View {
@@ -57,11 +57,11 @@ export class EagerShards {
   reduceNorms(): void {
     const { graph, optimizer } = this.#training;
     const local = Float32Array.from(graph.variables, ({ kind, index }) =>
-      kind === "trained" ? this.#placement(index).own.reduce((sum, { data }) => sum + squaredNorm(data), 0) : 0,
+      kind === 'trained' ? this.#placement(index).own.reduce((sum, { data }) => sum + squaredNorm(data), 0) : 0,
     );
     this.#reducer.submitCounts(this.#sharding.norms as number, local);
     const norms = [...this.#reducer.awaitCounts(this.#sharding.norms as number)];
-    this.#squaredNorms = "globalNorm" in (optimizer.clip ?? {}) ? norms.fill(norms.reduce((a, b) => a + b)) : norms;
+    this.#squaredNorms = 'globalNorm' in (optimizer.clip ?? {}) ? norms.fill(norms.reduce((a, b) => a + b)) : norms;
   }
 
   /**
@@ -71,21 +71,21 @@ export class EagerShards {
   updateShard(variable: number, step: number): void {
     const { kind, shape } = this.#variable(variable);
     const { own } = this.#placement(variable);
-    if (kind !== "trained" || own.length === 0) return;
+    if (kind !== 'trained' || own.length === 0) return;
     const [engine, weights] = [this.#engine, this.#weights];
     const { op, scale } = weights.updateOf(variable, step);
     const { clipNorm, ...unclipped } = op;
     const clip =
       clipNorm === undefined ? 1 : clipFactor(scale ** 2 * (this.#squaredNorms[variable] as number), clipNorm);
     const rule: OptimizerStep =
-      unclipped.kind === "lamb" ? { ...unclipped, kind: "adam", learningRate: -1, weightDecay: 0 } : unclipped;
+      unclipped.kind === 'lamb' ? { ...unclipped, kind: 'adam', learningRate: -1, weightDecay: 0 } : unclipped;
 
     const before = new Float32Array(shardElements(elementsOf(shape), weights.shard.count));
     const start = weights.shard.index * before.length;
-    if (op.kind !== "lamb")
+    if (op.kind !== 'lamb')
       engine.send(weights.handleOf(variable), before.subarray(0, elementsOf(shape) - start), start);
     // Not in the plan: at the start of a step, it takes less memory than the gradient does later.
-    const shard = engine.upload(before, [before.length], "float32");
+    const shard = engine.upload(before, [before.length], 'float32');
     const slots = slotNamesOf(this.#training.optimizer).map((_, slot) => weights.handleOf(variable, slot));
     for (const { first, data } of own) {
       // All ranks then raise the same error in applyGathered.
@@ -99,9 +99,9 @@ export class EagerShards {
   applyGathered(variable: number, step: number): void {
     const weights = this.#weights;
     const { all } = this.#placement(variable);
-    const isTrained = this.#variable(variable).kind === "trained";
+    const isTrained = this.#variable(variable).kind === 'trained';
     const { op } = weights.updateOf(variable, step);
-    if (isTrained && op.kind === "lamb")
+    if (isTrained && op.kind === 'lamb')
       lambStep(all, this.#engine.read(weights.handleOf(variable)) as Float32Array, op);
     for (const { first, data } of all)
       weights.assign(variable, data, isTrained ? 1 : 1 / weights.shard.count, step, first);
@@ -109,7 +109,7 @@ export class EagerShards {
 
   /** All-gathers one optimizer slot of all trainable variables, and copies each to its target, if it has one. */
   gatherSlot(slot: number, targetOf: (variable: number) => Float32Array | undefined): void {
-    const trained = this.#training.graph.variables.filter(({ kind }) => kind === "trained");
+    const trained = this.#training.graph.variables.filter(({ kind }) => kind === 'trained');
     const allGathers = this.#sharding.reduceScatters.map(({ id }) => this.#sharding.allGatherOf(id));
     for (const { index } of trained) {
       const handle = this.#weights.handleOf(index, slot);

@@ -1,15 +1,15 @@
-import type { TrainingState } from "../checkpoint/state.ts";
-import type { CompiledTraining } from "../compile/build.ts";
-import type { DeviceMemory } from "../engine/diagnostics.ts";
-import type { ValidationReport } from "../membership/generated/control.ts";
-import type { Reuse } from "../memory/measured-reuse.ts";
-import type { RecordedStep } from "../timeline/recorded-step.ts";
-import type { ValidationOutcome } from "../validation/early-stopping.ts";
-import type { GradientReducer } from "./gradient-reducer.ts";
-import { type SnapshotLock } from "./snapshot-lock.ts";
+import type { TrainingState } from '../checkpoint/state.ts';
+import type { CompiledTraining } from '../compile/build.ts';
+import type { DeviceMemory } from '../engine/diagnostics.ts';
+import type { ValidationReport } from '../membership/generated/control.ts';
+import type { Reuse } from '../memory/measured-reuse.ts';
+import type { RecordedStep } from '../timeline/recorded-step.ts';
+import type { ValidationOutcome } from '../validation/early-stopping.ts';
+import type { GradientReducer } from './gradient-reducer.ts';
+import { type SnapshotLock } from './snapshot-lock.ts';
 
 export interface StepDone {
-  kind: "step";
+  kind: 'step';
   /** Completed steps. */
   step: number;
   /**
@@ -65,18 +65,18 @@ export interface RunRequest {
 /** What the training loop reports while it runs. */
 export type TrainingEvent =
   | StepDone
-  | { kind: "warning"; message: string }
-  | { kind: "recorded"; recorded: RecordedStep }
+  | { kind: 'warning'; message: string }
+  | { kind: 'recorded'; recorded: RecordedStep }
   /** This rank's validation metrics. The loop then waits for the group's decision. */
-  | { kind: "validationReport"; measured: ValidationReport }
+  | { kind: 'validationReport'; measured: ValidationReport }
   /** Rank 0 only: the state that was just validated is the best so far. */
-  | { kind: "best"; state: TrainingState }
+  | { kind: 'best'; state: TrainingState }
   /** Rank 0 only: a copy of the state for a periodic checkpoint. The final state is in {@link Finished}. */
-  | { kind: "snapshot"; state: TrainingState; pauseSeconds: number };
+  | { kind: 'snapshot'; state: TrainingState; pauseSeconds: number };
 
 /** The result of the training loop. */
 export interface Finished {
-  kind: "finished";
+  kind: 'finished';
   state: TrainingState;
   loss: number | undefined;
   /** A stop request ended the loop. */

@@ -1,11 +1,11 @@
-import type { Engine } from "../engine/engine.ts";
-import type { Handle, HostData } from "../engine/tensor.ts";
-import type { Transfer } from "../engine/transfers.ts";
-import type { Graph } from "../graph/graph.ts";
-import type { Ledger } from "../memory/ledger.ts";
-import type { GradientReducer } from "./gradient-reducer.ts";
-import type { EagerShards } from "./eager-shards.ts";
-import type { Weights } from "./weights.ts";
+import type { Engine } from '../engine/engine.ts';
+import type { Handle, HostData } from '../engine/tensor.ts';
+import type { Transfer } from '../engine/transfers.ts';
+import type { Graph } from '../graph/graph.ts';
+import type { Ledger } from '../memory/ledger.ts';
+import type { EagerShards } from './eager-shards.ts';
+import type { GradientReducer } from './gradient-reducer.ts';
+import type { Weights } from './weights.ts';
 
 /** The state that a step operates on. */
 export interface StepContext {
@@ -13,7 +13,7 @@ export interface StepContext {
   engine: Engine;
   ledger: Ledger;
   /** Applies reduced or local gradients to the variables. */
-  optimizer: Pick<Weights, "update" | "average" | "apply" | "assign" | "scalarsOf">;
+  optimizer: Pick<Weights, 'update' | 'average' | 'apply' | 'assign' | 'scalarsOf'>;
   /** Set if an eager engine shards the optimizer. */
   shards?: EagerShards | undefined;
   /** Applies a variable's weight constraint after its update. */

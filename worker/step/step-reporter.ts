@@ -1,13 +1,13 @@
-import { AllReduceError } from "../communication/all-reduce-error.ts";
-import { gradientBuckets } from "../communication/types.ts";
-import type { CompiledTraining } from "../compile/build.ts";
-import { NonFiniteError } from "../errors/non-finite.ts";
-import type { Reuse } from "../memory/measured-reuse.ts";
-import type { Deviations } from "./deviations.ts";
-import type { GradientReducer } from "./gradient-reducer.ts";
-import type { StepDone } from "./messages.ts";
-import type { Reading } from "./step-context.ts";
-import type { Weights } from "./weights.ts";
+import { AllReduceError } from '../communication/all-reduce-error.ts';
+import { gradientBuckets } from '../communication/types.ts';
+import type { CompiledTraining } from '../compile/build.ts';
+import { NonFiniteError } from '../errors/non-finite.ts';
+import type { Reuse } from '../memory/measured-reuse.ts';
+import type { Deviations } from './deviations.ts';
+import type { GradientReducer } from './gradient-reducer.ts';
+import type { StepDone } from './messages.ts';
+import type { Reading } from './step-context.ts';
+import type { Weights } from './weights.ts';
 
 /** A step that may still be running on the device. */
 export interface InFlightStep {
@@ -66,7 +66,7 @@ export class StepReporter {
     if (!Number.isFinite(loss) && training.skipVote === undefined) {
       if (hasPendingUpdate) this.#awaitAllReduce();
       weights.diagnose(step - 2);
-      throw new NonFiniteError(step - 1, "the loss");
+      throw new NonFiniteError(step - 1, 'the loss');
     }
     this.#record(loss, accumulates);
     const measuredPeakBytes = engine.peakBytes();
@@ -75,7 +75,7 @@ export class StepReporter {
     const sinceMs = Math.max(startedMs, this.#lastMs);
     this.#lastMs = clock();
     post({
-      kind: "step",
+      kind: 'step',
       step,
       loss: this.#loss,
       learningRate: weights.learningRateOf(step - 1),

@@ -1,12 +1,12 @@
-import { gradientBuckets } from "../communication/types.ts";
-import { allFinite, elementsOf } from "../engine/tensor.ts";
-import { NonFiniteError } from "../errors/non-finite.ts";
-import type { Event, Schedule } from "../memory/event.ts";
-import type { RunRequest } from "./messages.ts";
-import { readNow } from "./readers.ts";
-import type { Reading, StepContext } from "./step-context.ts";
-import { trainStep } from "./train-step.ts";
-import type { Weights } from "./weights.ts";
+import { gradientBuckets } from '../communication/types.ts';
+import { allFinite, elementsOf } from '../engine/tensor.ts';
+import { NonFiniteError } from '../errors/non-finite.ts';
+import type { Event, Schedule } from '../memory/event.ts';
+import type { RunRequest } from './messages.ts';
+import { readNow } from './readers.ts';
+import type { Reading, StepContext } from './step-context.ts';
+import { trainStep } from './train-step.ts';
+import type { Weights } from './weights.ts';
 
 /**
  * Skips optimizer steps with non-finite values on all ranks, like `torch.amp.GradScaler.step`. The ranks vote,
@@ -26,7 +26,7 @@ export class StepSkipper {
   #averages: Map<number, Float32Array>;
 
   /** For {@link StepContext}. On an eager engine, records non-finite local assignments instead of throwing. */
-  readonly optimizer: StepContext["optimizer"] = {
+  readonly optimizer: StepContext['optimizer'] = {
     update: (...args) => this.#weights.update(...args),
     average: (...args) => this.#weights.average(...args),
     scalarsOf: (step) => this.#weights.scalarsOf(step),
@@ -38,8 +38,8 @@ export class StepSkipper {
     const { drain, baseBytes } = request.training.plan;
     const gradients = new Set(gradientBuckets(request.training.buckets).map(({ id }) => id));
     const isWait = (event: Event) =>
-      (event.kind === "await" && gradients.has(event.bucket)) ||
-      (event.kind === "copyBack" && event.buckets.some((bucket) => gradients.has(bucket)));
+      (event.kind === 'await' && gradients.has(event.bucket)) ||
+      (event.kind === 'copyBack' && event.buckets.some((bucket) => gradients.has(bucket)));
     const waits = drain.events.filter(isWait);
     this.#waits = { events: waits, liveBytes: waits.map(() => baseBytes) };
     this.#updates = {
@@ -95,18 +95,18 @@ export class StepSkipper {
     const { training, rank, post } = this.#request;
     const { maxSkippedSteps = 0 } = training.request;
     const weights = this.#weights;
-    const what = this.#foundNonFinite ? `the loss or a gradient of rank ${rank}` : "a loss or gradient";
+    const what = this.#foundNonFinite ? `the loss or a gradient of rank ${rank}` : 'a loss or gradient';
     if (weights.skippedSteps >= maxSkippedSteps) {
       throw new NonFiniteError(step - 1, `training.maxSkippedSteps (${maxSkippedSteps}) is reached, and ${what}`);
     }
     weights.skippedSteps += 1;
     for (const [variable, data] of this.#averages) weights.overwrite(variable, data);
     for (const { kind, index, shape } of training.graph.variables) {
-      if (kind === "accumulated") weights.overwrite(index, new Float32Array(elementsOf(shape)));
+      if (kind === 'accumulated') weights.overwrite(index, new Float32Array(elementsOf(shape)));
     }
     if (rank === 0 || this.#foundNonFinite) {
       const count = `${weights.skippedSteps} of at most ${maxSkippedSteps}`;
-      post({ kind: "warning", message: `skipped step ${step} (${count}): ${what} is NaN or infinite` });
+      post({ kind: 'warning', message: `skipped step ${step} (${count}): ${what} is NaN or infinite` });
     }
     this.#foundNonFinite = false;
   }
@@ -114,7 +114,7 @@ export class StepSkipper {
   /** Steps that only accumulate assign moving averages immediately, so a skipped window must restore them. */
   #copyAverages(): Map<number, Float32Array> {
     const { graph, plan, request } = this.#request.training;
-    const averaged = plan.accumulating ? graph.variables.filter(({ kind }) => kind === "averaged") : [];
+    const averaged = plan.accumulating ? graph.variables.filter(({ kind }) => kind === 'averaged') : [];
     return new Map(
       averaged.map(({ index }) => [index, request.engine.read(this.#weights.handleOf(index)) as Float32Array]),
     );

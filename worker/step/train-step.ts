@@ -1,10 +1,10 @@
-import { elementsOf, type HostData } from "../engine/tensor.ts";
-import type { Node, RandomInput, Value } from "../graph/graph.ts";
-import { sampleInto, uniformOf } from "../graph/random-input.ts";
-import type { Event, Schedule } from "../memory/event.ts";
-import { withEvent } from "../memory/explain.ts";
-import type { StepRecorder } from "../timeline/recorder.ts";
-import type { Reading, StepContext } from "./step-context.ts";
+import { elementsOf, type HostData } from '../engine/tensor.ts';
+import type { Node, RandomInput, Value } from '../graph/graph.ts';
+import { sampleInto, uniformOf } from '../graph/random-input.ts';
+import type { Event, Schedule } from '../memory/event.ts';
+import { withEvent } from '../memory/explain.ts';
+import type { StepRecorder } from '../timeline/recorder.ts';
+import type { Reading, StepContext } from './step-context.ts';
 
 export interface StepResult {
   /** Time that this thread blocked on all-reduces. */
@@ -47,7 +47,7 @@ interface CurrentStep {
 }
 
 const handlers: {
-  [K in Event["kind"]]: (event: Extract<Event, { kind: K }>, context: StepContext, now: CurrentStep) => void;
+  [K in Event['kind']]: (event: Extract<Event, { kind: K }>, context: StepContext, now: CurrentStep) => void;
 } = {
   feed: ({ value, feed }, context, { batch }) => upload(context, value, batch[feed] as HostData),
   draw: ({ value, draw }, context, { step }) => sampleRandomInput(context, value, draw, step),

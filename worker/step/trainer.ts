@@ -1,27 +1,27 @@
-import type { TrainingState } from "../checkpoint/state.ts";
-import { withoutSlots } from "../checkpoint/state-buffer.ts";
-import { shardOf } from "../communication/collective/sharded.ts";
-import { shardingOf } from "../communication/schedule/sharding.ts";
-import { peakBytes } from "../compile/build.ts";
-import { feedSpecs } from "../data/batch.ts";
-import type { PreparedBatch } from "../data/queue.ts";
-import type { RecordedStep } from "../timeline/recorded-step.ts";
-import { Recordings } from "../timeline/recordings.ts";
-import { afterStep } from "./after-step.ts";
-import { Consolidator } from "./consolidator.ts";
-import { Constraints } from "./constraints.ts";
-import { DataStallDetector } from "./data-stall.ts";
-import { Deviations } from "./deviations.ts";
-import { EagerShards } from "./eager-shards.ts";
-import { LossScales } from "./loss-scales.ts";
-import type { Finished, RunRequest } from "./messages.ts";
-import { StepReader } from "./readers.ts";
-import type { Reading, StepContext } from "./step-context.ts";
-import { type InFlightStep, StepReporter } from "./step-reporter.ts";
-import { StepSkipper } from "./step-skipper.ts";
-import { trainStep } from "./train-step.ts";
-import { watchedStep, watchReuse } from "./watch-reuse.ts";
-import { openLedger, Weights } from "./weights.ts";
+import type { TrainingState } from '../checkpoint/state.ts';
+import { withoutSlots } from '../checkpoint/state-buffer.ts';
+import { shardOf } from '../communication/collective/sharded.ts';
+import { shardingOf } from '../communication/schedule/sharding.ts';
+import { peakBytes } from '../compile/build.ts';
+import { feedSpecs } from '../data/batch.ts';
+import type { PreparedBatch } from '../data/queue.ts';
+import type { RecordedStep } from '../timeline/recorded-step.ts';
+import { Recordings } from '../timeline/recordings.ts';
+import { afterStep } from './after-step.ts';
+import { Consolidator } from './consolidator.ts';
+import { Constraints } from './constraints.ts';
+import { DataStallDetector } from './data-stall.ts';
+import { Deviations } from './deviations.ts';
+import { EagerShards } from './eager-shards.ts';
+import { LossScales } from './loss-scales.ts';
+import type { Finished, RunRequest } from './messages.ts';
+import { StepReader } from './readers.ts';
+import type { Reading, StepContext } from './step-context.ts';
+import { type InFlightStep, StepReporter } from './step-reporter.ts';
+import { StepSkipper } from './step-skipper.ts';
+import { trainStep } from './train-step.ts';
+import { watchedStep, watchReuse } from './watch-reuse.ts';
+import { openLedger, Weights } from './weights.ts';
 
 /**
  * Owns the weights of one rank and the state that spans steps. Steps overlap in two ways: the optimizer update of step
@@ -53,7 +53,7 @@ export class Trainer {
   #inFlight: InFlightStep | undefined;
   /** The step of the last snapshot. */
   #snapshotStep: number | undefined;
-  #stop: Pick<Finished, "stopped" | "stoppedEarly"> | undefined;
+  #stop: Pick<Finished, 'stopped' | 'stoppedEarly'> | undefined;
 
   constructor(request: RunRequest) {
     const { training, reducer, state, rank, worldSize, ranksPerHost = 1, steps, clock, post } = request;
@@ -164,7 +164,7 @@ export class Trainer {
     return state;
   }
 
-  #copyToHost(): TrainingState["tensors"] {
+  #copyToHost(): TrainingState['tensors'] {
     const { state, rank, snapshotLock } = this.#request;
     if (snapshotLock === undefined)
       return this.weights.save(this.#completedSteps, undefined, this.#consolidator?.slots).tensors;
@@ -186,10 +186,10 @@ export class Trainer {
     await this.#request.snapshotLock?.released();
     const state = this.snapshot();
     for (const { value } of graph.constants) ledger.release(value);
-    for (const { value, kind } of graph.residents ?? []) if (kind !== "slot") ledger.release(value);
+    for (const { value, kind } of graph.residents ?? []) if (kind !== 'slot') ledger.release(value);
     this.#constraints.free();
     this.weights.free();
-    return { kind: "finished", state, loss: this.#reporter.loss, stopped: false, ...this.#stop, measuredPeakBytes };
+    return { kind: 'finished', state, loss: this.#reporter.loss, stopped: false, ...this.#stop, measuredPeakBytes };
   }
 
   /** Starts the interval of checkpoint.everySeconds unless it is running. The result tells whether it has passed. */
@@ -212,11 +212,11 @@ export class Trainer {
     this.#dataMs = 0;
     const feeds = await (this.#lossScales?.next() ?? this.#load());
     const warning = this.#dataStalls.ready(startedMs, startedMs + this.#dataMs);
-    if (warning !== undefined) post({ kind: "warning", message: warning });
+    if (warning !== undefined) post({ kind: 'warning', message: warning });
     return { feeds, startedMs, dataSeconds: this.#dataMs / 1000 };
   }
 
-  async #load(): Promise<PreparedBatch["feeds"]> {
+  async #load(): Promise<PreparedBatch['feeds']> {
     const { clock } = this.#request;
     const startedMs = clock();
     const { feeds } = (await this.#batches.next()).value as PreparedBatch;
@@ -224,7 +224,7 @@ export class Trainer {
     return feeds;
   }
 
-  #forwardBackward(feeds: PreparedBatch["feeds"], accumulates: boolean) {
+  #forwardBackward(feeds: PreparedBatch['feeds'], accumulates: boolean) {
     const { training, state } = this.#request;
     const step = this.#completedSteps;
     const variants = accumulates ? (training.plan.accumulating ?? training.plan) : training.plan;
@@ -251,7 +251,7 @@ function openRecordings({ training, reducer, state, rank, worldSize, post }: Run
     graph: training.graph,
     bucketLayers: training.buckets.map(({ layer }) => layer),
     transferOf: (bucket: number) => reducer.transferOf(bucket),
-    onRecorded: (recorded: RecordedStep) => post({ kind: "recorded", recorded }),
+    onRecorded: (recorded: RecordedStep) => post({ kind: 'recorded', recorded }),
     clock: reducer.clock,
   };
   return new Recordings(options, state.step);

@@ -1,18 +1,18 @@
-import type { TrainingState } from "../checkpoint/state.ts";
-import { shardElements } from "../communication/schedule/sharding.ts";
-import { tensorNames } from "../compile/initial-state.ts";
-import { learningRateAt } from "../compile/optimizer/learning-rate.ts";
-import { mayDecay, type OptimizerOps, optimizerOps } from "../compile/optimizer/optimizer-steps.ts";
-import type { EagerEngine, Engine } from "../engine/engine.ts";
-import { allFinite, elementsOf, type Handle, type HostData } from "../engine/tensor.ts";
-import type { OptimizerStep, ReducedGradient } from "../engine/updates.ts";
-import { NonFiniteError } from "../errors/non-finite.ts";
-import type { Constant, Graph, Value, Variable } from "../graph/graph.ts";
-import type { StateTensor } from "../graph/saved-model.ts";
-import type { Pass } from "../memory/event.ts";
-import { Ledger } from "../memory/ledger.ts";
-import type { OptimizerOptions } from "../program/define.ts";
-import { download } from "./download.ts";
+import type { TrainingState } from '../checkpoint/state.ts';
+import { shardElements } from '../communication/schedule/sharding.ts';
+import { tensorNames } from '../compile/initial-state.ts';
+import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
+import { mayDecay, type OptimizerOps, optimizerOps } from '../compile/optimizer/optimizer-steps.ts';
+import type { EagerEngine, Engine } from '../engine/engine.ts';
+import { allFinite, elementsOf, type Handle, type HostData } from '../engine/tensor.ts';
+import type { OptimizerStep, ReducedGradient } from '../engine/updates.ts';
+import { NonFiniteError } from '../errors/non-finite.ts';
+import type { Constant, Graph, Value, Variable } from '../graph/graph.ts';
+import type { StateTensor } from '../graph/saved-model.ts';
+import type { Pass } from '../memory/event.ts';
+import { Ledger } from '../memory/ledger.ts';
+import type { OptimizerOptions } from '../program/define.ts';
+import { download } from './download.ts';
 
 /** A rank's part of the optimizer state. See communication/schedule/sharding.ts. */
 interface Shard {
@@ -65,8 +65,8 @@ export class Weights {
     this.#decays = variables.map(({ name }) => mayDecay(settings, name));
     this.#handles = variables.map((variable) => {
       const { shape, kind } = variable;
-      const upload = (data: Float32Array) => engine.upload(data, shape, "float32");
-      if (kind === "accumulated") return [upload(new Float32Array(elementsOf(shape)))];
+      const upload = (data: Float32Array) => engine.upload(data, shape, 'float32');
+      if (kind === 'accumulated') return [upload(new Float32Array(elementsOf(shape)))];
       return tensorNames(variable, settings).map((name, at) => {
         const { data } = given.get(name) as StateTensor;
         return at === 0 || shard.count === 1 ? upload(data) : uploadShard(engine, data, shard);
@@ -96,7 +96,7 @@ export class Weights {
     const rate = this.learningRateOf(step);
     const { update } = this.#opsOf(step, rate, false);
     const corrections =
-      "step" in update ? [update.beta1, update.beta2].map((beta) => 1 / (1 - beta ** update.step)) : [1, 1];
+      'step' in update ? [update.beta1, update.beta2].map((beta) => 1 / (1 - beta ** update.step)) : [1, 1];
     return Float32Array.of(rate, this.#gradientScale(step), ...corrections);
   }
 
@@ -104,7 +104,7 @@ export class Weights {
    * Runs an optimizer pass with the reduced gradient of the zero-based `step`, or with a slice of it that starts at
    * element `first` of the variable. Throws {@link NonFiniteError}.
    */
-  update(variable: number, sum: ReducedGradient, step: number, first = 0, pass: Pass = "update"): void {
+  update(variable: number, sum: ReducedGradient, step: number, first = 0, pass: Pass = 'update'): void {
     const [handle, ...slots] = this.#handles[variable] as [Handle, ...Handle[]];
     const op = this.#stepOf(variable, step, first, pass);
     if (!this.#eager.update(handle, slots, sum, this.#gradientScale(step), op, first)) {
@@ -114,7 +114,7 @@ export class Weights {
 
   /** The update rule and the gradient scale for the gradient of the zero-based `step`. */
   updateOf(variable: number, step: number): { op: OptimizerStep; scale: number } {
-    return { op: this.#stepOf(variable, step, 0, "update"), scale: this.#gradientScale(step) };
+    return { op: this.#stepOf(variable, step, 0, 'update'), scale: this.#gradientScale(step) };
   }
 
   /** Sets the variable to its mean across ranks. The arguments are as for {@link update}. */
@@ -123,8 +123,8 @@ export class Weights {
   }
 
   /** Applies a local gradient without an all-reduce. Throws {@link NonFiniteError}. */
-  apply(variable: number, localGradient: Handle, step: number, pass: Pass = "update"): void {
-    if (this.#variables[variable]?.kind === "trained") this.update(variable, localGradient, step, 0, pass);
+  apply(variable: number, localGradient: Handle, step: number, pass: Pass = 'update'): void {
+    if (this.#variables[variable]?.kind === 'trained') this.update(variable, localGradient, step, 0, pass);
     else this.assign(variable, localGradient, 1, step);
   }
 
@@ -144,7 +144,7 @@ export class Weights {
     // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.
     const found = this.#variables.findLast(
       ({ name, index, kind }) =>
-        kind !== "accumulated" && !allFinite(copies.get(name) ?? this.#engine.read(this.handleOf(index))),
+        kind !== 'accumulated' && !allFinite(copies.get(name) ?? this.#engine.read(this.handleOf(index))),
     );
     if (found !== undefined) throw this.#nonFinite(found.index, step);
   }
@@ -181,10 +181,10 @@ export class Weights {
       const [decaying, exempt] = [true, false].map((decays) => this.#opsOf(step, rate, decays));
       this.#ops = { of: step, decaying: decaying as OptimizerOps, exempt: exempt as OptimizerOps };
     }
-    const op = this.#ops[this.#decays[variable] ? "decaying" : "exempt"][pass];
-    if (!("starts" in op)) return op;
+    const op = this.#ops[this.#decays[variable] ? 'decaying' : 'exempt'][pass];
+    if (!('starts' in op)) return op;
     const { clip = {} } = this.#settings;
-    const isCommon = pass === "gradientNorm" && "globalNorm" in clip;
+    const isCommon = pass === 'gradientNorm' && 'globalNorm' in clip;
     const starts = isCommon ? this.#normStep !== step : first === 0;
     this.#normStep = step;
     return { ...op, starts };
@@ -192,7 +192,7 @@ export class Weights {
 
   #nonFinite(variable: number, step: number): NonFiniteError {
     const { kind, name } = this.#variables[variable] as Variable;
-    return new NonFiniteError(step, kind === "trained" ? `the gradient of ${name}` : name);
+    return new NonFiniteError(step, kind === 'trained' ? `the gradient of ${name}` : name);
   }
 
   /**
@@ -232,7 +232,7 @@ export class Weights {
 function uploadShard(engine: Engine, whole: Float32Array, { index, count }: Shard): Handle {
   const data = new Float32Array(shardElements(whole.length, count));
   data.set(whole.subarray(index * data.length, (index + 1) * data.length));
-  return engine.upload(data, [data.length], "float32");
+  return engine.upload(data, [data.length], 'float32');
 }
 
 /** Returns a ledger that holds all tensors that outlive a step. Allocates those that `weights` does not have. */
@@ -246,14 +246,14 @@ export function openLedger(engine: Engine, graph: Graph, weights: Weights): Ledg
   const gradients: Value[] = [];
   for (const resident of graph.residents ?? []) {
     const { kind, value } = resident;
-    if (kind === "slot") ledger.hold(value, weights.handleOf(resident.variable, resident.slot));
-    else if (kind === "loss") ledger.hold(value, engine.upload(Float32Array.of(0), [], "float32"));
-    else if (kind === "lossIsFinite") ledger.hold(value, engine.upload(Uint8Array.of(1), [], "bool"));
-    else if (kind === "shardIndex") ledger.hold(value, engine.upload(Int32Array.of(weights.shard.index), [], "int32"));
+    if (kind === 'slot') ledger.hold(value, weights.handleOf(resident.variable, resident.slot));
+    else if (kind === 'loss') ledger.hold(value, engine.upload(Float32Array.of(0), [], 'float32'));
+    else if (kind === 'lossIsFinite') ledger.hold(value, engine.upload(Uint8Array.of(1), [], 'bool'));
+    else if (kind === 'shardIndex') ledger.hold(value, engine.upload(Int32Array.of(weights.shard.index), [], 'int32'));
     else gradients.push(graph.values[value] as Value);
   }
   if (gradients.length > 0) {
-    const types = gradients.map(({ shape, storage = "f32" }) => ({ shape, type: storage }));
+    const types = gradients.map(({ shape, storage = 'f32' }) => ({ shape, type: storage }));
     ledger.holdAll(
       gradients.map(({ id }) => id),
       engine.compiler?.allocateGradients(types) ?? [],

@@ -1,7 +1,7 @@
-import type { Transfer } from "../communication/transfer-times.ts";
-import type { Graph } from "../graph/graph.ts";
-import type { Event } from "../memory/event.ts";
-import type { Activity, RecordedStep, ReducedBucket } from "./recorded-step.ts";
+import type { Transfer } from '../communication/transfer-times.ts';
+import type { Graph } from '../graph/graph.ts';
+import type { Event } from '../memory/event.ts';
+import type { Activity, RecordedStep, ReducedBucket } from './recorded-step.ts';
 
 export interface RecordedTraining {
   graph: Graph;
@@ -61,25 +61,25 @@ export class StepRecorder {
   /** Called before the thread executes `event`. */
   before(event: Event): void {
     const last = this.#starts.at(-1);
-    const activity = this.#activityOf(event) ?? last ?? { kind: "between", layer: 0 };
+    const activity = this.#activityOf(event) ?? last ?? { kind: 'between', layer: 0 };
     const isSame = last?.kind === activity.kind && last.layer === activity.layer;
-    if (isSame && this.#waiting === undefined && event.kind !== "await" && event.kind !== "submit") return;
+    if (isSame && this.#waiting === undefined && event.kind !== 'await' && event.kind !== 'submit') return;
     const now = this.#startActivity(activity);
-    if (event.kind === "submit") this.#ready.set(event.bucket, now);
-    if (event.kind === "await") this.#waiting = { bucket: event.bucket, needed: now };
+    if (event.kind === 'submit') this.#ready.set(event.bucket, now);
+    if (event.kind === 'await') this.#waiting = { bucket: event.bucket, needed: now };
   }
 
   /** Called after the last event of a step. */
   pause(): void {
-    this.#startActivity({ kind: "between", layer: 0 });
+    this.#startActivity({ kind: 'between', layer: 0 });
   }
 
   /** Call after the next step has ended. Returns undefined if the step's gradients were not all-reduced. */
   finish(): RecordedStep | undefined {
     const { bucketLayers, clock } = this.#options;
-    const first = this.#starts.findIndex(({ kind }) => kind === "backward");
-    const between = this.#starts.findIndex(({ kind }, at) => at > first && kind === "between");
-    const next = this.#starts.findIndex(({ kind }, at) => at > between && kind === "backward");
+    const first = this.#starts.findIndex(({ kind }) => kind === 'backward');
+    const between = this.#starts.findIndex(({ kind }, at) => at > first && kind === 'between');
+    const next = this.#starts.findIndex(({ kind }, at) => at > between && kind === 'backward');
     const awaited = bucketLayers.map((_, bucket) => this.#awaited.find((one) => one.bucket === bucket));
     if (first < 0 || between < 0 || next < 0 || !awaited.every((one) => one !== undefined)) return undefined;
     const start = this.#starts[first]!.at;
@@ -103,7 +103,7 @@ export class StepRecorder {
     };
   }
 
-  #startActivity({ kind, layer }: Pick<ActivityStart, "kind" | "layer">): number {
+  #startActivity({ kind, layer }: Pick<ActivityStart, 'kind' | 'layer'>): number {
     const now = this.#options.clock.now();
     this.#starts.push({ kind, layer, at: now });
     if (this.#waiting === undefined) return now;
@@ -118,31 +118,31 @@ export class StepRecorder {
   /** Returns undefined if the event continues the current activity. */
   #activityOf(event: Event): { kind: Activity; layer: number } | undefined {
     switch (event.kind) {
-      case "run": {
+      case 'run': {
         const { role, layer } = this.#options.graph.nodes[event.node]!;
-        return { kind: role === "forward" || role === "update" ? role : "backward", layer };
+        return { kind: role === 'forward' || role === 'update' ? role : 'backward', layer };
       }
-      case "await":
-        return { kind: "wait", layer: this.#options.bucketLayers[event.bucket]! };
-      case "update":
-      case "apply":
-      case "average":
-      case "updateShard":
-      case "applyGathered":
-      case "constrain":
-        return { kind: "update", layer: this.#options.graph.variables[event.variable]!.layer };
-      case "markReady":
-      case "submit":
-        return { kind: "markReady", layer: this.#options.bucketLayers[event.bucket]! };
-      case "feed":
-      case "draw":
-      case "accumulate":
-      case "randomKeys":
-      case "optimizerScalars":
-      case "reduceNorms":
-      case "copyBack":
-      case "read":
-      case "free":
+      case 'await':
+        return { kind: 'wait', layer: this.#options.bucketLayers[event.bucket]! };
+      case 'update':
+      case 'apply':
+      case 'average':
+      case 'updateShard':
+      case 'applyGathered':
+      case 'constrain':
+        return { kind: 'update', layer: this.#options.graph.variables[event.variable]!.layer };
+      case 'markReady':
+      case 'submit':
+        return { kind: 'markReady', layer: this.#options.bucketLayers[event.bucket]! };
+      case 'feed':
+      case 'draw':
+      case 'accumulate':
+      case 'randomKeys':
+      case 'optimizerScalars':
+      case 'reduceNorms':
+      case 'copyBack':
+      case 'read':
+      case 'free':
         return undefined;
     }
   }

@@ -1,11 +1,11 @@
-import assert from "node:assert/strict";
-import * as fc from "fast-check";
-import { candidates } from "../schedule/choose.ts";
-import { type SumTree, sumTree } from "../schedule/tree.ts";
-import { type Collective, collectives } from "../types.ts";
-import { programOf } from "./program.ts";
-import { shardOf } from "./sharded.ts";
-import type { CollectiveShape, Content, Step } from "./step.ts";
+import assert from 'node:assert/strict';
+import * as fc from 'fast-check';
+import { candidates } from '../schedule/choose.ts';
+import { type SumTree, sumTree } from '../schedule/tree.ts';
+import { type Collective, collectives } from '../types.ts';
+import { programOf } from './program.ts';
+import { shardOf } from './sharded.ts';
+import type { CollectiveShape, Content, Step } from './step.ts';
 
 /** A symbolic element: one rank's input, such as 2, or a sum, such as ((0+1)+2). */
 type Term = string | undefined;
@@ -19,7 +19,7 @@ interface Message {
 }
 
 const added = (tree: SumTree, terms: readonly Term[]): string =>
-  typeof tree === "number" ? String(terms[tree]) : `(${added(tree[0], terms)}+${added(tree[1], terms)})`;
+  typeof tree === 'number' ? String(terms[tree]) : `(${added(tree[0], terms)}+${added(tree[1], terms)})`;
 
 /** A rank that executes its program symbolically. */
 class Rank {
@@ -52,25 +52,25 @@ class Rank {
   }
 
   #act(step: Step, queues: Message[][][], capacity: number): boolean {
-    if (step.kind === "flush") return queues[this.#rank]!.flat().length <= step.maxPending;
+    if (step.kind === 'flush') return queues[this.#rank]!.flat().length <= step.maxPending;
     const { offset, length } = step;
     const own = () => this.numbers.slice(offset, offset + length);
     switch (step.kind) {
-      case "send": {
+      case 'send': {
         const waiting = step.to.map((to) => queues[this.#rank]![to]!);
         if (waiting.some((queue) => queue.length >= capacity)) return false;
         for (const queue of waiting) queue.push({ content: step.content, offset, length, read: own });
         return true;
       }
-      case "receive": {
+      case 'receive': {
         const message = queues[step.from]![this.#rank]!.shift();
         if (message === undefined) return false;
         assert.deepEqual([message.content, message.offset, message.length], [step.content, offset, length]);
-        if (step.content === "sum") this.numbers.splice(offset, length, ...message.read());
+        if (step.content === 'sum') this.numbers.splice(offset, length, ...message.read());
         else this.#received[step.from] = message.read();
         return true;
       }
-      case "add": {
+      case 'add': {
         const parts = step.ranks.map((rank) => (rank === this.#rank ? own() : this.#received[rank]!));
         const tree = sumTree(parts.length);
         for (let i = 0; i < length; i++) {
@@ -91,7 +91,7 @@ function interleave(ranks: readonly Rank[], order: Iterator<number, number>): vo
   while (ranks.some((rank) => !rank.isDone)) {
     const first = order.next().value;
     const hasMoved = ranks.map((_, i) => ranks[(first + i) % ranks.length]!.advance(queues, 3));
-    assert.ok(hasMoved.includes(true), "deadlock");
+    assert.ok(hasMoved.includes(true), 'deadlock');
   }
   assert.ok(queues.flat().every((queue) => queue.length === 0));
 }
@@ -109,7 +109,7 @@ for (const collective of collectives) {
   const possible = shapes.filter(({ worldSize }) => candidates(worldSize).includes(collective));
 
   describe(`${collective}: collective contract`, () => {
-    it("reduces in tree order on every rank under any interleaving, with three chunks of buffering per pair", () => {
+    it('reduces in tree order on every rank under any interleaving, with three chunks of buffering per pair', () => {
       fc.assert(
         fc.property(possible, fc.infiniteStream(fc.nat()), (shape, order) => {
           const { worldSize, elements } = shape;
@@ -122,11 +122,11 @@ for (const collective of collectives) {
       );
     });
 
-    it("sends 64-byte aligned messages of at most one chunk", () => {
+    it('sends 64-byte aligned messages of at most one chunk', () => {
       fc.assert(
         fc.property(possible, (shape) => {
           for (const step of programOf(collective, { ...shape, rank: shape.worldSize - 1 })) {
-            if (step.kind === "flush") continue;
+            if (step.kind === 'flush') continue;
             assert.ok(step.offset % 16 === 0 && step.length > 0 && step.length <= shape.chunkElements);
           }
         }),
@@ -135,7 +135,7 @@ for (const collective of collectives) {
   });
 }
 
-describe("the phases of two-shot", () => {
+describe('the phases of two-shot', () => {
   const sharded = fc
     .tuple(
       shapes.filter(({ worldSize }) => worldSize > 1),
@@ -143,12 +143,12 @@ describe("the phases of two-shot", () => {
     )
     .map(([shape, lines]) => ({ ...shape, elements: 16 * lines * shape.worldSize }));
 
-  it("reduce each shard on its owner in tree order, and then gather it from there", () => {
+  it('reduce each shard on its owner in tree order, and then gather it from there', () => {
     fc.assert(
       fc.property(sharded, fc.infiniteStream(fc.nat()), (shape, order) => {
         const everybody = Array.from({ length: shape.worldSize }, (_, rank) => String(rank));
-        const [scattered, gathered] = (["reduce-scatter", "all-gather"] as const).map((phase) => {
-          const ranks = everybody.map((_, rank) => new Rank("two-shot", { ...shape, rank, phase }));
+        const [scattered, gathered] = (['reduce-scatter', 'all-gather'] as const).map((phase) => {
+          const ranks = everybody.map((_, rank) => new Rank('two-shot', { ...shape, rank, phase }));
           interleave(ranks, order);
           return ranks;
         });
@@ -164,13 +164,13 @@ describe("the phases of two-shot", () => {
   });
 });
 
-describe("two-shot between hosts", () => {
+describe('two-shot between hosts', () => {
   const sentToOthers = (ranksPerHost: number) =>
-    programOf("two-shot", { elements: 6400, chunkElements: 160, worldSize: 8, rank: 0, ranksPerHost })
-      .flatMap((step) => (step.kind === "send" ? step.to.filter((to) => to >= 4).map(() => step.length) : []))
+    programOf('two-shot', { elements: 6400, chunkElements: 160, worldSize: 8, rank: 0, ranksPerHost })
+      .flatMap((step) => (step.kind === 'send' ? step.to.filter((to) => to >= 4).map(() => step.length) : []))
       .reduce((sum, length) => sum + length, 0);
 
-  it("cuts inter-host traffic to a quarter with four ranks per host", () => {
+  it('cuts inter-host traffic to a quarter with four ranks per host', () => {
     assert.deepEqual([sentToOthers(1), sentToOthers(4)], [6400, 1600]);
   });
 });

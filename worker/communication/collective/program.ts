@@ -1,21 +1,21 @@
-import type { Collective } from "../types.ts";
-import * as oneShot from "./one-shot.ts";
-import * as recursiveDoubling from "./recursive-doubling.ts";
-import { allGather, reduceScatter } from "./sharded.ts";
-import type { CollectiveShape, Step } from "./step.ts";
-import * as twoShot from "./two-shot.ts";
+import type { Collective } from '../types.ts';
+import * as oneShot from './one-shot.ts';
+import * as recursiveDoubling from './recursive-doubling.ts';
+import { allGather, reduceScatter } from './sharded.ts';
+import type { CollectiveShape, Step } from './step.ts';
+import * as twoShot from './two-shot.ts';
 
 /**
  * One rank's steps in a collective. Requires only in-order delivery between each pair of ranks. Recursive doubling
  * throws RangeError unless `worldSize` is a power of two.
  */
 export function programOf(collective: Collective, shape: CollectiveShape): readonly Step[] {
-  if (shape.phase !== undefined) return shape.phase === "reduce-scatter" ? reduceScatter(shape) : allGather(shape);
+  if (shape.phase !== undefined) return shape.phase === 'reduce-scatter' ? reduceScatter(shape) : allGather(shape);
   return programs[collective](shape);
 }
 
 const programs: Readonly<Record<Collective, (shape: CollectiveShape) => Step[]>> = {
-  "one-shot": oneShot.program,
-  "recursive-doubling": recursiveDoubling.program,
-  "two-shot": twoShot.program,
+  'one-shot': oneShot.program,
+  'recursive-doubling': recursiveDoubling.program,
+  'two-shot': twoShot.program,
 };

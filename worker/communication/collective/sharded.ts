@@ -4,10 +4,10 @@
  * have several ranks, and the reduction order is that of schedule/tree.ts.
  */
 
-import type { Ranks } from "../types.ts";
-import { chunks, partsOf, pipelineRounds, receivers, senders } from "./chunks.ts";
-import { type Group, hostGroups } from "./groups.ts";
-import type { Chunk, CollectiveShape, Step } from "./step.ts";
+import type { Ranks } from '../types.ts';
+import { chunks, partsOf, pipelineRounds, receivers, senders } from './chunks.ts';
+import { type Group, hostGroups } from './groups.ts';
+import type { Chunk, CollectiveShape, Step } from './step.ts';
 
 /** The index of the shard that a rank owns. It differs from the rank only in a hierarchical collective. */
 export function shardOf(rank: number, ranks: Ranks): number {
@@ -17,19 +17,19 @@ export function shardOf(rank: number, ranks: Ranks): number {
 /** Leaves the sum over all ranks in this rank's shard. The rest of the bucket is undefined afterwards. */
 export function reduceScatter(shape: CollectiveShape): Step[] {
   const { rank } = shape;
-  const content = "localGradient";
+  const content = 'localGradient';
   return stages(shape, (ranks, chunkOf) => [
-    ...receivers(rank, ranks).map((owner): Step => ({ kind: "send", to: [owner], content, ...chunkOf(owner) })),
-    ...senders(rank, ranks).map((from): Step => ({ kind: "receive", from, content, ...chunkOf(rank) })),
-    { kind: "add", ranks, ...chunkOf(rank) },
+    ...receivers(rank, ranks).map((owner): Step => ({ kind: 'send', to: [owner], content, ...chunkOf(owner) })),
+    ...senders(rank, ranks).map((from): Step => ({ kind: 'receive', from, content, ...chunkOf(rank) })),
+    { kind: 'add', ranks, ...chunkOf(rank) },
   ]).flat();
 }
 
 export function allGather(shape: CollectiveShape): Step[] {
   const { rank } = shape;
   return stages(shape, (ranks, chunkOf) => [
-    { kind: "send", to: receivers(rank, ranks), content: "sum", ...chunkOf(rank) },
-    ...senders(rank, ranks).map((from): Step => ({ kind: "receive", from, content: "sum", ...chunkOf(from) })),
+    { kind: 'send', to: receivers(rank, ranks), content: 'sum', ...chunkOf(rank) },
+    ...senders(rank, ranks).map((from): Step => ({ kind: 'receive', from, content: 'sum', ...chunkOf(from) })),
   ])
     .toReversed()
     .flat();

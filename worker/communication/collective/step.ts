@@ -1,5 +1,5 @@
-import type { Phase, Ranks } from "../types.ts";
-import type { Group } from "./groups.ts";
+import type { Phase, Ranks } from '../types.ts';
+import type { Group } from './groups.ts';
 
 /** Parameters of a collective on one rank. */
 export interface CollectiveShape extends Ranks {
@@ -18,13 +18,13 @@ export interface Chunk {
 }
 
 /** Payload type: an input to the reduction, or a final value that is received in place, usually the sum. */
-export type Content = "localGradient" | "sum";
+export type Content = 'localGradient' | 'sum';
 
 /** One operation of a rank's program. Steps run sequentially. */
 export type Step =
-  | ({ kind: "send"; to: readonly number[]; content: Content } & Chunk)
-  | ({ kind: "receive"; from: number; content: Content } & Chunk)
+  | ({ kind: 'send'; to: readonly number[]; content: Content } & Chunk)
+  | ({ kind: 'receive'; from: number; content: Content } & Chunk)
   /** Reduces the local gradient in place with the chunks last received from the other `ranks`. */
-  | ({ kind: "add"; ranks: Group } & Chunk)
+  | ({ kind: 'add'; ranks: Group } & Chunk)
   /** Waits until the buffers of all but the last `maxPending` sent messages can be reused. */
-  | { kind: "flush"; maxPending: number };
+  | { kind: 'flush'; maxPending: number };

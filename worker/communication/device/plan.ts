@@ -1,11 +1,11 @@
-import type { AllReducePlan, Bucket } from "../types.ts";
-import { type DeviceShape, type DeviceStep, deviceSteps } from "./steps.ts";
+import type { AllReducePlan, Bucket } from '../types.ts';
+import { type DeviceShape, type DeviceStep, deviceSteps } from './steps.ts';
 
 /**
  * Communication streams, separate from the compute stream. Each has its own NCCL communicator. Gradients of the first
  * layers are ready last but needed first, so they bypass the others on the urgent stream.
  */
-export type AllReduceStream = "urgent" | "bulk";
+export type AllReduceStream = 'urgent' | 'bulk';
 
 /** The all-reduce steps of one rank's GPU, per bucket. */
 export interface DevicePlan {
@@ -58,31 +58,31 @@ export function planDeviceAllReduce(
  * would depend on the algorithm.
  */
 function singleStage(shape: DeviceShape): DeviceShape {
-  return shape.collective === "one-shot" ? shape : { ...shape, collective: "two-shot", ranksPerHost: 1 };
+  return shape.collective === 'one-shot' ? shape : { ...shape, collective: 'two-shot', ranksPerHost: 1 };
 }
 
 /** Receive buffer sizes in elements. Each buffer fits the largest bucket of its stream, independent of world size. */
 export function receiveBuffers(
   buckets: readonly Bucket[],
   worldSize: number,
-  order: AllReducePlan["order"],
-): DevicePlan["receiveElements"] {
+  order: AllReducePlan['order'],
+): DevicePlan['receiveElements'] {
   const streams = streamsOf(buckets, order);
   const unit = alignment * worldSize;
   const largest = (stream: AllReduceStream) =>
     worldSize === 1 ? 0 : Math.max(0, ...buckets.map(({ elements }, at) => (streams[at] === stream ? elements : 0)));
   return {
-    urgent: Math.ceil(largest("urgent") / unit) * unit,
-    bulk: Math.ceil(largest("bulk") / unit) * unit,
+    urgent: Math.ceil(largest('urgent') / unit) * unit,
+    bulk: Math.ceil(largest('bulk') / unit) * unit,
   };
 }
 
 /** The stream of each bucket. Buckets are in the order in which the next forward pass needs them. */
-function streamsOf(buckets: readonly Bucket[], order: AllReducePlan["order"]): AllReduceStream[] {
+function streamsOf(buckets: readonly Bucket[], order: AllReducePlan['order']): AllReduceStream[] {
   const total = buckets.reduce((sum, { elements }) => sum + elements, 0);
   let before = 0;
   return buckets.map(({ elements }) => {
     before += elements;
-    return order === "Priority" && before <= urgentShare * total ? "urgent" : "bulk";
+    return order === 'Priority' && before <= urgentShare * total ? 'urgent' : 'bulk';
   });
 }

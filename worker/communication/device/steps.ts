@@ -1,14 +1,14 @@
-import { chunks } from "../collective/chunks.ts";
-import { programOf } from "../collective/program.ts";
-import type { Step } from "../collective/step.ts";
-import type { Collective, Phase, Ranks } from "../types.ts";
+import { chunks } from '../collective/chunks.ts';
+import { programOf } from '../collective/program.ts';
+import type { Step } from '../collective/step.ts';
+import type { Collective, Phase, Ranks } from '../types.ts';
 
 /** A message between two GPUs. Offsets and lengths are in elements. */
 export interface Message {
-  kind: "send" | "receive";
+  kind: 'send' | 'receive';
   peer: number;
   /** The local buffer that holds the payload: the bucket or the receive buffer. */
-  place: "bucket" | "received";
+  place: 'bucket' | 'received';
   offset: number;
   length: number;
 }
@@ -16,12 +16,12 @@ export interface Message {
 /** One GPU operation on a bucket. Steps run sequentially. */
 export type DeviceStep =
   /** Concurrent sends and receives, issued as one NCCL group. */
-  | { kind: "transfer"; messages: readonly Message[] }
+  | { kind: 'transfer'; messages: readonly Message[] }
   /**
    * Reduces `length` elements of the bucket in place, in the order of schedule/tree.ts. The receive buffer holds
    * `others` inputs in rank order, `stride` elements apart. The first `before` of them come from lower ranks.
    */
-  | { kind: "add"; offset: number; length: number; others: number; before: number; stride: number };
+  | { kind: 'add'; offset: number; length: number; others: number; before: number; stride: number };
 
 /** Parameters of a bucket's all-reduce on one GPU. */
 export interface DeviceShape extends Ranks {
@@ -54,7 +54,7 @@ export function deviceSteps(shape: DeviceShape): DeviceStep[] {
  * need space for one input.
  */
 function roundElements({ collective, receiveElements, worldSize }: DeviceShape): number {
-  const localGradients = collective === "one-shot" ? worldSize - 1 : 1;
+  const localGradients = collective === 'one-shot' ? worldSize - 1 : 1;
   const unit = localGradients === 1 ? alignment * worldSize : alignment;
   const maxElements = Math.floor(receiveElements / localGradients / unit) * unit;
   if (maxElements > 0) return maxElements;
@@ -69,28 +69,28 @@ function withTransfers(program: readonly Step[], first: number, rank: number): D
   const steps: DeviceStep[] = [];
   let messages: Message[] = [];
   for (const [at, step] of program.entries()) {
-    if (step.kind === "flush") continue;
+    if (step.kind === 'flush') continue;
     const region = { offset: first + step.offset, length: step.length };
     const stride = Math.ceil(step.length / alignment) * alignment;
-    if (step.kind === "add") {
+    if (step.kind === 'add') {
       const { ranks } = step;
-      steps.push({ kind: "add", ...region, others: ranks.length - 1, before: ranks.indexOf(rank), stride });
+      steps.push({ kind: 'add', ...region, others: ranks.length - 1, before: ranks.indexOf(rank), stride });
       continue;
     }
     const before = program[at - 1];
-    const isSame = before !== undefined && "content" in before && before.content === step.content;
-    if (!isSame || (before.kind === "receive" && step.kind === "send")) {
+    const isSame = before !== undefined && 'content' in before && before.content === step.content;
+    if (!isSame || (before.kind === 'receive' && step.kind === 'send')) {
       messages = [];
-      steps.push({ kind: "transfer", messages });
+      steps.push({ kind: 'transfer', messages });
     }
-    if (step.kind === "send") {
-      messages.push(...step.to.map((peer): Message => ({ kind: "send", peer, place: "bucket", ...region })));
-    } else if (step.content === "sum") {
-      messages.push({ kind: "receive", peer: step.from, place: "bucket", ...region });
+    if (step.kind === 'send') {
+      messages.push(...step.to.map((peer): Message => ({ kind: 'send', peer, place: 'bucket', ...region })));
+    } else if (step.content === 'sum') {
+      messages.push({ kind: 'receive', peer: step.from, place: 'bucket', ...region });
     } else {
-      const { ranks } = program.slice(at).find(({ kind }) => kind === "add") as Extract<Step, { kind: "add" }>;
+      const { ranks } = program.slice(at).find(({ kind }) => kind === 'add') as Extract<Step, { kind: 'add' }>;
       const offset = ranks.filter((one) => one !== rank).indexOf(step.from) * stride;
-      messages.push({ kind: "receive", peer: step.from, place: "received", offset, length: step.length });
+      messages.push({ kind: 'receive', peer: step.from, place: 'received', offset, length: step.length });
     }
   }
   return steps;

@@ -1,6 +1,6 @@
-import type { Bucket, BucketPart } from "../types.ts";
-import { maxSliceBytes } from "./routes.ts";
-import { reduceScatterBucket, shardBytes, shardElements } from "./sharding.ts";
+import type { Bucket, BucketPart } from '../types.ts';
+import { maxSliceBytes } from './routes.ts';
+import { reduceScatterBucket, shardBytes, shardElements } from './sharding.ts';
 
 /** A trainable variable with `elements` float32 values. Layers are numbered by first use in the forward pass. */
 export interface TrainedVariable {

@@ -1,7 +1,7 @@
-import { type AllReducePlan, type Bucket, bucketBytes, type LinkConstants, type ScheduledBucket } from "../types.ts";
-import { type AlgorithmSetting, candidates, chooseCollective } from "./choose.ts";
-import { allReduceSeconds } from "./cost.ts";
-import { computeThreadBytes, sliceBytesFor } from "./routes.ts";
+import { type AllReducePlan, type Bucket, bucketBytes, type LinkConstants, type ScheduledBucket } from '../types.ts';
+import { type AlgorithmSetting, candidates, chooseCollective } from './choose.ts';
+import { allReduceSeconds } from './cost.ts';
+import { computeThreadBytes, sliceBytesFor } from './routes.ts';
 
 export interface AllReduceInputs {
   buckets: readonly Bucket[];
@@ -10,7 +10,7 @@ export interface AllReduceInputs {
   ranksPerHost?: number;
   /** Equal on all ranks: the result of mergeConstants in calibrate.ts. */
   constants: LinkConstants;
-  order: AllReducePlan["order"];
+  order: AllReducePlan['order'];
   algorithm: AlgorithmSetting;
   /**
    * Maximum message size. The default depends on link bandwidth. On CPUs it must be a multiple of 64 and at most 512
@@ -33,7 +33,7 @@ function chunkBytesFor({ betaSecondsPerByte }: LinkConstants): number {
 }
 
 /** Size settings per device type. GPUs send whole buckets and do not use host threads. */
-export const sizes: Readonly<Record<"cpu" | "gpu", Pick<AllReduceInputs, "chunkBytes" | "computeThreadBytes">>> = {
+export const sizes: Readonly<Record<'cpu' | 'gpu', Pick<AllReduceInputs, 'chunkBytes' | 'computeThreadBytes'>>> = {
   cpu: { computeThreadBytes },
   gpu: { chunkBytes: 2 ** 32 },
 };
@@ -42,20 +42,20 @@ export const sizes: Readonly<Record<"cpu" | "gpu", Pick<AllReduceInputs, "chunkB
 export function planAllReduce(inputs: AllReduceInputs): AllReducePlan {
   const { buckets, worldSize, constants, order, algorithm, chunkBytes = chunkBytesFor(constants) } = inputs;
   const ranks = { worldSize, ranksPerHost: inputs.ranksPerHost ?? 1, chunkBytes };
-  let remainingBytes = algorithm === "Auto" && worldSize > 1 ? (inputs.computeThreadBytes ?? 0) : 0;
+  let remainingBytes = algorithm === 'Auto' && worldSize > 1 ? (inputs.computeThreadBytes ?? 0) : 0;
   // Using channels wakes the comm threads of all ranks, which in turn wake the compute threads. That costs about as
   // much as an empty all-to-all.
-  const wakingSeconds = allReduceSeconds("one-shot", 0, ranks, constants);
+  const wakingSeconds = allReduceSeconds('one-shot', 0, ranks, constants);
   const chosen = buckets.map((bucket): ScheduledBucket => {
     if (bucket.phase !== undefined)
-      return { ...bucket, collective: "two-shot", reason: `${bucket.phase} for the sharded optimizer` };
+      return { ...bucket, collective: 'two-shot', reason: `${bucket.phase} for the sharded optimizer` };
     const bytes = bucketBytes(bucket);
     const [oneShot, ...others] = candidates(worldSize).map((one) => allReduceSeconds(one, bytes, ranks, constants));
     const isWorthWaking = oneShot! - Math.min(...others) > wakingSeconds;
     if (bytes > remainingBytes || isWorthWaking)
       return { ...bucket, ...chooseCollective(bytes, ranks, constants, algorithm) };
     remainingBytes -= bytes;
-    return { ...bucket, collective: "one-shot", reason: "small enough to reduce on the compute thread" };
+    return { ...bucket, collective: 'one-shot', reason: 'small enough to reduce on the compute thread' };
   });
   return { ...ranks, order, sliceBytes: sliceBytesFor(constants), buckets: chosen };
 }

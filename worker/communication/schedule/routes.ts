@@ -1,6 +1,6 @@
-import { chunks } from "../collective/chunks.ts";
-import type { Chunk } from "../collective/step.ts";
-import type { AllReducePlan, LinkConstants } from "../types.ts";
+import { chunks } from '../collective/chunks.ts';
+import type { Chunk } from '../collective/step.ts';
+import type { AllReducePlan, LinkConstants } from '../types.ts';
 
 /** A range of a bucket that one channel reduces without preemption. */
 export interface Slice extends Chunk {
@@ -11,7 +11,7 @@ export interface Slice extends Chunk {
  * The threads that all-reduce a bucket. The compute thread handles small buckets, sending in `submit` and receiving in
  * `await`. Channels handle large buckets in one or more slices.
  */
-export type Route = { by: "computeThread" } | { by: "channels"; slices: readonly Slice[] };
+export type Route = { by: 'computeThread' } | { by: 'channels'; slices: readonly Slice[] };
 
 /**
  * Maximum bytes that the compute thread sends to each peer per step. They stay unread while the peer computes, so they
@@ -41,17 +41,17 @@ export function planRoutes(
   let remainingBytes = computeThreadBytes;
   return buckets.map(({ id, elements, collective, phase }): Route => {
     const bytes = 4 * elements;
-    if (worldSize === 1 || elements === 0 || (collective === "one-shot" && bytes <= remainingBytes)) {
+    if (worldSize === 1 || elements === 0 || (collective === 'one-shot' && bytes <= remainingBytes)) {
       remainingBytes -= bytes;
-      return { by: "computeThread" };
+      return { by: 'computeThread' };
     }
     // Slicing would change which rank owns an element.
     if (phase !== undefined)
-      return { by: "channels", slices: [{ offset: 0, length: elements, channel: id % channels }] };
+      return { by: 'channels', slices: [{ offset: 0, length: elements, channel: id % channels }] };
     const count = Math.max(Math.ceil(bytes / sliceBytes), Math.min(channels, Math.ceil(bytes / minParallelSliceBytes)));
     const sliceElements = Math.ceil(elements / count / 16) * 16;
     return {
-      by: "channels",
+      by: 'channels',
       slices: chunks(0, elements, sliceElements).map((slice, i) => ({ ...slice, channel: (id + i) % channels })),
     };
   });

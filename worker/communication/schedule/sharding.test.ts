@@ -1,10 +1,10 @@
-import assert from "node:assert/strict";
-import * as fc from "fast-check";
-import { planReduceScatters } from "./buckets.ts";
-import { rowsOf } from "./sharding.ts";
+import assert from 'node:assert/strict';
+import * as fc from 'fast-check';
+import { planReduceScatters } from './buckets.ts';
+import { rowsOf } from './sharding.ts';
 
-describe("sharded buckets", () => {
-  it("hold every element once, in the shard that owns it, and give each shard an equal share", () => {
+describe('sharded buckets', () => {
+  it('hold every element once, in the shard that owns it, and give each shard an equal share', () => {
     const sizes = fc.array(fc.integer({ min: 1, max: 700 }), { minLength: 1, maxLength: 6 });
     fc.assert(
       fc.property(sizes, fc.integer({ min: 2, max: 9 }), fc.integer({ min: 1, max: 40 }), (lengths, shards, lines) => {

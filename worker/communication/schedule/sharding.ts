@@ -1,4 +1,4 @@
-import type { Bucket, BucketPart } from "../types.ts";
+import type { Bucket, BucketPart } from '../types.ts';
 
 /*
  * Buckets for a sharded optimizer (ADR 30).
@@ -36,14 +36,14 @@ export function shardBytes(bucketBytes: number, shards: number): number {
 /** Extends a bucket that was planned for one shard of its variables to all shards. */
 export function reduceScatterBucket(bucket: Bucket, shards: number): Bucket {
   const elements = shards * alignment * Math.max(1, Math.ceil(bucket.elements / alignment));
-  return { ...bucket, elements, phase: "reduce-scatter", shards };
+  return { ...bucket, elements, phase: 'reduce-scatter', shards };
 }
 
 /** All buckets of a sharded step. `norms` is the number of squared norms to all-reduce. */
 export function shardBuckets(reduceScatters: readonly Bucket[], norms: number): Bucket[] {
-  const buckets: Omit<Bucket, "id">[] = [
+  const buckets: Omit<Bucket, 'id'>[] = [
     ...reduceScatters,
-    ...reduceScatters.map((bucket): Bucket => ({ ...bucket, phase: "all-gather", aliasOf: bucket.id, parts: [] })),
+    ...reduceScatters.map((bucket): Bucket => ({ ...bucket, phase: 'all-gather', aliasOf: bucket.id, parts: [] })),
     ...(norms > 0 ? [{ layer: 1, elements: norms, parts: [] }] : []),
     { layer: 1, elements: 1, parts: [], holdsCounts: true },
   ];
@@ -54,7 +54,7 @@ export function shardBuckets(reduceScatters: readonly Bucket[], norms: number): 
 export function shardingOf(buckets: readonly Bucket[]): Sharding | undefined {
   const shards = buckets[0]?.shards;
   if (shards === undefined) return undefined;
-  const reduceScatters = buckets.filter(({ phase }) => phase === "reduce-scatter");
+  const reduceScatters = buckets.filter(({ phase }) => phase === 'reduce-scatter');
   const { length } = reduceScatters;
   const checkpointVote = buckets.findIndex(({ holdsCounts }) => holdsCounts);
   const norms = checkpointVote > 2 * length ? 2 * length : undefined;

@@ -1,7 +1,7 @@
-import type { Bucket } from "../../communication/types.ts";
-import { formatBytes } from "../../format.ts";
-import type { Graph } from "../../graph/graph.ts";
-import type { OptimizerOptions } from "../../program/define.ts";
+import type { Bucket } from '../../communication/types.ts';
+import { formatBytes } from '../../format.ts';
+import type { Graph } from '../../graph/graph.ts';
+import type { OptimizerOptions } from '../../program/define.ts';
 
 interface CostInputs {
   optimizer: OptimizerOptions;
@@ -21,24 +21,24 @@ export function optimizerCosts({ optimizer, graph, buckets, extraBytes }: CostIn
     costs.push(
       `the optimizer state is sharded over ${shards} ranks: gradients are reduce-scattered in float32, and weights all-gathered`,
     );
-  if ("globalNorm" in clip) {
+  if ('globalNorm' in clip) {
     const wait = isSingleRank
-      ? "all gradients are kept until the end of a step"
-      : "no weight is updated until all gradients are reduced, so the next step waits for the last of them";
-    costs.push(`clip.globalNorm: ${wait}${extraBytes > 0 ? `: ${formatBytes(extraBytes)} more at the peak` : ""}`);
+      ? 'all gradients are kept until the end of a step'
+      : 'no weight is updated until all gradients are reduced, so the next step waits for the last of them';
+    costs.push(`clip.globalNorm: ${wait}${extraBytes > 0 ? `: ${formatBytes(extraBytes)} more at the peak` : ''}`);
   }
-  const reason = kind === "lamb" ? "lamb" : "norm" in clip ? "clip.norm" : undefined;
+  const reason = kind === 'lamb' ? 'lamb' : 'norm' in clip ? 'clip.norm' : undefined;
   const split = new Set(
     buckets.flatMap(({ parts }) => parts.flatMap(({ first, variable }) => (first > 0 ? variable : []))),
   );
-  if (reason !== undefined && split.size > 0 && !("globalNorm" in clip)) {
+  if (reason !== undefined && split.size > 0 && !('globalNorm' in clip)) {
     const names = graph.variables.flatMap(({ index, name }) => (split.has(index) ? name : []));
-    costs.push(`${reason}: ${names.join(", ")} can be updated only after all its parts are reduced`);
+    costs.push(`${reason}: ${names.join(', ')} can be updated only after all its parts are reduced`);
   }
   if (gradientAccumulationSteps > 1) {
-    const accumulated = graph.variables.filter((variable) => variable.kind === "accumulated");
+    const accumulated = graph.variables.filter((variable) => variable.kind === 'accumulated');
     const bytes = accumulated.reduce((sum, { value }) => sum + (graph.values[value]?.bytes ?? 0), 0);
-    const action = isSingleRank ? "weights are updated" : "gradients are all-reduced and weights updated";
+    const action = isSingleRank ? 'weights are updated' : 'gradients are all-reduced and weights updated';
     costs.push(
       `gradientAccumulationSteps: ${action} every ${gradientAccumulationSteps} steps; ${formatBytes(bytes)} hold gradients meanwhile`,
     );

@@ -1,26 +1,26 @@
-import type { OptimizerStep } from "../../engine/updates.ts";
-import type { Graph } from "../../graph/graph.ts";
-import type { Pass, Passes } from "../../memory/event.ts";
-import type { OptimizerOptions } from "../../program/define.ts";
-import { ProgramError } from "../../program/program-error.ts";
+import type { OptimizerStep } from '../../engine/updates.ts';
+import type { Graph } from '../../graph/graph.ts';
+import type { Pass, Passes } from '../../memory/event.ts';
+import type { OptimizerOptions } from '../../program/define.ts';
+import { ProgramError } from '../../program/program-error.ts';
 
 /** The epsilon of TensorFlow.js's optimizers. */
 const defaultEpsilon = 1e-7;
 
 /** The passes over a gradient that the optimizer needs. */
-export function passesOf({ kind, clip }: Pick<OptimizerOptions, "kind" | "clip">): Passes {
+export function passesOf({ kind, clip }: Pick<OptimizerOptions, 'kind' | 'clip'>): Passes {
   return {
-    all: clip !== undefined && "globalNorm" in clip ? ["gradientNorm"] : [],
+    all: clip !== undefined && 'globalNorm' in clip ? ['gradientNorm'] : [],
     perVariable: [
-      ...(clip !== undefined && "norm" in clip ? (["gradientNorm"] as const) : []),
-      ...(kind === "lamb" ? (["lambNorms"] as const) : []),
-      "update",
+      ...(clip !== undefined && 'norm' in clip ? (['gradientNorm'] as const) : []),
+      ...(kind === 'lamb' ? (['lambNorms'] as const) : []),
+      'update',
     ],
   };
 }
 
-export function clipsByNorm({ clip }: Pick<OptimizerOptions, "clip">): boolean {
-  return clip !== undefined && !("value" in clip);
+export function clipsByNorm({ clip }: Pick<OptimizerOptions, 'clip'>): boolean {
+  return clip !== undefined && !('value' in clip);
 }
 
 /** The engine operation for each pass of one step. Whether a norm is reset (`starts`) is decided per variable. */
@@ -38,28 +38,28 @@ export function optimizerOps(
   const update: OptimizerStep = { ...base, ...clipping(settings), ...(decays && decaying(settings)) };
   return {
     update,
-    gradientNorm: { kind: "gradientNorm", starts: false },
-    lambNorms: update.kind === "lamb" ? { ...update, kind: "lambNorms", starts: false } : update,
+    gradientNorm: { kind: 'gradientNorm', starts: false },
+    lambNorms: update.kind === 'lamb' ? { ...update, kind: 'lambNorms', starts: false } : update,
   };
 }
 
 function formula(settings: OptimizerOptions, learningRate: number, step: number): OptimizerStep {
   switch (settings.kind) {
-    case "sgd":
-      return { kind: "sgd", learningRate };
-    case "momentum":
-      return { kind: "momentum", learningRate, momentum: settings.momentum, nesterov: settings.nesterov ?? false };
-    case "rmsprop": {
+    case 'sgd':
+      return { kind: 'sgd', learningRate };
+    case 'momentum':
+      return { kind: 'momentum', learningRate, momentum: settings.momentum, nesterov: settings.nesterov ?? false };
+    case 'rmsprop': {
       const { kind, decay = 0.9, momentum = 0, centered = false, epsilon = defaultEpsilon } = settings;
       return { kind, learningRate, decay, momentum, centered, epsilon };
     }
-    case "adagrad":
-      return { kind: "adagrad", learningRate, epsilon: defaultEpsilon };
-    case "adam":
-    case "adamw":
-    case "lamb": {
+    case 'adagrad':
+      return { kind: 'adagrad', learningRate, epsilon: defaultEpsilon };
+    case 'adam':
+    case 'adamw':
+    case 'lamb': {
       const { kind, beta1 = 0.9, beta2 = 0.999, epsilon = epsilons[kind] } = settings;
-      return { kind: kind === "lamb" ? kind : "adam", learningRate, beta1, beta2, epsilon, step };
+      return { kind: kind === 'lamb' ? kind : 'adam', learningRate, beta1, beta2, epsilon, step };
     }
   }
 }
@@ -68,42 +68,42 @@ const epsilons = { adam: defaultEpsilon, adamw: 1e-8, lamb: 1e-6 } as const;
 
 function clipping({ clip }: OptimizerOptions): { clipValue?: number; clipNorm?: number } {
   if (clip === undefined) return {};
-  if ("value" in clip) return { clipValue: clip.value };
-  return { clipNorm: "norm" in clip ? clip.norm : clip.globalNorm };
+  if ('value' in clip) return { clipValue: clip.value };
+  return { clipNorm: 'norm' in clip ? clip.norm : clip.globalNorm };
 }
 
 /** Whether the weight decay is decoupled from the gradient, as in AdamW. */
-const isDecoupled = ({ kind }: OptimizerOptions) => kind === "adamw" || kind === "lamb";
+const isDecoupled = ({ kind }: OptimizerOptions) => kind === 'adamw' || kind === 'lamb';
 
 function decaying(settings: OptimizerOptions): { l2?: number; weightDecay?: number } {
   const { weightDecay = isDecoupled(settings) ? 0.01 : 0 } = settings;
-  const rate = typeof weightDecay === "number" ? weightDecay : weightDecay.rate;
+  const rate = typeof weightDecay === 'number' ? weightDecay : weightDecay.rate;
   if (rate === 0) return {};
   return isDecoupled(settings) ? { weightDecay: rate } : { l2: rate };
 }
 
 /** Whether weight decay applies to the weight of this name. */
 export function mayDecay({ weightDecay }: OptimizerOptions, name: string): boolean {
-  return typeof weightDecay !== "object" || !(weightDecay.except ?? []).some((pattern) => matches(pattern, name));
+  return typeof weightDecay !== 'object' || !(weightDecay.except ?? []).some((pattern) => matches(pattern, name));
 }
 
 function matches(pattern: string, name: string): boolean {
-  const escaped = pattern.replaceAll(/[.+?^${}()|[\]\\]/g, "\\$&");
-  return new RegExp(`^${escaped.replaceAll("*", ".*")}$`).test(name);
+  const escaped = pattern.replaceAll(/[.+?^${}()|[\]\\]/g, '\\$&');
+  return new RegExp(`^${escaped.replaceAll('*', '.*')}$`).test(name);
 }
 
 /** Throws {@link ProgramError} if a pattern in `weightDecay.except` matches no trainable weight. */
 export function checkWeightDecayPatterns(
   { weightDecay }: OptimizerOptions,
-  { variables }: Pick<Graph, "variables">,
+  { variables }: Pick<Graph, 'variables'>,
 ): void {
-  if (typeof weightDecay !== "object") return;
-  const names = variables.flatMap(({ kind, name }) => (kind === "trained" ? [name] : []));
+  if (typeof weightDecay !== 'object') return;
+  const names = variables.flatMap(({ kind, name }) => (kind === 'trained' ? [name] : []));
   const unmatched = (weightDecay.except ?? []).filter((pattern) => !names.some((name) => matches(pattern, name)));
   if (unmatched.length === 0) return;
-  const few = names.length > 8 ? [...names.slice(0, 8), "…"] : names;
+  const few = names.length > 8 ? [...names.slice(0, 8), '…'] : names;
   throw new ProgramError(
-    "badOptimizer",
-    `optimizer returned wrong settings: weightDecay.except has ${unmatched.join(", ")}, but the trained weights are ${few.join(", ")}`,
+    'badOptimizer',
+    `optimizer returned wrong settings: weightDecay.except has ${unmatched.join(', ')}, but the trained weights are ${few.join(', ')}`,
   );
 }

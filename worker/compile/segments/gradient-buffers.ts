@@ -1,11 +1,11 @@
-import { reduceScatterBucket, shardBytes, shardElements } from "../../communication/schedule/sharding.ts";
-import type { Bucket } from "../../communication/types.ts";
-import { elementBytes } from "../../engine/computation.ts";
-import { elementsOf } from "../../engine/tensor.ts";
-import type { ValueId, Variable } from "../../graph/graph.ts";
-import type { Action } from "../../memory/event.ts";
-import type { LocalId, SegmentBuilder } from "./segment-builder.ts";
-import type { StepValues } from "./step-values.ts";
+import { reduceScatterBucket, shardBytes, shardElements } from '../../communication/schedule/sharding.ts';
+import type { Bucket } from '../../communication/types.ts';
+import { elementBytes } from '../../engine/computation.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import type { ValueId, Variable } from '../../graph/graph.ts';
+import type { Action } from '../../memory/event.ts';
+import type { LocalId, SegmentBuilder } from './segment-builder.ts';
+import type { StepValues } from './step-values.ts';
 
 /** A resident 1-D tensor into which one backward segment writes its gradients, and where they are all-reduced. */
 export interface GradientBuffer {
@@ -18,7 +18,7 @@ export interface GradientBuffer {
 }
 
 export interface GradientBufferOptions {
-  gradientType: "f32" | "bf16";
+  gradientType: 'f32' | 'bf16';
   /** A multiple of 64. */
   maxBucketBytes: number;
   /** Above 1, the optimizer is sharded, and buffers have the layout of communication/schedule/sharding.ts. */
@@ -41,8 +41,8 @@ export function planGradientBuffers(
   segmentOf: (variable: Variable) => number,
   { gradientType, maxBucketBytes, shards = 1 }: GradientBufferOptions,
 ): GradientBuffer[] {
-  const typeOf = ({ kind }: Variable) => (kind === "trained" ? gradientType : "f32");
-  const ordered = variables.filter(({ kind }) => kind !== "accumulated").sort((a, b) => segmentOf(b) - segmentOf(a));
+  const typeOf = ({ kind }: Variable) => (kind === 'trained' ? gradientType : 'f32');
+  const ordered = variables.filter(({ kind }) => kind !== 'accumulated').sort((a, b) => segmentOf(b) - segmentOf(a));
   const groups = Map.groupBy(ordered, (variable) => `${segmentOf(variable)} ${typeOf(variable)}`);
   let id = 0;
   return [...groups.values()].map((group) => {
@@ -58,7 +58,7 @@ export function planGradientBuffers(
     const buckets = Array.from({ length: Math.ceil(total / size) }, (_, at) => {
       const [first, elements] = [at * size, Math.min(size, total - at * size)];
       const parts = partsOf(members, first, first + elements);
-      const bucket = { id: id++, layer, elements, parts, ...(type === "bf16" && { elementBytes: 2 }) };
+      const bucket = { id: id++, layer, elements, parts, ...(type === 'bf16' && { elementBytes: 2 }) };
       return { first: shards * first, bucket: shards > 1 ? reduceScatterBucket(bucket, shards) : bucket };
     });
     const shape = [buckets.reduce((sum, { bucket }) => sum + bucket.elements, 0)];
@@ -66,7 +66,7 @@ export function planGradientBuffers(
   });
 }
 
-function partsOf(members: GradientBuffer["members"], start: number, end: number): Bucket["parts"] {
+function partsOf(members: GradientBuffer['members'], start: number, end: number): Bucket['parts'] {
   return members.flatMap(({ variable, offset, length }) => {
     const [from, to] = [Math.max(start, offset), Math.min(end, offset + length)];
     return from < to
@@ -78,30 +78,30 @@ function partsOf(members: GradientBuffer["members"], start: number, end: number)
 /** Starts the collectives of a buffer. */
 export function submissions({ value, buckets }: GradientBuffer, isDeferred = false): Action[] {
   return buckets.flatMap(({ bucket: { id, elements }, first }): Action[] => [
-    { kind: "markReady", value, first, bucket: id, offset: 0, length: elements, ...(isDeferred && { isDeferred }) },
-    { kind: "submit", bucket: id, ...(isDeferred && { isDeferred }) },
+    { kind: 'markReady', value, first, bucket: id, offset: 0, length: elements, ...(isDeferred && { isDeferred }) },
+    { kind: 'submit', bucket: id, ...(isDeferred && { isDeferred }) },
   ]);
 }
 
 /** Makes the results of a buffer's collectives visible to later segments. */
 export function waits({ value, buckets }: GradientBuffer): Action[] {
   const ids = buckets.map(({ bucket }) => bucket.id);
-  return [...ids.map((bucket): Action => ({ kind: "await", bucket })), { kind: "copyBack", value, buckets: ids }];
+  return [...ids.map((bucket): Action => ({ kind: 'await', bucket })), { kind: 'copyBack', value, buckets: ids }];
 }
 
 export function packGradients(segment: SegmentBuilder, { value, members }: GradientBuffer): void {
   const buffer = segment.typeOf(segment.use(value));
   const tensors = members.map(({ variable }) => {
     const shape = [elementsOf(variable.shape)];
-    return segment.call("Reshape", { x: segment.use(variable.localGradient) }, { ...buffer, shape }, { shape });
+    return segment.call('Reshape', { x: segment.use(variable.localGradient) }, { ...buffer, shape }, { shape });
   });
-  segment.assign(value, segment.call("Concat", { tensors }, buffer, { axis: 0 }));
+  segment.assign(value, segment.call('Concat', { tensors }, buffer, { axis: 0 }));
 }
 
 export function unpackGradients(segment: SegmentBuilder, { value, members }: GradientBuffer): [Variable, LocalId][] {
   return members.map(({ variable, offset }) => {
     const { shape } = variable;
     const range = { begin: [offset], size: [elementsOf(shape)] };
-    return [variable, segment.call("Slice", { x: segment.use(value) }, { shape, type: "f32" }, range)];
+    return [variable, segment.call('Slice', { x: segment.use(value) }, { shape, type: 'f32' }, range)];
   });
 }

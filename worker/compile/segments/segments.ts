@@ -1,9 +1,9 @@
-import type { Bucket } from "../../communication/types.ts";
-import { slotNamesOf } from "../../engine/updates.ts";
-import type { Graph, Resident, ValueId, Variable } from "../../graph/graph.ts";
-import type { Action } from "../../memory/event.ts";
-import type { StepVariants } from "../../memory/plan.ts";
-import type { OptimizerOptions } from "../../program/define.ts";
+import type { Bucket } from '../../communication/types.ts';
+import { slotNamesOf } from '../../engine/updates.ts';
+import type { Graph, Resident, ValueId, Variable } from '../../graph/graph.ts';
+import type { Action } from '../../memory/event.ts';
+import type { StepVariants } from '../../memory/plan.ts';
+import type { OptimizerOptions } from '../../program/define.ts';
 import {
   type DeferredUpdate,
   type GradientBuffer,
@@ -13,11 +13,11 @@ import {
   submissions,
   unpackGradients,
   waits,
-} from "./gradient-buffers.ts";
-import { type OutlineOptions, Outliner } from "./outline.ts";
-import { SegmentBuilder } from "./segment-builder.ts";
-import { ShardedUpdates } from "./sharded-updates.ts";
-import { fill, WeightUpdates } from "./weight-updates.ts";
+} from './gradient-buffers.ts';
+import { type OutlineOptions, Outliner } from './outline.ts';
+import { SegmentBuilder } from './segment-builder.ts';
+import { ShardedUpdates } from './sharded-updates.ts';
+import { fill, WeightUpdates } from './weight-updates.ts';
 
 /*
  * Plans a step for an engine that compiles (ADR 22). The result is again a graph, whose nodes are whole segments.
@@ -48,12 +48,12 @@ export function segmentInference(captured: Graph, options: OutlineOptions): Segm
   const { step, middle, source } = outliner;
   const segments = outliner.segments(middle);
   const outputs = source.outputs.map((id) => {
-    const output = step.add({ ...step.typeOf(id), type: "f32" });
+    const output = step.add({ ...step.typeOf(id), type: 'f32' });
     outliner.expose(segments[middle] as SegmentBuilder, id, output);
     return output;
   });
   const { uploads, runs } = outliner.link(segments, outputs);
-  const actions = [...uploads, ...runs, ...outputs.map((value): Action => ({ kind: "read", value }))];
+  const actions = [...uploads, ...runs, ...outputs.map((value): Action => ({ kind: 'read', value }))];
   return { graph: { ...outliner.graph(), outputs }, buckets: [], actions };
 }
 
@@ -66,25 +66,25 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
   const updates = new WeightUpdates(step, source.variables, optimizer, shards);
   const segmentOf = (variable: Variable) => outliner.gradientSegment(variable);
   const buffers = allReduce ? planGradientBuffers(step, source.variables, segmentOf, allReduce) : [];
-  const groups = Map.groupBy(buffers, ({ segment }) => (updates.needsGlobalNorm ? "all" : segment));
+  const groups = Map.groupBy(buffers, ({ segment }) => (updates.needsGlobalNorm ? 'all' : segment));
   const sharded = shards > 1 ? new ShardedUpdates(outliner, updates, buffers) : undefined;
   const deferred =
     sharded?.deferred() ??
     [...groups.values()].map((group) => deferredUpdate(outliner, updates, group, allReduce?.worldSize ?? 1));
-  const loss = step.add({ shape: [], type: "f32" });
+  const loss = step.add({ shape: [], type: 'f32' });
 
   const parts = { outliner, updates, buffers, sharded, deferred, loss, skipsNonFinite };
   const actions = stepActions(parts, false);
-  const accumulating = source.variables.some(({ kind }) => kind === "accumulated")
+  const accumulating = source.variables.some(({ kind }) => kind === 'accumulated')
     ? stepActions(parts, true)
     : undefined;
   const finiteCheck = skipsNonFinite ? checkBuffers(outliner, buffers) : undefined;
   const slotGathers = sharded && slotNamesOf(optimizer).map((_, slot) => sharded.gatherSlot(slot));
   const residents: Resident[] = [
-    { kind: "loss", value: loss },
+    { kind: 'loss', value: loss },
     ...updates.residents,
     ...(sharded?.residents ?? []),
-    ...buffers.map(({ value }): Resident => ({ kind: "gradients", value })),
+    ...buffers.map(({ value }): Resident => ({ kind: 'gradients', value })),
   ];
   return {
     graph: { ...outliner.graph(), loss, residents },
@@ -121,7 +121,7 @@ function stepActions(
   for (const buffer of reduced)
     (sharded ?? { packGradients }).packGradients(segments[buffer.segment] as SegmentBuilder, buffer);
   const local = source.variables.filter(({ kind }) =>
-    accumulates ? kind !== "trained" : kind === "accumulated" || buffers.length === 0,
+    accumulates ? kind !== 'trained' : kind === 'accumulated' || buffers.length === 0,
   );
   applyLocally({ outliner, updates }, segments, local, accumulates);
 
@@ -130,20 +130,20 @@ function stepActions(
     segments.findIndex(({ parameters }, at) => at === middle || variables.some((id) => parameters.has(id)));
   const due = Map.groupBy(deferred, firstUse);
   return [
-    { kind: "optimizerScalars", value: updates.scalars, isDeferred: buffers.length > 0 },
+    { kind: 'optimizerScalars', value: updates.scalars, isDeferred: buffers.length > 0 },
     ...uploads,
     ...runs.flatMap((run, at) => [
       ...(due.get(at) ?? []).flatMap(({ actions }) => actions),
       run,
       ...reduced.filter(({ segment }) => segment === at).flatMap((buffer) => submissions(buffer)),
     ]),
-    { kind: "read", value: loss },
+    { kind: 'read', value: loss },
   ];
 }
 
 /** Updates each variable in the last segment that uses it. */
 function applyLocally(
-  { outliner, updates }: Pick<StepParts, "outliner" | "updates">,
+  { outliner, updates }: Pick<StepParts, 'outliner' | 'updates'>,
   segments: readonly SegmentBuilder[],
   variables: readonly Variable[],
   accumulates: boolean,
@@ -153,12 +153,12 @@ function applyLocally(
     const isDue = (variable: Variable) =>
       segment.parameters.has(variable.value) ||
       outliner.gradientSegment(variable) >= at ||
-      (updates.needsGlobalNorm && variable.kind === "trained");
+      (updates.needsGlobalNorm && variable.kind === 'trained');
     // Recomputing a gradient may read further variables, which then cannot be updated earlier either.
     for (let due = [...pending].filter(isDue); due.length > 0; due = [...pending].filter(isDue)) {
       const gradients = due.map((variable): [Variable, number] => {
         pending.delete(variable);
-        const isReset = variable.kind === "accumulated" && !accumulates;
+        const isReset = variable.kind === 'accumulated' && !accumulates;
         return [variable, isReset ? fill(segment, variable.shape, 0) : segment.use(variable.localGradient)];
       });
       updates.apply(segment, gradients, 1);
@@ -176,21 +176,21 @@ function deferredUpdate(
   const gradients = buffers.flatMap((buffer) => unpackGradients(segment, buffer));
   updates.apply(segment, gradients, worldSize);
   const layer = Math.min(...gradients.map(([variable]) => variable.layer));
-  const actions = [...buffers.flatMap(waits), outliner.addNode(segment, { role: "update", layer })];
+  const actions = [...buffers.flatMap(waits), outliner.addNode(segment, { role: 'update', layer })];
   return { variables: gradients.map(([{ value }]) => value), actions };
 }
 
 function checkBuffers(outliner: Outliner, buffers: readonly GradientBuffer[]): Action[] {
   const segment = new SegmentBuilder(outliner.step);
-  const flag = { shape: [], type: "i1" } as const;
+  const flag = { shape: [], type: 'i1' } as const;
   const flags = buffers.map(({ value }) => {
-    const x = segment.call("IsFinite", { x: segment.use(value) }, { ...outliner.step.typeOf(value), type: "i1" });
-    return segment.call("All", { x }, flag, { axis: [0] });
+    const x = segment.call('IsFinite', { x: segment.use(value) }, { ...outliner.step.typeOf(value), type: 'i1' });
+    return segment.call('All', { x }, flag, { axis: [0] });
   });
-  const result = outliner.step.add(flag, "bool");
+  const result = outliner.step.add(flag, 'bool');
   segment.saved.set(
     result,
-    flags.reduce((a, b) => segment.call("LogicalAnd", { a, b }, flag)),
+    flags.reduce((a, b) => segment.call('LogicalAnd', { a, b }, flag)),
   );
-  return [outliner.addNode(segment, { role: "update", layer: 1 }, [result]), { kind: "read", value: result }];
+  return [outliner.addNode(segment, { role: 'update', layer: 1 }, [result]), { kind: 'read', value: result }];
 }

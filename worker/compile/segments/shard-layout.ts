@@ -1,8 +1,8 @@
-import { shardElements } from "../../communication/schedule/sharding.ts";
-import { elementsOf } from "../../engine/tensor.ts";
-import type { ValueId, Variable } from "../../graph/graph.ts";
-import type { GradientBuffer } from "./gradient-buffers.ts";
-import type { LocalId, SegmentBuilder } from "./segment-builder.ts";
+import { shardElements } from '../../communication/schedule/sharding.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import type { ValueId, Variable } from '../../graph/graph.ts';
+import type { GradientBuffer } from './gradient-buffers.ts';
+import type { LocalId, SegmentBuilder } from './segment-builder.ts';
 
 /**
  * Moves tensors into and out of a sharded gradient buffer within one segment. The layout is described in
@@ -30,15 +30,15 @@ export class ShardLayout {
   writeShards(shardOf: (variable: Variable) => LocalId): void {
     this.#assign((variable) => {
       // Keeps XLA from computing a shard once for every row.
-      const x = this.#call("Materialize", { x: shardOf(variable) }, [1, this.columnsOf(variable)]);
-      return this.#call("Tile", { x }, [this.#shards, this.columnsOf(variable)], { reps: [this.#shards, 1] });
+      const x = this.#call('Materialize', { x: shardOf(variable) }, [1, this.columnsOf(variable)]);
+      return this.#call('Tile', { x }, [this.#shards, this.columnsOf(variable)], { reps: [this.#shards, 1] });
     });
   }
 
   /** The whole tensor that the buffer holds for a variable. */
   read(variable: Variable): LocalId {
-    const x = this.#call("Identity", { x: this.#matrixOf(variable) }, [this.#shards * this.columnsOf(variable)]);
-    return this.#call("Slice", { x }, variable.shape, { begin: [0], size: [elementsOf(variable.shape)] });
+    const x = this.#call('Identity', { x: this.#matrixOf(variable) }, [this.#shards * this.columnsOf(variable)]);
+    return this.#call('Slice', { x }, variable.shape, { begin: [0], size: [elementsOf(variable.shape)] });
   }
 
   readShard(variable: Variable): LocalId {
@@ -50,7 +50,7 @@ export class ShardLayout {
     return this.#ownRow(this.#toMatrix(tensor));
   }
 
-  columnsOf({ shape }: Pick<Variable, "shape">): number {
+  columnsOf({ shape }: Pick<Variable, 'shape'>): number {
     return shardElements(elementsOf(shape), this.#shards);
   }
 
@@ -62,12 +62,12 @@ export class ShardLayout {
       const blocks = parts.map((part) =>
         this.#columns(matrices.get(part.variable) as LocalId, part.first, part.length),
       );
-      const x = this.#call("Concat", { tensors: blocks }, [this.#shards, used], { axis: 1 });
+      const x = this.#call('Concat', { tensors: blocks }, [this.#shards, used], { axis: 1 });
       const paddings = [0, elements / this.#shards - used].map((after) => [0, after]);
-      return this.#call("PadV2", { x }, [elements], { paddings, constantValue: 0 });
+      return this.#call('PadV2', { x }, [elements], { paddings, constantValue: 0 });
     });
     const { shape } = this.segment.typeOf(this.segment.use(value));
-    this.segment.assign(value, this.#call("Concat", { tensors }, shape, { axis: 0 }));
+    this.segment.assign(value, this.#call('Concat', { tensors }, shape, { axis: 0 }));
   }
 
   #matrixOf(variable: Variable): LocalId {
@@ -76,34 +76,34 @@ export class ShardLayout {
       if (part === undefined) return [];
       const [x, shape] = [this.segment.use(this.#buffer.value), [this.#shards, elements / this.#shards]];
       return this.#columns(
-        this.#call("Slice", { x }, shape, { begin: [first], size: [elements] }),
+        this.#call('Slice', { x }, shape, { begin: [first], size: [elements] }),
         part.offset,
         part.length,
       );
     });
-    return this.#call("Concat", { tensors }, [this.#shards, this.columnsOf(variable)], { axis: 1 });
+    return this.#call('Concat', { tensors }, [this.#shards, this.columnsOf(variable)], { axis: 1 });
   }
 
   #toMatrix(tensor: LocalId): LocalId {
     const type = this.segment.typeOf(tensor);
     const [elements, columns] = [elementsOf(type.shape), this.columnsOf(type)];
-    const x = this.#call("Identity", { x: tensor }, [elements]);
+    const x = this.#call('Identity', { x: tensor }, [elements]);
     const paddings = [[0, this.#shards * columns - elements]];
-    return this.#call("PadV2", { x }, [this.#shards, columns], { paddings, constantValue: 0 });
+    return this.#call('PadV2', { x }, [this.#shards, columns], { paddings, constantValue: 0 });
   }
 
   #columns(x: LocalId, first: number, length: number): LocalId {
     const size = [this.#shards, length];
-    return this.#call("Slice", { x }, size, { begin: [0, first], size });
+    return this.#call('Slice', { x }, size, { begin: [0, first], size });
   }
 
   #ownRow(x: LocalId): LocalId {
     const inputs = { x, indices: this.segment.use(this.#shardIndex) };
-    return this.#call("GatherV2", inputs, this.segment.typeOf(x).shape.slice(1), { axis: 0 });
+    return this.#call('GatherV2', inputs, this.segment.typeOf(x).shape.slice(1), { axis: 0 });
   }
 
   /** The lowering reshapes the result to `shape`. */
   #call(kernel: string, inputs: Record<string, LocalId | LocalId[]>, shape: readonly number[], attrs = {}): LocalId {
-    return this.segment.call(kernel, inputs, { shape, type: "f32" }, attrs);
+    return this.segment.call(kernel, inputs, { shape, type: 'f32' }, attrs);
   }
 }

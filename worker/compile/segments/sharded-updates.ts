@@ -1,14 +1,14 @@
-import { type Sharding, shardBuckets, shardingOf } from "../../communication/schedule/sharding.ts";
-import type { Bucket } from "../../communication/types.ts";
-import type { Resident, ValueId, Variable } from "../../graph/graph.ts";
-import type { Action } from "../../memory/event.ts";
-import { type DeferredUpdate, type GradientBuffer, submissions, waits } from "./gradient-buffers.ts";
-import type { Outliner } from "./outline.ts";
-import { type LocalId, SegmentBuilder } from "./segment-builder.ts";
-import { ShardLayout } from "./shard-layout.ts";
-import { fill, type WeightUpdates } from "./weight-updates.ts";
+import { type Sharding, shardBuckets, shardingOf } from '../../communication/schedule/sharding.ts';
+import type { Bucket } from '../../communication/types.ts';
+import type { Resident, ValueId, Variable } from '../../graph/graph.ts';
+import type { Action } from '../../memory/event.ts';
+import { type DeferredUpdate, type GradientBuffer, submissions, waits } from './gradient-buffers.ts';
+import type { Outliner } from './outline.ts';
+import { type LocalId, SegmentBuilder } from './segment-builder.ts';
+import { ShardLayout } from './shard-layout.ts';
+import { fill, type WeightUpdates } from './weight-updates.ts';
 
-const scalar = { shape: [], type: "f32" } as const;
+const scalar = { shape: [], type: 'f32' } as const;
 
 /** The segments of a sharded optimizer step (ADR 30). Their order is that of memory/sharded-actions.ts. */
 export class ShardedUpdates {
@@ -30,13 +30,13 @@ export class ShardedUpdates {
     this.#buffers = buffers;
     this.buckets = shardBuckets(reduceScatters, updates.needsNorms ? source.variables.length : 0);
     this.#sharding = shardingOf(this.buckets) as Sharding;
-    this.#shardIndex = step.add({ shape: [], type: "i32" }, "int32");
-    this.residents = [{ kind: "shardIndex", value: this.#shardIndex }];
+    this.#shardIndex = step.add({ shape: [], type: 'i32' }, 'int32');
+    this.residents = [{ kind: 'shardIndex', value: this.#shardIndex }];
     const bucket = this.buckets[this.#sharding.norms ?? -1];
     if (bucket === undefined) return;
-    const value = step.add({ shape: [bucket.elements], type: "f32" });
+    const value = step.add({ shape: [bucket.elements], type: 'f32' });
     this.#norms = { value, segment: 0, members: [], buckets: [{ bucket, first: 0 }] };
-    this.residents.push({ kind: "gradients", value });
+    this.residents.push({ kind: 'gradients', value });
   }
 
   packGradients(segment: SegmentBuilder, buffer: GradientBuffer): void {
@@ -79,11 +79,11 @@ export class ShardedUpdates {
     const reads = buffers.flatMap((buffer) => {
       const layout = this.#layout(buffer);
       for (const variable of trainedOf(buffer))
-        layout.segment.saved.set(step.add({ shape: variable.shape, type: "f32" }), layout.read(variable));
+        layout.segment.saved.set(step.add({ shape: variable.shape, type: 'f32' }), layout.read(variable));
       return [
         ...waits(this.#allGather(buffer)),
         this.#run(layout.segment, buffer),
-        ...layout.segment.saved.keys().map((value): Action => ({ kind: "read", value })),
+        ...layout.segment.saved.keys().map((value): Action => ({ kind: 'read', value })),
       ];
     });
     return [...sends, ...reads];
@@ -96,9 +96,9 @@ export class ShardedUpdates {
     for (const buffer of this.#buffers) {
       const layout = this.#layout(buffer, segment);
       for (const variable of trainedOf(buffer))
-        tensors[variable.index] = segment.call("SquaredNorm", { tensors: [layout.readShard(variable)] }, scalar);
+        tensors[variable.index] = segment.call('SquaredNorm', { tensors: [layout.readShard(variable)] }, scalar);
     }
-    segment.assign(norms.value, segment.call("Pack", { tensors }, { ...scalar, shape: [tensors.length] }, { axis: 0 }));
+    segment.assign(norms.value, segment.call('Pack', { tensors }, { ...scalar, shape: [tensors.length] }, { axis: 0 }));
     return [...this.#buffers.flatMap(waits), this.#run(segment, norms), ...submissions(norms, true), ...waits(norms)];
   }
 
@@ -107,7 +107,7 @@ export class ShardedUpdates {
     const { segment } = layout;
     layout.writeShards((variable) => {
       const gradient = layout.readShard(variable);
-      if (variable.kind !== "trained") return gradient;
+      if (variable.kind !== 'trained') return gradient;
       const weights = layout.shardOf(segment.use(variable.value));
       return this.#updates.optimize(segment, variable, {
         weights,
@@ -122,8 +122,8 @@ export class ShardedUpdates {
     if (this.#norms === undefined) return undefined;
     const x = segment.use(this.#norms.value);
     return this.#updates.needsGlobalNorm
-      ? segment.call("Sum", { x }, scalar, { axis: [0] })
-      : segment.call("Slice", { x }, scalar, { begin: [index], size: [1] });
+      ? segment.call('Sum', { x }, scalar, { axis: [0] })
+      : segment.call('Slice', { x }, scalar, { begin: [index], size: [1] });
   }
 
   /** The same buffer with the buckets of its all-gather. */
@@ -139,11 +139,11 @@ export class ShardedUpdates {
   }
 
   #run(segment: SegmentBuilder, { buckets }: GradientBuffer): Action {
-    const place = { role: "update", layer: buckets[0]?.bucket.layer ?? 1 } as const;
+    const place = { role: 'update', layer: buckets[0]?.bucket.layer ?? 1 } as const;
     return this.#outliner.addNode(segment, place, [...segment.saved.keys()]);
   }
 }
 
 function trainedOf({ members }: GradientBuffer): Variable[] {
-  return members.map(({ variable }) => variable).filter(({ kind }) => kind === "trained");
+  return members.map(({ variable }) => variable).filter(({ kind }) => kind === 'trained');
 }

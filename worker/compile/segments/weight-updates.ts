@@ -1,16 +1,16 @@
-import { shardElements } from "../../communication/schedule/sharding.ts";
-import { elementTypes, type TensorType } from "../../engine/computation.ts";
-import { mapInputs } from "../../engine/kernel-call.ts";
-import { elementsOf } from "../../engine/tensor.ts";
-import { slotNamesOf } from "../../engine/updates.ts";
-import type { Graph, Resident, Value, ValueId, Variable } from "../../graph/graph.ts";
-import type { OptimizerOptions } from "../../program/define.ts";
-import { clipsByNorm, mayDecay, optimizerOps } from "../optimizer/optimizer-steps.ts";
-import type { LocalId, SegmentBuilder } from "./segment-builder.ts";
-import type { StepValues } from "./step-values.ts";
+import { shardElements } from '../../communication/schedule/sharding.ts';
+import { elementTypes, type TensorType } from '../../engine/computation.ts';
+import { mapInputs } from '../../engine/kernel-call.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import { slotNamesOf } from '../../engine/updates.ts';
+import type { Graph, Resident, Value, ValueId, Variable } from '../../graph/graph.ts';
+import type { OptimizerOptions } from '../../program/define.ts';
+import { clipsByNorm, mayDecay, optimizerOps } from '../optimizer/optimizer-steps.ts';
+import type { LocalId, SegmentBuilder } from './segment-builder.ts';
+import type { StepValues } from './step-values.ts';
 
-const scalar: TensorType = { shape: [], type: "f32" };
-const flag: TensorType = { shape: [], type: "i1" };
+const scalar: TensorType = { shape: [], type: 'f32' };
+const flag: TensorType = { shape: [], type: 'i1' };
 
 /**
  * Adds optimizer steps, weight constraints and assignments to segments.
@@ -35,15 +35,15 @@ export class WeightUpdates {
     this.#shards = shards;
     this.needsNorms = clipsByNorm(optimizer);
     this.#optimizer = optimizer;
-    this.needsGlobalNorm = "globalNorm" in (optimizer.clip ?? {});
-    this.scalars = step.add({ shape: [4], type: "f32" });
-    this.#lossIsFinite = step.add(flag, "bool");
-    this.residents.push({ kind: "lossIsFinite", value: this.#lossIsFinite });
-    for (const { index, shape } of variables.filter(({ kind }) => kind === "trained")) {
+    this.needsGlobalNorm = 'globalNorm' in (optimizer.clip ?? {});
+    this.scalars = step.add({ shape: [4], type: 'f32' });
+    this.#lossIsFinite = step.add(flag, 'bool');
+    this.residents.push({ kind: 'lossIsFinite', value: this.#lossIsFinite });
+    for (const { index, shape } of variables.filter(({ kind }) => kind === 'trained')) {
       const slotShape = shards > 1 ? [shardElements(elementsOf(shape), shards)] : shape;
-      const slots = slotNamesOf(optimizer).map(() => step.add({ shape: slotShape, type: "f32" }));
+      const slots = slotNamesOf(optimizer).map(() => step.add({ shape: slotShape, type: 'f32' }));
       this.#slots.set(index, slots);
-      this.residents.push(...slots.map((id, slot): Resident => ({ kind: "slot", value: id, variable: index, slot })));
+      this.residents.push(...slots.map((id, slot): Resident => ({ kind: 'slot', value: id, variable: index, slot })));
     }
   }
 
@@ -51,22 +51,22 @@ export class WeightUpdates {
   checkLoss(segment: SegmentBuilder, loss: ValueId): void {
     const operands = {
       a: segment.use(this.#lossIsFinite),
-      b: segment.call("IsFinite", { x: segment.use(loss) }, flag),
+      b: segment.call('IsFinite', { x: segment.use(loss) }, flag),
     };
-    segment.assign(this.#lossIsFinite, segment.call("LogicalAnd", operands, flag));
+    segment.assign(this.#lossIsFinite, segment.call('LogicalAnd', operands, flag));
   }
 
   /** Updates each variable from its local gradient, which is a sum over `ranks` ranks. */
   apply(segment: SegmentBuilder, gradients: readonly [Variable, LocalId][], ranks: number): void {
-    const tensors = gradients.flatMap(([{ kind }, gradient]) => (kind === "trained" ? [gradient] : []));
+    const tensors = gradients.flatMap(([{ kind }, gradient]) => (kind === 'trained' ? [gradient] : []));
     const needsNorm = this.needsGlobalNorm && tensors.length > 0;
-    const globalNorm = needsNorm ? segment.call("SquaredNorm", { tensors }, scalar) : undefined;
+    const globalNorm = needsNorm ? segment.call('SquaredNorm', { tensors }, scalar) : undefined;
     for (const [variable, gradient] of gradients) {
       const operands = { weights: segment.use(variable.value), gradient, squaredNorm: globalNorm };
       this.#assign(
         segment,
         variable,
-        variable.kind === "trained" ? this.optimize(segment, variable, operands) : gradient,
+        variable.kind === 'trained' ? this.optimize(segment, variable, operands) : gradient,
         ranks,
       );
     }
@@ -75,13 +75,13 @@ export class WeightUpdates {
   /** Completes a sharded update from the all-gathered results of {@link optimize}, or from a moving average's sum. */
   applyGathered(segment: SegmentBuilder, variable: Variable, gathered: LocalId): void {
     const step = this.#stepOf(variable);
-    if (variable.kind !== "trained" || step.kind !== "lamb")
+    if (variable.kind !== 'trained' || step.kind !== 'lamb')
       return this.#assign(segment, variable, gathered, this.#shards);
     const inputs = { variable: segment.use(variable.value), direction: gathered, scalars: segment.use(this.scalars) };
     this.#assign(
       segment,
       variable,
-      segment.call("ApplyLamb", inputs, segment.typeOf(gathered), { step }),
+      segment.call('ApplyLamb', inputs, segment.typeOf(gathered), { step }),
       this.#shards,
     );
   }
@@ -103,12 +103,12 @@ export class WeightUpdates {
       gradient,
       scalars: segment.use(this.scalars),
       ...(this.needsNorms && {
-        squaredNorm: squaredNorm ?? segment.call("SquaredNorm", { tensors: [gradient] }, scalar),
+        squaredNorm: squaredNorm ?? segment.call('SquaredNorm', { tensors: [gradient] }, scalar),
       }),
     };
     const types = [weights, ...inputs.slots].map((local) => segment.typeOf(local));
     const attrs = { step, isShard: this.#shards > 1 };
-    const [updated, ...newSlots] = segment.callAll({ kernel: "ApplyOptimizer", inputs, attrs }, types);
+    const [updated, ...newSlots] = segment.callAll({ kernel: 'ApplyOptimizer', inputs, attrs }, types);
     slots.forEach((id, at) => segment.assign(id, newSlots[at] as LocalId));
     return updated as LocalId;
   }
@@ -127,15 +127,15 @@ export class WeightUpdates {
     const before = segment.use(value);
     const type = segment.typeOf(before);
     let after = result;
-    if (kind !== "trained") after = segment.call("Multiply", { a: result, b: fill(segment, [], 1 / ranks) }, type);
+    if (kind !== 'trained') after = segment.call('Multiply', { a: result, b: fill(segment, [], 1 / ranks) }, type);
     else if (constraint !== undefined) after = constrain(segment, constraint, result);
     const operands = { condition: segment.current(this.#lossIsFinite), t: after, e: before };
-    segment.assign(value, segment.call("Select", operands, type));
+    segment.assign(value, segment.call('Select', operands, type));
   }
 }
 
 export function fill(segment: SegmentBuilder, shape: readonly number[], value: number): LocalId {
-  return segment.call("Fill", {}, { shape, type: "f32" }, { shape, value, dtype: "float32" });
+  return segment.call('Fill', {}, { shape, type: 'f32' }, { shape, value, dtype: 'float32' });
 }
 
 /** Inlines the graph of a weight constraint. */
@@ -148,7 +148,7 @@ function constrain(segment: SegmentBuilder, { values, nodes, constants, variable
   const locals = new Map([[input, weight]]);
   for (const { value, data } of constants) {
     const { shape, dtype } = values[value] as Value;
-    locals.set(value, segment.call("Constant", {}, typeOf(value), { shape, dtype, values: [...data] }));
+    locals.set(value, segment.call('Constant', {}, typeOf(value), { shape, dtype, values: [...data] }));
   }
   for (const node of nodes) {
     const inputs = mapInputs(node, (id) => locals.get(id) as LocalId);

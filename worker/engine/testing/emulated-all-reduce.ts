@@ -1,11 +1,11 @@
-import assert from "node:assert/strict";
-import type { AllReduce } from "../../communication/all-reduce.ts";
-import { type SumTree, sumTree } from "../../communication/schedule/tree.ts";
-import type { Bucket } from "../../communication/types.ts";
-import type { DeviceAllReduce } from "../device-all-reduce.ts";
-import type { Engine } from "../engine.ts";
-import type { Handle } from "../tensor.ts";
-import { extendEngine } from "./test-engines.ts";
+import assert from 'node:assert/strict';
+import type { AllReduce } from '../../communication/all-reduce.ts';
+import { type SumTree, sumTree } from '../../communication/schedule/tree.ts';
+import type { Bucket } from '../../communication/types.ts';
+import type { DeviceAllReduce } from '../device-all-reduce.ts';
+import type { Engine } from '../engine.ts';
+import type { Handle } from '../tensor.ts';
+import { extendEngine } from './test-engines.ts';
 
 /** Overwrites a gradient while its all-reduce is in flight, so that tests detect premature use. */
 const poisonValue = -123.25;
@@ -68,8 +68,8 @@ export class EmulatedAllReduce {
       engine.compiler?.overwrite(tensor, all);
     };
     const allReduce: DeviceAllReduce = {
-      device: "emulated",
-      library: "none",
+      device: 'emulated',
+      library: 'none',
       getUniqueId: () => new Uint8Array(),
       connect: () => {},
       prepare: () => {},
@@ -121,7 +121,7 @@ export class EmulatedAllReduce {
     const inputs = this.#gradients.get(`${bucket} ${round}`);
     const ownerOf = (at: number) => Math.floor((at * this.#worldSize) / elements);
     return this.#sumOf(bucket, round).map((sum, at) => {
-      if (phase === "all-gather") return inputs?.[ownerOf(at)]?.[at] as number;
+      if (phase === 'all-gather') return inputs?.[ownerOf(at)]?.[at] as number;
       return phase === undefined || ownerOf(at) === rank ? sum : poisonValue;
     });
   }
@@ -129,7 +129,7 @@ export class EmulatedAllReduce {
   #sumOf(bucket: number, round: number): Float32Array {
     const gradients = this.#gradients.get(`${bucket} ${round}`) ?? [];
     const added = (tree: SumTree): Float32Array => {
-      if (typeof tree === "number") {
+      if (typeof tree === 'number') {
         const gradient = gradients[tree];
         assert.ok(gradient, `rank ${tree} has not started bucket ${bucket}`);
         return gradient;

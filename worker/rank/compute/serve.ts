@@ -1,37 +1,37 @@
-import type { MessagePort } from "node:worker_threads";
-import type { WorkerConfig } from "@hayate/crds/worker-config.ts";
-import { smallStateBytes, totalBytes } from "../../checkpoint/state-buffer.ts";
-import { planDeviceAllReduce } from "../../communication/device/plan.ts";
-import { openAllReduce } from "../../communication/open.ts";
-import { buildTraining, type CompiledTraining, describeTraining } from "../../compile/build.ts";
-import type { BuildSummary, DeviceHandshake } from "../../compile/summary.ts";
-import { DataThread } from "../../data/data-thread.ts";
-import { totalSteps } from "../../data/epochs.ts";
-import { StorageError } from "../../data/storage/storage-error.ts";
-import { calibrateDevices } from "../../engine/calibrate-devices.ts";
-import type { DeviceAllReduce } from "../../engine/device-all-reduce.ts";
-import type { Engine, EngineName, EngineSettings } from "../../engine/engine.ts";
-import { openEngine } from "../../engine/open.ts";
-import { failureOf, withDoctorHint } from "../../errors/classify.ts";
-import { type StateTensor } from "../../graph/saved-model.ts";
-import type { ValidationReport } from "../../membership/generated/control.ts";
-import { layerNames, memoryProfile } from "../../memory/profile.ts";
-import { initialWeightsSource } from "../../model-files/initial-weights.ts";
-import type { TrainingProgram } from "../../program/define.ts";
-import { programDirectory } from "../../program/directory.ts";
-import { loadProgram, moduleFile } from "../../program/load.ts";
-import { parseParameters } from "../../program/parameters.ts";
-import { DeviceReducer } from "../../step/device-reducer.ts";
-import type { GradientReducer } from "../../step/gradient-reducer.ts";
-import { HostReducer } from "../../step/host-reducer.ts";
-import { singleRankReducer } from "../../step/loopback.ts";
-import { runTraining } from "../../step/run.ts";
-import { SnapshotLock } from "../../step/snapshot-lock.ts";
-import type { ValidationOutcome } from "../../validation/early-stopping.ts";
-import { initialize } from "./initialize.ts";
-import type { FromCompute, GradientAllReduce, ToCompute } from "./messages.ts";
-import { packMessage, unpackMessage } from "./pack.ts";
-import { StoreProxy } from "./store-proxy.ts";
+import type { MessagePort } from 'node:worker_threads';
+import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { smallStateBytes, totalBytes } from '../../checkpoint/state-buffer.ts';
+import { planDeviceAllReduce } from '../../communication/device/plan.ts';
+import { openAllReduce } from '../../communication/open.ts';
+import { buildTraining, type CompiledTraining, describeTraining } from '../../compile/build.ts';
+import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
+import { DataThread } from '../../data/data-thread.ts';
+import { totalSteps } from '../../data/epochs.ts';
+import { StorageError } from '../../data/storage/storage-error.ts';
+import { calibrateDevices } from '../../engine/calibrate-devices.ts';
+import type { DeviceAllReduce } from '../../engine/device-all-reduce.ts';
+import type { Engine, EngineName, EngineSettings } from '../../engine/engine.ts';
+import { openEngine } from '../../engine/open.ts';
+import { failureOf, withDoctorHint } from '../../errors/classify.ts';
+import { type StateTensor } from '../../graph/saved-model.ts';
+import type { ValidationReport } from '../../membership/generated/control.ts';
+import { layerNames, memoryProfile } from '../../memory/profile.ts';
+import { initialWeightsSource } from '../../model-files/initial-weights.ts';
+import type { TrainingProgram } from '../../program/define.ts';
+import { programDirectory } from '../../program/directory.ts';
+import { loadProgram, moduleFile } from '../../program/load.ts';
+import { parseParameters } from '../../program/parameters.ts';
+import { DeviceReducer } from '../../step/device-reducer.ts';
+import type { GradientReducer } from '../../step/gradient-reducer.ts';
+import { HostReducer } from '../../step/host-reducer.ts';
+import { singleRankReducer } from '../../step/loopback.ts';
+import { runTraining } from '../../step/run.ts';
+import { SnapshotLock } from '../../step/snapshot-lock.ts';
+import type { ValidationOutcome } from '../../validation/early-stopping.ts';
+import { initialize } from './initialize.ts';
+import type { FromCompute, GradientAllReduce, ToCompute } from './messages.ts';
+import { packMessage, unpackMessage } from './pack.ts';
+import { StoreProxy } from './store-proxy.ts';
 
 export interface ProgramAndEngine {
   program: TrainingProgram;
@@ -47,12 +47,12 @@ export function serveCompute(
   change: (opened: ProgramAndEngine) => ProgramAndEngine = (opened) => opened,
 ): void {
   const compute = new Compute(port, change);
-  port.on("message", (message: ToCompute) => void compute.handle(unpackMessage(message)));
+  port.on('message', (message: ToCompute) => void compute.handle(unpackMessage(message)));
 }
 
-type Build = Extract<ToCompute, { kind: "build" }>;
-type Connect = Extract<ToCompute, { kind: "connect" }>;
-type Start = Extract<ToCompute, { kind: "start" }>;
+type Build = Extract<ToCompute, { kind: 'build' }>;
+type Connect = Extract<ToCompute, { kind: 'connect' }>;
+type Start = Extract<ToCompute, { kind: 'start' }>;
 
 class Compute {
   readonly #port: MessagePort;
@@ -77,32 +77,32 @@ class Compute {
       await this.#dispatch(message);
     } catch (error) {
       if (error instanceof StorageError)
-        this.#post({ kind: "failed", class: "storage", reason: "Storage", message: error.message });
+        this.#post({ kind: 'failed', class: 'storage', reason: 'Storage', message: error.message });
       else this.#post(failureOf(error, this.#stepsDone, this.#module));
     }
   }
 
   async #dispatch(message: ToCompute): Promise<void> {
     switch (message.kind) {
-      case "build":
+      case 'build':
         return this.#build(message);
-      case "connect":
+      case 'connect':
         return this.#connect(message);
-      case "initialize":
+      case 'initialize':
         return this.#post(await initialize(this.#requireBuilt().training, message));
-      case "release":
+      case 'release':
         return this.#snapshotLock.release();
-      case "start":
+      case 'start':
         return this.#start(message);
-      case "storeResponse":
+      case 'storeResponse':
         return this.#store.receive(message);
-      case "stop":
+      case 'stop':
         this.#stopAfter = Math.min(message.afterStep, this.#stopAfter ?? Infinity);
         // Stop waiting for the validation decision, since other ranks may stop without validating. The final validation
         // is the exception: every rank runs it.
         if (this.#pendingValidation?.isLast === false) this.#pendingValidation.resolve(undefined);
         return;
-      case "validationDecision":
+      case 'validationDecision':
         this.#pendingValidation?.resolve(message.decision);
     }
   }
@@ -113,7 +113,7 @@ class Compute {
     this.#module = moduleFile(training.program, directory);
     const loaded = await loadProgram(training.program, directory);
     const parameters = parseParameters(loaded, training.parameters);
-    const reading = readData(config, directory, (message) => this.#post({ kind: "warning", message }));
+    const reading = readData(config, directory, (message) => this.#post({ kind: 'warning', message }));
     const opened = this.#change({ program: loaded, engine: await open(name, settings) });
     const compiled = await buildTraining({
       ...opened,
@@ -128,8 +128,8 @@ class Compute {
       maxSkippedSteps: training.maxSkippedSteps,
       rank: config.rank,
       ranks: { worldSize, order: communication.order },
-      gradientType: communication.gradientPrecision === "BFloat16" ? "bf16" : "f32",
-      compilation: { store: this.#store, onProgress: (progress) => this.#post({ kind: "compiling", progress }) },
+      gradientType: communication.gradientPrecision === 'BFloat16' ? 'bf16' : 'f32',
+      compilation: { store: this.#store, onProgress: (progress) => this.#post({ kind: 'compiling', progress }) },
     });
     this.#built = { training: compiled, config, steps: totalSteps(training, compiled.data.samples) };
     const { allReduce } = compiled.request.engine;
@@ -147,7 +147,7 @@ class Compute {
     const allReduce = deviceAllReduce(engine);
     allReduce.connect(uniqueId, config, watch);
     const constants = calibrateDevices(engine, allReduce, config);
-    this.#post({ kind: "connected", constants });
+    this.#post({ kind: 'connected', constants });
   }
 
   async #start({ state, allReduce }: Start): Promise<void> {
@@ -178,7 +178,7 @@ class Compute {
   }
 
   /** Page-locks the part of the state buffer that snapshots overwrite. */
-  #pin({ tensors }: Start["state"]): void {
+  #pin({ tensors }: Start['state']): void {
     const memory = new Uint8Array((tensors[0] as StateTensor).data.buffer, 0, totalBytes(tensors));
     try {
       this.#requireBuilt().training.request.engine.compiler?.pin(memory);
@@ -186,7 +186,7 @@ class Compute {
       // Takes the page faults now, instead of during the first snapshot.
       for (let at = 0; at < memory.length; at += 4096) Atomics.or(memory, at, 0);
       this.#post({
-        kind: "warning",
+        kind: 'warning',
         message: `checkpoints will pause training for longer: ${(error as Error).message}`,
       });
     }
@@ -195,18 +195,18 @@ class Compute {
   async #requestDecision(measured: ValidationReport): Promise<ValidationOutcome | undefined> {
     const { promise, resolve } = Promise.withResolvers<ValidationOutcome | undefined>();
     this.#pendingValidation = { isLast: measured.step === this.#requireBuilt().steps, resolve };
-    this.#post({ kind: "validationReport", measured });
+    this.#post({ kind: 'validationReport', measured });
     return await promise;
   }
 
   #requireBuilt(): { training: CompiledTraining; config: WorkerConfig; steps: number } {
-    if (this.#built === undefined) throw new Error("the first message must be build");
+    if (this.#built === undefined) throw new Error('the first message must be build');
     return this.#built;
   }
 
   #post(message: FromCompute): void {
-    if (message.kind === "step") this.#stepsDone = message.step;
-    if (message.kind === "snapshot" || message.kind === "best") this.#snapshotLock.acquire();
+    if (message.kind === 'step') this.#stepsDone = message.step;
+    if (message.kind === 'snapshot' || message.kind === 'best') this.#snapshotLock.acquire();
     this.#port.postMessage(packMessage(message));
   }
 }
@@ -262,7 +262,7 @@ function openReducer(
 ): GradientReducer {
   const { engine, singleRank } = training.request;
   if (singleRank && training.buckets.length > 0) return singleRankReducer(training);
-  if (allReduce.kind === "host") return new HostReducer(engine, openAllReduce(allReduce.shared, firstStep));
+  if (allReduce.kind === 'host') return new HostReducer(engine, openAllReduce(allReduce.shared, firstStep));
   const device = deviceAllReduce(engine);
   device.prepare(planDeviceAllReduce(allReduce.plan, rank));
   return new DeviceReducer(engine, device);

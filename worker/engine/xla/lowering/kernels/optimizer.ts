@@ -1,4 +1,4 @@
-import type { OptimizerStep } from "../../../updates.ts";
+import type { OptimizerStep } from '../../../updates.ts';
 import {
   add,
   and,
@@ -13,14 +13,14 @@ import {
   sqrt,
   square,
   sub,
-} from "../stablehlo/arithmetic.ts";
-import type { Tensor } from "../stablehlo/builder.ts";
-import { reshape, unstack } from "../stablehlo/movement.ts";
-import { sum } from "../stablehlo/reduce.ts";
-import { f32 } from "../stablehlo/types.ts";
-import type { Inputs, Lowerings } from "./lowering.ts";
+} from '../stablehlo/arithmetic.ts';
+import type { Tensor } from '../stablehlo/builder.ts';
+import { reshape, unstack } from '../stablehlo/movement.ts';
+import { sum } from '../stablehlo/reduce.ts';
+import { f32 } from '../stablehlo/types.ts';
+import type { Inputs, Lowerings } from './lowering.ts';
 
-type UpdateStep = Exclude<OptimizerStep, { kind: "gradientNorm" | "lambNorms" }>;
+type UpdateStep = Exclude<OptimizerStep, { kind: 'gradientNorm' | 'lambNorms' }>;
 type StepOf<Kind> = Extract<UpdateStep, { kind: Kind }>;
 
 interface State {
@@ -41,7 +41,7 @@ function movingAverage(average: Tensor, current: Tensor, decay: number): Tensor 
   return add(mul(average, decay), mul(current, 1 - decay));
 }
 
-function rmsprop({ slots, gradient, learningRate }: State, step: StepOf<"rmsprop">): Update {
+function rmsprop({ slots, gradient, learningRate }: State, step: StepOf<'rmsprop'>): Update {
   const squares = movingAverage(slots[0] as Tensor, square(gradient), step.decay);
   const center = step.centered ? movingAverage(slots[1] as Tensor, gradient, step.decay) : undefined;
   const variance = center === undefined ? squares : max(sub(squares, square(center)), 0);
@@ -53,7 +53,7 @@ function rmsprop({ slots, gradient, learningRate }: State, step: StepOf<"rmsprop
 }
 
 /** Returns the direction, without the learning rate, in place of the change. */
-function adam({ slots, gradient, corrections }: State, step: StepOf<"adam" | "lamb">): Update {
+function adam({ slots, gradient, corrections }: State, step: StepOf<'adam' | 'lamb'>): Update {
   const m = movingAverage(slots[0] as Tensor, gradient, step.beta1);
   const v = movingAverage(slots[1] as Tensor, square(gradient), step.beta2);
   return [div(mul(m, corrections[0]), add(sqrt(mul(v, corrections[1])), step.epsilon)), m, v];
@@ -62,7 +62,7 @@ function adam({ slots, gradient, corrections }: State, step: StepOf<"adam" | "la
 function lambChange(variable: Tensor, direction: Tensor, learningRate: Tensor, step: UpdateStep): Tensor {
   const decayed = add(direction, mul(variable, step.weightDecay ?? 0));
   const [variableNorm, updateNorm] = [sqrt(squaredNormOf(variable)), sqrt(squaredNormOf(decayed))];
-  const hasNorms = and(compare(variableNorm, ">", 0), compare(updateNorm, ">", 0));
+  const hasNorms = and(compare(variableNorm, '>', 0), compare(updateNorm, '>', 0));
   const trustRatio = select(hasNorms, div(variableNorm, updateNorm), 1);
   return mul(mul(learningRate, trustRatio), decayed);
 }
@@ -70,23 +70,23 @@ function lambChange(variable: Tensor, direction: Tensor, learningRate: Tensor, s
 function updateRule(state: State, step: UpdateStep): Update {
   const { slots, gradient, learningRate } = state;
   switch (step.kind) {
-    case "sgd":
+    case 'sgd':
       return [mul(learningRate, gradient)];
-    case "momentum": {
+    case 'momentum': {
       const velocity = add(mul(slots[0] as Tensor, step.momentum), gradient);
       return [mul(learningRate, step.nesterov ? add(gradient, mul(velocity, step.momentum)) : velocity), velocity];
     }
-    case "adagrad": {
+    case 'adagrad': {
       const squares = add(slots[0] as Tensor, square(gradient));
       return [mul(mul(learningRate, gradient), rsqrt(add(squares, step.epsilon))), squares];
     }
-    case "rmsprop":
+    case 'rmsprop':
       return rmsprop(state, step);
-    case "adam":
-    case "lamb": {
+    case 'adam':
+    case 'lamb': {
       const [direction, ...moments] = adam(state, step);
       const change =
-        step.kind === "adam" ? mul(learningRate, direction) : lambChange(state.variable, direction, learningRate, step);
+        step.kind === 'adam' ? mul(learningRate, direction) : lambChange(state.variable, direction, learningRate, step);
       return [change, ...moments];
     }
   }
@@ -99,7 +99,7 @@ function updateRule(state: State, step: UpdateStep): Update {
  * For a shard of a variable, LAMB returns the direction for {@link applyLamb} instead of the variable.
  */
 function applyOptimizer(
-  inputs: Inputs<"variable" | "gradient" | "scalars", "squaredNorm"> & { slots?: Tensor[] },
+  inputs: Inputs<'variable' | 'gradient' | 'scalars', 'squaredNorm'> & { slots?: Tensor[] },
   { step, isShard }: { step: UpdateStep; isShard?: boolean },
 ): Tensor[] {
   const { variable, squaredNorm } = inputs;
@@ -109,23 +109,23 @@ function applyOptimizer(
   let gradient = unclipped;
   if (step.clipNorm !== undefined) {
     const norm = mul(sqrt(squaredNorm as Tensor), scale);
-    gradient = mul(gradient, select(and(finite(norm), compare(norm, ">", step.clipNorm)), div(step.clipNorm, norm), 1));
+    gradient = mul(gradient, select(and(finite(norm), compare(norm, '>', step.clipNorm)), div(step.clipNorm, norm), 1));
   }
   if (step.clipValue !== undefined) gradient = clamp(gradient, -step.clipValue, step.clipValue);
   if (step.l2) gradient = add(gradient, mul(variable, step.l2));
   const state = { variable, slots, gradient, learningRate, corrections };
-  if (isShard && step.kind === "lamb") {
+  if (isShard && step.kind === 'lamb') {
     const [direction, ...moments] = adam(state, step);
     return [select(finite(unclipped), direction, NaN), ...moments];
   }
   const [change, ...newSlots] = updateRule(state, step);
   // Added to the change, because 1 − learningRate × weightDecay loses most of its digits in float32.
-  const decay = step.kind !== "lamb" && step.weightDecay ? mul(variable, mul(learningRate, step.weightDecay)) : 0;
+  const decay = step.kind !== 'lamb' && step.weightDecay ? mul(variable, mul(learningRate, step.weightDecay)) : 0;
   return [select(finite(unclipped), sub(variable, add(change, decay)), NaN), ...newSlots];
 }
 
 function applyLamb(
-  { variable, direction, scalars }: Inputs<"variable" | "direction" | "scalars">,
+  { variable, direction, scalars }: Inputs<'variable' | 'direction' | 'scalars'>,
   { step }: { step: UpdateStep },
 ): Tensor {
   return sub(variable, lambChange(variable, direction, unstack(scalars, 0)[0] as Tensor, step));
