@@ -5,7 +5,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
-import { permissions } from '@hayate/operator/permissions.ts';
+import { gangPermissions, permissions } from '@hayate/operator/permissions.ts';
 import { stringify } from 'yaml';
 import { fleet } from '../deploy/dashboards/fleet.ts';
 import { job } from '../deploy/dashboards/job.ts';
@@ -28,9 +28,18 @@ const generated: Record<string, string> = {
   'charts/hayate/values.schema.json': `${JSON.stringify(valuesSchema(), null, 2)}\n`,
   'charts/hayate/generated/crd.yaml': yaml('crds/trainingjob.ts', trainingJobCrd().spec),
   'charts/hayate/generated/rules-jobs.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'jobs')),
+  'charts/hayate/generated/rules-gang.yaml': yaml(
+    'operator/permissions.ts',
+    Object.fromEntries(
+      Object.entries(gangPermissions).map(([api, permission]) => [api, policyRules([permission], 'jobs')]),
+    ),
+  ),
   'charts/hayate/generated/rules-lease.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'lease')),
   'charts/hayate/generated/rules-cluster.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'cluster')),
-  'docs/security.md': withSection(readFileSync(path.join(root, 'docs/security.md'), 'utf8'), rbacTable(permissions)),
+  'docs/security.md': withSection(
+    readFileSync(path.join(root, 'docs/security.md'), 'utf8'),
+    rbacTable([...permissions, ...Object.values(gangPermissions)]),
+  ),
 };
 const stale = Object.entries(generated).filter(([file, text]) => current(file) !== text);
 

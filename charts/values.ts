@@ -115,6 +115,12 @@ export const values = z.strictObject({
     .describe(
       'What to install. cluster: the CRD and an operator that watches all namespaces; requires a cluster administrator. namespace: only an operator for the release namespace; requires no permissions outside it, but the CRD must already be installed. crd: only the TrainingJob CRD and its RBAC roles; requires a cluster administrator.',
     ),
+  gangScheduler: z
+    .enum(['auto', 'volcano', 'none'])
+    .default('auto')
+    .describe(
+      'Which scheduler places all workers of a job, or none. auto: kube-scheduler, if the cluster serves native PodGroups. volcano: Volcano, which must be installed. none: create no PodGroups. Jobs select Kueue independently, with scheduling.queueName.',
+    ),
   crds,
   operator,
   monitoring,

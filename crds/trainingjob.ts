@@ -5,9 +5,11 @@ import { checkpoint } from './checkpoint.ts';
 import { communication, transport } from './communication.ts';
 import { credentialsReference } from './credentials.ts';
 import { failurePolicy } from './failure-policy.ts';
+import { goodput } from './goodput.ts';
 import { managedBy, managedByImmutable } from './managed-by.ts';
 import type { ObjectMeta } from './object-meta.ts';
 import { program } from './program.ts';
+import { scheduling, schedulingStatus, schedulingWhileSuspended } from './scheduling.ts';
 import { workers } from './workers.ts';
 import { batchSizeDivisible, worldSizeOf } from './world-size.ts';
 
@@ -172,6 +174,7 @@ export const trainingJobSpec = z
         'The job fails this long after status.startTime, including scheduling and restarts. Suspending the job resets the timer.',
       ),
     managedBy,
+    scheduling,
     limits: z
       .object({
         startupSeconds: z
@@ -204,7 +207,14 @@ export const trainingJobSpec = z
     when: ({ value }) => transportParts.safeParse(value).success,
   })
   .meta(
-    cel(batchSizeDivisible, tf32NeedsGpu, transportOfGpus, ...suspendedOnly.map(whileSuspended), managedByImmutable),
+    cel(
+      batchSizeDivisible,
+      tf32NeedsGpu,
+      transportOfGpus,
+      ...suspendedOnly.map(whileSuspended),
+      schedulingWhileSuspended,
+      managedByImmutable,
+    ),
   );
 
 const time = z.iso.datetime();
@@ -313,6 +323,8 @@ export const trainingJobStatus = z.object({
     .describe(
       'XLA executables of rank 0 during startup. done includes those that were cached. time: when the counts last changed.',
     ),
+  scheduling: schedulingStatus.optional(),
+  goodput: goodput.optional(),
   progress: progress.optional(),
   checkpoint: z.object({ step: z.int(), time }).optional(),
   failures: z.array(failure).max(10).optional(),

@@ -3,6 +3,7 @@ import { hostname } from 'node:os';
 import { parseArgs } from 'node:util';
 import { wildcardAddress } from '@hayate/crds/ip-families.ts';
 import { pino } from 'pino';
+import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/pod-groups.ts';
 
 export const usage = `hayate-operator: runs TrainingJobs.
   --worker-image IMAGE       default worker image (or HAYATE_WORKER_IMAGE)
@@ -10,6 +11,7 @@ export const usage = `hayate-operator: runs TrainingJobs.
   --kubeconfig FILE          default: KUBECONFIG, else the pod's service account
   --namespace NAME           watch only this namespace; default: all
   --service-account NS/NAME  the operator's own service account; jobs that name it are rejected
+  --gang-scheduler NAME      auto (default): native PodGroups if the cluster serves them; volcano; none
   --leader-election          enable leader election and preflight checks; required for several replicas
     --lease-name NAME        default hayate-operator
     --lease-namespace NAME   default: --namespace, else POD_NAMESPACE
@@ -29,6 +31,7 @@ export interface Flags {
   gpuWorkerImage: string | undefined;
   namespace: string | undefined;
   serviceAccount: string | undefined;
+  gangScheduler: GangSchedulerName;
   lease: LeaseFlags | undefined;
   metricsPort: number;
   metricsHost: string;
@@ -45,6 +48,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
       kubeconfig: { type: 'string' },
       namespace: { type: 'string' },
       'service-account': { type: 'string' },
+      'gang-scheduler': { type: 'string', default: 'auto' },
       'leader-election': { type: 'boolean', default: false },
       'lease-name': { type: 'string', default: 'hayate-operator' },
       'lease-namespace': { type: 'string' },
@@ -62,6 +66,8 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
   const namespace = values.namespace || undefined;
   const leaseNamespace = values['lease-namespace'] ?? namespace ?? env['POD_NAMESPACE'] ?? '';
   const serviceAccount = values['service-account'];
+  const gangScheduler = values['gang-scheduler'] as GangSchedulerName;
+  const schedulers = Object.keys(podGroupSchedulers);
   const rules: [boolean, string][] = [
     [
       Boolean(kubeconfigFile || env['KUBERNETES_SERVICE_HOST']),
@@ -76,6 +82,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
       serviceAccount === undefined || /^[^/]+\/[^/]+$/.test(serviceAccount),
       `--service-account ${serviceAccount}: not of the form NAMESPACE/NAME`,
     ],
+    [schedulers.includes(gangScheduler), `--gang-scheduler ${gangScheduler}: not one of ${schedulers.join(', ')}`],
     [levels.includes(values['log-level']), `--log-level ${values['log-level']}: not one of ${levels.join(', ')}`],
     [
       !values['leader-election'] || leaseNamespace !== '',
@@ -92,6 +99,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
     gpuWorkerImage: (values['gpu-worker-image'] ?? env['HAYATE_GPU_WORKER_IMAGE']) || undefined,
     namespace,
     serviceAccount,
+    gangScheduler,
     lease: values['leader-election'] ? { namespace: leaseNamespace, name: values['lease-name'], identity } : undefined,
     metricsPort,
     metricsHost: values['metrics-host'],

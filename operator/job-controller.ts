@@ -12,6 +12,7 @@ import {
 import { ApiError, isConflict } from './kube/errors.ts';
 import { EventRecorder } from './kube/events.ts';
 import { controllerOf, type KubeObject, keyOf, type Resource } from './kube/object.ts';
+import { OptionalApi } from './kube/optional-api.ts';
 import { Reflector, type ReflectorOptions } from './kube/reflector.ts';
 import { type Reconcile, Runner } from './kube/runner.ts';
 import type { OperatorMetrics } from './metrics.ts';
@@ -20,8 +21,12 @@ import type { Log, Problems } from './problems.ts';
 import { type ControllerParts, trainingJobController } from './trainingjob/controller.ts';
 import { managedBy } from './trainingjob/desired/labels.ts';
 import { jobResource } from './trainingjob/execute.ts';
+import { kueue } from './trainingjob/gang/kueue.ts';
+import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/pod-groups.ts';
+import { shortageIndex } from './trainingjob/gang/waiting-jobs.ts';
 import { namespaceJobsOf } from './trainingjob/namespace-jobs.ts';
 import type { StoredJob } from './trainingjob/observe.ts';
+import { wakeWaitingJobs } from './trainingjob/placement/wake-ups.ts';
 import { ReportReader } from './trainingjob/status/progress.ts';
 
 export interface ControllerOptions {
@@ -32,6 +37,7 @@ export interface ControllerOptions {
   gpuWorkerImage: string | undefined;
   hasSharedVolume: boolean | undefined;
   serviceAccount: string | undefined;
+  gangScheduler: GangSchedulerName | undefined;
   clock: Clock;
   random: () => number;
   log: Log;
@@ -59,12 +65,13 @@ const foreignRequeueMs = 15_000;
 export function jobController(options: ControllerOptions): Controller {
   const { client, clock, random, log, metrics, workerImage, gpuWorkerImage, hasSharedVolume } = options;
   const name = 'trainingjob';
-  const jobs = new Reflector<StoredJob>(reflectorOptions(options, jobResource));
+  const jobs = new Reflector<StoredJob>({ ...reflectorOptions(options, jobResource), indexOf: shortageIndex });
   const owned = { labelSelector: `${managedBy.label}=${managedBy.value}`, indexOf: jobKeyOf };
   const pods = new Reflector<Pod>({ ...reflectorOptions(options, podResource), ...owned });
   const services = new Reflector<Service>({ ...reflectorOptions(options, serviceResource), ...owned });
   const policies = new Reflector<NetworkPolicy>({ ...reflectorOptions(options, networkPolicyResource), ...owned });
   const reflectors = [jobs, pods, services, policies];
+  const gangs = gangIntegrations(options, jobs, (key) => runner.queue.add(key));
   let clusterUid: string | undefined;
   const reports = new ReportReader({ clock, onReport: (key) => runner.queue.add(key) });
   const warned = new Map<string, string>();
@@ -96,6 +103,7 @@ export function jobController(options: ControllerOptions): Controller {
       }),
       clock,
       settings: {
+        gangs,
         workerImage,
         gpuWorkerImage,
         hasSharedVolume,
@@ -125,6 +133,7 @@ export function jobController(options: ControllerOptions): Controller {
   pods.onChange(addOwner);
   services.onChange(addOwner);
   policies.onChange(addOwner);
+  wakeWaitingJobs(jobs, pods, runner.queue);
   let cancelResync = () => {};
   let isClosed = false;
   const resync = () => {
@@ -139,6 +148,7 @@ export function jobController(options: ControllerOptions): Controller {
         reflector.start();
         await reflector.waitForSync();
       }
+      await Promise.all(gangs.map(({ api }) => api.start()));
       clusterUid = await uidOfCluster(client);
       if (isClosed) return;
       runner.start();
@@ -148,9 +158,25 @@ export function jobController(options: ControllerOptions): Controller {
       isClosed = true;
       cancelResync();
       reports.close();
-      await Promise.all([runner.close(), ...reflectors.map((reflector) => reflector.close())]);
+      await Promise.all([runner, ...reflectors, ...gangs.map(({ api }) => api)].map((part) => part.close()));
     },
   };
+}
+
+/** Watches the APIs of Kueue and the selected gang scheduler, and requeues the jobs that a change may unblock. */
+function gangIntegrations(options: ControllerOptions, jobs: Reflector<StoredJob>, requeue: (key: string) => void) {
+  const { client, namespace, clock, random, log, gangScheduler } = options;
+  const onChange = (object?: KubeObject) => {
+    const owner = object && jobKeyOf(object);
+    for (const key of owner === undefined ? jobs.store.list().map(keyOf) : [owner]) requeue(key);
+  };
+  return (gangScheduler === undefined ? [] : [kueue, ...podGroupSchedulers[gangScheduler]]).map((scheduler) => {
+    const { resource } = scheduler;
+    const onError = (error: unknown) => log.debug({ err: error }, `watching ${resource.plural} failed`);
+    const owned = scheduler.podGroup && { labelSelector: `${managedBy.label}=${managedBy.value}` };
+    const api = new OptionalApi({ client, namespace, clock, random, resource, onError, ...owned }, onChange);
+    return { scheduler, api };
+  });
 }
 
 function unlessForeign({ isForeign }: ControllerOptions, parts: ControllerParts): Reconcile {

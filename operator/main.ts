@@ -9,6 +9,7 @@ import { type RateLimit, RateLimiter } from './kube/rate-limiter.ts';
 import { Leadership } from './leadership.ts';
 import { OperatorMetrics } from './metrics.ts';
 import { type Log, Problems } from './problems.ts';
+import type { GangSchedulerName } from './trainingjob/gang/pod-groups.ts';
 
 export interface OperatorOptions {
   /** Kubeconfig contents. Defaults to the pod's service account. */
@@ -23,6 +24,8 @@ export interface OperatorOptions {
   hasSharedVolume?: boolean;
   /** The operator's own service account, as `namespace/name`. Jobs must not use it. */
   serviceAccount?: string | undefined;
+  /** If omitted, as on a local cluster, Kueue is not used either. */
+  gangScheduler?: GangSchedulerName | undefined;
   /** Lease for leader election. Omit it only if there is a single replica. */
   lease?: LeaseFlags | undefined;
   /** Called when the lease is lost. The caller must exit, because another replica may take over. */
@@ -64,7 +67,8 @@ export async function startOperator(options: OperatorOptions): Promise<{ close()
   const client = new KubeClient({ ...requests, rateLimiter, mayWriteForMs: () => leadership.mayWriteForMs() });
   const isForeign = (name: string) => leadership.isForeign(name);
   const images = { workerImage, gpuWorkerImage };
-  const scope = { client, namespace, isForeign, hasSharedVolume, serviceAccount: options.serviceAccount };
+  const { serviceAccount, gangScheduler } = options;
+  const scope = { client, namespace, isForeign, hasSharedVolume, serviceAccount, gangScheduler };
   const controller = jobController({ ...scope, ...images, clock, random, log, metrics, problems });
   metrics.watchLeadership(() => leadership.state === 'leader');
   const readinessProblems = () => {

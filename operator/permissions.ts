@@ -83,3 +83,28 @@ export const permissions: readonly Permission[] = [
     purpose: 'use the UID of kube-system as the cluster ID for checkpoints on a shared volume',
   },
 ];
+
+/** Permissions on APIs that a cluster need not serve, by API version. The operator starts without them. */
+export const gangPermissions: Readonly<Record<string, Permission>> = {
+  'kueue.x-k8s.io/v1beta2': {
+    group: 'kueue.x-k8s.io',
+    resource: 'localqueues',
+    verbs: ['list', 'watch'],
+    scope: 'jobs',
+    purpose: 'report an unknown Kueue queue',
+  },
+  'scheduling.k8s.io/v1alpha2': {
+    group: 'scheduling.k8s.io',
+    resource: 'podgroups',
+    verbs: ['list', 'watch', 'create'],
+    scope: 'jobs',
+    purpose: 'native gang scheduling; only with gangScheduler=auto',
+  },
+  'scheduling.volcano.sh/v1beta1': {
+    group: 'scheduling.volcano.sh',
+    resource: 'podgroups',
+    verbs: ['list', 'watch', 'create'],
+    scope: 'jobs',
+    purpose: 'gang scheduling by Volcano; only with gangScheduler=volcano',
+  },
+};

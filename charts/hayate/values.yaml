@@ -22,6 +22,13 @@ images:
 # crd: only the TrainingJob CRD and its RBAC roles; requires a cluster administrator.
 scope: cluster
 
+# Which scheduler places all workers of a job, or none.
+# auto: kube-scheduler, if the cluster serves native PodGroups.
+# volcano: Volcano, which must be installed.
+# none: create no PodGroups.
+# Jobs select Kueue independently, with scheduling.queueName.
+gangScheduler: auto
+
 crds:
   # Install the TrainingJob CRD and update it on upgrades.
   enabled: true

@@ -97,6 +97,12 @@ describe('hayate @integration', () => {
     });
   });
 
+  it('refuses to run a job that another controller manages', async () => {
+    const { status, err } = await run('run', manifest('other', 'steps', { managedBy: 'example.com/other' }));
+    assert.equal(status, 2);
+    assert.match(err, /spec\.managedBy names example\.com\/other/);
+  });
+
   it('validates without a cluster and reports every problem in every file', async () => {
     const good = manifest('good', 'steps');
     assert.deepEqual(await run('validate', good), { status: 0, out: `${good}: good is valid\n`, err: '' });

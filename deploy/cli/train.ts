@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { isManagedExternally } from '@hayate/crds/managed-by.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { type Cluster, startCluster } from '@hayate/local/cluster.ts';
 import { configurationResource } from '@hayate/local/kubelet/inputs/configuration.ts';
@@ -8,6 +9,7 @@ import { ignoredFieldsWarning } from '@hayate/local/kubelet/inputs/ignored-field
 import { isAlreadyExists } from '@hayate/operator/kube/errors.ts';
 import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
 import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
+import { CommandError } from './command-error.ts';
 import { displayPath, logTail } from './format.ts';
 import { requireGpus } from './gpus.ts';
 import { type Configuration, type Manifest, requireConfiguration } from './manifest.ts';
@@ -39,7 +41,7 @@ const tailLines = 12;
  * Starts a local cluster, runs the jobs, prints a report and shuts down.
  * @param offered GPUs of this machine
  * @returns the exit status: 0 if all succeeded, 1 if any failed, 130 if interrupted
- * @throws CommandError if there are not enough GPUs
+ * @throws CommandError if there are not enough GPUs, or another controller manages a job
  */
 export async function train(
   request: TrainRequest,
@@ -47,6 +49,7 @@ export async function train(
   signal: AbortSignal,
   offered: OfferedGpus,
 ): Promise<number> {
+  requireOwnJobs(request.jobs);
   requireGpus(request.jobs, offered.gpus);
   requireConfiguration(request.jobs, request.configuration);
   const output = request.json ? jsonOutput(terminal) : textOutput(terminal);
@@ -79,6 +82,15 @@ export async function train(
       : nextSteps(request.kind, shown, results);
     if (cluster !== undefined || interrupted) output.end(last, interrupted);
   }
+}
+
+function requireOwnJobs(jobs: readonly Manifest[]): void {
+  const foreign = jobs.find(({ object }) => isManagedExternally(object.spec));
+  if (foreign === undefined) return;
+  throw new CommandError(
+    'BadInput',
+    `${foreign.name}: spec.managedBy names ${foreign.object.spec.managedBy}, which does not run on a local cluster; remove the field, or use hayate submit`,
+  );
 }
 
 /** Runs the jobs and appends each result to `results` as it finishes. */

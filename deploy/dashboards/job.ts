@@ -32,7 +32,7 @@ export function job(): DashboardBuilder {
       queryVariable('job', 'Job', 'label_values(hayate_job_phase{namespace="$namespace"}, job_name)', false),
     )
     .annotation(failures);
-  const panels = [...progress(), ...speed(), ...resources()];
+  const panels = [...progress(), ...speed(), ...resources(), ...goodput()];
   return panels.reduce((all, panel) => all.withPanel(panel), dashboard);
 }
 
@@ -147,6 +147,31 @@ function speed() {
       title: 'Samples per second',
       description: 'Throughput of all workers combined. It should be steady; gaps are restarts.',
       queries: { 'samples/s': `sum(rate(hayate_samples_total{${selector}}[$__rate_interval]))` },
+      width: 12,
+    }),
+  ];
+}
+
+function goodput() {
+  const seconds = `max by (state) (hayate_job_state_seconds{${selector}})`;
+  return [
+    timeSeriesPanel({
+      title: 'Goodput',
+      description:
+        'Fraction of the wall time since the job was created in which all workers were training. It should approach 100% in a long job. If it does not, see the next panel.',
+      queries: { goodput: `max(hayate_job_state_seconds{${selector}, state="Training"}) / (sum(${seconds}) > 0)` },
+      unit: 'percentunit',
+      max: 1,
+      width: 12,
+    }),
+    timeSeriesPanel({
+      title: 'Wall time by state',
+      description:
+        'The states add up to the age of the job. Queued: waiting for admission, quota or nodes. Starting: image pull, rendezvous and compilation. Recovering: from a failure until all workers are ready again.',
+      queries: { '{{state}}': seconds },
+      colors: { Training: 'green', Queued: 'yellow', Starting: 'blue', Recovering: 'red', Suspended: 'purple' },
+      unit: 's',
+      stacked: true,
       width: 12,
     }),
   ];

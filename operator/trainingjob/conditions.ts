@@ -1,6 +1,7 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Condition, ConditionType, Phase, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { EventContent } from '../kube/events.ts';
+import type { ConditionReason } from './reasons.ts';
 
 export function conditionOf(status: TrainingJobStatus, type: ConditionType): Condition | undefined {
   return status.conditions?.find((condition) => condition.type === type);
@@ -19,7 +20,7 @@ export function isFinished(status: TrainingJobStatus): boolean {
 export interface DesiredCondition {
   type: ConditionType;
   status: boolean;
-  reason: string;
+  reason: ConditionReason;
   message: string;
 }
 

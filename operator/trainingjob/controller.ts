@@ -10,8 +10,7 @@ import { Delays } from './delays.ts';
 import { type Api, execute, jobResource } from './execute.ts';
 import { type Caches, type Observed, observe } from './observe.ts';
 import { isObsolete } from './obsolete.ts';
-import { planJob } from './plan.ts';
-import { afterRejection } from './rejection.ts';
+import { planJob, planOutcome } from './plan.ts';
 import type { ReportReader } from './status/progress.ts';
 
 export interface ControllerParts {
@@ -42,8 +41,7 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
     reports.follow(key, plan.reportSource);
     const shouldSkip = (action: Action) => isObsolete(action, observed.stored, caches);
     const rejection = failure ?? (await execute(plan.actions, observed.identity.namespace, api, signal, shouldSkip));
-    const { status, events, requeueAfterMs } =
-      rejection === undefined ? plan : afterRejection(observed, plan, rejection);
+    const { status, events, requeueAfterMs } = planOutcome(observed, plan, rejection);
     await writeStatus(observed, status, api); // Skipped if the status is unchanged.
     await recordEvents(parts, key, observed, events);
     return { requeueAfterMs, failure: rejection };

@@ -3,7 +3,9 @@ import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { NamespaceJobs } from '@hayate/crds/worker-config.ts';
 import type { NetworkPolicy, Pod, Service } from '../kube/core.ts';
 import type { EventContent } from '../kube/events.ts';
+import type { KubeObject, Resource } from '../kube/object.ts';
 import type { Job } from './desired/labels.ts';
+import type { GangIntegration } from './gang/scheduler.ts';
 import type { DeletePod } from './removal.ts';
 
 /** One API call. */
@@ -12,6 +14,7 @@ export type Action =
   | { kind: 'patchService'; name: string; patch: object }
   | { kind: 'createNetworkPolicy'; policy: NetworkPolicy }
   | { kind: 'patchNetworkPolicy'; name: string; patch: object }
+  | { kind: 'createPodGroup'; resource: Resource; podGroup: KubeObject }
   | { kind: 'createPod'; pod: Pod }
   | DeletePod
   | { kind: 'deleteJob'; name: string; uid: string };
@@ -48,6 +51,7 @@ export interface Plan {
 export interface PlanSettings {
   /** The operator's own service account, as `namespace/name`. Jobs must not use it. */
   serviceAccount?: string | undefined;
+  gangs?: readonly GangIntegration[];
   /** Default worker image. */
   workerImage: string;
   /** Default image for GPU workers. Falls back to `workerImage`. */

@@ -41,6 +41,12 @@ async function perform(action: Action, namespace: string, api: Api): Promise<voi
       return create(serviceResource, action.service, api);
     case 'createPod':
       return create(podResource, action.pod, api);
+    case 'createPodGroup':
+      // The name is derived from the job's UID, so an existing PodGroup is its own.
+      await api.create(action.resource, action.podGroup).catch((error: unknown) => {
+        if (!isAlreadyExists(error)) throw error;
+      });
+      return;
     case 'patchService':
       await api.mergePatch(serviceResource, namespace, action.name, action.patch);
       return;

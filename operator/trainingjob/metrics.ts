@@ -1,5 +1,7 @@
+import { goodputStates } from '@hayate/crds/goodput.ts';
 import { phases, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { conditionOf, isTrue } from './conditions.ts';
+import { goodputAt, goodputFields } from './status/goodput.ts';
 
 /** The job state from which metrics are computed. */
 export interface JobSnapshot {
@@ -39,9 +41,19 @@ export const jobMetrics: readonly JobMetric[] = [
     read: (job) => [[waitingSeconds(job)]],
   },
   {
+    // A gauge, because a scrape between a transition and its status update overestimates the previous state.
+    name: 'hayate_job_state_seconds',
+    help: "Wall time since the job's creation, by state. Goodput is the fraction in the state Training.",
+    labels: ['state'],
+    read: ({ status, nowMs }) => {
+      const goodput = status.goodput && goodputAt(status.goodput, nowMs);
+      return goodput === undefined ? [] : goodputStates.map((state) => [goodput[goodputFields[state]], { state }]);
+    },
+  },
+  {
     name: 'hayate_job_restarts_total',
     type: 'counter',
-    help: 'Restarts for any cause, excluding resumes after suspension.',
+    help: 'Restarts for any cause, excluding yields and resumes after suspension.',
     read: ({ status }) => [[(status.restarts?.counted ?? 0) + (status.restarts?.uncounted ?? 0)]],
   },
   {

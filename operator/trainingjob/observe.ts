@@ -14,6 +14,7 @@ import type { Cache } from '../kube/store.ts';
 import { Delays, type TimeLeft } from './delays.ts';
 import type { Job } from './desired/labels.ts';
 import { networkPolicyName } from './desired/network-policy.ts';
+import { type Shortage, waitingJobs } from './gang/waiting-jobs.ts';
 import { attemptOf } from './restart.ts';
 
 /** A stored TrainingJob. Another release may have written it, so spec and status must be validated before use. */
@@ -48,6 +49,8 @@ export interface Observed {
   pods: Pod[];
   /** Worker pods of other jobs in the namespace. */
   otherPods: () => Pod[];
+  /** Jobs that wait for nodes, or for quota in this namespace. May include this job. */
+  waitingJobs: (shortage: Shortage) => StoredJob[];
   service: Service | undefined;
   networkPolicy: NetworkPolicy | undefined;
   report: Reported | undefined;
@@ -58,6 +61,7 @@ export interface Observed {
 }
 
 export interface Caches {
+  /** Indexed by `shortageIndex`. */
   jobs: Cache<StoredJob>;
   /** Indexed by the key of the controlling job. */
   pods: Cache<Pod>;
@@ -102,6 +106,7 @@ export function observe(
     written: written.data ?? (stored.status as object),
     pods,
     otherPods: () => caches.pods.list().filter((pod) => pod.metadata.namespace === namespace && !isOwned(pod)),
+    waitingJobs: (shortage) => waitingJobs(caches.jobs, shortage, namespace),
     service: service !== undefined && isOwned(service) ? service : undefined,
     networkPolicy: policy !== undefined && isOwned(policy) ? policy : undefined,
     report: own !== undefined && own.compilation === undefined ? reported(own) : undefined,

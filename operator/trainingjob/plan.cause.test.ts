@@ -21,6 +21,17 @@ describe('the cause in the status', () => {
     }
   });
 
+  it('counts a worker that a container restart rule restarted in place', () => {
+    const cluster = runningCluster();
+    const restarted = { restartCount: 1, state: { running: {} }, lastState: { terminated: { exitCode: 137 } } };
+    cluster.change('vgg-w1-a1', { containerStatuses: [{ name: 'worker', ...restarted }] });
+    cluster.reconcile();
+    assert.partialDeepStrictEqual(cluster.status, {
+      restarts: { counted: 1 },
+      failures: [{ class: 'killed', rank: 1 }],
+    });
+  });
+
   it('names the init container that failed', () => {
     const initContainers = [
       { name: 'proxy', image: 'i', restartPolicy: 'Always' },

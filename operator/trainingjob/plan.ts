@@ -1,4 +1,5 @@
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import type { ApiError } from '../kube/errors.ts';
 import { conditionOf, isFinished, isTrue, warning } from './conditions.ts';
 import type { Plan, PlanSettings } from './decision.ts';
 import type { Observed } from './observe.ts';
@@ -8,7 +9,11 @@ import { cleanUp } from './phases/finished.ts';
 import { planAttempt } from './phases/in-attempt.ts';
 import { rejectSpec } from './phases/invalid.ts';
 import { suspend } from './phases/suspended.ts';
+import { withGang } from './placement/membership.ts';
+import { withYielding } from './placement/yielding.ts';
+import { afterRejection } from './rejection.ts';
 import { serviceAccountProblem } from './service-account.ts';
+import { withGoodput } from './status/goodput.ts';
 
 /**
  * Pure planner for a TrainingJob. A job is in one of four states: finished, suspended, between attempts (attempt 0,
@@ -26,7 +31,15 @@ export function planJob(observed: Observed, settings: PlanSettings): Plan {
   const problem = serviceAccountProblem(job, settings.serviceAccount);
   if (problem !== undefined) return rejectSpec({ ...observed, problems: [problem] });
   if (isBetweenAttempts(status)) return withDeadline(observed, job, prepareAttempt(observed, job));
-  return withDeadline(observed, job, withOverdueEvent(planAttempt(observed, job, settings), status));
+  let plan = planAttempt(observed, job, settings);
+  for (const gang of settings.gangs ?? []) plan = withGang(observed, job, plan, gang);
+  return withDeadline(observed, job, withOverdueEvent(plan, status));
+}
+
+/** Decides the status to write after a plan's actions have run. Only their `rejection` reveals an exhausted quota. */
+export function planOutcome(observed: Observed, plan: Plan, rejection?: ApiError): Omit<Plan, 'actions'> {
+  const outcome = withYielding(observed, rejection === undefined ? plan : afterRejection(observed, plan, rejection));
+  return { ...outcome, status: withGoodput(observed, outcome.status) };
 }
 
 function withOverdueEvent(plan: Plan, before: TrainingJobStatus): Plan {

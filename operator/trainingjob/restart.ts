@@ -97,7 +97,8 @@ export function terminationMessageOf(pod: Pod): TerminationMessage | undefined {
 /** Derives the state of a pod's worker. `nowMs` is used for failures without a timestamp. */
 export function workerState(pod: Pod, nowMs: number): WorkerState {
   const status = workerStatus(pod);
-  const terminated = status?.state?.terminated;
+  // A container restart rule may have restarted the worker before its termination was observed.
+  const terminated = status?.lastState?.terminated ?? status?.state?.terminated;
   if (terminated !== undefined) {
     if (terminated.exitCode === 0) return { kind: 'succeeded' };
     return { kind: 'failed', termination: withPodCause(pod, terminationOf(pod, terminated, nowMs)) };
@@ -353,6 +354,6 @@ export function graceSeconds(pod: Pod, last: Failure | undefined): number | unde
 }
 
 /** Converts a class to a condition reason: `allReduceTimeout` → `AllReduceTimeout`. */
-export function capitalised(word: string): string {
-  return word.charAt(0).toUpperCase() + word.slice(1);
+export function capitalised<Word extends string>(word: Word): Capitalize<Word> {
+  return (word.charAt(0).toUpperCase() + word.slice(1)) as Capitalize<Word>;
 }

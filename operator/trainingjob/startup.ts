@@ -35,7 +35,7 @@ const mountingMs = 10_000;
 /**
  * Checks an attempt that is not training yet. The `limits.startupSeconds` timeout starts when the last worker is
  * scheduled, and again whenever compilation progresses. A partially scheduled job releases its nodes `startupSeconds`
- * after its first worker was scheduled. Otherwise two jobs that each hold half of the nodes would deadlock.
+ * after its first worker was scheduled. This also breaks deadlocks with workloads that the operator cannot see.
  */
 export function checkStartup(observed: Observed, job: Job, members: readonly Member[]): Startup {
   const attempt = observed.status.attempt ?? 0;

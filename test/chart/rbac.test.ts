@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { permissions } from '@hayate/operator/permissions.ts';
+import { gangPermissions, permissions } from '@hayate/operator/permissions.ts';
 import { describeChart, findObject, type Rendered, render } from './helm.ts';
 
 interface Rule {
@@ -21,9 +21,12 @@ function permissionsOf(...roles: Rendered[]): string[] {
   return lines.sort();
 }
 
+/** `scopes` may include API versions of `gangPermissions`. */
 function permissionsIn(...scopes: string[]): string[] {
-  return permissions
-    .filter(({ scope }) => scopes.includes(scope))
+  return [
+    ...permissions.filter(({ scope }) => scopes.includes(scope)),
+    ...scopes.flatMap((api) => gangPermissions[api] ?? []),
+  ]
     .flatMap(({ group, resource, verbs, names = [] }) =>
       verbs.map((verb) => `${group}/${resource} ${verb} ${names.join()}`),
     )
@@ -40,9 +43,14 @@ describeChart('operator RBAC', () => {
     const objects = render();
     assert.deepEqual(
       permissionsOf(findObject('ClusterRole', 'hayate-operator', objects)),
-      permissionsIn('jobs', 'cluster'),
+      permissionsIn('jobs', 'cluster', 'kueue.x-k8s.io/v1beta2', 'scheduling.k8s.io/v1alpha2'),
     );
     assert.deepEqual(permissionsOf(findObject('Role', 'hayate-operator', objects)), permissionsIn('lease'));
+  });
+
+  it("grants Volcano's PodGroups if it is selected", () => {
+    const role = findObject('Role', 'hayate-operator', render({ scope: 'namespace', gangScheduler: 'volcano' }));
+    assert.deepEqual(permissionsOf(role), permissionsIn('jobs', 'lease', 'scheduling.volcano.sh/v1beta1'));
   });
 
   it('grants exactly the required permissions with scope=namespace', () => {

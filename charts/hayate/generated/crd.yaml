@@ -53,6 +53,9 @@ versions:
               - rule: self.suspend || oldSelf.suspend || self.communication.port == oldSelf.communication.port
                 message: communication.port can change only while suspend is true
                 fieldPath: .communication.port
+              - rule: "self.suspend || oldSelf.suspend || (has(self.scheduling) ? has(oldSelf.scheduling) && self.scheduling == oldSelf.scheduling : !has(oldSelf.scheduling))"
+                message: scheduling can change only while suspend is true
+                fieldPath: .scheduling
               - rule: "has(self.managedBy) ? has(oldSelf.managedBy) && self.managedBy == oldSelf.managedBy : !has(oldSelf.managedBy)"
                 message: managedBy is immutable; delete the job and apply it again
                 fieldPath: .managedBy
@@ -601,6 +604,15 @@ versions:
                 description: Controller that manages the job, as a domain-prefixed path. The operator ignores the job unless this is unset or hayate.dev/trainingjob-controller. Immutable.
                 maxLength: 63
                 pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?[/][-A-Za-z0-9._~/]+$
+              scheduling:
+                type: object
+                description: Queueing. Local runs ignore it.
+                properties:
+                  queueName:
+                    type: string
+                    description: Kueue LocalQueue in the job's namespace. The job waits until the queue exists and admits all workers.
+                    maxLength: 63
+                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
               limits:
                 type: object
                 description: Timeouts.
@@ -773,6 +785,57 @@ versions:
                   time:
                     type: string
                     format: date-time
+              scheduling:
+                type: object
+                description: "waitingFor: what the job lacks to place all workers. yields: how often it has released its pods for other jobs since it last ran."
+                properties:
+                  waitingFor:
+                    type: string
+                    enum:
+                      - Nodes
+                      - Quota
+                  yields:
+                    type: integer
+                    minimum: -2147483648
+                    maximum: 2147483647
+                    format: int32
+              goodput:
+                type: object
+                description: Breakdown of the wall time from the job's creation until time. The job has been in state since then; a finished job has no state.
+                required:
+                  - queuedSeconds
+                  - startingSeconds
+                  - trainingSeconds
+                  - recoveringSeconds
+                  - suspendedSeconds
+                  - time
+                properties:
+                  queuedSeconds:
+                    type: integer
+                    format: int64
+                  startingSeconds:
+                    type: integer
+                    format: int64
+                  trainingSeconds:
+                    type: integer
+                    format: int64
+                  recoveringSeconds:
+                    type: integer
+                    format: int64
+                  suspendedSeconds:
+                    type: integer
+                    format: int64
+                  time:
+                    type: string
+                    format: date-time
+                  state:
+                    type: string
+                    enum:
+                      - Queued
+                      - Starting
+                      - Training
+                      - Recovering
+                      - Suspended
               progress:
                 type: object
                 required:

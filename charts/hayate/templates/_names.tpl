@@ -47,3 +47,21 @@ seccompProfile:
 {{- $served := $root.Capabilities.APIVersions.Has (printf "monitoring.coreos.com/v1/%s" (index . 1)) }}
 {{- if and (ne $root.Values.scope "crd") (or (eq $create "always") (and (eq $create "auto") $served)) }}true{{ end }}
 {{- end }}
+
+{{/*
+RBAC rules for gang scheduling. Kubernetes lets users grant only permissions that they hold, and a namespace
+administrator has none on LocalQueues or on APIs that are not served.
+*/}}
+{{- define "hayate.gangRules" -}}
+{{- $rules := .Files.Get "generated/rules-gang.yaml" | fromYaml }}
+{{- $forCluster := eq .Values.scope "cluster" }}
+{{- $native := "scheduling.k8s.io/v1alpha2" }}
+{{- if $forCluster }}
+{{ get $rules "kueue.x-k8s.io/v1beta2" | toYaml }}
+{{- end }}
+{{- if eq .Values.gangScheduler "volcano" }}
+{{ get $rules "scheduling.volcano.sh/v1beta1" | toYaml }}
+{{- else if and (eq .Values.gangScheduler "auto") (or $forCluster (.Capabilities.APIVersions.Has $native)) }}
+{{ get $rules $native | toYaml }}
+{{- end }}
+{{- end }}

@@ -69,6 +69,7 @@ spec:
             - --worker-image={{ include "hayate.image" (list . "hayate-worker") }}
             - --gpu-worker-image={{ include "hayate.image" (list . "hayate-worker-gpu") }}
             - --service-account={{ .Release.Namespace }}/hayate-operator
+            - --gang-scheduler={{ .Values.gangScheduler }}
             - --leader-election
             - --lease-name=hayate-operator
             - --lease-namespace={{ .Release.Namespace }}

@@ -26,25 +26,7 @@ describe('desiredPod', () => {
       'hayate.dev/job': 'vgg',
       'hayate.dev/attempt': '3',
       'hayate.dev/worker-index': '1',
-      'kueue.x-k8s.io/pod-group-name': 'vgg-a3-u',
     });
-  });
-
-  it("puts each attempt in a Kueue pod group in the job's queue", () => {
-    const job = { ...jobWith({}), labels: { 'kueue.x-k8s.io/queue-name': 'gpus', team: 'a' } };
-    const podOf = (index: number, attempt: number, uid = '6f1c0e5a-3b7d') =>
-      desiredPod({ ...job, uid }, index, attempt, 'w:1').metadata;
-    const groupOf = (pod: { labels?: Record<string, string> }) => pod.labels?.['kueue.x-k8s.io/pod-group-name'];
-    const first = podOf(0, 1);
-    assert.equal(first.labels?.['kueue.x-k8s.io/queue-name'], 'gpus');
-    assert.equal(first.labels?.['team'], undefined);
-    assert.deepEqual(first.annotations, {
-      'kueue.x-k8s.io/pod-group-total-count': '2',
-      'kueue.x-k8s.io/retriable-in-group': 'false', // Otherwise Kueue keeps the quota of a deleted job.
-    });
-    assert.equal(groupOf(podOf(1, 1)), groupOf(first));
-    assert.notEqual(groupOf(podOf(0, 2)), groupOf(first), 'a group cannot start again');
-    assert.notEqual(groupOf(podOf(0, 1, 'd02b7f14-88aa')), groupOf(first), 'the job was deleted and applied again');
   });
 
   it("keeps the template's fields but overrides reserved ones", () => {

@@ -8,7 +8,6 @@ import {
 } from '@hayate/crds/worker-config.ts';
 import { worldSizeOf } from '@hayate/crds/world-size.ts';
 import type { Container, Pod } from '../../kube/core.ts';
-import { queueGroupOf } from './kueue.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
 import { withPodDefaults } from './pod-defaults.ts';
 import { withoutMount, withProgram } from './program-volume.ts';
@@ -30,7 +29,6 @@ export function desiredPod(
   namespaceJobs?: NamespaceJobs,
 ): Pod {
   const { metadata, spec } = job.spec.workers.template;
-  const group = queueGroupOf(job, attempt);
   const [first, ...others] = (spec?.containers ?? []) as Partial<Container>[];
   return withProgram(job.spec.training.program, {
     apiVersion: 'v1',
@@ -43,9 +41,8 @@ export function desiredPod(
         ...labelsOf(job, 'worker'),
         [labels.attempt]: String(attempt),
         [labels.workerIndex]: String(index),
-        ...group.labels,
       },
-      annotations: { ...metadata?.annotations, ...group.annotations },
+      annotations: { ...metadata?.annotations },
       ownerReferences: [ownerOf(job)],
     },
     spec: withPodDefaults({

@@ -33,6 +33,11 @@ export function delaySeconds(
   return seconds;
 }
 
+/** Backoff after the k-th consecutive yield: 10 s · 2^(k−1), capped at 2 minutes, less up to half as jitter. */
+export function yieldBackoffMs({ uid }: Pick<Job, 'uid'>, yields = 1): number {
+  return Math.round(Math.min(120_000, 10_000 * 2 ** (yields - 1)) * (1 - hashToUnit(`${yields}/${uid}`) / 2));
+}
+
 /** Hashes a string to a number in [0, 1) (FNV-1a). */
 export function hashToUnit(text: string): number {
   let hash = 0x811c9dc5;

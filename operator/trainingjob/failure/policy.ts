@@ -3,6 +3,7 @@ import type { FailureRule } from '@hayate/crds/failure-policy.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { conditionOf } from '../conditions.ts';
+import type { ConditionReason } from '../reasons.ts';
 import { type CauseClass, capitalised, type Termination } from '../restart.ts';
 
 const permanentCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
@@ -16,8 +17,8 @@ const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['evicted',
 
 /** `counted` is true if the restart counts toward `failurePolicy.maxRestarts`. */
 export type RestartDecision =
-  | { kind: 'restart'; counted: boolean; failures: Failure[]; reason: string; message: string }
-  | { kind: 'fail'; failures: Failure[]; reason: string; message: string };
+  | { kind: 'restart'; counted: boolean; failures: Failure[]; reason: ConditionReason; message: string }
+  | { kind: 'fail'; failures: Failure[]; reason: ConditionReason; message: string };
 
 const historyLength = 10;
 

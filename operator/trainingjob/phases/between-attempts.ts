@@ -4,8 +4,9 @@ import { accepted, conditionOf, type DesiredCondition, normal, startMessage } fr
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid } from '../failure/avoided-nodes.ts';
-import { backoffMs } from '../failure/backoff.ts';
+import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
 import type { Observed } from '../observe.ts';
+import type { ConditionReason } from '../reasons.ts';
 import { isTerminated, removePods } from '../removal.ts';
 import { rescheduleDelayMs } from '../startup.ts';
 import { completeStatus, countWorkers, noWorkers } from '../status/status.ts';
@@ -14,8 +15,7 @@ import { completeStatus, countWorkers, noWorkers } from '../status/status.ts';
 export function prepareAttempt(observed: Observed, job: Job): Plan {
   const { status, nowMs } = observed;
   const pods = observed.pods.filter((pod) => !isTerminated(pod));
-  const releasedNodes = conditionOf(status, 'Restarting')?.reason === 'PartiallyScheduled';
-  const delayMs = releasedNodes ? rescheduleDelayMs(job, status.attempt ?? 0) : backoffMs(job, status.failures ?? []);
+  const delayMs = delayMsOf(job, status);
   const { nextTime } = status.restarts ?? {};
   const nextMs = nextTime === undefined ? nowMs : Date.parse(nextTime);
   const waitMs = observed.timeLeft('next attempt', delayMs, nextMs - delayMs);
@@ -63,9 +63,19 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
   };
 }
 
+function delayMsOf(job: Job, status: TrainingJobStatus): number {
+  const reason = conditionOf(status, 'Restarting')?.reason;
+  if (reason === 'Yielded') return yieldBackoffMs(job, status.scheduling?.yields);
+  if (reason === 'PartiallyScheduled') return rescheduleDelayMs(job, status.attempt ?? 0);
+  return backoffMs(job, status.failures ?? []);
+}
+
 /** Restores the cause of the restart in the Running condition, which may still report a pod that is gone by now. */
 function waitingConditions(status: TrainingJobStatus): DesiredCondition[] {
   const restarting = conditionOf(status, 'Restarting');
   if (restarting?.status !== 'True') return [accepted];
-  return [accepted, { type: 'Running', status: false, reason: restarting.reason, message: restarting.message }];
+  return [
+    accepted,
+    { type: 'Running', status: false, reason: restarting.reason as ConditionReason, message: restarting.message },
+  ];
 }

@@ -9,7 +9,7 @@ import { completeStatus, countWorkers } from '../status/status.ts';
 export function suspend(observed: Observed, job: Job): Plan {
   const { status, pods } = observed;
   const { startTime: _start, ...stopped } = status;
-  const why = { reason: 'Suspended', message: 'spec.suspend is true; all workers are deleted' };
+  const why = { reason: 'Suspended', message: 'spec.suspend is true; all workers are deleted' } as const;
   const { nextTime: _, ...restarts } = { counted: 0, ...status.restarts };
   const isStopped = isTrue(status, 'Suspended');
   const { overdue, ...removal }: Removal = isStopped ? removePods(observed, job, pods) : { actions: [] };

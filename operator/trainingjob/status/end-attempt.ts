@@ -3,9 +3,10 @@ import { accepted, normal, warning } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
-import { backoffMs } from '../failure/backoff.ts';
+import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
 import { decideRestart } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
+import type { ConditionReason } from '../reasons.ts';
 import type { Termination } from '../restart.ts';
 import { rescheduleDelayMs } from '../startup.ts';
 import { completeStatus, countWorkers } from './status.ts';
@@ -41,7 +42,7 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
 }
 
 /** Marks the job as failed, and cancels a pending restart. */
-export function fail(observed: Observed, reason: string, message: string): Plan {
+export function fail(observed: Observed, reason: ConditionReason, message: string): Plan {
   const { status, nowMs } = observed;
   const { nextTime: _, ...restarts } = { counted: 0, ...status.restarts };
   const next = completeStatus(observed, { ...status, restarts, completionTime: timestamp(nowMs) }, [
@@ -66,6 +67,23 @@ export function releaseNodes(observed: Observed, job: Job, why: string): Plan {
   );
 }
 
+/** Ends an attempt that blocks other jobs. A yield is part of queueing, so `status.restarts` does not count it. */
+export function yieldToOthers(observed: Observed, job: Job, cause: string): Plan {
+  const { status, nowMs } = observed;
+  const yields = (status.scheduling?.yields ?? 0) + 1;
+  const nextTime = new Date(nowMs + yieldBackoffMs(job, yields)).toISOString();
+  const message = `released all pods for other waiting jobs until ${nextTime}; ${cause}`;
+  const plan = restartUncounted(observed, job, 'Yielded', message, nextTime);
+  const restarts = { counted: 0, ...status.restarts, nextTime };
+  return { ...plan, status: { ...plan.status, restarts, scheduling: { ...status.scheduling, yields } } };
+}
+
+/** Ends an attempt whose pending pods would wait for their PodGroup forever. Not counted as a failure. */
+export function restartWithoutPodGroup(observed: Observed, job: Job): Plan {
+  const message = 'the PodGroup API is no longer available; restarting all workers';
+  return restartUncounted(observed, job, 'GangSchedulerUnavailable', message, new Date(observed.nowMs).toISOString());
+}
+
 /** Ends an attempt that does not fit without its avoided nodes, since pod affinity is immutable. Not counted. */
 export function allowAvoidedNodes(observed: Observed, job: Job): Plan {
   const names = observed.status.avoidedNodes?.names.join(', ');
@@ -85,7 +103,13 @@ export function restartForCredentials(observed: Observed, job: Job): Plan {
   return restartUncounted(observed, job, 'CredentialsMissing', message, new Date(observed.nowMs).toISOString());
 }
 
-function restartUncounted(observed: Observed, job: Job, reason: string, message: string, nextTime: string): Plan {
+function restartUncounted(
+  observed: Observed,
+  job: Job,
+  reason: ConditionReason,
+  message: string,
+  nextTime: string,
+): Plan {
   const { status } = observed;
   const { counted, uncounted = 0 } = { counted: 0, ...status.restarts };
   const restarts = { ...status.restarts, counted, uncounted: uncounted + 1, nextTime };

@@ -1,12 +1,15 @@
 import { apiVersion, resource, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { labels, type WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { NetworkPolicy, Pod, Service, Terminated } from '../../kube/core.ts';
+import type { ApiError } from '../../kube/errors.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
 import { Store } from '../../kube/store.ts';
 import type { Action, Plan } from '../decision.ts';
 import { Delays } from '../delays.ts';
+import type { GangIntegration } from '../gang/scheduler.ts';
+import { shortageIndex } from '../gang/waiting-jobs.ts';
 import { type Observed, observe, type StoredJob } from '../observe.ts';
-import { planJob } from '../plan.ts';
+import { planJob, planOutcome } from '../plan.ts';
 
 const key = 'n/vgg';
 const settings = { workerImage: 'w:1', gpuWorkerImage: 'w-gpu:1', serviceAccount: 'n/hayate-operator' };
@@ -32,10 +35,14 @@ export class SimulatedCluster {
   /** Log of writes: action kinds with object names, and `status`. */
   readonly writes: string[] = [];
   readonly events: string[] = [];
-  readonly jobs = new Store<StoredJob>();
+  readonly jobs = new Store<StoredJob>(shortageIndex);
   readonly pods = new Store<Pod>(() => key);
   readonly services = new Store<Service>();
   readonly networkPolicies = new Store<NetworkPolicy>();
+  readonly podGroups = new Store();
+  /** Admission control: returns the error with which the next pod is rejected. */
+  admitPod: () => ApiError | undefined = () => undefined;
+  gangs: GangIntegration[] = [];
   readonly #delays = new Delays({ nowMs: () => this.nowMs, monotonicMs: () => this.nowMs + this.setBackMs });
   #version = 0;
 
@@ -71,29 +78,33 @@ export class SimulatedCluster {
 
   plan(): Plan | undefined {
     const observed = this.observe();
-    return observed && planJob(observed, settings);
+    return observed && planJob(observed, { ...settings, gangs: this.gangs });
   }
 
   /** Runs one reconcile that crashes after `writes` writes. Returns the number of planned writes. */
   reconcileOnce(writes = Number.POSITIVE_INFINITY): number {
     const observed = this.observe();
     if (observed === undefined) return 0;
-    const plan = planJob(observed, settings);
+    const plan = planJob(observed, { ...settings, gangs: this.gangs });
     if (plan.credentialsRequest !== undefined) {
       const { attempt, reusable } = plan.credentialsRequest;
       plan.status.credentials = reusable ?? { secretName: `vgg-tls-${attempt}`, certificateSha256: 'digest' };
     }
-    const patch = mergeDiff(observed.written, plan.status);
     let left = writes;
+    let rejection: ApiError | undefined;
     for (const action of plan.actions) {
       if (left-- <= 0) return plan.actions.length;
+      rejection = action.kind === 'createPod' ? this.admitPod() : undefined;
+      if (rejection !== undefined) break;
       this.#perform(action);
     }
+    const { status, events } = planOutcome(observed, plan, rejection);
+    const patch = mergeDiff(observed.written, status);
     if (patch === undefined) return plan.actions.length;
     if (left > 0 && this.job !== undefined) {
       this.writes.push('status');
-      this.jobs.put({ ...this.job, metadata: this.#withNewVersion(this.job.metadata), status: plan.status });
-      this.events.push(...plan.events.map((event) => event.reason));
+      this.jobs.put({ ...this.job, metadata: this.#withNewVersion(this.job.metadata), status });
+      this.events.push(...events.map((event) => event.reason));
     }
     return plan.actions.length + 1;
   }
@@ -180,6 +191,9 @@ export class SimulatedCluster {
         break;
       case 'createNetworkPolicy':
         this.networkPolicies.put({ ...action.policy, metadata: this.#withCreatedMetadata(action.policy.metadata) });
+        break;
+      case 'createPodGroup':
+        this.podGroups.put(action.podGroup);
         break;
       case 'patchNetworkPolicy':
       case 'patchService':

@@ -1,0 +1,21 @@
+import { z } from 'zod';
+
+export const goodputStates = ['Queued', 'Starting', 'Training', 'Recovering', 'Suspended'] as const;
+export type GoodputState = (typeof goodputStates)[number];
+
+/** `status.goodput` of a TrainingJob. */
+export const goodput = z
+  .object({
+    queuedSeconds: z.int(),
+    startingSeconds: z.int(),
+    trainingSeconds: z.int(),
+    recoveringSeconds: z.int(),
+    suspendedSeconds: z.int(),
+    time: z.iso.datetime(),
+    state: z.enum(goodputStates).optional(),
+  })
+  .describe(
+    "Breakdown of the wall time from the job's creation until time. The job has been in state since then; a finished job has no state.",
+  );
+
+export type Goodput = z.output<typeof goodput>;

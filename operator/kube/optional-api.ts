@@ -1,0 +1,60 @@
+import { ApiError } from './errors.ts';
+import type { KubeObject } from './object.ts';
+import { Reflector, type ReflectorOptions } from './reflector.ts';
+import type { Cache } from './store.ts';
+
+type Availability = 'served' | 'missing' | 'forbidden';
+
+/** Objects of an API that a cluster need not serve. `store` is current only while the API is served. */
+export interface OptionalCache {
+  readonly availability: Availability;
+  readonly store: Cache<KubeObject>;
+}
+
+/** Watches an API that may be installed or removed at any time. The reflector's retries serve as discovery. */
+export class OptionalApi implements OptionalCache {
+  readonly #reflector: Reflector<KubeObject>;
+  readonly #responded = Promise.withResolvers<void>();
+  #availability: Availability = 'missing';
+
+  /** `onChange` receives each added or deleted object, and no argument if the availability has changed. */
+  constructor(options: Omit<ReflectorOptions<KubeObject>, 'onResponse'>, onChange: (object?: KubeObject) => void) {
+    const set = (availability: Availability) => {
+      const hasChanged = availability !== this.#availability;
+      this.#availability = availability;
+      if (hasChanged) onChange();
+    };
+    this.#reflector = new Reflector({
+      ...options,
+      onResponse: () => set('served'),
+      onError: (error) => {
+        const code = error instanceof ApiError ? error.code : 0;
+        if (code === 404) set('missing');
+        else if (code === 403) set('forbidden');
+        else options.onError(error);
+        this.#responded.resolve();
+      },
+    });
+    this.#reflector.onChange(({ kind, object }) => {
+      if (kind !== 'update') onChange(object);
+    });
+  }
+
+  get availability(): Availability {
+    return this.#availability;
+  }
+
+  get store(): Cache<KubeObject> {
+    return this.#reflector.store;
+  }
+
+  /** Resolves after the first list, even if it fails: a broken add-on must not block the jobs that do not use it. */
+  start(): Promise<void> {
+    this.#reflector.start();
+    return Promise.race([this.#responded.promise, this.#reflector.waitForSync()]);
+  }
+
+  close(): Promise<void> {
+    return this.#reflector.close();
+  }
+}

@@ -1,0 +1,26 @@
+import type { Pod } from '../../kube/core.ts';
+import type { KubeObject, Resource } from '../../kube/object.ts';
+import type { OptionalCache } from '../../kube/optional-api.ts';
+import type { Job } from '../desired/labels.ts';
+import type { ConditionReason } from '../reasons.ts';
+
+/** An integration with a component that admits or places all workers of a job, or none. All methods are pure. */
+export interface GangScheduler {
+  /** The API whose objects the operator watches. A cluster need not serve it. */
+  resource: Resource;
+  /** Explains why the job cannot be submitted yet. */
+  problem?(job: Job, api: OptionalCache): { reason: ConditionReason; message: string } | undefined;
+  /** Name of the group that starts with `attempt`. Undefined if the job does not use this scheduler. */
+  groupName(job: Job, attempt: number): string | undefined;
+  /** The object of `resource` that represents a group, if the scheduler needs one. */
+  podGroup?(job: Job, group: string): KubeObject & { spec: object };
+  join(pod: Pod, group: string, job: Job): Pod;
+  /** The group that a pod has joined. */
+  groupOf(pod: Pod): string | undefined;
+}
+
+/** A scheduler and the observed state of its API. */
+export interface GangIntegration {
+  scheduler: GangScheduler;
+  api: OptionalCache;
+}

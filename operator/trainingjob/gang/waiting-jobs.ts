@@ -1,0 +1,35 @@
+import { isManagedExternally } from '@hayate/crds/managed-by.ts';
+import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { type KubeObject, keyOf } from '../../kube/object.ts';
+import type { Cache } from '../../kube/store.ts';
+
+type JobWithStatus = KubeObject & { spec?: unknown; status?: unknown };
+export type Shortage = NonNullable<NonNullable<TrainingJobStatus['scheduling']>['waitingFor']>;
+
+/** Index function of the job cache, which avoids a scan of all jobs. */
+export function shortageIndex(job: JobWithStatus): string | undefined {
+  const shortage = statusOf(job)?.scheduling?.waitingFor;
+  if (shortage === undefined || job.metadata.deletionTimestamp || isManagedExternally(job.spec)) return undefined;
+  return indexKey(shortage, job.metadata.namespace);
+}
+
+/** Jobs that compete with a job in `namespace`: all that wait for nodes, or those that wait for its quota. */
+export function waitingJobs<T extends JobWithStatus>(jobs: Cache<T>, shortage: Shortage, namespace?: string): T[] {
+  return jobs.indexed(indexKey(shortage, namespace));
+}
+
+/** A total order, since creation timestamps have a resolution of one second. */
+export function isOlder(a: KubeObject, b: KubeObject): boolean {
+  return `${a.metadata.creationTimestamp} ${keyOf(a)}` < `${b.metadata.creationTimestamp} ${keyOf(b)}`;
+}
+
+export function isBackingOff(job: JobWithStatus): boolean {
+  return statusOf(job)?.restarts?.nextTime !== undefined;
+}
+
+export function hasPods(job: JobWithStatus): boolean {
+  return (statusOf(job)?.replicas ?? 0) > 0;
+}
+
+const statusOf = ({ status }: JobWithStatus) => status as TrainingJobStatus | undefined;
+const indexKey = (shortage: Shortage, namespace = '') => (shortage === 'Quota' ? `Quota/${namespace}` : shortage);

@@ -1,0 +1,48 @@
+import type { Pod } from '../../kube/core.ts';
+import { conditionOf, isFinished, warning } from '../conditions.ts';
+import type { Action, Plan } from '../decision.ts';
+import type { Job } from '../desired/labels.ts';
+import type { GangIntegration } from '../gang/scheduler.ts';
+import type { Observed } from '../observe.ts';
+import { scheduledMs } from '../startup.ts';
+import { restartWithoutPodGroup } from '../status/end-attempt.ts';
+import { completeStatus } from '../status/status.ts';
+
+/** Puts the pods that `plan` creates into the job's group, or withholds them while the job cannot be submitted. */
+export function withGang(observed: Observed, job: Job, plan: Plan, { scheduler, api }: GangIntegration): Plan {
+  if (isFinished(plan.status) || plan.status.restarts?.nextTime !== undefined) return plan;
+  const members = observed.pods.filter(isActive);
+  const pending = members.filter((pod) => scheduledMs(pod) === undefined);
+  const otherActions = plan.actions.filter(({ kind }) => kind !== 'createPod');
+  if (pending.length === 0 && otherActions.length === plan.actions.length) return plan;
+  const newGroup = scheduler.groupName(job, observed.status.attempt ?? 0);
+  if (newGroup === undefined) return plan;
+
+  // A job with scheduled pods has been admitted already.
+  const problem = pending.length === members.length ? scheduler.problem?.(job, api) : undefined;
+  if (problem !== undefined) {
+    const isNew = conditionOf(observed.status, 'Running')?.reason !== problem.reason;
+    const status = completeStatus(observed, plan.status, [{ type: 'Running', status: false, ...problem }]);
+    const events = isNew ? [...plan.events, warning(problem.reason, problem.message)] : plan.events;
+    return { ...plan, actions: otherActions, status, events };
+  }
+
+  // A replacement follows the surviving pods: alone in a new group, it would never reach the minimum size.
+  const group = members[0] === undefined ? newGroup : scheduler.groupOf(members[0]);
+  if (group === undefined) return plan;
+  const podGroup = scheduler.podGroup?.(job, group);
+  if (podGroup !== undefined && api.availability !== 'served') {
+    return pending.some((pod) => scheduler.groupOf(pod) !== undefined) ? restartWithoutPodGroup(observed, job) : plan;
+  }
+  const actions = plan.actions.map(
+    (action): Action =>
+      action.kind === 'createPod' ? { ...action, pod: scheduler.join(action.pod, group, job) } : action,
+  );
+  if (podGroup === undefined || api.store.get(`${job.namespace}/${group}`) !== undefined) return { ...plan, actions };
+  return { ...plan, actions: [{ kind: 'createPodGroup', resource: scheduler.resource, podGroup }, ...actions] };
+}
+
+/** True if the pod has neither terminated nor been deleted. */
+export function isActive({ metadata, status }: Pod): boolean {
+  return metadata.deletionTimestamp === undefined && status?.phase !== 'Failed' && status?.phase !== 'Succeeded';
+}

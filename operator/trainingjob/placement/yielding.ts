@@ -1,0 +1,73 @@
+import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import type { Pod } from '../../kube/core.ts';
+import { conditionOf } from '../conditions.ts';
+import type { Plan } from '../decision.ts';
+import { isBackingOff, isOlder, type Shortage } from '../gang/waiting-jobs.ts';
+import type { Observed, StoredJob } from '../observe.ts';
+import { scheduledMs } from '../startup.ts';
+import { yieldToOthers } from '../status/end-attempt.ts';
+import { isActive } from './membership.ts';
+
+/** How long a job keeps its pods without placing another one, by its age among the competing jobs. */
+const holdMs = { youngest: 2000, perYoungerJob: 2000, middle: 6000, oldest: 10_000 };
+
+/** Scheduler messages about constraints that the deletion of other pods can satisfy. */
+const contended = /Insufficient|Too many pods|cannot allocate all claims|free ports|anti-affinity/;
+
+/**
+ * Breaks deadlocks between partially placed jobs: records what a job waits for, and ends its attempt if it holds what
+ * another job waits for. The oldest job yields too, but last, because it may never fit. See ADR 27.
+ */
+export function withYielding(observed: Observed, planned: Plan): Plan {
+  const { job, pods, stored } = observed;
+  if (observed.deleting) return planned;
+  const active = pods.filter(isActive);
+  const plan = { ...planned, status: withShortage(planned.status, active) };
+  const { scheduling, restarts } = plan.status;
+  if (job === undefined || scheduling?.waitingFor === undefined || restarts?.nextTime !== undefined) return plan;
+
+  const scheduled = active.filter((pod) => scheduledMs(pod) !== undefined).length;
+  const competitors = [
+    ...(scheduled > 0 ? observed.waitingJobs('Nodes') : []),
+    ...(active.length > 0 ? observed.waitingJobs('Quota') : []),
+    // An older job in backoff has had its turn.
+  ].filter((other) => isOlder(stored, other) || (isOlder(other, stored) && !isBackingOff(other)));
+  if (competitors.length === 0) return plan;
+
+  // The counts are part of the name, so that each placed pod restarts the delay.
+  const stalledMs = -observed.timeLeft(`yield ${active.length} ${scheduled}`, 0);
+  const leftMs = holdMsOf(stored, competitors) - stalledMs;
+  if (leftMs > 0) return { ...plan, requeueAfterMs: Math.min(leftMs, plan.requeueAfterMs ?? leftMs) };
+  const cause = conditionOf(plan.status, 'Running')?.message ?? '';
+  return yieldToOthers({ ...observed, status: plan.status }, job, cause);
+}
+
+function holdMsOf(job: StoredJob, competitors: readonly StoredJob[]): number {
+  const younger = competitors.filter((other) => isOlder(job, other)).length;
+  if (younger === competitors.length) return holdMs.oldest;
+  return Math.min(holdMs.middle, holdMs.youngest + younger * holdMs.perYoungerJob);
+}
+
+function withShortage(status: TrainingJobStatus, pods: readonly Pod[]): TrainingJobStatus {
+  const { scheduling: { yields } = {}, ...rest } = status;
+  if (status.phase !== 'Starting' && status.phase !== 'Restarting') return rest;
+  const waitingFor = shortageOf(status, pods);
+  if (waitingFor === undefined && yields === undefined) return rest;
+  return { ...rest, scheduling: { ...(waitingFor && { waitingFor }), ...(yields !== undefined && { yields }) } };
+}
+
+function shortageOf(status: TrainingJobStatus, pods: readonly Pod[]): Shortage | undefined {
+  if (conditionOf(status, 'Running')?.reason === 'QuotaExceeded') return 'Quota';
+  const hasYielded = conditionOf(status, 'Restarting')?.reason === 'Yielded';
+  // A gap between two attempts would restart the delay of the job that blocks this one.
+  const previous = hasYielded ? status.scheduling?.waitingFor : undefined;
+  if (status.restarts?.nextTime !== undefined) return previous;
+  if (pods.some(lacksCapacity)) return 'Nodes';
+  return pods.length === 0 && conditionOf(status, 'Running')?.reason === 'Starting' ? previous : undefined;
+}
+
+function lacksCapacity({ status }: Pod): boolean {
+  const { reason, message = '' } = status?.conditions?.find(({ type }) => type === 'PodScheduled') ?? {};
+  // A nominated pod waits only for its preemption victims.
+  return reason === 'Unschedulable' && contended.test(message) && !status?.nominatedNodeName;
+}
