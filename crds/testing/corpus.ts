@@ -51,7 +51,7 @@ const allFields = {
     port: 65_000,
     timeoutSeconds: 1,
   },
-  memory: { recycling: false },
+  memory: { budget: '1.5Gi', recycling: false },
   checkpoint: { everySteps: 1, keep: 1000, directory: '/volume/x', volumeClaimName: 'data.1' },
   failurePolicy: {
     maxRestarts: 0,
@@ -319,6 +319,7 @@ export const invalidSamples: readonly Sample[] = [
     field: 'spec.communication.order',
   },
   { what: 'a reserved port', manifest: spec({ communication: { port: 80 } }), field: 'spec.communication.port' },
+  { what: 'a budget in GB', manifest: spec({ memory: { budget: '2GB' } }), field: 'spec.memory.budget' },
   { what: 'recycling as a string', manifest: spec({ memory: { recycling: 'yes' } }), field: 'spec.memory.recycling' },
   {
     what: 'a directory that is too long',

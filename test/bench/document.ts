@@ -1,6 +1,7 @@
 import { execFile } from 'node:child_process';
 import { cpus, totalmem } from 'node:os';
 import { promisify } from 'node:util';
+import { parseQuantity } from '../../crds/quantity.ts';
 import type { EngineSettings } from '../../worker/engine/engine.ts';
 
 /** The --json output of every benchmark, printed as the last line of stdout. */
@@ -62,4 +63,11 @@ async function gpuName(): Promise<string | undefined> {
   } catch {
     return undefined;
   }
+}
+
+/** Parses a Kubernetes quantity. Throws RangeError unless it is positive. */
+export function bytesOption(name: string, text: string): number {
+  const bytes = parseQuantity(text) ?? 0;
+  if (bytes > 0) return bytes;
+  throw new RangeError(`--${name} ${text}: expected a quantity such as 24Gi`);
 }

@@ -1,4 +1,5 @@
 import { EngineError } from '../../worker/engine/engine.ts';
+import { ConfigurationError } from '../../worker/program/program-error.ts';
 
 /** `npm run bench -- NAME [options] [--json]` */
 const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => Promise<void> }>>> = {
@@ -8,6 +9,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   'cpu-time': () => import('./cpu-time.ts'),
   data: () => import('./data/main.ts'),
   shards: () => import('./data/shards.ts'),
+  largest: () => import('./pytorch/largest.ts'),
   loss: () => import('./pytorch/loss-parity.ts'),
   pytorch: () => import('./pytorch/suite.ts'),
   memory: () => import('./memory.ts'),
@@ -28,7 +30,10 @@ try {
   await (await bench()).run(options);
 } catch (error) {
   const { code } = error as { code?: unknown };
-  const isUsage = error instanceof RangeError || (typeof code === 'string' && code.startsWith('ERR_PARSE_ARGS'));
+  const isUsage =
+    error instanceof RangeError ||
+    error instanceof ConfigurationError ||
+    (typeof code === 'string' && code.startsWith('ERR_PARSE_ARGS'));
   console.error(isUsage || error instanceof EngineError ? (error as Error).message : error);
   process.exit(isUsage ? 2 : 1);
 }

@@ -25,8 +25,11 @@ const pure = [
   /^operator\/kube\/(merge-diff|object)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|failure|phases)\//,
-  /^worker\/engine\/(engine|settings|tensor|kernel-call|computation|compiler|transfers|updates|diagnostics|uniform)\.ts$/,
-  /^worker\/graph\/graph\.ts/,
+  /^worker\/engine\/(engine|settings|tensor|kernel-call|computation|compiler|transfers|updates|diagnostics|uniform|window)\.ts$/,
+  /^worker\/engine\/xla\/lowering\/(?!testing)/,
+  /^worker\/graph\/(graph|accumulate|batch-dependence|cost-model|kernel-kinds|partition|prune)\.ts$/,
+  /^worker\/compile\/(budget|recomputation|rewrites|segments)\//,
+  /^worker\/compile\/(plan-step|plan-counts|plan-target|optimizer\/optimizer-steps)\.ts$/,
   /^worker\/memory\/(event|lifetimes|order|plan|actions|sharded-actions|ref-counts|intervals|explain|planned-reuse|measured-reuse|simulate|profile)\.ts$/,
   /^worker\/communication\/(schedule\/|types\.ts$)/,
   /^worker\/communication\/collective\//,
@@ -36,6 +39,7 @@ const pure = [
   /^worker\/checkpoint\/(format|state|state-buffer|history)\.ts$/,
   /^worker\/membership\/(quorum|mismatch)\.ts$/,
   /^worker\/validation\/early-stopping\.ts$/,
+  /^worker\/program\/program-error\.ts$/,
   /^worker\/format\.ts$/,
 ];
 const isPure = (file: string) => pure.some((pattern) => pattern.test(file)) && !file.includes('contract');
@@ -193,7 +197,18 @@ describe('import rules', () => {
   });
 
   it('lets pure files import pure files only', () => {
-    const allowed = new Set(['crds/package.json', 'zod', 'node:crypto', 'node:path/posix', 'node:util', 'node:zlib']);
+    // The lowering uses the shape arithmetic of tfjs-core.
+    const allowed = new Set([
+      'crds/package.json',
+      'zod',
+      '@tensorflow/tfjs-core',
+      'node:crypto',
+      'node:path',
+      'node:path/posix',
+      'node:util/types',
+      'node:util',
+      'node:zlib',
+    ]);
     const found = offenders(
       (s) => isPure(s.file),
       (t, s) => !isPure(t) && !allowed.has(t) && s.runtimeImports.includes(t),

@@ -1,15 +1,11 @@
 import type { TrainingState } from '../checkpoint/state.ts';
 import { allTensors, mapTensors, totalBytes } from '../checkpoint/state-buffer.ts';
-import { receiveBuffers } from '../communication/device/plan.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
 import { type Bucket, gradientBuckets } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSource } from '../data/source.ts';
-import { type CompileOptions, computationOf } from '../engine/compiler.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openWasmEngine } from '../engine/tfjs/wasm.ts';
-import { withGradientAccumulation } from '../graph/accumulate.ts';
-import { captureTraining } from '../graph/capture.ts';
 import { estimateLayerCosts } from '../graph/cost-model.ts';
 import type { Graph } from '../graph/graph.ts';
 import type { Objective } from '../graph/loss/objective.ts';
@@ -18,22 +14,21 @@ import type { SavedModel } from '../graph/saved-model.ts';
 import { stockPeakBytes } from '../graph/stock/stock.ts';
 import type { Plan } from '../memory/plan.ts';
 import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
-import { callProgram } from '../program/program-error.ts';
 import { type Monitor, monitorOf } from '../validation/monitor.ts';
 import { checkEpochs } from '../validation/schedule.ts';
+import { peakBytes } from './budget/peak.ts';
+import type { Strategy } from './budget/strategy.ts';
 import { hostMemoryBytes, readAheadBytes } from './host-memory.ts';
 import { initialState, type StateInitializers, stateInitializers } from './initial-state.ts';
-import { checkOptimizer } from './optimizer/check-optimizer.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
-import { checkWeightDecayPatterns } from './optimizer/optimizer-steps.ts';
-import { allBuckets, type CountPlan, planCounts, planSkipVote } from './plan-counts.ts';
-import { type EvaluationPlan, orderEvaluation } from './plan-evaluation.ts';
+import { allBuckets, type CountPlan } from './plan-counts.ts';
+import type { EvaluationPlan } from './plan-evaluation.ts';
 import { planHash } from './plan-hash.ts';
-import { eagerStep, type StepOptions, segmentedStep } from './plan-step.ts';
 import { type PlanTarget, targetOf } from './plan-target.ts';
+import { Planner, type PlannerOptions } from './planner.ts';
 import type { BuildSummary, PlanSummary } from './summary.ts';
 
-export interface BuildRequest extends StepOptions {
+export interface BuildRequest extends PlannerOptions {
   program: TrainingProgram;
   /** Already parsed by the program's schema. */
   parameters: unknown;
@@ -45,7 +40,6 @@ export interface BuildRequest extends StepOptions {
   data?: DataSource;
   /** The rank whose data shard is opened. Defaults to 0. */
   rank?: number;
-  compilation?: CompileOptions;
 }
 
 /** A compiled training program. */
@@ -69,6 +63,7 @@ export interface CompiledTraining {
   /** Computes the counts. Reading them from an asynchronous engine would drain its queue in every step. */
   countEngine: Engine;
   plan: Plan;
+  strategy: Strategy;
   /** Set on a GPU: the size of the all-reduce's receive buffers, which are not part of the plan. */
   gpu: { receiveBytes: number } | undefined;
   initializers: StateInitializers;
@@ -106,47 +101,24 @@ export async function buildTraining(request: BuildRequest): Promise<CompiledTrai
 export async function planTraining(
   request: Omit<BuildRequest, 'engine'> & Pick<CaptureRequest<unknown>, 'example'>,
   target: PlanTarget,
+  traced?: Planner,
 ): Promise<Omit<CompiledTraining, 'request' | 'data' | 'countEngine' | 'initial'>> {
-  const { program, parameters, ranks = { worldSize: 1, order: 'Priority' }, compilation = {} } = request;
-  const { compiler, bytesOf } = target;
-  const optimizer = checkOptimizer(callProgram('optimizer', () => program.optimizer(parameters)));
-  const traced = await captureTraining({
-    ...request,
-    fusedAttention: compiler !== undefined,
-    largeWeights: 'deferred',
-  });
-  const { graph: captured, described, objective, countGraph } = traced;
-  checkWeightDecayPatterns(optimizer, captured);
-
-  const whole = (optimizer.gradientAccumulationSteps ?? 1) > 1 ? withGradientAccumulation(captured) : captured;
-  const step = compiler
-    ? segmentedStep(whole, optimizer, request, compiler.settings)
-    : eagerStep(whole, optimizer, request);
-  const { graph, buckets } = step;
-  const { validation } = program;
-  const ordered = validation && (await orderEvaluation(request, captured, target));
-  const notes = await compiler?.compile(
-    [...graph.nodes, ...(ordered?.graph.nodes ?? [])].map(computationOf),
-    compilation,
-  );
-
-  const { plan, globalNormBytes } = step.plan(bytesOf);
-  const evaluation = ordered?.plan();
-  const counts = countGraph && planCounts(countGraph, buckets);
-  const skipVote = request.maxSkippedSteps ? planSkipVote(allBuckets({ buckets, counts })) : undefined;
-  const { urgent, bulk } = receiveBuffers(allBuckets({ buckets, counts, skipVote }), ranks.worldSize, ranks.order);
+  const planner = traced ?? (await Planner.trace(request, target));
+  const { optimizer, training } = planner.traces;
+  const { graph: captured, described, objective } = training;
+  const { globalNormBytes, evaluation, notes, choice, peakBytes: _, ...planned } = await planner.plan();
+  const { graph, plan, buckets } = planned;
+  const { validation } = request.program;
   return {
+    ...planned,
     optimizer,
     optimizerCosts: optimizerCosts({ optimizer, graph, buckets, extraBytes: globalNormBytes }),
-    graph,
     captured,
-    notes: notes === undefined ? [] : [describeSegments(graph, plan), ...traced.notes, ...notes],
-    plan,
-    gpu: compiler?.settings.device === 'gpu' ? { receiveBytes: 4 * (urgent + bulk) } : undefined,
-    buckets,
-    counts,
-    skipVote,
-    initializers: stateInitializers(traced, optimizer),
+    notes: [
+      ...(notes === undefined ? [] : [describeSegments(graph, plan), ...training.notes, ...notes]),
+      ...(choice === undefined ? [] : [choice]),
+    ],
+    initializers: stateInitializers(training, optimizer),
     model: { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) },
     objective,
     ...(validation &&
@@ -166,25 +138,6 @@ function describeSegments({ nodes }: Graph, { steady }: Plan): string {
   const roles = steady.events.flatMap((event) => (event.kind === 'run' ? [nodes[event.node]?.role] : []));
   const counts = [...Map.groupBy(roles, (role) => role)].map(([role, { length }]) => `${length} ${role}`);
   return roles.length === 1 ? 'XLA runs a step as one segment' : `XLA runs a step as segments: ${counts.join(', ')}`;
-}
-
-/** Peak live bytes on this rank, across training and validation. */
-export function plannedPeakBytes({ plan, validation }: Pick<CompiledTraining, 'plan' | 'validation'>): number {
-  return Math.max(plan.peak.bytes, plan.baseBytes + (validation?.evaluation.extraBytes ?? 0));
-}
-
-/**
- * XLA's allocator does not split a free block that exceeds a request by less than its size and 128 MiB. The margin
- * covers one such block, or 15 % if that is more. It is empirical; see docs/benchmarks.md.
- */
-function allocatorMargin(plannedBytes: number): number {
-  return Math.ceil(Math.max(0.15 * plannedBytes, Math.min(plannedBytes, 128 * 2 ** 20)));
-}
-
-/** The predicted peak: exact on a CPU, and an upper bound for the allocator's peak on a GPU. */
-export function peakBytes(training: Pick<CompiledTraining, 'plan' | 'validation' | 'gpu'>): number {
-  const planned = plannedPeakBytes(training);
-  return training.gpu === undefined ? planned : planned + allocatorMargin(planned) + training.gpu.receiveBytes;
 }
 
 /** See {@link hostMemoryBytes}. */
@@ -216,6 +169,7 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     datasetSize: training.data.samples,
     ...((optimizer.gradientAccumulationSteps ?? 1) === 1 &&
       !shardingOf(training.buckets) &&
+      training.strategy.microBatches === 1 &&
       !training.skipVote && { work: estimateLayerCosts(graph, 1) }),
   };
 }

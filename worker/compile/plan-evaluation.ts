@@ -5,6 +5,7 @@ import { stepActions } from '../memory/actions.ts';
 import type { Schedule } from '../memory/event.ts';
 import { planMemory } from '../memory/plan.ts';
 import type { PlanTarget } from './plan-target.ts';
+import { chunkLoss } from './rewrites/chunk-loss.ts';
 import { segmentInference } from './segments/segments.ts';
 
 /** The plan for evaluating one validation batch. */
@@ -16,28 +17,34 @@ export interface EvaluationPlan extends EvaluationGraph {
   shared: ReadonlyMap<ValueId, ValueId>;
   /** Peak bytes on top of the memory that training keeps resident. */
   extraBytes: number;
+  lossChunks: number;
 }
 
-/**
- * Orders validation, which shares the variables and frozen weights of the `trained` graph. Call `plan` once the
- * segments of `graph`, if any, are compiled.
- */
-export async function orderEvaluation(
+export interface OrderedEvaluation {
+  graph: Graph;
+  /** Validation shares the variables and frozen weights of the `trained` graph. */
+  plan: (trained: Graph, bytesOf: PlanTarget['bytesOf']) => EvaluationPlan;
+}
+
+export function traceEvaluation(
   request: CaptureRequest<unknown>,
-  trained: Graph,
-  { bytesOf, compiler }: PlanTarget,
-): Promise<{ graph: Graph; plan: () => EvaluationPlan }> {
-  const fusedAttention = compiler !== undefined;
-  const { graph: captured, metrics } = await captureEvaluation({
-    ...request,
-    fusedAttention,
-    largeWeights: 'deferred',
-    variables: trained.variables,
-  });
+  { variables }: Graph,
+  { compiler }: PlanTarget,
+): Promise<EvaluationGraph> {
+  return captureEvaluation({ ...request, fusedAttention: compiler !== undefined, largeWeights: 'deferred', variables });
+}
+
+/** Orders validation. `lossChunks` has no effect if a metric needs all logits at once. */
+export function orderEvaluation(
+  { graph: captured, metrics }: EvaluationGraph,
+  { compiler }: PlanTarget,
+  lossChunks: number,
+): OrderedEvaluation {
+  const chunked = chunkLoss(captured, lossChunks) ?? captured;
   const { graph, actions } = compiler
-    ? segmentInference(captured, { precision: compiler.settings.precision, recycling: true })
-    : { graph: captured, actions: stepActions(captured, [], { singleRank: false }) };
-  const plan = () => {
+    ? segmentInference(chunked, { precision: compiler.settings.precision, recycling: true })
+    : { graph: chunked, actions: stepActions(chunked, [], { singleRank: false }) };
+  const plan: OrderedEvaluation['plan'] = (trained, bytesOf) => {
     const { steady, peak } = planMemory(
       { actions },
       { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling: true },
@@ -45,7 +52,7 @@ export async function orderEvaluation(
     const shared = sharedConstants(graph, trained);
     const resident = [...graph.variables.map(({ value }) => value), ...shared.keys()];
     const residentBytes = resident.reduce((sum, value) => sum + (graph.values[value]?.bytes ?? 0), 0);
-    return { graph, captured, metrics, schedule: steady, shared, extraBytes: peak.bytes - residentBytes };
+    return { graph, captured, metrics, schedule: steady, shared, extraBytes: peak.bytes - residentBytes, lossChunks };
   };
   return { graph, plan };
 }

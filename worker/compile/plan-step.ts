@@ -15,6 +15,8 @@ import { type Plan, planMemory, planStep } from '../memory/plan.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 import { clipsByNorm, passesOf } from './optimizer/optimizer-steps.ts';
 import type { PlanTarget } from './plan-target.ts';
+import { eagerCosts, stepTiming, type Timing, totalTime } from './recomputation/costs.ts';
+import { withRecomputation } from './recomputation/duplicate.ts';
 import { segmentTraining } from './segments/segments.ts';
 
 export interface StepOptions {
@@ -31,21 +33,26 @@ export interface StepOptions {
   bucketSizes?: BucketSizes;
   /** The element type in which the XLA engine all-reduces gradients. Defaults to f32. */
   gradientType?: 'f32' | 'bf16';
-  /** Overrides the number of segments into which the XLA engine cuts the forward pass. */
+  /** This and the following options fix a dimension of the `Strategy`, which the planner otherwise chooses. */
   forwardSegments?: number | undefined;
+  recomputation?: number | undefined;
+  microBatches?: number | undefined;
 }
 
 /** A step whose order is decided. Its memory can be planned once its segments, if any, are compiled. */
 export interface OrderedStep {
   graph: Graph;
   buckets: readonly Bucket[];
+  /** Of one micro-batch. */
+  timing: () => Timing;
   /** `globalNormBytes` is the part of the peak that is due to gradients waiting for their global norm, if known. */
   plan: (bytesOf: PlanTarget['bytesOf']) => { plan: Plan; globalNormBytes: number };
 }
 
 /** For an engine that runs one kernel at a time. */
-export function eagerStep(graph: Graph, optimizer: OptimizerOptions, options: StepOptions): OrderedStep {
-  const { recycling, bucketSizes, maxSkippedSteps } = options;
+export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options: StepOptions): OrderedStep {
+  const { recycling, bucketSizes, maxSkippedSteps, microBatches } = options;
+  const graph = withRecomputation(captured, options.recomputation ?? 0, options.forwardSegments);
   const singleRank = options.singleRank === true && !maxSkippedSteps;
   const sizes = graph.variables
     .filter(({ kind }) => kind !== 'accumulated')
@@ -67,12 +74,17 @@ export function eagerStep(graph: Graph, optimizer: OptimizerOptions, options: St
       shards,
       singleRank,
       recycling,
+      microBatches,
     };
     const planned = planStep({ ...request, passes });
     const withoutNorm = passes.all.length > 0 ? planStep({ ...request, passes: onePass }) : planned;
     return { plan: planned, globalNormBytes: planned.peak.bytes - withoutNorm.peak.bytes };
   };
-  return { graph, buckets, plan };
+  const timing = () => {
+    const costs = eagerCosts(graph);
+    return stepTiming(captured, costs, totalTime(graph.nodes, costs) - totalTime(captured.nodes, costs), 0);
+  };
+  return { graph, buckets, timing, plan };
 }
 
 /** For an engine that compiles. */
@@ -82,7 +94,8 @@ export function segmentedStep(
   options: StepOptions,
   { precision }: EngineSettings,
 ): OrderedStep {
-  const { recycling, singleRank, ranks, bucketSizes, forwardSegments, maxSkippedSteps } = options;
+  const { recycling, singleRank, ranks, bucketSizes, maxSkippedSteps } = options;
+  const { forwardSegments, recomputation, microBatches } = options;
   const shards = shardsOf(options);
   const gradientType = singleRank || shards > 1 ? 'f32' : (options.gradientType ?? 'f32');
   const maxBucketBytes = bucketSizes?.maxBytes ?? defaultMaxBucketBytes;
@@ -96,15 +109,16 @@ export function segmentedStep(
     precision,
     recycling,
     forwardSegments,
+    recomputation,
     allReduce,
     skipsNonFinite,
   });
   const { graph, buckets } = step;
   const plan: OrderedStep['plan'] = (bytesOf) => ({
-    plan: planMemory(step, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling }),
+    plan: planMemory(step, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling, microBatches }),
     globalNormBytes: 0,
   });
-  return { graph, buckets, plan };
+  return { graph, buckets, timing: step.timing, plan };
 }
 
 function shardsOf({ shardOptimizer, ranks }: StepOptions): number {

@@ -1,3 +1,4 @@
+import { parseQuantity } from '@hayate/crds/quantity.ts';
 import { type Compiler, computationOf } from '../engine/compiler.ts';
 import type { Engine, EngineSettings } from '../engine/engine.ts';
 import type { Graph, Node, Value } from '../graph/graph.ts';
@@ -9,17 +10,41 @@ export interface PlanTarget {
   bytesOf: (graph: Graph) => (node: Node) => number;
   /** Set if the step runs as compiled segments. */
   compiler?: Pick<Compiler, 'settings' | 'compile'> | undefined;
+  /** The limit of a GPU's allocator. */
+  capacityBytes?: number | undefined;
+  /** `bytesOf` does not come from the engine. */
+  isEstimate?: boolean;
 }
 
 export function targetOf(engine: Engine): PlanTarget {
-  return { bytesOf: (graph) => nodeBytes(engine, graph), compiler: engine.compiler };
+  return {
+    bytesOf: (graph) => nodeBytes(engine, graph),
+    compiler: engine.compiler,
+    capacityBytes: engine.deviceMemory()?.limit || undefined,
+  };
 }
+
+/**
+ * Resolves `memory.budget`. The default is 90 % of the GPU, of which the allocator may use 95 %, and none on a CPU.
+ * Ranks that share a GPU have lower allocator limits. No budget exceeds that limit.
+ */
+export function budgetBytesOf(
+  { budget }: { budget?: string | undefined },
+  { capacityBytes }: PlanTarget,
+): number | undefined {
+  const bytes = parseQuantity(budget);
+  if (capacityBytes === undefined) return bytes;
+  return Math.min(capacityBytes, bytes ?? Math.floor((capacityBytes * 90) / 95));
+}
+
+export const estimatedSegmentBytes: PlanTarget['bytesOf'] = () => (node) => estimateSegmentBytes(computationOf(node));
 
 /** For predictions on a machine without the job's engine. */
 export function estimatedTarget(settings: EngineSettings): PlanTarget {
-  if (settings.device === 'cpu') return { bytesOf: outputBytes };
+  if (settings.device === 'cpu') return { bytesOf: outputBytes, isEstimate: true };
   return {
-    bytesOf: () => (node) => estimateSegmentBytes(computationOf(node)),
+    bytesOf: estimatedSegmentBytes,
+    isEstimate: true,
     compiler: { settings, compile: () => Promise.resolve([]) },
   };
 }

@@ -34,6 +34,8 @@ export interface Node extends KernelCall {
   role: Role;
   /** Part of a loss, regularizer or metric, or of its gradient, rather than of the model. */
   isLoss?: boolean;
+  /** Set within a chunked loss. See compile/rewrites/chunk-loss.ts. */
+  chunk?: number;
 }
 
 /**
@@ -86,6 +88,8 @@ export type Resident = { value: ValueId } & (
 export interface RandomInput {
   value: ValueId;
   distribution: { kind: 'uniform'; min: number; max: number } | { kind: 'normal'; mean: number; stddev: number };
+  /** The index of the random input whose numbers this one draws again, for a recomputation. */
+  repeats?: number;
 }
 
 /** A tensor supplied by each batch: a model input, labels or sample weights. */
@@ -127,6 +131,11 @@ export interface Graph {
 /** The value that owns the buffer of `id`. */
 export function rootOf(graph: Pick<Graph, 'values'>, id: ValueId): ValueId {
   return graph.values[id]?.aliasOf ?? id;
+}
+
+/** Whether the output of a node shares the buffer of its input. */
+export function isView(graph: Pick<Graph, 'values'>, { outputs: [output = -1] }: Node): boolean {
+  return rootOf(graph, output) !== output;
 }
 
 /** All values that a node reads, in input order. */

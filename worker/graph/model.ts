@@ -125,3 +125,10 @@ export function weightOrigins(model: LayersModel): Map<object, WeightOrigin> {
   });
   return origins;
 }
+
+/** The same request for another batch size. Its example keeps its own number of samples. */
+export function withBatchSize<Request extends CaptureRequest<unknown>>(request: Request, batchSize: number): Request {
+  const { example } = request;
+  const batch = example?.isElement === true ? {} : { samples: request.batchSize };
+  return { ...request, batchSize, example: example && { ...example, ...batch, isElement: true } };
+}

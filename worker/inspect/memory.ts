@@ -1,11 +1,14 @@
-import { hostBytes, parameterCount, peakBytes, plannedPeakBytes, planTraining } from '../compile/build.ts';
+import { peakBytes, plannedPeakBytes } from '../compile/budget/peak.ts';
+import { hostBytes, parameterCount, planTraining } from '../compile/build.ts';
 import { readAheadBytes } from '../compile/host-memory.ts';
 import type { PlanTarget } from '../compile/plan-target.ts';
+import { Planner } from '../compile/planner.ts';
 import { formatBytes } from '../format.ts';
 import { stockPeakBytes } from '../graph/stock/stock.ts';
 import { describeEvent } from '../memory/explain.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
 import type { Prediction } from './prediction.ts';
+import { predictTradeOff } from './trade-off.ts';
 
 type MemoryPrediction = Pick<
   Prediction,
@@ -21,21 +24,24 @@ type MemoryPrediction = Pick<
   | 'choices'
   | 'optimizerCosts'
   | 'stockPeakBytes'
+  | 'tradeOff'
 >;
 
 export type Planned = Awaited<ReturnType<typeof planTraining>>;
 
 /**
- * Plans a step and predicts its memory. `check` is called with the plan. Throws the same errors as buildTraining.
+ * Plans a step and predicts its memory. Throws the same errors as buildTraining.
+ * @param check called with the plan, instead of searching for its alternatives
  */
 export async function predictMemory(
   request: Parameters<typeof planTraining>[0],
   target: PlanTarget,
-  check: (planned: Planned) => Promise<void> = async () => {},
+  check?: (planned: Planned) => Promise<void>,
 ): Promise<MemoryPrediction> {
-  const planned = await planTraining(request, target);
+  const planner = await Planner.trace(request, target);
+  const planned = await planTraining(request, target, planner);
   const { graph, plan, optimizerCosts } = planned;
-  await check(planned);
+  await check?.(planned);
   const moreBytes = plannedPeakBytes(planned) - plan.peak.bytes;
   const { allocatedBytes, plannedBytes } = plannedReuse(graph, plan.steady.events);
   return {
@@ -54,5 +60,6 @@ export async function predictMemory(
     choices: planned.notes,
     optimizerCosts,
     stockPeakBytes: await stockPeakBytes(request),
+    ...(check === undefined && { tradeOff: await predictTradeOff(planner, planned, request) }),
   };
 }

@@ -2,7 +2,7 @@ import { dirname } from 'node:path';
 import { deviceOf } from '@hayate/crds/accelerator.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { worldSizeOf } from '@hayate/crds/world-size.ts';
-import { estimatedTarget, targetOf } from '../compile/plan-target.ts';
+import { budgetBytesOf, estimatedTarget, targetOf } from '../compile/plan-target.ts';
 import { totalSteps } from '../data/epochs.ts';
 import { ProgramData } from '../data/program-data.ts';
 import { resolveLocation } from '../data/storage/location.ts';
@@ -83,6 +83,9 @@ export async function predict(
     if (data !== undefined) checkEpochs(program.validation ?? {}, data.samples);
     const { epochs } = training;
     const duration = data && epochs !== undefined ? { epochs, steps: totalSteps(training, data.samples) } : undefined;
+    // Checking the inputs needs no exact sizes, which would take a compilation.
+    const isEstimate = engine === undefined || (checksInputs && engine.compiler !== undefined);
+    const target = isEstimate ? estimatedTarget(settings) : targetOf(engine);
     const request = {
       program,
       example: data?.example,
@@ -91,15 +94,14 @@ export async function predict(
       seed: training.seed,
       recycling: memory.recycling,
       shardOptimizer: memory.shardOptimizer,
+      // An estimate must not reject a job that the workers could run.
+      budgetBytes: checksInputs && isEstimate ? undefined : budgetBytesOf(memory, target),
       singleRank: ranks === 1,
       maxSkippedSteps: training.maxSkippedSteps,
       gradientType: communication.gradientPrecision === 'BFloat16' ? ('bf16' as const) : ('f32' as const),
       compilation: compileOptions(job.name, env),
       ranks: { worldSize: ranks, order: communication.order },
     };
-    // Checking the inputs needs no exact sizes, which would take a compilation.
-    const isEstimate = engine === undefined || (checksInputs && engine.compiler !== undefined);
-    const target = isEstimate ? estimatedTarget(settings) : targetOf(engine);
     let files: InputCheck = { skipped: [] };
     let warnings: readonly string[] = [];
     const checkRead = async (planned: Planned) => {

@@ -43,8 +43,18 @@ export interface Prediction {
   optimizerCosts: readonly string[];
   /** Peak of a stock TensorFlow.js training step, or 0 if it cannot train the program. */
   stockPeakBytes: number;
+  /** Unset if only the inputs are checked. */
+  tradeOff?: TradeOff;
   /** Set if requested in the options. */
   scaling?: Scaling;
+}
+
+/** Estimates of how memory can be traded for time. */
+export interface TradeOff {
+  /** By decreasing peak. Times are relative to the first. */
+  plans: readonly { peakBytes: number; relativeTime: number; description: string; isChosen: boolean }[];
+  /** The batch size is per rank and without micro-batches. */
+  budget?: { bytes: number; largestBatchSize: number };
 }
 
 export interface ScalingOptions {

@@ -41,7 +41,7 @@ export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
     captured: graph,
     buckets,
     optimizer,
-  } = await planTraining({ ...request, singleRank: false }, estimatedTarget(settings));
+  } = await planTraining({ ...request, singleRank: false, budgetBytes: undefined }, estimatedTarget(settings));
   const constants: LinkConstants = {
     alphaSeconds: options.latencySeconds,
     betaSecondsPerByte: (8 * ranksPerHost) / options.bitsPerSecond,

@@ -1,6 +1,5 @@
 import type { CompiledTraining } from '../compile/build.ts';
-import { elementsOf } from '../engine/tensor.ts';
-import { batchFeeds, dependentsOf, type Graph, inputsOf, type Node, type ValueId } from '../graph/graph.ts';
+import { comparesSamples, hasNonlinearAggregate } from '../graph/batch-dependence.ts';
 
 /**
  * Explains why the results of a program depend on how its global batch is split. The graph is searched for known
@@ -31,46 +30,4 @@ export function splitWarnings(
       'dropout and other random ops are seeded per rank and step, so their noise depends on how the batch is split',
     );
   return warnings;
-}
-
-const forwardNodes = (graph: Graph) => graph.nodes.filter(({ role }) => role === 'forward');
-const shapeOf = (graph: Graph, id: ValueId | undefined) => graph.values[id ?? -1]?.shape ?? [];
-
-const reductions = new Set(['Sum', 'Mean', 'Max', 'Min', 'SoftmaxCrossEntropy']);
-const linearKernels = new Set('Add AddN Cast Concat Mean Neg Pack Reshape Sub Sum'.split(' '));
-
-/** Whether a scalar that aggregates the batch is used nonlinearly, as in sum / count, RMSE or the Dice loss. */
-function hasNonlinearAggregate(graph: Graph): boolean {
-  const nodes = forwardNodes(graph);
-  const fromBatch = dependentsOf(nodes, [...batchFeeds(graph), ...graph.randomInputs]);
-  const scalars = nodes
-    .flatMap(({ kernel, outputs }) => (reductions.has(kernel) ? outputs : []))
-    .filter((value) => fromBatch.has(value) && shapeOf(graph, value).length === 0);
-  const aggregates = dependentsOf(
-    nodes,
-    scalars.map((value) => ({ value })),
-  );
-  const isLinear = (node: Node) => {
-    if (node.kernel === 'Multiply') return !inputsOf(node).every((id) => fromBatch.has(id));
-    if (node.kernel === 'RealDiv') return !fromBatch.has(node.inputs['b'] as ValueId);
-    return linearKernels.has(node.kernel);
-  };
-  return nodes.some((node) => inputsOf(node).some((id) => aggregates.has(id)) && !isLinear(node));
-}
-
-/** Whether a matmul or a broadcast combines all pairs of samples. */
-function comparesSamples(graph: Graph, batchSize: number): boolean {
-  const nodes = forwardNodes(graph);
-  const fromBatch = dependentsOf(nodes, batchFeeds(graph));
-  return nodes.some(({ kernel, inputs, outputs }) => {
-    const operands = [inputs['a'], inputs['b']] as ValueId[];
-    if (!operands.every((id) => fromBatch.has(id))) return false;
-    const shape = shapeOf(graph, outputs[0]);
-    // Attention within samples has at least one matrix per sample.
-    if (kernel.endsWith('MatMul')) return shape.length === 2 || elementsOf(shape.slice(0, -2)) < batchSize;
-    const isBroadcast = (axis: number) =>
-      operands.some((id) => (shapeOf(graph, id).at(axis - shape.length) ?? 1) === 1);
-    const hasScalar = operands.some((id) => elementsOf(shapeOf(graph, id)) === 1);
-    return batchSize > 1 && !hasScalar && [0, 1].every((axis) => shape[axis] === batchSize && isBroadcast(axis));
-  });
 }

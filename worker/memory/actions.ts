@@ -114,7 +114,9 @@ function preparations(
 ): (root: ValueId) => void {
   const first = new Map<ValueId, (readonly Action[])[]>();
   graph.feeds.forEach(({ value }, feed) => first.set(value, [[{ kind: 'feed', feed, value }]]));
-  graph.randomInputs.forEach(({ value }, draw) => first.set(value, [[{ kind: 'draw', draw, value }]]));
+  graph.randomInputs.forEach(({ value, repeats }, draw) =>
+    first.set(value, [[{ kind: 'draw', draw: repeats ?? draw, value }]]),
+  );
   const sharding = shardingOf(buckets);
   const pending = sharding
     ? shardedUpdates(graph, sharding)

@@ -12,8 +12,8 @@ export interface Passes {
 
 /** One operation of the compute thread. Events are serializable and refer to graph entries and buckets by index. */
 export type Event =
-  /** Uploads one tensor of the batch. */
-  | { kind: 'feed'; feed: number; value: ValueId }
+  /** Uploads one tensor of the batch, or of its micro-batch with this index. */
+  | { kind: 'feed'; feed: number; value: ValueId; microBatch?: number }
   /** Samples a random input for this step. */
   | { kind: 'draw'; draw: number; value: ValueId }
   /** Uploads the keys from which a segment generates these random inputs. */

@@ -7,7 +7,8 @@ import { type Graph, inputsOf, type Node, type ValueId } from '../graph/graph.ts
  */
 export function orderNodes(graph: Graph): Node[] {
   const producers = new Map(graph.nodes.flatMap((node) => node.outputs.map((id) => [id, node] as const)));
-  const captured = graph.nodes.filter((node) => node.role !== 'weightGradient');
+  // Delaying the weight gradient of a loss chunk would keep the chunk's logits alive.
+  const captured = graph.nodes.filter(({ role, chunk }) => role !== 'weightGradient' || chunk !== undefined);
   const position = new Map(captured.map((node, at) => [node.id, at]));
   const available = availableAfter(graph, producers, position);
   const ordered: Node[] = [];

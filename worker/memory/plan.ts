@@ -45,6 +45,8 @@ export interface PlanRequest {
   singleRank?: boolean;
   /** False keeps every value until the end of the step, for comparison. */
   recycling: boolean;
+  /** If above 1, `graph` accumulates the gradients of one micro-batch, and a step runs it this many times. */
+  microBatches?: number | undefined;
 }
 
 interface Schedules {
@@ -92,9 +94,11 @@ export function planStep(request: PlanRequest): Plan {
 /** Plans the lifetimes and the memory of a step whose order is given. */
 export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'buckets' | 'passes'>): Plan {
   const { graph, nodeBytes, optimizerSlots, constraintBytes, singleRank = false, recycling } = request;
+  const { microBatches = 1 } = request;
   const baseBytes = persistentBytes(graph, optimizerSlots, request.shards);
-  const events = withFrees(graph, variants.actions, recycling);
+  const last = withFrees(graph, variants.actions, recycling);
   const accumulating = withFrees(graph, variants.accumulating ?? [], recycling);
+  const events = microBatches === 1 ? last : repeatForMicroBatches(accumulating, last, request);
   const finiteCheck = withFrees(graph, variants.finiteCheck ?? [], recycling);
   const slotGathers = (variants.slotGathers ?? []).map((actions) => withFrees(graph, actions, true));
   const simulated = (part: readonly Event[]) => simulate(graph, part, baseBytes, nodeBytes, constraintBytes);
@@ -105,7 +109,7 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
   const { peak } = simulated(events);
   return {
     ...schedulesOf(events),
-    ...(variants.accumulating && { accumulating: schedulesOf(accumulating) }),
+    ...(variants.accumulating && microBatches === 1 && { accumulating: schedulesOf(accumulating) }),
     drain: scheduleOf(splitDeferred(graph, events, singleRank).deferred),
     ...(variants.finiteCheck && { finiteCheck: scheduleOf(finiteCheck) }),
     ...(variants.slotGathers && { slotGathers: slotGathers.map(scheduleOf) }),
@@ -118,6 +122,21 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
       ),
     },
   };
+}
+
+/** Only the first micro-batch applies the previous step's gradients, and only the last reads the loss. */
+function repeatForMicroBatches(
+  accumulating: readonly Event[],
+  last: readonly Event[],
+  { graph, singleRank = false, microBatches = 1 }: Pick<PlanRequest, 'graph' | 'singleRank' | 'microBatches'>,
+): Event[] {
+  const earlier = accumulating.filter(({ kind }) => kind !== 'read');
+  return Array.from({ length: microBatches }, (_, microBatch) => {
+    const all = microBatch === microBatches - 1 ? last : earlier;
+    return (microBatch === 0 ? all : splitDeferred(graph, all, singleRank).current).map((event) =>
+      event.kind === 'feed' && graph.feeds[event.feed]?.part !== 'lossScale' ? { ...event, microBatch } : event,
+    );
+  }).flat();
 }
 
 /** Separates the previous step's deferred updates from this step's events. */

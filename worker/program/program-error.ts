@@ -28,11 +28,12 @@ export class ProgramError extends Error {
 /** The training configuration is invalid for this program. Lists all problems at once. */
 export class ConfigurationError extends Error {
   override readonly name = 'ConfigurationError';
-  readonly code = 'badParameters';
+  readonly code: 'badParameters' | 'memoryBudget';
   readonly retryable = false;
   readonly problems: readonly string[];
-  constructor(problems: readonly string[]) {
+  constructor(problems: readonly string[], code: ConfigurationError['code'] = 'badParameters') {
     super(problems.join('; '));
+    this.code = code;
     this.problems = problems;
   }
 }

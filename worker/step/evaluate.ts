@@ -1,11 +1,12 @@
 import { setImmediate as turn } from 'node:timers/promises';
 import type { CompiledTraining } from '../compile/build.ts';
-import { type EvaluationPlan, orderEvaluation } from '../compile/plan-evaluation.ts';
+import { type EvaluationPlan, orderEvaluation, traceEvaluation } from '../compile/plan-evaluation.ts';
 import { targetOf } from '../compile/plan-target.ts';
 import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
 import { computationOf } from '../engine/compiler.ts';
 import { type MetricLayout, splitStatistics } from '../graph/loss/statistics.ts';
+import { withBatchSize } from '../graph/model.ts';
 import type { MetricSum } from '../membership/generated/control.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { readNow } from './readers.ts';
@@ -131,18 +132,16 @@ export class Evaluator {
   async #plannedFor(samples: number): Promise<EvaluationPlan> {
     const known = this.#planned.get(samples);
     if (known !== undefined) return known;
-    const { training } = this.#options;
+    const { training, evaluation } = this.#options;
     const { request, data } = training;
     const { engine } = request;
-    const batch = data.example?.isElement === true ? {} : { samples: request.batchSize };
-    const example = data.example && { ...data.example, ...batch, isElement: true };
-    const ordered = await orderEvaluation(
-      { ...request, batchSize: samples, example },
-      training.captured,
-      targetOf(engine),
-    );
+    const target = targetOf(engine);
+    const resized = withBatchSize({ ...request, example: data.example }, samples);
+    const traced = await traceEvaluation(resized, training.captured, target);
+    const lossChunks = Math.ceil((evaluation.lossChunks * samples) / request.batchSize);
+    const ordered = orderEvaluation(traced, target, lossChunks);
     await engine.compiler?.compile(ordered.graph.nodes.map(computationOf), request.compilation ?? {});
-    const planned = ordered.plan();
+    const planned = ordered.plan(training.graph, target.bytesOf);
     this.#planned.set(samples, planned);
     return planned;
   }

@@ -49,7 +49,12 @@ interface CurrentStep {
 const handlers: {
   [K in Event['kind']]: (event: Extract<Event, { kind: K }>, context: StepContext, now: CurrentStep) => void;
 } = {
-  feed: ({ value, feed }, context, { batch }) => upload(context, value, batch[feed] as HostData),
+  feed: ({ value, feed, microBatch }, context, { batch }) => {
+    const data = batch[feed] as HostData;
+    if (microBatch === undefined) return upload(context, value, data);
+    const length = elementsOf((context.graph.values[value] as Value).shape);
+    upload(context, value, data.subarray(microBatch * length, (microBatch + 1) * length));
+  },
   draw: ({ value, draw }, context, { step }) => sampleRandomInput(context, value, draw, step),
   randomKeys: ({ value, draws }, context, { step }) => upload(context, value, randomKeys(context, draws, step)),
   optimizerScalars: ({ value, isDeferred }, context, { step }) =>

@@ -2,7 +2,7 @@ import type { TrainingState } from '../checkpoint/state.ts';
 import { withoutSlots } from '../checkpoint/state-buffer.ts';
 import { shardOf } from '../communication/collective/sharded.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
-import { peakBytes } from '../compile/build.ts';
+import { peakBytes } from '../compile/budget/peak.ts';
 import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
 import type { RecordedStep } from '../timeline/recorded-step.ts';

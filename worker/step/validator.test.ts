@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { buildTraining, peakBytes } from '../compile/build.ts';
+import { peakBytes } from '../compile/budget/peak.ts';
+import { buildTraining } from '../compile/build.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { defineTraining, type TrainingProgram } from '../program/define.ts';

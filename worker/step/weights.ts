@@ -239,8 +239,8 @@ function uploadShard(engine: Engine, whole: Float32Array, { index, count }: Shar
 export function openLedger(engine: Engine, graph: Graph, weights: Weights): Ledger {
   const ledger = new Ledger(engine);
   for (const constant of graph.constants) {
-    const { shape, dtype } = graph.values[constant.value] as Value;
-    ledger.hold(constant.value, engine.upload(weights.constantData(constant), shape, dtype));
+    const { shape, dtype, storage } = graph.values[constant.value] as Value;
+    ledger.hold(constant.value, engine.upload(weights.constantData(constant), shape, dtype, storage));
   }
   for (const { value, index } of graph.variables) ledger.hold(value, weights.handleOf(index));
   const gradients: Value[] = [];

@@ -410,6 +410,11 @@ versions:
                 default:
                   recycling: true
                 properties:
+                  budget:
+                    type: string
+                    description: Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss and micro-batches that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.
+                    maxLength: 32
+                    pattern: ^([1-9][0-9]*(\.[0-9]+)?|0\.[0-9]*[1-9][0-9]*)([kMGT]|[KMGT]i)$
                   recycling:
                     type: boolean
                     description: Free each buffer after its last use so that its memory is reused within the step. If false, all buffers stay live until the end of the step, which is useful as a baseline.

@@ -30,6 +30,18 @@ const onGpu: Prediction = { ...onCpu, engine: 'native', settings: { device: 'gpu
 const text = (prediction: Prediction) => predictionLines(prediction).join('\n');
 
 describe('predictionLines', () => {
+  it('shows the budget, the largest batch and the chosen plan, and marks an estimate', () => {
+    const plans = [
+      { peakBytes: 200 * mib, relativeTime: 1, description: 'no recomputation', isChosen: false },
+      { peakBytes: 100 * mib, relativeTime: 1.1, description: '2 micro-batches', isChosen: true },
+    ];
+    const tradeOff = { plans, budget: { bytes: 128 * mib, largestBatchSize: 40 } };
+    const shown = text({ ...onGpu, engine: undefined, tradeOff });
+    assert.match(shown, /predicted peak per worker \(an estimate\)/);
+    assert.match(shown, /budget {4}128 MiB, which fits about 40 samples per worker/);
+    assert.match(shown, /\n +200 MiB {2}1\.00× {2}no recomputation\n +→ +100 MiB {2}1\.10× {2}2 micro-batches/);
+  });
+
   it('shows device, precision and memory per worker', () => {
     assert.deepEqual(predictionLines(onCpu), [
       'vgg: 2 workers, each 64 of 128 samples per step',

@@ -1,5 +1,5 @@
 import { formatBytes, formatPercent } from '@hayate/worker/format.ts';
-import type { Prediction } from '@hayate/worker/inspect/prediction.ts';
+import type { Prediction, TradeOff } from '@hayate/worker/inspect/prediction.ts';
 import { count, memoryRequest } from '../format.ts';
 import { scalingEvents, scalingLines } from './scaling-report.ts';
 
@@ -16,7 +16,10 @@ export function predictionLines(prediction: Prediction): string[] {
     row('model', `${count(parameters, 'parameter')} in ${count(layers, 'layer')}`),
     row('device', deviceText(prediction)),
     ...prediction.choices.map((choice) => row('', `· ${choice}`)),
-    row('memory', `${formatBytes(peakBytes)} predicted peak per ${noun}`),
+    row(
+      'memory',
+      `${formatBytes(peakBytes)} predicted peak per ${noun}${prediction.engine === undefined ? ' (an estimate)' : ''}`,
+    ),
     row('', `· at ${peakAt}`),
     row(
       '',
@@ -29,6 +32,7 @@ export function predictionLines(prediction: Prediction): string[] {
     ...(stock > peakBytes
       ? [row('', `stock TensorFlow.js would need ${formatBytes(stock)}: ${formatPercent(1 - peakBytes / stock)} saved`)]
       : []),
+    ...(prediction.tradeOff === undefined ? [] : tradeOffLines(prediction.tradeOff, noun)),
     row(
       'host',
       `request ${memoryRequest(podRequestBytes(prediction))} of memory per pod, plus any data that the program keeps in memory`,
@@ -36,6 +40,23 @@ export function predictionLines(prediction: Prediction): string[] {
     ...prediction.optimizerCosts.map((cost, at) => row(at === 0 ? 'optimizer' : '', cost)),
     ...excludedMemory(prediction).map((what, at) => row(at === 0 ? 'excludes' : '', what)),
     ...(prediction.scaling === undefined ? [] : ['', ...scalingLines(prediction.scaling, batchSize, noun)]),
+  ];
+}
+
+function tradeOffLines({ plans, budget }: TradeOff, noun: string): string[] {
+  const limit =
+    budget === undefined
+      ? 'set memory.budget to choose a smaller plan and to see the largest batch that fits'
+      : `${formatBytes(budget.bytes)}, which fits about ${count(budget.largestBatchSize, 'sample')} per ${noun} without micro-batches`;
+  return [
+    row('budget', limit),
+    row('plans', 'estimated peak and relative step time'),
+    ...plans.map(({ isChosen, peakBytes, relativeTime, description }) =>
+      row(
+        '',
+        `${isChosen ? '→' : ' '} ${formatBytes(peakBytes).padStart(9)}  ${relativeTime.toFixed(2)}×  ${description}`,
+      ),
+    ),
   ];
 }
 

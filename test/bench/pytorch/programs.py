@@ -4,6 +4,7 @@ import networks
 import sequence_networks
 import torch
 from torch.nn import functional
+from torch.utils.checkpoint import checkpoint
 
 IMAGES = {"imageSize": 224, "classes": 1000}
 TRANSFORMER = {"layers": 12, "heads": 12, "hiddenSize": 768, "learningRate": 1e-4}
@@ -47,6 +48,27 @@ def build_network(model, parameters, device, exact_padding=False):
     if parameters == DEFAULTS[model] and parameter_count(network) != COUNTS[model]:
         raise ValueError(f"{model} has {parameter_count(network)} parameters, but Hayate's has {COUNTS[model]}")
     return network
+
+
+class Checkpointed(torch.nn.Module):
+    def __init__(self, block):
+        super().__init__()
+        self.block = block
+
+    def forward(self, x):
+        # No block has dropout, and reading the generator's state would prevent CUDA graphs.
+        return checkpoint(self.block, x, use_reentrant=False, preserve_rng_state=False)
+
+
+def blocks_of(network):
+    return getattr(network, "blocks", network)
+
+
+def checkpoint_blocks(network):
+    blocks = blocks_of(network)
+    for at, block in enumerate(blocks.children()):
+        if isinstance(block, (sequence_networks.Block, networks.Bottleneck, networks.InvertedResidual)):
+            blocks[at] = Checkpointed(block)
 
 
 def build_optimizer(model, parameters, network, fused, capturable=False):

@@ -6,6 +6,7 @@ export interface SuiteResult {
   batch: number;
   /** Only PyTorch has modes. */
   mode?: 'eager' | 'compile' | 'graphs';
+  checkpointing?: boolean;
   trainableParameters: number;
   windowSeconds: number;
   predictedPeakBytes: number | null;
@@ -23,7 +24,7 @@ const mib = (bytes: Known) => ratio(bytes, 2 ** 20, 0);
 export function describeResult(result: SuiteResult): string {
   const { model, mode, allocatorPeakBytes: peak, allocatorReservedBytes: reserved, predictedPeakBytes } = result;
   const memory = `MiB: ${mib(peak)} peak, ${mib(reserved)} reserved, ${mib(predictedPeakBytes)} predicted`;
-  return `${model} ${mode ? `pytorch ${mode}` : 'hayate'}: ${ms(result)} ms; ${memory}`;
+  return `${model} ${mode ? `pytorch ${mode}` : 'hayate'}${result.checkpointing ? ' with checkpointing' : ''}: ${ms(result)} ms; ${memory}`;
 }
 
 const header = [

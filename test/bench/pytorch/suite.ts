@@ -2,11 +2,12 @@
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
-import { type BenchDocument, integerOption, machineWith } from '../document.ts';
+import { type BenchDocument, bytesOption, integerOption, machineWith } from '../document.ts';
 import { engineSettings, xlaGpuOptions } from '../engine-options.ts';
 import { modelNamed, parametersOption } from '../models.ts';
 import { type PausedProcess, startPaused } from '../paused-process.ts';
 import type { Compilation } from '../train/compilation.ts';
+import { flags, sidesOption } from './options.ts';
 import { describeResult, type SuiteResult, suiteTable } from './suite-table.ts';
 
 const options = {
@@ -14,6 +15,8 @@ const options = {
   models: { type: 'string', default: 'gpt2,vit,resnet50,mobilenet-v2,lstm' },
   sides: { type: 'string', default: 'hayate,pytorch' },
   modes: { type: 'string', default: 'eager,compile,graphs' },
+  /** Hayate's memory.budget for each model, such as 2600Mi,1450Mi. */
+  'memory-budgets': { type: 'string' },
   batch: { type: 'string' },
   /** The parameters of each program by model name, as JSON. */
   parameters: { type: 'string' },
@@ -49,15 +52,16 @@ export async function run(argv: string[]): Promise<void> {
   const { values } = parseArgs({ args: argv, options });
   const { device } = engineSettings(values);
   const models = values.models.split(',').map(modelNamed);
-  const sides = values.sides.split(',');
-  if (sides.some((side) => side !== 'hayate' && side !== 'pytorch'))
-    throw new RangeError(`--sides ${values.sides}: expected hayate, pytorch or hayate,pytorch`);
+  const sides = sidesOption(values.sides);
+  const budgets = values['memory-budgets']?.split(',').map((text) => bytesOption('memory-budgets', text));
+  if (budgets !== undefined && budgets.length !== models.length)
+    throw new RangeError('--memory-budgets: give one for each model');
   const parameters = parametersOption(values.parameters);
   const steps = integerOption('steps', values.steps, 1, 1000);
   const deadlineMs = performance.now() + 1000 * integerOption('prepare-seconds', values['prepare-seconds'], 1, 86_400);
   const [compileJobs, oneAtATime] = [limit(integerOption('compile-jobs', values['compile-jobs'], 1, 64)), limit(1)];
 
-  const preparing = models.flatMap(({ name, batch }) =>
+  const preparing = models.flatMap(({ name, batch }, at) =>
     sides.map(async (side) => {
       const label = `${name} ${side}`;
       const args = flags({
@@ -67,6 +71,8 @@ export async function run(argv: string[]): Promise<void> {
         precision: values.precision,
         steps,
       });
+      if (side === 'checkpointing') args.push('--checkpointing');
+      if (side === 'hayate' && budgets) args.push('--memory-budget', String(budgets[at]));
       const benchmark = { label, args, values, remainingMs: () => deadlineMs - performance.now() };
       const prepare = side === 'hayate' ? prepareHayate(benchmark, compileJobs) : preparePyTorch(benchmark, oneAtATime);
       const prepared = await prepare.catch((error: Error) => reportFailure(label, error));
@@ -87,7 +93,11 @@ export async function run(argv: string[]): Promise<void> {
       console.log(describeResult(result));
     }
   }
-  console.log(`\n${suiteTable(results)}`);
+  console.log(`\n${suiteTable(results.filter(({ checkpointing }) => !checkpointing))}`);
+  if (sides.includes('checkpointing')) {
+    const table = suiteTable(results.filter(({ mode, checkpointing }) => mode === undefined || checkpointing));
+    console.log(`\nWith activation checkpointing in PyTorch:\n\n${table}`);
+  }
   if (!values.json) return;
   const machine = await machineWith(device);
   console.log(JSON.stringify({ bench: 'train', settings: values, machine, repeats: steps, results }));
@@ -134,10 +144,6 @@ async function preparePyTorch({ label, args, values, remainingMs }: Benchmark, o
 function reportFailure(label: string, { message }: Error): undefined {
   console.log(`${label} failed: ${message}`);
   process.exitCode = 1;
-}
-
-function flags(values: Readonly<Record<string, string | number>>): string[] {
-  return Object.entries(values).flatMap(([name, value]) => [`--${name}`, String(value)]);
 }
 
 function limit(concurrency: number): Limit {

@@ -19,6 +19,7 @@ from programs import (
     DEFAULTS,
     build_network,
     build_optimizer,
+    checkpoint_blocks,
     loss_function,
     parameter_count,
     random_batch,
@@ -41,6 +42,7 @@ def options_parser(description):
     parser.add_argument("--steps", type=int, default=20, help="steps per timing window")
     parser.add_argument("--windows", type=int, default=3)
     parser.add_argument("--exact-padding", action="store_true", help="pad exactly like the built-in program")
+    parser.add_argument("--checkpointing", action="store_true", help="recompute the activations of every block")
     return parser
 
 
@@ -68,6 +70,8 @@ class Training:
         layout = torch.channels_last if options.layout == "NHWC" else torch.contiguous_format
         self.parameters = DEFAULTS[options.model] | options.parameters
         network = build_network(options.model, self.parameters, device, options.exact_padding)
+        if options.checkpointing:
+            checkpoint_blocks(network)
         self.network = wrap(network.to(device=device, memory_format=layout))
         self.optimizer = build_optimizer(options.model, self.parameters, self.network, fused, capturable)
         self.batch = random_batch(self.parameters, options.batch, device, layout)
@@ -185,6 +189,7 @@ def measure_modes(options, device, variant):
         "worldSize": 1,
         "engine": "pytorch",
         "variant": variant,
+        "checkpointing": options.checkpointing,
         "device": "gpu" if device.type == "cuda" else "cpu",
         "precision": options.precision,
         "layout": options.layout,

@@ -19,6 +19,7 @@ export interface DistributedOptions extends EngineSettings {
   /** Batch size of one rank. */
   batchSize: number;
   seed: number;
+  budgetBytes?: number | undefined;
   worldSize: number;
   channels: number;
   engine: 'wasm' | 'native' | 'xla';
@@ -201,7 +202,7 @@ function configOf(options: DistributedOptions, rank: number): WorkerConfig {
       precision: precisionNames[precision],
     },
     communication: { ...communication, gradientPrecision: precisionNames[options.gradientPrecision ?? 'float32'] },
-    memory: { recycling: true },
+    memory: { ...(options.budgetBytes && { budget: `${options.budgetBytes / 1024}Ki` }), recycling: true },
     checkpoint: { everySteps: 2 ** 31 - 1, keep: 1, directory: 'checkpoints' },
     startupSeconds: timeoutSeconds,
   };

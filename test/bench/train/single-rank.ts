@@ -1,5 +1,7 @@
 import { setImmediate } from 'node:timers/promises';
+import { allocateState } from '../../../worker/checkpoint/state-buffer.ts';
 import type { CompiledTraining } from '../../../worker/compile/build.ts';
+import { initializeState } from '../../../worker/compile/initial-state.ts';
 import type { DeviceMemory } from '../../../worker/engine/diagnostics.ts';
 import type { Reuse } from '../../../worker/memory/measured-reuse.ts';
 import { singleRankReducer } from '../../../worker/step/loopback.ts';
@@ -36,10 +38,12 @@ export async function trainSingleRank(
   let held: DeviceMemory | undefined;
   let reuse: Reuse | undefined;
   let exact = true;
+  const state = allocateState(training.initializers);
+  await initializeState(training.initializers, state);
   const trainer = new Trainer({
     training,
     reducer: singleRankReducer(training),
-    state: training.initial,
+    state,
     rank: 0,
     worldSize: 1,
     steps: Number.MAX_SAFE_INTEGER,

@@ -1,4 +1,5 @@
-import { buildTraining, peakBytes as predictPeakBytes } from '../../../worker/compile/build.ts';
+import { peakBytes as predictPeakBytes } from '../../../worker/compile/budget/peak.ts';
+import { type BuildRequest, buildTraining } from '../../../worker/compile/build.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import { elementsOf } from '../../../worker/engine/tensor.ts';
 import { stockPeakBytes } from '../../../worker/graph/stock/stock.ts';
@@ -20,7 +21,12 @@ import { withoutValidation } from './without-validation.ts';
  */
 export type EngineChoice = 'wasm' | 'native' | 'xla' | 'stock' | 'stock-node';
 
-export interface TrainOptions extends Awaited<ReturnType<typeof trainingOf>>, EngineSettings {
+export type PlannerChoices = Pick<
+  BuildRequest,
+  'budgetBytes' | 'forwardSegments' | 'recomputation' | 'lossChunks' | 'microBatches'
+>;
+
+export interface TrainOptions extends Awaited<ReturnType<typeof trainingOf>>, EngineSettings, PlannerChoices {
   engine: EngineChoice;
   steps: number;
   warmupSteps: number;
@@ -28,7 +34,6 @@ export interface TrainOptions extends Awaited<ReturnType<typeof trainingOf>>, En
   isBatchResident: boolean;
   /** Runs extra steps that time each kernel or segment. Not supported by the stock engines. */
   isProfiling: boolean;
-  forwardSegments: number | undefined;
   /** See paused-process.ts. */
   pause: ((status: object) => Promise<void>) | undefined;
 }
@@ -53,7 +58,13 @@ export interface Measured {
   reuse: Reuse | null;
   /** Present only with `isProfiling`. */
   profile?: Profile;
-  xla?: { compilation: Compilation; firstStepSeconds: number; trainableParameters: number; notes: readonly string[] };
+  xla?: {
+    compilation: Compilation;
+    firstStepSeconds: number;
+    trainableParameters: number;
+    notes: readonly string[];
+    losses: readonly number[];
+  };
 }
 
 /** Runs and times the steps. Throws RangeError if this machine does not support the options. */
@@ -115,7 +126,9 @@ async function ours(options: TrainOptions, name: 'wasm' | 'native' | 'xla'): Pro
     allocatorReservedBytes,
     reuse,
     ...(profile && { profile }),
-    ...(compilation && { xla: { compilation, firstStepSeconds, trainableParameters, notes: training.notes } }),
+    ...(compilation && {
+      xla: { compilation, firstStepSeconds, trainableParameters, notes: training.notes, losses: measured.losses },
+    }),
   };
 }
 

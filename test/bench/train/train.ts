@@ -2,14 +2,15 @@
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { defaultChannels } from '../../../worker/communication/channels.ts';
+import { maxRecomputationLevel } from '../../../worker/compile/recomputation/select.ts';
 import { reuseMessage } from '../../../worker/memory/measured-reuse.ts';
-import { type BenchDocument, integerOption, machineWith } from '../document.ts';
+import { type BenchDocument, bytesOption, integerOption, machineWith } from '../document.ts';
 import { engineOptions, engineSettings } from '../engine-options.ts';
 import { modelNamed, modelOptions, trainingOf } from '../models.ts';
 import { pause } from '../paused-process.ts';
 import { profileLines } from '../profile.ts';
 import { runDistributed } from './distributed-report.ts';
-import { type EngineChoice, measure, summaryOf, type TrainOptions } from './train-measure.ts';
+import { type EngineChoice, measure, type PlannerChoices, summaryOf, type TrainOptions } from './train-measure.ts';
 
 const engines: readonly EngineChoice[] = ['wasm', 'native', 'xla', 'stock', 'stock-node'];
 
@@ -36,6 +37,10 @@ const commandLine = {
   'warm-up': { type: 'string' },
   'resident-batch': { type: 'boolean', default: false },
   'forward-segments': { type: 'string' },
+  'memory-budget': { type: 'string' },
+  recomputation: { type: 'string' },
+  'loss-chunks': { type: 'string' },
+  'micro-batches': { type: 'string' },
   profile: { type: 'boolean', default: false },
   pause: { type: 'boolean', default: false },
   'world-size': { type: 'string', default: '1' },
@@ -54,7 +59,7 @@ export async function run(argv: string[]): Promise<void> {
   const settings = engineSettings(values);
   const engine = engineChoice(values.engine ?? (settings.device === 'gpu' ? 'xla' : 'wasm'));
   checkSupported(engine, values);
-  const { 'forward-segments': segments, 'gradient-precision': gradientPrecision, json } = values;
+  const { 'gradient-precision': gradientPrecision, json } = values;
   if (gradientPrecision !== 'float32' && gradientPrecision !== 'bfloat16')
     throw new RangeError(`--gradient-precision ${gradientPrecision}: expected float32 or bfloat16`);
   const defaultWarmUp = engine === 'stock' ? '1' : settings.device === 'gpu' ? '10' : '2';
@@ -66,7 +71,7 @@ export async function run(argv: string[]): Promise<void> {
     warmupSteps: integerOption('warm-up', values['warm-up'] ?? defaultWarmUp, 1, 1000),
     isBatchResident: values['resident-batch'],
     isProfiling: values.profile,
-    forwardSegments: segments === undefined ? undefined : integerOption('forward-segments', segments, 1, 1000),
+    ...plannerOptions(values),
     pause: values.pause ? pause : undefined,
   };
   const worldSize = integerOption('world-size', values['world-size'], 1, 64);
@@ -92,6 +97,26 @@ export async function run(argv: string[]): Promise<void> {
   };
   if (json) console.log(JSON.stringify(await documentOf(result, options)));
   else printResult(result, options.steps);
+}
+
+/** The options besides --memory-budget fix a choice of the planner. */
+function plannerOptions(values: Values): PlannerChoices {
+  const integer = (
+    name: 'forward-segments' | 'recomputation' | 'loss-chunks' | 'micro-batches',
+    min = 1,
+    max = 1000,
+  ) => {
+    const text = values[name];
+    return text === undefined ? undefined : integerOption(name, text, min, max);
+  };
+  const budget = values['memory-budget'];
+  return {
+    budgetBytes: budget === undefined ? undefined : bytesOption('memory-budget', budget),
+    forwardSegments: integer('forward-segments'),
+    recomputation: integer('recomputation', 0, maxRecomputationLevel),
+    lossChunks: integer('loss-chunks'),
+    microBatches: integer('micro-batches'),
+  };
 }
 
 function checkSupported(engine: EngineChoice, values: Values): void {
@@ -144,6 +169,7 @@ ${model}, batch ${batch}, ${optimizer}, engine ${engine} on the ${device} in ${p
     const firstStep = `first step ${result.firstStepSeconds?.toFixed(1)} s`;
     console.log(`  compile  ${seconds.toFixed(1)} s for ${executables} executables, ${cached} cached; ${firstStep}`);
   }
+  if (result.losses) console.log(`  loss     ${result.losses[0]?.toFixed(4)} → ${result.losses.at(-1)?.toFixed(4)}`);
   for (const note of result.notes ?? []) console.log(`  note     ${note}`);
   if (result.profile !== undefined) for (const line of profileLines(result.profile)) console.log(line);
 }

@@ -1,5 +1,5 @@
 import type { KernelCall } from '../../engine/kernel-call.ts';
-import { bytesPerElement, elementsOf } from '../../engine/tensor.ts';
+import { bytesPerElement, type DType, elementsOf } from '../../engine/tensor.ts';
 import type { Graph, Node, Value, ValueId } from '../../graph/graph.ts';
 import { prune } from '../../graph/prune.ts';
 
@@ -47,17 +47,34 @@ export class GraphEditor {
     for (const id of node.outputs) this.#producers.set(id, node);
   }
 
-  /** Appends a call with one new float32 output. */
-  emit(origin: Origin, call: Omit<KernelCall, 'outputs'>, shape: readonly number[]): ValueId {
+  /** Adds a value that no node produces. */
+  input(shape: readonly number[], dtype: DType = 'float32'): ValueId {
     const id = this.#values.length;
-    this.#values.push({ id, shape, dtype: 'float32', bytes: elementsOf(shape) * bytesPerElement('float32') });
+    this.#values.push({ id, shape, dtype, bytes: elementsOf(shape) * bytesPerElement(dtype) });
+    return id;
+  }
+
+  /** Appends a call with one new output. */
+  emit(origin: Origin, call: Omit<KernelCall, 'outputs'>, shape: readonly number[], dtype?: DType): ValueId {
+    const id = this.input(shape, dtype);
     this.append({ ...origin, ...call, outputs: [id] });
     return id;
   }
 
+  scale(origin: Origin, a: ValueId, factor: number): ValueId {
+    const b = this.emit(
+      origin,
+      { kernel: 'Fill', inputs: {}, attrs: { shape: [], value: factor, dtype: 'float32' } },
+      [],
+    );
+    return this.emit(origin, { kernel: 'Multiply', inputs: { a, b }, attrs: {} }, this.value(a).shape);
+  }
+
   reshape(origin: Origin, x: ValueId, shape: readonly number[]): ValueId {
     const existing = [this.root(x), x].find((id) => this.value(id).shape.join() === shape.join());
-    return existing ?? this.emit(origin, { kernel: 'Reshape', inputs: { x }, attrs: { shape } }, shape);
+    return (
+      existing ?? this.emit(origin, { kernel: 'Reshape', inputs: { x }, attrs: { shape } }, shape, this.value(x).dtype)
+    );
   }
 
   /** Defines the only output of `node` as a view of `x`, instead of running the node. */
@@ -67,7 +84,7 @@ export class GraphEditor {
   }
 
   /** Removes dead nodes and renumbers the rest. */
-  finish(): Graph {
-    return prune({ ...this.#graph, values: this.#values, nodes: this.#nodes });
+  finish(changes: Partial<Graph> = {}): Graph {
+    return prune({ ...this.#graph, ...changes, values: this.#values, nodes: this.#nodes });
   }
 }

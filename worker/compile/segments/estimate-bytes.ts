@@ -1,37 +1,96 @@
 import { type Computation, type TensorType, tensorBytes } from '../../engine/computation.ts';
-import { isFusible } from './kernel-kinds.ts';
+import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
+
+type Call = Computation['calls'][number];
+
+/** Of cuBLAS. */
+const maxWorkspaceBytes = 32 * 2 ** 20;
+
+/** A temporary or a result, with the stages in which it is written and last read. */
+interface Buffer {
+  bytes: number;
+  first: number;
+  last: number;
+}
 
 /**
- * Estimates the bytes that a segment allocates, without compiling it: its results and the peak of its temporaries.
- * Assumes that XLA keeps the order of the calls and stores a fusible kernel's output only for an unfusible consumer.
+ * Estimates the bytes that a segment allocates, without compiling it: the peak of its results and temporaries. The
+ * model follows XLA's buffer assignments for an H200:
+ *
+ * - The output of a fusible kernel is stored only for an unfusible consumer, in that consumer's type, and may
+ *   overwrite its input.
+ * - Kernels run in breadth-first order, and weights are updated last.
  */
 export function estimateSegmentBytes({ values, calls, results, updates, parameters }: Computation): number {
-  const bytesOf = (id: number) => tensorBytes(values[id] as TensorType);
-  const external = new Set([...parameters, ...results, ...updates.map(({ value }) => value)]);
-  /** The index of the last call that needs each temporary. */
-  const lastUse = new Map<number, number>();
-  const stored = new Set<number>();
-  for (const [at, call] of [...calls.entries()].reverse()) {
-    const isView = call.kernel === 'Reshape';
-    const isFused = isFusible(call) || /^(ApplyOptimizer|SoftmaxCrossEntropyGrad)$/.test(call.kernel);
+  const typeOf = (id: number) => values[id] as TensorType;
+  const buffers: Buffer[] = [];
+  /** By value: the buffers that are read to evaluate it, and the stage after which that is possible. */
+  const states = new Map<number, { reads: readonly Buffer[]; stage: number; isStored: boolean }>(
+    parameters.map((id) => [id, { reads: [], stage: 0, isStored: true }]),
+  );
+  const stateOf = (id: number) => states.get(id) ?? { reads: [], stage: 0, isStored: false };
+  const stageOf = (ids: readonly number[]) => ids.reduce((stage, id) => Math.max(stage, stateOf(id).stage), 0);
+  const read = (id: number, stage: number) => {
+    for (const buffer of stateOf(id).reads) buffer.last = Math.max(buffer.last, stage);
+  };
+  const allocate = (bytes: number, stage: number) => {
+    buffers.push({ bytes, first: stage, last: stage });
+    return { reads: buffers.slice(-1), stage, isStored: true };
+  };
+  /** Views share their state, so they are stored once. */
+  const store = (id: number, stage: number, asBf16 = false) => {
+    const state = stateOf(id);
+    const narrows = asBf16 && typeOf(id).type === 'f32';
+    if (state.isStored && !(narrows && state.reads.length === 0)) return;
+    read(id, stage - 1);
+    Object.assign(state, allocate(tensorBytes(typeOf(id)) / (narrows ? 2 : 1), stage), { stage: state.stage });
+  };
+
+  const returned = new Set(results);
+  for (const call of calls) {
+    const inputs = Object.values(call.inputs).flat();
     const output = call.outputs[0] as number;
-    const needsStoredInputs = isView ? stored.delete(output) : !isFused && !/^(Sum|Mean)$/.test(call.kernel);
-    if (!isFused) for (const id of call.outputs) stored.add(id);
-    for (const id of Object.values(call.inputs).flat()) {
-      lastUse.set(id, Math.max(lastUse.get(id) ?? at, stored.has(output) ? at : (lastUse.get(output) ?? at)));
-      if (needsStoredInputs) stored.add(id);
+    const stage = stageOf(inputs) + 1;
+    if (call.kernel === 'Reshape') states.set(output, stateOf(inputs[0] as number));
+    else if (call.kernel === 'Barrier') {
+      for (const id of inputs) store(id, stage);
+      call.outputs.forEach((id, at) => states.set(id, { ...stateOf(inputs[at] as number), stage }));
+    } else if (isFused(call)) {
+      const reads = [...new Set(inputs.flatMap((id) => stateOf(id).reads))];
+      for (const id of call.outputs) states.set(id, { reads, stage: stage - 1, isStored: false });
+      // XLA stores a residual sum instead of duplicating it into its many consumers.
+      const operands = reads.filter(({ bytes }) => 2 * bytes >= tensorBytes(typeOf(output)));
+      if (returned.has(output) || (/^AddN?$/.test(call.kernel) && operands.length > 1)) store(output, stage);
+    } else {
+      for (const id of inputs) {
+        if (isContraction(call)) store(id, stage, typeOf(output).type === 'bf16');
+        read(id, stage);
+      }
+      for (const id of call.outputs) states.set(id, allocate(tensorBytes(typeOf(id)), stage));
+      // The zeros that a scatter adds to depend on nothing.
+      if (call.kernel === 'UnsortedSegmentSum') (buffers.at(-1) as Buffer).first = 0;
     }
   }
-  const freed: number[] = [];
-  let [live, peak] = [0, 0];
-  calls.forEach(({ outputs }, at) => {
-    for (const id of outputs.filter((each) => stored.has(each) && !external.has(each))) {
-      const last = lastUse.get(id) ?? at;
-      live += bytesOf(id);
-      freed[last] = (freed[last] ?? 0) + bytesOf(id);
-    }
-    peak = Math.max(peak, live);
-    live -= freed[at] ?? 0;
-  });
-  return results.reduce((sum, id) => sum + bytesOf(id), peak);
+  const end = calls.length + 1;
+  for (const id of [...results, ...updates.map(({ value }) => value)]) read(id, end);
+  const peak = peakOf(buffers, end);
+  const workspace = calls.some(isContraction) ? Math.min(maxWorkspaceBytes, Math.floor(peak / 16)) : 0;
+  return Math.max(
+    peak + workspace,
+    results.reduce((sum, id) => sum + tensorBytes(typeOf(id)), 0),
+  );
+}
+
+function isFused(call: Call): boolean {
+  return isFusible(call) || /^(ApplyOptimizer|SoftmaxCrossEntropyGrad|Slice|Concat|Identity)$/.test(call.kernel);
+}
+
+function peakOf(buffers: readonly Buffer[], end: number): number {
+  const changes = new Float64Array(end + 2);
+  for (const { bytes, first, last } of buffers) {
+    changes[first] = (changes[first] as number) + bytes;
+    changes[last + 1] = (changes[last + 1] as number) - bytes;
+  }
+  let live = 0;
+  return changes.reduce((peak, change) => Math.max(peak, (live += change)), 0);
 }

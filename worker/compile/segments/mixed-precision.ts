@@ -2,7 +2,7 @@ import { type ElementType, elementTypes } from '../../engine/computation.ts';
 import type { EngineSettings } from '../../engine/engine.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { batchFeeds, type Graph, inputsOf, type Node, type Value, type ValueId } from '../../graph/graph.ts';
-import { isContraction } from './kernel-kinds.ts';
+import { isContraction } from '../../graph/kernel-kinds.ts';
 
 /** Reductions, and functions that amplify rounding errors. Compare the float32 list of PyTorch's autocast. */
 const float32Kernels = new Set([
@@ -18,7 +18,8 @@ const withStatistics = new Set(['Attention', 'BatchNormTrainingGrad']);
  *
  * - The model's contractions produce bf16, and activations computed from bf16 stay bf16. Unlike with PyTorch's
  *   autocast, this includes the residual stream.
- * - Weights, reductions, softmax and sums of weight gradients are f32.
+ * - Frozen matrices and filters are stored in bf16, since no small update has to be added to them.
+ * - Other weights, reductions, softmax and sums of weight gradients are f32.
  * - So is everything between the model's last contraction and its gradient, which covers any loss.
  */
 export function assignElementTypes(graph: Graph, precision: EngineSettings['precision']): ElementType[] {
@@ -26,6 +27,11 @@ export function assignElementTypes(graph: Graph, precision: EngineSettings['prec
   for (const { value, preprocessing } of batchFeeds(graph)) if (preprocessing !== undefined) types[value] = 'ui8';
   if (precision !== 'bfloat16') return types;
 
+  for (const { value, weight } of graph.constants) {
+    const { shape, dtype } = graph.values[value] as Value;
+    if (weight !== undefined && dtype === 'float32' && shape.filter((size) => size > 1).length > 1)
+      types[value] = 'bf16';
+  }
   const ofLoss = lossNodes(graph);
   const sizeOf = (id: ValueId) => elementsOf((graph.values[id] as Value).shape);
   const producesBf16 = (node: Node): boolean => {

@@ -1,13 +1,16 @@
 import { segmentKernel } from '../../engine/compiler.ts';
 import type { EngineSettings } from '../../engine/engine.ts';
 import { type Graph, inputsOf, type Node, type Role, type ValueId, type Variable } from '../../graph/graph.ts';
+import { type Partition, partition, segmentCount } from '../../graph/partition.ts';
 import type { Action } from '../../memory/event.ts';
+import { compiledCosts, stepTiming, type Timing, totalTime } from '../recomputation/costs.ts';
+import { selectRecomputed } from '../recomputation/select.ts';
 import { batchMatMuls } from '../rewrites/batch-matmuls.ts';
+import { chunkBarriers } from '../rewrites/chunk-loss.ts';
 import { fuseReluLimit } from '../rewrites/fuse-relu-limit.ts';
 import { splitBatchNorm } from '../rewrites/split-batch-norm.ts';
 import { assignElementTypes } from './mixed-precision.ts';
-import { type Partition, partition } from './partition.ts';
-import { recomputedNodes } from './recompute.ts';
+import { comparedValues, recomputedNodes } from './recompute.ts';
 import { SegmentBuilder } from './segment-builder.ts';
 import { StepValues } from './step-values.ts';
 
@@ -16,6 +19,20 @@ export interface OutlineOptions {
   recycling: boolean;
   /** See {@link partition}. */
   forwardSegments?: number | undefined;
+  /** See {@link selectRecomputed}. */
+  recomputation?: number | undefined;
+}
+
+/** The budget search outlines one graph many times. */
+const rewritten = new WeakMap<Graph, Graph>();
+
+function rewrite(captured: Graph): Graph {
+  if (!rewritten.has(captured)) rewritten.set(captured, splitBatchNorm(batchMatMuls(fuseReluLimit(captured))));
+  return rewritten.get(captured) as Graph;
+}
+
+export function defaultForwardSegments(captured: Graph): number {
+  return segmentCount(rewrite(captured));
 }
 
 /** Moves the nodes of a captured graph into segments, and collects those as the nodes of a new graph. */
@@ -24,19 +41,29 @@ export class Outliner {
   readonly source: Graph;
   readonly step: StepValues;
   readonly middle: number;
+  readonly timing: () => Timing;
   readonly #segmentOf: Partition['segmentOf'];
   readonly #recomputed: ReadonlySet<Node>;
   /** The segment of the node that produces each value or, for a variable, first reads it. */
   readonly #firstSegment = new Map<ValueId, number>();
   readonly #nodes: Node[] = [];
 
-  constructor(captured: Graph, { precision, recycling, forwardSegments }: OutlineOptions) {
-    this.source = splitBatchNorm(batchMatMuls(fuseReluLimit(captured)));
+  constructor(captured: Graph, { precision, recycling, forwardSegments, recomputation = 0 }: OutlineOptions) {
+    const graph = rewrite(captured);
+    this.source = graph;
     const parts = partition(this.source, forwardSegments);
     this.middle = parts.middle;
     this.#segmentOf = parts.segmentOf;
-    this.#recomputed = recomputedNodes(this.source, recycling);
-    this.step = new StepValues(this.source, assignElementTypes(this.source, precision), this.#recomputed);
+    const types = assignElementTypes(graph, precision);
+    const costs = compiledCosts(graph, types, precision);
+    const inlined = recomputedNodes(graph, recycling);
+    const selected = selectRecomputed(
+      { graph, partition: parts, costs, inlined, pinned: comparedValues(graph) },
+      recomputation,
+    );
+    this.#recomputed = inlined.union(selected);
+    this.step = new StepValues(graph, types, this.#recomputed);
+    this.timing = () => stepTiming(graph, costs, totalTime(selected, costs), 2 * parts.middle + 1);
     for (const node of this.source.nodes.toReversed()) {
       for (const id of [...inputsOf(node), ...node.outputs])
         this.#firstSegment.set(id, parts.segmentOf[node.id] as number);
@@ -46,8 +73,11 @@ export class Outliner {
   /** New builders for segments 0 to `last`, each with its share of the graph's nodes. */
   segments(last: number): SegmentBuilder[] {
     const segments = Array.from({ length: last + 1 }, () => new SegmentBuilder(this.step));
+    const barriers = chunkBarriers(this.source);
     for (const node of this.source.nodes) {
-      if (!this.#recomputed.has(node)) segments[this.#segmentOf[node.id] as number]?.compute(node);
+      const [segment, awaited] = [segments[this.#segmentOf[node.id] as number], barriers.get(node)];
+      if (!this.#recomputed.has(node)) segment?.compute(node);
+      if (awaited !== undefined) segment?.barrier([...node.outputs, ...awaited]);
     }
     return segments;
   }

@@ -1,6 +1,6 @@
 import { elementsOf } from '../../engine/tensor.ts';
 import { dependentsOf, type Graph, inputsOf, type Node, rootOf, type Value, type ValueId } from '../../graph/graph.ts';
-import { isContraction, isFusible } from './kernel-kinds.ts';
+import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
 
 /**
  * The nodes that each segment computes for itself, instead of receiving their outputs from an earlier one:

@@ -45,6 +45,14 @@ export class SegmentBuilder {
     }
   }
 
+  /** Makes all later uses of these values wait until all of them are computed. */
+  barrier(ids: readonly ValueId[]): void {
+    const tensors = ids.map((id) => this.use(id));
+    const types = tensors.map((local) => this.typeOf(local));
+    const outputs = this.callAll({ kernel: 'Barrier', inputs: { tensors }, attrs: {} }, types);
+    ids.forEach((id, at) => this.#locals.set(id, outputs[at] as LocalId));
+  }
+
   call(kernel: string, inputs: KernelCall['inputs'], type: TensorType, attrs: KernelAttrs = {}): LocalId {
     return this.callAll({ kernel, inputs, attrs }, [type])[0] as LocalId;
   }

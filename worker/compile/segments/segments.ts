@@ -22,7 +22,7 @@ import { fill, WeightUpdates } from './weight-updates.ts';
 /*
  * Plans a step for an engine that compiles (ADR 22). The result is again a graph, whose nodes are whole segments.
  *
- * 1. partition.ts cuts the forward and backward passes.
+ * 1. graph/partition.ts cuts the forward and backward passes.
  * 2. recompute.ts decides what is saved between segments, and mixed-precision.ts in which type.
  * 3. On a single rank, each weight is updated in the last segment that uses it.
  * 4. With several ranks, each backward segment ends with the all-reduce of its gradients. The next step awaits and
@@ -40,6 +40,7 @@ export interface SegmentOptions extends OutlineOptions {
 export interface SegmentedStep extends StepVariants {
   graph: Graph;
   buckets: readonly Bucket[];
+  timing: Outliner['timing'];
 }
 
 /** Segments a graph without gradients, such as that of validation. */
@@ -54,7 +55,7 @@ export function segmentInference(captured: Graph, options: OutlineOptions): Segm
   });
   const { uploads, runs } = outliner.link(segments, outputs);
   const actions = [...uploads, ...runs, ...outputs.map((value): Action => ({ kind: 'read', value }))];
-  return { graph: { ...outliner.graph(), outputs }, buckets: [], actions };
+  return { graph: { ...outliner.graph(), outputs }, buckets: [], actions, timing: outliner.timing };
 }
 
 /** Segments a training step, including its weight updates. Deterministic, so all ranks get the same plan. */
@@ -93,6 +94,7 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
     accumulating,
     finiteCheck,
     slotGathers,
+    timing: outliner.timing,
   };
 }
 

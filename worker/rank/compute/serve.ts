@@ -4,6 +4,7 @@ import { smallStateBytes, totalBytes } from '../../checkpoint/state-buffer.ts';
 import { planDeviceAllReduce } from '../../communication/device/plan.ts';
 import { openAllReduce } from '../../communication/open.ts';
 import { buildTraining, type CompiledTraining, describeTraining } from '../../compile/build.ts';
+import { budgetBytesOf, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
 import { totalSteps } from '../../data/epochs.ts';
@@ -124,6 +125,7 @@ class Compute {
       seed: training.seed,
       recycling: memory.recycling,
       shardOptimizer: memory.shardOptimizer,
+      budgetBytes: budgetBytesOf(memory, targetOf(opened.engine)),
       singleRank: worldSize === 1,
       maxSkippedSteps: training.maxSkippedSteps,
       rank: config.rank,

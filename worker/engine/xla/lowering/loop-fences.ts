@@ -25,6 +25,8 @@ export class LoopFences {
 
   /** Must be called for each call, before its inputs are read. */
   enter(call: KernelCall): void {
+    // The chunks of a loss share a weight too, but have barriers of their own.
+    if (call.kernel === 'Barrier') this.#weightUses.clear();
     const begins = this.#countWeightUse(call) >= minIterations;
     if (begins) this.#iteration += 1;
     const operands = Object.values(call.inputs)

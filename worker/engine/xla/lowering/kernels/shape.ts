@@ -96,6 +96,8 @@ export const shapes: Lowerings = {
   ExpandDims: ({ input }: Inputs<'input'>, { dim }: { dim: number }) =>
     stack([input], axisOf(dim, input.shape.length + 1)),
   Identity: ({ x }: Inputs<'x'>) => x,
+  Barrier: ({ tensors }: { tensors: Tensor[] }) =>
+    (tensors[0] as Tensor).builder.variadic('optimization_barrier', tensors, tensors),
   Materialize: ({ x }: Inputs<'x'>) => materialize(x),
   MirrorPad: mirrorPad,
   Pack: ({ tensors }: List, { axis }: Axis) => stack(tensors, axisOf(axis, tensors[0].shape.length + 1)),

@@ -1,4 +1,4 @@
-import { type KernelCall, unaryKernels } from '../../engine/kernel-call.ts';
+import { type KernelCall, unaryKernels } from '../engine/kernel-call.ts';
 
 type Call = Pick<KernelCall, 'kernel'>;
 

@@ -1,5 +1,5 @@
-import { nodeCost } from '../../graph/cost-model.ts';
-import { dependentsOf, type Graph, inputsOf, type Node, rootOf, type Value, type ValueId } from '../../graph/graph.ts';
+import { nodeCost } from './cost-model.ts';
+import { dependentsOf, type Graph, inputsOf, type Node, rootOf, type Value, type ValueId } from './graph.ts';
 import { isContraction } from './kernel-kinds.ts';
 
 /**
@@ -24,13 +24,11 @@ const maxSegmentNodes = 1000;
 /**
  * Cuts the forward pass into segments of similar cost where few bytes are live, and the backward pass at the same
  * places. Repeated blocks give equal segments, which are compiled once.
- * @param forwardSegments approximate; by default it follows from the cost of the graph
+ * @param count the approximate number of forward segments
  */
-export function partition(graph: Graph, forwardSegments?: number): Partition {
+export function partition(graph: Graph, count = segmentCount(graph)): Partition {
   const forward = graph.nodes.filter(({ role }) => role === 'forward');
-  const cost = forward.reduce((sum, node) => sum + nodeCost(graph, node), 0);
-  const count = forwardSegments ?? Math.min(maxForwardSegments, Math.floor(cost / minSegmentCost));
-  const cuts = count <= 1 ? new Set<Node>() : chooseCuts(possibleCuts(graph, forward), cost / count);
+  const cuts = count <= 1 ? new Set<Node>() : chooseCuts(possibleCuts(graph, forward), forwardCost(graph) / count);
   const middle = cuts.size;
   const segmentOf: number[] = [];
   /** The first segment in which a backward node may read each value. */
@@ -52,6 +50,15 @@ export function partition(graph: Graph, forwardSegments?: number): Partition {
   return { segmentOf, middle };
 }
 
+/** The number of forward segments that suits the cost of a graph. */
+export function segmentCount(graph: Graph): number {
+  return Math.max(1, Math.min(maxForwardSegments, Math.floor(forwardCost(graph) / minSegmentCost)));
+}
+
+function forwardCost(graph: Graph): number {
+  return graph.nodes.reduce((sum, node) => sum + (node.role === 'forward' ? nodeCost(graph, node) : 0), 0);
+}
+
 interface Cut {
   after: Node;
   /** Of all nodes up to the cut. */
@@ -68,6 +75,7 @@ function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
   const cuts: Cut[] = [];
   let cost = 0;
   for (const node of forward.slice(0, Math.max(0, forward.findLastIndex(isContraction)))) {
+    if (node.chunk !== undefined) break;
     cost += nodeCost(graph, node);
     for (const id of inputsOf(node)) if (lastReader.get(rootOf(graph, id)) === node) live.delete(rootOf(graph, id));
     const produced = node.outputs.filter((id) => activations.has(id) && lastReader.has(id));

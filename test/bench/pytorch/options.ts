@@ -1,0 +1,13 @@
+/** `checkpointing` is PyTorch with activation checkpointing of every block. */
+const sides = ['hayate', 'pytorch', 'checkpointing'];
+
+/** Parses --sides. Throws RangeError for an unknown side. */
+export function sidesOption(text: string): string[] {
+  const given = text.split(',');
+  if (given.every((side) => sides.includes(side))) return given;
+  throw new RangeError(`--sides ${text}: expected some of ${sides.join(',')}`);
+}
+
+export function flags(values: Readonly<Record<string, string | number>>): string[] {
+  return Object.entries(values).flatMap(([name, value]) => [`--${name}`, String(value)]);
+}

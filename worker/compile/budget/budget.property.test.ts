@@ -1,0 +1,215 @@
+import assert from 'node:assert/strict';
+import { parseQuantity } from '@hayate/crds/quantity.ts';
+import fc from 'fast-check';
+import type { Engine } from '../../engine/engine.ts';
+import { generator } from '../../engine/random.ts';
+import { openTestEngine } from '../../engine/testing/test-engines.ts';
+import { type Node, transformer } from '../../program/builtin/transformer.ts';
+import type { TrainingProgram } from '../../program/define.ts';
+import { tiedOutputHead } from '../../program/layers.ts';
+import { everything } from '../../step/testing/small-programs.ts';
+import { bits, postedOf, trainSingleRank } from '../../step/testing/train-single-rank.ts';
+import { type BuildRequest, buildTraining } from '../build.ts';
+import { maxRecomputationLevel } from '../recomputation/select.ts';
+import { peakBytes } from './peak.ts';
+
+const [length, vocabularySize, hiddenSize] = [6, 96, 8];
+
+/** A third of the labels are ignored, so chunks and micro-batches have different counts. */
+function tokens(numSamples: number) {
+  const random = generator(numSamples);
+  const x = Int32Array.from({ length: numSamples * length }, () => random() * vocabularySize);
+  return { numSamples, x, y: x.map((token) => (token % 3 === 0 ? -100 : token % 5)) };
+}
+
+/** With SGD, equal weights imply equal gradients. */
+const sgd = () => ({ kind: 'sgd', learningRate: 0.2 }) as const;
+
+function languageModel(head: 'tied' | 'dense' | 'frozen'): TrainingProgram {
+  return {
+    model: (tf) => {
+      const inputs = tf.input({ shape: [length], dtype: 'int32' });
+      const embedding = tf.layers.embedding({
+        inputDim: vocabularySize,
+        outputDim: hiddenSize,
+        embeddingsInitializer: 'heNormal',
+      });
+      const architecture = {
+        layers: 2,
+        heads: 2,
+        hiddenSize,
+        causal: true,
+        activation: 'gelu_new',
+        epsilon: 1e-5,
+      } as const;
+      const hidden = transformer(tf, embedding.apply(inputs) as Node, architecture);
+      const last =
+        head === 'tied'
+          ? tiedOutputHead({ embedding })
+          : tf.layers.dense({ units: vocabularySize, trainable: head === 'dense' });
+      return tf.model({ inputs, outputs: last.apply(hidden) as Node });
+    },
+    loss: 'sparseSoftmaxCrossEntropy',
+    optimizer: sgd,
+    data: () => tokens(32),
+    validation: { data: () => tokens(11), metrics: ['accuracy', 'perplexity'] },
+  };
+}
+
+const block = fc.record({ normalizes: fc.boolean(), drops: fc.boolean(), isResidual: fc.boolean() });
+
+function convolutional(blocks: readonly Record<'normalizes' | 'drops' | 'isResidual', boolean>[]): TrainingProgram {
+  const { loss, data } = everything;
+  const model: TrainingProgram['model'] = (tf) => {
+    const inputs = tf.input({ shape: [6, 6, 1] });
+    const convolve = (x: Node) => tf.layers.conv2d({ filters: 4, kernelSize: 3, padding: 'same' }).apply(x) as Node;
+    const features = blocks.reduce((x, { normalizes, drops, isResidual }) => {
+      let y = convolve(x);
+      if (normalizes) y = tf.layers.batchNormalization({}).apply(y) as Node;
+      y = tf.layers.reLU().apply(y) as Node;
+      if (drops) y = tf.layers.dropout({ rate: 0.3 }).apply(y) as Node;
+      return isResidual ? (tf.layers.add().apply([x, convolve(y)]) as Node) : convolve(y);
+    }, convolve(inputs));
+    return tf.model({
+      inputs,
+      outputs: tf.layers.dense({ units: 3 }).apply(tf.layers.flatten().apply(features)) as Node,
+    });
+  };
+  return { model, loss, data, optimizer: () => ({ kind: 'sgd', learningRate: 0.01 }) };
+}
+
+const deep = convolutional(Array(4).fill({ normalizes: true, drops: true, isResidual: true }));
+
+/** Trains three steps, and checks the engine's bytes against the plan. */
+async function train(engine: Engine, program: TrainingProgram, changes: Partial<BuildRequest> = {}) {
+  const request = { program, parameters: {}, batchSize: 8, seed: 7, recycling: true, singleRank: true, engine };
+  const training = await buildTraining({ ...request, ...changes });
+  const result = await trainSingleRank(training, { steps: 3 });
+  const steps = postedOf(result, 'step');
+  assert.deepEqual(
+    steps.flatMap(({ warning }) => warning ?? []),
+    [],
+  );
+  const { state, measuredPeakBytes } = result.finished;
+  assert.ok(measuredPeakBytes <= peakBytes(training));
+  const numbers = [
+    ...steps.map(({ loss }) => loss as number),
+    ...result.measured.flatMap(({ metrics }) => Object.values(metrics)),
+    ...state.tensors.flatMap(({ data }) => [...data]),
+  ];
+  return { training, state, measuredPeakBytes, numbers };
+}
+
+function assertClose(actual: { numbers: number[] }, expected: { numbers: number[] }, tolerance = 1e-4): void {
+  assert.equal(actual.numbers.length, expected.numbers.length);
+  expected.numbers.forEach((value, at) => {
+    const error = Math.abs((actual.numbers[at] as number) - value);
+    assert.ok(error <= tolerance * Math.max(1, Math.abs(value)), `number ${at}: ${value} is off by ${error}`);
+  });
+}
+
+async function smallestBudget(engine: Engine, program: TrainingProgram): Promise<number> {
+  const message = await train(engine, program, { budgetBytes: 1 }).then(() => 'not refused', String);
+  const bytes = parseQuantity(/the smallest feasible budget is (\w+)/.exec(message)?.[1]);
+  assert.ok(bytes, message);
+  return bytes;
+}
+
+describe('memory budget', function () {
+  this.timeout(120_000);
+  let wasm: Engine;
+  beforeEach(async () => {
+    wasm = await openTestEngine('wasm');
+  });
+
+  it('recomputes without changing a bit of the weights or the moving averages', async () => {
+    const choices = fc.record({
+      recomputation: fc.integer({ min: 1, max: 2 * maxRecomputationLevel }).map((halves) => halves / 2),
+      forwardSegments: fc.integer({ min: 2, max: 8 }),
+      singleRank: fc.boolean(),
+    });
+    const property = fc.asyncProperty(
+      fc.array(block, { minLength: 2, maxLength: 4 }),
+      choices,
+      async (blocks, choice) => {
+        const program = convolutional(blocks);
+        assert.deepEqual(bits((await train(wasm, program, choice)).state), bits((await train(wasm, program)).state));
+      },
+    );
+    await fc.assert(property, { numRuns: 12 });
+  });
+
+  for (const [name, program] of Object.entries({ 'a language model': languageModel('tied'), 'a CNN': deep })) {
+    it(`meets every budget from the reported smallest one, with the same result, for ${name}`, async () => {
+      const expected = await train(wasm, program);
+      const [min, max] = [await smallestBudget(wasm, program), expected.measuredPeakBytes];
+      assert.ok(min < 0.6 * max, `${min} of ${max} bytes`);
+      await assert.rejects(train(wasm, program, { budgetBytes: min - 1024 }), /no plan fits/);
+      const property = fc.asyncProperty(fc.integer({ min, max }), async (budgetBytes) => {
+        const actual = await train(wasm, program, { budgetBytes });
+        assert.ok(actual.measuredPeakBytes <= budgetBytes);
+        assertClose(actual, expected);
+      });
+      await fc.assert(property, { numRuns: 5, examples: [[min]] });
+    });
+  }
+
+  it('keeps the fastest plan if it fits', async () => {
+    const { training, measuredPeakBytes: budgetBytes } = await train(wasm, deep);
+    assert.deepEqual((await train(wasm, deep, { budgetBytes })).training.plan, training.plan);
+  });
+
+  it('says why it uses no micro-batches', async () => {
+    await assert.rejects(train(wasm, deep, { budgetBytes: 20_000 }), /because the model keeps batch statistics/);
+  });
+
+  for (const head of ['tied', 'dense', 'frozen'] as const) {
+    it(`gives the same masked loss, metrics and weights in chunks and micro-batches with a ${head} head`, async () => {
+      const program = languageModel(head);
+      const expected = await train(wasm, program);
+      for (const changes of [
+        { lossChunks: 5 },
+        { microBatches: 4 },
+        { microBatches: 2, lossChunks: 2, singleRank: false },
+      ]) {
+        const actual = await train(wasm, program, changes);
+        assertClose(actual, expected);
+        assert.ok(actual.training.plan.peak.bytes < expected.training.plan.peak.bytes);
+      }
+    });
+  }
+
+  for (const name of ['native', 'xla'] as const) {
+    it(`gives the same results with all techniques on the ${name} engine @native`, async () => {
+      const recomputing = { recomputation: maxRecomputationLevel, forwardSegments: 3 };
+      const { validation: _, ...tied } = languageModel('tied');
+      const cases: [TrainingProgram, Partial<BuildRequest>][] = [
+        [deep, recomputing],
+        [languageModel('dense'), { lossChunks: 2, microBatches: 2 }],
+        [tied, { ...recomputing, lossChunks: 3, microBatches: 4, singleRank: false }],
+      ];
+      const engine = await openTestEngine(name);
+      try {
+        for (const [program, changes] of cases)
+          assertClose(await train(engine, program, changes), await train(wasm, program));
+      } finally {
+        engine.dispose();
+      }
+    });
+  }
+
+  it('holds frozen matrices only in bfloat16, in training and validation @native', async () => {
+    const engine = await openTestEngine('xla', { device: 'cpu', precision: 'bfloat16' });
+    try {
+      const actual = await train(engine, languageModel('frozen'), { lossChunks: 2 });
+      const { constants, values } = actual.training.graph;
+      assert.deepEqual(
+        constants.flatMap(({ weight, value }) => (weight === undefined ? [] : values[value]?.bytes)),
+        [2 * hiddenSize * vocabularySize, 4 * vocabularySize],
+      );
+      assertClose(actual, await train(wasm, languageModel('frozen')), 0.03);
+    } finally {
+      engine.dispose();
+    }
+  });
+});

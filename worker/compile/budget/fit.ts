@@ -1,0 +1,26 @@
+import type { StrategySearch } from './search.ts';
+import type { Candidate, Strategy } from './strategy.ts';
+
+/** Compiling takes up to minutes, so the last attempt uses the smallest strategy. */
+const maxAttempts = 4;
+/** Each retry aims this much lower than the error of the last estimate requires. */
+const retryMargin = 0.01;
+
+/**
+ * Chooses a strategy by its estimate, and verifies it with `compile`, which returns the true peak. If that exceeds the
+ * budget, it searches again with the error of the estimate deducted.
+ * @returns the first result that fits, or else that of the smallest strategy
+ */
+export async function fitBudget<Result extends { peakBytes: number }>(
+  search: Pick<StrategySearch, 'choose'>,
+  budgetBytes: number,
+  compile: (strategy: Strategy) => Promise<Result>,
+): Promise<Result & { chosen: Candidate }> {
+  for (let [attempt, targetBytes] = [1, budgetBytes]; ; attempt++) {
+    const chosen = await search.choose(targetBytes);
+    const result = await compile(chosen.strategy);
+    if (result.peakBytes <= budgetBytes || chosen.peakBytes > targetBytes) return { ...result, chosen };
+    const excessBytes = result.peakBytes - budgetBytes * (1 - attempt * retryMargin);
+    targetBytes = attempt + 1 < maxAttempts ? chosen.peakBytes - excessBytes : 0;
+  }
+}

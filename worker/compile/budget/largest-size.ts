@@ -1,0 +1,26 @@
+const maxSize = 2 ** 20;
+
+/**
+ * The largest size, such as of a batch, whose peak is within the budget, to 1 %, or 0 if there is none. Each peak
+ * takes a trace of the model, so this interpolates instead of bisecting: peaks are nearly linear in the size.
+ * @param baseBytes the memory that does not depend on the size
+ */
+export async function largestSize(
+  peakOf: (size: number) => Promise<number>,
+  { firstSize, baseBytes, budgetBytes }: { firstSize: number; baseBytes: number; budgetBytes: number },
+): Promise<number> {
+  let [fits, exceeds] = [0, maxSize + 1];
+  let previous = { size: 0, bytes: baseBytes };
+  for (let size = firstSize; ; ) {
+    const bytes = await peakOf(size);
+    if (bytes <= budgetBytes) fits = size;
+    else exceeds = size;
+    const resolution = Math.max(1, Math.floor(fits / 100));
+    if (exceeds - fits <= resolution) return fits;
+    const slope = (bytes - previous.bytes) / (size - previous.size);
+    const guess =
+      slope > 0 && slope < Infinity ? size + (budgetBytes - bytes) / slope : Math.min(4 * size, (fits + exceeds) / 2);
+    previous = { size, bytes };
+    size = Math.max(fits + resolution, Math.min(exceeds - resolution, Math.floor(guess)));
+  }
+}

@@ -1,0 +1,26 @@
+import type { Plan } from '../../memory/plan.ts';
+
+interface Footprint {
+  plan: Pick<Plan, 'peak' | 'baseBytes'>;
+  validation?: { evaluation: { extraBytes: number } } | undefined;
+  gpu: { receiveBytes: number } | undefined;
+}
+
+/** Peak live bytes on this rank, across training and validation. */
+export function plannedPeakBytes({ plan, validation }: Omit<Footprint, 'gpu'>): number {
+  return Math.max(plan.peak.bytes, plan.baseBytes + (validation?.evaluation.extraBytes ?? 0));
+}
+
+/**
+ * XLA's allocator does not split a free block that exceeds a request by less than its size and 128 MiB. The margin
+ * covers one such block, or 5 % if that is more. It is empirical; see docs/benchmarks.md.
+ */
+function allocatorMargin(plannedBytes: number): number {
+  return Math.ceil(Math.max(0.05 * plannedBytes, Math.min(plannedBytes, 128 * 2 ** 20)));
+}
+
+/** The predicted peak, which the budget limits: exact on a CPU, and a bound for the allocator's peak on a GPU. */
+export function peakBytes(training: Footprint): number {
+  const planned = plannedPeakBytes(training);
+  return training.gpu === undefined ? planned : planned + allocatorMargin(planned) + training.gpu.receiveBytes;
+}

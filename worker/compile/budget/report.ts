@@ -1,0 +1,33 @@
+import { formatBytes } from '../../format.ts';
+import { type Candidate, describeCandidate } from './strategy.ts';
+
+/** What was chosen, and why. */
+export function describeChoice(budgetBytes: number, fastest: Candidate, chosen: Candidate): string {
+  const percent = Math.max(0, Math.round(100 * (chosen.time / fastest.time - 1)));
+  return (
+    `to fit the memory budget of ${formatBytes(budgetBytes)}: ${describeCandidate(chosen)}; ` +
+    `an estimated ${percent} % slower than the fastest plan, which needs about ${formatBytes(fastest.peakBytes)}`
+  );
+}
+
+export interface Refusal {
+  budgetBytes: number;
+  smallestBytes: number;
+  baseBytes: number;
+  isEstimate: boolean;
+  /** Why the planner could not use micro-batches. */
+  obstacle: string | undefined;
+}
+
+export function describeRefusal({ budgetBytes, smallestBytes, baseBytes, isEstimate, obstacle }: Refusal): string {
+  const [unit, suffix] = smallestBytes < 2 ** 24 ? [2 ** 10, 'Ki'] : [2 ** 20, 'Mi'];
+  const smallest = `${isEstimate ? 'an estimated ' : ''}${Math.ceil(smallestBytes / unit)}${suffix}`;
+  const advice =
+    baseBytes > budgetBytes
+      ? 'train fewer weights, or use an optimizer with less state'
+      : `or lower the batch size per rank${obstacle === undefined ? '' : ` (no micro-batches, because ${obstacle})`}`;
+  return (
+    `no plan fits the memory budget of ${formatBytes(budgetBytes)}; the smallest feasible budget is ${smallest}, ` +
+    `of which weights and optimizer state take ${formatBytes(baseBytes)}; raise memory.budget, ${advice}`
+  );
+}

@@ -1,0 +1,110 @@
+import type { Candidate, Estimate, Strategy } from './strategy.ts';
+
+/** The values of each dimension, starting with the fastest. */
+export type SearchSpace = { readonly [K in keyof Strategy]: readonly Strategy[K][] };
+
+/** Resolves to undefined if the strategy does not apply to the model. The fastest one always applies. */
+export type Estimator = (strategy: Strategy) => Promise<Estimate | undefined>;
+
+/** A move must lower the peak by this fraction. Less is within the error of the estimates. */
+const minSaving = 0.005;
+/** The first value of a dimension may cost memory, for example for an accumulator, which only later ones recover. */
+const lookahead = 3;
+/** Recomputation needs cuts, which a small model does not have by default. */
+const minRecomputedSegments = 4;
+/** The resolution of the recomputation level. */
+const stepsPerLevel = 8;
+
+/**
+ * Searches for the fastest strategy within a budget (ADR 28). It descends greedily from the fastest strategy, always
+ * by the move that saves the most bytes per unit of time. The descent does not depend on the budget, so every budget
+ * from its last peak upwards is met. The result depends only on the estimates and the budget.
+ */
+export class StrategySearch {
+  readonly #space: SearchSpace;
+  readonly #dimensions: readonly (keyof Strategy)[];
+  readonly #estimator: Estimator;
+  readonly #estimates = new Map<string, Candidate | undefined>();
+
+  constructor(space: SearchSpace, estimator: Estimator) {
+    this.#space = space;
+    this.#dimensions = Object.keys(space) as (keyof Strategy)[];
+    this.#estimator = estimator;
+  }
+
+  /** Candidates with decreasing peaks, from the fastest to the first that fits or else the smallest. */
+  async descend(budgetBytes: number): Promise<Candidate[]> {
+    const path = [(await this.estimate(fastestStrategy(this.#space))) as Candidate];
+    for (const current of path) {
+      if (current.peakBytes <= budgetBytes) break;
+      const price = ({ time, peakBytes }: Candidate) => (time - current.time) / (current.peakBytes - peakBytes);
+      path.push(...(await this.#moves(current)).sort((a, b) => price(a) - price(b)).slice(0, 1));
+    }
+    return path;
+  }
+
+  /** The fastest candidate found that fits, or the smallest if none does. */
+  async choose(budgetBytes: number): Promise<Candidate> {
+    const path = await this.descend(budgetBytes);
+    const [previous, last] = [path.at(-2), path.at(-1) as Candidate];
+    if (previous === undefined || last.peakBytes > budgetBytes) return last;
+    let best = last;
+    const consider = async (strategy: Strategy) => {
+      const candidate = await this.estimate(strategy);
+      if (candidate === undefined || candidate.peakBytes > budgetBytes) return false;
+      if (candidate.time < best.time) best = candidate;
+      return true;
+    };
+    // The last move may save more than necessary, or make earlier ones unnecessary.
+    for (const { strategy, peakBytes } of await this.#moves(previous)) {
+      let [low, high] = [0, peakBytes > budgetBytes ? 0 : stepsPerLevel * strategy.recomputation];
+      await consider(strategy);
+      while (low < high) {
+        const middle = Math.floor((low + high) / 2);
+        if (await consider({ ...strategy, recomputation: middle / stepsPerLevel })) high = middle;
+        else low = middle + 1;
+      }
+    }
+    for (const dimension of this.#dimensions) {
+      for (const value of this.#space[dimension].filter((each) => each < best.strategy[dimension]).reverse()) {
+        if (!(await consider({ ...best.strategy, [dimension]: value }))) break;
+      }
+    }
+    return best;
+  }
+
+  /** In each dimension, the nearest candidate that saves memory. */
+  async #moves({ strategy, peakBytes }: Candidate): Promise<Candidate[]> {
+    const moves: Candidate[] = [];
+    for (const dimension of this.#dimensions) {
+      const ahead = this.#space[dimension].filter((value) => value > strategy[dimension]);
+      for (const value of dimension === 'recomputation' ? ahead : ahead.slice(0, lookahead)) {
+        const candidate = await this.estimate(this.#withCuts({ ...strategy, [dimension]: value }));
+        if (candidate === undefined) break;
+        const saves = candidate.peakBytes <= (1 - minSaving) * peakBytes;
+        if (saves) moves.push(candidate);
+        if (saves || (candidate.peakBytes === peakBytes && dimension === 'lossChunks')) break;
+      }
+    }
+    return moves;
+  }
+
+  #withCuts(strategy: Strategy): Strategy {
+    if (strategy.recomputation === 0) return strategy;
+    const enough = this.#space.forwardSegments.find((count) => count >= minRecomputedSegments) ?? 1;
+    return { ...strategy, forwardSegments: Math.max(strategy.forwardSegments, enough) };
+  }
+
+  async estimate(strategy: Strategy): Promise<Candidate | undefined> {
+    const key = JSON.stringify(strategy);
+    if (!this.#estimates.has(key)) {
+      const estimate = await this.#estimator(strategy);
+      this.#estimates.set(key, estimate && { ...estimate, strategy });
+    }
+    return this.#estimates.get(key);
+  }
+}
+
+export function fastestStrategy(space: SearchSpace): Strategy {
+  return Object.fromEntries(Object.entries(space).map(([name, [first]]) => [name, first])) as unknown as Strategy;
+}

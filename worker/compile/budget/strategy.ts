@@ -1,0 +1,33 @@
+import type { Timing } from '../recomputation/costs.ts';
+
+/** The ways in which a step trades time for memory. None changes its result beyond rounding. */
+export interface Strategy {
+  /** The level of activation recomputation. See recomputation/select.ts. */
+  recomputation: number;
+  /** Only one segment's activations are recomputed at a time, so shorter segments can lower the peak. */
+  forwardSegments: number;
+  lossChunks: number;
+  microBatches: number;
+  shardOptimizer: boolean;
+}
+
+export interface Estimate extends Timing {
+  /** Including everything that counts against the budget. */
+  peakBytes: number;
+}
+
+export interface Candidate extends Estimate {
+  strategy: Strategy;
+}
+
+export function describeCandidate({ strategy, recomputedFraction }: Candidate): string {
+  const { forwardSegments, lossChunks, microBatches, shardOptimizer } = strategy;
+  const percent = Math.ceil(100 * recomputedFraction);
+  return [
+    percent === 0 ? 'no recomputation' : `recompute ${percent} % of the forward pass`,
+    ...(lossChunks > 1 ? [`loss in ${lossChunks} chunks`] : []),
+    ...(microBatches > 1 ? [`${microBatches} micro-batches`] : []),
+    ...(shardOptimizer ? ['sharded optimizer state'] : []),
+    ...(forwardSegments > 1 ? [`about ${forwardSegments} segments`] : []),
+  ].join(', ');
+}

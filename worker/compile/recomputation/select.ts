@@ -1,0 +1,85 @@
+import { type Graph, inputsOf, type Node, type ValueId } from '../../graph/graph.ts';
+import type { Partition } from '../../graph/partition.ts';
+import type { Costs } from './costs.ts';
+import { type Edge, minCut } from './min-cut.ts';
+
+/** By recomputation level: the time that saving one byte is worth. The last level recomputes whatever saves memory. */
+const prices = [0, 1.5, 3, 5, 8, 16, 48, 4096];
+
+export const maxRecomputationLevel = prices.length - 1;
+
+interface Selection {
+  graph: Graph;
+  partition: Partition;
+  costs: Costs;
+  /** Nodes that are recomputed at every level, such as views. */
+  inlined: ReadonlySet<Node>;
+  /** Values that must not be recomputed. */
+  pinned: ReadonlySet<ValueId>;
+}
+
+/**
+ * Selective activation recomputation: the forward nodes that the backward pass runs again. In each segment they
+ * minimize recomputation time + price × saved bytes, which is a minimum cut (He and Yu, 2023, "Transcending
+ * Runtime-Memory Tradeoffs in Checkpointing by being Fusion Aware"). Equal segments get equal selections.
+ * @param level from 0 to {@link maxRecomputationLevel}. At 2.25, the first quarter of the segments, whose activations
+ *   live longest, use level 3 and the others level 2.
+ */
+export function selectRecomputed(selection: Selection, level: number): Set<Node> {
+  if (level === 0) return new Set();
+  const { segmentOf, middle } = selection.partition;
+  const uses = findUses(selection);
+  const candidates = selection.graph.nodes.filter(
+    (node) =>
+      (segmentOf[node.id] as number) < middle &&
+      !selection.inlined.has(node) &&
+      !node.outputs.some((id) => uses.pinned.has(id)),
+  );
+  const raised = Math.round((level % 1) * middle);
+  return new Set(
+    [...Map.groupBy(candidates, ({ id }) => segmentOf[id] as number)].flatMap(([segment, nodes]) =>
+      cheapestSelection(nodes, uses, selection.costs, prices[Math.floor(level) + Number(segment < raised)] as number),
+    ),
+  );
+}
+
+interface Uses {
+  /** The stored values that a node reads, directly or through inlined nodes. */
+  readsOf: (node: Node) => readonly ValueId[];
+  readInBackward: ReadonlySet<ValueId>;
+  /** Includes the inputs of all segments, which bounds a recomputation to one segment. */
+  pinned: ReadonlySet<ValueId>;
+}
+
+function findUses({ graph, partition: { segmentOf }, inlined, pinned: given }: Selection): Uses {
+  const sources = new Map<ValueId, readonly ValueId[]>();
+  const producedIn = new Map<ValueId, number | undefined>();
+  const readsOf = (node: Node) => [...new Set(inputsOf(node).flatMap((id) => sources.get(id) ?? id))];
+  const [readInBackward, pinned] = [new Set<ValueId>(), new Set(given)];
+  for (const node of graph.nodes) {
+    const reads = readsOf(node);
+    if (inlined.has(node)) {
+      for (const id of node.outputs) sources.set(id, reads);
+    } else if (node.role === 'forward') {
+      for (const id of reads) if (producedIn.get(id) !== segmentOf[node.id]) pinned.add(id);
+      for (const id of node.outputs) producedIn.set(id, segmentOf[node.id]);
+    } else {
+      for (const id of reads) readInBackward.add(id);
+    }
+  }
+  return { readsOf, readInBackward, pinned };
+}
+
+/** On the source side of the cut are the values that the backward pass needs and the nodes that it recomputes. */
+function cheapestSelection(nodes: readonly Node[], uses: Uses, { bytesOf, timeOf }: Costs, price: number): Node[] {
+  const [source, sink] = [-1, -2];
+  const vertexOf = ({ id }: Node) => -3 - id;
+  const edges = nodes.flatMap((node): Edge[] => [
+    { from: vertexOf(node), to: sink, capacity: Math.ceil(timeOf(node)) },
+    ...uses.readsOf(node).map((to) => ({ from: vertexOf(node), to, capacity: Infinity })),
+    ...node.outputs.map((from) => ({ from, to: vertexOf(node), capacity: Math.ceil(price * bytesOf(from)) })),
+    ...node.outputs.filter((id) => uses.readInBackward.has(id)).map((to) => ({ from: source, to, capacity: Infinity })),
+  ]);
+  const needed = minCut(edges, source, sink);
+  return nodes.filter((node) => needed.has(vertexOf(node)));
+}

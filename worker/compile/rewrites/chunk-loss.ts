@@ -1,0 +1,177 @@
+import { mapInputs, unaryKernels } from '../../engine/kernel-call.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import { dependentsOf, type Graph, inputsOf, type Node, type Value, type ValueId } from '../../graph/graph.ts';
+import { isContraction } from '../../graph/kernel-kinds.ts';
+import { GraphEditor } from './graph-editor.ts';
+
+/**
+ * How the results of a node for chunks of rows combine. `logits` are never combined: only the same chunk reads them.
+ */
+type Combination = 'logits' | 'concat' | 'sum' | 'mean';
+
+const elementwise = new Set([
+  ...unaryKernels,
+  ...'Add AddN Sub Multiply RealDiv Maximum Minimum SquaredDifference Cast ClipByValue Softmax ReluGrad'.split(' '),
+  ...'Equal NotEqual Greater GreaterEqual Less LessEqual LogicalAnd LogicalOr'.split(' '),
+]);
+
+/** The output head, and all nodes that read a tensor of the shape of its logits. */
+interface Head {
+  rows: number;
+  nodes: ReadonlyMap<Node, Combination>;
+}
+
+/**
+ * Computes the output head, the loss, the metrics and their gradients for one chunk of rows at a time, so that the
+ * logits of the whole batch never exist (Hsu et al., 2024, "Liger Kernel"). Nothing is recomputed, and results change
+ * only by the order of summation.
+ * @returns undefined unless the model ends with a matmul whose rows are used independently, and has enough rows
+ */
+export function chunkLoss(graph: Graph, chunks: number): Graph | undefined {
+  if (chunks === 1) return graph;
+  const head = findHead(graph);
+  if (head === undefined || head.rows < chunks) return undefined;
+  const results = [...head.nodes].filter(([, combination]) => combination !== 'logits');
+  const later = dependentsOf(
+    graph.nodes,
+    results.map(([node]) => ({ value: outputOf(node) })),
+  );
+  if ([...head.nodes.keys()].flatMap(inputsOf).some((id) => later.has(id))) return undefined;
+
+  const last = [...head.nodes.keys()].at(-1) as Node;
+  const { before = [], after = [] } = Object.groupBy(
+    graph.nodes.filter((node) => !head.nodes.has(node)),
+    (node) => (node.id < last.id && !later.has(outputOf(node)) ? 'before' : 'after'),
+  );
+  const editor = new GraphEditor(graph);
+  for (const node of before) editor.append(node);
+  const parts = new Map(results.map(([node]): [Node, ValueId[]] => [node, []]));
+  const size = Math.ceil(head.rows / chunks);
+  for (let first = 0; first < head.rows; first += size)
+    emitChunk(editor, head, { chunk: first / size, first, rows: Math.min(size, head.rows - first) }, parts);
+  for (const [node, tensors] of parts) {
+    const { id, shape, dtype } = editor.value(tensors[0] as ValueId);
+    const concat = { kernel: 'Concat', inputs: { tensors }, attrs: { axis: 0 } };
+    editor.replace(node, tensors.length === 1 ? id : editor.emit(node, concat, shape.with(0, head.rows), dtype));
+  }
+  for (const node of after) editor.append(node);
+  return editor.finish();
+}
+
+const outputOf = (node: Node) => node.outputs[0] as ValueId;
+const isMatMul = ({ kernel }: Node) => kernel.endsWith('MatMul');
+const rowsOf = (shape: readonly number[]) => elementsOf(shape.slice(0, -1));
+
+function findHead(graph: Graph): Head | undefined {
+  const shapeOf = (id: unknown) => (graph.values[id as ValueId] as Value).shape;
+  const isMatrix = (id: unknown) => elementsOf(shapeOf(id).slice(0, -2)) === 1;
+  const head = graph.nodes.findLast((node) => node.role === 'forward' && isContraction(node) && !node.isLoss);
+  if (head === undefined || !isMatMul(head) || head.attrs['transposeA'] || !isMatrix(head.inputs['b']))
+    return undefined;
+  const [rows, classes] = [rowsOf(shapeOf(outputOf(head))), shapeOf(outputOf(head)).at(-1)];
+  const logits = new Set<unknown>(head.outputs);
+
+  const combinationOf = (node: Node): Combination | undefined => {
+    const { kernel, inputs, attrs } = node;
+    const shape = shapeOf(outputOf(node));
+    if (kernel === 'SoftmaxCrossEntropy') return 'mean';
+    if (isMatMul(node)) {
+      if (!isMatrix(inputs['b'])) return undefined;
+      if (!attrs['transposeA']) return logits.has(inputs['b']) ? undefined : 'concat';
+      return kernel === 'BatchMatMul' && isMatrix(inputs['a']) && !attrs['transposeB'] ? 'sum' : undefined;
+    }
+    if (/^(Sum|Mean|Max|Min|ArgMax)$/.test(kernel)) {
+      const rank = shapeOf(inputs['x']).length;
+      const axes = [(attrs['axis'] ?? []) as number | number[]].flat().map((axis) => (axis + rank) % rank);
+      if (axes.includes(rank - 1)) return elementsOf(shape) === rows ? 'concat' : undefined;
+      return kernel === 'Sum' && elementsOf(shape) === classes ? 'sum' : undefined;
+    }
+    const isRowWise =
+      /^(Reshape|SoftmaxCrossEntropyGrad)$/.test(kernel) ||
+      (elementwise.has(kernel) && inputsOf(node).every((id) => [1, rows].includes(rowsOf(shapeOf(id)))));
+    return isRowWise && rowsOf(shape) === rows && shape.at(-1) === classes ? 'logits' : undefined;
+  };
+
+  const nodes = new Map<Node, Combination>([[head, 'logits']]);
+  for (const node of graph.nodes) {
+    if (!inputsOf(node).some((id) => logits.has(id))) continue;
+    const combination = combinationOf(node);
+    if (combination === undefined) return undefined;
+    nodes.set(node, combination);
+    if (combination === 'logits') logits.add(outputOf(node));
+  }
+  const returned = [...graph.outputs, ...graph.variables.map(({ localGradient }) => localGradient)];
+  return returned.some((id) => logits.has(id)) ? undefined : { rows, nodes };
+}
+
+/** @param parts for each result of the head, its chunks so far or their running sum */
+function emitChunk(
+  editor: GraphEditor,
+  head: Head,
+  { chunk, first, rows }: { chunk: number; first: number; rows: number },
+  parts: ReadonlyMap<Node, ValueId[]>,
+): void {
+  const logits = new Map<ValueId, ValueId>();
+  for (const [node, combination] of head.nodes) {
+    const origin = { ...node, chunk };
+    const slice = (id: ValueId, rest: readonly number[]) => {
+      const inputs = { x: editor.reshape(origin, id, [head.rows, ...rest]) };
+      const attrs = { begin: [first, ...rest.map(() => 0)], size: [rows, ...rest] };
+      return editor.emit(origin, { kernel: 'Slice', inputs, attrs }, attrs.size, editor.value(id).dtype);
+    };
+    const weighted = (a: ValueId) => editor.scale(origin, a, rows / head.rows);
+    const inputs = mapInputs(node, (id) => {
+      const { shape } = editor.value(id);
+      if (logits.has(id)) return logits.get(id) as ValueId;
+      if (node.kernel.startsWith('SoftmaxCrossEntropy'))
+        return id === node.inputs['dy'] ? weighted(id) : slice(id, shape.slice(1));
+      const hasRows = isMatMul(node) ? id === node.inputs['a'] || combination === 'sum' : rowsOf(shape) > 1;
+      return hasRows ? slice(id, shape.slice(-1)) : editor.reshape(origin, id, shape.slice(-2));
+    });
+    const whole = editor.value(outputOf(node));
+    const { attrs, shape } = chunkSignature(node, combination, whole.shape, rows);
+    const output =
+      node.kernel === 'Reshape'
+        ? (inputs['x'] as ValueId)
+        : editor.emit(origin, { kernel: node.kernel, inputs, attrs }, shape, whole.dtype);
+    const earlier = parts.get(node);
+    if (earlier === undefined) logits.set(whole.id, output);
+    else if (combination === 'concat') earlier.push(output);
+    else {
+      const [a, b] = [earlier.pop(), combination === 'mean' ? weighted(output) : output];
+      earlier.push(a === undefined ? b : editor.emit(origin, { kernel: 'Add', inputs: { a, b }, attrs: {} }, shape));
+    }
+  }
+}
+
+/** Within a chunk, logits are a matrix. */
+function chunkSignature(node: Node, combination: Combination, whole: readonly number[], rows: number) {
+  const { attrs } = node;
+  if (combination === 'mean') return { attrs, shape: whole };
+  if (isMatMul(node) && combination === 'sum') return { attrs, shape: whole.slice(-2) };
+  if (isMatMul(node) || combination === 'logits')
+    return { attrs: node.kernel === 'Softmax' ? { dim: 1 } : attrs, shape: [rows, ...whole.slice(-1)] };
+  if (combination === 'sum') return { attrs: { axis: [0], keepDims: false }, shape: whole.slice(-1) };
+  return { attrs: node.kernel === 'ArgMax' ? { axis: 1 } : { axis: [1], keepDims: false }, shape: [rows] };
+}
+
+/**
+ * A compiler would merge or interleave the chunks. This maps the first slice of each chunk to the results of the
+ * previous one, which must be complete before the slice is used.
+ */
+export function chunkBarriers({ nodes }: Graph): Map<Node, ValueId[]> {
+  const chunks = [
+    ...Map.groupBy(
+      nodes.filter(({ chunk }) => chunk !== undefined),
+      ({ chunk }) => chunk,
+    ).values(),
+  ];
+  return new Map(
+    chunks.slice(1).map((next, at) => {
+      const previous = chunks[at] as Node[];
+      const consumed = new Set(previous.flatMap(inputsOf));
+      const results = previous.map(outputOf).filter((id) => !consumed.has(id));
+      return [next.find(({ kernel }) => kernel === 'Slice') as Node, results];
+    }),
+  );
+}
