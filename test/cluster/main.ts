@@ -11,17 +11,22 @@ import { buildImages } from './images.ts';
 import { startNode } from './node.ts';
 import { UnavailableError, unmetRequirements } from './requirements.ts';
 
-const usage = `usage: npm run test:cluster -- [--minutes N] [-- COMMAND...]
+const usage = `usage: npm run test:cluster -- [--minutes N] [--build-only] [-- COMMAND...]
 Starts a Kubernetes cluster of one node on this machine and runs the tests of test/cluster on it, or COMMAND.
 Exits with 77 (skipped) if this machine cannot run a cluster.
-  --minutes N    time budget; tests that may exceed it are reported as skipped`;
+  --minutes N    time budget; tests that may exceed it are reported as skipped
+  --build-only   only builds the binaries of the node`;
 
 const options = {
   minutes: { type: 'string', default: '600' },
+  'build-only': { type: 'boolean', default: false },
   help: { type: 'boolean', default: false },
 } as const;
 
 const tests = ['npx', 'mocha', '--config', path.join(import.meta.dirname, 'mocha.json')];
+
+const caches = path.dirname(cachePaths(process.env, cpuRelease).root);
+const buildBinaries = (signal: AbortSignal) => nodeBinaries(path.join(caches, 'cluster'), signal, console.log);
 
 async function main(argv: string[]): Promise<number> {
   const { values, positionals } = parseArgs({ args: argv, options, allowPositionals: true });
@@ -33,6 +38,7 @@ async function main(argv: string[]): Promise<number> {
   if (unmet.length > 0) return skipCommand(unmet.join('\n'));
 
   try {
+    if (values['build-only']) return await buildBinaries(new AbortController().signal).then(() => 0);
     return await runOnCluster(positionals.length > 0 ? positionals : tests, Number(values.minutes) * 60_000);
   } catch (error) {
     if (error instanceof UnavailableError) return skipCommand(error.message);
@@ -47,8 +53,7 @@ async function main(argv: string[]): Promise<number> {
 async function runOnCluster(command: readonly string[], timeoutMs: number): Promise<number> {
   const untilMs = Date.now() + timeoutMs;
   const timeout = AbortSignal.timeout(timeoutMs);
-  const caches = path.dirname(cachePaths(process.env, cpuRelease).root);
-  const binaries = await nodeBinaries(path.join(caches, 'cluster'), timeout, console.log).catch((error: unknown) => {
+  const binaries = await buildBinaries(timeout).catch((error: unknown) => {
     if (!timeout.aborted) throw error;
     throw new UnavailableError('Timed out while building Kubernetes. The next run resumes the build.');
   });

@@ -78,6 +78,7 @@ export class WorkerProcess {
       cwd,
       env: {
         PATH: process.env['PATH'] ?? '',
+        NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'],
         HAYATE_TERMINATION_LOG: log,
         HAYATE_POD_IP: localPodIp,
         [hostPortsVariable]: JSON.stringify(hostPorts),

@@ -18,6 +18,9 @@ const files = globSync(tier.files, { exclude: ['**/node_modules'] })
 const platformFilter = process.platform === 'linux' ? '' : '^(?!.*@linux)';
 if (platformFilter !== '') console.log(`tests tagged @linux are excluded on ${process.platform}`);
 
+// Most of the time of a cross-process test goes into loading modules.
+process.env['NODE_COMPILE_CACHE'] ??= fileURLToPath(new URL('../../node_modules/.cache/modules', import.meta.url));
+
 // execve instead of a child process, so that signals and the exit code need no forwarding.
 process.execve?.(
   process.execPath,

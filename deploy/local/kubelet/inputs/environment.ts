@@ -45,6 +45,7 @@ const inherited: readonly string[] = [
   'XLA_FLAGS',
   'TF_CPP_MIN_LOG_LEVEL',
   'XDG_CACHE_HOME',
+  'NODE_COMPILE_CACHE',
   // CA certificates, for programs that download data or weights.
   'NODE_EXTRA_CA_CERTS',
   'NODE_USE_SYSTEM_CA',
