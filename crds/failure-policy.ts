@@ -83,6 +83,12 @@ export const failurePolicy = z
         'Maximum number of restarts after failures without sustained progress (see backoff.resetAfterSeconds). The next failure marks the job as Failed.',
       ),
     rules: rules.optional(),
+    restartStrategy: z
+      .enum(['ReplaceFailed', 'Recreate'])
+      .optional()
+      .describe(
+        'ReplaceFailed, the default, keeps healthy pods, whose workers roll back to an in-memory snapshot or the checkpoint. Recreate recreates all pods after every failure, and takes no snapshots.',
+      ),
     backoff: backoff.default({ initialSeconds: 5, factor: 2, maxSeconds: 300, resetAfterSeconds: 1800 }),
     forceDeleteAfterSeconds: z
       .int32()
@@ -90,10 +96,10 @@ export const failurePolicy = z
       .max(86_400)
       .default(120)
       .describe(
-        'A pod that is still Terminating this long after its grace period, for example on a lost node, is force-deleted so that the job can restart.',
+        'A pod that is still Terminating this long after its grace period, for example on a lost node, is force-deleted so that its volumes can be detached.',
       ),
   })
-  .describe('How worker failures are handled. All workers are restarted together.')
+  .describe('How worker failures are handled.')
   .default({
     maxRestarts: 10,
     backoff: { initialSeconds: 5, factor: 2, maxSeconds: 300, resetAfterSeconds: 1800 },

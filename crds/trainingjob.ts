@@ -9,6 +9,7 @@ import { goodput } from './goodput.ts';
 import { managedBy, managedByImmutable } from './managed-by.ts';
 import type { ObjectMeta } from './object-meta.ts';
 import { program } from './program.ts';
+import { recovery } from './recovery.ts';
 import { scheduling, schedulingStatus, schedulingWhileSuspended } from './scheduling.ts';
 import { workers } from './workers.ts';
 import { batchSizeDivisible, worldSizeOf } from './world-size.ts';
@@ -302,8 +303,9 @@ export const trainingJobStatus = z.object({
     .int32()
     .optional()
     .describe(
-      'Current attempt number, incremented each time the workers are started. Pods and messages from earlier attempts are ignored.',
+      'Current attempt number, incremented each time workers are started or replaced. Messages from earlier attempts are ignored.',
     ),
+  recovery: recovery.optional(),
   restarts: z
     .object({
       counted: z.int32(),

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { replacement } from './recovery.ts';
 import { trainingJobSpec } from './trainingjob.ts';
 import { compatibilityWith, droppedFields, version, versionAdvice, withoutUnknownFields } from './version.ts';
 
@@ -56,6 +57,9 @@ export const workerConfig = z.strictObject({
   memory: trainingJobSpec.shape.memory,
   checkpoint: trainingJobSpec.shape.checkpoint,
   startupSeconds: z.int().min(1),
+  /** After losing a peer, wait up to `startupSeconds` for its replacement instead of exiting. */
+  rejoin: z.boolean().optional(),
+  replacement: replacement.optional(),
   namespaceJobs: namespaceJobs.optional(),
   /** The pod's terminationGracePeriodSeconds, if the template sets it. */
   gracePeriodSeconds: z.int().optional(),
@@ -192,6 +196,8 @@ export const workerReport = z.object({
   stepSeconds: z.number().optional(),
   exposedCommunicationSeconds: z.number().optional(),
   straggler: straggler.optional(),
+  /** Set while the worker waits for the replacement of this rank. All workers serve /status during that time. */
+  lostPeer: z.object({ rank: z.int32(), message: z.string() }).optional(),
   /** See `limits` in {@link finalReport}. */
   stepLowerBoundSeconds: z.number().optional(),
   /** Peak memory. `deviceBytes` is reported by the GPU allocator. */

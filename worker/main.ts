@@ -10,11 +10,10 @@ import { isInstalled } from './engine/install/installed.ts';
 import type { Termination } from './errors/termination.ts';
 import { programDirectory } from './program/directory.ts';
 import { sourceFiles } from './program/source-files.ts';
+import { Attempts } from './rank/attempts.ts';
 import { readEnvironment } from './rank/environment.ts';
 import { launchRanks } from './rank/processes/launcher.ts';
-import { Telemetry } from './rank/telemetry/telemetry.ts';
 import { exitCode, finished, terminationOf, terminationText } from './rank/termination.ts';
-import { work } from './rank/work.ts';
 
 /** Fallback for an invalid configuration, so that environment errors can be reported at the same time. */
 const fallbackConfig = { device: 'cpu', training: { precision: 'Float32' }, communication: {} } as const;
@@ -27,15 +26,19 @@ const choice = chooseEngine(environment, { device, ...training, ...communication
   isInstalled(process.env, on),
 );
 const rank = parsed.ok ? parsed.config.rank : -1;
+let attempts: Attempts | undefined;
 const log = pino(
-  { base: parsed.ok ? { rank, attempt: parsed.config.job.attempt } : {}, timestamp: pino.stdTimeFunctions.isoTime },
+  {
+    base: parsed.ok ? { rank } : {},
+    mixin: () => (parsed.ok ? { attempt: attempts?.current ?? parsed.config.job.attempt } : {}),
+    timestamp: pino.stdTimeFunctions.isoTime,
+  },
   pino.destination({ fd: 1, sync: true }),
 );
 
 /** Shutdown usually takes well under a second. The worker exits after this timeout regardless. */
 const shutdownTimeoutMs = 3000;
 const stopping = new AbortController();
-let telemetry: Telemetry | undefined;
 
 process.on('uncaughtException', (error) => terminate(terminationOf(error)));
 process.on('SIGTERM', () => {
@@ -88,8 +91,8 @@ if (!parsed.ok || !choice.ok) {
     now: () => new Date(),
     stopping: stopping.signal,
   };
-  telemetry = new Telemetry(context);
-  const termination = await work(context, telemetry, open).catch(terminationOf);
+  attempts = new Attempts(context);
+  const termination = await attempts.run(open).catch(terminationOf);
   await Promise.race([open.disposeAsync().catch(() => {}), sleep(shutdownTimeoutMs)]);
   terminate(termination);
 }
@@ -97,7 +100,7 @@ if (!parsed.ok || !choice.ok) {
 /** Writes the termination message and exits. Defaults to success. */
 function terminate(termination: Termination = finished): never {
   if (termination !== finished) log.error(termination.message);
-  exit(terminationText(termination, rank, telemetry?.lastReport), termination === finished ? 0 : exitCode(termination));
+  exit(terminationText(termination, rank, attempts?.lastReport), termination === finished ? 0 : exitCode(termination));
 }
 
 function exit(message: string, code: number): never {

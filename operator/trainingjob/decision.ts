@@ -27,6 +27,8 @@ export interface ReportSource {
   port: number;
   /** Rank 0 has not read its checkpoint and reports step 0, so only compilation progress is accepted. */
   isStarting?: boolean;
+  /** Another worker, which can report the loss of rank 0. */
+  fallback?: { address: string; port: number };
 }
 
 /** Requests the Secret for an attempt that is about to start. */

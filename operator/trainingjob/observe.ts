@@ -56,6 +56,8 @@ export interface Observed {
   report: Reported | undefined;
   /** Set instead of `report` while rank 0 compiles. */
   compilation: (NonNullable<WorkerReport['compilation']> & { attempt: number }) | undefined;
+  /** Set instead of `report` while the workers wait for a replacement. */
+  lostPeer: (NonNullable<WorkerReport['lostPeer']> & { attempt: number }) | undefined;
   nowMs: number;
   timeLeft: TimeLeft;
 }
@@ -109,7 +111,8 @@ export function observe(
     waitingJobs: (shortage) => waitingJobs(caches.jobs, shortage, namespace),
     service: service !== undefined && isOwned(service) ? service : undefined,
     networkPolicy: policy !== undefined && isOwned(policy) ? policy : undefined,
-    report: own !== undefined && own.compilation === undefined ? reported(own) : undefined,
+    report: own !== undefined && (own.compilation ?? own.lostPeer) === undefined ? reported(own) : undefined,
+    lostPeer: own?.lostPeer && { ...own.lostPeer, attempt: own.job.attempt },
     compilation: own?.compilation && { ...own.compilation, attempt: own.job.attempt },
     nowMs,
     timeLeft,

@@ -14,7 +14,7 @@ describe('the cause in the status', () => {
       const cluster = runningCluster();
       assert.equal(cluster.pod('vgg-w0-a1').spec.containers[0]?.terminationMessagePolicy, 'FallbackToLogsOnError');
       cluster.terminate('vgg-w0-a1', exitCode, { message: log });
-      cluster.reconcile();
+      cluster.reconcileOnce();
       assert.match(messageOf(cluster), message);
       completeRestart(cluster);
       assert.partialDeepStrictEqual(cluster.status.failures, [{ container: 'worker', exitCode, logTail: log }]);
@@ -53,7 +53,7 @@ describe('the cause in the status', () => {
     const cluster = runningCluster();
     cluster.terminate('vgg-w0-a1', 137);
     cluster.change('vgg-w0-a1', { reason: 'Evicted', message: 'ephemeral storage exceeds the limit' });
-    cluster.reconcile();
+    cluster.reconcileOnce();
     assert.match(messageOf(cluster), /Evicted: ephemeral storage exceeds the limit$/);
   });
 
@@ -72,7 +72,9 @@ describe('the cause in the status', () => {
   });
 
   it('replaces the message about a terminating pod once it is gone', () => {
-    const cluster = runningCluster({ failurePolicy: { backoff: { initialSeconds: 300 } } });
+    const cluster = runningCluster({
+      failurePolicy: { restartStrategy: 'Recreate', backoff: { initialSeconds: 300 } },
+    });
     cluster.terminate('vgg-w0-a1', 21);
     cluster.reconcile();
     cluster.nowMs += 10_000;

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import * as fc from 'fast-check';
 import { isFinished } from './conditions.ts';
+import { indexOf } from './restart.ts';
 import { liveAttempts, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 /** A random event: the operator crashes after `writes` writes, or the cluster changes. */
@@ -20,6 +21,8 @@ const step = fc.oneof(
       ),
     }),
   },
+  { weight: 3, arbitrary: fc.record({ kind: fc.constant('settle' as const) }) },
+  { weight: 1, arbitrary: fc.record({ kind: fc.constant('lose' as const), pod: fc.nat(2) }) },
   { weight: 2, arbitrary: fc.record({ kind: fc.constant('remove' as const), pod: fc.nat(3) }) },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('ask' as const), pod: fc.nat(3) }) },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('evict' as const), pod: fc.nat(3) }) },
@@ -39,6 +42,15 @@ function inject(cluster: SimulatedCluster, what: Step): void {
   }
   if (what.kind === 'wait') {
     cluster.nowMs += what.seconds * 1000;
+    return;
+  }
+  if (what.kind === 'settle') {
+    for (const name of cluster.podNames) if (cluster.pod(name).status?.phase === undefined) cluster.run(name);
+    return void cluster.reconcileOnce();
+  }
+  if (what.kind === 'lose') {
+    const job = { uid: 'job-1', attempt: cluster.status.attempt ?? 0 };
+    cluster.report = { job, step: 1, totalSteps: 3, engine: 'wasm', lostPeer: { rank: what.pod, message: 'silent' } };
     return;
   }
   if (what.kind === 'suspend') return cluster.edit({ suspend: what.value });
@@ -74,33 +86,42 @@ function runToCompletion(cluster: SimulatedCluster): void {
 }
 
 describe('planJob under random faults', () => {
-  it('terminates, respects maxRestarts, never overlaps attempts and converges', () => {
+  it('terminates, respects maxRestarts, never has two live pods of one rank, and converges', () => {
     fc.assert(
-      fc.property(fc.array(step, { maxLength: 80, size: 'max' }), fc.nat(4), (steps, maxRestarts) => {
-        const cluster = new SimulatedCluster(specOf({ workers: { replicas: 3 }, failurePolicy: { maxRestarts } }));
-        let resumes = 0;
-        let attempt = 0;
-        for (const what of steps) {
-          if (what.kind === 'suspend' && !what.value) resumes += 1;
-          inject(cluster, what);
-          assert.ok(liveAttempts(cluster.pods.list()).size <= 1, `two live attempts: ${cluster.podNames.join()}`);
-          const now = cluster.status.attempt ?? 0;
-          assert.ok(now === attempt || now === attempt + 1, `attempt went from ${attempt} to ${now}`);
-          attempt = now;
-          const { counted, uncounted = 0 } = { counted: 0, ...cluster.status.restarts };
-          assert.ok(counted <= maxRestarts, `${counted} restarts of ${maxRestarts}`);
-          assert.ok(
-            attempt <= 1 + counted + uncounted + resumes,
-            `attempt ${attempt} with ${counted} restarts, ${uncounted} uncounted, ${resumes} resumes`,
-          );
-        }
-        runToCompletion(cluster);
-        assert.ok(isFinished(cluster.status), `never ended: ${JSON.stringify(cluster.status)}`);
-        assert.equal(cluster.reconcileOnce(), 0);
-        assert.equal(liveAttempts(cluster.pods.list()).size, 0);
-        const { phase, failures = [] } = cluster.status;
-        if (phase === 'Failed') assert.ok(failures.length > 0);
-      }),
+      fc.property(
+        fc.array(step, { maxLength: 80, size: 'max' }),
+        fc.nat(4),
+        fc.nat(3),
+        (steps, maxRestarts, warmth) => {
+          const cluster = new SimulatedCluster(specOf({ workers: { replicas: 3 }, failurePolicy: { maxRestarts } }));
+          // Most scenarios begin with a running job, since only that has its pods replaced.
+          for (let i = 0; i < 3 * warmth; i++) inject(cluster, { kind: 'settle' });
+          let resumes = 0;
+          let attempt = cluster.status.attempt ?? 0;
+          for (const what of steps) {
+            if (what.kind === 'suspend' && !what.value) resumes += 1;
+            inject(cluster, what);
+            const undeleted = cluster.pods.list().filter(({ metadata }) => metadata.deletionTimestamp === undefined);
+            assert.equal(new Set(undeleted.map(indexOf)).size, undeleted.length, cluster.podNames.join());
+            if (cluster.status.recovery === undefined) assert.ok(liveAttempts(undeleted).size <= 1, 'two live groups');
+            const now = cluster.status.attempt ?? 0;
+            assert.ok(now === attempt || now === attempt + 1, `attempt went from ${attempt} to ${now}`);
+            attempt = now;
+            const { counted, uncounted = 0 } = { counted: 0, ...cluster.status.restarts };
+            assert.ok(counted <= maxRestarts, `${counted} restarts of ${maxRestarts}`);
+            assert.ok(
+              attempt <= 1 + counted + uncounted + resumes,
+              `attempt ${attempt} with ${counted} restarts, ${uncounted} uncounted, ${resumes} resumes`,
+            );
+          }
+          runToCompletion(cluster);
+          assert.ok(isFinished(cluster.status), `never ended: ${JSON.stringify(cluster.status)}`);
+          assert.equal(cluster.reconcileOnce(), 0);
+          assert.equal(liveAttempts(cluster.pods.list()).size, 0);
+          const { phase, failures = [] } = cluster.status;
+          if (phase === 'Failed') assert.ok(failures.length > 0);
+        },
+      ),
       { numRuns: 400 },
     );
   });

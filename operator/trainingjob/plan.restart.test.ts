@@ -3,6 +3,7 @@ import type { ContainerStatus } from '../kube/core.ts';
 import { runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 const second = 1000;
+const recreating = { failurePolicy: { restartStrategy: 'Recreate' } };
 const trainerOnly = { containers: [{ name: 'trainer' }] };
 
 describe('planJob, after a failure', () => {
@@ -24,11 +25,9 @@ describe('planJob, after a failure', () => {
   });
 
   it("does not wait for terminated pods that are held by a finalizer, such as Kueue's", () => {
-    const cluster = runningCluster();
+    const cluster = runningCluster(recreating);
     for (const name of cluster.podNames) cluster.change(name, {}, { finalizers: ['kueue.x-k8s.io/managed'] });
     cluster.terminate('vgg-w0-a1', 137);
-    cluster.reconcile();
-    cluster.nowMs += 5 * second;
     cluster.reconcile();
     assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a1'], 'one worker still runs');
     cluster.terminate('vgg-w1-a1', 10);
@@ -98,10 +97,12 @@ describe('planJob, after a failure', () => {
     }
   });
 
-  it('waits until every pod of the old attempt is gone', () => {
-    const cluster = runningCluster();
+  it('recreates the group only after the pods that are within their grace period', () => {
+    const cluster = runningCluster(recreating);
     cluster.terminate('vgg-w1-a1', 137);
     cluster.reconcile();
+    const deletionTimestamp = new Date(cluster.nowMs + 90 * second).toISOString();
+    cluster.change('vgg-w0-a1', {}, { deletionTimestamp, deletionGracePeriodSeconds: 90 });
     cluster.nowMs += 60 * second;
     cluster.reconcile();
     assert.deepEqual(cluster.podNames, ['vgg-w0-a1'], 'the survivor is still terminating');
@@ -112,7 +113,7 @@ describe('planJob, after a failure', () => {
 
   it('shortens the grace period after a failure, but not after a requested termination', () => {
     const graceAfter = (inject: (cluster: SimulatedCluster) => void, template = {}) => {
-      const cluster = runningCluster({ workers: { replicas: 2, template } });
+      const cluster = runningCluster({ ...recreating, workers: { replicas: 2, template } });
       inject(cluster);
       cluster.reconcileOnce();
       return cluster.plan()?.actions.flatMap((action) => (action.kind === 'deletePod' ? [action.graceSeconds] : []));
@@ -182,19 +183,16 @@ describe('planJob, after a failure', () => {
     const cluster = runningCluster({ failurePolicy: { maxRestarts: 1 } });
     cluster.terminate('vgg-w0-a1', 137);
     cluster.reconcile();
-    cluster.remove('vgg-w1-a1');
-    cluster.nowMs += 5 * second;
-    cluster.reconcile();
     for (const name of cluster.podNames) cluster.run(name);
     cluster.reconcile();
-    cluster.terminate('vgg-w1-a2', 1);
+    cluster.terminate('vgg-w1-a1', 1);
     cluster.reconcile();
     assert.equal(cluster.condition('Failed'), 'True MaxRestartsReached');
     assert.equal(cluster.status.restarts?.counted, 1);
     assert.notEqual(cluster.pod('vgg-w0-a2').metadata.deletionTimestamp, undefined);
   });
 
-  it('restarts all workers if one is deleted', () => {
+  it('restarts if a worker is deleted', () => {
     const cluster = runningCluster();
     cluster.remove('vgg-w1-a1');
     cluster.reconcile();

@@ -123,7 +123,15 @@ describe('planJob: progress', () => {
 
   it('polls rank 0 of the running attempt', () => {
     const cluster = runningCluster();
-    assert.deepEqual(cluster.plan()?.reportSource, { uid: 'job-1', attempt: 1, address: '127.0.0.9', port: 9464 });
+    cluster.change('vgg-w1-a1', { podIP: '127.0.0.8' });
+    const fallback = { address: '127.0.0.8', port: 9464 };
+    assert.deepEqual(cluster.plan()?.reportSource, {
+      uid: 'job-1',
+      attempt: 1,
+      address: '127.0.0.9',
+      port: 9464,
+      fallback,
+    });
   });
 
   it('writes progress at most every 15 s, and immediately on completion', () => {
@@ -210,7 +218,7 @@ describe('planJob: progress', () => {
     const found = cluster.status.conditions?.find(({ type }) => type === 'InitialWeightsMatched');
     assert.equal(found?.status, 'False');
     assert.equal(found?.message, messages.join('; '));
-    assert.deepEqual(cluster.events, ['Started', 'Running', 'InitialWeightsMismatch', 'Restarting']);
+    assert.deepEqual(cluster.events, ['Started', 'Running', 'InitialWeightsMismatch', 'Restarting', 'Started']);
   });
 
   it('reports matching initial weights without an event', () => {
@@ -233,7 +241,7 @@ describe('planJob: progress', () => {
     assert.deepEqual([after(), after('compute')], ['False NoStraggler', 'True SlowCompute']);
     cluster.terminate('vgg-w0-a1', 137);
     assert.equal(after('compute'), 'False NoStraggler');
-    assert.deepEqual(cluster.events, ['Started', 'Running', 'Straggler', 'Straggler', 'Restarting']);
+    assert.deepEqual(cluster.events, ['Started', 'Running', 'Straggler', 'Straggler', 'Restarting', 'Started']);
   });
 
   it('reports an overdue checkpoint with one event, until a checkpoint is written', () => {

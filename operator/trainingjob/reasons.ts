@@ -49,6 +49,8 @@ export const conditionReasons = [
   'Credentials',
   'AllReduceTimeout',
   'PeerLost',
+  'Unresponsive',
+  'RecoveryFailed',
   'DataUnavailable',
   'DataFailed',
   'StartupTimeout',

@@ -3,7 +3,7 @@ import type { Pod } from '../kube/core.ts';
 import { type DesiredCondition } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
 import type { Observed } from './observe.ts';
-import { graceSeconds } from './restart.ts';
+import { graceSeconds, indexOf } from './restart.ts';
 import { scheduledMs } from './startup.ts';
 
 /** `graceSeconds` defaults to the pod's terminationGracePeriodSeconds. */
@@ -32,15 +32,15 @@ export function removePods({ status, timeLeft }: Observed, job: Job, pods: reado
   const forceAfterMs = job.spec.failurePolicy.forceDeleteAfterSeconds * 1000;
   for (const pod of pods) {
     if (isTerminated(pod)) continue;
-    const { name, uid = '', deletionTimestamp, deletionGracePeriodSeconds = 0, finalizers = [] } = pod.metadata;
+    const { name, uid = '', deletionTimestamp, finalizers = [] } = pod.metadata;
     if (deletionTimestamp === undefined) {
-      const grace = graceSeconds(pod, status.failures?.[0]);
+      const failure = status.failures?.find((each) => each.attempt === status.attempt || each.pod === name);
+      const grace = graceSeconds(pod, failure);
       removal.actions.push({ kind: 'deletePod', name, uid, ...(grace === undefined ? {} : { graceSeconds: grace }) });
       continue;
     }
-    const graceMs = deletionGracePeriodSeconds * 1000;
     const dueMs = Date.parse(deletionTimestamp);
-    const leftMs = timeLeft(`end of ${name}`, graceMs + forceAfterMs, dueMs - graceMs);
+    const leftMs = untilForceDeletionMs(pod, forceAfterMs, timeLeft);
     const isOverdue = leftMs < forceAfterMs;
     if (isOverdue) removal.overdue ??= overdue(pod, dueMs, dueMs + forceAfterMs);
     if (leftMs <= 0 && finalizers.length === 0) removal.actions.push({ kind: 'deletePod', name, uid, graceSeconds: 0 });
@@ -49,6 +49,34 @@ export function removePods({ status, timeLeft }: Observed, job: Job, pods: reado
     removal.requeueAfterMs = Math.min(removal.requeueAfterMs ?? Infinity, nextMs);
   }
   return removal;
+}
+
+function untilForceDeletionMs({ metadata }: Pod, forceAfterMs: number, timeLeft: Observed['timeLeft']): number {
+  const { name, deletionTimestamp = '', deletionGracePeriodSeconds = 0 } = metadata;
+  const graceMs = deletionGracePeriodSeconds * 1000;
+  return timeLeft(`end of ${name}`, graceMs + forceAfterMs, Date.parse(deletionTimestamp) - graceMs);
+}
+
+/**
+ * Whether new pods wait for this pod of an earlier attempt. Fencing makes that unnecessary for safety, so they wait for
+ * at most its grace period: for rank 0's final checkpoint, and for the resources that a new group needs.
+ */
+export function isAwaited({ timeLeft }: Observed, job: Job, pod: Pod, isReplacement: boolean): boolean {
+  const { deletionTimestamp, finalizers = [] } = pod.metadata;
+  if (deletionTimestamp === undefined) return true;
+  const forceAfterMs = job.spec.failurePolicy.forceDeleteAfterSeconds * 1000;
+  if (isTerminated(pod) || untilForceDeletionMs(pod, forceAfterMs, timeLeft) < forceAfterMs) return false;
+  // Kueue still counts the pod, and would delete its replacement as an excess pod.
+  if (finalizers.length > 0) return true;
+  if (isOnLostNode(pod)) return false;
+  return !isReplacement || (indexOf(pod) === 0 && pod.status?.phase === 'Running');
+}
+
+/** If a node stops reporting, the node lifecycle controller clears Ready, but not the readiness of the containers. */
+export function isOnLostNode({ status }: Pod): boolean {
+  const ready = status?.conditions?.find(({ type }) => type === 'Ready');
+  if (ready?.status !== 'False' || (ready.reason ?? 'NodeNotReady') !== 'NodeNotReady') return false;
+  return status?.containerStatuses?.every((container) => container.ready) === true;
 }
 
 /**

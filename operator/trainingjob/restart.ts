@@ -20,6 +20,7 @@ export type CauseClass =
   | 'evicted'
   | 'deadlineExceeded'
   | 'exitCodeUnknown'
+  | 'unresponsive'
   | 'startupTimeout';
 
 /** An unsuccessful worker termination. */
@@ -302,6 +303,7 @@ const distances: Readonly<Record<CauseClass, number>> = {
   podDeleted: 1,
   exitCodeUnknown: 1,
   startupTimeout: 1,
+  unresponsive: 1,
   podFailed: 0,
   podRejected: 0,
   evicted: 0,
@@ -345,11 +347,11 @@ const gracefulCauses: ReadonlySet<string> = new Set<CauseClass>([
 const survivorGraceSeconds = 5;
 
 /**
- * Grace period for deleting a pod, given the latest failure. Undefined means the template's value. The period is
+ * Grace period for deleting a pod, given the failure that ended its attempt. Undefined means the template's value. The period is
  * shortened after a crash, because there is no checkpoint to save and a hung worker would delay the restart.
  */
 export function graceSeconds(pod: Pod, last: Failure | undefined): number | undefined {
-  if (last === undefined || last.attempt !== attemptOf(pod) || gracefulCauses.has(last.class)) return undefined;
+  if (last === undefined || gracefulCauses.has(last.class)) return undefined;
   return Math.min(survivorGraceSeconds, pod.spec.terminationGracePeriodSeconds ?? survivorGraceSeconds);
 }
 

@@ -7,6 +7,11 @@ import { desiredPod } from './desired/pod.ts';
 import type { Observed } from './observe.ts';
 import { attemptOf, indexOf } from './restart.ts';
 
+const specFields: Readonly<Record<string, string>> = {
+  startupSeconds: 'limits.startupSeconds',
+  rejoin: 'failurePolicy.restartStrategy',
+};
+
 /**
  * Returns events for a spec change that is deferred or ignored, with advice on how to apply it. Running workers keep
  * the config that they started with.
@@ -28,12 +33,19 @@ export function specChangeEvents({ status, identity }: Observed, job: Job, worke
     (name) => name in now && JSON.stringify(before[name]) !== JSON.stringify(now[name]),
   );
   if (changed.length === 0) return [];
-  const fields = changed.map((name) => (name === 'startupSeconds' ? 'limits.startupSeconds' : name)).join(', ');
+  const fields = changed.map((name) => specFields[name] ?? name).join(', ');
   const advice = 'to restart them now from the last checkpoint, set suspend to true and then to false';
   return [normal('ChangeDeferred', `${fields}: the change takes effect when the workers next start; ${advice}`)];
 }
 
+/** Whether a new pod would get the same settings, from the same operator version. */
+export function hasCurrentConfig(worker: Pod, job: Job): boolean {
+  const before = settingsOf(worker);
+  const now = settingsOf(desiredPod(job, indexOf(worker), attemptOf(worker), ''));
+  return Object.keys(now).every((name) => JSON.stringify(before[name]) === JSON.stringify(now[name]));
+}
+
 function settingsOf(pod: Pod): Record<string, unknown> {
-  const config = pod.spec.containers[0]?.env?.find(({ name }) => name === configVariable)?.value;
+  const config = pod.spec.containers.flatMap(({ env = [] }) => env).find(({ name }) => name === configVariable)?.value;
   return JSON.parse(config ?? '{}') as Record<string, unknown>;
 }

@@ -41,7 +41,10 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
   const attempt = observed.status.attempt ?? 0;
   const size = job.spec.workers.replicas;
   const limitMs = job.spec.limits.startupSeconds * 1000;
-  const times = members.flatMap(({ pod }) => scheduledMs(pod) ?? []);
+  const { recovery, attemptStartTime } = observed.status;
+  // Survivors were scheduled in an earlier attempt.
+  const earliestMs = recovery && attemptStartTime ? Date.parse(attemptStartTime) : 0;
+  const times = members.flatMap(({ pod }) => scheduledMs(pod) ?? []).map((ms) => Math.max(ms, earliestMs));
   const mounting = checkVolumes(observed, members);
   const compilation = compilationOf(observed);
   const condition = mounting?.condition ?? startingCondition(attempt, size, members, compilation);

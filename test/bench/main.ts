@@ -13,6 +13,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   loss: () => import('./pytorch/loss-parity.ts'),
   pytorch: () => import('./pytorch/suite.ts'),
   memory: () => import('./memory.ts'),
+  recovery: () => import('./recovery.ts'),
   step: () => import('./step/main.ts'),
   'stock-setup': () => import('./stock-tensorflow/setup.ts'),
   train: () => import('./train/train.ts'),

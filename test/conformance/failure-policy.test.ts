@@ -33,9 +33,10 @@ describe('failure policies on the embedded API', () => {
     await rig.startOperator();
     await rig.until('the next attempt', async () => {
       await rig.finishTerminating();
-      return rig.podNames().join() === 'vgg-w0-a2,vgg-w1-a2';
+      return rig.podNames().join() === 'vgg-w0-a2,vgg-w1-a1';
     });
-    for (const { spec } of rig.pods()) assert.match(JSON.stringify(spec.affinity), /"NotIn","values":\["here"\]/);
+    const replacement = rig.pods().find(({ metadata }) => metadata.name === 'vgg-w0-a2');
+    assert.match(JSON.stringify(replacement?.spec.affinity), /"NotIn","values":\["here"\]/);
   });
 
   it('rejects contradictory and ambiguous rules, as the CLI does', async () => {

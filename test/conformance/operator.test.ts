@@ -40,7 +40,7 @@ describe('the operator on the embedded API', () => {
   });
 
   it('restarts once after simultaneous failures, records the root cause, and waits for old pods', async () => {
-    await rig.apply(manifest('vgg', { workers: { replicas: 3 } }));
+    await rig.apply(manifest('vgg', { workers: { replicas: 3 }, failurePolicy: { restartStrategy: 'Recreate' } }));
     await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1', 'vgg-w2-a1');
     const termination = { class: 'outOfMemory', reason: 'DeviceMemory', rank: 2, step: 7, message: 'asked for 2 GiB' };
     await Promise.all([rig.end('vgg-w0-a1', 10), rig.end('vgg-w2-a1', 12, JSON.stringify(termination))]);
@@ -107,7 +107,7 @@ describe('the operator on the embedded API', () => {
     assert.deepEqual(rig.status('vgg')?.restarts, { counted: 2 });
   });
 
-  it('restarts all workers if one is deleted', async () => {
+  it('replaces only the worker that was deleted', async () => {
     await rig.apply(manifest('vgg'));
     await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1');
     await rig.stop(rig.pods()[0]!);
@@ -115,7 +115,7 @@ describe('the operator on the embedded API', () => {
     await rig.finishTerminating();
     await rig.until('terminating pods', async () => {
       await rig.finishTerminating();
-      return rig.podNames().join() === 'vgg-w0-a2,vgg-w1-a2';
+      return rig.podNames().join() === 'vgg-w0-a2,vgg-w1-a1';
     });
   });
 

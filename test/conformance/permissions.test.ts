@@ -72,9 +72,10 @@ describe("the operator's RBAC permissions", () => {
       await rig.end('vgg-w1-a1', 137);
       await rig.until('the next attempt', async () => {
         await rig.finishTerminating();
-        return rig.podNames().join() === 'vgg-w0-a2,vgg-w1-a2';
+        return rig.podNames().join() === 'vgg-w0-a1,vgg-w1-a2';
       });
-      await rig.runAll('vgg', 'vgg-w0-a2', 'vgg-w1-a2');
+      await rig.run('vgg-w1-a2');
+      await rig.untilPhase('vgg', 'Running');
       for (const name of rig.podNames()) await rig.end(name, 0);
       await rig.until('the job gone', () => rig.status('vgg') === undefined);
     } finally {

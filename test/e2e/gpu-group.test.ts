@@ -123,6 +123,24 @@ describe('the results of ranks that share a GPU @gpu', function () {
     assert.equal(resumed.digest, baseline.digest);
   });
 
+  it('are bitwise identical after a survivor rejoins with its snapshot and executables', async () => {
+    const job = { ...images, worldSize: 2, steps: 60, everySteps: 100 };
+    const slow = { ...job, parameters: { batchMs: 100 }, rejoin: true };
+    const workers = rig.start(slow);
+    await workers[1]!.waitForSnapshot();
+    // An abrupt exit. After SIGKILL, MPS would have to be restarted under the survivor.
+    workers[0]!.closeStdin();
+    await workers[0]!.ended;
+    rig.replace(workers, 0, { ...slow, attempt: 2 });
+    const codes = await Promise.all(workers.map(async ({ ended }) => (await ended).code));
+    assert.deepEqual(codes, [0, 0], outputs(workers));
+    assert.match(workers[0]!.output, / 0 compiled, [^]*in-memory snapshot of step \d+ of rank 1/);
+    assert.match(workers[1]!.output, /rejoining in attempt 2[^]* 0 compiled, /);
+    const { memory, weightsDigest } = rig.reports(2)[1]!;
+    assert.ok((memory.devicePeakBytes ?? 0) <= memory.predictedPeakBytes, JSON.stringify(memory));
+    assert.equal(weightsDigest, (await complete(otherRig, job)).digest);
+  });
+
   it('are bitwise identical with every collective, within the predicted memory', async () => {
     const runs = await completeBoth({ ...images, algorithm: 'OneShot' }, { ...images, algorithm: 'TwoShot' });
     assert.equal(runs[0].digest, runs[1].digest);

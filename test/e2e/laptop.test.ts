@@ -129,8 +129,8 @@ describe('A machine with only 127.0.0.1, no /proc, and a symlinked temporary dir
 
     const container = await get('pod/pods-w0-a1', '.status.containerStatuses[0].containerID');
     process.kill(Number(/\d+$/.exec(container)?.[0]), 'SIGKILL');
-    while (!/pods-w1-a2 +1\/1/.test(await kubectl('get', 'pods'))) await sleep(1000);
-    assert.match(await kubectl('logs', 'pods-w1-a2'), /rank 1 of 2/);
+    while (!/pods-w0-a2 +1\/1/.test(await kubectl('get', 'pods'))) await sleep(1000);
+    assert.match(await kubectl('logs', 'pods-w1-a1'), /rank 1 of 2[^]*rejoining in attempt 2/);
     assert.equal(await get('tj/processes', '.status.attempt'), '1');
 
     up.child.kill('SIGINT');

@@ -9,6 +9,7 @@ import {
   isFinished,
   jobs,
   mnistJob,
+  rankOf,
   waitForJob,
   workerPids,
 } from './local-cluster.ts';
@@ -121,13 +122,13 @@ describe('a job with multi-process workers @e2e', () => {
     const reaches = (name: string, condition: (job: TrainingJob) => boolean) =>
       waitForJob(cluster, name, condition, 200_000);
     try {
-      await createJob(cluster, mnistJob('apart', { workers: { replicas: 2 }, training: training(0) }));
+      await createJob(cluster, mnistJob('apart', { workers: { replicas: 4 }, training: training(0) }));
       assert.equal((await reaches('apart', isFinished)).status?.phase, 'Succeeded');
-      const workers = { replicas: 1, processesPerWorker: 2 };
+      const workers = { replicas: 2, processesPerWorker: 2 };
       await createJob(cluster, mnistJob('together', { workers, training: training(30) }));
 
       await reaches('together', ({ status }) => status?.phase === 'Running');
-      const victim = workerPids(cluster.directory).find((pid) => localRankOf(pid) === 1);
+      const victim = workerPids(cluster.directory).find((pid) => localRankOf(pid) === 1 && rankOf(pid) === 0);
       process.kill(victim ?? 0, 'SIGKILL');
       const { status } = await reaches(
         'together',
@@ -135,6 +136,7 @@ describe('a job with multi-process workers @e2e', () => {
       );
       const failures = status?.failures?.map((failure) => [failure.class, failure.rank, failure.pod]);
       assert.deepEqual(failures, [['killed', 1, 'together-w0-a1']]);
+      assert.deepEqual(status?.recovery?.podAttempts, { 0: 2 });
 
       await cluster.client.mergePatch(jobs, 'default', 'together', { spec: { suspend: true } });
       await reaches('together', (job) => job.status?.phase === 'Suspended' && job.status.workers?.created === 0);
@@ -144,7 +146,13 @@ describe('a job with multi-process workers @e2e', () => {
       assert.deepEqual([end?.phase, end?.restarts?.counted, end?.progress?.step], ['Succeeded', 1, 300]);
 
       const [first, ...others] = digests(cluster, 'apart');
-      assert.deepEqual([others, digests(cluster, 'together')], [[first], [first, first]]);
+      assert.deepEqual(
+        [others, digests(cluster, 'together')],
+        [
+          [first, first, first],
+          [first, first, first, first],
+        ],
+      );
     } finally {
       await cluster.remove();
     }

@@ -65,6 +65,26 @@ describe('a run with validation data @e2e', function () {
     assert.ok(best.ok && best.value.step === 5, JSON.stringify(best));
   });
 
+  it('keeps the early-stopping state, the history and the best model if rank 0 and its checkpoints are lost', async () => {
+    const job = { program, worldSize: 2, steps: 1000, parameters: { batchMs: 150 }, rejoin: true };
+    const workers = start(job);
+    await workers[0]?.waitForOutput(/validation after step 10/);
+    workers[0]?.signal('SIGTERM');
+    await workers[0]?.ended;
+    for (const name of rig.checkpoints()) rmSync(file(name));
+    rig.replace(workers, 0, { ...job, attempt: 2 });
+    const { output } = await codes(workers, [0, 0]);
+    assert.match(output, /in-memory snapshot of step \d\d of rank 1[^]*stopped early after step 20: .* since step 5/);
+    assert.doesNotMatch(output, /the best model, of step/);
+    const last = decodeLayout(readFileSync(file('uid-1/2/step-20.safetensors')));
+    const history = last.ok ? last.value.history : undefined;
+    assert.deepEqual(
+      history?.validations.map(({ step }) => step),
+      [5, 10, 15, 20],
+    );
+    assert.deepEqual([history?.spans.length, rig.reports(2)[0]?.best?.step], [20, 5]);
+  });
+
   it('exits within 2 s and names a rank that dies during validation', async () => {
     const workers = start({ worldSize: 3, parameters: { validationDataMs: 30_000 } });
     await workers[2]?.waitForOutput(/validation samples are read again/);

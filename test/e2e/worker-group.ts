@@ -2,6 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { type HostPorts, hostPortsVariable, localPodIp } from '@hayate/crds/host-ports.ts';
 import {
   configVariable,
@@ -44,6 +45,7 @@ export interface WorkerGroupOptions {
   /** Other fields of `checkpoint`. */
   checkpoint?: Partial<WorkerConfig['checkpoint']>;
   gracePeriodSeconds?: number;
+  rejoin?: boolean;
   jobName?: string;
   device?: WorkerConfig['device'];
   precision?: WorkerConfig['training']['precision'];
@@ -138,6 +140,12 @@ export class WorkerProcess {
     await Promise.race([matched, ended]);
   }
 
+  /** Resolves once the worker holds an in-memory snapshot. */
+  async waitForSnapshot(): Promise<void> {
+    await this.waitForOutput(/from step \d+ to/);
+    while (!/^hayate_snapshot_step/m.test((await this.get('/metrics')).text)) await sleep(100);
+  }
+
   async get(page: string): Promise<{ status: number; text: string }> {
     const response = await fetch(`http://${localPodIp}:${this.hostPorts[9464]}${page}`);
     return { status: response.status, text: await response.text() };
@@ -174,6 +182,15 @@ export class WorkerRig {
     return (workers ?? range(ports.length)).map((worker) =>
       this.startOne(config, worker * config.processesPerWorker, ports[worker]!, env),
     );
+  }
+
+  /** Replaces `workers[index]` in a group of attempt 1, as the operator does. The new worker cannot resolve names. */
+  replace(workers: WorkerProcess[], index: number, setting: WorkerGroupOptions): WorkerProcess {
+    const survivors = workers.toSpliced(index, 1).map(({ hostPorts }) => controlAddress(hostPorts));
+    const replacement = { groupAttempt: 1, survivors, rank0: index > 0 ? survivors[0] : undefined };
+    const config = { ...this.config(setting), replacement };
+    workers[index] = this.startOne(config, index * config.processesPerWorker, nextHostPorts(), setting.env ?? {});
+    return workers[index];
   }
 
   startOne(config: WorkerConfig, rank: number, hostPorts: HostPorts, env: Record<string, string>): WorkerProcess {
@@ -224,6 +241,7 @@ export class WorkerRig {
       checkpoint: { everySteps, keep: 2, directory: checkpointDirectory, ...checkpoint },
       gracePeriodSeconds: setting.gracePeriodSeconds,
       startupSeconds,
+      rejoin: setting.rejoin,
     };
   }
 

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { localPodIp, publishedPort } from '@hayate/crds/host-ports.ts';
+import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import { telemetryPort, type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
 import type { Cluster } from '@hayate/local/cluster.ts';
 import { type Pod, podResource } from '@hayate/operator/kube/core.ts';
@@ -27,7 +28,7 @@ export async function waitForReport(
   for (const deadlineMs = performance.now() + 300_000; ; await sleep(100)) {
     const { status } = await jobOf(cluster, name);
     assert.ok(status?.phase !== 'Failed' && performance.now() < deadlineMs, JSON.stringify(status));
-    const report = await readReport(cluster, `${name}-w0-a${status?.attempt}`).catch(() => undefined);
+    const report = await readReport(cluster, `${name}-w0-a${podAttemptOf(status ?? {}, 0)}`).catch(() => undefined);
     if (report?.stepSeconds !== undefined && condition(report)) return report;
   }
 }

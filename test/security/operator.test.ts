@@ -19,7 +19,7 @@ describe("a job's Secret and NetworkPolicy", () => {
     await rig.end('vgg-w1-a1', exitCode);
     await rig.until('the next attempt', async () => {
       await rig.finishTerminating();
-      return rig.podNames().join() === 'vgg-w0-a2,vgg-w1-a2';
+      return /^vgg-w0-a\d,vgg-w1-a[23]$/.test(rig.podNames().join());
     });
     return await rig.mountedSecret();
   };

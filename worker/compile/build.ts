@@ -148,6 +148,7 @@ export function hostBytes(planned: Awaited<ReturnType<typeof planTraining>>, wor
     stateBytes: totalBytes(allTensors(planned.initializers)),
     gradientBytes:
       worldSize === 1 ? 0 : gradientBuckets(planned.buckets).reduce((sum, { elements }) => sum + 4 * elements, 0),
+    snapshotBytes: worldSize === 1 || shardingOf(planned.buckets) ? 0 : totalBytes(planned.initializers.tensors),
     readAheadBytes: readAheadBytes(planned),
   });
 }

@@ -12,14 +12,29 @@ interface RankMemory {
   /** Predicted peak of the engine. */
   peakBytes: number;
   stateBytes: number;
+  /** The in-memory snapshot of ADR 26. Only two ranks hold one, but all pods have the same request. */
+  snapshotBytes: number;
   /** Of the all-reduce, or 0 for a single rank. */
   gradientBytes: number;
   readAheadBytes: number;
 }
 
 /** Host memory to request for one rank. It excludes what the program allocates itself, such as a dataset. */
-export function hostMemoryBytes({ device, peakBytes, stateBytes, gradientBytes, readAheadBytes }: RankMemory): number {
-  return runtimeBytes[device] + stateBytes + readAheadBytes + (device === 'cpu' ? peakBytes + gradientBytes : 0);
+export function hostMemoryBytes({
+  device,
+  peakBytes,
+  stateBytes,
+  snapshotBytes,
+  gradientBytes,
+  readAheadBytes,
+}: RankMemory): number {
+  return (
+    runtimeBytes[device] +
+    stateBytes +
+    snapshotBytes +
+    readAheadBytes +
+    (device === 'cpu' ? peakBytes + gradientBytes : 0)
+  );
 }
 
 /** The prefetch queue, and the two accumulation windows that are held to count the loss terms ahead. */

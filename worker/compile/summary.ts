@@ -42,7 +42,7 @@ export interface BuildSummary extends PlanSummary {
   stepMemory?: StepMemory;
   /** The program's `initialWeights`. Only on rank 0, which broadcasts its state. */
   initialWeights?: string;
-  /** Only on rank 0, which aggregates the validation results and decides on early stopping. */
+  /** Set if the program has validation data. */
   monitor?: Monitor;
 }
 

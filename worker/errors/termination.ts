@@ -7,6 +7,8 @@ export interface Termination {
   message: string;
   step?: number | undefined;
   blamedRank?: number | undefined;
+  /** For a lost peer: the class of its own failure, if it reported one. */
+  rootClass?: FailureClass | undefined;
 }
 
 export interface ComputeFailure extends Termination {

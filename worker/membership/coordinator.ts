@@ -1,10 +1,7 @@
 import * as grpc from '@grpc/grpc-js';
-import type { Credentials } from '@hayate/crds/credentials.ts';
 import type { Straggler } from '@hayate/crds/worker-config.ts';
-import { listenWithTls, type TlsListener } from '../communication/auth/mutual-tls.ts';
-import { portInUse } from '../errors/port-in-use.ts';
 import { aggregateMetrics, MeanLoss } from './aggregate.ts';
-import { type CoordinatorMessage, channelOptions, type MemberMessage } from './channel.ts';
+import { type CoordinatorMessage, type MemberMessage } from './channel.ts';
 import {
   type Chunk,
   type ControlServer,
@@ -29,9 +26,6 @@ import { StragglerDetector } from './stragglers.ts';
 
 export interface CoordinatorOptions {
   group: Group;
-  host: string;
-  port: number;
-  credentials: Credentials;
   heartbeatMs: number;
   /** Timeout for the hello on a new connection. */
   helloMs: number;
@@ -81,34 +75,14 @@ export class Coordinator {
   readonly #stateSent = Promise.withResolvers<void>();
   readonly #executables = Promise.withResolvers<ReadonlyMap<string, Uint8Array>>();
   #group: Group;
-  #listener: TlsListener | undefined;
-  port = 0;
 
-  /** Starts to listen. Throws `PortInUseError`. */
-  static async listen(options: CoordinatorOptions): Promise<Coordinator> {
-    // gRPC would print errors to stderr, but the worker's log reports them already.
-    grpc.setLogVerbosity(grpc.logVerbosity.NONE);
-    const coordinator = new Coordinator(options);
-    try {
-      coordinator.#listener = await listenWithTls(coordinator.#server, options, options.credentials);
-      coordinator.port = coordinator.#listener.port;
-    } catch (cause) {
-      await coordinator.close(0);
-      throw portInUse(options.host, options.port, 'free it or set communication.port', cause);
-    }
-    return coordinator;
-  }
-
-  private constructor(options: CoordinatorOptions) {
+  /** Serves the Control service on `server` until {@link close}. */
+  constructor(server: grpc.Server, options: CoordinatorOptions) {
     this.#options = options;
     this.#group = options.group;
     this.#losses = new MeanLoss(options.group.worldSize);
     this.#stragglers = new StragglerDetector(options.group.worldSize, (found) => options.onStraggler?.(found));
-    this.#server = new grpc.Server({
-      ...channelOptions,
-      'grpc.max_concurrent_streams': 16,
-      'grpc.max_metadata_size': 8192,
-    });
+    this.#server = server;
     const service: ControlServer = {
       join: (call) => this.#join(call),
       fetchState: (call) => void this.#fetchState(call),
@@ -162,17 +136,14 @@ export class Coordinator {
     };
   }
 
-  /** Waits up to `flushMs` for members to receive their last message and disconnect, then shuts down. */
-  async close(flushMs: number): Promise<void> {
+  hasJoined(rank: number): boolean {
+    return this.#quorum.joined.has(rank);
+  }
+
+  close(): void {
     clearInterval(this.#timer);
-    await new Promise<void>((resolve) => {
-      const timer = setTimeout(resolve, flushMs);
-      void this.#listener?.close().then(() => {
-        clearTimeout(timer);
-        resolve();
-      });
-    });
-    this.#server.forceShutdown();
+    this.#server.removeService(ControlService);
+    if (this.#quorum.phase === 'aborted') for (const connection of this.#connections.values()) connection.close();
   }
 
   #tick(): void {
@@ -274,7 +245,7 @@ function refuse(call: FetchCall<unknown>, what: string): void {
   call.emit('error', { code: grpc.status.FAILED_PRECONDITION, details: `no ${what} for this job and attempt` });
 }
 
-async function stream(call: FetchCall<unknown>, parts: readonly Uint8Array[]): Promise<void> {
+export async function stream(call: FetchCall<unknown>, parts: readonly Uint8Array[]): Promise<void> {
   for (const part of parts) {
     for (let at = 0; at < part.length; at += chunkBytes) {
       if (call.cancelled) return;

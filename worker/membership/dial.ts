@@ -37,7 +37,7 @@ export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
 
 const connectMs = 5000;
 /** A serialized executable is a protocol buffer, which has this limit. */
-const maxExecutableBytes = 2 ** 31;
+export const maxExecutableBytes = 2 ** 31;
 
 /** Connects to rank 0 at `address` (ip:port) over mutual TLS. Calls `onClosed` on failure. */
 export function grpcLink(address: string, credentials: Credentials, owner: LinkOwner): Link {
@@ -73,7 +73,7 @@ export function grpcLink(address: string, credentials: Credentials, owner: LinkO
   };
 }
 
-async function scatter(call: grpc.ClientReadableStream<Chunk>, targets: readonly Uint8Array[]): Promise<void> {
+export async function scatter(call: grpc.ClientReadableStream<Chunk>, targets: readonly Uint8Array[]): Promise<void> {
   const expectedBytes = targets.reduce((sum, { length }) => sum + length, 0);
   const remaining = targets.values();
   let target: Uint8Array = new Uint8Array();
@@ -82,7 +82,7 @@ async function scatter(call: grpc.ClientReadableStream<Chunk>, targets: readonly
     bytes += data.length;
     if (bytes > expectedBytes) {
       call.cancel();
-      throw new Error(`rank 0's state is larger than ${expectedBytes} bytes`);
+      throw new Error(`the state is larger than ${expectedBytes} bytes`);
     }
     for (let at = 0; at < data.length; ) {
       if (target.length === 0) target = remaining.next().value as Uint8Array;
@@ -92,17 +92,21 @@ async function scatter(call: grpc.ClientReadableStream<Chunk>, targets: readonly
       at += part.length;
     }
   }
-  if (bytes < expectedBytes) throw new Error(`rank 0's state is smaller than ${expectedBytes} bytes`);
+  if (bytes < expectedBytes) throw new Error(`the state is smaller than ${expectedBytes} bytes`);
 }
 
-async function collect(call: grpc.ClientReadableStream<Chunk>, what: string, maxBytes: number): Promise<Uint8Array> {
+export async function collect(
+  call: grpc.ClientReadableStream<Chunk>,
+  what: string,
+  maxBytes: number,
+): Promise<Uint8Array> {
   const chunks: Uint8Array[] = [];
   let bytes = 0;
   for await (const { data } of call as AsyncIterable<Chunk>) {
     bytes += data.length;
     if (bytes > maxBytes) {
       call.cancel();
-      throw new Error(`rank 0's ${what} is larger than ${maxBytes} bytes`);
+      throw new Error(`the ${what} is larger than ${maxBytes} bytes`);
     }
     chunks.push(data);
   }

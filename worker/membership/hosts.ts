@@ -1,6 +1,7 @@
+import { createSocket } from 'node:dgram';
 import { lookup } from 'node:dns/promises';
+import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
-import { setTimeout as sleep } from 'node:timers/promises';
 
 export interface Address {
   host: string;
@@ -25,24 +26,31 @@ export function formatAddress({ host, port }: Address): string {
 
 /**
  * Resolves pod names through the JSON `hostsFile` (`name:port` → `ip:port`) if given, or else DNS. New pods appear in
- * both with a delay, so lookups are retried until `signal` aborts.
+ * both with a delay, and resolve to undefined until then.
  */
-export function resolver(hostsFile: string | undefined): (peer: Address, signal: AbortSignal) => Promise<Address> {
-  return async (peer, signal) => {
-    // Back off: a peer may stay unscheduled for a long time, and each lookup costs several DNS queries.
-    for (let waitMs = 100; ; waitMs = Math.min(1.5 * waitMs, 1000)) {
-      const address = hostsFile === undefined ? await fromDns(peer) : await fromFile(hostsFile, peer);
-      if (address !== undefined) return address;
-      await sleep(waitMs, undefined, { signal });
-    }
+export function resolver(hostsFile: string | undefined): (peer: Address) => Promise<Address | undefined> {
+  const lookups = new Map<string, number>();
+  return async (peer) => {
+    if (hostsFile !== undefined) return await fromFile(hostsFile, peer);
+    // A pod on a lost node shares its name with its successor, so the addresses are tried in turn.
+    const hosts = (await lookup(peer.host, { all: true }).catch(() => [])).map(({ address }) => address).sort();
+    const turn = lookups.get(peer.host) ?? 0;
+    lookups.set(peer.host, turn + 1);
+    const host = hosts[turn % hosts.length];
+    return host === undefined ? undefined : { ...peer, host };
   };
 }
 
-async function fromDns({ host, port }: Address): Promise<Address | undefined> {
+/** The IP address at which `peer` reaches a server that is bound to `boundHost`. Sends no packets. */
+export async function localAddressFor(peer: Address, boundHost: string): Promise<string> {
+  if (boundHost !== '::' && boundHost !== '0.0.0.0') return boundHost;
+  const socket = createSocket(peer.host.includes(':') ? 'udp6' : 'udp4');
   try {
-    return { host: (await lookup(host)).address, port };
-  } catch {
-    return undefined;
+    socket.connect(peer.port, peer.host);
+    await once(socket, 'connect');
+    return socket.address().address;
+  } finally {
+    socket.close();
   }
 }
 

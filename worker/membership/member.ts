@@ -23,8 +23,11 @@ export class MembershipError extends Error {
   readonly code: FailureClass;
   readonly retryable = true;
   readonly blamedRank: number | undefined;
-  constructor(code: FailureClass, message: string, blamedRank?: number) {
+  /** The failure class of the blamed rank, if it reported one. */
+  readonly rootClass: FailureClass | undefined;
+  constructor(code: FailureClass, message: string, blamedRank?: number, rootClass?: FailureClass) {
     super(message);
+    this.rootClass = rootClass;
     this.code = code;
     this.blamedRank = blamedRank;
   }
@@ -66,6 +69,7 @@ export class Member {
   readonly #start = Promise.withResolvers<Start>();
   readonly #completed = Promise.withResolvers<void>();
   readonly #ended = Promise.withResolvers<never>();
+  readonly #dialing = new AbortController();
   #end: MembershipError | undefined;
   #link: Link | undefined;
   #timer: NodeJS.Timeout | undefined;
@@ -89,14 +93,17 @@ export class Member {
       onMessage: (message: CoordinatorMessage) => this.#onMessage(message),
       onClosed: (reason: string) => this.#finish(new MembershipError('peerLost', `lost rank 0: ${reason}`, 0)),
     };
+    const timer = setTimeout(() => this.#dialing.abort(), startupMs).unref();
     let response: DialResult;
     try {
-      response = await Promise.race([dial(this.#options, owner, AbortSignal.timeout(startupMs)), this.#ended.promise]);
+      response = await Promise.race([dial(this.#options, owner, this.#dialing.signal), this.#ended.promise]);
     } catch (cause) {
       if (cause instanceof MembershipError) throw cause;
       const lastError = cause instanceof Error ? cause.message : String(cause);
       const message = `rank 0 at ${rank0} did not respond within ${startupMs / 1000} s (limits.startupSeconds): ${lastError}`;
       throw this.#finish(new MembershipError('peerLost', message, 0));
+    } finally {
+      clearTimeout(timer);
     }
     if (response.kind === 'rejected') {
       const { rejection } = response;
@@ -140,7 +147,10 @@ export class Member {
   /** Receives rank 0's state into `targets`, and waits until it has been sent to all ranks that need it. */
   async fetchState(targets: readonly Uint8Array[]): Promise<void> {
     if (this.#link === undefined) throw new Error('fetchState before join');
-    await this.#orEnd(this.#link.fetchState(this.#options.hello, targets));
+    const fetching = this.#link.fetchState(this.#options.hello, targets).catch(({ message }: Error) => {
+      throw new MembershipError('peerLost', `could not fetch the state of rank 0: ${message}`, 0);
+    });
+    await this.#orEnd(fetching);
   }
 
   /** Records a completed step and its local loss for the next heartbeat. */
@@ -263,6 +273,7 @@ export class Member {
 
   #leave(): void {
     this.#left = true;
+    this.#dialing.abort();
     clearInterval(this.#timer);
     this.#link?.close();
   }
@@ -283,7 +294,7 @@ function errorForRank({ class: word, blamedRank, message }: Abort, rank: number)
   if (blamedRank === undefined) return new MembershipError(cause, message);
   if (blamedRank !== rank) {
     const text = cause === 'peerLost' ? message : `rank ${blamedRank} failed first (${cause}): ${message}`;
-    return new MembershipError('peerLost', text, blamedRank);
+    return new MembershipError('peerLost', text, blamedRank, cause);
   }
   return cause === 'peerLost'
     ? new MembershipError('fenced', `the group has declared this rank lost: ${message}`, rank)

@@ -3,11 +3,12 @@ import { connect } from 'node:http2';
 import { createConnection, createServer } from 'node:net';
 import { credentials } from '../../test/security/credentials.ts';
 import type { LinkConstants } from '../communication/types.ts';
-import { Coordinator, type CoordinatorOptions } from './coordinator.ts';
+import type { CoordinatorOptions } from './coordinator.ts';
 import { grpcLink, localLink } from './dial.ts';
 import type { Hello, PeerInfo, Ready, Stop, ValidationDecision } from './generated/control.ts';
 import { Member, type MemberOptions, MembershipError } from './member.ts';
 import { protocolVersion } from './quorum.ts';
+import { type ListeningCoordinator, listenAsRank0 } from './testing/listen.ts';
 import { rawCall } from './testing/raw-call.ts';
 
 const host = '127.0.0.1';
@@ -17,7 +18,14 @@ const constants: LinkConstants = {
   gammaSecondsPerByte: 1e-10,
   overheadSeconds: 1e-5,
 };
-const ready: Ready = { plan: [{ name: 'the memory plan', digest: 'aa' }], step: 3, stateDigest: 'dd', finished: false };
+const metadata = '{}';
+const ready: Ready = {
+  metadata,
+  plan: [{ name: 'the memory plan', digest: 'aa' }],
+  step: 3,
+  stateDigest: 'dd',
+  finished: false,
+};
 /** Arbitrary bytes, which the ranks only forward. */
 const uniqueId = Array.from({ length: 256 }, (_, at) => at);
 const clock = () => performance.now();
@@ -49,21 +57,18 @@ describe('membership over gRPC', () => {
         heartbeatTimeoutMs,
         mergeConstants: (all) => ({ ...constants, alphaSeconds: Math.max(...all.map((c) => c.alphaSeconds)) }),
       },
-      host,
-      port,
       heartbeatMs: 50,
-      credentials,
       helloMs: 300,
       clock,
       stopStep: () => 12,
       decide: (step, metrics) => ({ step, metrics, isBest: true, stopReason: 'enough' }),
     };
-    const coordinator = await Coordinator.listen(options);
-    opened.push({ close: () => coordinator.close(0) });
+    const coordinator = await listenAsRank0(options, port);
+    opened.push({ close: () => coordinator.shutDown(0) });
     return { coordinator };
   }
 
-  function member(coordinator: Coordinator, rank: number, changes: Partial<Hello & MemberOptions> = {}) {
+  function member(coordinator: ListeningCoordinator, rank: number, changes: Partial<Hello & MemberOptions> = {}) {
     const { worldSize = 3, attempt = 2, jobUid = 'job-a', ...rest } = changes;
     const ends: MembershipError[] = [];
     const stops: Stop[] = [];
@@ -94,7 +99,7 @@ describe('membership over gRPC', () => {
     return { member: joined, ends, stops, losses, decisions };
   }
 
-  const group = (coordinator: Coordinator, size = 3) =>
+  const group = (coordinator: ListeningCoordinator, size = 3) =>
     Array.from({ length: size }, (_, rank) => member(coordinator, rank, { worldSize: size }));
 
   /** Joins all members. Each reports an H200 unless `changes` overrides it. */
@@ -140,7 +145,8 @@ describe('membership over gRPC', () => {
     }
     const merged = { ...constants, alphaSeconds: 3, localBetaSecondsPerByte: undefined };
     for (const c of agreed) assert.deepEqual({ ...c, localBetaSecondsPerByte: undefined }, merged);
-    for (const s of starts) assert.deepEqual(s, { step: 3, stateDigest: 'dd', fetching: [], finished: false });
+    for (const s of starts)
+      assert.deepEqual(s, { step: 3, stateDigest: 'dd', fetching: [], finished: false, metadata });
     await Promise.all(members.map((m) => m.member.done({ step: 5, weightsDigest: 'w' })));
     assert.deepEqual(
       members.flatMap((m) => m.ends),
@@ -299,7 +305,7 @@ describe('membership over gRPC', () => {
     const { port } = old.coordinator;
     const joining = member(old.coordinator, 1, { attempt: 3, worldSize: 2, olderAttemptMs: 3000 }).member.join();
     await rejection(member(old.coordinator, 2, { attempt: 3, olderAttemptMs: 0 }).member.join());
-    await old.coordinator.close(0);
+    await old.coordinator.shutDown(0);
     const { coordinator } = await listen({ attempt: 3, worldSize: 2 }, port);
     await member(coordinator, 0, { attempt: 3, worldSize: 2 }).member.join();
     await joining;

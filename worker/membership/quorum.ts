@@ -20,12 +20,12 @@ import { findPeerMismatch } from './mismatch.ts';
  * Synchronous training needs every rank. The first rank that fails, misses heartbeats or differs from rank 0 aborts the
  * attempt and is named in the abort. The operator then starts the next attempt, whose number fences out stale ranks.
  *
- * This is not a consensus protocol. As with torch.distributed's TCPStore, rank 0 is the single authority, and all
- * members exit if it is lost. Each rank sends four messages at startup, then a heartbeat every 200 ms.
+ * This is not a consensus protocol. As with torch.distributed's TCPStore, rank 0 is the single authority, and the
+ * attempt ends if it is lost. Each rank sends four messages at startup, then a heartbeat every 200 ms.
  */
 
 /** Version of the control messages; both ends must have the same. */
-export const protocolVersion = 7;
+export const protocolVersion = 8;
 
 /** Settings of an attempt. Timestamps use one monotonic clock. */
 export interface Group {
@@ -187,11 +187,11 @@ function ready(group: Group, quorum: Quorum & { phase: 'preparing' }, rank: numb
     return abort(quorum, 'configuration', other, text);
   }
   if (all.size < group.worldSize) return unchanged({ ...quorum, ready: all });
-  const { step, stateDigest, finished } = first;
+  const { step, stateDigest, finished, metadata } = first;
   const fetching = ranks(group).filter((r) => all.get(r)?.stateDigest !== stateDigest);
   return advance(
     { phase: 'training', joined: quorum.joined, done: new Map(), stop: undefined },
-    { $case: 'start', value: { step, stateDigest, fetching, finished } },
+    { $case: 'start', value: { step, stateDigest, fetching, finished, ...(metadata && { metadata }) } },
   );
 }
 

@@ -1,4 +1,5 @@
 import { availableParallelism } from 'node:os';
+import { peerLostError } from '../communication/all-reduce-error.ts';
 import { defaultChannels, startChannels } from '../communication/channels.ts';
 import { type SentBytes, sentBytes } from '../communication/device/sent-bytes.ts';
 import { type AllReduceInputs, sizes } from '../communication/schedule/plan.ts';
@@ -28,6 +29,8 @@ export interface Backend {
   open: (plan: AllReducePlan) => Promise<GradientAllReduce>;
   /** Bytes sent by this process in its first `steps` steps. */
   sentBytes: (steps: number) => Promise<SentBytes>;
+  /** Wakes the threads that wait for a peer, after the group has lost `rank`. */
+  abort: (rank: number) => void;
   close: () => Promise<void>;
 }
 
@@ -66,9 +69,8 @@ async function openChannels(
     peerInfo: { device: 'cpu', library: '', uniqueId: new Uint8Array(), ...channels.endpoint },
     sizes: sizes.cpu,
     connect: async (ranks) => {
-      const hosts = await group.hosts();
       await channels.connect(
-        ranks.map((peer, rank) => ({ host: hosts[rank]!, port: peer.port, channels: peer.channels })),
+        ranks.map((peer) => ({ host: peer.host ?? '', port: peer.port, channels: peer.channels })),
       );
       const { name, reason } = channels.transport;
       const choices = [...built.choices, `all-reduce uses ${name === 'tcp' ? 'TCP' : 'gRPC'}: ${reason}`];
@@ -81,6 +83,7 @@ async function openChannels(
       return { kind: 'host', shared: await channels.open(plan) };
     },
     sentBytes: async (steps) => sentBytes(opened, config.rank, steps),
+    abort: (rank) => channels.abort(peerLostError(rank, 'the group has declared it lost')),
     close: () => channels.close(),
   };
 }
@@ -108,6 +111,7 @@ function openNccl(
       return { kind: 'device', plan };
     },
     sentBytes: async (steps) => sentBytes(opened, config.rank, steps),
+    abort: () => {}, // Closing the compute thread cancels its collectives.
     close: async () => {},
   };
 }

@@ -6,6 +6,7 @@ import type { ExecutableStore } from '../engine/compiler.ts';
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
 import { withLocation } from '../program/error-location.ts';
 import { textOf } from '../program/program-error.ts';
+import type { SnapshotBuffer } from '../step/memory-snapshots.ts';
 import type { ValidationOutcome } from '../validation/early-stopping.ts';
 import { type Initialized, type InitializeRequest } from './compute/initialize.ts';
 import type { Connected, FromCompute, GradientAllReduce, ToCompute } from './compute/messages.ts';
@@ -74,6 +75,11 @@ export class ComputeLink {
     this.#initialized = Promise.withResolvers();
     this.#post({ kind: 'initialize', ...request });
     return this.#initialized.promise;
+  }
+
+  /** Enables in-memory snapshots. Call before {@link train}. */
+  keepSnapshots({ tensors, step }: SnapshotBuffer): void {
+    this.#post({ kind: 'keepSnapshots', state: { step: 0, tensors }, step });
   }
 
   /** Trains from the state buffer, which snapshots overwrite. Resolves when training has finished or stopped. */

@@ -32,6 +32,8 @@ export const times = {
    * Timeout for connecting to peers. All ranks have already joined, so this takes seconds unless traffic is blocked.
    */
   connectMs: 120_000,
+  /** Delay before rank 0 of a new group calls the workers that have not found it in DNS. */
+  announceAfterMs: 1000,
   /** Delay before logging that rank 0 is unreachable. */
   warnAfterMs: 30_000,
   /** How long an older attempt may hold rank 0's address. */

@@ -4,27 +4,27 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { credentials } from '../../test/security/credentials.ts';
 import { mergeConstants } from '../communication/calibrate.ts';
-import { Coordinator } from '../membership/coordinator.ts';
 import { grpcLink } from '../membership/dial.ts';
 import { Member } from '../membership/member.ts';
 import { protocolVersion } from '../membership/quorum.ts';
+import { type ListeningCoordinator, listenAsRank0 } from '../membership/testing/listen.ts';
 import { times } from './context.ts';
 import { readEnvironment } from './environment.ts';
-import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
+import { cacheDirectory, openPeerStore, openRank0Store, withMemoryCache } from './executables.ts';
 
 const hello = { jobUid: 'job', attempt: 1, worldSize: 2, rank: 1, protocolVersion };
 const ignore = () => {};
 
 describe('sharing executables between ranks', () => {
   let nowMs: number;
-  let coordinator: Coordinator;
+  let coordinator: ListeningCoordinator;
   let member: Member;
   let ended: PromiseWithResolvers<Error>;
   let warnings: string[];
   const peerStore = () => openPeerStore(Promise.resolve(member), (message) => warnings.push(message));
   const offer = async (executables: readonly Uint8Array[]) => {
     const offered = new Map<string, Uint8Array>();
-    const store = openRank0Store('/dev/null/unwritable', offered, ignore);
+    const store = withMemoryCache(offered, Promise.resolve(openRank0Store('/dev/null/unwritable', ignore)));
     for (const [key, executable] of executables.entries()) await store.put(String(key), executable);
     coordinator.offerExecutables(offered);
     return offered;
@@ -33,12 +33,9 @@ describe('sharing executables between ranks', () => {
   beforeEach(async () => {
     [nowMs, warnings, ended] = [0, [], Promise.withResolvers()];
     const timing = { ...times, clock: () => nowMs, heartbeatMs: 5, heartbeatTimeoutMs: Infinity, startupMs: 60_000 };
-    coordinator = await Coordinator.listen({
+    coordinator = await listenAsRank0({
       ...timing,
       group: { ...hello, ...timing, startDeadlineMs: timing.startupMs, mergeConstants },
-      host: '127.0.0.1',
-      port: 0,
-      credentials,
       stopStep: () => 0,
       decide: () => assert.fail(),
     });
@@ -55,7 +52,7 @@ describe('sharing executables between ranks', () => {
     await member.join();
   });
   afterEach(async () => {
-    await coordinator.close(0);
+    await coordinator.shutDown(0);
     await ended.promise;
   });
 
@@ -77,7 +74,7 @@ describe('sharing executables between ranks', () => {
 
   it('misses if rank 0 is lost while it compiles', async () => {
     const fetched = peerStore().get('0');
-    await coordinator.close(20);
+    await coordinator.shutDown(20);
     assert.equal(await fetched, undefined);
   });
 

@@ -5,6 +5,7 @@ import type { Storage } from '../data/storage/storage.ts';
 import type { ExecutableStore } from '../engine/compiler.ts';
 import { openDirectoryStore, verifyChecksum, withChecksum } from '../engine/xla/executable-cache.ts';
 import type { Member } from '../membership/member.ts';
+import type { RecoveryPeer } from '../membership/recovery/service.ts';
 import type { Context } from './context.ts';
 import { checkpointDirectory } from './restore.ts';
 
@@ -21,27 +22,49 @@ export function cacheDirectory(context: Pick<Context, 'config' | 'environment'>)
 }
 
 /**
+ * Keeps every executable in `entries` with its checksum, even if `store` is not writable. Later attempts and other
+ * ranks load them from there.
+ */
+export function withMemoryCache(
+  entries: Map<string, Uint8Array>,
+  store: Promise<ExecutableStore | undefined>,
+): ExecutableStore {
+  return {
+    async get(key) {
+      const entry = entries.get(key);
+      if (entry !== undefined) return verifyChecksum(key, entry);
+      const executable = await (await store)?.get(key);
+      if (executable !== undefined) entries.set(key, withChecksum(key, executable));
+      return executable;
+    },
+    async put(key, executable) {
+      entries.set(key, withChecksum(key, executable));
+      await (await store)?.put(key, executable);
+    },
+  };
+}
+
+/**
  * The store of rank 0.
- * @param offered receives every executable with its checksum, even if the cache is not writable
+ * @param survivor has the executables if the cache was lost with the previous pod of rank 0
  */
 export function openRank0Store(
   directory: string,
-  offered: Map<string, Uint8Array>,
   warn: (message: string) => void,
+  survivor?: Pick<RecoveryPeer, 'fetchExecutable'>,
 ): ExecutableStore {
   const cache = isS3(directory)
     ? openObjectStore(directory, defaultStorage, warn)
     : openDirectoryStore(directory, warn);
+  let peer = survivor;
+  const fetch = async (key: string) => {
+    const entry = await peer?.fetchExecutable(key).catch(() => undefined);
+    if (entry === undefined) peer = undefined;
+    return entry?.length ? verifyChecksum(key, entry) : undefined;
+  };
   return {
-    async get(key) {
-      const executable = await cache.get(key);
-      if (executable !== undefined) offered.set(key, withChecksum(key, executable));
-      return executable;
-    },
-    async put(key, executable) {
-      offered.set(key, withChecksum(key, executable));
-      await cache.put(key, executable);
-    },
+    get: async (key) => (await cache.get(key)) ?? (await fetch(key)),
+    put: (key, executable) => cache.put(key, executable),
   };
 }
 

@@ -1,14 +1,15 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { Credentials } from '@hayate/crds/credentials.ts';
 import { mergeConstants } from '../communication/calibrate.ts';
 import { Coordinator, type CoordinatorOptions } from '../membership/coordinator.ts';
 import { grpcLink, localLink, type OpenLink } from '../membership/dial.ts';
 import type { Stop, ValidationDecision } from '../membership/generated/control.ts';
-import { type Address, formatAddress, parseAddress, resolver } from '../membership/hosts.ts';
+import { type Address, formatAddress, localAddressFor, parseAddress, resolver } from '../membership/hosts.ts';
 import { Member } from '../membership/member.ts';
 import { protocolVersion } from '../membership/quorum.ts';
 import { type Context, times } from './context.ts';
-import { readCredentials } from './credentials.ts';
-import { listenAddress } from './environment.ts';
+import { announce } from './recovery/announce.ts';
+import type { Retained } from './retained.ts';
 
 export interface GroupHandlers {
   /** Called with the global mean loss of a recent step. */
@@ -28,25 +29,22 @@ export interface Group {
   member: Member;
   credentials: Credentials;
   coordinator: Coordinator | undefined;
-  /** The IP address or DNS name of each rank. */
-  hosts: () => Promise<string[]>;
-  close: () => Promise<void>;
+  /** This rank's IP address, once it has joined. Undefined on rank 0. */
+  host: () => Promise<string | undefined>;
+  close: () => void;
 }
 
-/** Creates this rank's member and, on rank 0, starts the coordinator. Throws PortInUseError or WorkerError. */
-export async function openGroup(context: Context, handlers: GroupHandlers): Promise<Group> {
+/** Creates this rank's member and, on rank 0, the coordinator. */
+export function openGroup(context: Context, retained: Retained, handlers: GroupHandlers): Group {
   const { config, environment, clock, log } = context;
   const { uid: jobUid, attempt } = config.job;
   const startupMs = config.startupSeconds * 1000;
   const heartbeatTimeoutMs = config.communication.heartbeatTimeoutSeconds * 1000;
-  const peers = config.peers.map(parseAddress);
-  const rank0 = peers[0] ?? { host: environment.podIp, port: config.communication.port };
-  const resolve = resolver(environment.hostsFile);
-  const credentials = readCredentials(environment);
+  const { credentials, control } = retained;
   const coordinator =
-    config.rank > 0
+    config.rank > 0 || control === undefined
       ? undefined
-      : await Coordinator.listen({
+      : new Coordinator(control.server, {
           group: {
             jobUid,
             attempt,
@@ -56,18 +54,19 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
             heartbeatTimeoutMs,
             mergeConstants,
           },
-          ...listenAddress(environment, config.communication.port),
           heartbeatMs: times.heartbeatMs,
-          credentials,
           helloMs: times.helloMs,
           clock,
           stopStep: handlers.stopStep,
           decide: handlers.decide,
           onStraggler: handlers.onStraggler,
         });
+  const resolve = resolver(environment.hostsFile);
+  let rank0: Address | undefined;
   const reach = async (signal: AbortSignal): Promise<OpenLink> => {
     if (coordinator !== undefined) return (owner) => localLink(coordinator, owner);
-    const address = formatAddress(await resolve(rank0, signal));
+    rank0 = await findRank0(context, retained, resolve, signal);
+    const address = formatAddress(rank0);
     return (owner) => grpcLink(address, credentials, owner);
   };
   const member = new Member({
@@ -88,12 +87,65 @@ export async function openGroup(context: Context, handlers: GroupHandlers): Prom
     onValidationDecision: handlers.onValidationDecision,
     onEnd: handlers.onEnd,
   });
-  const hosts = async () => {
-    const timeout = AbortSignal.timeout(startupMs);
-    const addressOf = async (peer: Address) =>
-      environment.hostsFile === undefined ? peer.host : (await resolve(peer, timeout)).host;
-    const workers = await Promise.all(peers.map(addressOf));
-    return workers.flatMap((host) => Array.from({ length: config.processesPerWorker }, () => host));
+  const closed = new AbortController();
+  void announceAttempt(context, retained, coordinator, closed.signal);
+  return {
+    member,
+    credentials,
+    coordinator,
+    host: async () => rank0 && (await localAddressFor(rank0, environment.podIp)),
+    close: () => {
+      closed.abort();
+      coordinator?.close();
+    },
   };
-  return { member, credentials, coordinator, hosts, close: async () => await coordinator?.close(times.flushMs) };
+}
+
+/** Prefers an announced address. Only a new group also uses DNS, which may name a replaced pod for a long time. */
+async function findRank0(
+  { config }: Context,
+  { announcements }: Retained,
+  resolve: ReturnType<typeof resolver>,
+  signal: AbortSignal,
+): Promise<Address> {
+  const usesDns = () =>
+    announcements.latest.groupAttempt === config.job.attempt && announcements.latest.rank0 === undefined;
+  // Back off: rank 0 may stay unscheduled for a long time, and each lookup costs several DNS queries.
+  for (let waitMs = times.retryMs; usesDns(); waitMs = Math.min(1.5 * waitMs, 1000)) {
+    const address = await resolve(parseAddress(config.peers[0] ?? ''));
+    if (address !== undefined) return address;
+    await sleep(waitMs, undefined, { signal });
+  }
+  const { rank0 = '' } = await announcements.waitFor((latest) => latest.rank0 !== undefined, signal);
+  return parseAddress(rank0);
+}
+
+/**
+ * A replacement invites the survivors. Rank 0 of a new group calls the workers that are late, because DNS may have
+ * cached a stale or negative answer for its own name.
+ */
+async function announceAttempt(
+  { config, environment }: Context,
+  { credentials, announcements, control }: Retained,
+  coordinator: Coordinator | undefined,
+  signal: AbortSignal,
+): Promise<void> {
+  const { job, rank, replacement, processesPerWorker } = config;
+  if (control === undefined) return;
+  const announcer = {
+    credentials,
+    announcements,
+    own: { ...announcements.latest, attempt: job.attempt, rank, rank0: replacement?.rank0 },
+    coordinator: coordinator && { host: environment.podIp, port: control.port },
+    resolve: resolver(environment.hostsFile),
+  };
+  if (replacement !== undefined) return await announce(announcer, replacement.survivors.map(parseAddress), signal);
+  if (coordinator === undefined || announcer.own.groupAttempt !== job.attempt) return;
+  await sleep(times.announceAfterMs);
+  await announce(
+    announcer,
+    config.peers.map(parseAddress),
+    signal,
+    (worker) => !coordinator.hasJoined(worker * processesPerWorker),
+  );
 }

@@ -15,7 +15,10 @@ import { type ComputeLink } from './compute-link.ts';
 import type { Context } from './context.ts';
 import type { Group } from './group.ts';
 import { expectsBroadcast, initializeWeights } from './initial-weights.ts';
+import { decodeMetadata, encodeMetadata } from './recovery/metadata.ts';
 import { restore, trainingDigest } from './restore.ts';
+import type { Retained } from './retained.ts';
+import { withNewestSnapshot } from './rollback.ts';
 import type { Saver } from './saver.ts';
 
 export interface RendezvousResult {
@@ -30,7 +33,7 @@ export interface RendezvousResult {
   isFinished: boolean;
   /** Result of the attempt that finished training. Set on rank 0 only. */
   outcome?: RunResult | undefined;
-  /** Set if `state` was restored from a checkpoint. */
+  /** Set if `state` was restored from a checkpoint or a snapshot. */
   history?: History | undefined;
   /** See {@link initializeWeights}. */
   initialWeights?: readonly string[] | undefined;
@@ -44,11 +47,14 @@ export async function rendezvous(
     backend,
     compute,
     saver,
-  }: { group: Group; backend: Backend; compute: ComputeLink; saver: Saver | undefined },
+    retained,
+  }: { group: Group; backend: Backend; compute: ComputeLink; saver: Saver | undefined; retained: Retained },
 ): Promise<RendezvousResult> {
   const { config } = context;
   const { member } = group;
-  const ranks = await member.sharePeerInfo(backend.peerInfo);
+  const offered = await retained.snapshots?.offer();
+  const snapshot = offered === undefined ? undefined : { metadata: offered, port: retained.control?.port ?? 0 };
+  const ranks = await member.sharePeerInfo({ ...backend.peerInfo, host: await group.host(), snapshot });
   const { built, constants: measured } = await backend.connect(ranks);
   const constants = await member.shareConstants(measured);
   const { order, algorithm } = config.communication;
@@ -59,12 +65,20 @@ export async function rendezvous(
 
   const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
     totalSteps(config.training, built.datasetSize, start);
-  const buffer = allocateState(built.layout);
-  const { state: local, outcome, unusable, isFromOtherJob, history } = await restore(context, buffer, steps);
-  const isRestored = local !== buffer;
+  const buffer = retained.buffer ?? allocateState(built.layout);
+  retained.buffer = undefined;
+  const restored = await restore(context, buffer, steps);
+  const isRestored = restored.state !== buffer;
   const isEmpty = !isRestored && expectsBroadcast(context, built);
   const initialWeights =
     isRestored || isEmpty ? undefined : await initializeWeights(context, compute, buffer, built.initialWeights);
+  const {
+    state: local,
+    outcome,
+    unusable,
+    isFromOtherJob,
+    history,
+  } = await withNewestSnapshot(context, retained, ranks, restored);
   const digests = isEmpty ? { state: '', tensors: [] } : await digestState(local);
   saver?.markUnusable(unusable);
   saver?.setModel(built.model, {
@@ -85,9 +99,20 @@ export async function rendezvous(
     step: local.step,
     stateDigest: digests.state,
     finished: outcome !== undefined,
+    metadata: config.rank === 0 && retained.snapshots ? encodeMetadata({ ...local, history }) : undefined,
   });
   const common = { built, plan, constants, allReduce, isFinished: start.finished };
   const state = await broadcastState(context, { group, compute }, local, start);
+  retained.buffer = buffer;
+  if (config.rank > 0 && start.metadata !== undefined) {
+    const shared = decodeMetadata(start.metadata);
+    return {
+      ...common,
+      steps: steps(state),
+      state: { ...state, earlyStopping: shared.earlyStopping },
+      history: shared.history,
+    };
+  }
   return { ...common, steps: steps(state), state, ...(state === local && { outcome, history, initialWeights }) };
 }
 

@@ -49,7 +49,8 @@ const storageTerminations: Readonly<Record<StorageErrorCode, { class: FailureCla
 export function terminationOf(error: unknown): Termination {
   if (error instanceof WorkerError) return error.termination;
   if (error instanceof NonFiniteError) return { ...named('nonFinite', error.code, error), step: error.step };
-  if (error instanceof MembershipError) return named(error.code, error.code, error);
+  if (error instanceof MembershipError)
+    return { ...named(error.code, error.code, error), ...(error.rootClass && { rootClass: error.rootClass }) };
   if (error instanceof AllReduceError) return named(allReduceClasses[error.code], error.code, error);
   if (error instanceof PortInUseError) return named('configuration', 'portInUse', error);
   if (error instanceof StorageError) {

@@ -4,6 +4,7 @@ import type { ComputeLink, Finished } from './compute-link.ts';
 import type { Context } from './context.ts';
 import type { FirstFailure } from './first-failure.ts';
 import { jobStorage } from './job-storage.ts';
+import type { SnapshotHolder } from './recovery/snapshot-holder.ts';
 import type { RendezvousResult } from './rendezvous.ts';
 import { checkpointDirectory } from './restore.ts';
 import { Saver } from './saver.ts';
@@ -52,7 +53,11 @@ export async function cleanUpDeletedJobs(context: Context): Promise<void> {
 }
 
 /** Trains to completion or to the agreed stop step. Does nothing if an earlier attempt has finished. */
-export async function train(compute: ComputeLink, agreed: RendezvousResult): Promise<TrainResult> {
+export async function train(
+  compute: ComputeLink,
+  agreed: RendezvousResult,
+  snapshots: SnapshotHolder | undefined,
+): Promise<TrainResult> {
   if (agreed.outcome !== undefined) {
     const { loss, weightsDigest, memory } = agreed.outcome.final;
     const { state } = agreed;
@@ -64,6 +69,7 @@ export async function train(compute: ComputeLink, agreed: RendezvousResult): Pro
     const finished = { kind: 'finished', state, loss: undefined, stopped: false, measuredPeakBytes: 0 } as const;
     return { finished, weightsDigest: await digestWeights(state) };
   }
+  if (snapshots !== undefined) compute.keepSnapshots(snapshots.bufferFor(agreed.state));
   const finished = await compute.train(agreed.state, agreed.allReduce);
   return { finished, weightsDigest: await digestWeights(finished.state) };
 }

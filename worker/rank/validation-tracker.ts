@@ -3,7 +3,7 @@ import type { ValidationDecision } from '../membership/generated/control.ts';
 import { type EarlyStoppingState, updateEarlyStopping } from '../validation/early-stopping.ts';
 import type { Monitor } from '../validation/monitor.ts';
 
-/** Tracks the best validation result and the early-stopping state on rank 0. */
+/** Tracks the best validation result and the early-stopping state. Rank 0 decides, and other ranks follow. */
 export class ValidationTracker {
   #monitor: Monitor | undefined;
   #earlyStopping: EarlyStoppingState | undefined;
@@ -29,7 +29,7 @@ export class ValidationTracker {
   }
 
   /** Attaches the early-stopping state for checkpointing. */
-  attachTo(state: TrainingState): TrainingState {
+  attachTo<T extends Pick<TrainingState, 'earlyStopping'>>(state: T): T {
     return this.#earlyStopping === undefined ? state : { ...state, earlyStopping: this.#earlyStopping };
   }
 }

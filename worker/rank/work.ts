@@ -2,49 +2,60 @@ import { setImmediate } from 'node:timers/promises';
 import { jobFileOf } from '../checkpoint/jobs.ts';
 import type { Termination } from '../errors/termination.ts';
 import { formatValidation } from '../format.ts';
-import type { Stop } from '../membership/generated/control.ts';
+import type { Announcement, Stop } from '../membership/generated/control.ts';
 import type { Member } from '../membership/member.ts';
+import { RecoveryPeer } from '../membership/recovery/service.ts';
 import { reuseMessage } from '../memory/measured-reuse.ts';
-import { openBackend } from './backend.ts';
-import { ComputeLink } from './compute-link.ts';
+import { type Backend, openBackend } from './backend.ts';
 import { type Context, times } from './context.ts';
+import type { EarlyBuild } from './early-build.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
 import { FirstFailure } from './first-failure.ts';
 import { type Group, openGroup } from './group.ts';
 import { gracePeriodMs } from './job-storage.ts';
 import { rendezvous } from './rendezvous.ts';
 import { trainingDigest } from './restore.ts';
+import type { Retained } from './retained.ts';
 import type { Telemetry } from './telemetry/telemetry.ts';
 import { afterGroupFailure, mayBeSecondary, terminated, terminationOf, WorkerError } from './termination.ts';
 import { cleanUpDeletedJobs, openSaver, train } from './train.ts';
 import { ValidationTracker } from './validation-tracker.ts';
 
+interface Attempt {
+  telemetry: Telemetry;
+  retained: Retained;
+  build: EarlyBuild;
+  /** Collects resources for the caller to dispose. */
+  open: AsyncDisposableStack;
+  /** Collects what must happen before that, if the process continues with another attempt. */
+  unwind: AsyncDisposableStack;
+}
+
 /**
- * Runs a rank's lifecycle: setup, rendezvous, training and the final barrier.
- * @param open collects resources for the caller to dispose
+ * Runs one attempt of a rank: setup, rendezvous, training and the final barrier.
  * @returns undefined on completion, or the termination after a graceful stop
  * @throws WorkerError with the root cause of any failure
  */
 export async function work(
   context: Context,
-  telemetry: Telemetry,
-  open: AsyncDisposableStack,
+  { telemetry, retained, build, open, unwind }: Attempt,
 ): Promise<Termination | undefined> {
-  const { config, engine, settings, log } = context;
+  const { config, log } = context;
+  const { compute, building } = build;
+  const { announcements, credentials, executables, snapshots } = retained;
   const failure = new FirstFailure();
   let group: Group | undefined;
+  let backend: Backend | undefined;
   let stop: Stop | undefined;
 
   const tracker = new ValidationTracker();
   const saver = openSaver(context, failure, telemetry);
-  const executables = new Map<string, Uint8Array>();
   const joined = Promise.withResolvers<Member>();
   const warn = (message: string) => log.warn(message);
-  const compute = new ComputeLink(new URL('./compute/thread.ts', import.meta.url), {
+  const [survivor] = config.replacement?.survivors.map((address) => new RecoveryPeer(address, credentials)) ?? [];
+  build.attach({
     store:
-      config.rank === 0
-        ? openRank0Store(cacheDirectory(context), executables, warn)
-        : openPeerStore(joined.promise, warn),
+      config.rank === 0 ? openRank0Store(cacheDirectory(context), warn, survivor) : openPeerStore(joined.promise, warn),
     onReport: (report) => {
       // After a rank is lost, other GPUs may briefly continue with partially reduced gradients. Those results must not
       // be checkpointed.
@@ -61,6 +72,9 @@ export async function work(
           return;
         case 'warning':
           return log.warn(report.message);
+        case 'memorySnapshot':
+          telemetry.memorySnapshotTaken(report.position.step, report.pauseSeconds);
+          return snapshots?.commit({ ...tracker.attachTo(report.position), history: telemetry.history });
         case 'recorded':
           return telemetry.recorded(report.recorded);
         case 'validationReport':
@@ -75,14 +89,24 @@ export async function work(
     flush: () => saver?.flush(),
     onFailure: failure.fail,
   });
-  open.defer(() => compute.close());
+  open.defer(() => telemetry.close());
+  // The next attempt overwrites the state buffer, and would fence a pending write.
+  unwind.defer(() => saver?.flush());
+
+  // The operator may learn of a lost node before the heartbeat timeout. A graceful stop is completed first.
+  const onAnnouncement = ({ attempt, rank }: Announcement) => {
+    if (attempt === config.job.attempt || stop !== undefined) return;
+    const message = `rank ${rank} has a new pod in attempt ${attempt}`;
+    failure.fail(new WorkerError({ class: 'peerLost', reason: 'PeerReplaced', message, blamedRank: rank }));
+  };
+  onAnnouncement(announcements.latest);
+  announcements.on('change', onAnnouncement);
+  open.defer(() => void announcements.off('change', onAnnouncement));
 
   try {
-    const building = compute.build(config, engine, settings);
-    open.defer(await telemetry.serve());
     // Runs before rendezvous, so that an unwritable volume is reported immediately instead of after hours of training.
     if (saver !== undefined) await failure.race(saver.begin(jobFileOf(config)));
-    group = await openGroup(context, {
+    group = openGroup(context, retained, {
       onLoss: (loss) => telemetry.recordLoss(loss),
       stopStep: () => telemetry.unreachedStep,
       onStop: (agreed) => {
@@ -93,23 +117,24 @@ export async function work(
       onStraggler: (straggler) => telemetry.recordStraggler(straggler),
       onValidationDecision: ({ stopReason, ...result }) => {
         if (config.rank === 0) log.info(formatValidation(result));
+        else tracker.decide(result.step, result.metrics);
         telemetry.validated(result);
         compute.sendValidationDecision({ isBest: result.isBest, stopReason });
       },
       onEnd: failure.fail,
     });
     open.defer(group.close);
-    const gracePeriodEnd = stopOnSigterm(context, group, failure);
+    const gracePeriodEnd = stopOnSigterm(context, group, failure, open);
 
     await failure.race(group.member.join());
     joined.resolve(group.member);
     const first = await failure.race(building);
     group.coordinator?.offerExecutables(executables);
     log.info('joined the process group and built the model');
-    const backend = await failure.race(openBackend(context, { group, compute, built: first, onFailure: failure.fail }));
+    backend = await openBackend(context, { group, compute, built: first, onFailure: failure.fail });
     open.defer(backend.close);
     telemetry.countBytes(backend.sentBytes);
-    const agreed = await failure.race(rendezvous(context, { group, backend, compute, saver }));
+    const agreed = await failure.race(rendezvous(context, { group, backend, compute, saver, retained }));
     const { built, plan, constants, state } = agreed;
     for (const choice of built.choices) log.info(choice);
     log.info(
@@ -120,7 +145,7 @@ export async function work(
     tracker.begin(built.monitor, state.earlyStopping);
     telemetry.started(built, { plan, constants }, state.step, agreed);
     const cleaning = cleanUpDeletedJobs(context);
-    const { finished, weightsDigest } = await failure.race(train(compute, agreed));
+    const { finished, weightsDigest } = await failure.race(train(compute, agreed, snapshots));
     if (finished.stoppedEarly !== undefined)
       log.info(`stopped early after step ${finished.state.step}: ${finished.stoppedEarly}`);
     telemetry.ended(finished, weightsDigest);
@@ -150,7 +175,9 @@ export async function work(
     log.info({ report: ended.final }, `finished ${finished.state.step} steps; weights ${weightsDigest}`);
     return undefined;
   } catch (error) {
-    throw await firstCause(error, group, context, telemetry.stepsDone);
+    const cause = await firstCause(error, group, context, telemetry.stepsDone);
+    unwind.defer(() => backend?.abort(cause.termination.blamedRank ?? announcements.latest.rank));
+    throw cause;
   }
 }
 
@@ -162,7 +189,12 @@ function warnExportFailed(log: Context['log']) {
 }
 
 /** On SIGTERM, requests a common stop step. Fails the rank and resolves when the grace period is about to expire. */
-function stopOnSigterm({ stopping, config }: Context, group: Group, failure: FirstFailure): Promise<void> {
+function stopOnSigterm(
+  { stopping, config }: Context,
+  group: Group,
+  failure: FirstFailure,
+  open: AsyncDisposableStack,
+): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>();
   const expire = () => {
     failure.fail(terminated(config.rank, 'without a final checkpoint; raise terminationGracePeriodSeconds'));
@@ -174,6 +206,7 @@ function stopOnSigterm({ stopping, config }: Context, group: Group, failure: Fir
   };
   if (stopping.aborted) end();
   else stopping.addEventListener('abort', end, { once: true });
+  open.defer(() => stopping.removeEventListener('abort', end));
   return promise;
 }
 

@@ -8,6 +8,8 @@ export interface AfterStepInputs {
   checkpointEverySteps: number;
   /** On rank 0: checkpoint.everySeconds has passed, or a postponed checkpoint can be taken. */
   isCheckpointTime?: boolean;
+  /** An in-memory snapshot is due on this rank. */
+  isSnapshotTime?: boolean;
   isValidationStep: boolean;
   /** The step after which a stop was requested, if any. */
   stopAfter: number | undefined;
@@ -23,8 +25,8 @@ export interface AfterStep {
 }
 
 /**
- * All ranks reach the same decision, except that rank 0 drains alone for a timed checkpoint, which sends nothing. With
- * a sharded optimizer, the ranks agree on that too.
+ * All ranks reach the same decision, except that a rank drains alone for a timed checkpoint or snapshot, which sends
+ * nothing. With a sharded optimizer, the ranks agree on that too.
  */
 export function afterStep(inputs: AfterStepInputs): AfterStep {
   const {
@@ -46,6 +48,11 @@ export function afterStep(inputs: AfterStepInputs): AfterStep {
     shouldStop,
     shouldValidate,
     shouldCheckpoint,
-    shouldDrain: shouldStop || shouldValidate || shouldCheckpoint || step === steps,
+    shouldDrain:
+      shouldStop ||
+      shouldValidate ||
+      shouldCheckpoint ||
+      step === steps ||
+      (!accumulates && inputs.isSnapshotTime === true),
   };
 }

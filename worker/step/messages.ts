@@ -6,6 +6,7 @@ import type { Reuse } from '../memory/measured-reuse.ts';
 import type { RecordedStep } from '../timeline/recorded-step.ts';
 import type { ValidationOutcome } from '../validation/early-stopping.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
+import type { SnapshotBuffer } from './memory-snapshots.ts';
 import { type SnapshotLock } from './snapshot-lock.ts';
 
 export interface StepDone {
@@ -48,6 +49,8 @@ export interface RunRequest {
   /** As in the all-reduce plan. Defaults to 1. */
   ranksPerHost?: number;
   steps: number;
+  /** Enables in-memory snapshots. */
+  snapshotBuffer?: SnapshotBuffer | undefined;
   checkpointEverySteps: number;
   checkpointEverySeconds?: number | undefined;
   /** Monotonic milliseconds. */
@@ -66,6 +69,8 @@ export interface RunRequest {
 export type TrainingEvent =
   | StepDone
   | { kind: 'warning'; message: string }
+  /** {@link RunRequest.snapshotBuffer} holds the state at `position`. */
+  | { kind: 'memorySnapshot'; position: Omit<TrainingState, 'tensors'>; pauseSeconds: number }
   | { kind: 'recorded'; recorded: RecordedStep }
   /** This rank's validation metrics. The loop then waits for the group's decision. */
   | { kind: 'validationReport'; measured: ValidationReport }

@@ -16,6 +16,7 @@ export async function runTraining(request: RunRequest): Promise<Finished> {
     const due = await trainer.step(validator?.isDue);
     if (due.validation) await validator?.run();
     if (due.checkpoint) checkpoint(request, trainer);
+    trainer.snapshotToMemory();
     await setImmediate(); // Yields to the event loop, so that a stop request can arrive.
   }
 

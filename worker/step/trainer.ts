@@ -14,6 +14,7 @@ import { DataStallDetector } from './data-stall.ts';
 import { Deviations } from './deviations.ts';
 import { EagerShards } from './eager-shards.ts';
 import { LossScales } from './loss-scales.ts';
+import { MemorySnapshots } from './memory-snapshots.ts';
 import type { Finished, RunRequest } from './messages.ts';
 import { StepReader } from './readers.ts';
 import type { Reading, StepContext } from './step-context.ts';
@@ -41,6 +42,9 @@ export class Trainer {
   readonly #reporter: StepReporter;
   readonly #recordings: Recordings | undefined;
   readonly #dataStalls = new DataStallDetector();
+  readonly #memorySnapshots: MemorySnapshots | undefined;
+  /** How long the last step waited for its all-reduce, if it drained the pipeline. */
+  #drainMs: number | undefined;
   #completedSteps: number;
   /** Time that the current step has waited for the data loader. */
   #dataMs = 0;
@@ -81,6 +85,7 @@ export class Trainer {
     const shard = { rank, worldSize, batchSize, seed, startStep: state.step, startSample: state.samples ?? 0, steps };
     this.#batches = training.data.training(feedSpecs(graph), shard);
     this.#lossScales = training.counts && new LossScales(training.counts, request, this, () => this.#load());
+    this.#memorySnapshots = request.snapshotBuffer && new MemorySnapshots(request.snapshotBuffer, clock);
     engine.resetPeak();
   }
 
@@ -116,6 +121,7 @@ export class Trainer {
     const { shouldStop, shouldValidate, shouldCheckpoint, shouldDrain } = afterStep({
       ...position,
       isCheckpointTime: !accumulates && this.#agreeOnCheckpoint(isCheckpointTime()),
+      isSnapshotTime: this.#memorySnapshots?.isDue === true,
       stopAfter: stopAfter(),
     });
     if (shouldCheckpoint) {
@@ -125,11 +131,13 @@ export class Trainer {
     }
     if (shouldStop) this.stop();
     this.#recordings?.ended(step, shouldDrain || accumulates);
+    const exposedBefore = current.exposedSeconds;
     if (this.#skipper !== undefined) {
       current.exposedSeconds += this.#skipper.endStep(this.context, step, accumulates, current.loss as Reading);
     } else if (shouldDrain) {
       current.exposedSeconds += trainStep(training.plan.drain, this.context, [], step).exposedSeconds;
     }
+    this.#drainMs = shouldDrain ? 1000 * (current.exposedSeconds - exposedBefore) : undefined;
     this.#hasPendingUpdate = !shouldDrain && !accumulates && this.#skipper === undefined;
     const { transfers } = this.context.engine;
     if (shouldDrain || (transfers?.arrived(current.loss?.transfer ?? 0) ?? true)) this.#reportInFlight();
@@ -149,19 +157,31 @@ export class Trainer {
 
   /** Copies weights and optimizer state to the host. Requires a drained pipeline and {@link canSnapshot}. */
   snapshot(): TrainingState {
-    const { state: start, worldSize, training, snapshotLock } = this.#request;
-    const samples = (start.samples ?? 0) + (this.#completedSteps - start.step) * worldSize * training.request.batchSize;
-    const { skippedSteps } = this.weights;
-    const state = {
-      step: this.#completedSteps,
-      tensors: this.#copyToHost(),
-      samples,
-      ...(skippedSteps > 0 && { skippedSteps }),
-    };
+    const { snapshotLock } = this.#request;
+    const state = { ...this.#position(), tensors: this.#copyToHost() };
     // Checked after the copy: an all-reduce that fails during it leaves invalid weights.
     this.context.reducer.check();
     if (snapshotLock === undefined || !this.shouldContinue()) this.weights.diagnose(this.#completedSteps - 1, state);
     return state;
+  }
+
+  /** Takes an in-memory snapshot if one is due, or if the group stops because a pod is terminating. */
+  snapshotToMemory(): void {
+    const snapshots = this.#memorySnapshots;
+    if (snapshots === undefined || this.#drainMs === undefined) return;
+    if (this.shouldContinue() ? !snapshots.isDue : this.#stop?.stopped !== true) return;
+    const costMs = snapshots.take(this.#completedSteps, this.#drainMs, (targets) => {
+      this.weights.save(this.#completedSteps, targets);
+      this.context.reducer.check();
+    });
+    this.#request.post({ kind: 'memorySnapshot', position: this.#position(), pauseSeconds: costMs / 1000 });
+  }
+
+  #position(): Pick<TrainingState, 'step' | 'samples' | 'skippedSteps'> {
+    const { state: start, worldSize, training } = this.#request;
+    const samples = (start.samples ?? 0) + (this.#completedSteps - start.step) * worldSize * training.request.batchSize;
+    const { skippedSteps } = this.weights;
+    return { step: this.#completedSteps, samples, ...(skippedSteps > 0 && { skippedSteps }) };
   }
 
   #copyToHost(): TrainingState['tensors'] {

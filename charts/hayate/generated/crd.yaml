@@ -490,7 +490,7 @@ versions:
                     description: Resume from a checkpoint even if training.program.module or one of its imports has changed since it was saved. Otherwise the job fails and lists the changed files.
               failurePolicy:
                 type: object
-                description: How worker failures are handled. All workers are restarted together.
+                description: How worker failures are handled.
                 default:
                   maxRestarts: 10
                   backoff:
@@ -558,6 +558,12 @@ versions:
                             type: string
                             minLength: 1
                             maxLength: 316
+                  restartStrategy:
+                    type: string
+                    description: ReplaceFailed, the default, keeps healthy pods, whose workers roll back to an in-memory snapshot or the checkpoint. Recreate recreates all pods after every failure, and takes no snapshots.
+                    enum:
+                      - ReplaceFailed
+                      - Recreate
                   backoff:
                     type: object
                     description: Exponential backoff between restarts. Jitter shortens each delay by up to 20 %.
@@ -593,7 +599,7 @@ versions:
                         maximum: 604800
                   forceDeleteAfterSeconds:
                     type: integer
-                    description: A pod that is still Terminating this long after its grace period, for example on a lost node, is force-deleted so that the job can restart.
+                    description: A pod that is still Terminating this long after its grace period, for example on a lost node, is force-deleted so that its volumes can be detached.
                     default: 120
                     minimum: 0
                     maximum: 86400
@@ -670,10 +676,38 @@ versions:
                   - Failed
               attempt:
                 type: integer
-                description: Current attempt number, incremented each time the workers are started. Pods and messages from earlier attempts are ignored.
+                description: Current attempt number, incremented each time workers are started or replaced. Messages from earlier attempts are ignored.
                 minimum: -2147483648
                 maximum: 2147483647
                 format: int32
+              recovery:
+                type: object
+                description: Set if pods were replaced while the others kept running.
+                required:
+                  - groupAttempt
+                  - podAttempts
+                  - consecutiveFailures
+                properties:
+                  groupAttempt:
+                    type: integer
+                    description: The last attempt that created all pods.
+                    minimum: -2147483648
+                    maximum: 2147483647
+                    format: int32
+                  podAttempts:
+                    type: object
+                    description: For the index of each worker that was replaced since then, the attempt that creates its pod.
+                    additionalProperties:
+                      type: integer
+                      minimum: -2147483648
+                      maximum: 2147483647
+                      format: int32
+                  consecutiveFailures:
+                    type: integer
+                    description: Failures in the latest recovery, including the one that caused it.
+                    minimum: -2147483648
+                    maximum: 2147483647
+                    format: int32
               restarts:
                 type: object
                 description: "counted: restarts after failures. recovered: those that were followed by sustained progress; failurePolicy.maxRestarts limits the rest. uncounted: other restarts, for example after an eviction. nextTime: time of the next restart."

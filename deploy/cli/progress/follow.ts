@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
@@ -44,7 +45,10 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
     for (const event of seen.events) options.onEvent(event, seen.state);
   };
   const pollRankZero = async (entry: FollowedJob) => {
-    const report = await options.readReport(entry.job, `${entry.job.metadata.name}-w0-a${entry.state.attempt}`);
+    const report = await options.readReport(
+      entry.job,
+      `${entry.job.metadata.name}-w0-a${podAttemptOf(entry.job.status ?? {}, 0)}`,
+    );
     if (report !== undefined && !hasEnded(entry))
       take(entry, observeReport(entry.state, entry.job.metadata.uid, report, options.now()));
   };

@@ -180,7 +180,7 @@ describe('observeJob', () => {
       [
         'mnist: rank 2 failed in attempt 1 at step 41 (outOfMemory, exit code 12): ran out of device memory; lower globalBatchSize or use more workers',
         '  conv1 needs 3 GiB more',
-        'mnist: restarting all workers',
+        'mnist: restarting',
       ],
     );
     const later = observeJob(state, job({ phase: 'Running', attempt: 2, failures: [failure] }));

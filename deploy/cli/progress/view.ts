@@ -109,7 +109,7 @@ function phaseLines(event: Extract<JobEvent, { event: 'phase' }>, state: JobStat
     case 'Running':
       return [`${job}: training on ${count(state.workers, 'worker')}${again}`];
     case 'Restarting':
-      return [`${job}: restarting all workers`];
+      return [`${job}: restarting`];
     case 'Suspended':
       return [`${job}: suspended${message === '' ? '' : `: ${message}`}`];
   }

@@ -1,3 +1,4 @@
+import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import type { Progress, TrainingJob } from '@hayate/crds/trainingjob.ts';
 import {
   type FinalReport,
@@ -82,7 +83,7 @@ export async function readFinalReports(client: LogReader, job: TrainingJob): Pro
 }
 
 const podOf = ({ metadata, status }: TrainingJob, worker: number) =>
-  `${metadata.name}-w${worker}-a${status?.attempt ?? 1}`;
+  `${metadata.name}-w${worker}-a${podAttemptOf({ attempt: 1, ...status }, worker)}`;
 
 /** The last lines of a worker's log. Empty if the log is unavailable. */
 export async function readPodLogTail(

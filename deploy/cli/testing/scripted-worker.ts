@@ -13,6 +13,8 @@ let step = 0;
 const report = () => ({ job: { uid: job.uid, attempt: job.attempt }, step, totalSteps: training.steps, loss: 2 / (1 + step),
   samplesPerSecond: 1000, stepSeconds: 0.02, exposedCommunicationSeconds: 0.001, engine: 'scripted' });
 require('node:http').createServer((request, response) => {
+  // This worker cannot rejoin. A failure before the job is Running recreates the group.
+  if (how === 'fail-once' && job.attempt === 1 && request.url === '/readyz') response.statusCode = 503;
   response.setHeader('content-type', 'application/json');
   response.end(JSON.stringify(report()));
 }).listen(JSON.parse(process.env.HAYATE_HOST_PORTS)[9464], process.env.HAYATE_POD_IP);

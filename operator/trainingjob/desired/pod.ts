@@ -1,4 +1,5 @@
 import { acceleratorOf, deviceOf } from '@hayate/crds/accelerator.ts';
+import type { Replacement } from '@hayate/crds/recovery.ts';
 import {
   configVariable,
   encodeWorkerConfig,
@@ -27,6 +28,7 @@ export function desiredPod(
   attempt: number,
   workerImage: string,
   namespaceJobs?: NamespaceJobs,
+  replacement?: Replacement,
 ): Pod {
   const { metadata, spec } = job.spec.workers.template;
   const [first, ...others] = (spec?.containers ?? []) as Partial<Container>[];
@@ -54,7 +56,7 @@ export function desiredPod(
       hostname: `${job.name}-w${index}`,
       subdomain: job.name,
       containers: [
-        workerContainer(job, configOf(job, index, attempt, namespaceJobs), workerImage, first ?? {}),
+        workerContainer(job, configOf(job, index, attempt, namespaceJobs, replacement), workerImage, first ?? {}),
         ...(others as Container[]),
       ],
     }),
@@ -108,7 +110,13 @@ function probe(path: string) {
   };
 }
 
-function configOf(job: Job, index: number, attempt: number, namespaceJobs?: NamespaceJobs): string {
+function configOf(
+  job: Job,
+  index: number,
+  attempt: number,
+  namespaceJobs?: NamespaceJobs,
+  replacement?: Replacement,
+): string {
   const { workers, training, communication, memory, checkpoint, limits } = job.spec;
   const { processesPerWorker } = workers;
   const grace = workers.template?.spec?.['terminationGracePeriodSeconds'];
@@ -126,6 +134,8 @@ function configOf(job: Job, index: number, attempt: number, namespaceJobs?: Name
     gracePeriodSeconds: typeof grace === 'number' ? grace : undefined,
     // The first worker may wait startupSeconds for the last one to be scheduled, and as long again for it to start.
     startupSeconds: 2 * limits.startupSeconds,
+    rejoin: workers.replicas > 1 && job.spec.failurePolicy.restartStrategy !== 'Recreate',
+    replacement,
     ...(index > 0 || namespaceJobs === undefined ? {} : { namespaceJobs }),
   });
 }

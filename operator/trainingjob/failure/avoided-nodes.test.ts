@@ -8,7 +8,7 @@ function failOn(cluster: SimulatedCluster, exitCode: number, nodes = ['bad', 'go
   completeRestart(cluster);
 }
 
-const affinityOf = (cluster: SimulatedCluster) => cluster.pod(cluster.podNames[1]!).spec.affinity?.nodeAffinity;
+const affinityOf = (cluster: SimulatedCluster) => cluster.pod(cluster.podNames[0]!).spec.affinity?.nodeAffinity;
 const matchFields = [{ key: 'metadata.name', operator: 'NotIn', values: ['bad'] }];
 const required = (nodeSelectorTerms: object[]) => ({
   requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms },
@@ -51,6 +51,7 @@ describe('a failing node', () => {
       cluster.reconcile();
     }
     assert.equal(cluster.condition('Restarting'), 'True AvoidedNodesNeeded');
+    assert.deepEqual(cluster.podNames, ['vgg-w0-a4', 'vgg-w1-a1']);
     assert.deepEqual(cluster.status.restarts, { counted: 2, uncounted: 1 });
     assert.deepEqual(affinityOf(cluster), {
       preferredDuringSchedulingIgnoredDuringExecution: [{ weight: 100, preference: { matchFields } }],

@@ -12,7 +12,13 @@ const avoidForMs = 3_600_000;
 export const avoidedNodesNeeded = 'AvoidedNodesNeeded';
 
 /** Classes that point to the node only if they recur on it. */
-const ambiguous: ReadonlySet<string> = new Set<CauseClass>(['killed', 'unknown', 'podFailed', 'startupTimeout']);
+const ambiguous: ReadonlySet<string> = new Set<CauseClass>([
+  'killed',
+  'unknown',
+  'podFailed',
+  'startupTimeout',
+  'unresponsive',
+]);
 
 function isDeviceFault({ class: kind, reason }: Failure): boolean {
   return kind === 'deviceFailed' || kind === 'engineMissing' || reason === 'UnexpectedAdmissionError';

@@ -7,44 +7,43 @@ import { nodesToAvoid } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
-import { isTerminated, removePods } from '../removal.ts';
+import { pendingRecovery, replacedIn } from '../recovery.ts';
+import { isAwaited, removePods } from '../removal.ts';
 import { rescheduleDelayMs } from '../startup.ts';
-import { completeStatus, countWorkers, noWorkers } from '../status/status.ts';
+import { completeStatus, countWorkers, isMember, noWorkers } from '../status/status.ts';
 
-/** Starts the next attempt once all previous workers have terminated and the backoff has elapsed. */
+/** Starts the next attempt once the pods that it replaces are deleted and the backoff has elapsed. */
 export function prepareAttempt(observed: Observed, job: Job): Plan {
   const { status, nowMs } = observed;
-  const pods = observed.pods.filter((pod) => !isTerminated(pod));
+  const size = job.spec.workers.replicas;
+  const recovery = pendingRecovery(observed, job);
+  const pods = observed.pods.filter((pod) => recovery === undefined || !isMember(pod, { recovery }, size));
   const delayMs = delayMsOf(job, status);
   const { nextTime } = status.restarts ?? {};
   const nextMs = nextTime === undefined ? nowMs : Date.parse(nextTime);
   const waitMs = observed.timeLeft('next attempt', delayMs, nextMs - delayMs);
-  if (pods.length > 0) {
+  const isBlocked = pods.some((pod) => isAwaited(observed, job, pod, recovery !== undefined));
+  if (isBlocked || waitMs > 0) {
     const { overdue, ...removal } = removePods(observed, job, pods);
-    const conditions = overdue === undefined ? waitingConditions(status) : [accepted, overdue];
-    const next = completeStatus(observed, { ...status, workers: countWorkers(observed, job) }, conditions);
-    return { ...removal, status: next, events: [] };
-  }
-  if (waitMs > 0) {
-    const next = completeStatus(
-      observed,
-      { ...status, workers: countWorkers(observed, job) },
-      waitingConditions(status),
-    );
-    return { actions: [], status: next, events: [], requeueAfterMs: waitMs };
+    // The counts are frozen during a recovery, or each survivor that becomes unready would cost a write.
+    const waiting = recovery ? status : { ...status, workers: countWorkers(observed, job) };
+    const next = completeStatus(observed, waiting, overdue ? [accepted, overdue] : waitingConditions(status));
+    const requeueAfterMs = Math.min(waitMs, removal.requeueAfterMs ?? waitMs);
+    return { ...removal, ...(!isBlocked && { requeueAfterMs }), status: next, events: [] };
   }
   const attempt = (status.attempt ?? 0) + 1;
   const message = startMessage(attempt, job.spec.workers.replicas);
   const { nextTime: _over, ...restarts } = { counted: 0, ...status.restarts };
-  const { avoidedNodes: _previous, ...kept } = status;
+  const { avoidedNodes: _previous, recovery: _replaced, ...kept } = status;
   const avoidedNodes = nodesToAvoid(job, status, nowMs);
+  const created = recovery ? size - replacedIn(recovery, attempt).length : 0;
   const started: TrainingJobStatus = {
     ...kept,
     ...(avoidedNodes && { avoidedNodes }),
+    ...(recovery && { recovery }),
     attempt,
     restarts,
-    workers: { ...noWorkers, desired: job.spec.workers.replicas, summary: `0/${job.spec.workers.replicas}` },
-    replicas: 0,
+    workers: { ...noWorkers, desired: size, created, summary: `0/${size}` },
     startTime: status.startTime ?? timestamp(nowMs),
     attemptStartTime: timestamp(nowMs),
   };

@@ -9,7 +9,7 @@ describe('activeDeadlineSeconds', () => {
     completeRestart(cluster);
     assert.equal(cluster.plan()?.requeueAfterMs, 10_000);
     cluster.nowMs += 10_000;
-    cluster.reconcile();
+    completeRestart(cluster);
     assert.deepEqual([cluster.condition('Failed'), cluster.podNames], ['True DeadlineExceeded', []]);
   });
 

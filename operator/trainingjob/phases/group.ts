@@ -1,3 +1,4 @@
+import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import type { Pod } from '../../kube/core.ts';
 import { claimProblem } from '../desired/checkpoint-volume.ts';
 import type { Job } from '../desired/labels.ts';
@@ -23,17 +24,17 @@ export function groupOf(observed: Observed, job: Job): Group {
   const attempt = status.attempt ?? 0;
   const { replicas: size, processesPerWorker } = job.spec.workers;
   const members = pods
-    .filter((pod) => isMember(pod, attempt, size))
+    .filter((pod) => isMember(pod, status, size))
     .map((pod) => ({ pod, state: withClaimProblem(workerState(pod, nowMs), pod, observed) }));
   const present = new Set(members.map(({ pod }) => indexOf(pod)));
   const missing = Array.from({ length: size }, (_, index) => index).filter((index) => !present.has(index));
   const wasComplete = status.workers !== undefined && status.workers.created >= size;
   const mayHaveFinished = members.every(({ state }) => state.kind === 'succeeded');
-  const lost = wasComplete
-    ? missing.map((index) =>
-        terminationOfLost(podName(job, index, attempt), index * processesPerWorker, mayHaveFinished, nowMs),
-      )
-    : [];
+  const lost = missing.flatMap((index) => {
+    const created = podAttemptOf(status, index);
+    if (!wasComplete && created === attempt) return [];
+    return terminationOfLost(podName(job, index, created), index * processesPerWorker, mayHaveFinished, nowMs);
+  });
   const failed = members.flatMap(({ state }) => (state.kind === 'failed' ? [state.termination] : []));
   return { members, missing, wasComplete, terminations: [...failed, ...lost] };
 }

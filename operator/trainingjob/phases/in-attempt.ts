@@ -1,5 +1,6 @@
 import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { publishedPort } from '@hayate/crds/host-ports.ts';
+import type { Replacement } from '@hayate/crds/recovery.ts';
 import { telemetryPort } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../../kube/core.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
@@ -14,11 +15,12 @@ import { desiredService, serviceRepair } from '../desired/service.ts';
 import { needsAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
 import { withRecoveredBudget } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
-import { isTerminated, removePods } from '../removal.ts';
+import { isAwaited, removePods } from '../removal.ts';
 import { causeGraceMs, indexOf, isUp, rootCause } from '../restart.ts';
 import { specChangeEvents } from '../spec-change.ts';
 import { checkStartup, compilationOf, type Member } from '../startup.ts';
 import {
+  abandonRecovery,
   allowAvoidedNodes,
   endAttempt,
   releaseNodes,
@@ -26,9 +28,10 @@ import {
   restartForCredentials,
   succeed,
 } from '../status/end-attempt.ts';
-import { completeStatus, countWorkers } from '../status/status.ts';
+import { completeStatus, countWorkers, isMember } from '../status/status.ts';
 import { stragglerEvents } from '../status/straggler.ts';
 import { groupOf } from './group.ts';
+import { rejoinProblem, replacementOf, unresponsiveWorker } from './replacement.ts';
 
 /**
  * Plans the current attempt. Missing pods are created until all have existed at the same time. After that, any lost
@@ -40,7 +43,8 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const size = job.spec.workers.replicas;
   if (status.workers !== undefined && status.workers.desired !== size) return rescale(observed, job);
 
-  const { members, missing, wasComplete, terminations } = groupOf(observed, job);
+  const group = groupOf(observed, job);
+  const { members, missing, wasComplete, terminations } = group;
   const delaysMs: number[] = [];
   const [termination, ...more] = terminations;
   if (termination !== undefined) {
@@ -52,6 +56,12 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
     return succeed(observed, job);
   }
 
+  const unresponsive = unresponsiveWorker(observed, job, group);
+  if (unresponsive && unresponsive.leftMs <= 0) return endAttempt(observed, job, unresponsive.termination);
+  const problem = rejoinProblem(observed, job, group);
+  if (problem && problem.leftMs <= 0) return abandonRecovery(observed, job, problem.message);
+  delaysMs.push(...[unresponsive, problem].flatMap((pending) => pending?.leftMs ?? []));
+
   const memberPods = members.map(({ pod }) => pod);
   if (needsAvoidedNodes(status.avoidedNodes, memberPods)) return allowAvoidedNodes(observed, job);
 
@@ -62,30 +72,34 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   if (startup?.kind === 'partiallyScheduled') return releaseNodes(observed, job, startup.message);
   if (startup?.kind === 'starting') delaysMs.push(startup.leftMs);
 
-  const stale = pods.filter((pod) => !members.some((member) => member.pod === pod) && !isTerminated(pod));
+  const stale = pods.filter((pod) => !isMember(pod, status, size));
   const removal = removePods(observed, job, stale);
   if (removal.requeueAfterMs !== undefined) delaysMs.push(removal.requeueAfterMs);
-  // Stale workers must terminate before new ones are created.
-  const mayCreate = stale.length === 0 && !wasComplete && terminations.length === 0;
+  const isBlocked = stale.some((pod) => isAwaited(observed, job, pod, status.recovery !== undefined));
+  const mayCreate = !isBlocked && !wasComplete && terminations.length === 0;
   const create: Action[] = [];
   for (const index of mayCreate ? missing : []) {
     if (status.credentials === undefined) return restartForCredentials(observed, job);
-    const pod = withAvoidedNodes(podOf(job, index, attempt, settings), status.avoidedNodes);
+    const replacement = replacementOf(observed, job, group, index);
+    const pod = withAvoidedNodes(podOf(job, index, attempt, settings, replacement), status.avoidedNodes);
     create.push({ kind: 'createPod', pod: withCredentials(pod, status.credentials) });
   }
 
   const conditions =
-    startup === undefined ? runningConditions(attempt) : [accepted, removal.overdue ?? startup.condition];
+    startup === undefined ? runningConditions(attempt) : [accepted, withOverdue(startup.condition, removal.overdue)];
   const compilation = compilationOf(observed);
-  const next = completeStatus(
-    observed,
-    { ...status, ...(compilation && { compilation }), workers: countWorkers(observed, job) },
-    [...conditions, ...volumeCondition(job, members, settings)],
-  );
+  const isRejoining = status.recovery !== undefined && !isRunning;
+  // Survivors become unready and ready one by one, which must not cost a status write each.
+  const counted = unresponsive && status.workers ? status.workers : countWorkers(observed, job);
+  const workers = isRejoining ? { ...counted, ready: 0, summary: `0/${size}` } : counted;
+  const next = completeStatus(observed, { ...status, ...(compilation && { compilation }), workers }, [
+    ...conditions,
+    ...volumeCondition(job, members, settings),
+  ]);
   const began = isRunning && !isTrue(status, 'Running');
   const weights = conditionOf(next, 'InitialWeightsMatched');
   const isNewMismatch = weights?.status === 'False' && conditionOf(status, 'InitialWeightsMatched')?.status !== 'False';
-  const source = reportSource(job, attempt, members);
+  const source = reportSource(job, attempt, members, isRejoining);
   return {
     actions: [...removal.actions, ...serviceActions(observed, job), ...networkPolicyActions(observed, job), ...create],
     status: withRecoveredBudget(next, job.spec.failurePolicy.backoff.resetAfterSeconds, observed.nowMs),
@@ -100,9 +114,14 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   };
 }
 
-function podOf(job: Job, index: number, attempt: number, settings: PlanSettings): Pod {
+/** A pod that is stuck terminating may hold the volume or the quota that a new pod waits for. */
+function withOverdue(starting: DesiredCondition, overdue: DesiredCondition | undefined): DesiredCondition {
+  return overdue === undefined ? starting : { ...overdue, message: `${starting.message}; ${overdue.message}` };
+}
+
+function podOf(job: Job, index: number, attempt: number, settings: PlanSettings, replacement?: Replacement): Pod {
   const namespaceJobs = index === 0 ? settings.namespaceJobs?.(job) : undefined;
-  const pod = desiredPod(job, index, attempt, imageOf(job, settings), namespaceJobs);
+  const pod = desiredPod(job, index, attempt, imageOf(job, settings), namespaceJobs, replacement);
   const hasVolume = settings.hasSharedVolume === true;
   return hasVolume ? pod : withCheckpointVolume(pod, index, job.spec.checkpoint);
 }
@@ -129,16 +148,26 @@ function volumeCondition(
   return hasSharedVolume === true || zero === undefined ? [] : [checkpointsPersistent(zero.pod, spec.checkpoint)];
 }
 
-function reportSource({ uid }: Job, attempt: number, members: readonly Member[]): ReportSource | undefined {
+function reportSource(
+  { uid }: Job,
+  attempt: number,
+  members: readonly Member[],
+  isRejoining: boolean,
+): ReportSource | undefined {
   const zero = members.find(({ pod }) => indexOf(pod) === 0);
   const address = zero?.pod.status?.podIP;
   if (address === undefined || zero?.state.kind !== 'running') return undefined;
+  const others = members.flatMap(({ pod }) => (pod === zero.pod ? [] : pod));
+  const other = others.find(({ spec }) => spec.nodeName !== zero.pod.spec.nodeName) ?? others[0];
   return {
     uid,
     attempt,
     address,
     port: publishedPort(zero.pod, telemetryPort),
-    ...(!zero.state.ready && { isStarting: true }),
+    ...((!zero.state.ready || isRejoining) && { isStarting: true }),
+    ...(other?.status?.podIP && {
+      fallback: { address: other.status.podIP, port: publishedPort(other, telemetryPort) },
+    }),
   };
 }
 

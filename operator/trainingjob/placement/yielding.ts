@@ -25,6 +25,9 @@ export function withYielding(observed: Observed, planned: Plan): Plan {
   const plan = { ...planned, status: withShortage(planned.status, active) };
   const { scheduling, restarts } = plan.status;
   if (job === undefined || scheduling?.waitingFor === undefined || restarts?.nextTime !== undefined) return plan;
+  // A replacement may only be waiting for the resources of its predecessor.
+  const isInGracePeriod = ({ metadata }: Pod) => Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
+  if (plan.status.recovery !== undefined && pods.some(isInGracePeriod)) return plan;
 
   const scheduled = active.filter((pod) => scheduledMs(pod) !== undefined).length;
   const competitors = [

@@ -7,14 +7,18 @@ import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
 import { decideRestart } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
+import { isRecovering, keepRunningPods, recoveryAfter, replacedIn } from '../recovery.ts';
 import type { Termination } from '../restart.ts';
 import { rescheduleDelayMs } from '../startup.ts';
 import { completeStatus, countWorkers } from './status.ts';
 
-/** Ends an attempt in which a worker failed: the job fails, or the whole group restarts after a backoff. */
+/** Ends an attempt in which a worker failed: the job fails, or restarts after a backoff. */
 export function endAttempt(observed: Observed, job: Job, termination: Termination): Plan {
   const { status, nowMs } = observed;
   const attempt = status.attempt ?? 0;
+  // A survivor that gave up, or a replacement with another program or image, is no new failure.
+  if (isRecovering(status) && (termination.class === 'peerLost' || termination.class === 'configuration'))
+    return abandonRecovery(observed, job, `${termination.pod}: ${termination.message}`);
   const { counted, recovered = 0, uncounted = 0 } = { counted: 0, ...status.restarts };
   const decision = decideRestart(
     termination,
@@ -31,13 +35,17 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
   const delayMs = backoffMs(job, failures);
   const nextTime = new Date(nowMs + delayMs).toISOString();
   const restarts = decision.counted ? { counted: counted + 1 } : { counted, uncounted: uncounted + 1 };
-  const next = completeStatus(observed, { ...base, restarts: { ...status.restarts, ...restarts, nextTime } }, [
+  const recovery = recoveryAfter(observed, job, termination);
+  const ended = { ...base, ...(recovery && { recovery }), restarts: { ...status.restarts, ...restarts, nextTime } };
+  const next = completeStatus(observed, ended, [
     accepted,
     { type: 'Running', status: false, reason, message },
     { type: 'Restarting', status: true, reason, message },
   ]);
   const when = delayMs === 0 ? '' : ` in ${Math.ceil(delayMs / 1000)} s`;
-  const event = warning('Restarting', `${message}; restarting all workers${when}`);
+  const replaced = replacedIn(recovery, attempt + 1).length;
+  const action = recovery ? `replacing ${replaced} of ${job.spec.workers.replicas} workers` : 'restarting all workers';
+  const event = warning('Restarting', `${message}; ${action}${when}`);
   return { actions: [], status: next, events: [event] };
 }
 
@@ -88,7 +96,15 @@ export function restartWithoutPodGroup(observed: Observed, job: Job): Plan {
 export function allowAvoidedNodes(observed: Observed, job: Job): Plan {
   const names = observed.status.avoidedNodes?.names.join(', ');
   const message = `the workers are unschedulable without ${names}; the next attempt may use these nodes despite recent failures`;
-  return restartUncounted(observed, job, avoidedNodesNeeded, message, new Date(observed.nowMs).toISOString());
+  const plan = restartUncounted(observed, job, avoidedNodesNeeded, message, new Date(observed.nowMs).toISOString());
+  const recovery = observed.status.recovery && keepRunningPods(observed, job);
+  return recovery ? { ...plan, status: { ...plan.status, recovery } } : plan;
+}
+
+/** Falls back to recreating the group. Not counted as another failure. */
+export function abandonRecovery(observed: Observed, job: Job, why: string): Plan {
+  const message = `attempt ${observed.status.attempt}: the workers cannot rejoin: ${why}; restarting all workers`;
+  return restartUncounted(observed, job, 'RecoveryFailed', message, new Date(observed.nowMs).toISOString());
 }
 
 /** Ends the attempt because `workers.replicas` changed. Not counted as a failure. */

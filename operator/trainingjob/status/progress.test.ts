@@ -126,12 +126,12 @@ describe('ReportReader with a terminated pod', () => {
     assert.deepEqual(clock.waitingMs, []);
   });
 
-  it("accepts only rank 0's report for its pod's job and attempt", () => {
+  it("accepts only rank 0's report for its pod's job, and for its attempt or a later one", () => {
     const reader = new ReportReader({ clock: new ManualClock(), onReport: () => {} });
-    const ignored = [pod(last, { index: 1 }), pod(last, { uid: 'other' }), pod(last, { attempt: 1 }), pod(undefined)];
+    const ignored = [pod(last, { index: 1 }), pod(last, { uid: 'other' }), pod(last, { attempt: 3 }), pod(undefined)];
     for (const ended of ignored) reader.observePod('n/vgg', ended);
     assert.equal(reader.latest('n/vgg'), undefined);
-    reader.observePod('n/vgg', pod(last));
+    reader.observePod('n/vgg', pod(last, { attempt: 1 }));
     reader.observePod('n/vgg', pod({ ...last, job: { uid: 'u', attempt: 1 } }, { attempt: 1 }));
     assert.deepEqual(reader.latest('n/vgg'), last, 'an older attempt is ignored');
     const again = { ...last, job: { uid: 'again', attempt: 1 } };

@@ -58,8 +58,10 @@ export class ReportReader {
    * job may be gone before the next reconcile.
    */
   observePod(key: string, pod: Pod): void {
-    const source = { uid: controllerOf(pod)?.uid ?? '', attempt: attemptOf(pod) };
-    const report = indexOf(pod) === 0 ? parseReport(terminationMessageOf(pod)?.report, source) : undefined;
+    const last = indexOf(pod) === 0 ? terminationMessageOf(pod)?.report : undefined;
+    // A survivor reports a later attempt than the one that created it.
+    const source = { uid: controllerOf(pod)?.uid ?? '', attempt: Math.max(attemptOf(pod), last?.job.attempt ?? 0) };
+    const report = last && parseReport(last, source);
     const known = this.#followed.get(key);
     const latest = known?.latest?.job;
     if (report === undefined || (latest?.uid === source.uid && latest.attempt > source.attempt)) return;
@@ -78,11 +80,13 @@ export class ReportReader {
   }
 
   async #poll(key: string, followed: Followed, source: ReportSource): Promise<void> {
-    const report = await readReport(source);
+    const report =
+      (await readReport(source)) ?? (source.fallback && (await readReport({ ...source, ...source.fallback })));
     if (this.#followed.get(key) !== followed) return;
     const delayMs = Math.min(maxPollMs, Math.max(minPollMs, this.#followed.size * pollMsPerJob));
     followed.cancel = this.#options.clock.after(delayMs, () => void this.#poll(key, followed, source));
-    if (report === undefined || (source.isStarting === true && report.compilation === undefined)) return;
+    if (report === undefined || (source.isStarting === true && (report.compilation ?? report.lostPeer) === undefined))
+      return;
     followed.latest = report;
     this.#options.onReport(key);
   }
@@ -94,6 +98,8 @@ function isSame(left: ReportSource | undefined, right: ReportSource | undefined)
     left?.attempt === right?.attempt &&
     left?.address === right?.address &&
     left?.port === right?.port &&
+    left?.fallback?.address === right?.fallback?.address &&
+    left?.fallback?.port === right?.fallback?.port &&
     left?.isStarting === right?.isStarting
   );
 }

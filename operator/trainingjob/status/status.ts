@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { timestamp } from '@hayate/crds/object-meta.ts';
+import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../../kube/core.ts';
@@ -59,10 +60,9 @@ export const noWorkers = { desired: 0, created: 0, ready: 0, succeeded: 0, faile
 
 /** Counts the pods of the current attempt by their state. */
 export function countWorkers(observed: Observed, job: Job): NonNullable<TrainingJobStatus['workers']> {
-  const attempt = observed.status.attempt ?? 0;
   const desired = job.spec.workers.replicas;
   const states = observed.pods
-    .filter((pod) => isMember(pod, attempt, Number.MAX_SAFE_INTEGER))
+    .filter((pod) => isMember(pod, observed.status, Number.MAX_SAFE_INTEGER))
     .map((pod) => workerState(pod, observed.nowMs));
   const count = (holds: (state: WorkerState) => boolean) => states.filter(holds).length;
   const ready = count((state) => state.kind === 'running' && state.ready);
@@ -101,8 +101,8 @@ export function withProgress(status: TrainingJobStatus, observed: Observed): Tra
   return checkpoint === undefined ? next : { ...next, checkpoint };
 }
 
-/** True if the pod belongs to this attempt and its index is in range. */
-export function isMember(pod: Pod, attempt: number, size: number): boolean {
+/** True if the pod is the current pod of its worker, and its index is in range. */
+export function isMember(pod: Pod, status: TrainingJobStatus, size: number): boolean {
   const index = indexOf(pod);
-  return attemptOf(pod) === attempt && index >= 0 && index < size;
+  return attemptOf(pod) === podAttemptOf(status, index) && index >= 0 && index < size;
 }

@@ -46,10 +46,11 @@ describe('A job with persistent checkpoints', () => {
     return status;
   };
 
-  const restarts = async (name: string, injectFault: () => Promise<unknown>): Promise<void> => {
+  const restarts = async (name: string, pods: string[], injectFault: () => Promise<unknown>): Promise<void> => {
     const { attempt = 1 } = await survives(name, injectFault);
     assert.ok(attempt > 1, 'the job did not restart');
-    assert.match(await kubectl('logs', `${name}-w0-a${attempt}`), new RegExp(`from step [1-9][0-9]* to ${steps}`));
+    for (const pod of pods)
+      assert.match(await kubectl('logs', `${name}-${pod}`), new RegExp(`from step [1-9][0-9]* to ${steps}`));
   };
 
   const continues = async (name: string, injectFault: () => Promise<unknown>): Promise<void> => {
@@ -100,14 +101,14 @@ describe('A job with persistent checkpoints', () => {
     }
   });
 
-  it('resumes from the latest checkpoint after a worker is killed', () =>
-    restarts('killed', () => killContainer('killed-w1-a1')));
+  it('replaces only rank 0 after it is killed', () =>
+    restarts('killed', ['w0-a2', 'w1-a1'], () => killContainer('killed-w0-a1')));
 
-  it('resumes from the latest checkpoint after a pod is deleted', () =>
-    restarts('deleted', () => kubectl('delete', 'pod', 'deleted-w1-a1')));
+  it('replaces only a pod that is deleted', () =>
+    restarts('deleted', ['w0-a1', 'w1-a2'], () => kubectl('delete', 'pod', 'deleted-w1-a1')));
 
   it('resumes from the latest checkpoint after a suspension', () =>
-    restarts('suspended', async () => {
+    restarts('suspended', ['w0-a2', 'w1-a2'], async () => {
       const suspend = (value: boolean) =>
         kubectl('patch', 'trainingjob', 'suspended', '--type=merge', `--patch={"spec":{"suspend":${value}}}`);
       await suspend(true);

@@ -1,4 +1,3 @@
-import { lookup } from 'node:dns/promises';
 import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Credentials } from '@hayate/crds/credentials.ts';
@@ -194,10 +193,8 @@ export class Mesh {
   }
 
   /** Opens the link and the data connections. On failure, closes them so that the peer accepts a retry. */
-  async #open(rank: number, { host, port }: Address): Promise<undefined> {
+  async #open(rank: number, address: Address): Promise<undefined> {
     const peer = this.#peers[rank]!;
-    // Resolve on every retry: DNS may return the address of a previous pod for 30 s.
-    const address = { host: (await lookup(host)).address, port };
     const link = new Link(await this.#reach(rank, address, 0));
     try {
       await accepted(link);

@@ -13,16 +13,42 @@ import {
   type ClientDuplexStream,
   type ClientOptions,
   type ClientReadableStream,
+  type ClientUnaryCall,
   type handleBidiStreamingCall,
   type handleServerStreamingCall,
+  type handleUnaryCall,
   makeGenericClientConstructor,
   type Metadata,
+  type ServiceError,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
 
 export const protobufPackage = "hayate.membership.v1";
 
 export const protobufFileName = "control.proto";
+
+/** Invites a worker to an attempt. */
+export interface Announcement {
+  readonly jobUid: string;
+  /** The last attempt that created all pods. */
+  readonly groupAttempt: number;
+  readonly attempt: number;
+  /** The sender, whose pod was created for this attempt. */
+  readonly rank: number;
+  /** The ip:port of the attempt's rank 0, if known. */
+  readonly rank0?: string | undefined;
+}
+
+export interface SnapshotRequest {
+  readonly attempt: number;
+}
+
+export interface SnapshotOffer {
+  /** See rank/recovery/metadata.ts. */
+  readonly metadata: string;
+  /** Of the Recovery service. */
+  readonly port: number;
+}
 
 /** Receivers ignore unknown bodies. */
 export interface MemberMessage {
@@ -88,6 +114,9 @@ export interface PeerInfo {
   /** Port and channel count for the CPU all-reduce. Both are 0 on a GPU. */
   readonly port: number;
   readonly channels: number;
+  /** IP address. Unset for rank 0, which dials all data connections itself. */
+  readonly host?: string | undefined;
+  readonly snapshot?: SnapshotOffer | undefined;
 }
 
 /** All members, indexed by rank. Sent after checking that they are compatible. */
@@ -113,6 +142,8 @@ export interface Ready {
   readonly stateDigest: string;
   /** An earlier attempt has finished training. Set by rank 0 only. */
   readonly finished: boolean;
+  /** The early-stopping state and history, which the other snapshot holder continues. Set by rank 0 only. */
+  readonly metadata?: string | undefined;
 }
 
 export interface PlanPart {
@@ -128,6 +159,8 @@ export interface Start {
   readonly fetching: readonly number[];
   /** There is nothing left to train. */
   readonly finished: boolean;
+  /** From rank 0's Ready. */
+  readonly metadata?: string | undefined;
 }
 
 export interface Heartbeat {
@@ -222,6 +255,199 @@ export interface ExecutableRequest {
 export interface Chunk {
   readonly data: Uint8Array;
 }
+
+function createBaseAnnouncement(): Announcement {
+  return { jobUid: "", groupAttempt: 0, attempt: 0, rank: 0, rank0: undefined };
+}
+
+export const Announcement: MessageFns<Announcement> = {
+  encode(message: Announcement, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.jobUid !== "") {
+      writer.uint32(10).string(message.jobUid);
+    }
+    if (message.groupAttempt !== 0) {
+      writer.uint32(16).uint32(message.groupAttempt);
+    }
+    if (message.attempt !== 0) {
+      writer.uint32(24).uint32(message.attempt);
+    }
+    if (message.rank !== 0) {
+      writer.uint32(32).uint32(message.rank);
+    }
+    if (message.rank0 !== undefined) {
+      writer.uint32(42).string(message.rank0);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Announcement {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAnnouncement() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.jobUid = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.groupAttempt = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.attempt = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.rank = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.rank0 = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSnapshotRequest(): SnapshotRequest {
+  return { attempt: 0 };
+}
+
+export const SnapshotRequest: MessageFns<SnapshotRequest> = {
+  encode(message: SnapshotRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.attempt !== 0) {
+      writer.uint32(8).uint32(message.attempt);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SnapshotRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSnapshotRequest() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.attempt = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSnapshotOffer(): SnapshotOffer {
+  return { metadata: "", port: 0 };
+}
+
+export const SnapshotOffer: MessageFns<SnapshotOffer> = {
+  encode(message: SnapshotOffer, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.metadata !== "") {
+      writer.uint32(10).string(message.metadata);
+    }
+    if (message.port !== 0) {
+      writer.uint32(16).uint32(message.port);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SnapshotOffer {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSnapshotOffer() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.metadata = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.port = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
 
 function createBaseMemberMessage(): MemberMessage {
   return { body: undefined };
@@ -700,7 +926,15 @@ export const Rejection: MessageFns<Rejection> = {
 };
 
 function createBasePeerInfo(): PeerInfo {
-  return { device: "", library: "", uniqueId: new Uint8Array(0), port: 0, channels: 0 };
+  return {
+    device: "",
+    library: "",
+    uniqueId: new Uint8Array(0),
+    port: 0,
+    channels: 0,
+    host: undefined,
+    snapshot: undefined,
+  };
 }
 
 export const PeerInfo: MessageFns<PeerInfo> = {
@@ -719,6 +953,12 @@ export const PeerInfo: MessageFns<PeerInfo> = {
     }
     if (message.channels !== 0) {
       writer.uint32(40).uint32(message.channels);
+    }
+    if (message.host !== undefined) {
+      writer.uint32(50).string(message.host);
+    }
+    if (message.snapshot !== undefined) {
+      SnapshotOffer.encode(message.snapshot, writer.uint32(58).fork()).join();
     }
     return writer;
   },
@@ -774,6 +1014,22 @@ export const PeerInfo: MessageFns<PeerInfo> = {
             }
 
             message.channels = reader.uint32();
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.host = reader.string();
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.snapshot = SnapshotOffer.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -932,7 +1188,7 @@ export const Constants: MessageFns<Constants> = {
 };
 
 function createBaseReady(): Ready {
-  return { plan: [], step: 0, stateDigest: "", finished: false };
+  return { plan: [], step: 0, stateDigest: "", finished: false, metadata: undefined };
 }
 
 export const Ready: MessageFns<Ready> = {
@@ -948,6 +1204,9 @@ export const Ready: MessageFns<Ready> = {
     }
     if (message.finished !== false) {
       writer.uint32(32).bool(message.finished);
+    }
+    if (message.metadata !== undefined) {
+      writer.uint32(42).string(message.metadata);
     }
     return writer;
   },
@@ -995,6 +1254,14 @@ export const Ready: MessageFns<Ready> = {
             }
 
             message.finished = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.metadata = reader.string();
             continue;
           }
         }
@@ -1068,7 +1335,7 @@ export const PlanPart: MessageFns<PlanPart> = {
 };
 
 function createBaseStart(): Start {
-  return { step: 0, stateDigest: "", fetching: [], finished: false };
+  return { step: 0, stateDigest: "", fetching: [], finished: false, metadata: undefined };
 }
 
 export const Start: MessageFns<Start> = {
@@ -1088,6 +1355,9 @@ export const Start: MessageFns<Start> = {
     }
     if (message.finished !== false) {
       writer.uint32(32).bool(message.finished);
+    }
+    if (message.metadata !== undefined) {
+      writer.uint32(42).string(message.metadata);
     }
     return writer;
   },
@@ -1145,6 +1415,14 @@ export const Start: MessageFns<Start> = {
             }
 
             message.finished = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.metadata = reader.string();
             continue;
           }
         }
@@ -2096,6 +2374,92 @@ export const ControlClient = makeGenericClientConstructor(
 ) as unknown as {
   new (address: string, credentials: ChannelCredentials, options?: Partial<ClientOptions>): ControlClient;
   service: typeof ControlService;
+  serviceName: string;
+};
+
+/** Served by the first process of every worker, for as long as its pod runs. See ADR 26. */
+export type RecoveryService = typeof RecoveryService;
+export const RecoveryService = {
+  /** Returns the newest announcement that the worker has accepted. */
+  announce: {
+    path: "/hayate.membership.v1.Recovery/Announce" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: Announcement): Buffer => Buffer.from(Announcement.encode(value).finish()),
+    requestDeserialize: (value: Buffer): Announcement => Announcement.decode(value),
+    responseSerialize: (value: Announcement): Buffer => Buffer.from(Announcement.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Announcement => Announcement.decode(value),
+  },
+  /** Streams the tensors of the worker's in-memory snapshot. */
+  fetchSnapshot: {
+    path: "/hayate.membership.v1.Recovery/FetchSnapshot" as const,
+    requestStream: false as const,
+    responseStream: true as const,
+    requestSerialize: (value: SnapshotRequest): Buffer => Buffer.from(SnapshotRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): SnapshotRequest => SnapshotRequest.decode(value),
+    responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
+  },
+  /** Streams an executable with its checksum, or nothing if the worker does not have it. */
+  fetchExecutable: {
+    path: "/hayate.membership.v1.Recovery/FetchExecutable" as const,
+    requestStream: false as const,
+    responseStream: true as const,
+    requestSerialize: (value: ExecutableRequest): Buffer => Buffer.from(ExecutableRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ExecutableRequest => ExecutableRequest.decode(value),
+    responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
+  },
+} as const;
+
+export interface RecoveryServer extends UntypedServiceImplementation {
+  /** Returns the newest announcement that the worker has accepted. */
+  announce: handleUnaryCall<Announcement, Announcement>;
+  /** Streams the tensors of the worker's in-memory snapshot. */
+  fetchSnapshot: handleServerStreamingCall<SnapshotRequest, Chunk>;
+  /** Streams an executable with its checksum, or nothing if the worker does not have it. */
+  fetchExecutable: handleServerStreamingCall<ExecutableRequest, Chunk>;
+}
+
+export interface RecoveryClient extends Client {
+  /** Returns the newest announcement that the worker has accepted. */
+  announce(
+    request: Announcement,
+    callback: (error: ServiceError | null, response: Announcement) => void,
+  ): ClientUnaryCall;
+  announce(
+    request: Announcement,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Announcement) => void,
+  ): ClientUnaryCall;
+  announce(
+    request: Announcement,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Announcement) => void,
+  ): ClientUnaryCall;
+  /** Streams the tensors of the worker's in-memory snapshot. */
+  fetchSnapshot(request: SnapshotRequest, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
+  fetchSnapshot(
+    request: SnapshotRequest,
+    metadata?: Metadata,
+    options?: Partial<CallOptions>,
+  ): ClientReadableStream<Chunk>;
+  /** Streams an executable with its checksum, or nothing if the worker does not have it. */
+  fetchExecutable(request: ExecutableRequest, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
+  fetchExecutable(
+    request: ExecutableRequest,
+    metadata?: Metadata,
+    options?: Partial<CallOptions>,
+  ): ClientReadableStream<Chunk>;
+}
+
+export const RecoveryClient = makeGenericClientConstructor(
+  RecoveryService,
+  "hayate.membership.v1.Recovery",
+) as unknown as {
+  new (address: string, credentials: ChannelCredentials, options?: Partial<ClientOptions>): RecoveryClient;
+  service: typeof RecoveryService;
   serviceName: string;
 };
 

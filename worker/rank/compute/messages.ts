@@ -29,6 +29,8 @@ export type ToCompute =
   | ({ kind: 'initialize' } & InitializeRequest)
   /** The checkpoint writer is done with a state. Sent once for `start`, and once for each `snapshot` and `best`. */
   | { kind: 'release' }
+  /** Sent before `start` to a rank that takes in-memory snapshots. See SnapshotBuffer. */
+  | { kind: 'keepSnapshots'; state: TrainingState; step: Int32Array }
   /** Train from `state`, which is bitwise identical on all ranks. */
   | { kind: 'start'; state: TrainingState; allReduce: GradientAllReduce }
   /**

@@ -26,6 +26,7 @@ import { DeviceReducer } from '../../step/device-reducer.ts';
 import type { GradientReducer } from '../../step/gradient-reducer.ts';
 import { HostReducer } from '../../step/host-reducer.ts';
 import { singleRankReducer } from '../../step/loopback.ts';
+import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
 import { runTraining } from '../../step/run.ts';
 import { SnapshotLock } from '../../step/snapshot-lock.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
@@ -63,6 +64,7 @@ class Compute {
   #built: { training: CompiledTraining; config: WorkerConfig; steps: number } | undefined;
   /** Path of the program's module. */
   #module: string | undefined;
+  #snapshotBuffer: SnapshotBuffer | undefined;
   #stepsDone: number | undefined;
   #stopAfter: number | undefined;
   /** Set while training waits for a validation decision. */
@@ -93,6 +95,9 @@ class Compute {
         return this.#post(await initialize(this.#requireBuilt().training, message));
       case 'release':
         return this.#snapshotLock.release();
+      case 'keepSnapshots':
+        this.#snapshotBuffer = { tensors: message.state.tensors, step: message.step };
+        return;
       case 'start':
         return this.#start(message);
       case 'storeResponse':
@@ -138,6 +143,7 @@ class Compute {
     const built = await describeTraining(compiled);
     this.#post({
       ...built,
+      ...(compiled.validation && { monitor: compiled.validation.monitor }),
       ...(config.rank === 0 && rank0Info(compiled, built)),
       ...(allReduce !== undefined && worldSize > 1 && { device: describeDevice(allReduce, config.rank) }),
     });
@@ -169,6 +175,7 @@ class Compute {
       worldSize: config.worldSize,
       ranksPerHost: config.processesPerWorker,
       steps,
+      snapshotBuffer: this.#snapshotBuffer,
       checkpointEverySteps: config.checkpoint.everySteps,
       checkpointEverySeconds: config.checkpoint.everySeconds,
       clock: () => performance.now(),
@@ -236,7 +243,7 @@ function readData(
 
 /** Build info that only rank 0 needs, for initial weights, checkpoints and reports. */
 function rank0Info(
-  { model, plan, graph, request, validation }: CompiledTraining,
+  { model, plan, graph, request }: CompiledTraining,
   { stockPeakBytes }: BuildSummary,
 ): Partial<BuildSummary> {
   const { program, parameters } = request;
@@ -247,7 +254,6 @@ function rank0Info(
     layerNames: layerNames(graph),
     stepMemory,
     ...(initialWeights !== undefined && { initialWeights }),
-    ...(validation && { monitor: validation.monitor }),
   };
 }
 

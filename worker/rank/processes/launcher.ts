@@ -46,6 +46,7 @@ export async function launchRanks({ config, environment, env, log, stopping }: L
       new RankProcess({
         rank: first + process,
         terminationLog,
+        onAnnouncement: (announcement) => ranks.slice(1).forEach((rank) => rank.announce(announcement)),
         env: {
           ...env,
           [processVariable]: String(process),
@@ -87,7 +88,7 @@ export async function waitForExits(
   return ends;
 }
 
-/** Serves merged metrics, rank 0's status, and probes that succeed only if they do on all running ranks. */
+/** Serves merged metrics, the first rank's status, and probes that succeed only if they do on all running ranks. */
 async function serveAggregatedTelemetry(ranks: readonly RankProcess[], environment: Environment): Promise<void> {
   const fetchAll = (page: string) => Promise.all(ranks.filter((rank) => rank.isRunning).map((rank) => rank.get(page)));
   const all = async (page: string) => (await fetchAll(page)).every((response) => response !== undefined);
@@ -103,7 +104,7 @@ async function serveAggregatedTelemetry(ranks: readonly RankProcess[], environme
     healthy: () => all('/healthz'),
     ready: () => all('/readyz'),
     status: async () => {
-      const text = await ranks.find(({ rank }) => rank === 0)?.get('/status');
+      const text = await ranks[0]?.get('/status');
       return text === undefined ? undefined : workerReport.parse(JSON.parse(text));
     },
   });

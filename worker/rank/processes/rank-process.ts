@@ -11,6 +11,7 @@ export interface RankProcessOptions {
   rank: number;
   terminationLog: string;
   env: NodeJS.ProcessEnv;
+  onAnnouncement: (announcement: object) => void;
 }
 
 /** Must be shorter than the kubelet's probe timeout. */
@@ -20,6 +21,7 @@ const requestTimeoutMs = 1500;
 export class RankProcess {
   readonly rank: number;
   readonly ended: Promise<ProcessExit>;
+  readonly announce: (announcement: object) => void;
   readonly #kill: (signal: NodeJS.Signals) => void;
   /** Received over IPC once the process's telemetry server is listening. */
   #telemetryPort: number | undefined;
@@ -27,7 +29,7 @@ export class RankProcess {
   #isLeftover = false;
 
   /** Spawns the process with inherited output. Its stdin is a pipe, so that it exits when the launcher dies. */
-  constructor({ rank, terminationLog, env }: RankProcessOptions) {
+  constructor({ rank, terminationLog, env, onAnnouncement }: RankProcessOptions) {
     this.rank = rank;
     const main = fileURLToPath(new URL('../../main.ts', import.meta.url));
     const child = spawn(process.execPath, [...process.execArgv, main], {
@@ -37,7 +39,11 @@ export class RankProcess {
     child.stdin?.on('error', () => {});
     child.on('message', (message) => {
       if (typeof message === 'number') this.#telemetryPort = message;
+      else onAnnouncement(message as object);
     });
+    // The first message shows that the process has a listener.
+    const started = new Promise((resolve) => child.once('message', resolve));
+    this.announce = (announcement) => void started.then(() => child.send(announcement, () => {}));
     this.#kill = (signal) => void child.kill(signal);
     this.ended = once(child, 'exit').then(
       ([code, signal]) =>

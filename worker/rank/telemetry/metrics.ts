@@ -30,6 +30,7 @@ export interface Metrics {
   loss: (loss: number) => void;
   validated: (result: ValidationResult) => void;
   recorded: (gap: DelayBreakdown) => void;
+  memorySnapshot: (step: number, pauseSeconds: number) => void;
   render: () => Promise<{ contentType: string; text: string }>;
 }
 
@@ -82,6 +83,12 @@ export function createMetrics(source: MetricsSource): Metrics {
     help: 'Optimizer steps skipped for a non-finite loss or gradient, including those before a restart.',
     registers,
   });
+  const snapshotStep = gauge('hayate_snapshot_step', "Step of this rank's last in-memory snapshot in this attempt.");
+  const snapshotSeconds = new Counter({
+    name: 'hayate_snapshot_seconds_total',
+    help: "Time that this rank's in-memory snapshots have paused training.",
+    registers,
+  });
   const engine = gauge(
     'hayate_engine_info',
     'Always 1. Labels give the engine, device and matmul precision.',
@@ -90,7 +97,7 @@ export function createMetrics(source: MetricsSource): Metrics {
     'precision',
   );
   // Gauges default to 0, but these have no value before the first step.
-  for (const unknown of [loss, learningRate, lowerBound]) unknown.remove();
+  for (const unknown of [loss, learningRate, lowerBound, snapshotStep]) unknown.remove();
   const { engine: name, device, precision } = source.engine;
   engine.set({ engine: name, device, precision }, 1);
   for (const metric of [...collected(source), ...processMetrics()]) registry.registerMetric(metric);
@@ -111,6 +118,10 @@ export function createMetrics(source: MetricsSource): Metrics {
     recorded: ({ lowerBoundSeconds, causes }) => {
       lowerBound.set(lowerBoundSeconds);
       for (const [cause, seconds] of Object.entries(causes)) delay.set({ cause }, seconds);
+    },
+    memorySnapshot: (step, pauseSeconds) => {
+      snapshotStep.set(step);
+      snapshotSeconds.inc(pauseSeconds);
     },
     render: async () => ({ contentType: registry.contentType, text: await registry.metrics() }),
   };

@@ -9,6 +9,7 @@ import { totalSteps } from '../../data/epochs.ts';
 import { defaultStorage } from '../../data/storage/open-storage.ts';
 import { storageError } from '../../data/storage/storage-error.ts';
 import type { CompileProgress } from '../../engine/compiler.ts';
+import type { Termination } from '../../errors/termination.ts';
 import type { StepTotals } from '../../membership/generated/control.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
@@ -53,6 +54,7 @@ export class Telemetry {
   #firstStep = 0;
   #run: Run;
   #ready = false;
+  #lostPeer: WorkerReport['lostPeer'];
   /** Set on rank 0 if there are steps to run. */
   #board: TensorBoardRun | undefined;
 
@@ -76,24 +78,41 @@ export class Telemetry {
   }
 
   /**
-   * Starts the HTTP server. Resolves to a function that closes it and the TensorBoard writer. Throws PortInUseError.
+   * Starts the HTTP server, which outlives attempts. Resolves to a function that closes it. Throws PortInUseError.
+   * @param current returns the telemetry of the current attempt
    */
-  async serve(): Promise<() => Promise<void>> {
+  static async serve(current: () => Telemetry): Promise<() => Promise<void>> {
+    const { environment } = current().#context;
     const { port, close } = await serveTelemetry({
-      ...telemetryAddress(this.#context.environment),
-      metrics: this.#metrics.render,
-      ready: () => this.#ready,
-      status: () => this.#status(),
+      ...telemetryAddress(environment),
+      metrics: () => current().#metrics.render(),
+      ready: () => current().#ready && current().#lostPeer === undefined,
+      status: () => current().#status(),
     });
-    if (this.#context.environment.process !== undefined) process.send?.(port);
-    const timer = setInterval(() => this.#compilation.logProgress(), progressIntervalMs);
+    if (environment.process !== undefined) process.send?.(port);
+    const timer = setInterval(() => current().#compilation.logProgress(), progressIntervalMs);
     return async () => {
       clearInterval(timer);
-      await Promise.all([close(), this.#board?.close()]);
+      await close();
     };
   }
 
+  /** Flushes the TensorBoard logs. */
+  async close(): Promise<void> {
+    await this.#board?.close();
+  }
+
+  /** Marks the worker unready, and names the lost rank to the operator. */
+  lostPeer({ blamedRank: rank, message }: Termination): void {
+    if (rank !== undefined) this.#lostPeer = { rank, message };
+  }
+
+  memorySnapshotTaken(step: number, pauseSeconds: number): void {
+    this.#metrics.memorySnapshot(step, pauseSeconds);
+  }
+
   #status(): WorkerReport | undefined {
+    if (this.#lostPeer !== undefined) return { ...workerReport(this.#run), lostPeer: this.#lostPeer };
     const report = { ...workerReport(this.#run), ...this.#compilation.status };
     return this.#run.rank === 0 && (report.totalSteps > 0 || report.compilation !== undefined) ? report : undefined;
   }

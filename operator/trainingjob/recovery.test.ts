@@ -1,0 +1,133 @@
+import assert from 'node:assert/strict';
+import { configVariable, workerConfig } from '@hayate/crds/worker-config.ts';
+import { completeRestart, runningCluster, type SimulatedCluster } from './testing/simulated-cluster.ts';
+
+/** Worker i has the address 10.0.0.i, and runs on `nodes[i]` or else on its own node. */
+function running(replicas = 3, nodes: string[] = []): SimulatedCluster {
+  const training = { program: { builtin: 'mnist' }, globalBatchSize: replicas, steps: 9 };
+  const cluster = runningCluster({ workers: { replicas }, training });
+  for (let index = 0; index < replicas; index++) {
+    cluster.change(`vgg-w${index}-a1`, { podIP: `10.0.0.${index}` });
+    cluster.pod(`vgg-w${index}-a1`).spec.nodeName = nodes[index] ?? `node-${index}`;
+  }
+  cluster.nowMs += 3_600_000;
+  cluster.writes.length = 0;
+  return cluster;
+}
+
+function replacementOf(cluster: SimulatedCluster, pod: string) {
+  const text = cluster.pod(pod).spec.containers[0]?.env?.find(({ name }) => name === configVariable)?.value;
+  return workerConfig.parse(JSON.parse(text ?? '')).replacement;
+}
+
+function kill(cluster: SimulatedCluster, ...pods: string[]): void {
+  for (const pod of pods) cluster.terminate(pod, 137);
+  completeRestart(cluster);
+}
+
+function wait(cluster: SimulatedCluster, seconds: number): void {
+  cluster.reconcile();
+  cluster.nowMs += 1000 * seconds;
+  cluster.reconcile();
+}
+
+const notReady = { conditions: [{ type: 'Ready', status: 'False' }] };
+
+describe('pod replacement', () => {
+  it('takes the same writes for 3 and 40 workers, while the survivors become unready and ready', () => {
+    const [small, large] = [3, 40].map((replicas) => {
+      const cluster = running(replicas);
+      kill(cluster, 'vgg-w1-a1');
+      for (const ready of [false, true]) {
+        for (const name of cluster.podNames) {
+          cluster.run(name, ready);
+          cluster.reconcile();
+        }
+      }
+      assert.deepEqual([cluster.status.phase, cluster.status.workers?.ready], ['Running', replicas]);
+      return cluster.writes;
+    });
+    assert.deepEqual(large, small);
+    assert.deepEqual(
+      small?.filter((write) => write !== 'status'),
+      ['deletePod vgg-w1-a1', 'createPod vgg-w1-a2'],
+    );
+  });
+
+  it('gives all survivors to the first replacement, and the address of a surviving rank 0 to each', () => {
+    const cluster = running(4);
+    kill(cluster, 'vgg-w1-a1', 'vgg-w2-a1');
+    const [rank0, rank3] = ['10.0.0.0:29600', '10.0.0.3:29600'];
+    assert.deepEqual(replacementOf(cluster, 'vgg-w1-a2'), { groupAttempt: 1, survivors: [rank0, rank3], rank0 });
+    assert.deepEqual(replacementOf(cluster, 'vgg-w2-a2'), { groupAttempt: 1, survivors: [rank0], rank0 });
+  });
+
+  it('replaces again after a second failure, and recreates the group after a third', () => {
+    const cluster = running(4);
+    kill(cluster, 'vgg-w1-a1', 'vgg-w2-a1');
+    cluster.run('vgg-w1-a2', false);
+    kill(cluster, 'vgg-w0-a1');
+    assert.deepEqual(cluster.podNames, ['vgg-w0-a3', 'vgg-w1-a2', 'vgg-w2-a3', 'vgg-w3-a1']);
+    assert.equal(replacementOf(cluster, 'vgg-w2-a3')?.rank0, undefined);
+    kill(cluster, 'vgg-w0-a3');
+    assert.deepEqual(cluster.podNames, ['vgg-w0-a4', 'vgg-w1-a4', 'vgg-w2-a4', 'vgg-w3-a4']);
+    assert.deepEqual([cluster.status.recovery, replacementOf(cluster, 'vgg-w0-a4')], [undefined, undefined]);
+  });
+
+  it('does not wait for a pod that stays Terminating on a lost node, and names the node', () => {
+    for (const index of [0, 1]) {
+      const cluster = running(2);
+      const deletion = {
+        deletionTimestamp: new Date(cluster.nowMs + 30_000).toISOString(),
+        deletionGracePeriodSeconds: 30,
+      };
+      cluster.change(`vgg-w${index}-a1`, {}, deletion);
+      cluster.reconcile();
+      assert.equal(cluster.status.attempt, 1 + index, 'rank 0 on a live node writes its final checkpoint first');
+      cluster.change(`vgg-w${index}-a1`, notReady);
+      cluster.reconcile();
+      cluster.run(`vgg-w${index}-a2`);
+      cluster.reconcile();
+      assert.deepEqual([cluster.status.phase, cluster.status.failures?.[0]?.node], ['Running', `node-${index}`]);
+      wait(cluster, 150);
+      assert.deepEqual(cluster.podNames, [`vgg-w0-a${2 - index}`, `vgg-w1-a${1 + index}`]);
+    }
+  });
+
+  it('replaces the running pods on the node of a rank that its peers have lost', () => {
+    const cluster = running(3, ['a', 'b', 'b']);
+    const lostPeer = { rank: 1, message: 'rank 1 was silent' };
+    cluster.report = { job: { uid: 'job-1', attempt: 1 }, step: 4, totalSteps: 9, engine: 'wasm', lostPeer };
+    wait(cluster, 9);
+    assert.equal(cluster.status.attempt, 1, 'the exit code may still arrive');
+    wait(cluster, 1);
+    assert.partialDeepStrictEqual(cluster.status.failures, [{ class: 'unresponsive', node: 'b', ...lostPeer }]);
+    completeRestart(cluster);
+    assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a2', 'vgg-w2-a2']);
+  });
+
+  it('recreates the group if the spec has changed since the survivors started', () => {
+    const cluster = running(2);
+    cluster.edit({ communication: { algorithm: 'TwoShot' } });
+    kill(cluster, 'vgg-w1-a1');
+    assert.deepEqual(cluster.podNames, ['vgg-w0-a2', 'vgg-w1-a2']);
+  });
+
+  const obstacles: Record<string, (cluster: SimulatedCluster) => void> = {
+    'a survivor gives up': (cluster) => cluster.terminate('vgg-w0-a1', 10),
+    'a survivor has finished': (cluster) => cluster.terminate('vgg-w0-a1', 0),
+    'the replacement does not match the survivors': (cluster) => cluster.terminate('vgg-w1-a2', 2),
+    'the replacement is never scheduled': (cluster) => wait(cluster, 890),
+  };
+  for (const [obstacle, inject] of Object.entries(obstacles)) {
+    it(`falls back to recreating the group, uncounted, if ${obstacle}`, () => {
+      const cluster = running(2);
+      kill(cluster, 'vgg-w1-a1');
+      inject(cluster);
+      wait(cluster, 10);
+      completeRestart(cluster);
+      assert.deepEqual(cluster.podNames, ['vgg-w0-a3', 'vgg-w1-a3']);
+      assert.partialDeepStrictEqual(cluster.status.restarts, { counted: 1, uncounted: 1 });
+    });
+  }
+});

@@ -1,0 +1,67 @@
+import { groupAttemptOf, podAttemptOf, type Recovery } from '@hayate/crds/recovery.ts';
+import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import type { Pod } from '../kube/core.ts';
+import { isTrue } from './conditions.ts';
+import type { Job } from './desired/labels.ts';
+import type { Observed } from './observe.ts';
+import { isOnLostNode } from './removal.ts';
+import { attemptOf, type CauseClass, indexOf, type Termination, workerState } from './restart.ts';
+import { hasCurrentConfig } from './spec-change.ts';
+
+/*
+ * Decides which pods the next attempt replaces (ADR 26). A result of undefined means that it recreates the group.
+ */
+
+/** Failures that keep interrupting a recovery may be caused by a survivor. */
+const maxConsecutiveFailures = 2;
+
+/** The addresses of all survivors must fit in an environment variable of 128 KiB. */
+const maxWorkers = 2048;
+
+/** These causes do not identify a faulty pod. */
+const groupCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['peerLost', 'startupTimeout', 'credentials']);
+
+/** True from the decision to replace pods until all workers are ready again. */
+export function isRecovering(status: TrainingJobStatus): boolean {
+  return status.recovery !== undefined && !isTrue(status, 'Running');
+}
+
+/** Indices of the workers whose pods `attempt` replaces. */
+export function replacedIn(recovery: Recovery | undefined, attempt: number): number[] {
+  return Object.entries(recovery?.podAttempts ?? {}).flatMap(([index, at]) => (at === attempt ? Number(index) : []));
+}
+
+export function recoveryAfter(observed: Observed, job: Job, cause: Termination): Recovery | undefined {
+  const { status, pods } = observed;
+  const failures = isTrue(status, 'Running') ? 1 : (status.recovery?.consecutiveFailures ?? Infinity) + 1;
+  // Kueue evicts all pods of a workload.
+  const isPreempted = cause.podConditions?.includes('TerminationTarget') === true;
+  if (failures > maxConsecutiveFailures || groupCauses.has(cause.class) || isPreempted) return undefined;
+  // Survivors name only one rank of a lost node, long before Kubernetes notices the loss.
+  const isNodeSuspect = cause.class === 'unresponsive' && pods.some(({ spec }) => spec.nodeName !== cause.node);
+  const isFaulty = ({ metadata, spec }: Pod) =>
+    metadata.name === cause.pod || (isNodeSuspect && spec.nodeName === cause.node);
+  const recovery = keepRunningPods({ ...observed, pods: pods.filter((pod) => !isFaulty(pod)) }, job);
+  return recovery && { ...recovery, consecutiveFailures: failures };
+}
+
+/** Between attempts: the recorded decision, updated for what has happened since. */
+export function pendingRecovery(observed: Observed, job: Job): Recovery | undefined {
+  const { recovery, attempt = 0 } = observed.status;
+  const isPending = replacedIn(recovery, attempt + 1).length > 0 && !isTrue(observed.status, 'Suspended');
+  return isPending ? keepRunningPods(observed, job) : undefined;
+}
+
+/** Also replaces pods that have not started, because their config lists the survivors of an earlier failure. */
+export function keepRunningPods({ status, pods, nowMs }: Observed, job: Job): Recovery | undefined {
+  const { replicas } = job.spec.workers;
+  if (job.spec.failurePolicy.restartStrategy === 'Recreate' || replicas > maxWorkers) return undefined;
+  const members = pods.filter((pod) => attemptOf(pod) === podAttemptOf(status, indexOf(pod)));
+  const byState = Map.groupBy(members, (pod) => workerState(pod, nowMs).kind);
+  const survivors = (byState.get('running') ?? []).filter((pod) => pod.status?.podIP && !isOnLostNode(pod));
+  if (survivors[0] === undefined || byState.has('succeeded') || !hasCurrentConfig(survivors[0], job)) return undefined;
+  const kept = new Set(survivors.map(indexOf));
+  const podAttempts = { ...status.recovery?.podAttempts };
+  for (let index = 0; index < replicas; index++) if (!kept.has(index)) podAttempts[index] = (status.attempt ?? 0) + 1;
+  return { consecutiveFailures: 1, ...status.recovery, groupAttempt: groupAttemptOf(status), podAttempts };
+}

@@ -1,0 +1,51 @@
+import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { complete, outputs } from '../e2e/outcomes.ts';
+import { controlAddress, nextHostPorts, type WorkerProcess, WorkerRig } from '../e2e/worker-group.ts';
+import { program } from './jobs.ts';
+
+describe('a group whose failed workers are replaced @e2e', function () {
+  this.timeout(300_000);
+  let rig: WorkerRig;
+  beforeEach(() => {
+    rig = new WorkerRig();
+  });
+  afterEach(() => rig.close());
+
+  const succeed = async (workers: WorkerProcess[]) => {
+    for (const { ended } of workers) assert.equal((await ended).code, 0, outputs(workers));
+  };
+
+  it('survives a silent worker and then the loss of rank 0 during that recovery, and fences the former', async () => {
+    const job = { program, worldSize: 3, steps: 60 };
+    const slow = {
+      ...job,
+      parameters: { batchMs: 100 },
+      heartbeatTimeoutSeconds: 300,
+      timeoutSeconds: 300,
+      rejoin: true,
+    };
+    const workers = rig.start(slow);
+    const silent = workers[1]!;
+    await workers[2]!.waitForSnapshot();
+    silent.signal('SIGSTOP');
+    rig.replace(workers, 1, { ...slow, attempt: 2 });
+    await workers[2]!.waitForOutput(/rejoining in attempt 2/);
+    workers[0]!.signal('SIGKILL');
+    rig.replace(workers, 0, { ...slow, attempt: 3 });
+    await workers[0]!.waitForOutput(/in-memory snapshot of step \d+ of rank 2/);
+    silent.signal('SIGCONT');
+    await succeed(workers);
+    assert.doesNotMatch(silent.output, /rejoining|finished/);
+    assert.equal(rig.reports(3)[0]?.weightsDigest, (await complete(rig, { ...job, jobUid: 'undisturbed' })).digest);
+  });
+
+  it('forms although DNS does not resolve rank 0', async () => {
+    const config = rig.config({ worldSize: 2, steps: 1 });
+    const ports = [nextHostPorts(), nextHostPorts()];
+    const hostsFile = path.join(rig.directory, 'hosts.json');
+    writeFileSync(hostsFile, JSON.stringify({ [config.peers[1]!]: controlAddress(ports[1]!) }));
+    await succeed(ports.map((each, rank) => rig.startOne(config, rank, each, { HAYATE_HOSTS_FILE: hostsFile })));
+  });
+});

@@ -1,0 +1,35 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import * as grpc from '@grpc/grpc-js';
+import type { Credentials } from '@hayate/crds/credentials.ts';
+import { listenWithTls } from '../communication/auth/mutual-tls.ts';
+import { portInUse } from '../errors/port-in-use.ts';
+import { channelOptions } from './channel.ts';
+import type { Address } from './hosts.ts';
+
+/** A worker's gRPC server. It outlives attempts, which add and remove their services. */
+export interface ControlPort {
+  server: grpc.Server;
+  port: number;
+  /** Waits up to `flushMs` for clients to receive their last message and disconnect, then shuts down. */
+  close: (flushMs: number) => Promise<void>;
+}
+
+/** @throws PortInUseError */
+export async function openControlPort(address: Address, credentials: Credentials): Promise<ControlPort> {
+  // gRPC would print errors to stderr, but the worker's log reports them already.
+  grpc.setLogVerbosity(grpc.logVerbosity.NONE);
+  const server = new grpc.Server({
+    ...channelOptions,
+    'grpc.max_concurrent_streams': 16,
+    'grpc.max_metadata_size': 8192,
+  });
+  const listener = await listenWithTls(server, address, credentials).catch((cause: unknown) => {
+    server.forceShutdown();
+    throw portInUse(address.host, address.port, 'free it or set communication.port', cause);
+  });
+  const close = async (flushMs: number) => {
+    await Promise.race([listener.close(), sleep(flushMs)]);
+    server.forceShutdown();
+  };
+  return { server, port: listener.port, close };
+}

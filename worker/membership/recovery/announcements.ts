@@ -1,0 +1,34 @@
+import { EventEmitter, once } from 'node:events';
+import type { Announcement } from '../generated/control.ts';
+
+/** The newest attempt that a rank knows of, and the address of its rank 0. */
+export class Announcements extends EventEmitter<{ change: [Announcement] }> {
+  #latest: Announcement;
+
+  constructor(own: Announcement) {
+    super();
+    this.#latest = own;
+  }
+
+  get latest(): Announcement {
+    return this.#latest;
+  }
+
+  /**
+   * Accepts a higher attempt, or rank 0's address for the known one. A pod of an earlier group, which DNS may still
+   * name, must not join a later one: its rank already has a new pod.
+   */
+  accept(announced: Announcement): void {
+    const { jobUid, groupAttempt, attempt, rank0 } = this.#latest;
+    if (announced.jobUid !== jobUid || announced.groupAttempt !== groupAttempt || announced.attempt < attempt) return;
+    if (announced.attempt === attempt && (rank0 !== undefined || announced.rank0 === undefined)) return;
+    this.#latest = announced;
+    this.emit('change', announced);
+  }
+
+  /** Resolves once the latest announcement matches. Rejects if `signal` aborts first. */
+  async waitFor(matches: (latest: Announcement) => boolean, signal: AbortSignal): Promise<Announcement> {
+    while (!matches(this.#latest)) await once(this, 'change', { signal });
+    return this.#latest;
+  }
+}

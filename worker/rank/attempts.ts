@@ -1,0 +1,108 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
+import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { Termination } from '../errors/termination.ts';
+import { type Context, times } from './context.ts';
+import { EarlyBuild } from './early-build.ts';
+import { mayRejoin } from './recovery/may-rejoin.ts';
+import { openRetained, type Retained } from './retained.ts';
+import { Telemetry } from './telemetry/telemetry.ts';
+import { afterGroupFailure, terminationOf } from './termination.ts';
+import { work } from './work.ts';
+
+/** Runs a rank's attempts: the one that created its pod, and each later one that replaces other pods. See ADR 26. */
+export class Attempts {
+  readonly #executables = new Map<string, Uint8Array>();
+  #context: Context;
+  #telemetry: Telemetry;
+
+  constructor(context: Context) {
+    this.#context = context;
+    this.#telemetry = new Telemetry(context);
+  }
+
+  get current(): number {
+    return this.#context.config.job.attempt;
+  }
+
+  get lastReport(): WorkerReport | undefined {
+    return this.#telemetry.lastReport;
+  }
+
+  /**
+   * @param open collects resources for the caller to dispose
+   * @returns undefined once training is complete, and otherwise why the rank exits
+   * @throws PortInUseError or WorkerError if the rank cannot start
+   */
+  async run(open: AsyncDisposableStack): Promise<Termination | undefined> {
+    let build = new EarlyBuild(this.#context, this.#executables);
+    let resources = new AsyncDisposableStack();
+    open.defer(() => build.compute.close());
+    const retained = await openRetained(this.#context, this.#executables);
+    open.defer(await Telemetry.serve(() => this.#telemetry));
+    open.defer(() => retained.control?.close(times.flushMs));
+    open.defer(() => resources.disposeAsync());
+
+    for (;;) {
+      const { config, stopping, engine } = this.#context;
+      const unwind = new AsyncDisposableStack();
+      const attempt = { telemetry: this.#telemetry, retained, build, open: resources, unwind };
+      const termination = await work(this.#context, attempt).catch(terminationOf);
+      const isInvited = retained.announcements.latest.attempt > this.current;
+      // tfjs-node's addon is bound to the first thread that loads it.
+      if (termination === undefined || engine === 'node' || !mayRejoin(config, termination, isInvited))
+        return termination;
+
+      this.#context.log.warn(
+        `${termination.message}; waiting for its replacement after step ${this.#telemetry.stepsDone}`,
+      );
+      this.#telemetry.lostPeer(termination);
+      const timeout = AbortSignal.timeout(1000 * config.startupSeconds);
+      const signal = AbortSignal.any([stopping, timeout]);
+      try {
+        await this.#tearDown(build, unwind, resources, signal);
+        [build, resources] = [new EarlyBuild(this.#context, this.#executables), new AsyncDisposableStack()];
+        await this.#awaitNext(retained, signal);
+      } catch (error) {
+        const why = timeout.aborted || stopping.aborted ? 'no replacement arrived' : (error as Error).message;
+        return afterGroupFailure(
+          { ...termination, message: `${termination.message}; ${why}` },
+          config.rank,
+          stopping.aborted,
+        );
+      }
+    }
+  }
+
+  /** Sockets close only after the compute thread has ended, since the next attempt reuses their descriptors. */
+  async #tearDown(
+    { compute }: EarlyBuild,
+    unwind: AsyncDisposableStack,
+    resources: AsyncDisposableStack,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const closing = Promise.all([compute.close(), unwind.disposeAsync()]).then(() => resources.disposeAsync());
+    const timeout = sleep(1000 * this.#context.config.communication.timeoutSeconds, 'timeout', { signal });
+    if ((await Promise.race([closing, timeout])) === 'timeout')
+      throw new Error('the compute thread or a checkpoint write did not end within communication.timeoutSeconds');
+  }
+
+  async #awaitNext({ announcements }: Retained, signal: AbortSignal): Promise<void> {
+    const { config, log } = this.#context;
+    const { attempt } = await announcements.waitFor((latest) => latest.attempt > this.current, signal);
+    this.#context = {
+      ...this.#context,
+      config: { ...config, job: { ...config.job, attempt }, replacement: undefined },
+    };
+    this.#telemetry = new Telemetry(this.#context);
+    log.info(`rejoining in attempt ${attempt}`);
+    setTimeout(collectGarbage);
+  }
+}
+
+/** V8 does not count shared memory, such as the previous all-reduce buffers, and could keep it for hours. */
+function collectGarbage(): void {
+  setFlagsFromString('--expose-gc');
+  runInNewContext('gc()');
+}

@@ -1,0 +1,26 @@
+import type { History } from '../../checkpoint/history.ts';
+import type { TrainingState } from '../../checkpoint/state.ts';
+
+/** What a checkpoint has besides its tensors. */
+export interface StateMetadata extends Omit<TrainingState, 'tensors' | 'frozen'> {
+  history?: History | undefined;
+}
+
+/** Must fit in a control message twice, next to the peer table. */
+const maxCharacters = 256 << 10;
+
+/** Omits the profiles, which each attempt records anew, and thins out validation results that do not fit. */
+export function encodeMetadata({ step, samples, skippedSteps, earlyStopping, history }: StateMetadata): string {
+  for (let validations = history?.validations ?? []; ; ) {
+    const curves = history && { ...history, validations, timeline: undefined, memory: undefined };
+    const text = JSON.stringify({ step, samples, skippedSteps, earlyStopping, history: curves });
+    if (text.length <= maxCharacters || validations.length <= 3) return text;
+    const best = validations.findLast(({ isBest }) => isBest);
+    validations = validations.filter((each, at) => at % 2 === 0 || each === best);
+  }
+}
+
+export function decodeMetadata(text: string): StateMetadata {
+  // JSON encodes NaN as null.
+  return JSON.parse(text, (_, value: unknown) => value ?? Number.NaN) as StateMetadata;
+}

@@ -1,0 +1,70 @@
+import { setImmediate } from 'node:timers/promises';
+import { findBestModel } from '../checkpoint/best.ts';
+import { withFile } from '../checkpoint/file.ts';
+import { byteChunks } from '../checkpoint/state-buffer.ts';
+import { readLayout } from '../checkpoint/tensor-file.ts';
+import type { PeerInfo } from '../membership/generated/control.ts';
+import { formatAddress } from '../membership/hosts.ts';
+import { RecoveryPeer } from '../membership/recovery/service.ts';
+import type { Context } from './context.ts';
+import { jobStorage } from './job-storage.ts';
+import { decodeMetadata, type StateMetadata } from './recovery/metadata.ts';
+import { checkpointDirectory, type Restored } from './restore.ts';
+import type { Retained } from './retained.ts';
+import { WorkerError } from './termination.ts';
+
+/**
+ * On rank 0: overwrites the restored state with the newest in-memory snapshot of any rank, if that is more recent.
+ * @throws WorkerError if its holder is lost meanwhile, or StorageError
+ */
+export async function withNewestSnapshot(
+  context: Context,
+  { snapshots, credentials }: Retained,
+  ranks: readonly PeerInfo[],
+  restored: Restored,
+): Promise<Restored> {
+  const { config, log } = context;
+  if (config.rank !== 0 || restored.outcome !== undefined) return restored;
+  const [newest] = ranks
+    .flatMap(({ host = '', snapshot }, rank) =>
+      snapshot === undefined ? [] : { rank, host, port: snapshot.port, metadata: decodeMetadata(snapshot.metadata) },
+    )
+    .sort((a, b) => b.metadata.step - a.metadata.step);
+  if (newest === undefined || newest.metadata.step <= restored.state.step) return restored;
+  const { history, ...counters } = newest.metadata;
+  if (await isBestModelLost(context, counters)) {
+    log.warn(`the best model, of step ${counters.earlyStopping?.best.step}, was lost with rank 0`);
+    // Training from a checkpoint writes it again. Without one, all progress would be lost.
+    if (restored.state.step > 0 && restored.isFromOtherJob !== true) return restored;
+  }
+
+  const targets = restored.state.tensors.flatMap(({ data }) => byteChunks(data));
+  if (newest.rank === 0) {
+    for (const [at, chunk] of snapshots?.chunks.entries() ?? []) {
+      targets[at]?.set(chunk);
+      await setImmediate(); // Keeps the heartbeats going.
+    }
+  } else {
+    await new RecoveryPeer(formatAddress(newest), credentials)
+      .fetchSnapshot(config.job.attempt, targets)
+      .catch((cause: Error) => {
+        const message = `could not fetch the snapshot of rank ${newest.rank}: ${cause.message}`;
+        throw new WorkerError({ class: 'peerLost', reason: 'PeerLost', message, blamedRank: newest.rank }, { cause });
+      });
+  }
+  log.info(`resuming from the in-memory snapshot of step ${counters.step} of rank ${newest.rank}`);
+  return { ...restored, state: { ...restored.state, ...counters }, history };
+}
+
+/** A checkpoint is written after the best model that it refers to, but a snapshot does not wait for that write. */
+async function isBestModelLost(context: Context, { step, earlyStopping }: StateMetadata): Promise<boolean> {
+  // Resuming repeats the validation of the snapshot's own step.
+  if (earlyStopping === undefined || earlyStopping.best.step === step) return false;
+  const storage = jobStorage(context);
+  const file = await findBestModel(
+    { directory: checkpointDirectory(context), jobUid: context.config.job.uid },
+    storage,
+  );
+  const layout = file === undefined ? undefined : await withFile(file, storage, readLayout);
+  return layout?.ok !== true || layout.value.step < earlyStopping.best.step;
+}

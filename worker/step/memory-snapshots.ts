@@ -1,0 +1,53 @@
+import { totalBytes } from '../checkpoint/state-buffer.ts';
+import type { StateTensor } from '../graph/saved-model.ts';
+
+/** Shared memory for the state that a group rolls back to after a failure. It outlives the compute thread (ADR 26). */
+export interface SnapshotBuffer {
+  tensors: readonly StateTensor[];
+  /** One element: the step that `tensors` hold, or 0 while they are incomplete. */
+  step: Int32Array;
+}
+
+/** Two ranks take snapshots independently, and each pauses all ranks, so they cost at most 2 % together. */
+const maxTimeShare = 0.01;
+/** A recovery takes longer than this, so more frequent snapshots would gain nothing. */
+const minIntervalMs = 1000;
+/** Assumed for the first copy, which takes the page faults. */
+const firstCopyBytesPerMs = 1e6;
+
+/** Spaces the in-memory snapshots of one rank by their measured cost. */
+export class MemorySnapshots {
+  readonly #buffer: SnapshotBuffer;
+  readonly #clock: () => number;
+  #dueMs = 0;
+
+  /** @param clock monotonic milliseconds */
+  constructor(buffer: SnapshotBuffer, clock: () => number) {
+    this.#buffer = buffer;
+    this.#clock = clock;
+    this.#schedule(totalBytes(buffer.tensors) / firstCopyBytesPerMs);
+  }
+
+  get isDue(): boolean {
+    return this.#clock() >= this.#dueMs;
+  }
+
+  /**
+   * @param drainMs the time that draining the pipeline took, which counts as part of the cost
+   * @param copy must throw if the values may be invalid, which leaves the buffer marked as incomplete
+   * @returns the cost in milliseconds
+   */
+  take(step: number, drainMs: number, copy: (targets: readonly StateTensor[]) => void): number {
+    const startedMs = this.#clock();
+    Atomics.store(this.#buffer.step, 0, 0);
+    copy(this.#buffer.tensors);
+    Atomics.store(this.#buffer.step, 0, step);
+    const costMs = drainMs + this.#clock() - startedMs;
+    this.#schedule(costMs);
+    return costMs;
+  }
+
+  #schedule(costMs: number): void {
+    this.#dueMs = this.#clock() + Math.max(minIntervalMs, costMs / maxTimeShare);
+  }
+}
