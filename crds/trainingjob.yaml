@@ -261,6 +261,8 @@ spec:
                             - resnet50
                             - gpt2
                             - vit
+                            - causal-lm
+                            - image-classification
                         module:
                           type: string
                           description: Path of the program's module, in the worker's image or in configMap. Its default export is defineTraining(…).

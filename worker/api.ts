@@ -10,5 +10,6 @@ export { textDataset } from './data/text/text-dataset.ts';
 export { tokenDataset } from './data/text/token-dataset.ts';
 export { loadTokenizer } from './data/text/tokenizer.ts';
 export { fromConfig } from './model-files/hugging-face/build-model.ts';
+export { fromPretrained } from './model-files/hugging-face/from-pretrained.ts';
 export * from './program/define.ts';
 export * from './program/layers.ts';

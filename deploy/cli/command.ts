@@ -35,11 +35,14 @@ function seconds(text: string): number {
   return Number.isFinite(result) ? result : invalid('a duration such as 50us or 2ms');
 }
 
-function modelFormat(text: string): 'tfjs' | 'safetensors' {
-  if (text === 'tfjs' || text === 'safetensors') return text;
-  const suggestion = nearest(text, ['tfjs', 'safetensors']);
+const modelFormats = ['tfjs', 'safetensors', 'huggingface'] as const;
+
+function modelFormat(text: string): (typeof modelFormats)[number] {
+  const format = modelFormats.find((name) => name === text);
+  if (format !== undefined) return format;
+  const suggestion = nearest(text, modelFormats);
   const hint = suggestion === undefined ? '' : `\n(Did you mean ${suggestion}?)`;
-  throw new InvalidArgumentError(`Expected tfjs or safetensors.${hint}`);
+  throw new InvalidArgumentError(`Expected tfjs, safetensors or huggingface.${hint}`);
 }
 
 const files = new Argument('<files...>', 'YAML or JSON manifests; a file may contain several documents');
@@ -159,7 +162,7 @@ function defineCommands(program: Command) {
         'tf.loadLayersModel, model.safetensors, and the training report index.html.',
     )
       .addArgument(source)
-      .option('--format <name>', 'write only the model, as tfjs or safetensors', modelFormat)
+      .option('--format <name>', 'write only the model, as tfjs, safetensors or huggingface', modelFormat)
       .option('--output <dir>', 'parent of the exported directory', string, '.')
       .option('--best', 'export the best checkpoint; requires periodic validation', false)
       .addOption(new Option('--step <n>', 'export the checkpoint of this step').argParser(integer(0)).conflicts('best'))

@@ -26,6 +26,8 @@ export interface Manifest {
   object: TrainingJob;
   /** The program's path as written in the manifest, if it is relative. `object` has the absolute path. */
   relativeModule?: string;
+  /** Parameters of a built-in program that were paths relative to the manifest. */
+  localPaths?: readonly string[];
 }
 
 export interface ManifestFile {
@@ -122,8 +124,25 @@ function readObject(
       return { problems: [{ field: 'spec.training.program.module', message }] };
     }
   }
-  const read = { file, namespace: object.metadata.namespace ?? 'default', name, object };
+  const localPaths = resolveParameters(object.spec.training, dirname(file));
+  const read = {
+    ...(localPaths.length > 0 && { localPaths }),
+    file,
+    namespace: object.metadata.namespace ?? 'default',
+    name,
+    object,
+  };
   return relative === undefined ? read : { ...read, relativeModule: relative };
+}
+
+/** A built-in program has no module that its files could be relative to. Returns the parameters that it changed. */
+function resolveParameters({ program, parameters = {} }: TrainingJob['spec']['training'], directory: string): string[] {
+  if (program.builtin === undefined) return [];
+  const relative = Object.keys(parameters).filter(
+    (key) => typeof parameters[key] === 'string' && /^\.\.?\//.test(parameters[key]),
+  );
+  for (const key of relative) parameters[key] = resolve(directory, parameters[key] as string);
+  return relative;
 }
 
 /** Displayed in place of the random suffix that the API server appends to metadata.generateName. */

@@ -25,6 +25,17 @@ export const validationResult = z.object({
 });
 export type ValidationResult = Readonly<z.output<typeof validationResult>>;
 
+const completion = z.object({ prompt: z.string(), completion: z.string() });
+export type Completion = z.output<typeof completion>;
+
+const predictions = z.object({
+  /** From before training and from the latest step that has any. */
+  completions: z.array(z.object({ step: z.int().min(0), samples: z.array(completion) })).optional(),
+  /** Of the latest validation, by actual and predicted class. */
+  confusionMatrix: z.array(z.array(z.number())).optional(),
+});
+export type Predictions = z.output<typeof predictions>;
+
 /** Data for a run's HTML report. Stored in checkpoints, so that a resumed run continues the same curves. */
 export const historySchema = z.object({
   job: z.string(),
@@ -39,6 +50,7 @@ export const historySchema = z.object({
   validations: z.array(validationResult).max(1000),
   /** Reason for early stopping, if any. */
   stoppedEarly: z.string().optional(),
+  predictions: predictions.optional(),
   memory: stepMemory.optional(),
   /** Profiled steps of rank 0. */
   timeline: timeline.optional(),

@@ -160,7 +160,7 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     kind: 'built',
     buckets: request.singleRank ? [] : allBuckets(training),
     layout: mapTensors(initializers, ({ name, shape }) => ({ name, shape })),
-    hasInitialWeights: request.program.initialWeights !== undefined,
+    hasInitialWeights: (request.program.initialWeights ?? training.model.pretrained?.source) !== undefined,
     hostBytes: hostBytes(training, request.ranks?.worldSize ?? 1),
     ...describePlan(training),
     stockPeakBytes: await stockPeakBytes({ ...request, example: training.data.example }),

@@ -35,6 +35,9 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
   if (error instanceof DataError) return { ...error.failure, step };
   if (error instanceof DataUnavailableError)
     return failure('dataUnavailable', 'dataUnavailable', error.message, error.blamedRank);
+  // fromPretrained contacts the Hub while the program is loaded or its model is built.
+  if ((error instanceof ProgramError || error instanceof GraphError) && error.cause instanceof DataUnavailableError)
+    return failureOf(error.cause, step);
   if (error instanceof ConfigurationError) return failure('configuration', error.code, error.message);
   if (error instanceof ProgramError || error instanceof GraphError) {
     const cause = error.code === 'dataThrew' ? 'dataFailed' : 'program';

@@ -6,8 +6,8 @@ import { ProgramData } from '../data/program-data.ts';
 import { isS3 } from '../data/storage/location.ts';
 import { defaultStorage } from '../data/storage/open-storage.ts';
 import { S3Error } from '../data/storage/s3-client.ts';
-import { initialWeightsSource, matchMessages, matchWeights } from '../model-files/initial-weights.ts';
-import { jobIn, loadPretrainedWeights, type WeightSourceContext } from '../model-files/pretrained-weights.ts';
+import { initialWeightsSource, matchMessages } from '../model-files/initial-weights.ts';
+import { jobIn, matchPretrainedWeights, type WeightSourceContext } from '../model-files/pretrained-weights.ts';
 import type { DataContext, TrainingProgram } from '../program/define.ts';
 import { adviceOnPath } from '../program/program-error.ts';
 
@@ -41,8 +41,13 @@ export async function checkInputs(
     await opened.training(feedSpecs(graph), { ...context, steps: 1 }).next();
   });
   if (noBatch !== undefined) skipped.push(`its data was not checked: ${noBatch}`);
-  const source = initialWeightsSource(program, context.parameters);
+  const source = initialWeightsSource(program, context.parameters, model);
   if (source === undefined) return { skipped };
+  if (source === model.pretrained?.source?.name && !isAbsolute(source))
+    return {
+      skipped,
+      initialWeights: [`rank 0 will load the weights of ${source} from the Hugging Face Hub or its cache`],
+    };
   const name = jobIn(source);
   if (name !== undefined && isS3(places.checkpoints))
     return { skipped: [...skipped, `its weights were not checked: job ${name} is in S3`] };
@@ -54,8 +59,10 @@ export async function checkInputs(
   onRunning('initialWeights');
   let initialWeights: readonly string[] = [];
   const check = async () => {
-    const given = await loadPretrainedWeights(source, places);
-    initialWeights = matchMessages(matchWeights(initializers, model.weights, given), source);
+    initialWeights = matchMessages(
+      await matchPretrainedWeights({ source, context: places }, initializers, model),
+      source,
+    );
   };
   // Absolute paths and URLs may be reachable only from workers. A relative path must exist next to the program.
   const isExternal = isAbsolute(source) || URL.canParse(source);

@@ -32,14 +32,24 @@ export class MeanLoss {
 
 /** Combines the partial sums of all ranks into global validation metrics. */
 export function aggregateMetrics(ranks: readonly (readonly MetricSum[])[]): Record<string, number> {
-  const byName = Map.groupBy(ranks.flat(), ({ name }) => name);
   return Object.fromEntries(
-    [...byName].map(([name, parts]) => {
-      const [{ formula, rows, sums }] = parts as [MetricSum];
-      const totals = sums.map((_, at) => parts.reduce((total, part) => total + (part.sums[at] ?? 0), 0));
-      const columns = totals.length / rows;
-      const matrix = Array.from({ length: rows }, (_, row) => totals.slice(row * columns, (row + 1) * columns));
-      return [name, metricValue(formula as Formula, matrix)];
-    }),
+    sumStatistics(ranks).flatMap(({ name, formula, matrix }) =>
+      formula === 'confusionMatrix' ? [] : [[name, metricValue(formula, matrix)]],
+    ),
   );
+}
+
+/** The global confusion matrix of the first output that has one. */
+export function aggregateConfusionMatrix(ranks: readonly (readonly MetricSum[])[]): number[][] | undefined {
+  return sumStatistics(ranks).find(({ formula }) => formula === 'confusionMatrix')?.matrix;
+}
+
+function sumStatistics(ranks: readonly (readonly MetricSum[])[]) {
+  return [...Map.groupBy(ranks.flat(), ({ name }) => name)].map(([name, parts]) => {
+    const [{ formula, rows, sums }] = parts as [MetricSum];
+    const totals = sums.map((_, at) => parts.reduce((total, part) => total + (part.sums[at] ?? 0), 0));
+    const columns = totals.length / rows;
+    const matrix = Array.from({ length: rows }, (_, row) => totals.slice(row * columns, (row + 1) * columns));
+    return { name, formula: formula as Formula, matrix };
+  });
 }

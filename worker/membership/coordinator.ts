@@ -1,6 +1,6 @@
 import * as grpc from '@grpc/grpc-js';
 import type { Straggler } from '@hayate/crds/worker-config.ts';
-import { aggregateMetrics, MeanLoss } from './aggregate.ts';
+import { aggregateConfusionMatrix, aggregateMetrics, MeanLoss } from './aggregate.ts';
 import { type CoordinatorMessage, type MemberMessage } from './channel.ts';
 import {
   type Chunk,
@@ -35,6 +35,8 @@ export interface CoordinatorOptions {
   stopStep: () => number;
   /** Makes the early-stopping decision from the global validation metrics after `step`. */
   decide: (step: number, metrics: Readonly<Record<string, number>>) => ValidationDecision;
+  /** Called before `decide`, if validation has that metric. */
+  onConfusionMatrix?: ((matrix: number[][]) => void) | undefined;
   /** See {@link StragglerDetector}. */
   onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
 }
@@ -195,6 +197,8 @@ export class Coordinator {
     const { worldSize } = this.#group;
     if (byRank.size < worldSize) return;
     const inOrder = Array.from({ length: worldSize }, (_, each) => byRank.get(each) ?? []);
+    const matrix = aggregateConfusionMatrix(inOrder);
+    if (matrix !== undefined) this.#options.onConfusionMatrix?.(matrix);
     this.#broadcast({ $case: 'validationDecision', value: this.#options.decide(step, aggregateMetrics(inOrder)) });
   }
 

@@ -6,12 +6,14 @@ import { callProgram, ProgramError } from '../program/program-error.ts';
 import { pytorchWeight, withRecurrentKernels } from './pytorch-weights.ts';
 import { type SourceTensor } from './source-tensor.ts';
 
-/** Evaluates the program's `initialWeights`. Throws ProgramError if its function throws. */
+/** The program's `initialWeights`, or else the Hugging Face model. Throws ProgramError if its function throws. */
 export function initialWeightsSource(
   { initialWeights: source }: TrainingProgram,
   parameters: unknown,
+  { pretrained }: SavedModel,
 ): string | undefined {
-  return callProgram('initialWeights', () => (typeof source === 'function' ? source(parameters) : source));
+  const given = callProgram('initialWeights', () => (typeof source === 'function' ? source(parameters) : source));
+  return given ?? pretrained?.source?.name;
 }
 
 /** The result of matching a file's weights to a model by name. */
@@ -63,8 +65,8 @@ export function matchWeights(
   const unused = given.filter((tensor) => !used.has(tensor.name)).map(({ name }) => name);
   const result = { sources, matched, missing, missingFrozen, unused };
   if (matched.length === 0) {
-    const theirs = unused.length === 0 ? '' : `, the file ${list(unused)}; give your layers the names in the file`;
-    const message = `initialWeights has none of the model's weights: the model has ${list(missing)}${theirs}`;
+    const theirs = unused.length === 0 ? '' : `, the file ${listNames(unused)}; give your layers the names in the file`;
+    const message = `initialWeights has none of the model's weights: the model has ${listNames(missing)}${theirs}`;
     throw new ProgramError('badWeights', message);
   }
   return result;
@@ -83,11 +85,13 @@ export function matchMessages(fit: WeightMatch, source: string): string[] {
   const share = missing.length === 0 ? `all ${total}` : `${matched.length} of the ${total}`;
   return [
     `${isPoorMatch(fit) ? `${weightMismatchPrefix}only ` : ''}${share} weights of the model come from ${source}`,
-    ...(learning.length === 0 ? [] : [`randomly initialized: ${list(learning)}`]),
+    ...(learning.length === 0 ? [] : [`randomly initialized: ${listNames(learning)}`]),
     ...(missingFrozen.length === 0
       ? []
-      : [`randomly initialized and never trained, since their layers have trainable: false: ${list(missingFrozen)}`]),
-    ...(unused.length === 0 ? [] : [`in the file, but not in the model: ${list(unused)}`]),
+      : [
+          `randomly initialized and never trained, since their layers have trainable: false: ${listNames(missingFrozen)}`,
+        ]),
+    ...(unused.length === 0 ? [] : [`in the file, but not in the model: ${listNames(unused)}`]),
     ...(missing.length === 0 || unused.length === 0
       ? []
       : ['to load a layer from the file, give it the name that the file uses']),
@@ -96,7 +100,7 @@ export function matchMessages(fit: WeightMatch, source: string): string[] {
 
 const shownNames = 6;
 
-function list(names: readonly string[]): string {
+export function listNames(names: readonly string[]): string {
   const more = names.length - shownNames;
   return names.slice(0, shownNames).join(', ') + (more > 0 ? ` and ${more} more` : '');
 }

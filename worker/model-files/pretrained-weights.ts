@@ -1,8 +1,13 @@
 import { listCheckpoints } from '../checkpoint/job-directory.ts';
 import { earlierJob, type JobFile, missingJobMessage } from '../checkpoint/jobs.ts';
+import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import { defaultStorage } from '../data/storage/open-storage.ts';
 import { StorageError } from '../data/storage/storage-error.ts';
+import type { SavedModel } from '../graph/saved-model.ts';
 import { ProgramError } from '../program/program-error.ts';
+import type { DownloadProgress } from './hugging-face/hub/repository.ts';
+import { matchStateDict, openStateDict } from './hugging-face/load-weights.ts';
+import { matchWeights, type WeightMatch } from './initial-weights.ts';
 import { readModel } from './read-model.ts';
 import { readWeights } from './read-weights.ts';
 import type { ModelTensor } from './source-tensor.ts';
@@ -19,6 +24,18 @@ export interface WeightSourceContext {
 /** The name in `job:NAME`, or undefined if `source` is a path or URL. */
 export function jobIn(source: string): string | undefined {
   return /^job:(.+)$/.exec(source)?.[1];
+}
+
+/** Opens the result of `initialWeightsSource` and matches it to the model. Throws ProgramError if that fails. */
+export async function matchPretrainedWeights(
+  { source, context }: { source: string; context: WeightSourceContext },
+  layout: StateLayout,
+  { weights, pretrained }: SavedModel,
+  onProgress?: (progress: DownloadProgress) => void,
+): Promise<WeightMatch> {
+  if (pretrained?.source?.name !== source)
+    return matchWeights(layout, weights, await loadPretrainedWeights(source, context));
+  return matchStateDict(source, layout, pretrained.weights, await openStateDict(pretrained.source, onProgress));
 }
 
 /** Opens the weights of an `initialWeights` source. Throws ProgramError if that fails. */

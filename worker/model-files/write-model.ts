@@ -5,11 +5,12 @@ import { joinLocation } from '../data/storage/location.ts';
 import type { Storage } from '../data/storage/storage.ts';
 import { storageError } from '../data/storage/storage-error.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
+import { huggingFaceFormat } from './hugging-face/export.ts';
 import { layersFormat, type ModelFile, type TrainedModel, tensorContent } from './layers-format.ts';
 import { pageName, reportPage } from './page/page.ts';
 
 /** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
-export type ModelFormat = 'tfjs' | 'safetensors' | 'page';
+export type ModelFormat = 'tfjs' | 'safetensors' | 'huggingface' | 'page';
 export const allFormats: readonly ModelFormat[] = ['tfjs', 'safetensors', 'page'];
 
 /** Combines the topology with the trained and frozen weights of `state`. */
@@ -27,6 +28,8 @@ export async function filesOf(model: TrainedModel, format: ModelFormat): Promise
       return await layersFormat(model);
     case 'safetensors':
       return [safetensorsFile(model)];
+    case 'huggingface':
+      return huggingFaceFormat(model);
     case 'page':
       return model.history === undefined
         ? []

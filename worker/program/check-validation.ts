@@ -14,6 +14,7 @@ const names = [
   'macroF1Score',
   'auc',
   'perplexity',
+  'confusionMatrix',
   ...builtinLosses,
 ];
 const isKnown = (name: string) => names.includes(name) || isLossName(name) || /^top[1-9]\d*Accuracy$/.test(name);
@@ -52,6 +53,8 @@ export const validationSchema = options({
   mode: z.enum(['min', 'max'], mustBe('min or max')).optional(),
   patience: integer(1).optional(),
   minDelta: nonNegative.optional(),
+  onStart: z.boolean(mustBe('true or false')).optional(),
+  completions: callable('must be a function that returns { model, tokenizer, prompts, maxNewTokens }').optional(),
 })
   .refine(({ everySteps, everyEpochs }) => everySteps === undefined || everyEpochs === undefined, {
     ...always,

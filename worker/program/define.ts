@@ -1,11 +1,12 @@
 import type { z } from 'zod';
 import type { DataTf } from '../engine/data-tf.ts';
 import type { LayersModel, Tf, Tensor as TfTensor } from '../engine/tf.ts';
+import type { CompletionOptions } from './completions.ts';
 import type { BuiltinLoss, KerasLossName } from './loss-names.ts';
 import type { OptimizerOptions } from './optimizer.ts';
 import type { Pixels, Transform } from './pixels.ts';
 
-export type { OptimizerOptions, Pixels, Transform };
+export type { CompletionOptions, OptimizerOptions, Pixels, Transform };
 
 /**
  * A TensorFlow.js tensor. Models, losses and metrics are traced, as by Keras's `tf.function`: their tensors have a
@@ -203,6 +204,7 @@ export type Dataset = IterableDataset | ArrayDataset | IndexedDataset | TfDatase
  *   and `'micro'` for multi-label outputs. The `macro` variants always average over classes.
  * - `auc` is the area under the ROC curve, from histograms, macro-averaged one-vs-rest over at most 256 classes.
  * - `perplexity` is exp of the mean cross entropy, without weights or label smoothing.
+ * - `confusionMatrix` appears only in the training report. Classes from the 50th on share one row and column.
  * @example
  * const metric: MetricName = 'top3Accuracy';
  */
@@ -217,6 +219,7 @@ export type MetricName =
   | 'macroF1Score'
   | 'auc'
   | 'perplexity'
+  | 'confusionMatrix'
   | LossName;
 
 /**
@@ -265,6 +268,10 @@ export interface ValidationOptions<P = unknown, Y = Tensor, Prediction = Tensor>
   patience?: number;
   /** Smallest absolute change that counts as an improvement for `patience`. Default: 0. */
   minDelta?: number;
+  /** Whether to also validate before the first step, as Hugging Face's `eval_on_start`. Default: false. */
+  onStart?: boolean;
+  /** Completes prompts for the training report at the last validation and, with `onStart`, before training. */
+  completions?: (parameters: P) => CompletionOptions | Promise<CompletionOptions>;
 }
 
 /**

@@ -51,7 +51,13 @@ const builtins = {
   resnet50: () => import('./builtin/resnet50.ts'),
   gpt2: () => import('./builtin/gpt2.ts'),
   vit: () => import('./builtin/vit.ts'),
+  'causal-lm': () => importProgram(new URL('../model-files/hugging-face/programs/causal-lm.ts', import.meta.url)),
+  'image-classification': () =>
+    importProgram(new URL('../model-files/hugging-face/programs/image-classification.ts', import.meta.url)),
 };
+
+/** A program that uses the higher layers of the API is loaded by location, like a user's. */
+const importProgram = (url: URL) => import(url.href) as Promise<{ default: unknown }>;
 
 export type BuiltinName = keyof typeof builtins;
 

@@ -19,6 +19,7 @@ export interface GroupHandlers {
   onStop: (stop: Stop) => void;
   /** Called on rank 0 only. See CoordinatorOptions. */
   decide: CoordinatorOptions['decide'];
+  onConfusionMatrix?: CoordinatorOptions['onConfusionMatrix'];
   onStraggler: CoordinatorOptions['onStraggler'];
   onValidationDecision: (decision: ValidationDecision) => void;
   onEnd: (error: unknown) => void;
@@ -59,6 +60,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
           clock,
           stopStep: handlers.stopStep,
           decide: handlers.decide,
+          onConfusionMatrix: handlers.onConfusionMatrix,
           onStraggler: handlers.onStraggler,
         });
   const resolve = resolver(environment.hostsFile);

@@ -64,6 +64,11 @@ export async function work(
         case 'compiling':
           group?.coordinator?.restartStartupTimeout();
           return telemetry.compiling(report.progress);
+        case 'downloading':
+          group?.coordinator?.restartStartupTimeout();
+          return telemetry.downloading(report.progress);
+        case 'completions':
+          return telemetry.generated(report);
         case 'step':
           telemetry.stepped(report);
           group?.member.stepped(report.step, report.loss ?? Number.NaN, telemetry.stepTotals);
@@ -114,6 +119,7 @@ export async function work(
         compute.stop(agreed.afterStep);
       },
       decide: (step, metrics) => tracker.decide(step, metrics),
+      onConfusionMatrix: (matrix) => telemetry.recordConfusionMatrix(matrix),
       onStraggler: (straggler) => telemetry.recordStraggler(straggler),
       onValidationDecision: ({ stopReason, ...result }) => {
         if (config.rank === 0) log.info(formatValidation(result));

@@ -77,7 +77,7 @@ export class Evaluator {
         if (opened?.samples !== samples) {
           opened?.close();
           opened = undefined; // avoids a double close if planning throws
-          opened = this.#open(samples, await this.#plannedFor(samples));
+          opened = this.open(samples, await this.#plannedFor(samples));
         }
         const { planned, context } = opened;
         const { read } = trainStep(planned.schedule, context, feeds, 0);
@@ -118,7 +118,7 @@ export class Evaluator {
   }
 
   /** Binds the evaluation graph to the training weights, including frozen ones. */
-  #open(samples: number, planned: EvaluationPlan): Opened {
+  open(samples: number, planned: EvaluationPlan): Opened {
     const { graph, shared } = planned;
     const { context, weights } = this.#options;
     const { engine } = context;

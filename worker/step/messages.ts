@@ -1,3 +1,4 @@
+import type { Completion } from '../checkpoint/history.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import type { DeviceMemory } from '../engine/diagnostics.ts';
@@ -74,6 +75,8 @@ export type TrainingEvent =
   | { kind: 'recorded'; recorded: RecordedStep }
   /** This rank's validation metrics. The loop then waits for the group's decision. */
   | { kind: 'validationReport'; measured: ValidationReport }
+  /** Rank 0 only: the result of `validation.completions`. */
+  | { kind: 'completions'; step: number; samples: Completion[] }
   /** Rank 0 only: the state that was just validated is the best so far. */
   | { kind: 'best'; state: TrainingState }
   /** Rank 0 only: a copy of the state for a periodic checkpoint. The final state is in {@link Finished}. */

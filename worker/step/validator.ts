@@ -1,4 +1,5 @@
 import { validationSchedule } from '../validation/schedule.ts';
+import { Completions } from './completions.ts';
 import { Evaluator } from './evaluate.ts';
 import type { RunRequest } from './messages.ts';
 import type { Trainer } from './trainer.ts';
@@ -44,11 +45,19 @@ export function openValidator(
   });
   // With a single validation, the final model is also the best one.
   const savesBest = rank === 0 && (options.everySteps !== undefined || options.everyEpochs !== undefined);
+  const completions = new Completions(training, evaluator);
+  const generate = async (step: number) => {
+    // With early stopping, any validation may be the last.
+    if (rank > 0 || (step > 0 && step < steps && options.patience === undefined)) return;
+    const samples = await completions.generate(() => stopAfter() !== undefined);
+    if (samples !== undefined) post({ kind: 'completions', step, samples });
+  };
 
   const run = async () => {
     const step = trainer.completedSteps;
     // A stop request does not cancel the final validation.
     const measures = await evaluator.evaluate(() => step < steps && stopAfter() !== undefined);
+    await generate(step);
     // A best model cannot be skipped. Until the decision, the other ranks wait without an all-reduce timeout.
     if (savesBest) await snapshotLock?.released();
     const isStopping = step < steps && stopAfter() !== undefined;
@@ -59,7 +68,7 @@ export function openValidator(
   };
   const begin = async () => {
     await evaluator.begin();
-    if (trainer.completedSteps > 0 && isDue(trainer.completedSteps)) await run();
+    if (trainer.completedSteps > 0 ? isDue(trainer.completedSteps) : options.onStart) await run();
   };
   return { begin, isDue, run, close: () => evaluator.close() };
 }

@@ -25,6 +25,8 @@ export function monitorOf(
     const advice = `the available metrics are ${names.join(', ')}; add it to validation.metrics, or monitor one of these`;
     throw new ProgramError('notAProgram', `validation.monitor is ${metric}, and ${advice}`);
   }
+  if (metric.endsWith('confusionMatrix'))
+    throw new ProgramError('notAProgram', `validation.monitor is ${metric}, which is not a number; monitor accuracy`);
   const lists = Array.isArray(metrics) ? [metrics] : Object.values(metrics);
   const custom = lists.flat().flatMap((each) => (typeof each === 'string' ? [] : Object.keys(each)));
   const isCustom = custom.some((name) => metric === name || metric.endsWith(`_${name}`));

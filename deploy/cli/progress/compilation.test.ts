@@ -13,6 +13,11 @@ describe('the progress of a job that compiles', () => {
     assert.equal(progressLine({ ...state, phase: 'Running' }, 80, 0), 'gpt2  training begins');
   });
 
+  it('shows the download of pretrained weights', () => {
+    const state = { ...starting, report: { ...report, download: { bytes: 2 ** 27, totalBytes: 2 ** 28 } } };
+    assert.equal(progressLine(state, 80, 0), 'gpt2  ██████████░░░░░░░░░░ downloading the weights, 128 MiB of 256 MiB');
+  });
+
   it('shows the elapsed time of the first step', () => {
     const state: JobState = { ...starting, phase: 'Running', report: { ...report, firstStepSeconds: 12 } };
     assert.equal(plainProgress(state, 0), 'gpt2: step 0/100, first step running for 12 s');

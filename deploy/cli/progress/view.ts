@@ -1,5 +1,5 @@
 import { type FailureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
-import { digits, formatMetric, formatSeconds, formatValidation } from '@hayate/worker/format.ts';
+import { digits, formatBytes, formatMetric, formatSeconds, formatValidation } from '@hayate/worker/format.ts';
 import { count, formatRoundedSeconds } from '../format.ts';
 import { isFinished, type JobEvent, type JobState, remainingSeconds } from './job-state.ts';
 
@@ -15,7 +15,8 @@ export function bar(share: number): string {
 /** The live progress line of a job, with as many fields as fit in `columns`. */
 export function progressLine(state: JobState, columns: number, nowMs: number): string {
   const { report } = state;
-  const isTraining = state.phase === 'Running' && report !== undefined && report.compilation === undefined;
+  const isTraining =
+    state.phase === 'Running' && report !== undefined && (report.compilation ?? report.download) === undefined;
   if (!isTraining) return cut(`${state.name}  ${waitingText(state)}`, columns);
   const percent = Math.floor((100 * report.step) / state.totalSteps);
   let line = `${state.name}  ${bar(report.step / state.totalSteps)} ${String(percent).padStart(3)} %`;
@@ -59,6 +60,10 @@ function waitingText(state: JobState): string {
   const { done = 0, total = 0, seconds = 0 } = state.report?.compilation ?? {};
   if (state.phase === 'Starting' && done < total) {
     return `${bar(done / total)} compiling, ${done}/${total} executables, ${seconds} s`;
+  }
+  const { bytes = 0, totalBytes = 0 } = state.report?.download ?? {};
+  if (state.phase === 'Starting' && bytes < totalBytes) {
+    return `${bar(bytes / totalBytes)} downloading the weights, ${formatBytes(bytes)} of ${formatBytes(totalBytes)}`;
   }
   if (state.blockedBy !== undefined) return state.blockedBy;
   switch (state.phase) {

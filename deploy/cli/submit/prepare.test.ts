@@ -42,6 +42,11 @@ describe('prepare', () => {
   }
   const programOf = ({ job }: Submission) => job.spec.training.program;
 
+  it('refuses a parameter of a built-in program that is relative to the manifest', () => {
+    assert.match(problems('builtin: causal-lm}, parameters: {data: ./a.txt'), /parameters.data is a local path/);
+    assert.equal(problems('builtin: causal-lm}, parameters: {data: /data/a.txt, model: owner/name'), '');
+  });
+
   it('packs the program into a ConfigMap whose name depends on the content', () => {
     write({ 'train.ts': `import { defineTraining } from 'hayate'; import { z } from 'zod';` });
     const first = submission();

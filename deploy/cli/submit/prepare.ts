@@ -35,7 +35,14 @@ export function prepare(
   files: readonly ProgramFile[],
   defaults: { namespace: string; suffix: string },
 ): Prepared {
-  const { object, relativeModule: module } = manifest;
+  const { object, relativeModule: module, localPaths } = manifest;
+  if (localPaths !== undefined) {
+    const advice = 'hayate submit uploads only code; give an absolute path on a volume, or a URL';
+    return {
+      ok: false,
+      problems: localPaths.map((key) => `training.parameters.${key} is a local path, but ${advice}`),
+    };
+  }
   const job = named(object, defaults);
   if (module === undefined) return { ok: true, submission: { job, program: undefined, notices: [] } };
   const image = object.spec.workers.template?.spec?.containers?.[0]?.image;

@@ -11,20 +11,29 @@ export const textExtensions = /\.(?:(txt|jsonl|json)(\.gz)?|(parquet))$/;
 export interface DocumentOptions {
   /** The field of JSONL or the column of Parquet that has the text. Default: `text`. */
   column?: string;
+  /** The field or column of a prompt that precedes the text and has no labels. Default: none. */
+  promptColumn?: string;
   /** Whether each line of a `.txt` file is a document, or the whole file. Default: `line`. */
   sampleBy?: 'line' | 'document';
+}
+
+interface Document {
+  prompt?: string;
+  text: string;
 }
 
 const maxDocumentBytes = 16 << 20;
 const utf8 = new TextDecoder('utf-8', { fatal: true });
 
 /** The documents of a file. Corrupt ones are charged to the skip budget. */
-export async function* readDocuments(file: DataFile, options: DocumentOptions): AsyncGenerator<string> {
-  const { column = 'text', sampleBy = 'line' } = options;
+export async function* readDocuments(file: DataFile, options: DocumentOptions): AsyncGenerator<Document> {
+  const { promptColumn, sampleBy = 'line' } = options;
   const [extension, format, gzip, parquet] = textExtensions.exec(file.name) ?? [];
   if (extension === undefined)
     throw new ProgramError('badBatch', `the format of ${file.name} is unknown; name it .txt, .jsonl or .parquet`);
-  if (parquet !== undefined) return yield* parquetDocuments(file, column);
+  if (parquet !== undefined) return yield* parquetDocuments(file, options);
+  if (format === 'txt' && promptColumn !== undefined)
+    throw new ProgramError('badBatch', `${file.name} has no column ${promptColumn}; use JSONL or Parquet for prompts`);
   const { skip } = dataScope();
   const bytes = gzip === undefined ? file.stream() : pipeline(file.stream(), createGunzip(), () => {});
   let line = 1;
@@ -33,7 +42,7 @@ export async function* readDocuments(file: DataFile, options: DocumentOptions): 
       try {
         if (record === undefined) throw new Error(`the document exceeds ${maxDocumentBytes >> 20} MiB`);
         const text = utf8.decode(record).replace(/\r$/, '');
-        if (text.trim() !== '') yield format === 'txt' ? text : textField(JSON.parse(text), column);
+        if (text.trim() !== '') yield format === 'txt' ? { text } : documentOf(JSON.parse(text), options);
       } catch (error) {
         skip(new SampleError(file.name, `line ${line}`, error));
       }
@@ -45,21 +54,26 @@ export async function* readDocuments(file: DataFile, options: DocumentOptions): 
   }
 }
 
-async function* parquetDocuments(file: DataFile, column: string): AsyncGenerator<string> {
+async function* parquetDocuments(file: DataFile, options: DocumentOptions): AsyncGenerator<Document> {
   const { readFooter, rowGroups } = await import('../shards/row-groups.ts');
   const { skip } = dataScope();
-  for (const group of rowGroups(file, await readFooter(file, [column]))) {
+  const columns = [options.column ?? 'text', options.promptColumn ?? []].flat();
+  for (const group of rowGroups(file, await readFooter(file, columns))) {
     const rowAt = await loadBlock(group);
     for (let offset = 0; offset < group.numSamples; offset++) {
       const row = rowAt(offset);
       try {
         if ('error' in row) throw new Error(row.error);
-        yield textField(row.value, column);
+        yield documentOf(row.value, options);
       } catch (error) {
         skip(new SampleError(row.file, row.position, error));
       }
     }
   }
+}
+
+function documentOf(row: unknown, { column = 'text', promptColumn }: DocumentOptions): Document {
+  return { text: textField(row, column), ...(promptColumn !== undefined && { prompt: textField(row, promptColumn) }) };
 }
 
 function textField(row: unknown, column: string): string {

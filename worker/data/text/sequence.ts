@@ -13,12 +13,21 @@ export interface SequenceDataset extends IndexedDataset {
 
 const ignoreIndex = -100;
 
-/** @param tokens at most `sequenceLength + 1` ids; fewer are padded on the right */
-export function toSequence(tokens: Uint16Array | Uint32Array, sequenceLength: number, padId = 0): TokenSequence {
+/**
+ * @param tokens at most `sequenceLength + 1` ids; fewer are padded on the right
+ * @param promptLength leading tokens that are not labels
+ */
+export function toSequence(
+  tokens: Uint16Array | Uint32Array,
+  sequenceLength: number,
+  padId = 0,
+  promptLength = 0,
+): TokenSequence {
   const x = new Int32Array(sequenceLength).fill(padId);
   const y = new Int32Array(sequenceLength).fill(ignoreIndex);
   x.set(tokens.subarray(0, sequenceLength));
   y.set(tokens.subarray(1));
+  y.fill(ignoreIndex, 0, Math.max(0, promptLength - 1));
   return { x, y };
 }
 

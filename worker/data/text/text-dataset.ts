@@ -1,25 +1,36 @@
 import { ProgramError, textOf } from '../../program/program-error.ts';
+import type { Tokenizer } from '../../program/tokenizer.ts';
 import { rejectUnknownKeys } from '../samples.ts';
-import { sharedAcrossThreads } from '../scope.ts';
+import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { type DataFile, type DataFiles, emptyDataset, type FileOptions, openFiles } from '../shards/files.ts';
 import { type DocumentOptions, readDocuments, textExtensions } from './documents.ts';
 import { checkSequenceLength, packedCount, type SequenceDataset, toSequence } from './sequence.ts';
 import { loadTokenizer } from './tokenizer.ts';
 
 export interface TextDatasetOptions extends DocumentOptions, FileOptions {
-  /** Path or URL of a `tokenizer.json`. */
-  tokenizer: string | URL;
+  /** Path or URL of a `tokenizer.json`, or a loaded tokenizer. */
+  tokenizer: string | URL | Tokenizer;
   /** Tokens per sample. */
   sequenceLength: number;
-  /** Whether to concatenate the documents. If false, each is one sample, truncated or padded. Default: true. */
+  /** Whether to concatenate the documents, or else to truncate or pad each. Default: true without `promptColumn`. */
   packing?: boolean;
-  /** Appended to each document, for example `<|endoftext|>`. Default: none. */
+  /** Appended to each document, for example `<|endoftext|>`. Default: that of a pretrained model, else none. */
   eosToken?: string;
   /** Pads `x`. Default: the token with id 0. */
   padToken?: string;
 }
 
-const optionNames = ['tokenizer', 'sequenceLength', 'packing', 'eosToken', 'padToken', 'column', 'sampleBy', 'headers'];
+const optionNames = [
+  'tokenizer',
+  'sequenceLength',
+  'packing',
+  'eosToken',
+  'padToken',
+  'column',
+  'promptColumn',
+  'sampleBy',
+  'headers',
+];
 
 /**
  * Tokenizes `.txt`, JSONL or Parquet files into memory for next-token prediction, like Hugging Face's `run_clm.py` for
@@ -29,44 +40,65 @@ const optionNames = ['tokenizer', 'sequenceLength', 'packing', 'eosToken', 'padT
  * const data = () => textDataset('/data/train.jsonl', { tokenizer: '/data/tokenizer.json', sequenceLength: 256 });
  */
 export async function textDataset(dataFiles: DataFiles, options: TextDatasetOptions): Promise<SequenceDataset> {
-  if (typeof options?.tokenizer !== 'string' && !(options?.tokenizer instanceof URL))
+  if (!isLocation(options?.tokenizer) && typeof options?.tokenizer?.encode !== 'function')
     throw new ProgramError('badBatch', 'textDataset needs the option tokenizer: the path or URL of a tokenizer.json');
   rejectUnknownKeys('the second argument of textDataset', options, optionNames);
-  const { sequenceLength, packing = true, sampleBy = 'line' } = options;
+  const { sequenceLength, promptColumn, packing = promptColumn === undefined, sampleBy = 'line' } = options;
+  if (packing && promptColumn !== undefined)
+    throw new ProgramError('badBatch', 'prompts cannot be packed; remove packing or promptColumn');
   checkSequenceLength(sequenceLength);
   if (!['line', 'document'].includes(sampleBy))
     throw new ProgramError('badBatch', `sampleBy must be line or document, not ${textOf(sampleBy)}`);
   const files = openFiles(dataFiles, textExtensions, options);
   const key = JSON.stringify(['textDataset', dataFiles, options]);
-  const { tokens, ends, padId } = await sharedAcrossThreads(key, () => tokenize(files, options));
+  const { tokens, ends, promptLengths, padId } = await sharedAcrossThreads(key, () =>
+    tokenize(files, { ...options, packing }),
+  );
   const numSamples = packing ? packedCount(tokens.length, sequenceLength) : ends.length;
   if (numSamples === 0) throw emptyDataset(files);
   const tokensOf = (index: number) =>
     packing
       ? tokens.subarray(index * sequenceLength, (index + 1) * sequenceLength + 1)
       : tokens.subarray(ends[index - 1] ?? 0, ends[index]);
-  return { numSamples, getItem: async (index) => toSequence(tokensOf(index), sequenceLength, padId) };
+  return {
+    numSamples,
+    getItem: async (index) => toSequence(tokensOf(index), sequenceLength, padId, promptLengths[index]),
+  };
+}
+
+const isLocation = (value: unknown) => typeof value === 'string' || value instanceof URL;
+
+async function openTokenizer(files: readonly DataFile[], { tokenizer, ...options }: TextDatasetOptions) {
+  if (!isLocation(tokenizer)) return tokenizer;
+  // The headers may hold credentials, which are not for other hosts.
+  const origin = `${URL.parse(String(tokenizer))?.origin}/`;
+  return await loadTokenizer(tokenizer, files[0]?.name.startsWith(origin) ? options : {});
 }
 
 async function tokenize(files: readonly DataFile[], options: TextDatasetOptions) {
-  const { sequenceLength, packing = true, eosToken, padToken } = options;
-  // The headers may hold credentials, which are not for other hosts.
-  const origin = `${URL.parse(String(options.tokenizer))?.origin}/`;
-  const tokenizer = await loadTokenizer(options.tokenizer, files[0]?.name.startsWith(origin) ? options : {});
-  const eosId = eosToken === undefined ? undefined : tokenizer.tokenToId(eosToken);
+  const { sequenceLength, packing, eosToken, padToken } = options;
+  const tokenizer = await openTokenizer(files, options);
+  const eosId = eosToken === undefined ? tokenizer.eosTokenId : tokenizer.tokenToId(eosToken);
   const padId = padToken === undefined ? 0 : tokenizer.tokenToId(padToken);
-  const [tokens, ends] = [new SharedList(), new SharedList()];
+  const [tokens, ends, promptLengths] = [new SharedList(), new SharedList(), new SharedList()];
   for (const file of files) {
-    for await (const document of readDocuments(file, options)) {
-      if (document === '') continue;
-      const ids = tokenizer.encode(document);
+    for await (const { prompt, text } of readDocuments(file, options)) {
+      if (text === '' && prompt === undefined) continue;
+      // A prompt is tokenized on its own, as it is for inference.
+      const promptIds = prompt === undefined ? [] : tokenizer.encode(prompt);
+      const ids = promptIds.concat(tokenizer.encode(text, { addSpecialTokens: prompt === undefined }));
       if (eosId !== undefined && ids.at(-1) !== eosId) ids.push(eosId);
       if (packing) tokens.append(ids);
+      else if (promptIds.length > sequenceLength)
+        dataScope().warn(`${file.name}: dropped prompts of more than ${sequenceLength} tokens; raise sequenceLength`);
       // A single token has no label.
-      else if (ids.length > 1) ends.append([tokens.append(ids.slice(0, sequenceLength + 1))]);
+      else if (ids.length > 1) {
+        ends.append([tokens.append(ids.slice(0, sequenceLength + 1))]);
+        promptLengths.append([promptIds.length]);
+      }
     }
   }
-  return { tokens: tokens.values(), ends: ends.values(), padId };
+  return { tokens: tokens.values(), ends: ends.values(), promptLengths: promptLengths.values(), padId };
 }
 
 const maxTokens = 2 ** 28;

@@ -39,6 +39,24 @@ describe('Text datasets', () => {
       assert.equal(loaded.vocabSize, vocabSize);
     });
 
+  it('labels only the completion of a prompt, and drops a prompt that fills the sequence', async () => {
+    const rows = [
+      { prompt: 'AB', text: 'C' },
+      { prompt: 'ABCDE', text: 'F' },
+      { prompt: 'ABCD', text: 'EF' },
+    ];
+    const file = server.write('pairs.jsonl', rows.map((row) => JSON.stringify(row)).join('\n'));
+    const pairs = { ...options, sequenceLength: 4, promptColumn: 'prompt' };
+    const warnings: string[] = [];
+    const dataset = withScope(
+      createScope(0, (message) => warnings.push(message)),
+      () => textDataset(file, pairs),
+    );
+    assert.deepEqual(await samplesOf(dataset), ['33 34 35 0 → -100 35 0 -100', '33 34 35 36 → -100 -100 -100 37']);
+    assert.match(warnings.join(), /dropped prompts of more than 4 tokens/);
+    await assert.rejects(textDataset(file, { ...pairs, packing: true }), /prompts cannot be packed/);
+  });
+
   it('packs, or truncates and pads', async () => {
     const file = server.write('a.txt', '\ufeffABCDE\r\n\r\nF');
     assert.deepEqual(await samplesOf(textDataset(file, options)), [

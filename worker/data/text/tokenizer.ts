@@ -1,17 +1,8 @@
 import { text } from 'node:stream/consumers';
 import { ProgramError, textOf } from '../../program/program-error.ts';
+import type { Tokenizer } from '../../program/tokenizer.ts';
 import { sharedAcrossThreads } from '../scope.ts';
 import { type FileOptions, openFile } from '../shards/files.ts';
-
-export interface Tokenizer {
-  /** The largest token id plus one: the `inputDim` of an embedding. */
-  vocabSize: number;
-  /** Adds the special tokens of the post-processor by default. Never truncates or pads. */
-  encode(text: string, options?: { addSpecialTokens?: boolean }): number[];
-  decode(ids: Iterable<number>): string;
-  /** Throws if the token is not in the vocabulary. */
-  tokenToId(token: string): number;
-}
 
 /** The package's declarations use imports without extensions, which do not resolve under `nodenext`. */
 interface HuggingFaceTokenizer {
@@ -38,6 +29,7 @@ export async function loadTokenizer(location: string | URL, options: FileOptions
   }
   const vocabulary = tokenizer.get_vocab(true);
   return {
+    location: file.name,
     vocabSize: 1 + vocabulary.values().reduce((max, id) => Math.max(max, id), -1),
     // Without an unknown token, Python's tokenizers drops what is not in the vocabulary.
     encode: (input, { addSpecialTokens = true } = {}) =>

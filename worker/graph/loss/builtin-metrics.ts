@@ -54,6 +54,8 @@ export function builtinMetric(metric: MetricName, given: MetricInput): Statistic
       return { formula: macroFormulas[metric], sums: macroCounts(input) };
     case 'auc':
       return { formula: metric, sums: scoreHistograms(input) };
+    case 'confusionMatrix':
+      return { formula: metric, sums: confusionMatrix(input) };
   }
 }
 
@@ -140,6 +142,19 @@ function multiclassCounts(input: MetricInput): Tensor {
   const count = (classes: Tensor, weights = tf.ones(classes.shape)) =>
     histogram(classes, masked(weights, input.mask), classCount(input));
   return tf.stack([count(actual, float(tf.equal(actual, predicted))), count(predicted), count(actual)], 1);
+}
+
+/** A larger matrix would be unreadable, so further classes share the last row and column. */
+const maxMatrixClasses = 50;
+
+/** Counts by actual and predicted class. Binary decisions are pooled into a 2 × 2 matrix. */
+function confusionMatrix(input: MetricInput): Tensor {
+  const [size, actual, predicted] = isBinary(input)
+    ? [2, actualPositives(input), predictedPositives(input)]
+    : [Math.min(classCount(input), maxMatrixClasses), labelsOf(input), tf.argMax(input.prediction, -1)];
+  const clamp = (classes: Tensor) => tf.minimum(float(classes), size - 1);
+  const cells = tf.cast(tf.add(tf.mul(clamp(actual), size), clamp(predicted)), 'int32');
+  return tf.reshape(histogram(cells, masked(tf.ones(cells.shape), input.mask), size * size), [size, size]);
 }
 
 function histogram(bins: Tensor, weights: Tensor, size: number): Tensor {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { openEngine } from '../../engine/open.ts';
 import { tf } from '../../engine/tf.ts';
-import { aggregateMetrics } from '../../membership/aggregate.ts';
+import { aggregateConfusionMatrix, aggregateMetrics } from '../../membership/aggregate.ts';
 import type { MetricSum } from '../../membership/generated/control.ts';
 import type { Batch, LossName, TrainingProgram, ValidationOptions } from '../../program/define.ts';
 import { captureEvaluation } from '../capture.ts';
@@ -28,7 +28,9 @@ const program = (loss: TrainingProgram['loss'], metrics: MetricsOption, outputs 
 });
 
 /** Aggregates the metrics over all batches. */
-async function measured(subject: TrainingProgram, batches: readonly (readonly [samples: number, Batch])[]) {
+const measured = async (...given: Parameters<typeof statistics>) => aggregateMetrics(await statistics(...given));
+
+async function statistics(subject: TrainingProgram, batches: readonly (readonly [samples: number, Batch])[]) {
   const engine = await openEngine('wasm');
   const parts: MetricSum[][] = [];
   for (const [batchSize, example] of batches) {
@@ -40,7 +42,7 @@ async function measured(subject: TrainingProgram, batches: readonly (readonly [s
     const [numbers = []] = runGraph(engine, graph, { variables: [], feeds }).outputs;
     parts.push(splitStatistics(metrics, numbers));
   }
-  return aggregateMetrics(parts);
+  return parts;
 }
 
 const near = (found: Readonly<Record<string, number>>, expected: Readonly<Record<string, number>>) => {
@@ -52,6 +54,17 @@ describe('metrics', () => {
   // The predicted classes are 2, 0 and 0.
   const logits = Float32Array.of(0, 1, 5, 4, 0, 1, 1, 0.9, 0.8);
   const classes = Int32Array.of(2, 1, 1);
+
+  it('sum the confusion matrix by actual and predicted class, apart from the scalar metrics', async () => {
+    const batch = [3, { x: logits, y: classes }] as const;
+    const parts = await statistics(program('sparseSoftmaxCrossEntropy', ['confusionMatrix']), [batch, batch]);
+    assert.deepEqual(aggregateConfusionMatrix(parts), [
+      [0, 0, 0],
+      [4, 0, 0],
+      [0, 0, 2],
+    ]);
+    assert.deepEqual(Object.keys(aggregateMetrics(parts)), ['loss']);
+  });
 
   it('are the same for sparse and one-hot labels', async () => {
     const metrics: MetricsOption = ['accuracy', 'top2Accuracy', 'precision', 'recall', 'f1Score', 'meanAbsoluteError'];

@@ -5,8 +5,9 @@
  * - `mean` and `perplexity`: sum and count.
  * - `precision`, `recall` and `f1Score`: true positives, predicted positives and actual positives.
  * - `auc`: a histogram of the scores of negatives, then one of positives.
+ * - `confusionMatrix`: the count of each predicted class. It has no scalar value.
  */
-export type Formula = 'mean' | 'perplexity' | 'precision' | 'recall' | 'f1Score' | 'auc';
+export type Formula = 'mean' | 'perplexity' | 'precision' | 'recall' | 'f1Score' | 'auc' | 'confusionMatrix';
 
 type Row = readonly number[];
 
@@ -29,7 +30,7 @@ const total = (values: Row) => values.reduce((sum, value) => sum + value, 0);
 const divide = (sum = 0, count = 0) => (count === 0 ? 0 : sum / count);
 const average = (values: Row) => divide(total(values), values.length);
 
-export function metricValue(formula: Formula, rows: readonly Row[]): number {
+export function metricValue(formula: Exclude<Formula, 'confusionMatrix'>, rows: readonly Row[]): number {
   switch (formula) {
     case 'mean':
       return total(rows.map(([sum, count]) => divide(sum, count)));

@@ -65,7 +65,11 @@ export function buildModel(
   const problems = lora?.problems() ?? [];
   if (problems.length > 0) throw modelError(name, ...problems);
 
-  const described = { ...origin, weights: nn.weights, config: exportedConfig(config.json, className, labels) };
+  const { savedKey = (key: string) => key } = architecture;
+  const weights = nn.weights.map((each) =>
+    each.role === 'adapter' ? each : { ...each, keys: each.keys.map(savedKey) },
+  );
+  const described = { ...origin, weights, config: exportedConfig(config.json, className, labels) };
   const info = { ...described, adapterConfig: lora && adapterConfig(described, className, lora) };
   for (const layer of model.layers) pretrainedLayers.set(layer, info);
   return model;

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { isRecord } from '../../program/options.ts';
 import { ProgramError } from '../../program/program-error.ts';
 import type { Architecture } from './architectures/architecture.ts';
 import { bert } from './architectures/bert.ts';
@@ -56,6 +57,16 @@ export function parseConfig(name: string, json: Json): ParsedConfig {
   ];
   if (problems.length > 0 || !shared.success) throw modelError(name, ...problems);
   return { name, architecture, json, settings: { ...own.data, ...shared.data } };
+}
+
+export function parseJson(model: string, file: string, content: Buffer): Json {
+  try {
+    const json: unknown = JSON.parse(content.toString('utf8'));
+    if (isRecord(json)) return json;
+    throw new Error('expected an object');
+  } catch (error) {
+    throw modelError(model, `${file} is invalid: ${(error as Error).message}`);
+  }
 }
 
 export function unsupportedValues(file: string, json: Json, error: z.ZodError | undefined): string[] {

@@ -1,11 +1,12 @@
 import { readFileSync } from 'node:fs';
 import type { History } from '../../checkpoint/history.ts';
 import { elementsOf } from '../../engine/tensor.ts';
-import { formatMetrics, formatPercent, formatSeconds } from '../../format.ts';
+import { digits, formatMetrics, formatPercent, formatSeconds } from '../../format.ts';
 import { recordedSeconds } from '../../timeline/replay.ts';
 import type { TrainedModel } from '../layers-format.ts';
 import { chartHtml, dataScript, escapeHtml } from './chart.ts';
 import { type DigitLayer, digitNetwork } from './digit-network.ts';
+import { completionsHtml, confusionMatrixHtml } from './predictions.ts';
 import { chartsOf, formatInteger, sumOver } from './run-charts.ts';
 import { stepFigure } from './step-figure.ts';
 
@@ -15,6 +16,7 @@ export const pageName = 'index.html';
 /** The report page of a run: one self-contained HTML file. */
 export function reportPage(model: TrainedModel, history: History): string {
   const network = history.program === 'mnist' ? digitNetwork(model) : undefined;
+  const { predictions = {} } = history;
   const read = (url: URL) => readFileSync(url, 'utf8');
   const scripts = [
     read(new URL('./read-charts.js', import.meta.url)),
@@ -29,7 +31,7 @@ export function reportPage(model: TrainedModel, history: History): string {
 <meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'">
 <title>${escapeHtml(history.job)} – Hayate</title>
 <style>
-${read(new URL('./page.css', import.meta.url))}</style>
+${read(new URL('./page.css', import.meta.url))}${history.predictions ? read(new URL('./predictions.css', import.meta.url)) : ''}</style>
 </head>
 <body>
 <main>
@@ -39,12 +41,12 @@ ${read(new URL('./page.css', import.meta.url))}</style>
 <p>${escapeHtml(summary(history, model))}</p>
 ${validationHtml(history)}</header>
 ${network === undefined ? '' : recognizer(network)}
-<section class="charts">
+${completionsHtml(predictions)}${confusionMatrixHtml(predictions, model.layers.metadata?.classes)}<section class="charts">
 ${chartsOf(history).map(chartHtml).join('\n')}
 </section>
 ${timelineHtml(history)}
 <footer>
-<p>The trained model is in the same directory as this page: <code>model.json</code> for <code>tf.loadLayersModel</code>, and <code>model.safetensors</code>.</p>
+<p>The trained model is in the same directory as this page: <code>model.json</code> for <code>tf.loadLayersModel</code>, and <code>model.safetensors</code>.${model.layers.pretrained ? ` For transformers or PEFT, run <code>npx hayate export ${escapeHtml(history.job)} --format huggingface</code>.` : ''}</p>
 ${history.workers === 1 ? '' : '<p>Loss and exposed communication were measured on rank 0, which wrote this page.</p>\n'}<p>Hayate, <time datetime="${escapeHtml(history.time)}">${escapeHtml(dateText(history.time))}</time></p>
 </footer>
 </main>
@@ -58,6 +60,8 @@ function headline({ validations, spans }: History, isOfDigits: boolean): string 
   const accuracy = validations.at(-1)?.metrics['accuracy'];
   const dataset = isOfDigits ? 'validation digits' : 'validation data';
   if (accuracy !== undefined) return `${formatPercent(accuracy)} accuracy on ${dataset}`;
+  const [before, after] = [validations[0], validations.at(-1)].map((each) => digits(each?.metrics['loss'] ?? 0));
+  if (validations[0]?.step === 0 && validations.length > 1) return `Validation loss from ${before} to ${after}`;
   const steps = spans.at(-1)?.step;
   if (steps === undefined) return 'A trained network';
   return steps === 1 ? 'Trained for one step' : `Trained for ${formatInteger(steps)} steps`;
@@ -102,13 +106,13 @@ function dateText(time: string): string {
 }
 
 function recognizer(network: readonly DigitLayer[]): string {
-  const digits = Array.from({ length: 10 }, (_, digit) => `<li><i></i>${digit}</li>`);
+  const items = Array.from({ length: 10 }, (_, digit) => `<li><i></i>${digit}</li>`);
   return `<section id="recognizer" class="empty">
 <div class="field"><canvas id="paper" width="560" height="560" role="img" aria-label="A field to draw a digit in"></canvas><p>Draw a digit here</p></div>
 <div class="answer">
 <p>The network classifies the digit that you draw.</p>
 <output id="answer" aria-live="polite">?</output>
-<ol id="digits" start="0" aria-label="Probability of each digit">${digits.join('')}</ol>
+<ol id="digits" start="0" aria-label="Probability of each digit">${items.join('')}</ol>
 <div class="under"><canvas id="seen" width="28" height="28" role="img" aria-label="The drawing as the network sees it"></canvas><span>what it sees</span><button id="clear" type="button">Clear</button></div>
 </div>
 ${dataScript(network, 'network')}

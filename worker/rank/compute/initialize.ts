@@ -2,8 +2,9 @@ import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors, withoutSlots } from '../../checkpoint/state-buffer.ts';
 import type { CompiledTraining } from '../../compile/build.ts';
 import { initializeState } from '../../compile/initial-state.ts';
-import { isPoorMatch, matchMessages, matchWeights } from '../../model-files/initial-weights.ts';
-import { loadPretrainedWeights, type WeightSourceContext } from '../../model-files/pretrained-weights.ts';
+import type { DownloadProgress } from '../../model-files/hugging-face/hub/repository.ts';
+import { isPoorMatch, matchMessages } from '../../model-files/initial-weights.ts';
+import { matchPretrainedWeights, type WeightSourceContext } from '../../model-files/pretrained-weights.ts';
 import { weightsError } from '../../model-files/read-weights.ts';
 import { readTensor } from '../../model-files/source-tensor.ts';
 
@@ -25,6 +26,7 @@ export interface Initialized {
 export async function initialize(
   { initializers, model }: Pick<CompiledTraining, 'initializers' | 'model'>,
   { state, slotsOnly = false, initialWeights }: InitializeRequest,
+  onDownload?: (progress: DownloadProgress) => void,
 ): Promise<Initialized> {
   if (initialWeights === undefined) {
     const received = slotsOnly ? withoutSlots(allTensors(state)) : [];
@@ -35,8 +37,8 @@ export async function initialize(
     );
     return { kind: 'initialized' };
   }
-  const { source, context } = initialWeights;
-  const fit = matchWeights(state, model.weights, await loadPretrainedWeights(source, context));
+  const { source } = initialWeights;
+  const fit = await matchPretrainedWeights(initialWeights, state, model, onDownload);
   try {
     for (const { name, data } of allTensors(state)) {
       const tensor = fit.sources.get(name);

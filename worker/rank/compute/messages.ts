@@ -7,6 +7,7 @@ import type { CompileProgress } from '../../engine/compiler.ts';
 import type { AllReduceWatchdog } from '../../engine/device-all-reduce.ts';
 import type { EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
+import type { DownloadProgress } from '../../model-files/hugging-face/hub/repository.ts';
 import type { Finished, TrainingEvent } from '../../step/messages.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
 import { type Initialized, type InitializeRequest } from './initialize.ts';
@@ -52,6 +53,7 @@ export interface Connected {
 /** Compute thread → main thread. */
 export type FromCompute =
   | { kind: 'compiling'; progress: CompileProgress }
+  | { kind: 'downloading'; progress: DownloadProgress }
   | StoreRequest
   | BuildSummary
   | Connected

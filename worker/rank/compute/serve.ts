@@ -30,7 +30,7 @@ import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
 import { runTraining } from '../../step/run.ts';
 import { SnapshotLock } from '../../step/snapshot-lock.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
-import { initialize } from './initialize.ts';
+import { type InitializeRequest, initialize } from './initialize.ts';
 import type { FromCompute, GradientAllReduce, ToCompute } from './messages.ts';
 import { packMessage, unpackMessage } from './pack.ts';
 import { StoreProxy } from './store-proxy.ts';
@@ -92,7 +92,7 @@ class Compute {
       case 'connect':
         return this.#connect(message);
       case 'initialize':
-        return this.#post(await initialize(this.#requireBuilt().training, message));
+        return this.#initialize(message);
       case 'release':
         return this.#snapshotLock.release();
       case 'keepSnapshots':
@@ -147,6 +147,11 @@ class Compute {
       ...(config.rank === 0 && rank0Info(compiled, built)),
       ...(allReduce !== undefined && worldSize > 1 && { device: describeDevice(allReduce, config.rank) }),
     });
+  }
+
+  async #initialize(request: InitializeRequest): Promise<void> {
+    const { training } = this.#requireBuilt();
+    this.#post(await initialize(training, request, (progress) => this.#post({ kind: 'downloading', progress })));
   }
 
   #connect({ uniqueId, watch }: Connect): void {
@@ -247,7 +252,7 @@ function rank0Info(
   { stockPeakBytes }: BuildSummary,
 ): Partial<BuildSummary> {
   const { program, parameters } = request;
-  const initialWeights = initialWeightsSource(program, parameters);
+  const initialWeights = initialWeightsSource(program, parameters, model);
   const stepMemory = { ...memoryProfile(plan, graph), stockPeakBytes };
   return {
     model,

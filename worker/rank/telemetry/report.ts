@@ -1,5 +1,11 @@
 import type { FinalReport, Straggler, WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
-import { type History, type Span, type ValidationResult, withStep as withPoint } from '../../checkpoint/history.ts';
+import {
+  type History,
+  type Predictions,
+  type Span,
+  type ValidationResult,
+  withStep as withPoint,
+} from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import { policyOf } from '../../communication/schedule/delay-causes.ts';
 import { lowerBoundForLink, predictStep, withGradientType } from '../../communication/schedule/predict-step.ts';
@@ -21,6 +27,7 @@ export interface Run {
   /** If the job sets training.epochs, this is 0 until the size of the dataset is known. */
   totalSteps: number;
   step: number;
+  predictions?: Predictions;
   engine: EngineName;
   settings: EngineSettings;
   built?: BuildSummary;
@@ -154,6 +161,7 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
     spans: [...run.spans],
     validations: [...run.validations],
     ...(run.stoppedEarly !== undefined && { stoppedEarly: run.stoppedEarly }),
+    ...(run.predictions && { predictions: run.predictions }),
     ...(run.timeline && { timeline: run.timeline }),
     ...(run.built?.stepMemory && { memory: run.built.stepMemory }),
   };

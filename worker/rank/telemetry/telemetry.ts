@@ -2,7 +2,7 @@ import { access, constants } from 'node:fs/promises';
 import path from 'node:path';
 import { defaultStorageTimeoutSeconds } from '@hayate/crds/checkpoint.ts';
 import { describeStraggler, type FinalReport, type Straggler, type WorkerReport } from '@hayate/crds/worker-config.ts';
-import { type History, type ValidationResult, withValidation } from '../../checkpoint/history.ts';
+import { type Completion, type History, type ValidationResult, withValidation } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
@@ -10,7 +10,9 @@ import { defaultStorage } from '../../data/storage/open-storage.ts';
 import { storageError } from '../../data/storage/storage-error.ts';
 import type { CompileProgress } from '../../engine/compiler.ts';
 import type { Termination } from '../../errors/termination.ts';
+import { formatBytes } from '../../format.ts';
 import type { StepTotals } from '../../membership/generated/control.ts';
+import type { DownloadProgress } from '../../model-files/hugging-face/hub/repository.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { RecordedStep } from '../../timeline/recorded-step.ts';
@@ -51,6 +53,7 @@ export class Telemetry {
   readonly #metrics: Metrics;
   readonly #compilation: CompilationTracker;
   #sentBytes: (steps: number) => Promise<Readonly<Record<string, number>>> = async () => ({});
+  #download: DownloadProgress | undefined;
   #firstStep = 0;
   #run: Run;
   #ready = false;
@@ -113,12 +116,27 @@ export class Telemetry {
 
   #status(): WorkerReport | undefined {
     if (this.#lostPeer !== undefined) return { ...workerReport(this.#run), lostPeer: this.#lostPeer };
-    const report = { ...workerReport(this.#run), ...this.#compilation.status };
-    return this.#run.rank === 0 && (report.totalSteps > 0 || report.compilation !== undefined) ? report : undefined;
+    const report = {
+      ...workerReport(this.#run),
+      ...this.#compilation.status,
+      ...(this.#download && { download: this.#download }),
+    };
+    return this.#run.rank === 0 && (report.totalSteps > 0 || (report.compilation ?? report.download) !== undefined)
+      ? report
+      : undefined;
   }
 
   compiling(progress: CompileProgress): void {
     this.#compilation.update(progress);
+  }
+
+  /** Logs every tenth of the download. */
+  downloading(progress: DownloadProgress): void {
+    const { bytes, totalBytes } = progress;
+    const tenths = (done: number) => Math.floor((10 * done) / totalBytes);
+    if (tenths(bytes) > tenths(this.#download?.bytes ?? -1))
+      this.#context.log.info(`downloading the weights: ${formatBytes(bytes)} of ${formatBytes(totalBytes)}`);
+    this.#download = progress;
   }
 
   /** Registers the source of bytes sent per collective. `read` gets the number of steps run by this process. */
@@ -155,7 +173,7 @@ export class Telemetry {
   /** Records that training starts at `step` and marks the worker ready. `earlier` holds the restored run data. */
   started(built: BuildSummary, agreed: NonNullable<Run['agreed']>, step: number, earlier: RestoredRun = {}): void {
     const { outcome, history, initialWeights } = earlier;
-    const { spans = [], validations = [], timeline } = history ?? {};
+    const { spans = [], validations = [], timeline, predictions } = history ?? {};
     this.#run = {
       ...this.#run,
       built,
@@ -165,11 +183,13 @@ export class Telemetry {
       spans,
       validations,
       ...(timeline && { timeline }),
+      ...(predictions && { predictions }),
       ...(outcome === undefined ? {} : { outcome }),
       ...(initialWeights && { initialWeights }),
     };
     for (const last of validations.slice(-1)) this.#metrics.validated(last);
     this.#firstStep = step;
+    this.#download = undefined;
     this.#ready = true;
     this.#compilation.trainingStarted();
     if (this.#run.rank === 0 && step < this.#run.totalSteps) this.#board = this.#openBoard(step);
@@ -238,6 +258,16 @@ export class Telemetry {
     this.#run = { ...this.#run, validations: withValidation(this.#run.validations, result) };
     this.#metrics.validated(result);
     this.#board?.validated(result);
+  }
+
+  generated({ step, samples }: { step: number; samples: Completion[] }): void {
+    const { predictions } = this.#run;
+    const baseline = predictions?.completions?.filter((each) => each.step === 0 && step > 0) ?? [];
+    this.#run = { ...this.#run, predictions: { ...predictions, completions: [...baseline, { step, samples }] } };
+  }
+
+  recordConfusionMatrix(confusionMatrix: number[][]): void {
+    this.#run = { ...this.#run, predictions: { ...this.#run.predictions, confusionMatrix } };
   }
 
   ended({ state, stoppedEarly, measuredPeakBytes }: Finished, weightsDigest: string): void {

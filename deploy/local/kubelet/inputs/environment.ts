@@ -52,8 +52,8 @@ const inherited: readonly string[] = [
   'LD_LIBRARY_PATH',
   'CUDA_MPS_PIPE_DIRECTORY',
 ];
-/** NCCL settings such as NCCL_DEBUG, and the credentials and endpoint of S3, are inherited too. */
-const inheritedPrefixes = /^(NCCL|AWS)_/;
+/** NCCL settings such as NCCL_DEBUG, and the credentials and endpoints of S3 and Hugging Face, are inherited too. */
+const inheritedPrefixes = /^(NCCL|AWS|HF)_/;
 
 /**
  * Environment of a pod's process: a few variables of the kubelet, and then those of the container. `$(NAME)` in a value

@@ -19,6 +19,8 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   unusedSettings?: RegExp;
   /** PEFT's default `target_modules`. */
   loraTargets: readonly string[];
+  /** Converts a parameter's name to its key in model.safetensors, if they differ. */
+  savedKey?: (name: string) => string;
   build(nn: Modules, config: z.output<Schema>, task: Task): { inputs: Node | Node[]; outputs: Node };
 }
 

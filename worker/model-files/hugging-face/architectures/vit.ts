@@ -3,6 +3,16 @@ import { classTokenPooling } from '../../../program/layers.ts';
 import { defineArchitecture, only, probability, size } from './architecture.ts';
 import { activation, sequential } from './modules.ts';
 
+const savedNames = {
+  'vit.layers': 'vit.encoder.layer',
+  q_proj: 'attention.query',
+  k_proj: 'attention.key',
+  v_proj: 'attention.value',
+  o_proj: 'output.dense',
+  'mlp.fc1': 'intermediate.dense',
+  'mlp.fc2': 'output.dense',
+};
+
 /** The Vision Transformer (Dosovitskiy et al., 2020). */
 export const vit = defineArchitecture({
   classes: { classifier: 'ViTForImageClassification' },
@@ -21,7 +31,9 @@ export const vit = defineArchitecture({
     qkv_bias: only(true),
   }),
   unusedSettings: /^(encoder_stride|pooler_\w+)$/,
-  loraTargets: ['query', 'value'],
+  loraTargets: ['q_proj', 'v_proj'],
+  // transformers 5 renamed the modules, but still reads and writes the old keys.
+  savedKey: (name) => Object.entries(savedNames).reduce((key, [module, saved]) => key.replace(module, saved), name),
 
   build(nn, config, { numLabels = 2 }) {
     const { image_size, patch_size, hidden_size, layer_norm_eps: epsilon, hidden_dropout_prob: dropout } = config;
@@ -36,9 +48,9 @@ export const vit = defineArchitecture({
       nn.dropout(dropout),
     );
     for (let layer = 0; layer < config.num_hidden_layers; layer++) {
-      const at = `vit.encoder.layer.${layer}`;
+      const at = `vit.layers.${layer}`;
       const attention = nn.attention(`${at}.attention`, {
-        projections: { q: 'attention.query', k: 'attention.key', v: 'attention.value', output: 'output.dense' },
+        projections: { q: 'q_proj', k: 'k_proj', v: 'v_proj', output: 'o_proj' },
         numHeads: config.num_attention_heads,
         headDim: hidden_size / config.num_attention_heads,
         dropout: config.attention_probs_dropout_prob,
@@ -47,9 +59,9 @@ export const vit = defineArchitecture({
       x = nn.residual(
         x,
         nn.layerNorm(`${at}.layernorm_after`, epsilon),
-        nn.linear(`${at}.intermediate.dense`, config.intermediate_size),
+        nn.linear(`${at}.mlp.fc1`, config.intermediate_size),
         nn.activation(config.hidden_act),
-        nn.linear(`${at}.output.dense`, hidden_size),
+        nn.linear(`${at}.mlp.fc2`, hidden_size),
         nn.dropout(dropout),
       );
     }

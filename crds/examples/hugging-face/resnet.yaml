@@ -1,0 +1,19 @@
+# Fine-tunes ResNet-50 on a folder with one subdirectory per class.
+apiVersion: hayate.dev/v1alpha1
+kind: TrainingJob
+metadata:
+  name: resnet
+spec:
+  workers:
+    replicas: 1
+  training:
+    program:
+      builtin: image-classification
+    parameters:
+      model: microsoft/resnet-50
+      data: ../stripes/training
+      validationData: ../stripes/validation
+      augment: false
+      learningRate: 0.001
+    globalBatchSize: 6
+    epochs: 2

@@ -1,0 +1,63 @@
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { promisify } from 'node:util';
+import { commit, HubServer } from '../../worker/model-files/hugging-face/testing/hub-server.ts';
+
+const root = path.resolve(import.meta.dirname, '../..');
+
+describe('the SmolLM2 example', function () {
+  this.timeout(900_000);
+  let directory: string;
+  let env: NodeJS.ProcessEnv;
+  let hub: HubServer;
+  beforeEach(() => {
+    directory = mkdtempSync(path.join(tmpdir(), 'hayate-smollm2-'));
+    cpSync(path.join(root, 'crds/examples/hugging-face'), directory, { recursive: true });
+    hub = new HubServer(path.join(root, 'worker/model-files/hugging-face/testing/fixtures/llama3'));
+    env = process.env;
+  });
+  afterEach(() => {
+    hub.close();
+    rmSync(directory, { recursive: true });
+  });
+  const read = (...parts: string[]) => readFileSync(path.resolve(directory, ...parts), 'utf8');
+  const hayate = (...args: string[]) =>
+    promisify(execFile)(process.execPath, [path.join(root, 'deploy/cli/hayate.js'), ...args], { cwd: directory, env });
+
+  /** Returns the validation loss after training, relative to that before. */
+  async function train(): Promise<number> {
+    const { stdout } = await hayate('run', 'smollm2.yaml', '--json');
+    const { phase, ranks } = JSON.parse(stdout.trimEnd().split('\n').at(-1) ?? '');
+    assert.deepEqual([phase, ranks.length], ['Succeeded', 2]);
+    const page = read('.hayate/volume/checkpoints/models/default/smollm2/index.html');
+    assert.match(page, /Before training.*After step \d+/);
+    const [, before, after] = /Validation loss from (\S+) to ([^<]+)/.exec(page) ?? [];
+    return Number(after) / Number(before);
+  }
+
+  it('validates without weights, trains a tiny gated model, and exports without the Hub @e2e', async () => {
+    hub.token = 'secret';
+    env = { ...env, HF_ENDPOINT: await hub.listen(), HF_TOKEN: hub.token, HF_HUB_CACHE: path.join(directory, 'hub') };
+    writeFileSync(path.join(directory, 'smollm2.yaml'), read('smollm2.yaml').replace('HuggingFaceTB/', 'test/'));
+    await hayate('validate', 'smollm2.yaml');
+    assert.deepEqual(hub.downloads, ['config.json', 'tokenizer.json']);
+    assert.ok((await train()) < 1);
+    assert.equal(hub.downloads.filter((name) => name.endsWith('.safetensors')).length, 2);
+
+    hub.close();
+    rmSync(path.join(directory, 'hub'), { recursive: true });
+    await hayate('export', 'smollm2', '--format', 'huggingface');
+    const files = ['adapter_config.json', 'adapter_model.safetensors', 'base_config.json', 'tokenizer.json'];
+    assert.deepEqual(readdirSync(path.join(directory, 'smollm2')), files);
+    const { base_model_name_or_path: base, revision } = JSON.parse(read('smollm2/adapter_config.json'));
+    assert.deepEqual([base, revision], ['test/SmolLM2-135M', commit]);
+  });
+
+  it('has at most 25 lines, and lowers the validation loss on two workers @long', async () => {
+    assert.ok(read('smollm2.yaml').split('\n').length <= 25);
+    assert.ok((await train()) < 0.1);
+  });
+});

@@ -1,0 +1,87 @@
+import { gunzipSync } from 'node:zlib';
+import { safetensorsHeader } from '../../checkpoint/format.ts';
+import { StorageError } from '../../data/storage/storage-error.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import type { SavedModel } from '../../graph/saved-model.ts';
+import type { PretrainedInfo, WeightMapping } from '../../program/pretrained.ts';
+import { listNames } from '../initial-weights.ts';
+import { type ModelFile, type TrainedModel, tensorContent } from '../layers-format.ts';
+import { type ModelTensor, readTensor } from '../source-tensor.ts';
+import { stateDictEntries } from './load-weights.ts';
+
+/**
+ * The files that `save_pretrained` of transformers writes, or with LoRA those of PEFT. Weights are float32.
+ * @throws StorageError if the model is not a Hugging Face model
+ */
+export function huggingFaceFormat({ layers, tensors }: TrainedModel): ModelFile[] {
+  const { weights, config, adapterConfig, files } = exportableInfo(layers);
+  const isAdapter = adapterConfig !== undefined;
+  const stateDict = weights
+    .filter(({ role }) => !isAdapter || role !== 'backbone')
+    .flatMap((mapping) => toStateDict(mapping, tensors.get(mapping.name) as ModelTensor))
+    .map((tensor) => (isAdapter ? { ...tensor, name: `base_model.model.${tensor.name}` } : tensor));
+  const json = (name: string, value: object) => ({
+    name,
+    content: [Buffer.from(`${JSON.stringify(value, null, 2)}\n`)],
+  });
+  return [
+    {
+      name: isAdapter ? 'adapter_model.safetensors' : 'model.safetensors',
+      content: tensorContent(stateDict, [safetensorsHeader(stateDict, { format: 'pt' })]),
+    },
+    ...Object.entries(files)
+      // A checkpoint from elsewhere must not write outside the folder.
+      .filter(([name]) => /^\w+\.\w+$/.test(name))
+      .map(([name, packed]) => ({ name, content: [gunzipSync(Buffer.from(packed, 'base64'))] })),
+    // transformers would take an adapter's folder for a full model if it had a config.json.
+    json(isAdapter ? 'base_config.json' : 'config.json', config),
+    ...(isAdapter ? [json('adapter_config.json', adapterConfig)] : []),
+  ];
+}
+
+function exportableInfo({ pretrained, weights }: SavedModel): PretrainedInfo {
+  const unusable = (why: string) =>
+    new StorageError('unusable', `the model has no Hugging Face format, because ${why}; use --format safetensors`);
+  if (pretrained === undefined) throw unusable('it was not built with fromPretrained or fromConfig');
+  const namesOf = (list: readonly { name: string }[]) => new Set(list.map(({ name }) => name));
+  const changed = [...namesOf(weights).symmetricDifference(namesOf(pretrained.weights))];
+  if (changed.length > 0) throw unusable(`the program added or removed ${listNames(changed)}`);
+  return pretrained;
+}
+
+/** Holds one weight in memory at a time. */
+function toStateDict(mapping: WeightMapping, tensor: ModelTensor): ModelTensor[] {
+  const entries = stateDictEntries(mapping, tensor.shape);
+  const isTransposed = mapping.layout === 'transposed';
+  let end = 0;
+  const converted = entries.map((entry): ModelTensor => {
+    if (!isTransposed && entries.length === 1) return { ...tensor, ...entry };
+    const firstOutput = end;
+    end += entry.shape[0] as number;
+    async function* chunks() {
+      const values = new Float32Array(elementsOf(tensor.shape));
+      await readTensor(tensor, values);
+      yield transposeOutputs(values, firstOutput, entry.shape);
+    }
+    return { ...entry, chunks };
+  });
+  // PyTorch expects this counter, but reads it only if the momentum is None.
+  const counters = mapping.keys
+    .filter((key) => key.endsWith('.running_var'))
+    .map((key) => ({ name: key.replace(/\w+$/, 'num_batches_tracked'), shape: [], data: Float32Array.of(0) }));
+  return [...converted, ...counters];
+}
+
+/** Converts a range of the outputs of `[…window, inputs, allOutputs]` to `shape`: `[outputs, inputs, …window]`. */
+function transposeOutputs(values: Float32Array, firstOutput: number, shape: readonly number[]): Float32Array {
+  const [outputs = 1, inputs = 1] = shape;
+  const window = elementsOf(shape.slice(2));
+  const rows = window * inputs;
+  const result = new Float32Array(outputs * rows);
+  for (let row = 0; row < rows; row++) {
+    const from = row * (values.length / rows) + firstOutput;
+    const to = (row % inputs) * window + Math.floor(row / inputs);
+    for (let output = 0; output < outputs; output++) result[to + output * rows] = values[from + output] as number;
+  }
+  return result;
+}

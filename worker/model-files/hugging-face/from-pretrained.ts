@@ -1,0 +1,111 @@
+import { readFileSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
+import { gzipSync } from 'node:zlib';
+import { rejectUnknownKeys } from '../../data/samples.ts';
+import { loadTokenizer } from '../../data/text/tokenizer.ts';
+import { isRecord } from '../../program/options.ts';
+import type { Transform } from '../../program/pixels.ts';
+import type { Tokenizer } from '../../program/tokenizer.ts';
+import { buildModel, type ModelBuilder } from './build-model.ts';
+import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
+import { openRepository } from './hub/repository.ts';
+import { imageTransforms } from './image-processor.ts';
+import { weightsFileOf } from './load-weights.ts';
+
+export interface PretrainedOptions {
+  /** A branch, tag or commit on the Hub. Default: `main`. */
+  revision?: string | undefined;
+  /** Overrides settings of config.json. Null removes one. */
+  config?: Json | undefined;
+}
+
+export interface PretrainedModel extends ModelBuilder {
+  /** The settings of config.json that define the model, with defaults. */
+  config: Json;
+  /** Throws ProgramError if the model has no tokenizer.json. */
+  readonly tokenizer: Tokenizer;
+  /** The steps of preprocessor_config.json. `augment` crops and flips at random. Throws ProgramError without one. */
+  imageTransforms: (options?: { augment?: boolean }) => Transform[];
+}
+
+/** The files that an export passes on unchanged. */
+const companions = [
+  'tokenizer.json',
+  'tokenizer_config.json',
+  'special_tokens_map.json',
+  'chat_template.jinja',
+  'generation_config.json',
+  'preprocessor_config.json',
+];
+
+/** A program's functions are called several times, and must see the same commit. */
+const opened = new Map<string, Promise<PretrainedModel>>();
+
+/**
+ * Opens a GPT-2, Llama, BERT, ViT or ResNet model, like `from_pretrained` of transformers for PyTorch. This reads only
+ * its config and tokenizer. Rank 0 loads the weights into the result of `build` when training starts.
+ * @param model `owner/name` on the Hugging Face Hub, or the absolute path or file URL of a folder
+ * @throws ProgramError if the model is unavailable, has no safetensors weights, or has an unsupported setting
+ * @example
+ * const { build, tokenizer } = await fromPretrained('HuggingFaceTB/SmolLM2-135M');
+ * export default defineTraining({
+ *   model: (tf) => build(tf, { sequenceLength: 256, lora: { rank: 8 } }),
+ *   loss: 'sparseSoftmaxCrossEntropy',
+ *   optimizer: () => ({ kind: 'adamw', learningRate: 5e-4 }),
+ *   data: () => textDataset('/data/train.jsonl', { tokenizer, sequenceLength: 256 }),
+ * });
+ */
+export async function fromPretrained(model: string | URL, options: PretrainedOptions = {}): Promise<PretrainedModel> {
+  rejectUnknownKeys('the second argument of fromPretrained', options, ['revision', 'config']);
+  const name = String(model).startsWith('file:') ? fileURLToPath(model) : String(model);
+  const key = JSON.stringify([name, options]);
+  const opening = opened.get(key) ?? open(name, options);
+  opened.set(key, opening);
+  opening.catch(() => opened.delete(key));
+  return await opening;
+}
+
+async function open(name: string, options: PretrainedOptions): Promise<PretrainedModel> {
+  const repository = await openRepository(name, options.revision, process.env);
+  const { source, unavailable } = repository;
+  const names = ['config.json', ...companions].filter((file) => repository.names.includes(file));
+  const paths = new Map((await repository.fetch(names)).map((path, at) => [names[at] as string, path]));
+  const lacks = (file: string): never => {
+    throw unavailable ?? modelError(name, `it has no ${file}; create one with save_pretrained of transformers`);
+  };
+  const read = (file: string) => readFileSync(paths.get(file) ?? lacks(file));
+  const readJson = (file: string) => parseJson(name, file, read(file));
+
+  const config = parseConfig(name, { ...readJson('config.json'), ...options.config });
+  // A job that resumes from a checkpoint needs no weights in the cache.
+  if (unavailable === undefined) weightsFileOf(repository);
+  const tokenizerPath = paths.get('tokenizer.json');
+  const tokenizerConfig = paths.has('tokenizer_config.json') ? readJson('tokenizer_config.json') : {};
+  const tokenizer =
+    tokenizerPath === undefined ? undefined : await openTokenizer(tokenizerPath, tokenizerConfig, config);
+  let files: Record<string, string> | undefined;
+  return {
+    config: config.settings,
+    get tokenizer() {
+      return tokenizer ?? lacks('tokenizer.json');
+    },
+    imageTransforms: ({ augment = false } = {}) =>
+      imageTransforms(name, readJson('preprocessor_config.json'), Number(config.settings['image_size']), augment),
+    build: (tf, buildOptions) => {
+      files ??= Object.fromEntries(names.slice(1).map((file) => [file, gzipSync(read(file)).toString('base64')]));
+      return buildModel(tf, config, { source, files }, buildOptions);
+    },
+  };
+}
+
+async function openTokenizer(path: string, { eos_token }: Json, { name, json, settings }: ParsedConfig) {
+  const tokenizer = await loadTokenizer(path);
+  const rows = Number(settings['vocab_size']);
+  if (tokenizer.vocabSize > rows) {
+    const problem = `the tokenizer has ${tokenizer.vocabSize} tokens, but the embedding has only ${rows} (vocab_size)`;
+    throw modelError(name, `${problem}; call resize_token_embeddings of transformers, and save the model again`);
+  }
+  const eosToken = isRecord(eos_token) ? eos_token['content'] : eos_token;
+  const eosTokenId = typeof eosToken === 'string' ? tokenizer.tokenToId(eosToken) : [json['eos_token_id']].flat()[0];
+  return { ...tokenizer, ...(typeof eosTokenId === 'number' && { eosTokenId }) };
+}

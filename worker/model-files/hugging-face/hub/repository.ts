@@ -1,0 +1,85 @@
+import { readdirSync } from 'node:fs';
+import { isAbsolute, join, resolve } from 'node:path';
+import { DataUnavailableError } from '../../../errors/data-unavailable.ts';
+import type { PretrainedSource } from '../../../program/pretrained.ts';
+import { ProgramError } from '../../../program/program-error.ts';
+import { type Env, HubCache } from './cache.ts';
+import { HubClient } from './client.ts';
+
+export interface DownloadProgress {
+  bytes: number;
+  totalBytes: number;
+}
+
+/** The files of a model, in a folder or at one commit on the Hub. */
+export interface Repository {
+  source: PretrainedSource;
+  names: readonly string[];
+  /** Set if the Hub is unavailable, so that `names` has only the cached files. */
+  unavailable?: DataUnavailableError;
+  /** Downloads the files that are not cached, and returns the paths of all. */
+  fetch: (names: readonly string[], onProgress?: (progress: DownloadProgress) => void) => Promise<string[]>;
+}
+
+const invalid = (message: string, cause?: unknown) => new ProgramError('badWeights', message, { cause });
+
+/** @param name an absolute path, or `owner/name` */
+export async function openRepository(name: string, revision: string | undefined, env: Env): Promise<Repository> {
+  if (isAbsolute(name)) {
+    if (revision !== undefined) throw invalid(`${name} is a folder, which has no revisions; remove revision`);
+    return openFolder(resolve(name));
+  }
+  if (!/^\w[\w.-]*(\/\w[\w.-]*)?$/.test(name))
+    throw invalid(`${name} is not a model; give owner/name on the Hugging Face Hub, or the absolute path of a folder`);
+  if (revision !== undefined && !/^\w[\w.-]*(\/\w[\w.-]*)*$/.test(revision))
+    throw invalid(`revision ${revision} is not a branch, tag or commit`);
+  return await openHub(name, revision ?? 'main', env);
+}
+
+function openFolder(folder: string): Repository {
+  try {
+    const fetch = async (names: readonly string[]) => names.map((name) => join(folder, name));
+    return { source: { name: folder }, names: readdirSync(folder), fetch };
+  } catch (cause) {
+    throw invalid(`cannot read the model folder: ${(cause as Error).message}`, cause);
+  }
+}
+
+async function openHub(model: string, revision: string, env: Env): Promise<Repository> {
+  const [cache, client] = [new HubCache(model, env), new HubClient(model, env)];
+  const listing = await client.list(revision).catch((error: unknown) => {
+    if (error instanceof DataUnavailableError) return error;
+    throw error;
+  });
+  if (listing instanceof DataUnavailableError) return openCached(model, cache, revision, listing);
+  const { commit, files } = listing;
+  const fetch: Repository['fetch'] = async (names, onProgress) => {
+    const missing = files.filter(({ name }) => names.includes(name) && cache.find(commit, name) === undefined);
+    const totalBytes = missing.reduce((sum, file) => sum + file.bytes, 0);
+    let bytes = 0;
+    const onBytes = (received: number) => {
+      bytes += received;
+      onProgress?.({ bytes, totalBytes });
+    };
+    for (const file of missing) await cache.add(commit, file, client.download(commit, file.name, onBytes));
+    if (bytes < totalBytes) onBytes(totalBytes - bytes);
+    await cache.setCommit(revision, commit);
+    return cachedPaths(cache, commit, names, (name) => invalid(`${model} has no file ${name}`));
+  };
+  return { source: { name: model, commit }, names: files.map(({ name }) => name), fetch };
+}
+
+function openCached(model: string, cache: HubCache, revision: string, unavailable: DataUnavailableError): Repository {
+  const commit = cache.commitOf(revision);
+  if (commit === undefined) throw unavailable;
+  const fetch = async (names: readonly string[]) => cachedPaths(cache, commit, names, () => unavailable);
+  return { source: { name: model, commit }, names: cache.list(commit), unavailable, fetch };
+}
+
+function cachedPaths(cache: HubCache, commit: string, names: readonly string[], missing: (name: string) => Error) {
+  return names.map((name) => {
+    const path = cache.find(commit, name);
+    if (path === undefined) throw missing(name);
+    return path;
+  });
+}

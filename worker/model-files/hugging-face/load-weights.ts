@@ -1,0 +1,102 @@
+import { readFileSync } from 'node:fs';
+import { z } from 'zod';
+import { allTensors, type StateLayout, withoutSlots } from '../../checkpoint/state-buffer.ts';
+import type { PretrainedSource, WeightMapping } from '../../program/pretrained.ts';
+import { listNames, type WeightMatch } from '../initial-weights.ts';
+import { readWeights } from '../read-weights.ts';
+import type { SourceTensor, StreamedTensor } from '../source-tensor.ts';
+import { modelError, parseJson } from './config.ts';
+import { type DownloadProgress, openRepository, type Repository } from './hub/repository.ts';
+
+const shardIndex = z.object({ weight_map: z.record(z.string(), z.string().regex(/^[^/]+\.safetensors$/)) });
+/** Constants that older versions of transformers saved with the weights. */
+const buffers = /\.(attn\.(masked_)?bias|inv_freq|num_batches_tracked)$/;
+
+/** The name of the weights or of their index. Throws ProgramError unless they are safetensors. */
+export function weightsFileOf({ source, names, unavailable }: Repository): string {
+  const found = ['model.safetensors', 'model.safetensors.index.json'].find((name) => names.includes(name));
+  if (found !== undefined) return found;
+  const pickle = names.find((name) => /\.(bin|pt|pth|ckpt)$/.test(name));
+  const problem =
+    pickle === undefined
+      ? 'it has no model.safetensors'
+      : `its weights are only in a pickle file (${pickle}), which can run arbitrary code when loaded`;
+  throw unavailable ?? modelError(source.name, `${problem}; convert the model with save_pretrained of transformers`);
+}
+
+/** Downloads the weights unless they are cached, and opens them without reading values. */
+export async function openStateDict(
+  { name, commit }: PretrainedSource,
+  onProgress?: (progress: DownloadProgress) => void,
+): Promise<StreamedTensor[]> {
+  const repository = await openRepository(name, commit, process.env);
+  let shards = [weightsFileOf(repository)];
+  if (shards[0]?.endsWith('.json')) {
+    const [path] = (await repository.fetch(shards)) as [string];
+    const index = shardIndex.safeParse(parseJson(name, shards[0], readFileSync(path))).data;
+    if (index === undefined) throw modelError(name, `${shards[0]} has no valid weight_map`);
+    shards = [...new Set(Object.values(index.weight_map))];
+  }
+  return (await Array.fromAsync(await repository.fetch(shards, onProgress), (path) => readWeights(path, '/'))).flat();
+}
+
+/** The entries of the state dict that make up a weight, with their PyTorch shapes. */
+export function stateDictEntries({ keys, units, layout }: WeightMapping, shape: readonly number[]) {
+  return keys.map((name, at) => {
+    const part = shape.with(-1, units?.[at] ?? (shape.at(-1) as number));
+    if (layout === 'transposed') return { name, shape: [...part.slice(-2).reverse(), ...part.slice(0, -2)] };
+    return { name, shape: layout === 'batched' ? [1, ...part] : part };
+  });
+}
+
+/** Throws ProgramError if a weight other than a classification head is missing or has another shape. */
+export function matchStateDict(
+  modelName: string,
+  layout: StateLayout,
+  mappings: readonly WeightMapping[],
+  stateDict: readonly StreamedTensor[],
+): WeightMatch {
+  const shapes = new Map(allTensors(layout).map(({ name, shape }) => [name, shape]));
+  // Early BERT checkpoints say gamma and beta.
+  const byKey = new Map(
+    stateDict.map((each) => [each.name.replace(/gamma$/, 'weight').replace(/beta$/, 'bias'), each]),
+  );
+  // The keys of a base model, such as GPT2Model, lack the first component.
+  const find = (key: string) => byKey.get(key) ?? byKey.get(key.slice(key.indexOf('.') + 1));
+  const unused = new Set(stateDict.filter(({ name }) => !buffers.test(name)));
+  const sources = new Map<string, SourceTensor>();
+  const mapped = new Set(mappings.map(({ name }) => name));
+  // Starts with the weights that the program added.
+  const missing = withoutSlots(allTensors(layout)).flatMap(({ name }) => (mapped.has(name) ? [] : [name]));
+  const problems: string[] = [];
+  for (const mapping of mappings) {
+    const shape = shapes.get(mapping.name);
+    if (shape === undefined || mapping.role === 'adapter') continue;
+    const parts = mapping.keys.flatMap((key) => find(key) ?? []);
+    for (const part of parts) unused.delete(part);
+    const mismatches = stateDictEntries(mapping, shape).flatMap(({ name, shape: expected }) => {
+      const actual = find(name)?.shape.join(', ');
+      if (actual === undefined) return [name];
+      return actual === expected.join(', ') ? [] : [`${name} ([${expected.join(', ')}] here, [${actual}] in the file)`];
+    });
+    if (mismatches.length === 0) sources.set(mapping.name, concatenated(mapping, shape, parts));
+    else (mapping.role === 'head' ? missing : problems).push(...mismatches);
+  }
+  if (problems.length > 0)
+    throw modelError(modelName, `config.json does not match the weights, which lack ${listNames(problems)}`);
+  const unusedNames = [...unused].map(({ name }) => name);
+  return { sources, matched: [...sources.keys()], missing, missingFrozen: [], unused: unusedNames };
+}
+
+/** PyTorch's output axis is the first, so concatenating along it reads the parts in sequence. */
+function concatenated(
+  { name, layout }: WeightMapping,
+  shape: readonly number[],
+  parts: StreamedTensor[],
+): SourceTensor {
+  async function* chunks() {
+    for (const part of parts) yield* part.chunks();
+  }
+  const [inputs = 1, outputs = 1] = shape.slice(-2);
+  return { name, shape, chunks, ...(layout === 'transposed' && { transposed: { inputs, outputs } }) };
+}

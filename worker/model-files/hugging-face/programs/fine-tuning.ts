@@ -1,0 +1,61 @@
+import { z } from 'zod';
+import type { IndexedDataset, OptimizerOptions } from '../../../program/define.ts';
+import { ProgramError } from '../../../program/program-error.ts';
+import { probability } from '../architectures/architecture.ts';
+import { loraConfig } from '../architectures/lora-targets.ts';
+import { fromPretrained } from '../from-pretrained.ts';
+
+export const fineTuningParameters = z.object({
+  model: z.string('must be owner/name on the Hugging Face Hub, or the path of a folder'),
+  revision: z.string().optional(),
+  config: z.record(z.string(), z.unknown()).optional(),
+  data: z.string('must be the location of the training data'),
+  validationData: z.string().optional(),
+  lora: loraConfig.optional(),
+  attentionDropout: probability.default(0),
+  learningRate: z.number().positive().optional(),
+  warmupSteps: z.int().min(0).default(0),
+  gradientAccumulationSteps: z.int().min(1).default(1),
+});
+type Parameters = z.output<typeof fineTuningParameters>;
+
+export const openModel = ({ model, revision, config }: Parameters) => fromPretrained(model, { revision, config });
+
+/** The defaults of the transformers Trainer. LoRA needs about ten times its learning rate. */
+export function optimizer({
+  lora,
+  learningRate,
+  warmupSteps,
+  gradientAccumulationSteps,
+}: Parameters): OptimizerOptions {
+  return {
+    kind: 'adamw',
+    learningRate: { peak: learningRate ?? (lora ? 5e-4 : 5e-5), warmupSteps, decay: 'linear' },
+    epsilon: 1e-8,
+    weightDecay: 0,
+    clip: { globalNorm: 1 },
+    gradientAccumulationSteps,
+  };
+}
+
+/** Without `validationData`, every tenth sample is held out. An image folder is sorted, so this stratifies by class. */
+export const holdoutStride = 10;
+
+export async function openSplit(
+  split: 'training' | 'validation',
+  { data, validationData }: Parameters,
+  open: (location: string) => IndexedDataset | Promise<IndexedDataset>,
+): Promise<IndexedDataset> {
+  if (validationData !== undefined) return await open(split === 'training' ? data : validationData);
+  const all = await open(data);
+  if (all.numSamples < 2)
+    throw new ProgramError('badBatch', `${data} has only one sample; add data, or set validationData`);
+  const heldOut = Math.ceil(all.numSamples / holdoutStride);
+  const indexOf = (index: number) =>
+    split === 'training' ? index + 1 + Math.floor(index / (holdoutStride - 1)) : index * holdoutStride;
+  return {
+    ...all,
+    numSamples: split === 'training' ? all.numSamples - heldOut : heldOut,
+    getItem: (index, random) => all.getItem(indexOf(index), random),
+  };
+}

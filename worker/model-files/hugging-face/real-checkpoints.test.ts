@@ -1,0 +1,58 @@
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { homedir, tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { openEngine } from '../../engine/open.ts';
+import { type Case, fineTune, fixture, readSafetensors, relativeError } from './testing/fine-tune.ts';
+
+const cases: Case[] = [
+  { model: 'openai-community/gpt2', learningRate: 1e-5 },
+  { model: 'HuggingFaceTB/SmolLM2-135M', learningRate: 1e-5 },
+  { model: 'google-bert/bert-base-uncased', learningRate: 1e-5 },
+  { model: 'google/vit-base-patch16-224', learningRate: 1e-5 },
+  { model: 'microsoft/resnet-50', learningRate: 1e-5 },
+  { model: 'HuggingFaceTB/SmolLM2-135M', learningRate: 1e-3, targetModules: 'all-linear' },
+  { model: 'distilbert/distilgpt2', learningRate: 1e-3, targetModules: ['c_attn'] },
+  { model: fixture('vit'), learningRate: 1e-2, targetModules: ['q_proj', 'fc2'] },
+];
+
+function installPython(): string {
+  const venv = join(process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache'), 'hayate', 'transformers');
+  execFileSync('python3', ['-m', 'venv', venv]);
+  execFileSync(join(venv, 'bin/pip'), ['install', '--quiet', '-r', fixture('../requirements.txt')]);
+  return join(venv, 'bin/python');
+}
+
+describe('checkpoints from the Hugging Face Hub @long', function () {
+  this.timeout(1_800_000);
+  let python: string;
+  let folder: string;
+  before(() => {
+    python = process.env['HAYATE_TEST_PYTHON'] ?? installPython();
+  });
+  beforeEach(() => {
+    folder = mkdtempSync(join(tmpdir(), 'hayate-hugging-face-'));
+  });
+  afterEach(() => rmSync(folder, { recursive: true }));
+
+  for (const given of cases) {
+    const library = given.targetModules === undefined ? 'transformers' : 'PEFT';
+    it(`${given.model.split('/').at(-1)}: logits, three AdamW steps and the export match ${library}`, async () => {
+      const [exportFolder, output] = [join(folder, 'export'), join(folder, 'reference.safetensors')];
+      const { before, losses, after } = await fineTune(given, exportFolder, await openEngine('native'));
+      const args = [fixture('../reference.py'), 'compare', JSON.stringify(given), exportFolder, output];
+      execFileSync(python, args, { stdio: 'pipe' });
+      const expected = await readSafetensors(output);
+      const errors = Object.entries({ before, losses, after, exported: after }).map(
+        ([key, values]) => [key, relativeError(values, expected[key]?.data)] as const,
+      );
+      const change = relativeError(after, before);
+      console.log(
+        `      ${[...errors, ['change', change] as const].map(([key, value]) => `${key} ${value.toExponential(1)}`).join(', ')}`,
+      );
+      assert.ok(change > 1e-2, 'training must change the logits by much more than the tolerance');
+      for (const [key, error] of errors) assert.ok(error < 1e-4, `${key}: ${error}`);
+    });
+  }
+});

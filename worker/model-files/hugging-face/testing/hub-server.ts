@@ -1,0 +1,61 @@
+import { createHash } from 'node:crypto';
+import { once } from 'node:events';
+import { readdirSync, readFileSync } from 'node:fs';
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+
+export const commit = 'c0'.repeat(20);
+
+/** Serves a folder as the revisions `main` and `refs/pr/1` of every model of the owner `test`. */
+export class HubServer {
+  /** Names of the requested files. */
+  readonly downloads: string[] = [];
+  /** Makes the models gated. */
+  token: string | undefined;
+  /** Replaces the next response with a file. */
+  fault: ((content: Buffer, response: ServerResponse) => void) | undefined;
+  readonly #folder: string;
+  readonly #server = createServer((request, response) => this.#respond(request, response));
+
+  constructor(folder: string) {
+    this.#folder = folder;
+  }
+
+  /** Returns the endpoint. */
+  async listen(): Promise<string> {
+    await once(this.#server.listen(0, '127.0.0.1'), 'listening');
+    return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
+  }
+
+  close(): void {
+    this.#server.close().closeAllConnections();
+  }
+
+  #respond({ url = '', headers }: IncomingMessage, response: ServerResponse): void {
+    const pattern = `/test/[\\w-]+/(\\w+)/(?:main|refs%2Fpr%2F1|${commit})(?:/(.+))?$`;
+    const [, route, name = ''] = new RegExp(pattern).exec(url) ?? [];
+    if (route === undefined) response.writeHead(404).end();
+    else if (route === 'revision') response.end(JSON.stringify({ sha: commit }));
+    else if (route === 'tree') response.end(JSON.stringify(readdirSync(this.#folder).map((path) => this.#entry(path))));
+    else if (this.token !== undefined && headers.authorization !== `Bearer ${this.token}`)
+      response.writeHead(401).end();
+    else this.#download(name, response);
+  }
+
+  #download(name: string, response: ServerResponse): void {
+    const [content, fault] = [readFileSync(join(this.#folder, name)), this.fault];
+    this.fault = undefined;
+    this.downloads.push(name);
+    response.writeHead(200, { 'content-length': content.length });
+    if (fault === undefined) response.end(content);
+    else fault(content, response);
+  }
+
+  #entry(path: string) {
+    const content = readFileSync(join(this.#folder, path));
+    const oid = createHash('sha1').update(`blob ${content.length}\0`).update(content).digest('hex');
+    const lfs = { oid: createHash('sha256').update(content).digest('hex') };
+    return { path, size: content.length, oid, ...(path.endsWith('.safetensors') && { lfs }) };
+  }
+}

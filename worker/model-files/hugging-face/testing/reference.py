@@ -1,0 +1,154 @@
+"""Reference numbers from transformers and PEFT, in float32 and without dropout.
+
+reference.py fixtures                 rewrites fixtures/: tiny random checkpoints and their references
+reference.py compare CASE EXPORT OUT  writes the reference of a case (JSON) to OUT, with the logits of Hayate's EXPORT
+
+The inputs and the optimizer are those of fine-tune.ts.
+"""
+
+import json
+import shutil
+import string
+import sys
+from pathlib import Path
+
+import peft
+import tokenizers
+import torch
+import transformers
+from safetensors.torch import load_file, save_file
+
+
+def sines(*shape):
+    return torch.arange(torch.Size(shape).numel(), dtype=torch.float64).sin().float().reshape(shape)
+
+
+def batch_of(config):
+    classes = torch.tensor([0, 2])
+    if config.model_type in ("vit", "resnet"):
+        size = getattr(config, "image_size", 224)
+        return {"pixel_values": sines(2, size, size, 3).permute(0, 3, 1, 2).contiguous()}, classes
+    at = torch.arange(16).reshape(2, 8)
+    ids, labels = (1 + (at + shift) * 1009 % (config.vocab_size - 1) for shift in (0, 1))
+    inputs = {"input_ids": ids}
+    if config.model_type == "bert":
+        inputs |= {"attention_mask": (at < 14).long(), "token_type_ids": at // 4 % 2}
+    return inputs, classes if "Classification" in config.architectures[0] else labels.masked_fill(at >= 14, -100)
+
+
+def load(name):
+    model_class = getattr(transformers, transformers.AutoConfig.from_pretrained(name).architectures[0])
+    return model_class.from_pretrained(name, dtype=torch.float32, output_loading_info=True)
+
+
+@torch.no_grad()
+def logits_of(model):
+    return model.eval()(**batch_of(model.config)[0]).logits.contiguous()
+
+
+def remove_bessel_correction(module, inputs, _output):
+    """TensorFlow.js averages the biased variance, and PyTorch the unbiased one."""
+    if module.training:
+        x = inputs[0].detach()
+        module.running_var.data -= module.momentum * (x.var((0, 2, 3)) - x.var((0, 2, 3), correction=0))
+
+
+def fine_tune(case):
+    model, _ = load(case["model"])
+    if "targetModules" in case:
+        heads = [name for name, _ in model.named_modules() if name in ("bert.pooler.dense", "classifier")]
+        lora = peft.LoraConfig(r=2, lora_alpha=4, target_modules=case["targetModules"], modules_to_save=heads or None)
+        model = peft.get_peft_model(model, lora)
+        for name, weight in model.named_parameters():
+            if "lora_A" in name:
+                weight.data.copy_(0.1 * sines(*weight.T.shape).T)
+    before = logits_of(model)
+    for module in model.modules():
+        if isinstance(module, torch.nn.BatchNorm2d):
+            module.train().register_forward_hook(remove_bessel_correction)
+    inputs, labels = batch_of(model.config)
+    optimizer = torch.optim.AdamW(model.parameters(), lr=case["learningRate"], eps=1e-5)
+    losses = []
+    for _ in range(3):
+        loss = torch.nn.functional.cross_entropy(model(**inputs).logits.flatten(0, -2), labels.flatten())
+        optimizer.zero_grad()
+        loss.backward()
+        optimizer.step()
+        losses.append(loss.item())
+    return model, {"before": before, "losses": torch.tensor(losses), "after": logits_of(model)}
+
+
+def compare(case, export, output):
+    case = json.loads(case)
+    _, reference = fine_tune(case)
+    if "targetModules" in case:
+        model = peft.PeftModel.from_pretrained(load(case["model"])[0], export)
+        assert set(peft.get_peft_model_state_dict(model)) == set(load_file(f"{export}/adapter_model.safetensors"))
+    else:
+        model, problems = load(export)
+        assert not any(problems.values()), problems
+    if model.config.model_type in ("vit", "resnet"):
+        if "targetModules" not in case:
+            transformers.AutoImageProcessor.from_pretrained(export)
+    else:
+        ours, theirs = (transformers.AutoTokenizer.from_pretrained(name) for name in (export, case["model"]))
+        assert ours.encode("A test, 12") == theirs.encode("A test, 12")
+    save_file(reference | {"exported": logits_of(model)}, output)
+
+
+def tiny_models():
+    t = transformers
+    sizes = {"hidden_size": 8, "intermediate_size": 12, "num_hidden_layers": 2, "num_attention_heads": 2}
+    text = {"vocab_size": 32, "bos_token_id": 0, "eos_token_id": 0, "max_position_embeddings": 32}
+    rope = {"rope_type": "llama3", "rope_theta": 50.0, "factor": 8.0, "low_freq_factor": 1.0, "high_freq_factor": 4.0}
+    llama3 = {"head_dim": 8, "rope_parameters": rope | {"original_max_position_embeddings": 28}, "attention_bias": True}
+    resnet = {"embedding_size": 4, "depths": [2, 1], "image_size": 16, "num_labels": 3}
+    llama = t.LlamaConfig(**sizes, **text, num_key_value_heads=1, tie_word_embeddings=True)
+    vit = t.ViTConfig(**sizes, image_size=16, patch_size=4, num_labels=3)
+    return {
+        "gpt2": t.GPT2LMHeadModel(t.GPT2Config(n_embd=8, n_inner=12, n_layer=2, n_head=2, **text)),
+        "llama": t.LlamaForCausalLM(llama),
+        "llama3": t.LlamaForCausalLM(t.LlamaConfig(**sizes, **text, **llama3, num_key_value_heads=1)).bfloat16(),
+        "bert": t.BertForMaskedLM(t.BertConfig(**sizes, **text)),
+        "bert-classifier": t.BertForSequenceClassification(t.BertConfig(**sizes, **text, num_labels=3)),
+        "vit": t.ViTForImageClassification(vit),
+        "resnet": t.ResNetForImageClassification(t.ResNetConfig(**resnet, hidden_sizes=[8, 16])),
+        "resnet-basic": t.ResNetForImageClassification(t.ResNetConfig(**resnet, hidden_sizes=[4, 6], layer_type="basic")),
+    }
+
+
+def fixtures():
+    root = Path(__file__).parent / "fixtures"
+    shutil.rmtree(root, ignore_errors=True)
+    torch.manual_seed(0)
+    for name, model in tiny_models().items():
+        # Biases of 0 and scales of 1 would hide a swapped weight.
+        for weight in model.state_dict().values():
+            if weight.is_floating_point():
+                weight += 0.8 * (torch.rand_like(weight) - 0.5)
+        model.save_pretrained(root / name, max_shard_size="3KB" if name == "llama3" else "1GB")
+        (root / name / "generation_config.json").unlink(missing_ok=True)
+    transformers.ViTImageProcessor(size={"height": 16, "width": 16}).save_pretrained(root / "vit")
+    transformers.ConvNextImageProcessor(size={"shortest_edge": 16}).save_pretrained(root / "resnet")
+    vocabulary = {token: index for index, token in enumerate(["<eos>", " ", *string.ascii_lowercase, *".,?-"])}
+    tokenizer = tokenizers.Tokenizer(tokenizers.models.BPE(vocabulary, []))
+    tokenizer.decoder = tokenizers.decoders.Fuse()
+    tokenizer.save(str(root / "llama3/tokenizer.json"), pretty=False)
+
+    def complete(prompt):
+        ids = torch.tensor([tokenizer.encode(prompt).ids])
+        generated = load(root / "llama3")[0].generate(ids, do_sample=False, max_new_tokens=6)[0, ids.shape[1] :]
+        return {"prompt": prompt, "completion": tokenizer.decode([token for token in generated.tolist() if token != 0])}
+
+    (root / "completions.json").write_text(json.dumps([complete("hello"), complete("a cat is")]) + "\n")
+    for name, case in json.loads((root.parent / "cases.json").read_text()).items():
+        model, reference = fine_tune(case | {"model": root / case["model"]})
+        model.save_pretrained(root / "trained")
+        (weights,) = (root / "trained").glob("*.safetensors")
+        saved = {key: value.float() for key, value in load_file(weights).items()}
+        save_file(reference | saved, root / f"{name}.reference.safetensors")
+        shutil.rmtree(root / "trained")
+
+
+if __name__ == "__main__":
+    {"fixtures": fixtures, "compare": compare}[sys.argv[1]](*sys.argv[2:])

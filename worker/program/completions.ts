@@ -1,0 +1,20 @@
+import type { LayersModel, Tf } from '../engine/tf.ts';
+import type { Tokenizer } from './tokenizer.ts';
+
+/**
+ * Sample completions for the training report, like `generate(do_sample=False)` of transformers for PyTorch.
+ * @example
+ * const { build, tokenizer } = await fromPretrained('openai-community/gpt2');
+ * const model: CompletionOptions['model'] = (tf, sequenceLength) => build(tf, { sequenceLength });
+ * const completions = (): CompletionOptions => ({ model, tokenizer, prompts: ['Once upon'], maxNewTokens: 24 });
+ */
+export interface CompletionOptions {
+  /** Builds the program's causal language model for fewer tokens. Its weights must have the same names and shapes. */
+  model: (tf: Tf, sequenceLength: number) => LayersModel | Promise<LayersModel>;
+  /** A completion ends at its `eosTokenId`. */
+  tokenizer: Tokenizer;
+  /** Only the last tokens of a prompt count if it is longer than a training sequence. */
+  prompts: readonly string[];
+  /** Per prompt. Each token takes one forward pass on rank 0. */
+  maxNewTokens: number;
+}

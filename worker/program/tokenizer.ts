@@ -1,0 +1,13 @@
+export interface Tokenizer {
+  /** The path or URL of its tokenizer.json. */
+  location: string;
+  /** The largest token id plus one: the `inputDim` of an embedding. */
+  vocabSize: number;
+  /** Set by `fromPretrained`. */
+  eosTokenId?: number;
+  /** Adds the special tokens of the post-processor by default. Never truncates or pads. */
+  encode(text: string, options?: { addSpecialTokens?: boolean }): number[];
+  decode(ids: Iterable<number>): string;
+  /** Throws if the token is not in the vocabulary. */
+  tokenToId(token: string): number;
+}

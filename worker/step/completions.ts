@@ -1,0 +1,88 @@
+import { setImmediate } from 'node:timers/promises';
+import type { Completion } from '../checkpoint/history.ts';
+import type { CompiledTraining } from '../compile/build.ts';
+import { type EvaluationPlan, orderEvaluation, traceEvaluation } from '../compile/plan-evaluation.ts';
+import { targetOf } from '../compile/plan-target.ts';
+import { computationOf } from '../engine/compiler.ts';
+import type { CompletionOptions, LossFunction, TrainingProgram } from '../program/define.ts';
+import { asProgramError } from '../program/program-error.ts';
+import type { Evaluator } from './evaluate.ts';
+import { trainStep } from './train-step.ts';
+
+/** Takes the place of the loss, so that only a token id leaves the device. `position` is one-hot, `[1, length]`. */
+const nextToken: LossFunction = (tf, position, logits) => {
+  const selected = tf.sum(tf.mul(logits, tf.reshape(tf.cast(position, 'float32'), [1, -1, 1])), 1);
+  return { sum: tf.sum(tf.cast(tf.argMax(selected, -1), 'float32')), count: 1 };
+};
+
+interface Decoder extends CompletionOptions {
+  /** Tokens of context. */
+  length: number;
+  plan: EvaluationPlan;
+}
+
+/** Greedy decoding with the training weights. There is no key-value cache: each token takes one forward pass. */
+export class Completions {
+  readonly #training: CompiledTraining;
+  readonly #evaluator: Evaluator;
+  #decoder: Decoder | undefined;
+
+  constructor(training: CompiledTraining, evaluator: Evaluator) {
+    this.#training = training;
+    this.#evaluator = evaluator;
+  }
+
+  /** No all-reduce may be in flight. Returns undefined if there are no prompts, or if `isStopped` cancels it. */
+  async generate(isStopped: () => boolean): Promise<Completion[] | undefined> {
+    this.#decoder ??= await planDecoder(this.#training);
+    if (this.#decoder === undefined) return undefined;
+    const { tokenizer, prompts, maxNewTokens, length, plan } = this.#decoder;
+    const { context, close } = this.#evaluator.open(1, plan);
+    const predict = (tokens: readonly number[]) => {
+      const [x, position] = [new Int32Array(length), new Float32Array(length)];
+      x.set(tokens.slice(-length));
+      position[Math.min(tokens.length, length) - 1] = 1;
+      return trainStep(plan.schedule, context, [x, position], 0).read[0]?.data[0] as number;
+    };
+    try {
+      const completions: Completion[] = [];
+      for (const prompt of prompts) {
+        const tokens = tokenizer.encode(prompt);
+        const promptText = tokenizer.decode(tokens);
+        for (let count = 0; count < maxNewTokens; count++) {
+          await setImmediate(); // lets a stop request arrive
+          if (isStopped()) return undefined;
+          const token = predict(tokens);
+          // An embedding may be padded with rows that are not tokens.
+          if (token === tokenizer.eosTokenId || !(token < tokenizer.vocabSize)) break;
+          tokens.push(token);
+        }
+        // Decoded with the prompt, because SentencePiece strips a leading space.
+        completions.push({ prompt, completion: tokenizer.decode(tokens).slice(promptText.length) });
+      }
+      return completions;
+    } finally {
+      close();
+    }
+  }
+}
+
+async function planDecoder({ request, captured, graph }: CompiledTraining): Promise<Decoder | undefined> {
+  const { engine, program, parameters } = request;
+  const options = await (async () => await program.validation?.completions?.(parameters))().catch((error: unknown) => {
+    throw asProgramError('validation.completions', error);
+  });
+  if (options === undefined || options.prompts.length === 0) return undefined;
+  const { model, tokenizer, prompts, maxNewTokens } = options;
+  const longest = Math.max(...prompts.map((prompt) => tokenizer.encode(prompt).length)) + maxNewTokens;
+  const trainedLength = captured.values[captured.feeds[0]?.value ?? -1]?.shape[1] ?? longest;
+  const length = Math.min(trainedLength, 8 * Math.ceil(longest / 8));
+  const { optimizer, data } = program;
+  const decoding: TrainingProgram = { model: (tf) => model(tf, length), loss: nextToken, optimizer, data };
+  const example = { x: new Int32Array(length), y: new Float32Array(length) };
+  const target = targetOf(engine);
+  const traced = await traceEvaluation({ ...request, program: decoding, batchSize: 1, example }, captured, target);
+  const ordered = orderEvaluation(traced, target, 1);
+  await engine.compiler?.compile(ordered.graph.nodes.map(computationOf), request.compilation ?? {});
+  return { ...options, length, plan: ordered.plan(graph, target.bytesOf) };
+}
