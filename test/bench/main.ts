@@ -14,6 +14,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   pytorch: () => import('./pytorch/suite.ts'),
   memory: () => import('./memory.ts'),
   recovery: () => import('./recovery.ts'),
+  operator: () => import('./operator/main.ts'),
   step: () => import('./step/main.ts'),
   'stock-setup': () => import('./stock-tensorflow/setup.ts'),
   train: () => import('./train/train.ts'),

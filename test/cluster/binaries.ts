@@ -14,11 +14,11 @@ const tools = path.join(import.meta.dirname, 'tools');
  */
 export async function nodeBinaries(cache: string, signal: AbortSignal, log: (line: string) => void): Promise<string> {
   const hash = createHash('sha256').update(spawnSync('go', ['env', 'GOVERSION', 'GOARCH'], { cwd: tools }).stdout);
-  for (const file of globSync('{*,*/*}.*', { cwd: tools }).sort()) hash.update(readFileSync(path.join(tools, file)));
+  for (const file of globSync('**/*.*', { cwd: tools }).sort()) hash.update(readFileSync(path.join(tools, file)));
   const directory = path.join(cache, hash.digest('hex').slice(0, 16));
   const build = async () => {
     if (existsSync(directory)) return;
-    log('Building Kubernetes, etcd, CoreDNS and Helm, once: about ten minutes on two cores.');
+    log('Building Kubernetes, etcd, CoreDNS, Helm and Kueue, once: about ten minutes on two cores.');
     const partial = `${directory}.partial`;
     rmSync(partial, { recursive: true, force: true });
     mkdirSync(partial, { recursive: true });

@@ -11,19 +11,26 @@ import { buildImages } from './images.ts';
 import { startNode } from './node.ts';
 import { UnavailableError, unmetRequirements } from './requirements.ts';
 
-const usage = `usage: npm run test:cluster -- [--minutes N] [--build-only] [-- COMMAND...]
+const usage = `usage: npm run test:cluster -- [--minutes N] [--build-only] [--control-plane] [-- COMMAND...]
 Starts a Kubernetes cluster of one node on this machine and runs the tests of test/cluster on it, or COMMAND.
 Exits with 77 (skipped) if this machine cannot run a cluster.
-  --minutes N    time budget; tests that may exceed it are reported as skipped
-  --build-only   only builds the binaries of the node`;
+  --build-only     only builds the binaries of the node
+  --control-plane  starts no kubelet and builds no images; runs only the scheduling tests, on fake nodes
+  --minutes N      time budget; tests that may exceed it are reported as skipped`;
 
 const options = {
   minutes: { type: 'string', default: '600' },
   'build-only': { type: 'boolean', default: false },
+  'control-plane': { type: 'boolean', default: false },
   help: { type: 'boolean', default: false },
 } as const;
 
-const tests = ['npx', 'mocha', '--config', path.join(import.meta.dirname, 'mocha.json')];
+const testsIn = (directory: string) => [
+  'npx',
+  'mocha',
+  '--config',
+  path.join(import.meta.dirname, directory, 'mocha.json'),
+];
 
 const caches = path.dirname(cachePaths(process.env, cpuRelease).root);
 const buildBinaries = (signal: AbortSignal) => nodeBinaries(path.join(caches, 'cluster'), signal, console.log);
@@ -37,9 +44,13 @@ async function main(argv: string[]): Promise<number> {
   const unmet = unmetRequirements(([program = '', ...args]) => spawnSync(program, args).status === 0);
   if (unmet.length > 0) return skipCommand(unmet.join('\n'));
 
+  const untilMs = Date.now() + Number(values.minutes) * 60_000;
+  const kind = values['control-plane'] ? 'controlPlane' : 'node';
   try {
     if (values['build-only']) return await buildBinaries(new AbortController().signal).then(() => 0);
-    return await runOnCluster(positionals.length > 0 ? positionals : tests, Number(values.minutes) * 60_000);
+    if (positionals.length > 0) return await runOnCluster(kind, positionals, untilMs);
+    const code = await runOnCluster('controlPlane', testsIn('scheduling'), untilMs);
+    return code !== 0 || kind === 'controlPlane' ? code : await runOnCluster('node', testsIn('.'), untilMs);
   } catch (error) {
     if (error instanceof UnavailableError) return skipCommand(error.message);
     throw error;
@@ -50,15 +61,18 @@ async function main(argv: string[]): Promise<number> {
  * Starts a cluster, runs a command against it, and resolves with the exit code.
  * @throws UnavailableError if this machine cannot run a cluster
  */
-async function runOnCluster(command: readonly string[], timeoutMs: number): Promise<number> {
-  const untilMs = Date.now() + timeoutMs;
-  const timeout = AbortSignal.timeout(timeoutMs);
+async function runOnCluster(
+  kind: 'node' | 'controlPlane',
+  command: readonly string[],
+  untilMs: number,
+): Promise<number> {
+  const timeout = AbortSignal.timeout(Math.max(0, untilMs - Date.now()));
   const binaries = await buildBinaries(timeout).catch((error: unknown) => {
     if (!timeout.aborted) throw error;
     throw new UnavailableError('Timed out while building Kubernetes. The next run resumes the build.');
   });
-  const images = await buildImages(path.join(caches, 'images'), new Date(), console.log);
-  findPrometheus('prometheus'); // Download it now, since the node's network has no internet access.
+  const images = kind === 'node' ? await buildImages(path.join(caches, 'images'), new Date(), console.log) : undefined;
+  if (kind === 'node') findPrometheus('prometheus'); // Download it now, since the node's network has no internet access.
   const node = await startNode(binaries, images).catch((cause: Error) => {
     throw new UnavailableError(`The node did not start: ${cause.message}`, { cause });
   });

@@ -15,9 +15,10 @@ export interface TestNode {
 
 /**
  * Starts a node and resolves once it can run pods. `binaries` is the output of `tools/build.sh`, and `images` is a
- * directory of image archives (`*.tar`). The node stops when this process exits, even if it is killed.
+ * directory of image archives (`*.tar`). Without it, only the control plane starts. The node stops when this process
+ * exits, even if it is killed.
  */
-export async function startNode(binaries: string, images: string): Promise<TestNode> {
+export async function startNode(binaries: string, images = ''): Promise<TestNode> {
   const script = path.join(import.meta.dirname, 'node/run.sh');
   // A separate process group lets the script clean up after Ctrl-C.
   const child = spawn(script, [binaries, images], { stdio: ['pipe', 'pipe', 'inherit'], detached: true });

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { certificateDigest, credentialsMount } from '@hayate/crds/credentials.ts';
+import type { CustomResourceDefinition } from '@hayate/crds/schema/apiextensions.ts';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { apiVersion, resource, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { type EmbeddedApi, kubeconfig, startEmbeddedApi } from '@hayate/local/api/server.ts';
@@ -18,7 +19,7 @@ import {
 import { isConflict, isNotFound } from '@hayate/operator/kube/errors.ts';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
 import { Reflector } from '@hayate/operator/kube/reflector.ts';
-import { startOperator } from '@hayate/operator/main.ts';
+import { type OperatorOptions, startOperator } from '@hayate/operator/main.ts';
 
 const jobResource = { group: resource.group, version: resource.version, plural: resource.plural };
 const namespace = 'default';
@@ -74,9 +75,9 @@ export class Rig {
     this.#jobs = new Reflector<Job>({ ...options, resource: jobResource });
   }
 
-  static async start(): Promise<Rig> {
+  static async start(otherCrds: readonly CustomResourceDefinition[] = []): Promise<Rig> {
     const now = () => new Date(systemClock.nowMs());
-    const rig = new Rig(await startEmbeddedApi({ crds: [trainingJobCrd()], now, randomBytes }));
+    const rig = new Rig(await startEmbeddedApi({ crds: [trainingJobCrd(), ...otherCrds], now, randomBytes }));
     for (const reflector of [rig.#pods, rig.#jobs]) {
       reflector.start();
       await reflector.waitForSync();
@@ -92,9 +93,9 @@ export class Rig {
   }
 
   /** Starts the operator, optionally with another kubeconfig. */
-  async startOperator(config = this.kubeconfig): Promise<void> {
+  async startOperator(config = this.kubeconfig, options: Partial<OperatorOptions> = {}): Promise<void> {
     const log = { debug() {}, info() {}, warn() {} };
-    this.#operator = await startOperator({ kubeconfig: config, workerImage: 'worker:1', log });
+    this.#operator = await startOperator({ kubeconfig: config, workerImage: 'worker:1', log, ...options });
   }
 
   async stopOperator(): Promise<void> {

@@ -15,6 +15,8 @@ export interface GangScheduler {
   /** The object of `resource` that represents a group, if the scheduler needs one. */
   podGroup?(job: Job, group: string): KubeObject & { spec: object };
   join(pod: Pod, group: string, job: Job): Pod;
+  /** True if this deleted pod still occupies its place in the group, so that a replacement would be rejected. */
+  blocksReplacement?(pod: Pod): boolean;
   /** The group that a pod has joined. */
   groupOf(pod: Pod): string | undefined;
 }

@@ -59,6 +59,43 @@ describe('a native PodGroup', () => {
   });
 });
 
+describe('a replacement pod', () => {
+  const start = (cluster: SimulatedCluster) => {
+    for (const name of cluster.podNames) cluster.run(name);
+    cluster.reconcile();
+  };
+
+  for (const [name, scheduler, before] of [
+    ['joins the native PodGroup', native, 'served'],
+    ['joins the Volcano PodGroup', volcano, 'served'],
+    ['joins the Kueue pod group', kueue, 'served'],
+    ['joins no PodGroup if the API appeared after the job started', native, 'missing'],
+  ] as const) {
+    it(name, () => {
+      const { cluster, api, groups } = clusterWith(scheduler, before);
+      const expected = groups();
+      start(cluster);
+      api.availability = 'served';
+      cluster.terminate('vgg-w1-a1', 137);
+      completeRestart(cluster);
+      assert.deepEqual([cluster.podNames, groups()], [['vgg-w0-a1', 'vgg-w1-a2'], expected]);
+    });
+  }
+
+  it('is not created while Kueue counts a pod on a lost node', () => {
+    const { cluster } = clusterWith(kueue, 'served');
+    start(cluster);
+    const labels = { ...cluster.pod('vgg-w1-a1').metadata.labels, 'kueue.x-k8s.io/managed': 'true' };
+    cluster.change('vgg-w1-a1', {}, { labels, finalizers: ['kueue.x-k8s.io/managed'] });
+    cluster.evict('vgg-w1-a1', 'DeletionByTaintManager');
+    cluster.reconcile();
+    cluster.nowMs += 60_000;
+    cluster.reconcile();
+    assert.equal(cluster.condition('Restarting'), 'True RecoveryFailed');
+    assert.ok(!cluster.writes.includes('createPod vgg-w1-a2'));
+  });
+});
+
 describe('Volcano', () => {
   it("is awaited, and gets the template's queue and priority", () => {
     const metadata = { annotations: { 'scheduling.volcano.sh/queue-name': 'gpus' } };

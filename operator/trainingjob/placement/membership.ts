@@ -5,7 +5,7 @@ import type { Job } from '../desired/labels.ts';
 import type { GangIntegration } from '../gang/scheduler.ts';
 import type { Observed } from '../observe.ts';
 import { scheduledMs } from '../startup.ts';
-import { restartWithoutPodGroup } from '../status/end-attempt.ts';
+import { abandonRecovery, restartWithoutPodGroup } from '../status/end-attempt.ts';
 import { completeStatus } from '../status/status.ts';
 
 /** Puts the pods that `plan` creates into the job's group, or withholds them while the job cannot be submitted. */
@@ -14,7 +14,8 @@ export function withGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
   const members = observed.pods.filter(isActive);
   const pending = members.filter((pod) => scheduledMs(pod) === undefined);
   const otherActions = plan.actions.filter(({ kind }) => kind !== 'createPod');
-  if (pending.length === 0 && otherActions.length === plan.actions.length) return plan;
+  const createsPods = otherActions.length < plan.actions.length;
+  if (pending.length === 0 && !createsPods) return plan;
   const newGroup = scheduler.groupName(job, observed.status.attempt ?? 0);
   if (newGroup === undefined) return plan;
 
@@ -30,6 +31,9 @@ export function withGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
   // A replacement follows the surviving pods: alone in a new group, it would never reach the minimum size.
   const group = members[0] === undefined ? newGroup : scheduler.groupOf(members[0]);
   if (group === undefined) return plan;
+  const predecessors = observed.pods.filter((pod) => !isActive(pod) && scheduler.groupOf(pod) === group);
+  const stuck = predecessors.find((pod) => scheduler.blocksReplacement?.(pod));
+  if (stuck !== undefined && createsPods) return abandonRecovery(observed, job, `the queue still counts ${stuck.metadata.name}`);
   const podGroup = scheduler.podGroup?.(job, group);
   if (podGroup !== undefined && api.availability !== 'served') {
     return pending.some((pod) => scheduler.groupOf(pod) !== undefined) ? restartWithoutPodGroup(observed, job) : plan;

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # The node's init process, started by run.sh.
 # usage: node.sh BINARIES IMAGES FILES CGROUP
+# If IMAGES is empty, only the control plane starts, configured for fake nodes and native PodGroups.
 set -euo pipefail
 read -r pid _ </proc/self/stat # the process id on the host: /proc is still the host's
 conf=$(dirname "$(readlink -f "$0")")
@@ -13,7 +14,7 @@ mount -t tmpfs tmpfs /mnt
 mkdir /mnt/{bin,images,conf}
 cp "$conf"/* /mnt/conf
 mount --bind "$1" /mnt/bin
-mount --bind "$2" /mnt/images
+[ -z "$2" ] || mount --bind "$2" /mnt/images
 mount --bind "$3" /var
 mount -t tmpfs tmpfs /run
 mkdir -p /var/{log,tmp}
@@ -51,12 +52,21 @@ await() { # COMMAND...: retries until success; after two minutes, prints the log
 token=$(head -c 24 /dev/urandom | base64)
 (umask 077 && echo "$token,admin,admin,system:masters" >/var/tokens)
 
+apiserver=() controllers=() scheduler=()
+if [ -z "$2" ]; then
+  gates=--feature-gates=GenericWorkload=true,GangScheduling=true
+  # Fake nodes send no heartbeats. The controllers get the operator's rate limit, and the scheduler's limits neither.
+  apiserver=("$gates" --runtime-config=scheduling.k8s.io/v1alpha2=true --disable-admission-plugins=TaintNodesByCondition)
+  controllers=("$gates" '--controllers=*,-node-lifecycle-controller' --kube-api-qps=200 --kube-api-burst=200)
+  scheduler=("$gates" --kube-api-qps=1000 --kube-api-burst=1000)
+fi
+
 keep etcd --data-dir /var/etcd --unsafe-no-fsync --log-level warn
 keep kube-apiserver --etcd-servers=http://127.0.0.1:2379 --advertise-address=$ip --secure-port=443 \
   --cert-dir=/var/pki --token-auth-file=/var/tokens --authorization-mode=RBAC --service-cluster-ip-range=10.96.0.0/16 \
   --service-account-issuer=https://kubernetes.default.svc --service-account-key-file=/var/pki/apiserver.key \
-  --service-account-signing-key-file=/var/pki/apiserver.key --kubelet-preferred-address-types=InternalIP
-keep containerd --config /mnt/conf/containerd.toml --log-level warn
+  --service-account-signing-key-file=/var/pki/apiserver.key --kubelet-preferred-address-types=InternalIP \
+  "${apiserver[@]}"
 
 await test -s /var/pki/apiserver.crt
 (umask 077 && cat >/var/kubeconfig) <<END
@@ -68,15 +78,20 @@ contexts: [{name: test, context: {cluster: test, user: admin}}]
 current-context: test
 END
 
-await ctr version
-for image in /mnt/bin/pause.tar /mnt/images/*.tar; do ctr --namespace k8s.io images import "$image"; done >/var/log/images.log 2>&1
+if [ -n "$2" ]; then
+  keep containerd --config /mnt/conf/containerd.toml --log-level warn
+  await ctr version
+  for image in /mnt/bin/pause.tar /mnt/images/*.tar; do ctr --namespace k8s.io images import "$image"; done >/var/log/images.log 2>&1
+fi
 await kubectl get --raw /readyz
-keep kube-controller-manager --kubeconfig="$KUBECONFIG" --leader-elect=false --root-ca-file=/var/pki/apiserver.crt
-keep kube-scheduler --kubeconfig="$KUBECONFIG" --leader-elect=false
-keep coredns -conf /mnt/conf/Corefile
-keep kubelet --config=/mnt/conf/kubelet.yaml --kubeconfig="$KUBECONFIG" --hostname-override=node --node-ip=$ip --cgroup-root="$4"
-
-await kubectl wait --for=condition=Ready --timeout=10s node/node
+keep kube-controller-manager --kubeconfig="$KUBECONFIG" --leader-elect=false --root-ca-file=/var/pki/apiserver.crt \
+  "${controllers[@]}"
+keep kube-scheduler --kubeconfig="$KUBECONFIG" --leader-elect=false "${scheduler[@]}"
+if [ -n "$2" ]; then
+  keep coredns -conf /mnt/conf/Corefile
+  keep kubelet --config=/mnt/conf/kubelet.yaml --kubeconfig="$KUBECONFIG" --hostname-override=node --node-ip=$ip --cgroup-root="$4"
+  await kubectl wait --for=condition=Ready --timeout=10s node/node
+fi
 await kubectl wait --for=create --timeout=10s serviceaccount/default # without it no pod is admitted
 
 echo "$pid $3"

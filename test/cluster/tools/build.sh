@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Writes the node binaries to TARGET. Kubernetes, etcd, CoreDNS and Helm are built from Go modules; the others are
-# extracted from Debian packages.
+# Writes the node binaries to TARGET. Kubernetes, etcd, CoreDNS, Helm and Kueue are built from Go modules; the others
+# are extracted from Debian packages.
 # usage: build.sh TARGET
 set -euo pipefail
 target=$(readlink -f "$1")
@@ -33,7 +33,8 @@ version=$(go list -C kubernetes -m -f '{{.Version}}' k8s.io/kubernetes)
 IFS=v. read -r _ major minor _ <<<"$version"
 package=k8s.io/component-base/version
 compile kubernetes tool -X $package.gitVersion="$version" -X $package.gitMajor="$major" -X $package.gitMinor="$minor"
-compile helm tool
-compile coredns .
+compile kubernetes ./coredns
+kueue=$(go list -C kubernetes -m -f '{{.Dir}}' sigs.k8s.io/kueue)
+cp -r --no-preserve=mode "$kueue/config/components/crd/bases" "$target/kueue-crds"
 compile etcd tool
 mv "$target/server" "$target/etcd"

@@ -1,0 +1,69 @@
+import assert from 'node:assert/strict';
+import { type ChildProcess, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { setTimeout } from 'node:timers/promises';
+import { apiVersion, resource } from '@hayate/crds/trainingjob.ts';
+import type { GangSchedulerName } from '@hayate/operator/trainingjob/gang/pod-groups.ts';
+import { install, kubectl, operatorNamespace } from '../kubernetes.ts';
+
+/** Data directory of the control plane, which is deleted with it. */
+export const files = path.dirname(process.env['KUBECONFIG'] ?? '');
+export const operatorUrl = 'http://127.0.0.1:8080';
+
+/** Polls `holds` and returns the elapsed seconds. */
+export async function until(
+  what: string,
+  holds: () => boolean | Promise<boolean>,
+  timeoutSeconds = 120,
+): Promise<number> {
+  const startMs = performance.now();
+  const seconds = () => (performance.now() - startMs) / 1000;
+  while (!(await holds())) {
+    assert.ok(seconds() < timeoutSeconds, `timed out after ${timeoutSeconds} s waiting for ${what}`);
+    await setTimeout(50);
+  }
+  return seconds();
+}
+
+export async function untilReady(url: string): Promise<void> {
+  await until(url, async () => (await fetch(`${url}/readyz`).catch(() => undefined))?.ok === true);
+}
+
+/** Installs the chart without replicas, and runs the operator as a local process with the chart's service account. */
+export async function spawnOperator(gangScheduler: GangSchedulerName): Promise<ChildProcess> {
+  await install('--create-namespace', `--set=operator.replicas=0,gangScheduler=${gangScheduler}`);
+  const token = await kubectl('create', 'token', 'hayate-operator', `--namespace=${operatorNamespace}`);
+  const admin = readFileSync(path.join(files, 'kubeconfig'), 'utf8');
+  const kubeconfig = path.join(files, 'operator.kubeconfig');
+  writeFileSync(kubeconfig, admin.replace(/token: '.*'/, `token: '${token.trim()}'`));
+  const args = [
+    // The chart's heap limit: 75% of 512 MiB.
+    '--max-old-space-size=384',
+    path.resolve(import.meta.dirname, '../../../operator/main.ts'),
+    `--kubeconfig=${kubeconfig}`,
+    `--gang-scheduler=${gangScheduler}`,
+    '--worker-image=worker',
+    '--log-level=error',
+  ];
+  const operator = spawn(process.execPath, args, { stdio: 'inherit' });
+  process.once('exit', () => operator.kill());
+  await untilReady(operatorUrl);
+  return operator;
+}
+
+export async function stop(child: ChildProcess | undefined): Promise<void> {
+  if (child?.kill('SIGKILL') === true) await once(child, 'exit');
+}
+
+/** A TrainingJob with one GPU per worker. */
+export function gpuJob(name: string, replicas: number, spec: object = {}) {
+  const training = { program: { builtin: 'mnist' }, globalBatchSize: 4 * replicas, steps: 1_000_000 };
+  return {
+    apiVersion,
+    kind: resource.kind,
+    metadata: { name, namespace: 'default' },
+    spec: { workers: { replicas, resourceName: 'nvidia.com/gpu' }, training, ...spec },
+  };
+}

@@ -1,0 +1,74 @@
+import { systemClock } from '@hayate/operator/kube/clock.ts';
+import { type ContainerStatus, type Pod, podResource } from '@hayate/operator/kube/core.ts';
+import { isConflict, isNotFound } from '@hayate/operator/kube/errors.ts';
+import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
+import { Reflector } from '@hayate/operator/kube/reflector.ts';
+import { apply, client } from '../kubernetes.ts';
+
+export const gpusPerNode = 8;
+
+/** A reflector of all namespaces. */
+export function reflectorOf<T extends KubeObject>(resource: Resource): Reflector<T> {
+  const options = { client, namespace: undefined, clock: systemClock, random: Math.random, onError: console.error };
+  return new Reflector<T>({ ...options, resource });
+}
+
+/** Nodes `fake-0`, `fake-1`, ... and their kubelets. A bound pod is ready at once, and a deleted one is gone at once. */
+export class FakeNodes {
+  readonly pods = reflectorOf<Pod>(podResource);
+  /** Node name → exit code with which every container on it fails. */
+  readonly faults = new Map<string, number>();
+  #addresses = 0;
+
+  async start(count: number): Promise<void> {
+    // With few CPUs, each pod lowers a node's score, so the scheduler spreads the pods evenly.
+    const capacity = { cpu: '1', memory: '2Ti', pods: '110', 'nvidia.com/gpu': String(gpusPerNode) };
+    const node = {
+      apiVersion: 'v1',
+      kind: 'Node',
+      status: { capacity, conditions: [{ type: 'Ready', status: 'True' }] },
+    };
+    await apply(...Array.from({ length: count }, (_, index) => ({ ...node, metadata: { name: `fake-${index}` } })));
+    this.pods.onChange(({ kind, object: pod }) => {
+      if (kind === 'delete' || pod.spec.nodeName === undefined) return;
+      this.#sync(pod, pod.spec.nodeName).catch((error: unknown) => {
+        // The concurrent change triggers another sync.
+        if (!isNotFound(error) && !isConflict(error)) console.error(error);
+      });
+    });
+    this.pods.start();
+    await this.pods.waitForSync();
+  }
+
+  terminate(pod: Pod, exitCode: number): Promise<void> {
+    const terminated = { exitCode, finishedAt: new Date().toISOString() };
+    return this.#report(pod, exitCode === 0 ? 'Succeeded' : 'Failed', { terminated });
+  }
+
+  async #sync(pod: Pod, node: string): Promise<void> {
+    const { namespace = '', name, uid = '', deletionTimestamp, deletionGracePeriodSeconds } = pod.metadata;
+    const phase = pod.status?.phase;
+    if (deletionTimestamp !== undefined) {
+      if (phase === 'Pending' || phase === 'Running') await this.terminate(pod, 143);
+      else if (deletionGracePeriodSeconds)
+        await client.delete(podResource, namespace, name, { uid, gracePeriodSeconds: 0 });
+    } else if (phase === 'Pending') {
+      const fault = this.faults.get(node);
+      await (fault === undefined ? this.#report(pod, 'Running', { running: {} }) : this.terminate(pod, fault));
+    }
+  }
+
+  async #report(pod: Pod, phase: string, state: ContainerStatus['state']): Promise<void> {
+    const { namespace = '', name, resourceVersion } = pod.metadata;
+    const ready = phase === 'Running';
+    const others = (pod.status?.conditions ?? []).filter(({ type }) => type !== 'Ready');
+    const address = ++this.#addresses;
+    const status = {
+      phase,
+      podIP: pod.status?.podIP ?? `10.244.${(address >> 8) & 255}.${address & 255}`,
+      conditions: [...others, { type: 'Ready', status: ready ? 'True' : 'False' }],
+      containerStatuses: pod.spec.containers.map((container) => ({ name: container.name, ready, state })),
+    };
+    await client.patchStatus(podResource, namespace, name, { metadata: { resourceVersion }, status });
+  }
+}
