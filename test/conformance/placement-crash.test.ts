@@ -12,7 +12,14 @@ import { fastClock, manifest, Rig } from './rig.ts';
 function podGroupCrd() {
   const crd = trainingJobCrd();
   const { group, version, plural } = volcano.resource;
-  const names = { kind: 'PodGroup', listKind: 'PodGroupList', plural, singular: 'podgroup', shortNames: [], categories: [] };
+  const names = {
+    kind: 'PodGroup',
+    listKind: 'PodGroupList',
+    plural,
+    singular: 'podgroup',
+    shortNames: [],
+    categories: [],
+  };
   const schema = { openAPIV3Schema: { type: 'object', 'x-kubernetes-preserve-unknown-fields': true } } as const;
   const versions = crd.spec.versions.map((each) => ({ ...each, name: version, schema }));
   return { ...crd, metadata: { name: `${plural}.${group}` }, spec: { ...crd.spec, group, names, versions } };
@@ -35,19 +42,23 @@ async function runScenario(crashAt: number, when: 'before' | 'after'): Promise<n
   const seen = new Map<string | undefined, Pod>();
   let isReplaced = false;
   const runUntil = (what: string, holds: () => boolean) =>
-    rig.until(`${what} after a crash ${when} write ${crashAt}`, async () => {
-      if (proxy.broken && !isReplaced) {
-        isReplaced = true;
-        await rig.stopOperator();
-        await rig.startOperator(rig.kubeconfig, options);
-      }
-      for (const pod of rig.pods().filter(({ metadata }) => !seen.has(metadata.uid))) {
-        seen.set(pod.metadata.uid, pod);
-        await schedule(rig, pod).catch((error: unknown) => assert.ok(isNotFound(error), error as Error));
-      }
-      // The terminating pod of attempt 3 keeps attempt 4 from starting.
-      return holds();
-    }, 60_000);
+    rig.until(
+      `${what} after a crash ${when} write ${crashAt}`,
+      async () => {
+        if (proxy.broken && !isReplaced) {
+          isReplaced = true;
+          await rig.stopOperator();
+          await rig.startOperator(rig.kubeconfig, options);
+        }
+        for (const pod of rig.pods().filter(({ metadata }) => !seen.has(metadata.uid))) {
+          seen.set(pod.metadata.uid, pod);
+          await schedule(rig, pod).catch((error: unknown) => assert.ok(isNotFound(error), error as Error));
+        }
+        // The terminating pod of attempt 3 keeps attempt 4 from starting.
+        return holds();
+      },
+      60_000,
+    );
   try {
     await rig.startOperator(kubeconfig(await proxy.listen()), options);
     await rig.apply(manifest('old', { workers: { replicas: 1 } }));
@@ -60,7 +71,10 @@ async function runScenario(crashAt: number, when: 'before' | 'after'): Promise<n
 
     const { attempt, restarts, avoidedNodes, failures, goodput, completionTime } = rig.status('young')!;
     assert.deepEqual([attempt, restarts], [3, { counted: 0, uncounted: 2 }]);
-    assert.deepEqual([avoidedNodes, failures?.map(({ node }) => node)], [{ names: ['here'], required: false }, ['here']]);
+    assert.deepEqual(
+      [avoidedNodes, failures?.map(({ node }) => node)],
+      [{ names: ['here'], required: false }, ['here']],
+    );
     const seconds = Object.values(goodputFields).reduce((sum, field) => sum + goodput![field], 0);
     assert.equal(seconds * 1000, Date.parse(completionTime!) - Date.parse(metadata.creationTimestamp!));
     const { items } = await rig.client.list(volcano.resource, { namespace: 'default' });
@@ -83,6 +97,8 @@ describe('an operator crash during placement @e2e', () => {
     const runLane = async (lane: number, when: 'before' | 'after') => {
       for (let write = lane + 1; write <= writes; write += lanes) await runScenario(write, when);
     };
-    await Promise.all(Array.from({ length: lanes }, (_, lane) => [runLane(lane, 'before'), runLane(lane, 'after')]).flat());
+    await Promise.all(
+      Array.from({ length: lanes }, (_, lane) => [runLane(lane, 'before'), runLane(lane, 'after')]).flat(),
+    );
   });
 });

@@ -55,7 +55,9 @@ export function needsAvoidedNodes(avoided: AvoidedNodes, pods: readonly Pod[]): 
   const conditions = pods.flatMap(({ status }) => status?.conditions ?? []);
   // A nominated pod is unschedulable only until its preemption victims have terminated.
   if (pods.some(({ spec, status }) => spec.nodeName === undefined && status?.nominatedNodeName)) return false;
-  return conditions.some(({ type, reason }) => type === 'PodScheduled' && reason === 'Unschedulable');
+  const verdicts = conditions.filter(({ type, reason }) => type === 'PodScheduled' && reason === 'Unschedulable');
+  // A gang scheduler also rejects pods that fit, for example while Kueue is still ungating the rest of their group.
+  return verdicts.some(({ message = '' }) => !/pod ?group|gang/i.test(message) || message.includes('affinity'));
 }
 
 /**

@@ -42,6 +42,7 @@ export const kueue: GangScheduler = {
     return { ...pod, metadata: { ...pod.metadata, labels, annotations } };
   },
   // Kueue deletes the replacement as an excess pod, and a pod on a lost node may never reach the phase Failed.
-  blocksReplacement: ({ metadata, status }) => metadata.labels?.[`${prefix}/managed`] === 'true' && status?.phase === 'Running',
+  blocksReplacement: ({ metadata, status }) =>
+    metadata.labels?.[`${prefix}/managed`] === 'true' && status?.phase === 'Running',
   groupOf: ({ metadata }) => metadata.labels?.[groupLabel],
 };

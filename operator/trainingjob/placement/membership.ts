@@ -33,7 +33,8 @@ export function withGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
   if (group === undefined) return plan;
   const predecessors = observed.pods.filter((pod) => !isActive(pod) && scheduler.groupOf(pod) === group);
   const stuck = predecessors.find((pod) => scheduler.blocksReplacement?.(pod));
-  if (stuck !== undefined && createsPods) return abandonRecovery(observed, job, `the queue still counts ${stuck.metadata.name}`);
+  if (stuck !== undefined && createsPods)
+    return abandonRecovery(observed, job, `the queue still counts ${stuck.metadata.name}`);
   const podGroup = scheduler.podGroup?.(job, group);
   if (podGroup !== undefined && api.availability !== 'served') {
     return pending.some((pod) => scheduler.groupOf(pod) !== undefined) ? restartWithoutPodGroup(observed, job) : plan;

@@ -27,7 +27,10 @@ export async function spawnKueue(): Promise<ChildProcess> {
   const binary = (await run('sh', ['-c', 'command -v kueue'])).trim();
   await kubectl('create', `--filename=${binary}-crds`);
   const discovered = () => kubectl('api-resources', '--api-group=kueue.x-k8s.io', '--output=name').catch(() => '');
-  await until('the CRDs', async () => (await discovered()).trim().split('\n').length === readdirSync(`${binary}-crds`).length);
+  await until(
+    'the CRDs',
+    async () => (await discovered()).trim().split('\n').length === readdirSync(`${binary}-crds`).length,
+  );
   writeFileSync(path.join(files, 'kueue.json'), JSON.stringify(configuration));
   const kueue = spawn('unshare', ['--mount', 'sh', '-c', script], { cwd: files, stdio: 'inherit' });
   process.once('exit', () => kueue.kill());

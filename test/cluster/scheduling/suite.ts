@@ -38,6 +38,13 @@ async function replaceOneWorker(job: string): Promise<void> {
   assert.deepEqual(added[0]?.spec.schedulingGroup, victim?.spec.schedulingGroup);
 }
 
+async function failOnFullCluster(): Promise<void> {
+  await submit(['all'], 32);
+  await untilRunning('all');
+  await nodes.terminate(podsOf('all')[0]!, 18);
+  await until('the fallback', () => statusOf('all').avoidedNodes?.required === false && running().includes('all'));
+}
+
 before(() => nodes.start(4));
 
 afterEach(async function () {
@@ -92,12 +99,7 @@ describe('32 GPUs without a gang scheduler', () => {
     assert.partialDeepStrictEqual(statusOf('bad-node'), expected);
   });
 
-  it('use an avoided node again if the job needs all nodes', async () => {
-    await submit(['all'], 32);
-    await untilRunning('all');
-    await nodes.terminate(podsOf('all')[0]!, 18);
-    await until('the fallback', () => statusOf('all').avoidedNodes?.required === false && running().includes('all'));
-  });
+  it('use an avoided node again if the job needs all nodes', failOnFullCluster);
 });
 
 describe('32 GPUs with native PodGroups', () => {
@@ -121,6 +123,8 @@ describe('32 GPUs with native PodGroups', () => {
     await replaceOneWorker(second);
   });
 
+  it('use an avoided node again if the job needs all nodes', failOnFullCluster);
+
   it('and Kueue admit jobs in turn, once Kueue and the queue exist', async () => {
     const queued = { scheduling: { queueName: 'gpus' } };
     await submit(['first'], 4, queued);
@@ -132,13 +136,19 @@ describe('32 GPUs with native PodGroups', () => {
 
     await submit(['second'], 4, queued);
     await until('gated pods', () => reasonOf('second') === 'Waiting' && podsOf('second').length === 4);
+    await submit(['cancelled'], 4, queued);
+    await until('gated pods', () => podsOf('cancelled').length === 4);
+    await client.mergePatch(resource, 'default', 'cancelled', { spec: { suspend: true } });
+    await until('the release of the gated pods', () => podsOf('cancelled').length === 0);
     await replaceOneWorker('first');
     assert.deepEqual([boundPodsOf('second'), statusOf('second').goodput?.state], [[], 'Queued']);
 
     await client.mergePatch(resource, 'default', 'first', { spec: { suspend: true } });
     await untilRunning('second');
     await client.mergePatch(resource, 'default', 'first', { spec: { suspend: false } });
+    await until('the requeued pods', () => statusOf('first').attempt === 3 && podsOf('first').length === 4);
     await finish('second');
     await untilRunning('first');
+    assert.partialDeepStrictEqual(statusOf('first'), { attempt: 3, avoidedNodes: { required: true } });
   });
 });
