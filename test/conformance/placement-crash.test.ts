@@ -87,18 +87,18 @@ async function runScenario(crashAt: number, when: 'before' | 'after'): Promise<n
   }
 }
 
-describe('an operator crash during placement @e2e', () => {
-  it('loses no PodGroup, avoided node, yield, deadline or goodput, at any write', async function () {
-    this.timeout(600_000);
-    const writes = await runScenario(Number.POSITIVE_INFINITY, 'before');
-    assert.ok(writes >= 25, `only ${writes} writes`);
-    // The scenarios mostly wait, so run several concurrently.
-    const lanes = 4;
-    const runLane = async (lane: number, when: 'before' | 'after') => {
-      for (let write = lane + 1; write <= writes; write += lanes) await runScenario(write, when);
-    };
-    await Promise.all(
-      Array.from({ length: lanes }, (_, lane) => [runLane(lane, 'before'), runLane(lane, 'after')]).flat(),
-    );
-  });
+async function crashAtEvery(stride: number): Promise<void> {
+  const writes = await runScenario(Number.POSITIVE_INFINITY, 'before');
+  assert.ok(writes >= 25, `only ${writes} writes`);
+  const runAll = async (when: 'before' | 'after', first: number) => {
+    for (let write = first; write <= writes; write += 2 * stride) await runScenario(write, when);
+  };
+  // The scenarios mostly wait, so run several concurrently.
+  await Promise.all([stride, 2 * stride].flatMap((first) => [runAll('before', first), runAll('after', first)]));
+}
+
+describe('an operator crash loses no PodGroup, avoided node, yield, deadline or goodput @e2e', function () {
+  this.timeout(600_000);
+  it('at every eighth write', () => crashAtEvery(8));
+  it('at any write @long', () => crashAtEvery(1));
 });
