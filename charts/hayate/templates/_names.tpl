@@ -61,7 +61,7 @@ administrator has none on LocalQueues or on APIs that are not served.
 {{- end }}
 {{- if eq .Values.gangScheduler "volcano" }}
 {{ get $rules "scheduling.volcano.sh/v1beta1" | toYaml }}
-{{- else if and (eq .Values.gangScheduler "auto") (or $forCluster (.Capabilities.APIVersions.Has $native)) }}
+{{- else if and (eq .Values.gangScheduler "auto") (or $forCluster (.Capabilities.APIVersions.Has (print $native "/PodGroup"))) }}
 {{ get $rules $native | toYaml }}
 {{- end }}
 {{- end }}

@@ -89,7 +89,7 @@ async function compareStartup(count: number, size: number): Promise<void> {
 async function failOneWorker(): Promise<void> {
   await waitFor('the job to run', () => allRunning(1));
   const before = { size: pods().length, pods: created.pods, writes: await settledWrites() };
-  await nodes.terminate(pods().at(-1)!, 137);
+  await nodes.terminate(pods()[1]!, 137);
   const seconds = await waitFor('the recovery', () => allRunning(2));
   const writes = (await settledWrites()) - before.writes;
   report(`one failure among ${before.size} workers`, { seconds, podsCreated: created.pods - before.pods, writes });
