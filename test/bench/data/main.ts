@@ -48,7 +48,10 @@ export async function run(argv: string[]): Promise<void> {
   try {
     if (values.folder === undefined) execute(values.python, peer, 'write', folder, images);
     for (let repeat = 0; repeat < repeats; repeat++)
-      for (const { runs, measure } of loaders) runs.push(Math.round(Number(measure())));
+      for (const { loader, runs, measure } of loaders) {
+        runs.push(Math.round(Number(measure())));
+        console.error(`run ${repeat + 1} of ${repeats}: ${loader}, ${runs.at(-1)} images/s`);
+      }
   } finally {
     if (values.folder === undefined) rmSync(folder, { recursive: true });
   }

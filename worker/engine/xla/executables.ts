@@ -64,8 +64,14 @@ export class Executables {
   #lower(computation: Computation): Module {
     const { platform, computeCapability, fingerprint } = this.#client;
     const { precision, deterministic = false } = this.#settings;
-    const { text, notes } = lowerComputation(computation, { platform, computeCapability, precision });
-    const options = platform === 'cuda' ? gpuOptions(deterministic || computation.isReplicated === true) : {};
+    const { text, notes, loopIterations } = lowerComputation(computation, {
+      platform,
+      computeCapability,
+      precision,
+      deterministic,
+    });
+    const options =
+      platform === 'cuda' ? gpuOptions(deterministic || computation.isReplicated === true, loopIterations) : {};
     const key = createHash('sha256')
       .update(JSON.stringify([fingerprint, options]))
       .update(text)
@@ -98,12 +104,21 @@ interface Module {
   notes: readonly string[];
 }
 
-function gpuOptions(deterministic: boolean): XlaOptions {
+function gpuOptions(deterministic: boolean, loopIterations: number): XlaOptions {
   return {
     xla_gpu_exclude_nondeterministic_ops: deterministic,
     // Otherwise XLA may store bf16 activations in f32 between two kernels.
     xla_allow_excess_precision: false,
     // cuBLASLt adds biases and residuals in its epilogue, and needs far less autotuning than Triton.
     xla_gpu_enable_triton_gemm: false,
+    ...(loopIterations >= minRecurrentIterations && recurrentOptions),
   };
 }
+
+const minRecurrentIterations = 32;
+
+/**
+ * A recurrent network is bound by the latency of small kernels. Triton's matmuls have less, and independent kernels can
+ * overlap. For other models, overlapping gains little and costs memory.
+ */
+const recurrentOptions = { xla_gpu_enable_triton_gemm: true, xla_gpu_command_buffer_scheduling_mode: 'CONCURRENT' };

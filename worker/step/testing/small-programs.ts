@@ -16,7 +16,8 @@ export const everything = defineTraining({
       ],
     }),
   loss: 'sparseSoftmaxCrossEntropy',
-  optimizer: () => ({ kind: 'adam', learningRate: 0.02 }),
+  // Some gradients are zero up to rounding. With a tiny epsilon, Adam would turn that noise into full steps.
+  optimizer: () => ({ kind: 'adam', learningRate: 0.02, epsilon: 1e-3 }),
   data: ({ rank, worldSize, batchSize, seed, startStep }) =>
     spots(seed, startStep, rank * batchSize, batchSize, worldSize * batchSize),
   validation: { data: () => [...take(spots(99, 0, 0, 30, 30), 2)], metrics: ['accuracy'] },

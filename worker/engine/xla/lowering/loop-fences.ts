@@ -23,6 +23,11 @@ export class LoopFences {
     this.#tensorOf = tensorOf;
   }
 
+  /** Over all loops so far. */
+  get iterations(): number {
+    return this.#iteration;
+  }
+
   /** Must be called for each call, before its inputs are read. */
   enter(call: KernelCall): void {
     // The chunks of a loss share a weight too, but have barriers of their own.

@@ -15,7 +15,10 @@ export type { Target };
  * depend on `origin`, so equal layers share an executable. `notes` tell the user about slow fallbacks.
  * @throws EngineError `kernelMissing` if a kernel has no lowering
  */
-export function lowerComputation(computation: Computation, target: Target): { text: string; notes: string[] } {
+export function lowerComputation(
+  computation: Computation,
+  target: Target,
+): { text: string; notes: string[]; loopIterations: number } {
   const builder = new Builder();
   const notes = new Set<string>();
   const context = { ...target, builder, note: (message: string) => void notes.add(message) };
@@ -47,6 +50,7 @@ export function lowerComputation(computation: Computation, target: Target): { te
   return {
     text: `module @hayate {\n${header} {\n${builder.finish('func.return', returned)}\n}\n}\n`,
     notes: [...notes],
+    loopIterations: fences.iterations,
   };
 }
 

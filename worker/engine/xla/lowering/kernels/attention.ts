@@ -94,7 +94,7 @@ function attention(inputs: AttentionInputs, attrs: AttentionAttrs, context: Cont
 function attentionGrad(inputs: AttentionInputs & BackwardOperands, attrs: AttentionAttrs, context: Context): Tensor[] {
   const { operands, zeroEmptyQueries } = applyMask(inputs, attrs);
   const backward = { ...inputs, dy: zeroEmptyQueries(inputs.dy) };
-  if (usesCudnn(inputs, context)) return cudnnAttentionGrad(operands, backward);
+  if (usesCudnn(inputs, context)) return cudnnAttentionGrad(operands, backward, context);
   return plainAttentionGrad(operands, backward, context.precision);
 }
 

@@ -1,25 +1,22 @@
 import { elementsOf } from '../../../tensor.ts';
 import { convWindow, type Window } from '../../../window.ts';
-import { add, mul } from '../stablehlo/arithmetic.ts';
 import type { Attributes, Tensor } from '../stablehlo/builder.ts';
 import { einsum, operandType, type Precision, precisionConfig } from '../stablehlo/dot.ts';
 import {
-  materialize,
   pad,
   paddingText,
   reshape,
   reverse,
   type Shape,
+  sizeOf,
   slice,
-  stack,
+  sliceAxis,
   transpose,
-  unstack,
 } from '../stablehlo/movement.ts';
-import { sum } from '../stablehlo/reduce.ts';
-import { convert, f32 } from '../stablehlo/types.ts';
+import { convert } from '../stablehlo/types.ts';
 import { type EpilogueAttrs, type EpilogueInputs, epilogue } from './activation.ts';
 import { type Context, type Inputs, type Lowering, type Lowerings } from './lowering.ts';
-import { backwardPadding, forwardPadding, imageStrides, spatialAxes, tapOffsets, taps } from './spatial.ts';
+import { backwardPadding, forwardPadding, imageStrides, spatialAxes } from './spatial.ts';
 
 /** The three passes of one way to convolve NHWC images with an HWIO filter. Results need only the right size. */
 interface Algorithm {
@@ -87,41 +84,68 @@ function patchMatMul(window: Window, precision: Precision): Algorithm {
   };
 }
 
-/**
- * A depthwise convolution with a multiplier of 1 as one multiply-add for each tap, which XLA fuses into one loop. With
- * cuDNN's grouped kernels, the first step of MobileNetV2 took about 20 s in every process of a prototype.
- */
-function shiftedProducts(window: Window, precision: Precision): Algorithm {
-  const stored = (x: Tensor) => materialize(convert(x, operandType(precision)));
-  const weightedSum = (shifted: Tensor[], filter: Tensor) => {
-    const weights = unstack(reshape(filter, [shifted.length, window.inChannels]), 0);
-    return stored(shifted.map((tap, at) => mul(f32(tap), weights[at] as Tensor)).reduce(add));
+/** Tensor cores need a multiple of this many channels. */
+const channelAlignment = 8;
+
+/** Turns a strided convolution of few channels, such as RGB, into an unstrided one that suits tensor cores. */
+function spaceToDepth(window: Window, precision: Precision): Algorithm {
+  const { batchSize, inChannels, outChannels, filterShape } = window;
+  const [height, width] = spatialAxes(window);
+  const [rows, columns] = [Math.ceil(height.filter / height.stride), Math.ceil(width.filter / width.stride)];
+  const depth = height.stride * width.stride * inChannels;
+  const aligned = Math.ceil(depth / channelAlignment) * channelAlignment;
+  /** From [n, height, width, c] to `shape`, by moving each cell of one stride into the last axis. */
+  const fold = (x: Tensor, top: number, left: number, shape: Shape) => {
+    const [n, h, w, c] = shape as [number, number, number, number];
+    const [bottom, right] = [h * height.stride - top - sizeOf(x, 1), w * width.stride - left - sizeOf(x, 2)];
+    const padded = pad(convert(x, operandType(precision)), [
+      [0, 0],
+      [top, bottom],
+      [left, right],
+    ]);
+    const cellRow = width.stride * sizeOf(x, 3);
+    const cells = transpose(reshape(padded, [n * h, height.stride, w, cellRow]), [0, 2, 1, 3]);
+    return reshape(
+      pad(reshape(cells, [n * h * w, height.stride * cellRow]), [
+        [0, 0],
+        [0, c - height.stride * cellRow],
+      ]),
+      shape,
+    );
   };
+  const imageShape = [batchSize, height.output + rows - 1, width.output + columns - 1, aligned];
+  const foldImage = (x: Tensor) => fold(x, height.before, width.before, imageShape);
+  const folded = direct(
+    convWindow(imageShape, [rows, columns, aligned, outChannels], { strides: 1, pad: 'valid' }),
+    1,
+    precision,
+  );
   return {
-    forward: (x, filter) => weightedSum(taps(stored(x), window, 0), filter),
-    inputGradient: (dy, filter) => {
-      const padded = pad(stored(dy), [[0, 0], ...backwardPadding(window)], 0, imageStrides(window));
-      const shifted = tapOffsets(window).map((offset) => slice(padded, offset, window.inShape));
-      return weightedSum(shifted.toReversed(), filter);
+    forward: (x, filter) => {
+      const asImage = reshape(filter, [1, height.filter, width.filter, inChannels * outChannels]);
+      return folded.forward(foldImage(x), fold(asImage, 0, 0, [1, rows, columns, aligned * outChannels]));
     },
+    inputGradient: direct(window, 1, precision).inputGradient,
     filterGradient: (x, dy) => {
-      const sums = taps(stored(x), window, 0).map((tap) => sum(mul(f32(tap), stored(dy)), [0, 1, 2]));
-      return stack(sums, 0);
+      const gradient = sliceAxis(folded.filterGradient(foldImage(x), dy), 2, 0, depth);
+      const cells = reshape(gradient, [rows, columns, height.stride, width.stride * inChannels * outChannels]);
+      const paddedShape = [rows * height.stride, columns * width.stride, inChannels, outChannels];
+      return slice(reshape(transpose(cells, [0, 2, 1, 3]), paddedShape), [0, 0, 0, 0], filterShape);
     },
   };
 }
 
 function chooseAlgorithm(window: Window, isDepthwise: boolean, { precision }: Context): Algorithm {
-  if (isDepthwise) {
-    const { inChannels, outChannels } = window;
-    return outChannels === inChannels ? shiftedProducts(window, precision) : direct(window, inChannels, precision);
-  }
+  if (isDepthwise) return direct(window, window.inChannels, precision);
   const isTiling = spatialAxes(window).every(
     ({ filter, extent, stride, before, after }) =>
       filter === stride && extent === stride && before === 0 && after === 0,
   );
-  const hasPatches = isTiling && window.filterHeight * window.filterWidth > 1;
-  return hasPatches ? patchMatMul(window, precision) : direct(window, 1, precision);
+  // Also for 1 × 1 filters: cuBLAS is as fast as cuDNN, whose autotuning takes seconds for each shape.
+  if (isTiling) return patchMatMul(window, precision);
+  const isStrided = spatialAxes(window).every(({ stride, dilation }) => stride > 1 && dilation === 1);
+  if (isStrided && window.inChannels < channelAlignment) return spaceToDepth(window, precision);
+  return direct(window, 1, precision);
 }
 
 function forward(isDepthwise: boolean): Lowering {

@@ -56,10 +56,16 @@ export function cudnnAttention(attention: AttentionOperands): Tensor[] {
 }
 
 /** Returns dq, dk and dv. */
-export function cudnnAttentionGrad(attention: AttentionOperands, { y, dy, logSumExp }: BackwardOperands): Tensor[] {
+export function cudnnAttentionGrad(
+  attention: AttentionOperands,
+  { y, dy, logSumExp }: BackwardOperands,
+  { deterministic }: Target,
+): Tensor[] {
   const { q, k, v } = attention;
   const operands = [...[q, k, v].map(bf16), f32(logSumExp), bf16(dy), ...biasOperands(attention), bf16(y)];
   return customCall('SoftmaxBackward', attention, operands, [q, k, v].map(headsFirst), {
+    // XLA sets this itself, but only on the first of several equal calls, and then finds no kernel for the others.
+    ...(deterministic && { force_deterministic: true }),
     bmm1_grad_gemm1_dot_dimension_numbers: dotDimensions(2, 1, 1),
     bmm1_grad_gemm2_dot_dimension_numbers: dotDimensions(3, 1, 1),
     bmm2_grad_gemm1_dot_dimension_numbers: dotDimensions(2, 1, 1),

@@ -2,6 +2,7 @@ import type { Builder, Tensor } from '../stablehlo/builder.ts';
 import type { Precision } from '../stablehlo/dot.ts';
 
 export interface Target {
+  deterministic?: boolean;
   platform: 'cpu' | 'cuda';
   precision: Precision;
   /** For example 9.0. It is 0 on the CPU. */
