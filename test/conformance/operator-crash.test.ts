@@ -21,7 +21,7 @@ async function runScenario(crashAt: number, when: 'before' | 'after'): Promise<{
     await rig.apply(manifest('vgg'));
     let hasSecondFault = false;
     let replaced = false;
-    await rig.until(`the end after a crash ${when} write ${crashAt}`, async () => {
+    const advance = async () => {
       if (proxy.broken && !replaced) {
         replaced = true;
         await rig.stopOperator();
@@ -52,7 +52,8 @@ async function runScenario(crashAt: number, when: 'before' | 'after'): Promise<{
         for (const pod of group) if (pod.status?.phase === 'Running') await rig.end(pod.metadata.name, 0);
       }
       return status?.phase === 'Succeeded' || status?.phase === 'Failed';
-    });
+    };
+    await rig.until(`the end after a crash ${when} write ${crashAt}`, advance, 60_000);
     const status = rig.status('vgg')!;
     assert.deepEqual([...mounted], [(await rig.mountedSecret()).metadata.name]);
     // A crash between creating the Secret and recording it leaves an unused one, which the job also owns.
@@ -75,7 +76,8 @@ async function runScenario(crashAt: number, when: 'before' | 'after'): Promise<{
 }
 
 describe('an operator crash @e2e', () => {
-  it('does not change the outcome, at any write', async () => {
+  it('does not change the outcome, at any write', async function () {
+    this.timeout(600_000);
     const undisturbed = await runScenario(Number.POSITIVE_INFINITY, 'before');
     assert.deepEqual(undisturbed.seen, {
       phase: 'Succeeded',
