@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { createJob, freshCluster, jobOf, rankOf, waitForJob, workerPids } from '../e2e/local-cluster.ts';
 import { complete, outputs } from '../e2e/outcomes.ts';
 import { controlAddress, nextHostPorts, type WorkerProcess, WorkerRig } from '../e2e/worker-group.ts';
-import { program } from './jobs.ts';
+import { faultyJob, program, waitForReport } from './jobs.ts';
 
 describe('a group whose failed workers are replaced @e2e', function () {
   this.timeout(300_000);
@@ -47,5 +48,25 @@ describe('a group whose failed workers are replaced @e2e', function () {
     const hostsFile = path.join(rig.directory, 'hosts.json');
     writeFileSync(hostsFile, JSON.stringify({ [config.peers[1]!]: controlAddress(ports[1]!) }));
     await succeed(ports.map((each, rank) => rig.startOne(config, rank, each, { HAYATE_HOSTS_FILE: hostsFile })));
+  });
+});
+
+describe('a job with a sharded optimizer whose rank 0 hangs @long', () => {
+  it('replaces that pod before its liveness probe fails, and resumes from the checkpoint', async function () {
+    this.timeout(400_000);
+    const cluster = await freshCluster();
+    try {
+      const spec = { communication: { heartbeatTimeoutSeconds: 4 }, memory: { shardOptimizer: true } };
+      await createJob(cluster, faultyJob('job', { parameters: { batchMs: 100 } }, spec));
+      await waitForJob(cluster, 'job', ({ status }) => status?.phase === 'Running', 200_000);
+      await waitForReport(cluster, 'job', ({ checkpoint }) => (checkpoint?.step ?? 0) >= 30);
+      process.kill(workerPids(cluster.directory).find((pid) => rankOf(pid) === 0)!, 'SIGSTOP');
+      assert.ok((await waitForReport(cluster, 'job', ({ job }) => job.attempt > 1)).step > 30);
+      const { status } = await jobOf(cluster, 'job');
+      assert.deepEqual(status?.recovery?.podAttempts, { 0: 2 });
+      assert.partialDeepStrictEqual(status?.failures, [{ class: 'unresponsive', rank: 0 }]);
+    } finally {
+      await cluster.remove();
+    }
   });
 });

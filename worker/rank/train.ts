@@ -1,5 +1,6 @@
 import { cleanUp } from '../checkpoint/clean-up.ts';
 import { digestWeights } from '../checkpoint/digest.ts';
+import { shardingOf } from '../communication/schedule/sharding.ts';
 import type { ComputeLink, Finished } from './compute-link.ts';
 import type { Context } from './context.ts';
 import type { FirstFailure } from './first-failure.ts';
@@ -69,7 +70,9 @@ export async function train(
     const finished = { kind: 'finished', state, loss: undefined, stopped: false, measuredPeakBytes: 0 } as const;
     return { finished, weightsDigest: await digestWeights(state) };
   }
-  if (snapshots !== undefined) compute.keepSnapshots(snapshots.bufferFor(agreed.state));
+  // With a sharded optimizer, which the planner may choose, no rank has the whole state. Recovery uses the checkpoint.
+  if (snapshots !== undefined && !shardingOf(agreed.built.buckets))
+    compute.keepSnapshots(snapshots.bufferFor(agreed.state));
   const finished = await compute.train(agreed.state, agreed.allReduce);
   return { finished, weightsDigest: await digestWeights(finished.state) };
 }

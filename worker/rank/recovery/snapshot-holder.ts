@@ -5,12 +5,10 @@ import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
 import { encodeMetadata, type StateMetadata } from './metadata.ts';
 
 /**
- * Whether this rank takes in-memory snapshots. If no rank does, recovery rolls back to the checkpoint. The second
- * holder covers the loss of rank 0, and is the least likely to share its node.
+ * Whether this rank may take in-memory snapshots. The second holder covers the loss of rank 0, and is the least likely
+ * to share its node.
  */
-export function holdsSnapshots({ rejoin, memory, rank, worldSize, processesPerWorker }: WorkerConfig): boolean {
-  // No rank has the whole optimizer state.
-  if (memory.shardOptimizer) return false;
+export function holdsSnapshots({ rejoin, rank, worldSize, processesPerWorker }: WorkerConfig): boolean {
   return rejoin === true && (rank === 0 || rank === worldSize - processesPerWorker);
 }
 
