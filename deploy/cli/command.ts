@@ -159,7 +159,8 @@ function defineCommands(program: Command) {
       'mnist --best --output models',
       'Export a trained model',
       'Writes the model of the latest checkpoint to a directory named after the job: model.json and weights for ' +
-        'tf.loadLayersModel, model.safetensors, and the training report index.html.',
+        'tf.loadLayersModel, model.safetensors, and the training report index.html. A Hugging Face model is written ' +
+        'for transformers or PEFT instead.',
     )
       .addArgument(source)
       .option('--format <name>', 'write only the model, as tfjs, safetensors or huggingface', modelFormat)

@@ -136,8 +136,11 @@ function readObject(
 }
 
 /** A built-in program has no module that its files could be relative to. Returns the parameters that it changed. */
-function resolveParameters({ program, parameters = {} }: TrainingJob['spec']['training'], directory: string): string[] {
-  if (program.builtin === undefined) return [];
+function resolveParameters(
+  { program, parameters = {} }: Partial<TrainingJob['spec']['training']>,
+  directory: string,
+): string[] {
+  if (program?.builtin === undefined) return [];
   const relative = Object.keys(parameters).filter(
     (key) => typeof parameters[key] === 'string' && /^\.\.?\//.test(parameters[key]),
   );

@@ -27,7 +27,14 @@ const copiedVerbatim = [
   'worker/engine/xla/addon',
 ];
 /** Guides that CLI messages refer to. */
-const guides = ['docs/programs.md', 'docs/data.md', 'docs/jobs.md', 'docs/images.md', 'docs/install.md'];
+const guides = [
+  'docs/programs.md',
+  'docs/data.md',
+  'docs/hugging-face.md',
+  'docs/jobs.md',
+  'docs/images.md',
+  'docs/install.md',
+];
 const workspaces = ['crds', 'operator', 'worker', 'deploy/local', 'deploy/cli'];
 
 function main(into: string): void {

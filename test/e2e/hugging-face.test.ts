@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
@@ -49,6 +49,8 @@ describe('the SmolLM2 example', function () {
 
     hub.close();
     rmSync(path.join(directory, 'hub'), { recursive: true });
+    mkdirSync(path.join(directory, 'smollm2'));
+    writeFileSync(path.join(directory, 'smollm2/config.json'), 'of an earlier export without LoRA');
     await hayate('export', 'smollm2', '--format', 'huggingface');
     const files = ['adapter_config.json', 'adapter_model.safetensors', 'base_config.json', 'tokenizer.json'];
     assert.deepEqual(readdirSync(path.join(directory, 'smollm2')), files);

@@ -13,7 +13,7 @@ import { openEngine } from '../../worker/engine/open.ts';
 import { type Tensor, tf } from '../../worker/engine/tf.ts';
 import { aggregateMetrics } from '../../worker/membership/aggregate.ts';
 import { memoryProfile } from '../../worker/memory/profile.ts';
-import { allFormats, trainedModel, writeModel } from '../../worker/model-files/write-model.ts';
+import { defaultFormats, trainedModel, writeModel } from '../../worker/model-files/write-model.ts';
 import mnist from '../../worker/program/builtin/mnist.ts';
 import type { Batch, TrainingProgram } from '../../worker/program/define.ts';
 import { withTf } from '../../worker/program/with-tf.ts';
@@ -68,7 +68,7 @@ async function trainInto(folder: string): Promise<void> {
     validations,
     memory: { ...memoryProfile(training.plan, training.graph), stockPeakBytes: 2 * training.plan.peak.bytes },
   });
-  await writeModel(folder, model, allFormats, defaultStorage);
+  await writeModel(folder, model, [...defaultFormats(model), 'page'], defaultStorage);
 }
 
 const scripts: Readonly<Record<string, string>> = Object.fromEntries(

@@ -5,7 +5,7 @@ import { isS3, joinLocation } from '../data/storage/location.ts';
 import { defaultStorage } from '../data/storage/open-storage.ts';
 import { pageName } from '../model-files/page/page.ts';
 import { type CheckpointModel, readModel } from '../model-files/read-model.ts';
-import { allFormats, type ModelFormat, writeModel } from '../model-files/write-model.ts';
+import { defaultFormats, type ModelFormat, writeModel } from '../model-files/write-model.ts';
 
 /** Parses the file name of a checkpoint. Undefined for other files. */
 export function stepOf(file: string): number | 'best' | undefined {
@@ -22,7 +22,7 @@ export async function loadModel(file: string): Promise<CheckpointModel> {
 }
 
 /**
- * Writes a model to `directory`, by default in all formats.
+ * Writes a model to `directory`, by default as a finished job does.
  * @throws StorageError
  */
 export async function exportModel(
@@ -30,7 +30,12 @@ export async function exportModel(
   model: CheckpointModel['model'],
   format?: ModelFormat,
 ): Promise<void> {
-  await writeModel(directory, model, format === undefined ? allFormats : [format], defaultStorage);
+  await writeModel(
+    directory,
+    model,
+    format === undefined ? [...defaultFormats(model), 'page'] : [format],
+    defaultStorage,
+  );
 }
 
 /** See {@link locateJobs}. */

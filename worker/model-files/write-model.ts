@@ -5,13 +5,17 @@ import { joinLocation } from '../data/storage/location.ts';
 import type { Storage } from '../data/storage/storage.ts';
 import { storageError } from '../data/storage/storage-error.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
-import { huggingFaceFormat } from './hugging-face/export.ts';
+import { exportProblem, huggingFaceFormat, replacedFiles } from './hugging-face/export.ts';
 import { layersFormat, type ModelFile, type TrainedModel, tensorContent } from './layers-format.ts';
 import { pageName, reportPage } from './page/page.ts';
 
 /** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
 export type ModelFormat = 'tfjs' | 'safetensors' | 'huggingface' | 'page';
-export const allFormats: readonly ModelFormat[] = ['tfjs', 'safetensors', 'page'];
+
+/** A Hugging Face model stays in its format, which with LoRA does not repeat the frozen weights. */
+export function defaultFormats({ layers }: TrainedModel): ModelFormat[] {
+  return exportProblem(layers) === undefined ? ['huggingface'] : ['tfjs', 'safetensors'];
+}
 
 /** Combines the topology with the trained and frozen weights of `state`. */
 export function trainedModel(layers: SavedModel, state: TrainingState, history?: History): TrainedModel {
@@ -52,7 +56,9 @@ export async function writeModel(
     const files = (await Array.fromAsync(formats, (format) => filesOf(model, format))).flat();
     for (const { name, content } of files) await storage.write(joinLocation(folder, name), content);
     const written = new Set(files.map(({ name }) => name));
-    const isOld = (name: string) => formats.includes('tfjs') && /^weights-[0-9a-f]{12}\.bin$/.test(name);
+    const isOld = (name: string) =>
+      (formats.includes('tfjs') && /^weights-[0-9a-f]{12}\.bin$/.test(name)) ||
+      (formats.includes('huggingface') && replacedFiles.test(name));
     for (const name of await storage.list(folder)) {
       if (isOld(name) && !written.has(name)) await storage.remove(joinLocation(folder, name));
     }

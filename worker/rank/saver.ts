@@ -15,7 +15,7 @@ import { storageError } from '../data/storage/storage-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
 import { readModel } from '../model-files/read-model.ts';
-import { allFormats, trainedModel, writeModel } from '../model-files/write-model.ts';
+import { defaultFormats, trainedModel, writeModel } from '../model-files/write-model.ts';
 import type { SourceFile } from '../program/source-files.ts';
 
 export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
@@ -116,11 +116,11 @@ export class Saver {
       { frozen: this.#frozen.tensors, ...state },
       history,
     );
-    await writeModel(outputPath, model, allFormats, storage);
+    await writeModel(outputPath, model, [...defaultFormats(model), 'page'], storage);
     const best = await findBestModel(this.#options, storage);
     if (best !== undefined) {
       const { model: kept } = await readModel(best, storage, [...state.tensors, ...this.#frozen.tensors]);
-      await writeModel(joinLocation(outputPath, 'best'), kept, ['tfjs', 'safetensors'], storage);
+      await writeModel(joinLocation(outputPath, 'best'), kept, defaultFormats(kept), storage);
     }
     return outputPath;
   }

@@ -89,12 +89,12 @@ function selectHead({ name, architecture, settings }: ParsedConfig, labels: read
   throw modelError(name, `the architecture ${className} is not supported; ${advice}`);
 }
 
-function exportedConfig({ torch_dtype: _, ...json }: Json, className: string, labels?: readonly string[]): Json {
+function exportedConfig(json: Json, className: string, labels?: readonly string[]): Json {
   const classes = labels && {
     id2label: Object.fromEntries(labels.entries()),
     label2id: Object.fromEntries(labels.map((label, id) => [label, id])),
   };
-  return { ...json, ...classes, architectures: [className], dtype: 'float32' };
+  return { ...json, ...classes, architectures: [className], dtype: 'float32', torch_dtype: undefined };
 }
 
 function adapterConfig(

@@ -9,12 +9,18 @@ import { type ModelFile, type TrainedModel, tensorContent } from '../layers-form
 import { type ModelTensor, readTensor } from '../source-tensor.ts';
 import { stateDictEntries } from './load-weights.ts';
 
+/** An export replaces all of these. Otherwise transformers could load an earlier adapter instead of a new model. */
+export const replacedFiles = /^(adapter_|base_)?(config\.json|model\.safetensors)$/;
+
 /**
  * The files that `save_pretrained` of transformers writes, or with LoRA those of PEFT. Weights are float32.
  * @throws StorageError if the model is not a Hugging Face model
  */
 export function huggingFaceFormat({ layers, tensors }: TrainedModel): ModelFile[] {
-  const { weights, config, adapterConfig, files } = exportableInfo(layers);
+  const problem = exportProblem(layers);
+  if (problem !== undefined)
+    throw new StorageError('unusable', `the model has no Hugging Face format, because ${problem}; omit --format`);
+  const { weights, config, adapterConfig, files } = layers.pretrained as PretrainedInfo;
   const isAdapter = adapterConfig !== undefined;
   const stateDict = weights
     .filter(({ role }) => !isAdapter || role !== 'backbone')
@@ -39,14 +45,12 @@ export function huggingFaceFormat({ layers, tensors }: TrainedModel): ModelFile[
   ];
 }
 
-function exportableInfo({ pretrained, weights }: SavedModel): PretrainedInfo {
-  const unusable = (why: string) =>
-    new StorageError('unusable', `the model has no Hugging Face format, because ${why}; use --format safetensors`);
-  if (pretrained === undefined) throw unusable('it was not built with fromPretrained or fromConfig');
+/** Why a model has no Hugging Face format, or undefined if it has one. */
+export function exportProblem({ pretrained, weights }: SavedModel): string | undefined {
+  if (pretrained === undefined) return 'it was not built with fromPretrained or fromConfig';
   const namesOf = (list: readonly { name: string }[]) => new Set(list.map(({ name }) => name));
   const changed = [...namesOf(weights).symmetricDifference(namesOf(pretrained.weights))];
-  if (changed.length > 0) throw unusable(`the program added or removed ${listNames(changed)}`);
-  return pretrained;
+  return changed.length > 0 ? `the program added or removed ${listNames(changed)}` : undefined;
 }
 
 /** Holds one weight in memory at a time. */

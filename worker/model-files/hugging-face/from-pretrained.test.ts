@@ -72,10 +72,13 @@ describe('fromPretrained', function () {
   });
 
   it('follows the image processor', async () => {
-    const { resize, centerCrop, normalize } = transforms;
-    const last = normalize([0.5, 0.5, 0.5], [0.5, 0.5, 0.5]);
-    assert.deepEqual((await fromPretrained(fixture('vit'))).imageTransforms(), [resize([16, 16]), last]);
-    assert.deepEqual((await fromPretrained(fixture('resnet'))).imageTransforms(), [resize(18), centerCrop(16), last]);
+    const last = transforms.normalize([0.5, 0.5, 0.5], [0.5, 0.5, 0.5]);
+    assert.deepEqual((await fromPretrained(fixture('vit'))).imageTransforms(), [transforms.resize([16, 16]), last]);
+    assert.deepEqual((await fromPretrained(fixture('resnet'))).imageTransforms(), [
+      transforms.resize(18),
+      transforms.centerCrop(16),
+      last,
+    ]);
   });
 });
 

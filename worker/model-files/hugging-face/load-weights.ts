@@ -43,7 +43,7 @@ export async function openStateDict(
 /** The entries of the state dict that make up a weight, with their PyTorch shapes. */
 export function stateDictEntries({ keys, units, layout }: WeightMapping, shape: readonly number[]) {
   return keys.map((name, at) => {
-    const part = shape.with(-1, units?.[at] ?? (shape.at(-1) as number));
+    const part = shape.with(shape.length - 1, units?.[at] ?? (shape.at(-1) as number));
     if (layout === 'transposed') return { name, shape: [...part.slice(-2).reverse(), ...part.slice(0, -2)] };
     return { name, shape: layout === 'batched' ? [1, ...part] : part };
   });

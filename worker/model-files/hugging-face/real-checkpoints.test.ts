@@ -6,12 +6,14 @@ import { join } from 'node:path';
 import { openEngine } from '../../engine/open.ts';
 import { type Case, fineTune, fixture, readSafetensors, relativeError } from './testing/fine-tune.ts';
 
-const cases: Case[] = [
+const tolerance = 1e-4;
+const cases: (Case & { trainingTolerance?: number })[] = [
   { model: 'openai-community/gpt2', learningRate: 1e-5 },
   { model: 'HuggingFaceTB/SmolLM2-135M', learningRate: 1e-5 },
   { model: 'google-bert/bert-base-uncased', learningRate: 1e-5 },
   { model: 'google/vit-base-patch16-224', learningRate: 1e-5 },
-  { model: 'microsoft/resnet-50', learningRate: 1e-5 },
+  // These steps are ill-conditioned: PyTorch's own logits in float32 and float64 differ by 1.2e-3 after them.
+  { model: 'microsoft/resnet-50', learningRate: 1e-5, trainingTolerance: 5e-3 },
   { model: 'HuggingFaceTB/SmolLM2-135M', learningRate: 1e-3, targetModules: 'all-linear' },
   { model: 'distilbert/distilgpt2', learningRate: 1e-3, targetModules: ['c_attn'] },
   { model: fixture('vit'), learningRate: 1e-2, targetModules: ['q_proj', 'fc2'] },
@@ -36,7 +38,7 @@ describe('checkpoints from the Hugging Face Hub @long', function () {
   });
   afterEach(() => rmSync(folder, { recursive: true }));
 
-  for (const given of cases) {
+  for (const { trainingTolerance = tolerance, ...given } of cases) {
     const library = given.targetModules === undefined ? 'transformers' : 'PEFT';
     it(`${given.model.split('/').at(-1)}: logits, three AdamW steps and the export match ${library}`, async () => {
       const [exportFolder, output] = [join(folder, 'export'), join(folder, 'reference.safetensors')];
@@ -51,8 +53,9 @@ describe('checkpoints from the Hugging Face Hub @long', function () {
       console.log(
         `      ${[...errors, ['change', change] as const].map(([key, value]) => `${key} ${value.toExponential(1)}`).join(', ')}`,
       );
-      assert.ok(change > 1e-2, 'training must change the logits by much more than the tolerance');
-      for (const [key, error] of errors) assert.ok(error < 1e-4, `${key}: ${error}`);
+      assert.ok(change > 100 * trainingTolerance, 'training must change the logits by much more than the tolerance');
+      for (const [key, error] of errors)
+        assert.ok(error < (key === 'losses' || key === 'after' ? trainingTolerance : tolerance), `${key}: ${error}`);
     });
   }
 });

@@ -1,8 +1,9 @@
 import { readFileSync } from 'node:fs';
 import type { History } from '../../checkpoint/history.ts';
 import { elementsOf } from '../../engine/tensor.ts';
-import { digits, formatMetrics, formatPercent, formatSeconds } from '../../format.ts';
+import { formatMetric, formatMetrics, formatPercent, formatSeconds } from '../../format.ts';
 import { recordedSeconds } from '../../timeline/replay.ts';
+import { exportProblem } from '../hugging-face/export.ts';
 import type { TrainedModel } from '../layers-format.ts';
 import { chartHtml, dataScript, escapeHtml } from './chart.ts';
 import { type DigitLayer, digitNetwork } from './digit-network.ts';
@@ -46,7 +47,7 @@ ${chartsOf(history).map(chartHtml).join('\n')}
 </section>
 ${timelineHtml(history)}
 <footer>
-<p>The trained model is in the same directory as this page: <code>model.json</code> for <code>tf.loadLayersModel</code>, and <code>model.safetensors</code>.${model.layers.pretrained ? ` For transformers or PEFT, run <code>npx hayate export ${escapeHtml(history.job)} --format huggingface</code>.` : ''}</p>
+<p>The trained model is in the same directory as this page: ${filesHtml(model)}.</p>
 ${history.workers === 1 ? '' : '<p>Loss and exposed communication were measured on rank 0, which wrote this page.</p>\n'}<p>Hayate, <time datetime="${escapeHtml(history.time)}">${escapeHtml(dateText(history.time))}</time></p>
 </footer>
 </main>
@@ -56,11 +57,19 @@ ${scripts.map((script) => `<script>\n${script}</script>`).join('\n')}
 `;
 }
 
+function filesHtml({ layers }: TrainedModel): string {
+  if (exportProblem(layers) !== undefined)
+    return '<code>model.json</code> for <code>tf.loadLayersModel</code>, and <code>model.safetensors</code>';
+  return `load it with <code>from_pretrained</code> of ${layers.pretrained?.adapterConfig ? 'PEFT' : 'transformers'}`;
+}
+
 function headline({ validations, spans }: History, isOfDigits: boolean): string {
   const accuracy = validations.at(-1)?.metrics['accuracy'];
   const dataset = isOfDigits ? 'validation digits' : 'validation data';
   if (accuracy !== undefined) return `${formatPercent(accuracy)} accuracy on ${dataset}`;
-  const [before, after] = [validations[0], validations.at(-1)].map((each) => digits(each?.metrics['loss'] ?? 0));
+  const [before, after] = [validations[0], validations.at(-1)].map((each) =>
+    formatMetric('loss', each?.metrics['loss'] ?? 0),
+  );
   if (validations[0]?.step === 0 && validations.length > 1) return `Validation loss from ${before} to ${after}`;
   const steps = spans.at(-1)?.step;
   if (steps === undefined) return 'A trained network';
@@ -106,13 +115,13 @@ function dateText(time: string): string {
 }
 
 function recognizer(network: readonly DigitLayer[]): string {
-  const items = Array.from({ length: 10 }, (_, digit) => `<li><i></i>${digit}</li>`);
+  const digits = Array.from({ length: 10 }, (_, digit) => `<li><i></i>${digit}</li>`);
   return `<section id="recognizer" class="empty">
 <div class="field"><canvas id="paper" width="560" height="560" role="img" aria-label="A field to draw a digit in"></canvas><p>Draw a digit here</p></div>
 <div class="answer">
 <p>The network classifies the digit that you draw.</p>
 <output id="answer" aria-live="polite">?</output>
-<ol id="digits" start="0" aria-label="Probability of each digit">${items.join('')}</ol>
+<ol id="digits" start="0" aria-label="Probability of each digit">${digits.join('')}</ol>
 <div class="under"><canvas id="seen" width="28" height="28" role="img" aria-label="The drawing as the network sees it"></canvas><span>what it sees</span><button id="clear" type="button">Clear</button></div>
 </div>
 ${dataScript(network, 'network')}

@@ -36,9 +36,9 @@ def batch_of(config):
     return inputs, classes if "Classification" in config.architectures[0] else labels.masked_fill(at >= 14, -100)
 
 
-def load(name):
+def load(name, **options):
     model_class = getattr(transformers, transformers.AutoConfig.from_pretrained(name).architectures[0])
-    return model_class.from_pretrained(name, dtype=torch.float32, output_loading_info=True)
+    return model_class.from_pretrained(name, dtype=torch.float32, output_loading_info=True, **options)
 
 
 @torch.no_grad()
@@ -82,7 +82,8 @@ def compare(case, export, output):
     case = json.loads(case)
     _, reference = fine_tune(case)
     if "targetModules" in case:
-        model = peft.PeftModel.from_pretrained(load(case["model"])[0], export)
+        config = transformers.AutoConfig.from_pretrained(f"{export}/base_config.json")
+        model = peft.PeftModel.from_pretrained(load(case["model"], config=config)[0], export)
         assert set(peft.get_peft_model_state_dict(model)) == set(load_file(f"{export}/adapter_model.safetensors"))
     else:
         model, problems = load(export)
