@@ -6,7 +6,7 @@ const maxBatchSize = 16;
  * A large job yields its reconcile worker after this many actions. The watch events of its pods put it at the back of
  * the work queue, and the next plan contains the remaining actions.
  */
-const maxActionsPerReconcile = 128;
+export const maxActionsPerReconcile = 128;
 
 /**
  * Splits the actions of one reconcile into batches of concurrent requests. Consecutive pod creations or deletions use

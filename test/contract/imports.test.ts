@@ -21,7 +21,7 @@ const pure = [
   /^crds\/schema\//,
   /^operator\/trainingjob\/status\/(end-attempt|goodput|straggler|status)\.ts$/,
   /^operator\/trainingjob\/(gang\/[a-z-]+|placement\/(membership|yielding))\.ts$/,
-  /^operator\/trainingjob\/(plan|decision|conditions|advice|restart|recovery|rejection|removal|startup|spec-change|service-account|metrics)\.ts$/,
+  /^operator\/trainingjob\/(plan|batches|decision|conditions|advice|restart|recovery|rejection|removal|startup|spec-change|service-account|metrics)\.ts$/,
   /^operator\/kube\/(merge-diff|object)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|failure|phases)\//,

@@ -4,6 +4,7 @@ import type { Replacement } from '@hayate/crds/recovery.ts';
 import { telemetryPort } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../../kube/core.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
+import { maxActionsPerReconcile } from '../batches.ts';
 import { accepted, conditionOf, type DesiredCondition, isTrue, normal, warning } from '../conditions.ts';
 import type { Action, Plan, PlanSettings, ReportSource } from '../decision.ts';
 import { checkpointsPersistent, withCheckpointVolume } from '../desired/checkpoint-volume.ts';
@@ -78,7 +79,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const isBlocked = stale.some((pod) => isAwaited(observed, job, pod, status.recovery !== undefined));
   const mayCreate = !isBlocked && !wasComplete && terminations.length === 0;
   const create: Action[] = [];
-  for (const index of mayCreate ? missing : []) {
+  for (const index of mayCreate ? missing.slice(0, maxActionsPerReconcile) : []) {
     if (status.credentials === undefined) return restartForCredentials(observed, job);
     const replacement = replacementOf(observed, job, group, index);
     const pod = withAvoidedNodes(podOf(job, index, attempt, settings, replacement), status.avoidedNodes);
