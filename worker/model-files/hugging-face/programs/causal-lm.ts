@@ -65,7 +65,7 @@ async function samplePrompts(parameters: Parameters): Promise<string[]> {
   for (const file of openFiles(validationData ?? data, textExtensions, {})) {
     for await (const { prompt, text } of readDocuments(file, columnsOf(parameters))) {
       if (validationData === undefined && index++ % holdoutStride > 0) continue;
-      if (prompts.push(prompt ?? text.slice(0, 80).split(' ', 6).join(' ')) === 3) return prompts;
+      if (prompts.push(prompt ?? text.trim().slice(0, 80).split(/\s+/, 6).join(' ')) === 3) return prompts;
     }
   }
   return prompts;

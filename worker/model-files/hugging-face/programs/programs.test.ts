@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { openTestEngine } from '../../../engine/testing/test-engines.ts';
 import { type BuiltinName, loadBuiltin } from '../../../program/load.ts';
@@ -49,6 +50,17 @@ describe('the built-in fine-tuning programs', function () {
       );
     });
   }
+
+  it('causal-lm trains on text, and prompts with the first words of an indented document', async () => {
+    const data = mkdtempSync(join(tmpdir(), 'hayate-text-'));
+    try {
+      writeFileSync(join(data, 'a.txt'), '        one two  three four five six seven');
+      const result = await train('causal-lm', { model: fixture('llama3'), data, sequenceLength: 8, maxNewTokens: 1 });
+      assert.equal(postedOf(result, 'completions')[0]?.samples[0]?.prompt, 'one two three four five six');
+    } finally {
+      rmSync(data, { recursive: true });
+    }
+  });
 
   it('refuse a model for another task', async () => {
     await assert.rejects(train('causal-lm', { model: fixture('bert'), ...text }), /gpt2 or llama, not bert/);
