@@ -88,6 +88,13 @@ function testSharding(setup: Pick<Job, 'engine' | 'reducer'>): void {
     });
   }
 
+  it('combines with micro-batches and recomputation', async () => {
+    const program = { ...fc.sample(programSpecs, { seed: 1 })[0]!, heads: ['tokens' as const] };
+    const job: Job = { ...base, program };
+    const saving = { ...step, microBatches: 2, recomputation: 7, forwardSegments: 3 };
+    assertClose((await train({ ...job, ...setup, step: saving })).weights, (await train(job)).weights, 1e-5);
+  });
+
   it('resumes from a timed checkpoint at another world size, with accumulation and a skipped step', async () => {
     const job: Job = { ...base, program: [adamw, 0], accumulation: 2, updates: 6, step: { maxSkippedSteps: 1 } };
     const sharded = { ...job, ...setup, step: { ...job.step, ...step } };

@@ -37,7 +37,14 @@ export function budgetBytesOf(
   return Math.min(capacityBytes, bytes ?? Math.floor((capacityBytes * 90) / 95));
 }
 
-export const estimatedSegmentBytes: PlanTarget['bytesOf'] = () => (node) => estimateSegmentBytes(computationOf(node));
+export const estimatedSegmentBytes: PlanTarget['bytesOf'] = () =>
+  oncePerNode((node) => estimateSegmentBytes(computationOf(node)));
+
+/** A plan simulates each node for several variants of the step. */
+function oncePerNode(bytesOf: (node: Node) => number): (node: Node) => number {
+  const known = new Map<Node, number>();
+  return (node) => known.get(node) ?? (known.set(node, bytesOf(node)).get(node) as number);
+}
 
 /** For predictions on a machine without the job's engine. */
 export function estimatedTarget(settings: EngineSettings): PlanTarget {
@@ -52,7 +59,7 @@ export function estimatedTarget(settings: EngineSettings): PlanTarget {
 /** Peak bytes that `engine` allocates while running a node of `graph`. */
 export function nodeBytes(engine: Engine, graph: Graph): (node: Node) => number {
   const valueOf = (id: number) => graph.values[id] as Value;
-  return (node) => engine.runBytes(node, valueOf);
+  return oncePerNode((node) => engine.runBytes(node, valueOf));
 }
 
 /** Bytes of a node's outputs, excluding engine-specific temporaries. */

@@ -139,8 +139,14 @@ export function isView(graph: Pick<Graph, 'values'>, { outputs: [output = -1] }:
 }
 
 /** All values that a node reads, in input order. */
-export function inputsOf(node: Node): ValueId[] {
-  return Object.values(node.inputs).flatMap((input) => (typeof input === 'number' ? [input] : [...input]));
+export function inputsOf(node: Pick<Node, 'inputs'>): ValueId[] {
+  // Several times faster than flat(), and the hottest function of the planner.
+  const ids: ValueId[] = [];
+  for (const input of Object.values(node.inputs)) {
+    if (typeof input === 'number') ids.push(input);
+    else for (const id of input) ids.push(id);
+  }
+  return ids;
 }
 
 /** The feeds that the data loader supplies. */

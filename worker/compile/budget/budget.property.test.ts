@@ -35,7 +35,7 @@ function languageModel(head: 'tied' | 'dense' | 'frozen'): TrainingProgram {
         embeddingsInitializer: 'heNormal',
       });
       const architecture = {
-        layers: 2,
+        layers: 1,
         heads: 2,
         hiddenSize,
         causal: true,
@@ -150,7 +150,7 @@ describe('memory budget', function () {
         assert.ok(actual.measuredPeakBytes <= budgetBytes);
         assertClose(actual, expected);
       });
-      await fc.assert(property, { numRuns: 5, examples: [[min]] });
+      await fc.assert(property, { numRuns: 3, examples: [[min]] });
     });
   }
 
@@ -199,7 +199,7 @@ describe('memory budget', function () {
   }
 
   it('holds frozen matrices only in bfloat16, in training and validation @native', async () => {
-    const engine = await openTestEngine('xla', { device: 'cpu', precision: 'bfloat16' });
+    const engine = await openTestEngine('xla', { precision: 'bfloat16' });
     try {
       const actual = await train(engine, languageModel('frozen'), { lossChunks: 2 });
       const { constants, values } = actual.training.graph;

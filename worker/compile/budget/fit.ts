@@ -8,7 +8,7 @@ const retryMargin = 0.01;
 
 /**
  * Chooses a strategy by its estimate, and verifies it with `compile`, which returns the true peak. If that exceeds the
- * budget, it searches again with the error of the estimate deducted.
+ * budget, it searches again for an estimate that is lower in proportion.
  * @returns the first result that fits, or else that of the smallest strategy
  */
 export async function fitBudget<Result extends { peakBytes: number }>(
@@ -20,7 +20,7 @@ export async function fitBudget<Result extends { peakBytes: number }>(
     const chosen = await search.choose(targetBytes);
     const result = await compile(chosen.strategy);
     if (result.peakBytes <= budgetBytes || chosen.peakBytes > targetBytes) return { ...result, chosen };
-    const excessBytes = result.peakBytes - budgetBytes * (1 - attempt * retryMargin);
-    targetBytes = attempt + 1 < maxAttempts ? chosen.peakBytes - excessBytes : 0;
+    const factor = (budgetBytes / result.peakBytes) * (1 - attempt * retryMargin);
+    targetBytes = attempt + 1 < maxAttempts ? chosen.peakBytes * factor : 0;
   }
 }

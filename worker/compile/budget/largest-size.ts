@@ -1,7 +1,9 @@
 const maxSize = 2 ** 20;
+/** An interpolation this close to a traced size is not verified. */
+const trustedRange = 0.2;
 
 /**
- * The largest size, such as of a batch, whose peak is within the budget, to 1 %, or 0 if there is none. Each peak
+ * About the largest size, such as of a batch, whose peak is within the budget, or 0 if there is none. Each peak
  * takes a trace of the model, so this interpolates instead of bisecting: peaks are nearly linear in the size.
  * @param baseBytes the memory that does not depend on the size
  */
@@ -15,12 +17,11 @@ export async function largestSize(
     const bytes = await peakOf(size);
     if (bytes <= budgetBytes) fits = size;
     else exceeds = size;
-    const resolution = Math.max(1, Math.floor(fits / 100));
-    if (exceeds - fits <= resolution) return fits;
+    if (exceeds - fits <= 1 || bytes === Infinity) return fits;
     const slope = (bytes - previous.bytes) / (size - previous.size);
-    const guess =
-      slope > 0 && slope < Infinity ? size + (budgetBytes - bytes) / slope : Math.min(4 * size, (fits + exceeds) / 2);
+    const guess = slope > 0 ? size + (budgetBytes - bytes) / slope : Math.min(4 * size, (fits + exceeds) / 2);
+    if (Math.abs(guess - size) <= trustedRange * size) return Math.max(fits, Math.min(exceeds - 1, Math.floor(guess)));
     previous = { size, bytes };
-    size = Math.max(fits + resolution, Math.min(exceeds - resolution, Math.floor(guess)));
+    size = Math.max(fits + 1, Math.min(exceeds - 1, Math.floor(guess)));
   }
 }

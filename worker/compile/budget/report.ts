@@ -4,9 +4,10 @@ import { type Candidate, describeCandidate } from './strategy.ts';
 /** What was chosen, and why. */
 export function describeChoice(budgetBytes: number, fastest: Candidate, chosen: Candidate): string {
   const percent = Math.max(0, Math.round(100 * (chosen.time / fastest.time - 1)));
+  const need = fastest.peakBytes > budgetBytes ? `about ${formatBytes(fastest.peakBytes)}` : 'more once compiled';
   return (
     `to fit the memory budget of ${formatBytes(budgetBytes)}: ${describeCandidate(chosen)}; ` +
-    `an estimated ${percent} % slower than the fastest plan, which needs about ${formatBytes(fastest.peakBytes)}`
+    `an estimated ${percent} % slower than the fastest plan, which needs ${need}`
   );
 }
 

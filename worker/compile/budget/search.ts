@@ -9,7 +9,7 @@ export type Estimator = (strategy: Strategy) => Promise<Estimate | undefined>;
 /** A move must lower the peak by this fraction. Less is within the error of the estimates. */
 const minSaving = 0.005;
 /** The first value of a dimension may cost memory, for example for an accumulator, which only later ones recover. */
-const lookahead = 3;
+const lookahead = 2;
 /** Recomputation needs cuts, which a small model does not have by default. */
 const minRecomputedSegments = 4;
 /** The resolution of the recomputation level. */
@@ -74,19 +74,21 @@ export class StrategySearch {
   }
 
   /** In each dimension, the nearest candidate that saves memory. */
-  async #moves({ strategy, peakBytes }: Candidate): Promise<Candidate[]> {
-    const moves: Candidate[] = [];
-    for (const dimension of this.#dimensions) {
-      const ahead = this.#space[dimension].filter((value) => value > strategy[dimension]);
-      for (const value of dimension === 'recomputation' ? ahead : ahead.slice(0, lookahead)) {
-        const candidate = await this.estimate(this.#withCuts({ ...strategy, [dimension]: value }));
-        if (candidate === undefined) break;
-        const saves = candidate.peakBytes <= (1 - minSaving) * peakBytes;
-        if (saves) moves.push(candidate);
-        if (saves || (candidate.peakBytes === peakBytes && dimension === 'lossChunks')) break;
-      }
+  async #moves(current: Candidate): Promise<Candidate[]> {
+    const moves: (Candidate | undefined)[] = [];
+    for (const dimension of this.#dimensions) moves.push(await this.#move(current, dimension));
+    return moves.filter((move) => move !== undefined);
+  }
+
+  async #move({ strategy, peakBytes }: Candidate, dimension: keyof Strategy): Promise<Candidate | undefined> {
+    const ahead = this.#space[dimension].filter((value) => value > strategy[dimension]);
+    for (const value of dimension === 'recomputation' ? ahead : ahead.slice(0, lookahead)) {
+      const candidate = await this.estimate(this.#withCuts({ ...strategy, [dimension]: value }));
+      if (candidate === undefined || candidate.peakBytes <= (1 - minSaving) * peakBytes) return candidate;
+      // The peak is not in the loss.
+      if (dimension === 'lossChunks' && candidate.peakBytes === peakBytes) break;
     }
-    return moves;
+    return undefined;
   }
 
   #withCuts(strategy: Strategy): Strategy {

@@ -28,6 +28,6 @@ export function describeCandidate({ strategy, recomputedFraction }: Candidate): 
     ...(lossChunks > 1 ? [`loss in ${lossChunks} chunks`] : []),
     ...(microBatches > 1 ? [`${microBatches} micro-batches`] : []),
     ...(shardOptimizer ? ['sharded optimizer state'] : []),
-    ...(forwardSegments > 1 ? [`about ${forwardSegments} segments`] : []),
+    ...(forwardSegments > 1 ? [`about ${forwardSegments} forward segments`] : []),
   ].join(', ');
 }

@@ -1,4 +1,5 @@
 import { type Computation, type TensorType, tensorBytes } from '../../engine/computation.ts';
+import { inputsOf } from '../../graph/graph.ts';
 import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
 
 type Call = Computation['calls'][number];
@@ -48,7 +49,7 @@ export function estimateSegmentBytes({ values, calls, results, updates, paramete
 
   const returned = new Set(results);
   for (const call of calls) {
-    const inputs = Object.values(call.inputs).flat();
+    const inputs = inputsOf(call);
     const output = call.outputs[0] as number;
     const stage = stageOf(inputs) + 1;
     if (call.kernel === 'Reshape') states.set(output, stateOf(inputs[0] as number));

@@ -1,5 +1,5 @@
 import {
-  type backend_util,
+  backend_util,
   type DataId,
   type DataType,
   getKernelsForBackend,
@@ -7,6 +7,7 @@ import {
   registerKernel,
   setBackend,
   type TensorInfo,
+  util,
 } from '@tensorflow/tfjs-core';
 import type { KernelAttrs } from '../kernel-call.ts';
 import type { HostData } from '../tensor.ts';
@@ -53,10 +54,18 @@ export class CaptureBackend extends ShapeBackend {
     try {
       const shapes = attentionShapes.get(name)?.(inputs);
       if (shapes !== undefined) return shapes.map((shape) => this.makeOutput([...shape], 'float32'));
+      if (name === 'SplitV') return this.splitShapes(inputs['x'] as TensorInfo, attrs);
       return dryRun(() => runKernel(shapeDevice(this), name, inputs, attrs));
     } finally {
       this.inKernel = false;
     }
+  }
+
+  /** The WASM kernel loops over all rows in JavaScript, even in a dry run. */
+  private splitShapes(x: TensorInfo, attrs: KernelAttrs): TensorInfo[] {
+    const [axis = 0] = util.parseAxisParam(attrs['axis'] as number, x.shape);
+    const sizes = backend_util.prepareSplitSize(x, attrs['numOrSizeSplits'] as number | number[], axis);
+    return sizes.map((size) => this.makeOutput(x.shape.with(axis, size), x.dtype));
   }
 
   /** Moves a tensor from another backend to this one and reports it as data. */

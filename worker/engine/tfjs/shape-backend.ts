@@ -23,6 +23,14 @@ function emptyModule(): BackendWasm['wasm'] {
   } as unknown as BackendWasm['wasm'];
 }
 
+const withoutWrites = {
+  set() {},
+  fill() {},
+  subarray() {
+    return this;
+  },
+};
+
 /** A WASM backend that tracks shapes and bytes but stores no data. Run its kernels inside `dryRun`. */
 export class ShapeBackend extends MeteredWasm {
   private zeros = new ArrayBuffer(0);
@@ -54,8 +62,7 @@ export class ShapeBackend extends MeteredWasm {
   override typedArrayFromHeap({ shape, dtype }: TensorInfo): HostData {
     if (this.scratch.byteLength < elementsOf(shape) * 4) this.scratch = new ArrayBuffer(elementsOf(shape) * 4);
     // Concat, Slice and Fill write in JavaScript, which would take seconds for a large model.
-    const nothing = () => undefined;
-    return Object.assign(typed(this.scratch, shape, dtype), { set: nothing, fill: nothing });
+    return Object.assign(typed(this.scratch, shape, dtype), withoutWrites);
   }
 }
 

@@ -13,6 +13,21 @@ export type Rotary = { theta: number } | { frequencies: readonly number[] };
 export function rotate(x: tf.Tensor4D, rotary: Rotary): tf.Tensor4D {
   const [, length, , headDim] = x.shape;
   const pairs = headDim / 2;
+  const table = (data: Float32Array) => tf.tensor(data, [length, 1, pairs]);
+  const [cos, sin] = tablesOf(rotary, length, pairs).map(table) as [tf.Tensor, tf.Tensor];
+  const [real, imaginary] = tf.split(x, 2, 3) as [tf.Tensor, tf.Tensor];
+  return tf.concat<tf.Tensor4D>(
+    [tf.sub(tf.mul(real, cos), tf.mul(imaginary, sin)), tf.add(tf.mul(imaginary, cos), tf.mul(real, sin))],
+    3,
+  );
+}
+
+/** All layers of a model use the same tables, and computing them dominates tracing. */
+let cached: { key: string; tables: Float32Array[] } | undefined;
+
+function tablesOf(rotary: Rotary, length: number, pairs: number): Float32Array[] {
+  const key = JSON.stringify([rotary, length, pairs]);
+  if (cached?.key === key) return cached.tables;
   const frequencies =
     'theta' in rotary
       ? Array.from({ length: pairs }, (_, pair) => rotary.theta ** (-pair / pairs))
@@ -20,11 +35,6 @@ export function rotate(x: tf.Tensor4D, rotary: Rotary): tf.Tensor4D {
   const angles = new Float64Array(length * pairs).map(
     (_, at) => Math.floor(at / pairs) * (frequencies[at % pairs] as number),
   );
-  const table = (of: (angle: number) => number) => tf.tensor(new Float32Array(angles.map(of)), [length, 1, pairs]);
-  const [cos, sin] = [table(Math.cos), table(Math.sin)];
-  const [real, imaginary] = tf.split(x, 2, 3) as [tf.Tensor, tf.Tensor];
-  return tf.concat<tf.Tensor4D>(
-    [tf.sub(tf.mul(real, cos), tf.mul(imaginary, sin)), tf.add(tf.mul(imaginary, cos), tf.mul(real, sin))],
-    3,
-  );
+  cached = { key, tables: [Math.cos, Math.sin].map((of) => new Float32Array(angles.map(of))) };
+  return cached.tables;
 }
