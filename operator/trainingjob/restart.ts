@@ -347,8 +347,8 @@ const gracefulCauses: ReadonlySet<string> = new Set<CauseClass>([
 const survivorGraceSeconds = 5;
 
 /**
- * Grace period for deleting a pod, given the failure that ended its attempt. Undefined means the template's value. The period is
- * shortened after a crash, because there is no checkpoint to save and a hung worker would delay the restart.
+ * Grace period for deleting a pod, given the failure that ended its attempt. Undefined means the template's value. The
+ * period is shortened after a crash, because there is no checkpoint to save and a hung worker would delay the restart.
  */
 export function graceSeconds(pod: Pod, last: Failure | undefined): number | undefined {
   if (last === undefined || gracefulCauses.has(last.class)) return undefined;

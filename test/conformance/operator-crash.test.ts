@@ -7,8 +7,8 @@ import { CrashProxy } from './crash-proxy.ts';
 import { manifest, Rig } from './rig.ts';
 
 /**
- * Runs a job through start, a pod replacement, the fallback to a new group, and success, with a simulated kubelet. The operator crashes at
- * write `crashAt` and is replaced. Returns the user-visible final state.
+ * Runs a job through start, a pod replacement, the fallback to a new group, and success, with a simulated kubelet. The
+ * operator crashes at write `crashAt` and is replaced. Returns the user-visible final state.
  */
 async function runScenario(crashAt: number, when: 'before' | 'after'): Promise<{ writes: number; seen: object }> {
   const rig = await Rig.start();

@@ -19,13 +19,8 @@ const constants: LinkConstants = {
   overheadSeconds: 1e-5,
 };
 const metadata = '{}';
-const ready: Ready = {
-  metadata,
-  plan: [{ name: 'the memory plan', digest: 'aa' }],
-  step: 3,
-  stateDigest: 'dd',
-  finished: false,
-};
+const plan = [{ name: 'the memory plan', digest: 'aa' }];
+const ready: Ready = { metadata, plan, step: 3, stateDigest: 'dd', finished: false };
 /** Arbitrary bytes, which the ranks only forward. */
 const uniqueId = Array.from({ length: 256 }, (_, at) => at);
 const clock = () => performance.now();
