@@ -2,9 +2,11 @@
  * Generates the TrainingJob CRD and the derived parts of the chart and docs/security.md. With `--check`, only compares
  * them with the committed files.
  */
-import { readFileSync, writeFileSync } from 'node:fs';
+import { globSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
+import { manifestSchema } from '@hayate/crds/schema/json-schema.ts';
+import { version } from '@hayate/crds/version.ts';
 import { gangPermissions, permissions } from '@hayate/operator/permissions.ts';
 import { stringify } from 'yaml';
 import { fleet } from '../deploy/dashboards/fleet.ts';
@@ -21,8 +23,18 @@ const dashboards = Object.entries({ fleet, job, operator }).map(([name, dashboar
   `charts/hayate/dashboards/${name}.json`,
   `${JSON.stringify(dashboard().build(), null, 2)}\n`,
 ]);
+/** Hand-written files that name the version. */
+const versioned = globSync(
+  ['README.md', 'docs/**/*.md', 'deploy/npm/README.md', 'crds/examples/Dockerfile', 'charts/hayate/Chart.yaml'],
+  { cwd: root },
+);
+const versionPattern =
+  /(?<=\bhayate(?:-[a-z-]+)?[:-]|hayate --version |^(?:appV|v)ersion: )\d+\.\d+\.\d+(?:-[a-z]+\.\d+)?/gm;
+
 const generated: Record<string, string> = {
+  ...Object.fromEntries(versioned.map((file) => [file, current(file)?.replace(versionPattern, version)])),
   ...Object.fromEntries(dashboards),
+  'crds/trainingjob.schema.json': `${JSON.stringify(manifestSchema(), null, 2)}\n`,
   'crds/trainingjob.yaml': yaml('crds/trainingjob.ts', trainingJobCrd()),
   'charts/hayate/values.yaml': valuesYaml(),
   'charts/hayate/values.schema.json': `${JSON.stringify(valuesSchema(), null, 2)}\n`,

@@ -1,3 +1,4 @@
+import { jobDefaults } from '@hayate/crds/job-defaults.ts';
 import { z } from 'zod';
 
 const name = z.string().max(253);
@@ -13,7 +14,7 @@ const images = z
       .regex(/^([a-zA-Z0-9.-]+(:[0-9]+)?(\/[a-z0-9._-]+)*)?$/)
       .default('')
       .describe(
-        'Required. Registry that you have pushed hayate-operator, hayate-worker and hayate-worker-gpu to, for example registry.example.com/ml.',
+        'Registry of hayate-operator, hayate-worker and hayate-worker-gpu, for example registry.example.com/ml. A released chart defaults to the registry that it was pushed to.',
       ),
     tag: z.string().max(128).default('').describe("Tag of the three images. Defaults to the chart's appVersion."),
     pullPolicy: z
@@ -120,6 +121,19 @@ export const values = z.strictObject({
     .default('auto')
     .describe(
       'Which scheduler places all workers of a job, or none. auto: kube-scheduler, if the cluster serves native PodGroups. volcano: Volcano, which must be installed. none: create no PodGroups. Jobs select Kueue independently, with scheduling.queueName.',
+    ),
+  jobDefaults: jobDefaults
+    .extend({
+      checkpoint: jobDefaults.shape.checkpoint
+        .unwrap()
+        .strict()
+        .optional()
+        .describe(jobDefaults.shape.checkpoint.description ?? ''),
+    })
+    .strict()
+    .default({})
+    .describe(
+      'Defaults for all jobs: checkpoint, resources, envFrom, tolerations and queueName. A job keeps the defaults that it was created with.',
     ),
   crds,
   operator,

@@ -6,7 +6,9 @@ import { communication, transport } from './communication.ts';
 import { credentialsReference } from './credentials.ts';
 import { failurePolicy } from './failure-policy.ts';
 import { goodput } from './goodput.ts';
+import { jobDefaults } from './job-defaults.ts';
 import { managedBy, managedByImmutable } from './managed-by.ts';
+import { memory } from './memory.ts';
 import type { ObjectMeta } from './object-meta.ts';
 import { program } from './program.ts';
 import { recovery } from './recovery.ts';
@@ -88,34 +90,6 @@ const training = z
   })
   .meta(cel(stepsOrEpochs))
   .describe('The training program and its hyperparameters.');
-
-const memory = z
-  .object({
-    budget: z
-      .string()
-      .max(32)
-      .regex(
-        /^([1-9][0-9]*(\.[0-9]+)?|0\.[0-9]*[1-9][0-9]*)([kMGT]|[KMGT]i)$/,
-        'must be a positive quantity such as 24Gi',
-      )
-      .optional()
-      .describe(
-        'Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss and micro-batches that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.',
-      ),
-    recycling: z
-      .boolean()
-      .default(true)
-      .describe(
-        'Free each buffer after its last use so that its memory is reused within the step. If false, all buffers stay live until the end of the step, which is useful as a baseline.',
-      ),
-    shardOptimizer: z
-      .boolean()
-      .optional()
-      .describe(
-        'Shard the optimizer state over all ranks (ZeRO-1). If unset, it is sharded if the memory budget requires it.',
-      ),
-  })
-  .describe('Device memory planning.');
 
 const cleanup = z
   .object({
@@ -306,6 +280,7 @@ export const trainingJobStatus = z.object({
       'Current attempt number, incremented each time workers are started or replaced. Messages from earlier attempts are ignored.',
     ),
   recovery: recovery.optional(),
+  defaults: jobDefaults.optional().describe("The administrator's defaults when the job was created."),
   restarts: z
     .object({
       counted: z.int32(),

@@ -1,7 +1,7 @@
 import type { z } from 'zod';
-import description from './package.json' with { type: 'json' };
+import description from '../package.json' with { type: 'json' };
 
-/** The running Hayate version. */
+/** The running Hayate version. `npm version` changes it, and regenerates the files that repeat it. */
 export const version: string = description.version;
 
 /** Whether this version can read data written by version `other`. The supported skew is one minor version. */

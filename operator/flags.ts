@@ -2,6 +2,10 @@ import { randomBytes } from 'node:crypto';
 import { hostname } from 'node:os';
 import { parseArgs } from 'node:util';
 import { wildcardAddress } from '@hayate/crds/ip-families.ts';
+import { type JobDefaults, jobDefaults, withJobDefaults } from '@hayate/crds/job-defaults.ts';
+import { podSpecProblems } from '@hayate/crds/pod-template.ts';
+import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
+import { apiVersion, resource, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { pino } from 'pino';
 import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/pod-groups.ts';
 
@@ -12,6 +16,7 @@ export const usage = `hayate-operator: runs TrainingJobs.
   --namespace NAME           watch only this namespace; default: all
   --service-account NS/NAME  the operator's own service account; jobs that name it are rejected
   --gang-scheduler NAME      auto (default): native PodGroups if the cluster serves them; volcano; none
+  --job-defaults JSON        defaults for new jobs, as in the chart value jobDefaults
   --leader-election          enable leader election and preflight checks; required for several replicas
     --lease-name NAME        default hayate-operator
     --lease-namespace NAME   default: --namespace, else POD_NAMESPACE
@@ -32,6 +37,7 @@ export interface Flags {
   namespace: string | undefined;
   serviceAccount: string | undefined;
   gangScheduler: GangSchedulerName;
+  jobDefaults?: JobDefaults;
   lease: LeaseFlags | undefined;
   metricsPort: number;
   metricsHost: string;
@@ -49,6 +55,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
       namespace: { type: 'string' },
       'service-account': { type: 'string' },
       'gang-scheduler': { type: 'string', default: 'auto' },
+      'job-defaults': { type: 'string' },
       'leader-election': { type: 'boolean', default: false },
       'lease-name': { type: 'string', default: 'hayate-operator' },
       'lease-namespace': { type: 'string' },
@@ -100,9 +107,21 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
     namespace,
     serviceAccount,
     gangScheduler,
+    ...(values['job-defaults'] !== undefined && { jobDefaults: parseJobDefaults(values['job-defaults']) }),
     lease: values['leader-election'] ? { namespace: leaseNamespace, name: values['lease-name'], identity } : undefined,
     metricsPort,
     metricsHost: values['metrics-host'],
     logLevel: values['log-level'],
   };
+}
+
+/** Tries the defaults on a minimal job, so that a mistake stops the operator's rollout instead of every new job. */
+function parseJobDefaults(json: string): JobDefaults {
+  const defaults = jobDefaults.strict().parse(JSON.parse(json));
+  const training = { program: { builtin: 'mnist' }, globalBatchSize: 1, steps: 1 };
+  const spec = withJobDefaults(trainingJobSpec.parse({ workers: { replicas: 1 }, training }), defaults);
+  const checked = validateTrainingJob({ apiVersion, kind: resource.kind, metadata: { name: 'job' }, spec });
+  const problems = checked.ok ? podSpecProblems(spec.workers.template.spec) : checked.problems;
+  if (problems.length === 0) return defaults;
+  throw new Error(problems.map(({ message }) => `--job-defaults makes jobs invalid: ${message}`).join('\n'));
 }

@@ -1,3 +1,4 @@
+import type { JobDefaults } from '@hayate/crds/job-defaults.ts';
 import { watchJobs } from './job-metrics.ts';
 import type { KubeClient } from './kube/client.ts';
 import type { Clock } from './kube/clock.ts';
@@ -38,6 +39,7 @@ export interface ControllerOptions {
   hasSharedVolume: boolean | undefined;
   serviceAccount: string | undefined;
   gangScheduler: GangSchedulerName | undefined;
+  jobDefaults: JobDefaults | undefined;
   clock: Clock;
   random: () => number;
   log: Log;
@@ -108,6 +110,7 @@ export function jobController(options: ControllerOptions): Controller {
         gpuWorkerImage,
         hasSharedVolume,
         serviceAccount: options.serviceAccount,
+        jobDefaults: options.jobDefaults,
         namespaceJobs: (job) => namespaceJobsOf(job, jobs.store, clusterUid),
       },
       onTransition: (key, { type, reason, message }) =>

@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs';
+import type { JobDefaults } from '@hayate/crds/job-defaults.ts';
 import { pino } from 'pino';
 import { type LeaseFlags, readFlags, usage } from './flags.ts';
 import { serveHealth } from './health.ts';
@@ -26,6 +27,7 @@ export interface OperatorOptions {
   serviceAccount?: string | undefined;
   /** If omitted, as on a local cluster, Kueue is not used either. */
   gangScheduler?: GangSchedulerName | undefined;
+  jobDefaults?: JobDefaults;
   /** Lease for leader election. Omit it only if there is a single replica. */
   lease?: LeaseFlags | undefined;
   /** Called when the lease is lost. The caller must exit, because another replica may take over. */
@@ -67,8 +69,8 @@ export async function startOperator(options: OperatorOptions): Promise<{ close()
   const client = new KubeClient({ ...requests, rateLimiter, mayWriteForMs: () => leadership.mayWriteForMs() });
   const isForeign = (name: string) => leadership.isForeign(name);
   const images = { workerImage, gpuWorkerImage };
-  const { serviceAccount, gangScheduler } = options;
-  const scope = { client, namespace, isForeign, hasSharedVolume, serviceAccount, gangScheduler };
+  const { serviceAccount, gangScheduler, jobDefaults } = options;
+  const scope = { client, namespace, isForeign, hasSharedVolume, serviceAccount, gangScheduler, jobDefaults };
   const controller = jobController({ ...scope, ...images, clock, random, log, metrics, problems });
   metrics.watchLeadership(() => leadership.state === 'leader');
   const readinessProblems = () => {

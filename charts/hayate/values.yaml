@@ -1,9 +1,8 @@
 # Generated from charts/values.ts by `npm run generate`. Do not edit: override values with --set or --values.
 
 images:
-  # Required.
-  # Registry that you have pushed hayate-operator, hayate-worker and hayate-worker-gpu to, for example
-  # registry.example.com/ml.
+  # Registry of hayate-operator, hayate-worker and hayate-worker-gpu, for example registry.example.com/ml.
+  # A released chart defaults to the registry that it was pushed to.
   registry: ""
   # Tag of the three images.
   # Defaults to the chart's appVersion.
@@ -28,6 +27,10 @@ scope: cluster
 # none: create no PodGroups.
 # Jobs select Kueue independently, with scheduling.queueName.
 gangScheduler: auto
+
+# Defaults for all jobs: checkpoint, resources, envFrom, tolerations and queueName.
+# A job keeps the defaults that it was created with.
+jobDefaults: {}
 
 crds:
   # Install the TrainingJob CRD and update it on upgrades.

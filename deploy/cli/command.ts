@@ -82,6 +82,12 @@ function defineCommands(program: Command) {
     )
       .addOption(json('event'))
       .addOption(directory),
+    init: command(
+      'init',
+      'my-model',
+      'Create a project with a program and a manifest',
+      'Writes program.ts, job.yaml, tsconfig.json and .gitignore. Existing files are never overwritten.',
+    ).addArgument(new Argument('[directory]', 'where to create the project (default: the current directory)')),
     run: command(
       'run',
       'job.yaml',
@@ -217,9 +223,11 @@ type Commands = ReturnType<typeof defineCommands>;
 type NamedArgument<Args> = Args extends [string[]]
   ? { files: string[] }
   : Args extends [infer Value]
-    ? string extends Value
-      ? { source: string }
-      : { target: Value }
+    ? undefined extends Value
+      ? { directory: Value }
+      : string extends Value
+        ? { source: string }
+        : { target: Value }
     : unknown;
 
 /** The argument and options of one command. */

@@ -4,6 +4,7 @@ import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
 import { type ParsedCommand, parseCommand } from './command.ts';
 import { CommandError } from './command-error.ts';
 import { count } from './format.ts';
+import { init } from './init.ts';
 import { abortOnInterrupt } from './interrupt.ts';
 import { isUnderNohup, watchLaunchers } from './launcher.ts';
 import {
@@ -42,6 +43,8 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
       const read = readJobs([exampleManifest], terminal);
       return read === undefined ? 2 : trainLocally({ ...command, ...read, keep: false }, terminal, signal);
     }
+    case 'init':
+      return init(command.directory ?? '.', terminal);
     case 'run': {
       const read = readJobs(command.files, terminal);
       return read === undefined ? 2 : trainLocally({ ...command, ...read }, terminal, signal);
@@ -117,7 +120,7 @@ function messageOf(error: unknown, command: ParsedCommand): string {
 }
 
 function directoryOf(command: ParsedCommand): string {
-  return 'directory' in command ? command.directory : '.';
+  return ('directory' in command && command.directory) || '.';
 }
 
 /**

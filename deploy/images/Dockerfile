@@ -10,13 +10,13 @@ ARG NODE_IMAGE=docker.io/library/node:24.21.0-bookworm-slim
 # npm can install packages for any platform, so this stage runs on the build platform, without emulation.
 FROM --platform=$BUILDPLATFORM ${NODE_IMAGE} AS manifests
 WORKDIR /app
-COPY LICENSE package.json package-lock.json .npmrc ./
+COPY LICENSE NOTICE package.json package-lock.json .npmrc ./
 COPY crds/package.json crds/
 COPY operator/package.json operator/
 COPY worker/package.json worker/
 COPY deploy/local/package.json deploy/local/
 COPY deploy/cli/package.json deploy/cli/
-COPY deploy/images/install-packages.sh /
+COPY deploy/images/install-packages.sh deploy/images/notices.ts /
 
 FROM manifests AS operator-packages
 RUN sh /install-packages.sh operator

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs the npm packages that the operator or the worker needs at run time, and lists them in sbom.cdx.json
-# (CycloneDX).
+# (CycloneDX) and THIRD_PARTY_NOTICES.txt.
 set -eu
 part=$1
 if [ "$part" = worker ]; then
@@ -17,8 +17,10 @@ fi
 # Trim package.json so that the SBOM lists only packages that are in the image.
 npm pkg delete devDependencies optionalDependencies scripts
 npm pkg set --json workspaces="[\"crds\", \"$part\"]"
-rm package-lock.json
+npm pkg set --workspaces version="$(node -p 'require("./package.json").version')"
+rm package-lock.json node_modules/.package-lock.json
 npm sbom --sbom-format=cyclonedx > sbom.cdx.json
+node /notices.ts > THIRD_PARTY_NOTICES.txt
 
 # Source maps and type declarations take half of the space, and Node does not need them.
 find node_modules -type f \( -name '*.map' -o -name '*.d.ts' -o -name '*.d.mts' -o -name '*.d.cts' \) -delete

@@ -16,11 +16,11 @@ const read = (file: string) => readFileSync(path.join(root, file), 'utf8');
 const readPackageJson = (folder: string) => JSON.parse(read(path.join(folder, 'package.json'))) as PackageJson;
 
 const programApi = 'worker/api.ts';
-/** Read at run time for the version check between operator and workers. */
-const versioned = 'crds/package.json';
 /** Copied verbatim: examples, and the C++ that `hayate native` compiles. */
 const copiedVerbatim = [
   'LICENSE',
+  'CHANGELOG.md',
+  'crds/trainingjob.schema.json',
   'crds/examples/custom-program.ts',
   'crds/examples/custom-program.yaml',
   'worker/engine/native/addon',
@@ -39,7 +39,7 @@ const workspaces = ['crds', 'operator', 'worker', 'deploy/local', 'deploy/cli'];
 
 function main(into: string): void {
   const loaded = loadedFiles(root, ['deploy/cli/hayate.js', programApi], resolveAsNode).filter(
-    (file) => !file.includes('node_modules/') && (file === versioned || path.basename(file) !== 'package.json'),
+    (file) => !file.includes('node_modules/') && path.basename(file) !== 'package.json',
   );
   const staged = mkdtempSync(path.join(tmpdir(), 'hayate-package-'));
   const write = (file: string, text: string) => {
@@ -64,6 +64,8 @@ function main(into: string): void {
       'package.json',
       JSON.stringify(describePackage(readPackageJson('.'), workspaces.map(readPackageJson)), null, 2),
     );
+    const notices = execFileSync(process.execPath, ['deploy/images/notices.ts'], { cwd: root, maxBuffer: 2 ** 26 });
+    write('THIRD_PARTY_NOTICES.txt', notices.toString());
     write('README.md', read('deploy/npm/README.md'));
     execFileSync('npm', ['pack', '--pack-destination', into], { cwd: staged, stdio: ['ignore', 'inherit', 'pipe'] });
   } finally {

@@ -1,4 +1,5 @@
 import type { CredentialsReference } from '@hayate/crds/credentials.ts';
+import type { JobDefaults } from '@hayate/crds/job-defaults.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { NamespaceJobs } from '@hayate/crds/worker-config.ts';
 import type { NetworkPolicy, Pod, Service } from '../kube/core.ts';
@@ -53,6 +54,7 @@ export interface Plan {
 export interface PlanSettings {
   /** The operator's own service account, as `namespace/name`. Jobs must not use it. */
   serviceAccount?: string | undefined;
+  jobDefaults?: JobDefaults | undefined;
   gangs?: readonly GangIntegration[];
   /** Default worker image. */
   workerImage: string;

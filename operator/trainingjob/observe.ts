@@ -1,3 +1,4 @@
+import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { isManagedExternally } from '@hayate/crds/managed-by.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import {
@@ -102,7 +103,9 @@ export function observe(
     stored,
     identity,
     deleting: deletionTimestamp !== undefined,
-    job: checked.ok ? { ...identity, labels, spec: checked.job.spec } : undefined,
+    job: checked.ok
+      ? { ...identity, labels, spec: withJobDefaults(checked.job.spec, written.data?.defaults) }
+      : undefined,
     problems: checked.ok ? [] : checked.problems.map((problem) => problem.message),
     status: readStatus(written.data, pods),
     written: written.data ?? (stored.status as object),

@@ -25,6 +25,8 @@ export function planJob(observed: Observed, settings: PlanSettings): Plan {
   const { job, status } = observed;
   // The garbage collector deletes everything that the job owns.
   if (observed.deleting) return { actions: [], status: observed.status, events: [] };
+  if (settings.jobDefaults !== undefined && status.defaults === undefined && status.observedGeneration === undefined)
+    return { actions: [], status: { ...status, defaults: settings.jobDefaults }, events: [] };
   if (job === undefined) return rejectSpec(observed);
   if (isFinished(status)) return cleanUp(observed, job);
   if (job.spec.suspend) return suspend(observed, job);

@@ -1,37 +1,39 @@
 import { execFile } from 'node:child_process';
-import { rmSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { promisify } from 'node:util';
 
 const execute = promisify(execFile);
 
-/** Builds container images into a local directory, without a daemon or a registry. */
+/** Builds container images into a local directory, without a daemon. */
 export class Buildah {
-  readonly #storage: readonly string[];
+  /** Makes `npm run release` use the same storage. */
+  readonly env: Readonly<Record<string, string>>;
 
   constructor(directory: string) {
-    this.#storage = ['--root', path.join(directory, 'storage'), '--runroot', path.join(directory, 'run')];
+    const config = path.join(directory, 'storage.conf');
+    writeFileSync(
+      config,
+      `[storage]\ndriver = "overlay"\ngraphroot = "${directory}/storage"\nrunroot = "${directory}/run"\n`,
+    );
+    this.env = { CONTAINER_TOOL: 'buildah', CONTAINERS_STORAGE_CONF: config, BUILDAH_ISOLATION: 'chroot' };
   }
 
   /** Like `docker build`, but never pulls base images. */
   async build(image: string, dockerfile: string, context: string, ...args: readonly string[]): Promise<void> {
-    const options = ['--layers', '--pull-never', '--network=host', '--tag', image, '--file', dockerfile];
-    await this.#run('build', ...options, ...args, context);
+    await this.#run('build', '--layers', '--pull-never', '--tag', image, '--file', dockerfile, ...args, context);
   }
 
   async has(image: string): Promise<boolean> {
     return (await this.#run('images', '--quiet', '--filter', `reference=${image}`)) !== '';
   }
 
-  /** Writes an OCI archive, which `ctr images import` and `docker load` read. */
-  async save(image: string, file: string): Promise<void> {
-    rmSync(file, { force: true });
-    await this.#run('push', image, `oci-archive:${file}:${image}`);
+  async push(image: string): Promise<void> {
+    await this.#run('push', '--tls-verify=false', image);
   }
 
   async #run(...args: readonly string[]): Promise<string> {
-    const env = { ...process.env, BUILDAH_ISOLATION: 'chroot' };
-    const { stdout } = await execute('buildah', [...this.#storage, ...args], { env, maxBuffer: 64 * 2 ** 20 });
+    const { stdout } = await execute('buildah', args, { env: { ...process.env, ...this.env }, maxBuffer: 2 ** 26 });
     return stdout.trim();
   }
 }

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import path from 'node:path';
 import { promisify } from 'node:util';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
+import { chart } from '../chart/helm.ts';
 import { waitForJob } from '../e2e/local-cluster.ts';
 
 const execute = promisify(execFile);
@@ -29,12 +29,18 @@ export async function run(program: string, args: readonly string[], input = ''):
 export const kubectl = (...args: string[]): Promise<string> => run('kubectl', args);
 
 export const operatorNamespace = 'hayate-system';
-export const chart = path.resolve(import.meta.dirname, '../../charts/hayate');
+export const registry = process.env['HAYATE_TEST_REGISTRY'] ?? '';
+/** The files of the release. */
+export const dist = process.env['HAYATE_TEST_DIST'] ?? '';
+/** A control plane runs no pods, so it has no release. */
+const source = registry
+  ? [`oci://${registry}/charts/hayate`, '--plain-http']
+  : [chart, '--set=images.registry=localhost'];
 
-/** Installs or upgrades the chart with this checkout's images, and waits until the operator is ready. */
+/** Installs or upgrades the released chart, and waits until the operator is ready. */
 export function install(...options: string[]): Promise<string> {
-  const common = ['--namespace', operatorNamespace, '--set', 'images.registry=localhost', '--wait', '--timeout', '5m'];
-  return run('helm', ['upgrade', '--install', 'hayate', chart, ...common, ...options]);
+  const common = ['--namespace', operatorNamespace, '--wait', '--timeout', '5m'];
+  return run('helm', ['upgrade', '--install', 'hayate', ...source, ...common, ...options]);
 }
 
 /** A namespace with the restricted Pod Security Standard in enforce and warn mode. */

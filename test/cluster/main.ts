@@ -2,13 +2,13 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
-import { cachePaths } from '@hayate/worker/engine/install/cache.ts';
-import { cpuRelease } from '@hayate/worker/engine/install/release.ts';
 import { skipCommand } from '@hayate/worker/engine/testing/skip.ts';
 import { findPrometheus } from '../dashboards/prometheus.ts';
 import { nodeBinaries } from './binaries.ts';
-import { buildImages } from './images.ts';
+import { cacheDirectory } from './cache.ts';
 import { startNode } from './node.ts';
+import { startRegistry } from './registry.ts';
+import { releaseLocally } from './release.ts';
 import { UnavailableError, unmetRequirements } from './requirements.ts';
 
 const usage = `usage: npm run test:cluster -- [--minutes N] [--build-only] [--control-plane] [-- COMMAND...]
@@ -32,8 +32,7 @@ const testsIn = (directory: string) => [
   path.join(import.meta.dirname, directory, 'mocha.json'),
 ];
 
-const caches = path.dirname(cachePaths(process.env, cpuRelease).root);
-const buildBinaries = (signal: AbortSignal) => nodeBinaries(path.join(caches, 'cluster'), signal, console.log);
+const buildBinaries = (signal: AbortSignal) => nodeBinaries(cacheDirectory('cluster'), signal, console.log);
 
 async function main(argv: string[]): Promise<number> {
   const { values, positionals } = parseArgs({ args: argv, options, allowPositionals: true });
@@ -71,17 +70,19 @@ async function runOnCluster(
     if (!timeout.aborted) throw error;
     throw new UnavailableError('Timed out while building Kubernetes. The next run resumes the build.');
   });
-  const images = kind === 'node' ? await buildImages(path.join(caches, 'images'), new Date(), console.log) : undefined;
+  using release = kind === 'node' ? await releaseLocally(binaries, ['operator', 'worker']) : undefined;
   if (kind === 'node') findPrometheus('prometheus'); // Download it now, since the node's network has no internet access.
-  const node = await startNode(binaries, images).catch((cause: Error) => {
+  const node = await startNode(binaries, kind).catch((cause: Error) => {
     throw new UnavailableError(`The node did not start: ${cause.message}`, { cause });
   });
   try {
+    using _registry = release && (await startRegistry({ ...release, networkPid: node.pid }));
     // The command uses the host's file system and the node's network.
     const child = spawn('nsenter', [`--net=/proc/${node.pid}/ns/net`, '--', ...command], {
       stdio: 'inherit',
       env: {
         ...process.env,
+        ...release?.env,
         PATH: `${binaries}:${process.env['PATH']}`,
         KUBECONFIG: path.join(node.files, 'kubeconfig'),
         HAYATE_TEST_NODE: String(node.pid),

@@ -14,14 +14,13 @@ export interface TestNode {
 }
 
 /**
- * Starts a node and resolves once it can run pods. `binaries` is the output of `tools/build.sh`, and `images` is a
- * directory of image archives (`*.tar`). Without it, only the control plane starts. The node stops when this process
- * exits, even if it is killed.
+ * Starts a node and resolves once it can run pods. `binaries` is the output of `tools/build.sh`. A control plane has
+ * no kubelet. The node stops when this process exits, even if it is killed.
  */
-export async function startNode(binaries: string, images = ''): Promise<TestNode> {
+export async function startNode(binaries: string, kind: 'node' | 'controlPlane'): Promise<TestNode> {
   const script = path.join(import.meta.dirname, 'node/run.sh');
   // A separate process group lets the script clean up after Ctrl-C.
-  const child = spawn(script, [binaries, images], { stdio: ['pipe', 'pipe', 'inherit'], detached: true });
+  const child = spawn(script, [binaries, kind], { stdio: ['pipe', 'pipe', 'inherit'], detached: true });
   const ended = once(child, 'exit');
   const lines = createInterface({ input: child.stdout });
   const [line] = (await Promise.race([once(lines, 'line'), ended.then(() => [])])) as string[];

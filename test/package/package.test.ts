@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { cpSync, existsSync, globSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, globSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
@@ -55,17 +55,11 @@ describe('The npm package @e2e', function () {
     const missing = [...named].filter((guide) => !existsSync(path.join(installed, guide)));
     assert.deepEqual(missing, [], 'help or errors refer to guides that are not packaged');
 
-    for (const extension of ['ts', 'yaml']) {
-      cpSync(
-        path.join(root, `crds/examples/custom-program.${extension}`),
-        path.join(directory, `custom-program.${extension}`),
-      );
-    }
-    assert.equal(
-      await run('npx', 'hayate', 'validate', 'custom-program.yaml'),
-      'custom-program.yaml: custom-program is valid\n',
-    );
-    assert.match(await run('npx', 'hayate', 'run', 'custom-program.yaml'), /custom-program finished in .*% accuracy/);
+    await run('npx', 'hayate', 'init');
+    assert.match(await run('npx', 'hayate', 'validate', 'job.yaml'), /^job.yaml: \S+ is valid\n$/);
+    assert.match(await run('npx', 'hayate', 'run', 'job.yaml'), / finished in .*% accuracy/);
+    const tsc = path.join(root, 'node_modules/.bin/tsc');
+    assert.equal(await run(tsc), '');
 
     await assertLoadsInPlainTfjs(path.join(directory, 'models'), directory);
 
@@ -83,17 +77,13 @@ export default defineTraining({
   data: () => [],
 });\n`,
     );
-    const manifest = readFileSync(path.join(directory, 'custom-program.yaml'), 'utf8').replace(
-      'custom-program.ts',
-      'wrong.ts',
-    );
+    const manifest = readFileSync(path.join(directory, 'job.yaml'), 'utf8').replace('program.ts', 'wrong.ts');
     writeFileSync(path.join(directory, 'wrong.yaml'), manifest);
     await assert.rejects(
       run('npx', 'hayate', 'validate', 'wrong.yaml'),
       /the program's model failed: .* \(at \S*wrong\.ts:3:/,
     );
 
-    const tsc = path.join(root, 'node_modules/.bin/tsc');
     for (const how of [
       ['nodenext', 'nodenext'],
       ['esnext', 'bundler'],
@@ -108,7 +98,7 @@ export default defineTraining({
         '--moduleResolution',
         how[1],
       ];
-      assert.equal(await run(tsc, ...options, 'custom-program.ts', 'layer.ts'), '');
+      assert.equal(await run(tsc, ...options, 'program.ts', 'layer.ts'), '');
       await assert.rejects(run(tsc, ...options, 'wrong.ts'), /wrong\.ts: wrong\.ts\(3,\d+\): error TS2322: [^\n]*\n$/);
     }
   });

@@ -710,6 +710,45 @@ versions:
                     minimum: -2147483648
                     maximum: 2147483647
                     format: int32
+              defaults:
+                type: object
+                description: The administrator's defaults when the job was created.
+                properties:
+                  checkpoint:
+                    type: object
+                    description: Checkpoint location of jobs that set no directory and mount no checkpoint volume.
+                    properties:
+                      directory:
+                        type: string
+                        description: For example s3://BUCKET/PREFIX.
+                        minLength: 1
+                        maxLength: 4096
+                      volumeClaimName:
+                        type: string
+                        description: A claim that exists in each job's namespace.
+                        maxLength: 253
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                  resources:
+                    type: object
+                    description: Requests and limits of the worker container, for each resource that a job does not mention.
+                    x-kubernetes-preserve-unknown-fields: true
+                  envFrom:
+                    type: array
+                    description: Sources of environment variables, such as a Secret with S3 credentials. A job's own take precedence.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                  tolerations:
+                    type: array
+                    description: Tolerations of jobs that set none.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                  queueName:
+                    type: string
+                    description: Kueue LocalQueue of jobs that set none.
+                    maxLength: 63
+                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
               restarts:
                 type: object
                 description: "counted: restarts after failures. recovered: those that were followed by sustained progress; failurePolicy.maxRestarts limits the rest. uncounted: other restarts, for example after an eviction. nextTime: time of the next restart."

@@ -1,7 +1,7 @@
 {{- /* Rejects installations that cannot work, before anything is created. */}}
 {{- $operates := ne .Values.scope "crd" }}
 {{- if and $operates (not .Values.images.registry) }}
-{{- fail "\n\nimages.registry is not set. No public registry has Hayate's images: build them, push them to a registry that your nodes can reach, and pass it with --set images.registry=REGISTRY. docs/install.md shows each command.\n" }}
+{{- fail "\n\nimages.registry is not set. No public registry has Hayate's images: push them with npm run release -- --registry REGISTRY, then install the released chart or --set images.registry=REGISTRY. See docs/install.md.\n" }}
 {{- end }}
 
 {{- /* Only a real cluster lists kinds; `helm template` and `helm lint` know API groups only. */}}

@@ -70,6 +70,9 @@ spec:
             - --gpu-worker-image={{ include "hayate.image" (list . "hayate-worker-gpu") }}
             - --service-account={{ .Release.Namespace }}/hayate-operator
             - --gang-scheduler={{ .Values.gangScheduler }}
+            {{- with .Values.jobDefaults }}
+            - {{ printf "--job-defaults=%s" (toJson .) | quote }}
+            {{- end }}
             - --leader-election
             - --lease-name=hayate-operator
             - --lease-namespace={{ .Release.Namespace }}

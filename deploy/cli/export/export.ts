@@ -2,6 +2,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
+import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
@@ -87,7 +88,8 @@ async function fromCluster(
     userAgent: 'hayate-export',
   });
   try {
-    const job = await client.get<TrainingJob>(resource, namespace, source);
+    const stored = await client.get<TrainingJob>(resource, namespace, source);
+    const job = { ...stored, spec: withJobDefaults(stored.spec, stored.status?.defaults) };
     const { directory } = job.spec.checkpoint;
     if (isS3Url(directory)) return await load(`${directory}/${job.metadata.uid}`, step);
     const file = await downloadCheckpoint(client, kubeconfig, job, step, downloads);

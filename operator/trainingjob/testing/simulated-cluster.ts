@@ -1,3 +1,4 @@
+import type { JobDefaults } from '@hayate/crds/job-defaults.ts';
 import { apiVersion, resource, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { labels, type WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { NetworkPolicy, Pod, Service, Terminated } from '../../kube/core.ts';
@@ -43,6 +44,7 @@ export class SimulatedCluster {
   /** Admission control: returns the error with which the next pod is rejected. */
   admitPod: () => ApiError | undefined = () => undefined;
   gangs: GangIntegration[] = [];
+  jobDefaults: JobDefaults | undefined;
   readonly #delays = new Delays({ nowMs: () => this.nowMs, monotonicMs: () => this.nowMs + this.setBackMs });
   #version = 0;
 
@@ -78,14 +80,14 @@ export class SimulatedCluster {
 
   plan(): Plan | undefined {
     const observed = this.observe();
-    return observed && planJob(observed, { ...settings, gangs: this.gangs });
+    return observed && planJob(observed, { ...settings, gangs: this.gangs, jobDefaults: this.jobDefaults });
   }
 
   /** Runs one reconcile that crashes after `writes` writes. Returns the number of planned writes. */
   reconcileOnce(writes = Number.POSITIVE_INFINITY): number {
     const observed = this.observe();
     if (observed === undefined) return 0;
-    const plan = planJob(observed, { ...settings, gangs: this.gangs });
+    const plan = planJob(observed, { ...settings, gangs: this.gangs, jobDefaults: this.jobDefaults });
     if (plan.credentialsRequest !== undefined) {
       const { attempt, reusable } = plan.credentialsRequest;
       plan.status.credentials = reusable ?? { secretName: `vgg-tls-${attempt}`, certificateSha256: 'digest' };

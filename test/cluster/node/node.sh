@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # The node's init process, started by run.sh.
-# usage: node.sh BINARIES IMAGES FILES CGROUP
-# If IMAGES is empty, only the control plane starts, configured for fake nodes and native PodGroups.
+# usage: node.sh BINARIES KIND FILES CGROUP
+# KIND is node, or controlPlane: then no kubelet starts, and the cluster is
+# configured for fake nodes and native PodGroups.
 set -euo pipefail
 read -r pid _ </proc/self/stat # the process id on the host: /proc is still the host's
 conf=$(dirname "$(readlink -f "$0")")
@@ -11,10 +12,9 @@ trap exit TERM
 # The node has a private /proc, /run and /var. Host files are mounted under /mnt.
 mount -t proc proc /proc
 mount -t tmpfs tmpfs /mnt
-mkdir /mnt/{bin,images,conf}
+mkdir /mnt/{bin,conf}
 cp "$conf"/* /mnt/conf
 mount --bind "$1" /mnt/bin
-[ -z "$2" ] || mount --bind "$2" /mnt/images
 mount --bind "$3" /var
 mount -t tmpfs tmpfs /run
 mkdir -p /var/{log,tmp}
@@ -53,7 +53,7 @@ token=$(head -c 24 /dev/urandom | base64)
 (umask 077 && echo "$token,admin,admin,system:masters" >/var/tokens)
 
 apiserver=() controllers=() scheduler=()
-if [ -z "$2" ]; then
+if [ "$2" = controlPlane ]; then
   gates=--feature-gates=GenericWorkload=true,GangScheduling=true
   # Fake nodes send no heartbeats. The controllers get the operator's rate limit, and the scheduler's limits neither.
   apiserver=("$gates" --runtime-config=scheduling.k8s.io/v1alpha2=true --disable-admission-plugins=TaintNodesByCondition)
@@ -78,16 +78,16 @@ contexts: [{name: test, context: {cluster: test, user: admin}}]
 current-context: test
 END
 
-if [ -n "$2" ]; then
+if [ "$2" = node ]; then
   keep containerd --config /mnt/conf/containerd.toml --log-level warn
   await ctr version
-  for image in /mnt/bin/pause.tar /mnt/images/*.tar; do ctr --namespace k8s.io images import "$image"; done >/var/log/images.log 2>&1
+  ctr --namespace k8s.io images import /mnt/bin/pause.tar >/var/log/images.log 2>&1
 fi
 await kubectl get --raw /readyz
 keep kube-controller-manager --kubeconfig="$KUBECONFIG" --leader-elect=false --root-ca-file=/var/pki/apiserver.crt \
   "${controllers[@]}"
 keep kube-scheduler --kubeconfig="$KUBECONFIG" --leader-elect=false "${scheduler[@]}"
-if [ -n "$2" ]; then
+if [ "$2" = node ]; then
   keep coredns -conf /mnt/conf/Corefile
   keep kubelet --config=/mnt/conf/kubelet.yaml --kubeconfig="$KUBECONFIG" --hostname-override=node --node-ip=$ip --cgroup-root="$4"
   await kubectl wait --for=condition=Ready --timeout=10s node/node

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs a single-node Kubernetes cluster. Once it is ready, prints the PID of the node's init process and its data
 # directory. When stdin closes, the node stops and its files are removed.
-# usage: run.sh BINARIES IMAGES
+# usage: run.sh BINARIES node|controlPlane
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 files=$(mktemp -d --tmpdir hayate-node.XXXXXX)

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
+import { chart } from '../../chart/helm.ts';
 import { createJob, mnistJob } from '../../e2e/local-cluster.ts';
 import {
   apply,
-  chart,
   client,
+  dist,
   install,
   jobUntil,
   kubectl,
@@ -22,7 +23,7 @@ describe('A Helm installation', () => {
     await run('kubectl', ['apply', '--dry-run=server', '--warnings-as-errors', '--filename=-'], objects);
   });
 
-  it('can be upgraded, uninstalled and reinstalled without affecting a running job', async () => {
+  it('can be upgraded, uninstalled and reinstalled from install.yaml without affecting a running job', async () => {
     const training = { program: { builtin: 'mnist' }, globalBatchSize: 64, steps: 1_000_000 };
     await createJob({ client }, mnistJob('untouched', { workers: { replicas: 2 }, training }));
     const { progress: before } = await jobUntil('untouched', ({ progress }) => (progress?.step ?? 0) > 0);
@@ -34,7 +35,9 @@ describe('A Helm installation', () => {
     assert.equal(await pods(), uids);
     await run('helm', ['uninstall', 'hayate', '--namespace', operatorNamespace, '--wait']);
     assert.equal(await pods(), uids);
-    await install();
+    await kubectl('apply', '--server-side', '--force-conflicts', `--filename=${dist}/install.yaml`);
+    await kubectl('rollout', 'status', 'deployment/hayate-operator', '--namespace', operatorNamespace);
+    await install('--take-ownership');
     // The new operator resumes progress updates.
     await jobUntil('untouched', ({ progress }) => (progress?.time ?? '') > (before?.time ?? ''));
     assert.equal(await pods(), uids);

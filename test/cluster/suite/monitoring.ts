@@ -3,13 +3,14 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { chart } from '../../chart/helm.ts';
 import { discover } from '../../dashboards/discovery.ts';
 import { dashboards } from '../../dashboards/expressions.ts';
 import { startDocumentedPrometheus } from '../../dashboards/monitored-cluster.ts';
 import { emptyPanels } from '../../dashboards/panels.ts';
 import { findPrometheus, prometheusMissing } from '../../dashboards/prometheus.ts';
 import { createJob, mnistJob } from '../../e2e/local-cluster.ts';
-import { chart, client, jobUntil, killContainer, waitForSuccess } from '../kubernetes.ts';
+import { client, jobUntil, killContainer, waitForSuccess } from '../kubernetes.ts';
 
 describe('Prometheus on a real cluster', () => {
   it('has data for every panel, and no alert, after a job that lost a worker', async function () {

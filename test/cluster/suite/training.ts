@@ -4,8 +4,7 @@ import path from 'node:path';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { parse } from 'yaml';
 import { createJob, freshCluster, isFinished, waitForJob } from '../../e2e/local-cluster.ts';
-import { images } from '../images.ts';
-import { apply, kubectl, run, waitForSuccess } from '../kubernetes.ts';
+import { apply, kubectl, registry, run, waitForSuccess } from '../kubernetes.ts';
 
 const examples = path.resolve(import.meta.dirname, '../../../crds/examples');
 const read = (name: string) => parse(readFileSync(path.join(examples, name), 'utf8')) as TrainingJob;
@@ -31,7 +30,7 @@ describe('A job on a real cluster', () => {
 
   it('runs a program from a custom worker image', async () => {
     const { spec, ...job } = read('custom-program.yaml');
-    const template = { spec: { containers: [{ name: 'worker', image: images.ownProgram }] } };
+    const template = { spec: { containers: [{ name: 'worker', image: `${registry}/custom-program:1` }] } };
     await apply({ ...job, spec: { ...spec, workers: { ...spec.workers, template } } });
     await waitForSuccess('custom-program');
   });

@@ -16,7 +16,7 @@ import {
 import { convert } from '../stablehlo/types.ts';
 import { type EpilogueAttrs, type EpilogueInputs, epilogue } from './activation.ts';
 import { type Context, type Inputs, type Lowering, type Lowerings } from './lowering.ts';
-import { backwardPadding, forwardPadding, imageStrides, spatialAxes } from './spatial.ts';
+import { backwardPadding, forwardPadding, spatialAxes } from './spatial.ts';
 
 /** The three passes of one way to convolve NHWC images with an HWIO filter. Results need only the right size. */
 interface Algorithm {

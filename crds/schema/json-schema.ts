@@ -1,0 +1,35 @@
+import { apiVersion, resource, trainingJobSpec } from '../trainingjob.ts';
+import type { StructuralSchema } from './apiextensions.ts';
+import { toStructural } from './structural.ts';
+
+/** The JSON Schema of a manifest, for editors. It lacks the CEL rules, which `hayate validate` checks. */
+export function manifestSchema(): object {
+  return {
+    $schema: 'http://json-schema.org/draft-07/schema#',
+    title: resource.kind,
+    type: 'object',
+    required: ['apiVersion', 'kind', 'metadata', 'spec'],
+    properties: {
+      apiVersion: { const: apiVersion },
+      kind: { const: resource.kind },
+      metadata: { type: 'object' },
+      spec: fromStructural(toStructural(trainingJobSpec)),
+    },
+  };
+}
+
+/** Rejects unknown fields, like kubectl's strict validation. */
+function fromStructural(schema: StructuralSchema): object {
+  const { properties, items, additionalProperties, exclusiveMinimum, exclusiveMaximum, format: _, ...rest } = schema;
+  return {
+    ...Object.fromEntries(Object.entries(rest).filter(([key]) => !key.startsWith('x-kubernetes-'))),
+    ...(exclusiveMinimum && { exclusiveMinimum: schema.minimum }),
+    ...(exclusiveMaximum && { exclusiveMaximum: schema.maximum }),
+    ...(items && { items: fromStructural(items) }),
+    ...(typeof additionalProperties === 'object' && { additionalProperties: fromStructural(additionalProperties) }),
+    ...(properties && {
+      properties: Object.fromEntries(Object.entries(properties).map(([name, field]) => [name, fromStructural(field)])),
+      additionalProperties: schema['x-kubernetes-preserve-unknown-fields'] === true,
+    }),
+  };
+}

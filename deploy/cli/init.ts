@@ -1,0 +1,58 @@
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { parseDocument } from 'yaml';
+import { CommandError } from './command-error.ts';
+import type { Terminal } from './output.ts';
+
+const crds = path.resolve(import.meta.dirname, '../../crds');
+
+/** Only for type checking: Node runs the program by stripping its types. */
+const compilerOptions = {
+  target: 'es2024',
+  module: 'preserve',
+  types: ['node'],
+  strict: true,
+  noEmit: true,
+  allowImportingTsExtensions: true,
+  erasableSyntaxOnly: true,
+  verbatimModuleSyntax: true,
+  skipLibCheck: true,
+};
+
+/** Creates a project from the custom-program example. @throws CommandError instead of overwriting a file */
+export function init(project: string, terminal: Pick<Terminal, 'write' | 'cwd'>): number {
+  const directory = path.resolve(terminal.cwd, project);
+  const exists = (file: string) => existsSync(path.join(directory, file));
+  const conflict = ['program.ts', 'job.yaml'].find(exists);
+  if (conflict !== undefined)
+    throw new CommandError('BadInput', `${path.join(project, conflict)} already exists; name another directory`);
+
+  const example = (extension: string) => readFileSync(path.join(crds, `examples/custom-program.${extension}`), 'utf8');
+  const manifest = parseDocument(example('yaml'));
+  manifest.setIn(['metadata', 'name'], jobName(path.basename(directory)));
+  manifest.setIn(['spec', 'training', 'program', 'module'], './program.ts');
+  const schema = path.relative(directory, path.join(crds, 'trainingjob.schema.json'));
+  const files = {
+    'program.ts': example('ts'),
+    'job.yaml': `# yaml-language-server: $schema=${schema}\n${manifest.toString()}`,
+    'tsconfig.json': `${JSON.stringify({ compilerOptions }, null, 2)}\n`,
+    '.gitignore': 'node_modules/\n.hayate/\n',
+  };
+  mkdirSync(directory, { recursive: true });
+  for (const [file, text] of Object.entries(files)) {
+    const isKept = exists(file);
+    if (!isKept) writeFileSync(path.join(directory, file), text);
+    terminal.write(`${isKept ? 'kept   ' : 'created'} ${path.join(project, file)}\n`);
+  }
+  terminal.write(`\nTo train the model:\n  npx hayate run ${path.join(project, 'job.yaml')}\n`);
+  return 0;
+}
+
+/** An RFC 1035 label that leaves room for the suffixes of pod names. */
+function jobName(directory: string): string {
+  const words = directory
+    .toLowerCase()
+    .slice(0, 40)
+    .match(/[a-z][a-z0-9]*/g);
+  return words?.join('-') ?? 'training';
+}

@@ -1,0 +1,31 @@
+/** Prints the license notices of the installed production packages. It runs in image builds, without dev tools. */
+import { execFileSync } from 'node:child_process';
+import { readdirSync, readFileSync } from 'node:fs';
+import path from 'node:path';
+
+interface Installed {
+  pkgid: string;
+  realpath: string;
+  license?: unknown;
+}
+
+const query = execFileSync('npm', ['query', '.prod:not(.workspace):not(:root)'], {
+  encoding: 'utf8',
+  maxBuffer: 2 ** 28,
+});
+const packages = (JSON.parse(query) as Installed[]).toSorted((a, b) => (a.pkgid < b.pkgid ? -1 : 1));
+
+console.log(readFileSync('NOTICE', 'utf8'));
+for (const [text, group] of Map.groupBy(packages, licenseText)) {
+  const names = group.map(({ pkgid, license }) => (typeof license === 'string' ? `${pkgid} (${license})` : pkgid));
+  console.log(
+    `${'='.repeat(80)}\n${[...new Set(names)].join('\n')}\n\n${text || 'Distributed without a license file.'}\n`,
+  );
+}
+
+function licenseText({ realpath }: Installed): string {
+  return readdirSync(realpath, { withFileTypes: true })
+    .filter((entry) => entry.isFile() && /^(licen[cs]e|copying|notice)/i.test(entry.name))
+    .map(({ name }) => readFileSync(path.join(realpath, name), 'utf8').trim())
+    .join('\n\n');
+}

@@ -1,0 +1,45 @@
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { text } from 'node:stream/consumers';
+
+/** A failure that the user can fix. It is printed without a stack. */
+export class ReleaseError extends Error {
+  override readonly name = 'ReleaseError';
+}
+
+export interface Tools {
+  containerTool: string;
+  helm: string;
+}
+
+/** Honors CONTAINER_TOOL and HELM. @throws ReleaseError that lists all missing tools */
+export function findTools(env: NodeJS.ProcessEnv): Tools {
+  const works = (tool: string) => spawnSync(tool, ['version'], { env }).status === 0;
+  const candidates = env['CONTAINER_TOOL'] ? [env['CONTAINER_TOOL']] : ['docker', 'podman', 'buildah'];
+  const containerTool = candidates.find(works);
+  const helm = env['HELM'] || 'helm';
+  const problems = [
+    ...(containerTool
+      ? []
+      : [`no container tool works (tried ${candidates.join(', ')}); install one, or start its daemon`]),
+    ...(works(helm) ? [] : [`${helm} was not found; install Helm: https://helm.sh/docs/intro/install`]),
+  ];
+  if (containerTool === undefined || problems.length > 0) throw new ReleaseError(problems.join('\n'));
+  return { containerTool, helm };
+}
+
+/**
+ * Runs a command, whose progress and errors go to the terminal.
+ * @returns its stdout if `captures`
+ * @throws ReleaseError with `failure` as its message
+ */
+export async function run(
+  [program = '', ...args]: readonly string[],
+  failure: string,
+  captures = false,
+): Promise<string> {
+  const child = spawn(program, args, { stdio: ['ignore', captures ? 'pipe' : 'inherit', 'inherit'] });
+  const [[code], output] = await Promise.all([once(child, 'close'), child.stdout ? text(child.stdout) : '']);
+  if (code !== 0) throw new ReleaseError(failure);
+  return output;
+}
