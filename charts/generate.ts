@@ -1,5 +1,5 @@
 /**
- * Generates the TrainingJob CRD and the derived parts of the chart and docs/security.md. With `--check`, only compares
+ * Generates the TrainingJob CRD, and the derived parts of the chart and the documentation. With `--check`, only compares
  * them with the committed files.
  */
 import { globSync, readFileSync, writeFileSync } from 'node:fs';
@@ -12,6 +12,7 @@ import { stringify } from 'yaml';
 import { fleet } from '../deploy/dashboards/fleet.ts';
 import { job } from '../deploy/dashboards/job.ts';
 import { operator } from '../deploy/dashboards/operator.ts';
+import { referencePages } from '../deploy/docs/references.ts';
 import { policyRules, rbacTable } from './rbac.ts';
 import { valuesSchema, valuesYaml } from './values-files.ts';
 
@@ -34,6 +35,7 @@ const versionPattern =
 const generated: Record<string, string> = {
   ...Object.fromEntries(versioned.map((file) => [file, current(file)?.replace(versionPattern, version)])),
   ...Object.fromEntries(dashboards),
+  ...referencePages(valuesSchema()),
   'crds/trainingjob.schema.json': `${JSON.stringify(manifestSchema(), null, 2)}\n`,
   'crds/trainingjob.yaml': yaml('crds/trainingjob.ts', trainingJobCrd()),
   'charts/hayate/values.yaml': valuesYaml(),
@@ -48,8 +50,8 @@ const generated: Record<string, string> = {
   ),
   'charts/hayate/generated/rules-lease.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'lease')),
   'charts/hayate/generated/rules-cluster.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'cluster')),
-  'docs/security.md': withSection(
-    readFileSync(path.join(root, 'docs/security.md'), 'utf8'),
+  'docs/guides/security.md': withSection(
+    readFileSync(path.join(root, 'docs/guides/security.md'), 'utf8'),
     rbacTable([...permissions, ...Object.values(gangPermissions)]),
   ),
 };
@@ -74,6 +76,7 @@ function current(file: string): string | undefined {
 /** Replaces the text between the two markers in a document. */
 function withSection(document: string, section: string): string {
   const marks = /(<!-- generated from operator\/permissions\.ts -->\n)[^]*?(<!-- end -->)/;
-  if (!marks.test(document)) throw new Error('docs/security.md is missing the markers around its generated table');
+  if (!marks.test(document))
+    throw new Error('docs/guides/security.md is missing the markers around its generated table');
   return document.replace(marks, (_, begin: string, end: string) => `${begin}\n${section}\n${end}`);
 }

@@ -31,6 +31,7 @@ jobs:
       - run: npm ci
       - run: npm run check
       - run: npm run check:workflows
+      - run: npm run check:docs
   tier:
     strategy:
       fail-fast: false

@@ -5,6 +5,8 @@ metadata:
 spec:
   workers:
     replicas: 2
+    template:
+      spec: { containers: [{ name: worker, resources: { requests: { cpu: 250m, memory: 1280Mi } } }] }
   training:
     program:
       module: ./custom-program.ts
@@ -12,3 +14,5 @@ spec:
       learningRate: 0.05
     globalBatchSize: 64
     steps: 200
+  checkpoint:
+    volumeClaimName: checkpoints # on a cluster only; see deploy/checkpoint-volume.yaml

@@ -5,6 +5,8 @@ metadata:
 spec:
   workers:
     replicas: 2
+    template:
+      spec: { containers: [{ name: worker, resources: { requests: { cpu: 250m, memory: 1280Mi } } }] }
   training:
     program:
       module: ./fine-tuning.ts
@@ -13,3 +15,5 @@ spec:
       from: job:digits-0-to-4 # or a file: hayate export digits-0-to-4
     globalBatchSize: 64
     steps: 300
+  checkpoint:
+    volumeClaimName: checkpoints # on a cluster only; see deploy/checkpoint-volume.yaml

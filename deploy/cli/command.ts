@@ -106,7 +106,7 @@ function defineCommands(program: Command) {
       'Run TrainingJobs on a Kubernetes cluster',
       'If training.program.module is a relative path, the program and its relative imports are uploaded in a ' +
         'ConfigMap (at most 1 MiB) that is deleted with the job. A program that imports other npm packages needs a ' +
-        'custom image (docs/images.md). A namespace in the manifest takes precedence over --namespace.',
+        'custom image (docs/guides/images.md). A namespace in the manifest takes precedence over --namespace.',
       'Ctrl-C leaves the job running. Run the same command again to reattach.',
       trainingExitStatus,
     )
@@ -215,6 +215,12 @@ function defineCommands(program: Command) {
       'Exit status: 0 if the engine is ready, 1 if something is missing, 2 for invalid arguments.',
     ).addArgument(new Argument('<target>', 'an engine, or doctor').choices(['cpu', 'xla', 'gpu', 'doctor'] as const)),
   };
+}
+
+/** The name and the help of each command. */
+export function helpTexts(): [string, string][] {
+  const commands = defineCommands(new Command('hayate').configureHelp({ helpWidth: 80 }));
+  return Object.entries(commands).map(([name, command]) => [name, command.helpInformation()]);
 }
 
 type Commands = ReturnType<typeof defineCommands>;

@@ -31,6 +31,7 @@ export function init(project: string, terminal: Pick<Terminal, 'write' | 'cwd'>)
   const manifest = parseDocument(example('yaml'));
   manifest.setIn(['metadata', 'name'], jobName(path.basename(directory)));
   manifest.setIn(['spec', 'training', 'program', 'module'], './program.ts');
+  manifest.deleteIn(['spec', 'checkpoint']); // leaves the location to the cluster's job defaults
   const schema = path.relative(directory, path.join(crds, 'trainingjob.schema.json'));
   const files = {
     'program.ts': example('ts'),

@@ -88,7 +88,7 @@ export function fleet(): DashboardBuilder {
       barGaugePanel({
         title: 'Failures by cause',
         description:
-          'Failures in the selected time range. `evicted` and `podDeleted` are caused by the cluster, `killed` usually by the OOM killer, and `program` and `configuration` by the job. See docs/failure-model.md for all causes.',
+          'Failures in the selected time range. `evicted` and `podDeleted` are caused by the cluster, `killed` usually by the OOM killer, and `program` and `configuration` by the job. See docs/concepts/failure-model.md for all causes.',
         queries: {
           '{{cause}}': `count by (cause) (max by (namespace, job_name, attempt, cause) (last_over_time(hayate_job_failure_timestamp_seconds{${selector}}[$__range])) > \${__from:date:seconds})`,
         },

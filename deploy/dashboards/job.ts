@@ -32,7 +32,7 @@ export function job(): DashboardBuilder {
       queryVariable('job', 'Job', 'label_values(hayate_job_phase{namespace="$namespace"}, job_name)', false),
     )
     .annotation(failures);
-  const panels = [...progress(), ...speed(), ...resources(), ...goodput()];
+  const panels = [...progress(), ...speed(), ...resources(), ...goodput(), ...storage()];
   return panels.reduce((all, panel) => all.withPanel(panel), dashboard);
 }
 
@@ -172,6 +172,30 @@ function goodput() {
       colors: { Training: 'green', Queued: 'yellow', Starting: 'blue', Recovering: 'red', Suspended: 'purple' },
       unit: 's',
       stacked: true,
+      width: 12,
+    }),
+  ];
+}
+
+function storage() {
+  return [
+    timeSeriesPanel({
+      title: 'Data wait by rank',
+      description:
+        'Fraction of time that each rank waits for its next batch. It should be near 0. Otherwise give the workers more CPUs, cache decoded images, or use faster storage.',
+      queries: {
+        'rank {{rank}}': `sum by (rank) (rate(hayate_data_wait_seconds_sum{${selector}}[$__rate_interval])) / sum by (rank) (rate(hayate_step_seconds_sum{${selector}}[$__rate_interval]))`,
+      },
+      unit: 'percentunit',
+      max: 1,
+      width: 12,
+    }),
+    timeSeriesPanel({
+      title: 'Checkpoint age',
+      description:
+        'Time since the last checkpoint was written: the work that losing all workers would cost. If it keeps rising while the job trains, check the storage, or set checkpoint.everySeconds.',
+      queries: { age: `time() - max(hayate_job_checkpoint_timestamp_seconds{${selector}})` },
+      unit: 's',
       width: 12,
     }),
   ];

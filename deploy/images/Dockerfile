@@ -2,7 +2,7 @@
 #
 #   docker build -f deploy/images/Dockerfile --target operator -t hayate-operator .
 #
-# Targets: operator, worker, worker-gpu. See docs/images.md.
+# Targets: operator, worker, worker-gpu. See docs/guides/images.md.
 
 # To pin the base, add its digest: --build-arg NODE_IMAGE=node:24.21.0-bookworm-slim@sha256:…
 ARG NODE_IMAGE=docker.io/library/node:24.21.0-bookworm-slim

@@ -28,12 +28,12 @@ const copiedVerbatim = [
 ];
 /** Guides that CLI messages refer to. */
 const guides = [
-  'docs/programs.md',
-  'docs/data.md',
-  'docs/hugging-face.md',
-  'docs/jobs.md',
-  'docs/images.md',
-  'docs/install.md',
+  'docs/guides/programs.md',
+  'docs/guides/data.md',
+  'docs/guides/hugging-face.md',
+  'docs/guides/jobs.md',
+  'docs/guides/images.md',
+  'docs/guides/install.md',
 ];
 const workspaces = ['crds', 'operator', 'worker', 'deploy/local', 'deploy/cli'];
 

@@ -99,6 +99,11 @@ export const jobMetrics: readonly JobMetric[] = [
     read: ({ status }) => known(status.checkpoint?.step),
   },
   {
+    name: 'hayate_job_checkpoint_timestamp_seconds',
+    help: 'Time at which the latest checkpoint was written.',
+    read: ({ status }) => known(status.checkpoint && Date.parse(status.checkpoint.time) / 1000),
+  },
+  {
     name: 'hayate_job_checkpoint_overdue',
     help: '1 if the CheckpointOverdue condition is true, otherwise 0.',
     read: ({ status }) => [[Number(isTrue(status, 'CheckpointOverdue'))]],

@@ -1,4 +1,4 @@
-/** Every reason that a condition can have. Each needs an entry in docs/runbook.md. */
+/** Every reason that a condition can have. Each needs an entry in docs/guides/runbook.md. */
 export const conditionReasons = [
   // Lifecycle
   'Valid',

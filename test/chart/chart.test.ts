@@ -107,7 +107,7 @@ describeChart('chart values', () => {
   it('require a registry, with an actionable error', () => {
     assert.match(
       errorFor({ 'images.registry': '' }),
-      /images\.registry is not set.*build them, push them.*docs\/install\.md/,
+      /images\.registry is not set.*build them, push them.*docs\/guides\/install\.md/,
     );
   });
 

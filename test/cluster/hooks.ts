@@ -1,5 +1,6 @@
+import path from 'node:path';
 import type { Context } from 'mocha';
-import { apply, client, install, kubectl, operatorNamespace, restrictedNamespace } from './kubernetes.ts';
+import { apply, client, install, kubectl, onNode, operatorNamespace, restrictedNamespace } from './kubernetes.ts';
 
 const untilMs = Number(process.env['HAYATE_TEST_UNTIL_MS']);
 
@@ -18,10 +19,19 @@ async function printDiagnostics(): Promise<void> {
   }
 }
 
+/** The node has no provisioner, so the claim of the examples binds to a static volume. */
+async function createCheckpointVolume(): Promise<void> {
+  await onNode('mkdir --parents --mode=777 /var/checkpoints');
+  const spec = { accessModes: ['ReadWriteOnce'], capacity: { storage: '20Gi' }, hostPath: { path: '/var/checkpoints' } };
+  await apply({ apiVersion: 'v1', kind: 'PersistentVolume', metadata: { name: 'checkpoints' }, spec });
+  await kubectl('apply', '--filename', path.resolve(import.meta.dirname, '../../deploy/checkpoint-volume.yaml'));
+}
+
 /** Installs the operator before the tests, and prints the state of the cluster when a test fails. */
 export const mochaHooks = {
   async beforeAll(): Promise<void> {
     await apply(restrictedNamespace('default'), restrictedNamespace(operatorNamespace));
+    await createCheckpointVolume();
     await install().catch(async (error: unknown) => {
       await printDiagnostics();
       throw error;

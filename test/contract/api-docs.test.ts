@@ -1,38 +1,12 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { exportsOf } from '../../deploy/docs/api-exports.ts';
 import * as api from '../../worker/api.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
-
-interface Export {
-  name: string;
-  doc: string;
-  /** The indented lines of the declaration. */
-  body: string;
-}
-
-const declaration = /(?:^\/\*\*((?:(?!\*\/)[\s\S])*)\*\/\n)?^export (?:async )?\w+ (\w+).*\n((?: .*\n)*)/gm;
-const reexport = /^export (?:type )?(?:\*|\{([^}]*)\})(?: from '(.*)')?;/gm;
-
-/** The declarations that a module exports, following re-exports. Fails if one cannot be found. */
-function exportsOf(file: string): Export[] {
-  const text = readFileSync(file, 'utf8');
-  const from = (specifier = '') => exportsOf(path.resolve(path.dirname(file), specifier));
-  const own = [...text.matchAll(declaration)].map(([, doc = '', name = '', body = '']) => ({ name, doc, body }));
-  const lists = [...text.matchAll(reexport)];
-  assert.equal(own.length + lists.length, text.match(/^export /gm)?.length, `${file} has an unknown form of export`);
-  const others = lists.flatMap(([, names, specifier]) => {
-    if (names === undefined) return from(specifier);
-    return (names.match(/\b(?!type\b)\w+/g) ?? []).map((name) => {
-      const source = specifier ?? new RegExp(`^import [^;]*\\b${name}\\b[^;]*'(.*)';`, 'm').exec(text)?.[1];
-      return from(source).find((each) => each.name === name) ?? assert.fail(`${source} does not declare ${name}`);
-    });
-  });
-  return [...own, ...others];
-}
 
 describe('TSDoc of the hayate package', () => {
   const all = exportsOf(path.join(root, 'worker/api.ts'));

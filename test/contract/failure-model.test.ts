@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 
-const docs = path.resolve(import.meta.dirname, '../../docs');
+const docs = path.resolve(import.meta.dirname, '../../docs/concepts');
 const read = (file: string) => readFileSync(path.join(docs, file), 'utf8');
 
 /** A link's optional title is part of the test's title. */

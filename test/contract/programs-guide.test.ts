@@ -11,7 +11,7 @@ import { train } from '../comparison/train.ts';
 
 const examples = path.resolve(import.meta.dirname, '../../crds/examples');
 const guide = ['programs.md', 'data.md']
-  .map((file) => readFileSync(path.resolve(import.meta.dirname, '../../docs', file), 'utf8'))
+  .map((file) => readFileSync(path.resolve(import.meta.dirname, '../../docs/guides', file), 'utf8'))
   .join('\n');
 const [fullProgram = '', ...parts] = [...guide.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, body]) => body as string);
 

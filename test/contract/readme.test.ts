@@ -31,25 +31,19 @@ async function validate(files: Record<string, string>): Promise<{ stdout: string
 }
 
 describe('README', () => {
-  it('shows a complete, valid program and manifest', async () => {
-    const files: Record<string, string> = {};
-    for (const [language, file] of [
-      ['ts', 'custom-program.ts'],
-      ['yaml', 'custom-program.yaml'],
-    ] as const) {
-      const [snippet = '', ...others] = blocks(read('README.md'), language);
-      assert.equal(snippet, read(`crds/examples/${file}`), `crds/examples/${file} reads otherwise`);
-      assert.deepEqual(others, []);
-      files[file] = snippet;
-    }
-    assert.deepEqual(await validate(files), { stdout: 'custom-program.yaml: custom-program is valid\n', stderr: '' });
+  it('has at most 150 lines', () => {
+    assert.ok(read('README.md').trimEnd().split('\n').length <= 150);
   });
 
-  it('shows what hayate plan prints', async () => {
+  it('shows the fine-tuning example', () => {
+    assert.deepEqual(blocks(read('README.md'), 'yaml'), [read('crds/examples/hugging-face/smollm2.yaml')]);
+  });
+
+  it('links a guide that shows what hayate plan prints', async () => {
     const args = [path.join(root, 'deploy/cli/hayate.js'), 'plan', 'crds/examples/custom-program.yaml'];
     const env = { ...process.env, HAYATE_ENGINE: 'wasm' };
     const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: root, env });
-    assert.deepEqual(blocks(read('README.md'), 'text'), [`${stdout.trimEnd()}\n`]);
+    assert.deepEqual(blocks(read('docs/guides/local.md'), 'text'), [`${stdout.trimEnd()}\n`]);
   });
 
   it('names npm scripts that exist', () => {
@@ -65,7 +59,7 @@ describe('README', () => {
   });
 
   it('and the installation guide show valid manifests', async () => {
-    const [manifest = '', ...others] = blocks(read('docs/install.md'), 'yaml').filter((text) =>
+    const [manifest = '', ...others] = blocks(read('docs/guides/install.md'), 'yaml').filter((text) =>
       text.includes('TrainingJob\n'),
     );
     assert.deepEqual(others, []);

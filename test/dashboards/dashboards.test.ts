@@ -122,7 +122,7 @@ describe('dashboards and alerts over a real run @e2e', function () {
     const series = await query('count by (__name__) ({__name__=~"hayate_.+"})');
     const names = new Set(series.map(({ metric }) => metric['__name__']?.replace(/_(bucket|sum|count)$/, '') ?? ''));
     assert.ok(names.size > 20);
-    const text = readFileSync(path.join(root, 'docs/metrics.md'), 'utf8');
+    const text = readFileSync(path.join(root, 'docs/reference/metrics.md'), 'utf8');
     assert.deepEqual(
       [...names].filter((name) => !new RegExp(`\`${name}[{\`]`).test(text)),
       [],

@@ -13,15 +13,15 @@ export interface MonitoredCluster {
   close(): Promise<void>;
 }
 
-/** The configuration in docs/metrics.md for a Prometheus without the Prometheus Operator. */
+/** The configuration in docs/guides/monitoring.md for a Prometheus without the Prometheus Operator. */
 function documented(): ScrapeConfig {
-  const text = readFileSync(path.resolve(import.meta.dirname, '../../docs/metrics.md'), 'utf8');
+  const text = readFileSync(path.resolve(import.meta.dirname, '../../docs/guides/monitoring.md'), 'utf8');
   const [, yaml = ''] = /^```yaml\n(.*?)^```$/ms.exec(text) ?? [];
   const [first] = (parse(yaml) as { scrape_configs: [ScrapeConfig] }).scrape_configs;
   return first;
 }
 
-/** Starts Prometheus with the scrape config of docs/metrics.md, but discovers pods from the file `targets`. */
+/** Starts Prometheus with the scrape config of docs/guides/monitoring.md, but discovers pods from the file `targets`. */
 export function startDocumentedPrometheus(
   program: string,
   directory: string,

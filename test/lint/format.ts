@@ -8,10 +8,11 @@ const files = globSync(['*', '.ci/*', '{charts,crds,deploy,docs,operator,test,wo
   exclude: ['**/node_modules', '**/generated'],
 });
 const matching = (pattern: RegExp) => files.filter((file) => pattern.test(file));
+const isHandWritten = (file: string) => !readFileSync(file, 'utf8').startsWith('<!-- Generated');
 
 const formatters = {
   biome: isCheck ? ['ci', '--error-on-warnings'] : ['check', '--write'],
-  prettier: [isCheck ? '--check' : '--write', '--log-level=warn', ...matching(/\.md$/)],
+  prettier: [isCheck ? '--check' : '--write', '--log-level=warn', ...matching(/\.md$/).filter(isHandWritten)],
   'clang-format': [...(isCheck ? ['--dry-run', '-Werror'] : ['-i']), ...matching(/\.(cc|h|cu)$/)],
 };
 for (const [command, args] of Object.entries(formatters)) {

@@ -6,6 +6,7 @@ import path from 'node:path';
 import { promisify } from 'node:util';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { assertLoadsInPlainTfjs } from './plain-tfjs.ts';
+import { tutorialBlocks } from './tutorial.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
 const { version } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as { version: string };
@@ -13,7 +14,7 @@ const tarball = `hayate-${version}.tgz`;
 const unreachable = /ENOTCACHED|ENOTFOUND|EAI_AGAIN|ECONNREFUSED|ETIMEDOUT|ENETUNREACH/;
 const maxBytes = 1_000_000;
 /** Omits the optional Node binary (190 MB), since the running Node is recent enough. */
-const installFlags = ['--omit=optional', '--prefer-offline', '--no-audit', '--no-fund'];
+const npmSettings = { npm_config_omit: 'optional', npm_config_prefer_offline: 'true', npm_config_audit: 'false' };
 
 describe('The npm package @e2e', function () {
   this.timeout(600_000);
@@ -26,7 +27,11 @@ describe('The npm package @e2e', function () {
   /** Runs a command in the test project, without this checkout's npm settings. */
   async function run(command: string, ...args: string[]): Promise<string> {
     const inherited = Object.entries(process.env).filter(([name]) => !/^npm_/i.test(name));
-    const env = { ...Object.fromEntries(inherited), PATH: `${path.dirname(process.execPath)}:${process.env['PATH']}` };
+    const env = {
+      ...Object.fromEntries(inherited),
+      ...npmSettings,
+      PATH: `${path.dirname(process.execPath)}:${process.env['PATH']}`,
+    };
     const done = promisify(execFile)(command, args, { cwd: directory, env });
     const { stdout, stderr } = await done.catch((error: { stdout: string; stderr: string }) =>
       assert.fail(`${[command, ...args].join(' ')}: ${error.stdout}${error.stderr}`),
@@ -35,31 +40,31 @@ describe('The npm package @e2e', function () {
   }
 
   // A single test, because installing TensorFlow.js takes most of a minute.
-  it('installs, declares its types, and trains', async function () {
+  it('works as in the tutorial, and declares its types', async function () {
     await run(process.execPath, path.join(root, 'deploy/npm/main.ts'), directory);
     assert.ok(statSync(path.join(directory, tarball)).size < maxBytes);
 
-    await run('npm', 'init', '-y');
-    try {
-      await run('npm', 'install', ...installFlags, `./${tarball}`);
-    } catch (error) {
+    const output = await run('bash', '-euc', tutorialBlocks('first-model', 'sh').join('')).catch((error: unknown) => {
       if (unreachable.test(String(error))) skipTest(this, 'the npm registry is unreachable');
       throw error;
-    }
+    });
+    assert.match(output, /job.yaml: moons is valid\n[^]*predicted peak[^]*moons finished in .*% accuracy/);
+    assert.deepEqual(tutorialBlocks('first-model', 'ts'), [
+      readFileSync(path.join(directory, 'moons/program.ts'), 'utf8'),
+    ]);
+    for (const file of ['model.json', 'model.safetensors', 'index.html'])
+      assert.ok(existsSync(path.join(directory, 'exported/moons', file)), file);
 
     const installed = path.join(directory, 'node_modules/hayate');
     const code = globSync('deploy/**/*.js', { cwd: installed }).map((file) =>
       readFileSync(path.join(installed, file), 'utf8'),
     );
-    const named = new Set(code.join('\n').match(/\bdocs\/[\w-]+\.md/g));
+    const named = new Set(code.join('\n').match(/\bdocs\/[\w/-]+\.md/g));
     const missing = [...named].filter((guide) => !existsSync(path.join(installed, guide)));
     assert.deepEqual(missing, [], 'help or errors refer to guides that are not packaged');
 
-    await run('npx', 'hayate', 'init');
-    assert.match(await run('npx', 'hayate', 'validate', 'job.yaml'), /^job.yaml: \S+ is valid\n$/);
-    assert.match(await run('npx', 'hayate', 'run', 'job.yaml'), / finished in .*% accuracy/);
     const tsc = path.join(root, 'node_modules/.bin/tsc');
-    assert.equal(await run(tsc), '');
+    assert.equal(await run(tsc, '--project', 'moons'), '');
 
     await assertLoadsInPlainTfjs(path.join(directory, 'models'), directory);
 
@@ -77,7 +82,7 @@ export default defineTraining({
   data: () => [],
 });\n`,
     );
-    const manifest = readFileSync(path.join(directory, 'job.yaml'), 'utf8').replace('program.ts', 'wrong.ts');
+    const manifest = readFileSync(path.join(directory, 'moons/job.yaml'), 'utf8').replace('program.ts', 'wrong.ts');
     writeFileSync(path.join(directory, 'wrong.yaml'), manifest);
     await assert.rejects(
       run('npx', 'hayate', 'validate', 'wrong.yaml'),
@@ -98,7 +103,7 @@ export default defineTraining({
         '--moduleResolution',
         how[1],
       ];
-      assert.equal(await run(tsc, ...options, 'program.ts', 'layer.ts'), '');
+      assert.equal(await run(tsc, ...options, 'moons/program.ts', 'layer.ts'), '');
       await assert.rejects(run(tsc, ...options, 'wrong.ts'), /wrong\.ts: wrong\.ts\(3,\d+\): error TS2322: [^\n]*\n$/);
     }
   });

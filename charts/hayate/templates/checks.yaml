@@ -1,7 +1,7 @@
 {{- /* Rejects installations that cannot work, before anything is created. */}}
 {{- $operates := ne .Values.scope "crd" }}
 {{- if and $operates (not .Values.images.registry) }}
-{{- fail "\n\nimages.registry is not set. No public registry has Hayate's images: push them with npm run release -- --registry REGISTRY, then install the released chart or --set images.registry=REGISTRY. See docs/install.md.\n" }}
+{{- fail "\n\nimages.registry is not set. No public registry has Hayate's images: push them with npm run release -- --registry REGISTRY, then install the released chart or --set images.registry=REGISTRY. See docs/guides/install.md.\n" }}
 {{- end }}
 
 {{- /* Only a real cluster lists kinds; `helm template` and `helm lint` know API groups only. */}}
@@ -16,7 +16,7 @@
 {{- $annotations := dig "metadata" "annotations" (dict) $role }}
 {{- $name := get $annotations "meta.helm.sh/release-name" }}
 {{- $namespace := get $annotations "meta.helm.sh/release-namespace" }}
-{{- if and $role (or (ne $name .Release.Name) (ne $namespace .Release.Namespace)) }}
+{{- if and $name (or (ne $name .Release.Name) (ne $namespace .Release.Namespace)) }}
 {{- fail (printf "\n\nAn operator already watches all namespaces of this cluster: release %q in namespace %q. Upgrade that one, or uninstall it first; running jobs are not affected.\n" $name $namespace) }}
 {{- end }}
 {{- end }}

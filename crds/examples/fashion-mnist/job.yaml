@@ -6,6 +6,8 @@ metadata:
 spec:
   workers:
     replicas: 2
+    template:
+      spec: { containers: [{ name: worker, resources: { requests: { cpu: 250m, memory: 1280Mi } } }] }
   training:
     program:
       module: ./program.ts
@@ -13,3 +15,5 @@ spec:
       folder: /tmp/fashion-mnist
     globalBatchSize: 128
     epochs: 2
+  checkpoint:
+    volumeClaimName: checkpoints # on a cluster only; see deploy/checkpoint-volume.yaml

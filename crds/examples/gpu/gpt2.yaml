@@ -12,6 +12,8 @@ spec:
   workers:
     replicas: 2
     resourceName: nvidia.com/gpu # one per worker
+    template:
+      spec: { containers: [{ name: worker, resources: { requests: { cpu: '4', memory: 8Gi } } }] }
   training:
     program:
       builtin: gpt2
@@ -19,4 +21,5 @@ spec:
     steps: 500
     precision: BFloat16 # weights and optimizer state stay in float32
   checkpoint:
+    volumeClaimName: checkpoints # on a cluster only; see deploy/checkpoint-volume.yaml
     everySteps: 250

@@ -13,6 +13,8 @@ spec:
     replicas: 4 # machines
     processesPerWorker: 8 # GPUs per machine
     resourceName: nvidia.com/gpu
+    template:
+      spec: { containers: [{ name: worker, resources: { requests: { cpu: '32', memory: 56Gi } } }] }
   training:
     program:
       builtin: resnet50
@@ -20,4 +22,5 @@ spec:
     steps: 5000
     precision: TF32
   checkpoint:
+    volumeClaimName: checkpoints # on a cluster only; see deploy/checkpoint-volume.yaml
     everySteps: 500

@@ -12,6 +12,8 @@ spec:
   workers:
     replicas: 2
     resourceName: nvidia.com/gpu # one per worker
+    template:
+      spec: { containers: [{ name: worker, resources: { requests: { cpu: '4', memory: 8Gi } } }] }
   training:
     program:
       builtin: resnet50
@@ -19,4 +21,5 @@ spec:
     steps: 100
     precision: TF32 # rounds matmul inputs to a 10-bit mantissa; Float32 is more precise but slower
   checkpoint:
+    volumeClaimName: checkpoints # on a cluster only; see deploy/checkpoint-volume.yaml
     everySteps: 50

@@ -6,6 +6,8 @@ metadata:
 spec:
   workers:
     replicas: 1
+    template:
+      spec: { containers: [{ name: worker, resources: { requests: { cpu: '1', memory: 4Gi } } }] }
   training:
     program:
       builtin: image-classification
@@ -17,3 +19,5 @@ spec:
       learningRate: 0.001
     globalBatchSize: 6
     epochs: 2
+  checkpoint:
+    volumeClaimName: checkpoints # on a cluster only; see deploy/checkpoint-volume.yaml

@@ -6,6 +6,8 @@ metadata:
 spec:
   workers:
     replicas: 2
+    template:
+      spec: { containers: [{ name: worker, resources: { requests: { cpu: '1', memory: 4Gi } } }] }
   training:
     program:
       builtin: causal-lm
@@ -19,3 +21,5 @@ spec:
       learningRate: 0.003
     globalBatchSize: 4
     epochs: 1
+  checkpoint:
+    volumeClaimName: checkpoints # on a cluster only; see deploy/checkpoint-volume.yaml

@@ -42,7 +42,7 @@ export async function downloadCheckpoint(
   const worker = await workerOf(client, job);
   const isRunning = worker.status?.phase === 'Running';
   if (!isRunning && hasEphemeralVolume(worker)) {
-    const advice = 'set checkpoint.volumeClaimName to persist checkpoints (docs/jobs.md)';
+    const advice = 'set checkpoint.volumeClaimName to persist checkpoints (docs/guides/jobs.md)';
     throw new CommandError('BadInput', `the checkpoints of job ${name} were lost with its pod; ${advice}`);
   }
   const reader = isRunning ? worker : await startReader(client, job, worker);

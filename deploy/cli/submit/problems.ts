@@ -38,7 +38,7 @@ function messageOf(error: ApiError, { context, server }: ClusterAccess, attempte
     case 404:
       return detail.startsWith('namespaces ')
         ? `there is no namespace ${namespace}: kubectl --context ${context} create namespace ${namespace}, or choose another one with --namespace`
-        : `the cluster of context ${context} has no TrainingJob CRD, so Hayate is not installed there; docs/install.md says how to install it`;
+        : `the cluster of context ${context} has no TrainingJob CRD, so Hayate is not installed there; docs/guides/install.md says how to install it`;
     case 422:
       if (isImmutableFieldError(error)) return conflict(attempted, `--context ${context} --namespace ${namespace}`);
       return `${kind} ${name} was rejected: ${error.causes.flatMap(({ message }) => message ?? []).join('; ') || detail}`;

@@ -61,27 +61,12 @@ describe('A job with persistent checkpoints', () => {
   };
 
   before(async () => {
-    await onNode('mkdir --parents --mode=777 /var/checkpoints');
-    const common = { accessModes: ['ReadWriteOnce'], storageClassName: '' };
-    const storage = '1Gi';
     await apply(
       {
         apiVersion: 'v1',
         kind: 'ConfigMap',
         metadata: { name: 'programs', namespace: 'default' },
         data: { 'small.ts': readFileSync(path.join(programs, 'small.ts'), 'utf8') },
-      },
-      {
-        apiVersion: 'v1',
-        kind: 'PersistentVolume',
-        metadata: { name: 'checkpoints' },
-        spec: { ...common, capacity: { storage }, hostPath: { path: '/var/checkpoints' } },
-      },
-      {
-        apiVersion: 'v1',
-        kind: 'PersistentVolumeClaim',
-        metadata: { name: 'checkpoints', namespace: 'default' },
-        spec: { ...common, volumeName: 'checkpoints', resources: { requests: { storage } } },
       },
     );
     await start('undisturbed');

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
+import { existsSync, mkdtempDisposableSync, readFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { parse } from 'yaml';
@@ -10,11 +11,15 @@ const examples = path.resolve(import.meta.dirname, '../../../crds/examples');
 const read = (name: string) => parse(readFileSync(path.join(examples, name), 'utf8')) as TrainingJob;
 
 describe('A job on a real cluster', () => {
-  it('produces the same weights as a local run', async () => {
+  it('produces the same weights as a local run, and keeps them for `hayate export`', async () => {
     await kubectl('apply', '--filename', path.join(examples, 'mnist.yaml'));
     const { progress } = await waitForSuccess('mnist');
     const accuracy = progress?.validation?.metrics['accuracy'];
     assert.ok(Number(accuracy) > 0.9, `accuracy ${accuracy}`);
+
+    using exported = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-export-'));
+    await run('npx', ['hayate', 'export', 'mnist', '--namespace', 'default', '--output', exported.path]);
+    assert.ok(existsSync(path.join(exported.path, 'mnist/model.safetensors')));
 
     process.env['HAYATE_ENGINE'] = progress?.engine;
     const local = await freshCluster();

@@ -25,6 +25,7 @@ export interface MetricsSource {
 }
 
 export interface Metrics {
+  registry: Registry;
   step: (step: StepDone) => void;
   /** Mean over all ranks. */
   loss: (loss: number) => void;
@@ -51,6 +52,12 @@ export function createMetrics(source: MetricsSource): Metrics {
   const exposed = new Histogram({
     name: 'hayate_exposed_communication_seconds',
     help: 'Time per step that compute was blocked on the gradient all-reduce.',
+    buckets: secondsBuckets,
+    registers,
+  });
+  const dataWait = new Histogram({
+    name: 'hayate_data_wait_seconds',
+    help: 'Time per step that compute waited for the data loader.',
     buckets: secondsBuckets,
     registers,
   });
@@ -102,9 +109,11 @@ export function createMetrics(source: MetricsSource): Metrics {
   engine.set({ engine: name, device, precision }, 1);
   for (const metric of [...collected(source), ...processMetrics()]) registry.registerMetric(metric);
   return {
+    registry,
     step: (step) => {
       seconds.observe(step.seconds);
       exposed.observe(step.exposedSeconds);
+      dataWait.observe(step.dataSeconds);
       done.set(step.step);
       skipped.reset();
       skipped.inc(step.skippedSteps ?? 0);

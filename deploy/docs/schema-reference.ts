@@ -1,0 +1,46 @@
+import { code, prose, table } from './markdown.ts';
+
+/** What a CRD's structural schema and a JSON Schema have in common. */
+export interface Schema {
+  type?: string;
+  description?: string;
+  default?: unknown;
+  enum?: unknown[];
+  required?: string[];
+  properties?: Record<string, Schema>;
+  items?: Schema;
+  'x-kubernetes-validations'?: { message?: string }[];
+}
+
+/** One section with a table of fields for each object in `schema`, whose own path is `name`. */
+export function schemaSections(schema: Schema, name = ''): string[] {
+  if (schema.items !== undefined) return schemaSections(schema.items, `${name}[]`);
+  const fields = Object.entries(schema.properties ?? {});
+  if (fields.length === 0) return [];
+  const rows = fields.map(([key, field]) => [
+    code(key),
+    typeOf(field),
+    schema.required?.includes(key) ? 'required' : defaultOf(field),
+    field.description ?? '',
+  ]);
+  const rules = (schema['x-kubernetes-validations'] ?? []).flatMap(({ message }) =>
+    message ? `- ${prose(message)}` : [],
+  );
+  return [
+    ...(name === '' ? [] : [`## ${name}`]),
+    table(['field', 'type', 'default', 'description'], rows),
+    ...(rules.length === 0 ? [] : ['Validation rules:', rules.join('\n')]),
+    ...fields.flatMap(([key, field]) => schemaSections(field, name === '' ? key : `${name}.${key}`)),
+  ];
+}
+
+function typeOf({ type = 'any', items, enum: values }: Schema): string {
+  if (values !== undefined) return values.map((value) => code(String(value))).join(', ');
+  return items === undefined ? type : `list of ${typeOf(items)}`;
+}
+
+function defaultOf({ default: value, properties }: Schema): string {
+  return value === undefined || properties !== undefined
+    ? ''
+    : code(JSON.stringify(value, null, 1).replaceAll(/\s+/g, ' '));
+}
