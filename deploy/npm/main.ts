@@ -23,6 +23,8 @@ const copiedVerbatim = [
   'crds/trainingjob.schema.json',
   'crds/examples/custom-program.ts',
   'crds/examples/custom-program.yaml',
+  'crds/examples/hugging-face/commands.jsonl',
+  'crds/examples/hugging-face/smollm2.yaml',
   'worker/engine/native/addon',
   'worker/engine/xla/addon',
 ];

@@ -22,7 +22,11 @@ async function printDiagnostics(): Promise<void> {
 /** The node has no provisioner, so the claim of the examples binds to a static volume. */
 async function createCheckpointVolume(): Promise<void> {
   await onNode('mkdir --parents --mode=777 /var/checkpoints');
-  const spec = { accessModes: ['ReadWriteOnce'], capacity: { storage: '20Gi' }, hostPath: { path: '/var/checkpoints' } };
+  const spec = {
+    accessModes: ['ReadWriteOnce'],
+    capacity: { storage: '20Gi' },
+    hostPath: { path: '/var/checkpoints' },
+  };
   await apply({ apiVersion: 'v1', kind: 'PersistentVolume', metadata: { name: 'checkpoints' }, spec });
   await kubectl('apply', '--filename', path.resolve(import.meta.dirname, '../../deploy/checkpoint-volume.yaml'));
 }

@@ -14,7 +14,7 @@ spec:
     processesPerWorker: 8 # GPUs per machine
     resourceName: nvidia.com/gpu
     template:
-      spec: { containers: [{ name: worker, resources: { requests: { cpu: '32', memory: 56Gi } } }] }
+      spec: { containers: [{ name: worker, resources: { requests: { cpu: "32", memory: 56Gi } } }] }
   training:
     program:
       builtin: resnet50

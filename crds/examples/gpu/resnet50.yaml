@@ -13,7 +13,7 @@ spec:
     replicas: 2
     resourceName: nvidia.com/gpu # one per worker
     template:
-      spec: { containers: [{ name: worker, resources: { requests: { cpu: '4', memory: 8Gi } } }] }
+      spec: { containers: [{ name: worker, resources: { requests: { cpu: "4", memory: 8Gi } } }] }
   training:
     program:
       builtin: resnet50

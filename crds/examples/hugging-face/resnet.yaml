@@ -7,7 +7,7 @@ spec:
   workers:
     replicas: 1
     template:
-      spec: { containers: [{ name: worker, resources: { requests: { cpu: '1', memory: 4Gi } } }] }
+      spec: { containers: [{ name: worker, resources: { requests: { cpu: "1", memory: 4Gi } } }] }
   training:
     program:
       builtin: image-classification

@@ -61,14 +61,12 @@ describe('A job with persistent checkpoints', () => {
   };
 
   before(async () => {
-    await apply(
-      {
-        apiVersion: 'v1',
-        kind: 'ConfigMap',
-        metadata: { name: 'programs', namespace: 'default' },
-        data: { 'small.ts': readFileSync(path.join(programs, 'small.ts'), 'utf8') },
-      },
-    );
+    await apply({
+      apiVersion: 'v1',
+      kind: 'ConfigMap',
+      metadata: { name: 'programs', namespace: 'default' },
+      data: { 'small.ts': readFileSync(path.join(programs, 'small.ts'), 'utf8') },
+    });
     await start('undisturbed');
     undisturbed = (await waitForSuccess('undisturbed')).progress?.weightsDigest;
     assert.ok(undisturbed);

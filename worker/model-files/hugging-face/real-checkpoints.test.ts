@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
-import { homedir, tmpdir } from 'node:os';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { openEngine } from '../../engine/open.ts';
 import { type Case, fineTune, fixture, readSafetensors, relativeError } from './testing/fine-tune.ts';
+import { transformersPython } from './testing/python.ts';
 
 const tolerance = 1e-4;
 const cases: (Case & { trainingTolerance?: number })[] = [
@@ -19,19 +20,12 @@ const cases: (Case & { trainingTolerance?: number })[] = [
   { model: fixture('vit'), learningRate: 1e-2, targetModules: ['q_proj', 'fc2'] },
 ];
 
-function installPython(): string {
-  const venv = join(process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache'), 'hayate', 'transformers');
-  execFileSync('python3', ['-m', 'venv', venv]);
-  execFileSync(join(venv, 'bin/pip'), ['install', '--quiet', '-r', fixture('../requirements.txt')]);
-  return join(venv, 'bin/python');
-}
-
 describe('checkpoints from the Hugging Face Hub @long', function () {
   this.timeout(1_800_000);
   let python: string;
   let folder: string;
   before(() => {
-    python = process.env['HAYATE_TEST_PYTHON'] ?? installPython();
+    python = transformersPython();
   });
   beforeEach(() => {
     folder = mkdtempSync(join(tmpdir(), 'hayate-hugging-face-'));

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 
 export const commit = 'c0'.repeat(20);
 
-/** Serves a folder as the revisions `main` and `refs/pr/1` of every model of the owner `test`. */
+/** Serves a folder as the revisions `main` and `refs/pr/1` of every model of one owner. */
 export class HubServer {
   /** Names of the requested files. */
   readonly downloads: string[] = [];
@@ -16,16 +16,18 @@ export class HubServer {
   /** Replaces the next response with a file. */
   fault: ((content: Buffer, response: ServerResponse) => void) | undefined;
   readonly #folder: string;
+  readonly #repository: { owner: string; sha: string };
   readonly #server = createServer((request, response) => this.#respond(request, response));
 
-  constructor(folder: string) {
+  constructor(folder: string, repository = { owner: 'test', sha: commit }) {
+    this.#repository = repository;
     this.#folder = folder;
   }
 
   /** Returns the endpoint. */
-  async listen(): Promise<string> {
-    await once(this.#server.listen(0, '127.0.0.1'), 'listening');
-    return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
+  async listen(host = '127.0.0.1'): Promise<string> {
+    await once(this.#server.listen(0, host), 'listening');
+    return `http://${host}:${(this.#server.address() as AddressInfo).port}`;
   }
 
   close(): void {
@@ -33,10 +35,11 @@ export class HubServer {
   }
 
   #respond({ url = '', headers }: IncomingMessage, response: ServerResponse): void {
-    const pattern = `/test/[\\w-]+/(\\w+)/(?:main|refs%2Fpr%2F1|${commit})(?:/(.+))?$`;
+    const { owner, sha } = this.#repository;
+    const pattern = `/${owner}/[\\w-]+/(\\w+)/(?:main|refs%2Fpr%2F1|${sha})(?:/(.+))?$`;
     const [, route, name = ''] = new RegExp(pattern).exec(url) ?? [];
     if (route === undefined) response.writeHead(404).end();
-    else if (route === 'revision') response.end(JSON.stringify({ sha: commit }));
+    else if (route === 'revision') response.end(JSON.stringify({ sha }));
     else if (route === 'tree') response.end(JSON.stringify(readdirSync(this.#folder).map((path) => this.#entry(path))));
     else if (this.token !== undefined && headers.authorization !== `Bearer ${this.token}`)
       response.writeHead(401).end();
