@@ -1,6 +1,6 @@
 /**
- * Generates the TrainingJob CRD, and the derived parts of the chart and the documentation. With `--check`, only compares
- * them with the committed files.
+ * Generates the TrainingJob CRD, and the derived parts of the chart and the documentation. With `--check`, only
+ * compares them with the committed files.
  */
 import { globSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';

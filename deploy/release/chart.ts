@@ -7,7 +7,9 @@ import { run, type Tools } from './tools.ts';
 const root = path.resolve(import.meta.dirname, '../..');
 const namespace = 'hayate-system';
 
-/** Packages the chart with `registry` as its default, so that installing needs no values. Returns the archive's path. */
+/**
+ * Packages the chart with `registry` as its default, so that installing needs no values. Returns the archive's path.
+ */
 export async function packageChart({ helm }: Tools, registry: string, directory: string): Promise<string> {
   const staged = path.join(directory, 'chart');
   cpSync(path.join(root, 'charts/hayate'), staged, { recursive: true });

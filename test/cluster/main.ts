@@ -71,7 +71,8 @@ async function runOnCluster(
     throw new UnavailableError('Timed out while building Kubernetes. The next run resumes the build.');
   });
   using release = kind === 'node' ? await releaseLocally(binaries, ['operator', 'worker']) : undefined;
-  if (kind === 'node') findPrometheus('prometheus'); // Download it now, since the node's network has no internet access.
+  // Download it now, since the node's network has no internet access.
+  if (kind === 'node') findPrometheus('prometheus');
   const node = await startNode(binaries, kind).catch((cause: Error) => {
     throw new UnavailableError(`The node did not start: ${cause.message}`, { cause });
   });

@@ -67,7 +67,8 @@ async function openBuildah(now: Date): Promise<Buildah> {
   mkdirSync(path.join(cache, month), { recursive: true });
   for (const other of readdirSync(cache)) {
     if (!/^\d{4}-\d{2}$/.test(other) || other === month) continue;
-    await execute('umount', [path.join(cache, other, 'storage/overlay')]).catch(() => {}); // buildah may leave it mounted
+    // buildah may leave it mounted.
+    await execute('umount', [path.join(cache, other, 'storage/overlay')]).catch(() => {});
     rmSync(path.join(cache, other), { recursive: true });
   }
   const buildah = new Buildah(path.join(cache, month));

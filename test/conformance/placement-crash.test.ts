@@ -25,7 +25,9 @@ function podGroupCrd() {
   return { ...crd, metadata: { name: `${plural}.${group}` }, spec: { ...crd.spec, group, names, versions } };
 }
 
-/** Worker 0 has a device fault in attempt 1, does not fit without its node in attempt 2, and runs alone in attempt 3. */
+/**
+ * Worker 0 has a device fault in attempt 1, does not fit without its node in attempt 2, and runs alone in attempt 3.
+ */
 async function schedule(rig: Rig, { metadata: { name } }: Pod): Promise<void> {
   if (name === 'young-w0-a1' || name === 'young-w0-a3') await rig.run(name);
   if (name === 'young-w0-a1') await rig.end(name, exitCodes.deviceFailed);

@@ -21,7 +21,9 @@ function documented(): ScrapeConfig {
   return first;
 }
 
-/** Starts Prometheus with the scrape config of docs/guides/monitoring.md, but discovers pods from the file `targets`. */
+/**
+ * Starts Prometheus with the scrape config of docs/guides/monitoring.md, but discovers pods from the file `targets`.
+ */
 export function startDocumentedPrometheus(
   program: string,
   directory: string,

@@ -13,7 +13,9 @@ export function reflectorOf<T extends KubeObject>(resource: Resource): Reflector
   return new Reflector<T>({ ...options, resource });
 }
 
-/** Nodes `fake-0`, `fake-1`, ... and their kubelets. A bound pod is ready at once, and a deleted one is gone at once. */
+/**
+ * Nodes `fake-0`, `fake-1`, ... and their kubelets. A bound pod is ready at once, and a deleted one is gone at once.
+ */
 export class FakeNodes {
   readonly pods = reflectorOf<Pod>(podResource);
   /** Node name → exit code with which every container on it fails. */

@@ -1,7 +1,7 @@
 /**
- * The two phases of a two-shot all-reduce as separate collectives, for a sharded optimizer (ADR 30). The bucket consists
- * of `worldSize` equal shards, each a multiple of 16 elements. Like two-shot, both phases are hierarchical if hosts
- * have several ranks, and the reduction order is that of schedule/tree.ts.
+ * The two phases of a two-shot all-reduce as separate collectives, for a sharded optimizer (ADR 30). The bucket
+ * consists of `worldSize` equal shards, each a multiple of 16 elements. Like two-shot, both phases are hierarchical if
+ * hosts have several ranks, and the reduction order is that of schedule/tree.ts.
  */
 
 import type { Ranks } from '../types.ts';

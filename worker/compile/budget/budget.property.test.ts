@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { parseQuantity } from '@hayate/crds/quantity.ts';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Engine } from '../../engine/engine.ts';
 import { generator } from '../../engine/random.ts';
 import { openTestEngine } from '../../engine/testing/test-engines.ts';
@@ -78,7 +78,7 @@ function convolutional(blocks: readonly Record<'normalizes' | 'drops' | 'isResid
   return { model, loss, data, optimizer: () => ({ kind: 'sgd', learningRate: 0.01 }) };
 }
 
-const deep = convolutional(Array(4).fill({ normalizes: true, drops: true, isResidual: true }));
+const deep = convolutional(Array.from({ length: 4 }, () => ({ normalizes: true, drops: true, isResidual: true })));
 
 /** Trains three steps, and checks the engine's bytes against the plan. */
 async function train(engine: Engine, program: TrainingProgram, changes: Partial<BuildRequest> = {}) {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { fitBudget } from './fit.ts';
 import { largestSize } from './largest-size.ts';
 import { StrategySearch } from './search.ts';

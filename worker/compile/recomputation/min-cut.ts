@@ -16,7 +16,7 @@ interface Arc {
  */
 export function minCut(edges: readonly Edge[], source: number, sink: number): Set<number> {
   const arcs = new Map<number, Arc[]>();
-  const arcsOf = (vertex: number) => arcs.get(vertex) ?? (arcs.set(vertex, []).get(vertex) as Arc[]);
+  const arcsOf = (vertex: number) => arcs.get(vertex) ?? arcs.set(vertex, []).get(vertex)!;
   for (const { from, to, capacity } of edges) {
     const arc = { to, residual: capacity } as Arc;
     arc.reverse = { to: from, residual: 0, reverse: arc };
