@@ -2,9 +2,10 @@ import assert from 'node:assert/strict';
 import { readFlags } from './flags.ts';
 
 describe('readFlags', () => {
-  const inCluster = { KUBERNETES_SERVICE_HOST: '10.96.0.1', HAYATE_WORKER_IMAGE: 'w:1' };
+  const readInCluster = (argv: string[], env = {}) =>
+    readFlags(['--worker-image=w:1', ...argv], { KUBERNETES_SERVICE_HOST: '10.96.0.1', ...env });
   const leaseOf = (argv: string[], env: object) => {
-    const flags = readFlags(['--leader-election', ...argv], { ...inCluster, ...env });
+    const flags = readInCluster(['--leader-election', ...argv], env);
     return flags === 'help' ? undefined : flags.lease;
   };
 
@@ -23,6 +24,14 @@ describe('readFlags', () => {
     assert.equal(leaseOf([], env)?.namespace, 'system');
     assert.equal(leaseOf(['--namespace', 'team'], env)?.namespace, 'team');
     assert.equal(leaseOf(['--namespace', 'team', '--lease-namespace', 'other'], env)?.namespace, 'other');
+  });
+
+  it('rejects job defaults that request GPUs or make jobs invalid', () => {
+    const read = (defaults: object) => readInCluster([`--job-defaults=${JSON.stringify(defaults)}`]);
+    const jobDefaults = { resources: { requests: { cpu: 2 } }, checkpoint: { directory: 's3://models/all' } };
+    assert.partialDeepStrictEqual(read(jobDefaults), { jobDefaults });
+    assert.throws(() => read({ resources: { limits: { 'nvidia.com/gpu': 1 } } }), /must not request GPUs/);
+    assert.throws(() => read({ checkpoint: { directory: 'gs://models' } }), /makes jobs invalid/);
   });
 
   it('gives each process a unique identity, even within one pod', () => {

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { hostname } from 'node:os';
 import { parseArgs } from 'node:util';
+import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { wildcardAddress } from '@hayate/crds/ip-families.ts';
 import { type JobDefaults, jobDefaults, withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { podSpecProblems } from '@hayate/crds/pod-template.ts';
@@ -10,8 +11,8 @@ import { pino } from 'pino';
 import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/pod-groups.ts';
 
 export const usage = `hayate-operator: runs TrainingJobs.
-  --worker-image IMAGE       default worker image (or HAYATE_WORKER_IMAGE)
-  --gpu-worker-image IMAGE   default image for GPU workers (or HAYATE_GPU_WORKER_IMAGE); default: the worker image
+  --worker-image IMAGE       default worker image
+  --gpu-worker-image IMAGE   default image for GPU workers; default: the worker image
   --kubeconfig FILE          default: KUBECONFIG, else the pod's service account
   --namespace NAME           watch only this namespace; default: all
   --service-account NS/NAME  the operator's own service account; jobs that name it are rejected
@@ -66,7 +67,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
     },
   });
   if (values.help) return 'help';
-  const workerImage = values['worker-image'] ?? env['HAYATE_WORKER_IMAGE'] ?? '';
+  const workerImage = values['worker-image'] ?? '';
   const kubeconfigFile = values.kubeconfig ?? env['KUBECONFIG'];
   const metricsPort = Number(values['metrics-port']);
   const levels = Object.keys(pino.levels.values);
@@ -80,7 +81,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
       Boolean(kubeconfigFile || env['KUBERNETES_SERVICE_HOST']),
       'not in a cluster: --kubeconfig or KUBECONFIG must name a file',
     ],
-    [workerImage !== '', '--worker-image or HAYATE_WORKER_IMAGE must name an image'],
+    [workerImage !== '', '--worker-image must name an image'],
     [
       /^\d{1,5}$/.test(values['metrics-port']) && metricsPort <= 65_535,
       `--metrics-port ${values['metrics-port']}: not a port number from 0 to 65535`,
@@ -103,7 +104,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
   return {
     kubeconfigFile: kubeconfigFile || undefined,
     workerImage,
-    gpuWorkerImage: (values['gpu-worker-image'] ?? env['HAYATE_GPU_WORKER_IMAGE']) || undefined,
+    gpuWorkerImage: values['gpu-worker-image'] || undefined,
     namespace,
     serviceAccount,
     gangScheduler,
@@ -120,6 +121,9 @@ function parseJobDefaults(json: string): JobDefaults {
   const defaults = jobDefaults.strict().parse(JSON.parse(json));
   const training = { program: { builtin: 'mnist' }, globalBatchSize: 1, steps: 1 };
   const spec = withJobDefaults(trainingJobSpec.parse({ workers: { replicas: 1 }, training }), defaults);
+  // The API server validates a job's GPU count, precision and transport without its defaults.
+  if (deviceOf(spec.workers) === 'gpu')
+    throw new Error('--job-defaults must not request GPUs; set workers.resourceName in each GPU job');
   const checked = validateTrainingJob({ apiVersion, kind: resource.kind, metadata: { name: 'job' }, spec });
   const problems = checked.ok ? podSpecProblems(spec.workers.template.spec) : checked.problems;
   if (problems.length === 0) return defaults;

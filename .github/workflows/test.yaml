@@ -48,6 +48,11 @@ jobs:
       - uses: actions/setup-node@v5
         with: { node-version: 24, cache: npm }
       - run: apt-get update && apt-get install --yes --no-install-recommends buildah chromium iproute2 mmdebstrap python3-pip
+      - if: matrix.tier == 'e2e'
+        uses: mamba-org/setup-micromamba@v2
+        with: { micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none }
+      - if: matrix.tier == 'e2e'
+        uses: azure/setup-kubectl@v4
       - run: npm ci
       - if: matrix.tier != 'cluster'
         run: npx hayate native cpu && npx hayate native xla && npm run bench -- stock-setup

@@ -369,11 +369,7 @@ export const invalidSamples: readonly Sample[] = [
     manifest: manifest({ metadata: { labels: { a: 1 } } }),
     field: 'metadata.labels.a',
   },
-  {
-    what: 'a name that is too long',
-    manifest: manifest({ metadata: { name: 'a'.repeat(46) } }),
-    field: 'metadata.name',
-  },
+  { what: 'an overlong name', manifest: manifest({ metadata: { name: 'a'.repeat(46) } }), field: 'metadata.name' },
   { what: 'a name with a dot', manifest: manifest({ metadata: { name: 'a.b' } }), field: 'metadata.name' },
   { what: 'a name that starts with a digit', manifest: manifest({ metadata: { name: '1a' } }), field: 'metadata.name' },
   {

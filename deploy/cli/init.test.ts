@@ -23,6 +23,11 @@ describe('hayate init', () => {
     }
   });
 
+  it('names the job after the directory, including its numbers', () => {
+    init('run-2', terminal);
+    assert.match(read('run-2', 'job.yaml'), /^ {2}name: run-2$/m);
+  });
+
   it('links a JSON Schema that accepts the manifest and rejects a misspelled field', () => {
     init('.', terminal);
     const manifest = read('job.yaml');

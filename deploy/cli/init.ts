@@ -53,7 +53,8 @@ export function init(project: string, terminal: Pick<Terminal, 'write' | 'cwd'>)
 function jobName(directory: string): string {
   const words = directory
     .toLowerCase()
+    .replace(/^[^a-z]+/, '')
     .slice(0, 40)
-    .match(/[a-z][a-z0-9]*/g);
+    .match(/[a-z0-9]+/g);
   return words?.join('-') ?? 'training';
 }

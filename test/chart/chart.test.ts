@@ -3,6 +3,7 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
+import { readFlags } from '@hayate/operator/flags.ts';
 import { parse } from 'yaml';
 import { describeChart, findObject, helm, type Rendered, render, set } from './helm.ts';
 
@@ -52,6 +53,12 @@ describeChart('the chart', () => {
       assert.equal(status, 0, String(stderr));
       assert.equal(args.includes('--namespace=here'), scope === 'namespace');
     }
+  });
+
+  it('passes the job defaults of the installation guide to the operator', () => {
+    const guide = readFileSync(path.join(root, 'docs/guides/install.md'), 'utf8');
+    const values = parse(/^jobDefaults:[^`]*/m.exec(guide)![0]) as Record<string, unknown>;
+    assert.partialDeepStrictEqual(readFlags(operatorOf(render(values)).args, { KUBECONFIG: 'any' }), values);
   });
 
   it('creates nothing outside its namespace with scope=namespace', () => {
@@ -107,7 +114,7 @@ describeChart('chart values', () => {
   it('require a registry, with an actionable error', () => {
     assert.match(
       errorFor({ 'images.registry': '' }),
-      /images\.registry is not set.*build them, push them.*docs\/guides\/install\.md/,
+      /images\.registry is not set.*npm run release.*docs\/guides\/install\.md/,
     );
   });
 

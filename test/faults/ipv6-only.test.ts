@@ -16,7 +16,7 @@ import { configure, inNamespaces } from './namespaces.ts';
 const nodeIp = 'fd00::1';
 
 /** Runs a module in a new network namespace that has no IPv4 address, not even on loopback. */
-function startPod(name: string, ip: string, module: string, env: Record<string, string | undefined>): void {
+function startPod(name: string, ip: string, module: string, env: NodeJS.ProcessEnv, ...args: string[]): void {
   configure(
     `ip netns add ${name}`,
     `ip link add name ${name} master pods up type veth peer name eth0 netns ${name}`,
@@ -25,7 +25,7 @@ function startPod(name: string, ip: string, module: string, env: Record<string, 
     ),
   );
   const cwd = mkdtempSync('/run/pod-');
-  spawn('ip', ['netns', 'exec', name, process.execPath, fileURLToPath(import.meta.resolve(module))], {
+  spawn('ip', ['netns', 'exec', name, process.execPath, fileURLToPath(import.meta.resolve(module)), ...args], {
     cwd,
     env: { ...env, PATH: process.env['PATH'], HAYATE_VOLUME: cwd },
     stdio: ['ignore', 'inherit', 'inherit'],
@@ -68,10 +68,13 @@ describe('an IPv6-only cluster @e2e', function () {
       const rig = await Rig.start();
       const until = (what: string, holds: () => boolean | Promise<boolean>) => rig.until(what, holds, 120_000);
       writeFileSync('/run/kubeconfig', kubeconfig(await exposeApi(rig.api.url)));
-      startPod('operator', 'fd00::2', '@hayate/operator/main.ts', {
-        KUBECONFIG: '/run/kubeconfig',
-        HAYATE_WORKER_IMAGE: 'worker:1',
-      });
+      startPod(
+        'operator',
+        'fd00::2',
+        '@hayate/operator/main.ts',
+        { KUBECONFIG: '/run/kubeconfig' },
+        '--worker-image=w:1',
+      );
       const workers = { replicas: 2, processesPerWorker: 2 };
       await rig.apply(faultyJob('job', { parameters: { batchMs: 50 } }, { workers }));
       await until('the pods', () => rig.pods().length === 2);

@@ -23,6 +23,7 @@ describe('podEnvironment', () => {
     const host = {
       HAYATE_ENGINE: 'native',
       HAYATE_DEVICE: 'gpu',
+      HAYATE_LOADER_THREADS: '2',
       CUDA_VISIBLE_DEVICES: '1',
       LD_LIBRARY_PATH: '/cuda',
       XDG_CACHE_HOME: '/cache',

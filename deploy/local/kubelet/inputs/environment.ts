@@ -35,10 +35,11 @@ const inherited: readonly string[] = [
   'TMPDIR',
   'LANG',
   'TZ',
-  // Engine and device selection, and library locations.
+  // Engine and device selection, thread counts, and library locations.
   'HAYATE_ENGINE',
   'HAYATE_DEVICE',
   'HAYATE_NATIVE_THREADS',
+  'HAYATE_LOADER_THREADS',
   'HAYATE_GPU_MEMORY_LIMIT_MIB',
   'HAYATE_XLA_PLUGIN',
   'HAYATE_NCCL_LIBRARY',
