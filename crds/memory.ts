@@ -12,7 +12,7 @@ export const memory = z
       )
       .optional()
       .describe(
-        'Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss and micro-batches that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.',
+        'Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss, micro-batches and a sharded optimizer that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.',
       ),
     recycling: z
       .boolean()

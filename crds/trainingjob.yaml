@@ -222,7 +222,7 @@ spec:
                                 x-kubernetes-preserve-unknown-fields: true
                             restartPolicy:
                               type: string
-                              description: "Must be Never: the operator restarts all workers together."
+                              description: "Must be Never: the operator replaces failed pods."
                               enum:
                                 - Never
                           x-kubernetes-preserve-unknown-fields: true
@@ -335,7 +335,7 @@ spec:
                       format: int32
                     precision:
                       type: string
-                      description: "Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires workers.resourceName and an Ampere or newer GPU. BFloat16 is the fastest: mixed precision with bfloat16 matmuls, convolutions, attention and activations, and float32 weights, optimizer state, normalization statistics, softmax and loss. It requires an Ampere or newer GPU, or HAYATE_ENGINE=xla on CPUs; other CPU engines log a warning and use float32."
+                      description: "Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires an Ampere or newer GPU. BFloat16 is the fastest: mixed precision with bfloat16 matmuls, convolutions, attention and activations, and float32 weights, optimizer state, normalization statistics, softmax and loss. It requires an Ampere or newer GPU, or HAYATE_ENGINE=xla on CPUs; other CPU engines log a warning and use float32."
                       default: Float32
                       enum:
                         - Float32
@@ -419,7 +419,7 @@ spec:
                   properties:
                     budget:
                       type: string
-                      description: Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss and micro-batches that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.
+                      description: Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss, micro-batches and a sharded optimizer that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.
                       maxLength: 32
                       pattern: ^([1-9][0-9]*(\.[0-9]+)?|0\.[0-9]*[1-9][0-9]*)([kMGT]|[KMGT]i)$
                     recycling:

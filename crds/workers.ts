@@ -32,10 +32,7 @@ const podTemplate = z.looseObject({
   spec: z
     .looseObject({
       containers: z.array(container).min(1).max(16).optional().describe('The first container is the worker.'),
-      restartPolicy: z
-        .enum(['Never'])
-        .optional()
-        .describe('Must be Never: the operator restarts all workers together.'),
+      restartPolicy: z.enum(['Never']).optional().describe('Must be Never: the operator replaces failed pods.'),
     })
     .optional(),
 });

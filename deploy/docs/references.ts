@@ -12,7 +12,7 @@ export function referencePages(helmValues: Schema): Record<string, string> {
   const pages = {
     trainingjob: [
       '# TrainingJob',
-      `API version: \`${apiVersion}\`. Editors can use the [JSON Schema](../../crds/trainingjob.schema.json).`,
+      `API version: \`${apiVersion}\`. The JSON Schema for editors is \`crds/trainingjob.schema.json\`, also in the npm package.`,
       ...schemaSections(toStructural(trainingJobSpec), 'spec'),
       ...schemaSections(toStructural(trainingJobStatus), 'status'),
     ],

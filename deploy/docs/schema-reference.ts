@@ -9,6 +9,7 @@ export interface Schema {
   required?: string[];
   properties?: Record<string, Schema>;
   items?: Schema;
+  'x-kubernetes-preserve-unknown-fields'?: boolean;
   'x-kubernetes-validations'?: { message?: string }[];
 }
 
@@ -29,6 +30,9 @@ export function schemaSections(schema: Schema, name = ''): string[] {
   return [
     ...(name === '' ? [] : [`## ${name}`]),
     table(['field', 'type', 'default', 'description'], rows),
+    ...(schema['x-kubernetes-preserve-unknown-fields']
+      ? ['All other fields of the Kubernetes type are allowed too.']
+      : []),
     ...(rules.length === 0 ? [] : ['Validation rules:', rules.join('\n')]),
     ...fields.flatMap(([key, field]) => schemaSections(field, name === '' ? key : `${name}.${key}`)),
   ];

@@ -47,7 +47,12 @@ export default defineConfig({
     },
   },
   ignoreDeadLinks: 'localhostLinks',
+  // Tables and 120-column code need the width of the outline.
+  transformPageData({ relativePath, frontmatter }) {
+    if (/^(reference|tutorials|architecture|benchmarks)/.test(relativePath)) frontmatter['aside'] = false;
+  },
   themeConfig: {
+    nav: [{ text: 'Reference', items: pages('reference/*') }],
     search: { provider: 'local' },
     sidebar: [
       { text: 'Tutorials', items: pages('tutorials/first-model', 'tutorials/*') },

@@ -8,7 +8,7 @@
 {{- $isConnected := .Capabilities.APIVersions.Has "v1/Pod" }}
 {{- $installsCrd := and .Values.crds.enabled (ne .Values.scope "namespace") }}
 {{- if and $isConnected (not $installsCrd) (not (.Capabilities.APIVersions.Has "hayate.dev/v1alpha1/TrainingJob")) }}
-{{- fail "\n\nThe TrainingJob CRD is missing, and this release does not install it. A cluster administrator must install it once: helm install hayate-crd charts/hayate --namespace hayate-system --create-namespace --set scope=crd\n" }}
+{{- fail "\n\nThe TrainingJob CRD is missing, and this release does not install it. A cluster administrator must install it once: helm install hayate-crd oci://REGISTRY/charts/hayate --namespace hayate-system --create-namespace --set scope=crd\n" }}
 {{- end }}
 
 {{- if eq .Values.scope "cluster" }}
