@@ -1,5 +1,5 @@
 import type { TrainingState } from '../checkpoint/state.ts';
-import { allTensors, mapTensors, totalBytes } from '../checkpoint/state-buffer.ts';
+import { allTensors, mapTensors, totalBytes, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
 import { type Bucket, gradientBuckets } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
@@ -142,13 +142,15 @@ function describeSegments({ nodes }: Graph, { steady }: Plan): string {
 
 /** See {@link hostMemoryBytes}. */
 export function hostBytes(planned: Awaited<ReturnType<typeof planTraining>>, worldSize: number): number {
+  const { tensors } = planned.initializers;
+  const copiedBytes = totalBytes(tensors) - (shardingOf(planned.buckets) ? totalBytes(withoutSlots(tensors)) : 0);
   return hostMemoryBytes({
     device: planned.gpu === undefined ? 'cpu' : 'gpu',
     peakBytes: peakBytes(planned),
     stateBytes: totalBytes(allTensors(planned.initializers)),
     gradientBytes:
       worldSize === 1 ? 0 : gradientBuckets(planned.buckets).reduce((sum, { elements }) => sum + 4 * elements, 0),
-    snapshotBytes: worldSize === 1 || shardingOf(planned.buckets) ? 0 : totalBytes(planned.initializers.tensors),
+    snapshotBytes: worldSize === 1 ? 0 : copiedBytes,
     readAheadBytes: readAheadBytes(planned),
   });
 }

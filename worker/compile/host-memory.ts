@@ -12,7 +12,10 @@ interface RankMemory {
   /** Predicted peak of the engine. */
   peakBytes: number;
   stateBytes: number;
-  /** The in-memory snapshot of ADR 26. Only two ranks hold one, but all pods have the same request. */
+  /**
+   * The in-memory snapshot (ADR 26), or the consolidated slots of a sharded optimizer (ADR 30). At most two ranks hold
+   * either, but all pods have the same request.
+   */
   snapshotBytes: number;
   /** Of the all-reduce, or 0 for a single rank. */
   gradientBytes: number;

@@ -96,7 +96,7 @@ export class Planner {
     const refuse = (smallest: { peakBytes: number; plan: { baseBytes: number } }, isEstimated: boolean) => {
       const sizes = { budgetBytes, smallestBytes: smallest.peakBytes, baseBytes: smallest.plan.baseBytes };
       return new ConfigurationError(
-        [describeRefusal({ ...sizes, isEstimate: isEstimated, obstacle: this.obstacle })],
+        [describeRefusal({ ...sizes, capacityBytes, isEstimate: isEstimated, obstacle: this.obstacle })],
         'memoryBudget',
       );
     };
@@ -111,8 +111,8 @@ export class Planner {
   }
 
   /**
-   * The estimated peak for another batch size with full recomputation, the most loss chunks and no micro-batches.
-   * Infinite if the model does not accept that size.
+   * The estimated peak for another batch size without micro-batches: that of `base`, or with full recomputation and the
+   * most loss chunks if that is lower. Infinite if the model does not accept that size.
    */
   async smallPeakAt(batchSize: number, base: Strategy): Promise<number> {
     const other =
@@ -121,7 +121,11 @@ export class Planner {
         : await Planner.trace(withBatchSize(this.#request, batchSize), this.#target).catch(ignoreFixedBatchSize);
     const strategy = { ...base, recomputation: maxRecomputationLevel, microBatches: 1 };
     const chunked = await other?.search.estimate({ ...strategy, lossChunks: maxParts });
-    return (chunked ?? (await other?.search.estimate({ ...strategy, lossChunks: 1 })))?.peakBytes ?? Infinity;
+    const candidates = [
+      chunked ?? (await other?.search.estimate({ ...strategy, lossChunks: 1 })),
+      await other?.search.estimate({ ...base, microBatches: 1 }),
+    ];
+    return Math.min(...candidates.map((candidate) => candidate?.peakBytes ?? Infinity));
   }
 
   async #estimate(strategy: Strategy): Promise<Estimate | undefined> {

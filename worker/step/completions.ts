@@ -11,8 +11,9 @@ import { trainStep } from './train-step.ts';
 
 /** Takes the place of the loss, so that only a token id leaves the device. `position` is one-hot, `[1, length]`. */
 const nextToken: LossFunction = (tf, position, logits) => {
-  const selected = tf.sum(tf.mul(logits, tf.reshape(tf.cast(position, 'float32'), [1, -1, 1])), 1);
-  return { sum: tf.sum(tf.cast(tf.argMax(selected, -1), 'float32')), count: 1 };
+  // Reducing each row first lets the output head run in chunks.
+  const tokens = tf.cast(tf.argMax(logits, -1), 'float32');
+  return { sum: tf.sum(tf.mul(tokens, tf.reshape(tf.cast(position, 'float32'), tokens.shape))), count: 1 };
 };
 
 interface Decoder extends CompletionOptions {
@@ -67,7 +68,7 @@ export class Completions {
   }
 }
 
-async function planDecoder({ request, captured, graph }: CompiledTraining): Promise<Decoder | undefined> {
+async function planDecoder({ request, captured, graph, validation }: CompiledTraining): Promise<Decoder | undefined> {
   const { engine, program, parameters } = request;
   const options = await (async () => await program.validation?.completions?.(parameters))().catch((error: unknown) => {
     throw asProgramError('validation.completions', error);
@@ -82,7 +83,9 @@ async function planDecoder({ request, captured, graph }: CompiledTraining): Prom
   const example = { x: new Int32Array(length), y: new Float32Array(length) };
   const target = targetOf(engine);
   const traced = await traceEvaluation({ ...request, program: decoding, batchSize: 1, example }, captured, target);
-  const ordered = orderEvaluation(traced, target, 1);
+  // No chunk has more rows than one of validation, which the memory budget covers.
+  const chunkRows = Math.ceil((request.batchSize * trainedLength) / (validation?.evaluation.lossChunks ?? 1));
+  const ordered = orderEvaluation(traced, target, Math.ceil(length / chunkRows));
   await engine.compiler?.compile(ordered.graph.nodes.map(computationOf), request.compilation ?? {});
   return { ...options, length, plan: ordered.plan(graph, target.bytesOf) };
 }

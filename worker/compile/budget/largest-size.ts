@@ -20,7 +20,9 @@ export async function largestSize(
     if (exceeds - fits <= 1 || bytes === Infinity) return fits;
     const slope = (bytes - previous.bytes) / (size - previous.size);
     const guess = slope > 0 ? size + (budgetBytes - bytes) / slope : Math.min(4 * size, (fits + exceeds) / 2);
-    if (Math.abs(guess - size) <= trustedRange * size) return Math.max(fits, Math.min(exceeds - 1, Math.floor(guess)));
+    // The first slope is too steep: it includes weight gradients, which do not depend on the size.
+    if (previous.size > 0 && Math.abs(guess - size) <= trustedRange * size)
+      return Math.max(fits, Math.min(exceeds - 1, Math.floor(guess)));
     previous = { size, bytes };
     size = Math.max(fits + 1, Math.min(exceeds - 1, Math.floor(guess)));
   }

@@ -15,20 +15,27 @@ export interface Refusal {
   budgetBytes: number;
   smallestBytes: number;
   baseBytes: number;
+  /** The limit of a GPU's allocator, or infinity. */
+  capacityBytes: number;
   isEstimate: boolean;
   /** Why the planner could not use micro-batches. */
   obstacle: string | undefined;
 }
 
-export function describeRefusal({ budgetBytes, smallestBytes, baseBytes, isEstimate, obstacle }: Refusal): string {
+export function describeRefusal(refusal: Refusal): string {
+  const { budgetBytes, smallestBytes, baseBytes, capacityBytes, isEstimate, obstacle } = refusal;
   const [unit, suffix] = smallestBytes < 2 ** 24 ? [2 ** 10, 'Ki'] : [2 ** 20, 'Mi'];
   const smallest = `${isEstimate ? 'an estimated ' : ''}${Math.ceil(smallestBytes / unit)}${suffix}`;
+  const moreMemory =
+    smallestBytes > capacityBytes
+      ? `a rank can allocate at most ${formatBytes(capacityBytes)}, so use a larger GPU`
+      : 'raise memory.budget';
   const advice =
     baseBytes > budgetBytes
       ? 'train fewer weights, or use an optimizer with less state'
       : `or lower the batch size per rank${obstacle === undefined ? '' : ` (no micro-batches, because ${obstacle})`}`;
   return (
     `no plan fits the memory budget of ${formatBytes(budgetBytes)}; the smallest feasible budget is ${smallest}, ` +
-    `of which weights and optimizer state take ${formatBytes(baseBytes)}; raise memory.budget, ${advice}`
+    `of which weights and optimizer state take ${formatBytes(baseBytes)}; ${moreMemory}, ${advice}`
   );
 }

@@ -1,0 +1,58 @@
+import assert from 'node:assert/strict';
+import { shardingOf } from '../communication/schedule/sharding.ts';
+import type { TrainingProgram } from '../program/define.ts';
+import { peakBytes } from './budget/peak.ts';
+import { hostBytes, planTraining } from './build.ts';
+import { budgetBytesOf, estimatedTarget, type PlanTarget } from './plan-target.ts';
+import type { PlannerOptions } from './planner.ts';
+
+const gpu = estimatedTarget({ device: 'gpu', precision: 'float32' });
+const [worldSize, layers, units] = [4, 8, 256];
+const weightBytes = 4 * layers * units ** 2;
+
+/** Its activations are negligible, so only sharding saves memory. */
+const program: TrainingProgram = {
+  model: (tf) =>
+    tf.sequential({
+      layers: Array.from({ length: layers }, () => tf.layers.dense({ inputShape: [units], units, useBias: false })),
+    }),
+  loss: 'meanSquaredError',
+  optimizer: () => ({ kind: 'adamw', learningRate: 0.01 }),
+  data: () => ({ numSamples: 1, x: new Float32Array(units), y: new Float32Array(units) }),
+};
+
+function plan(options: Partial<PlannerOptions>, target: PlanTarget = gpu) {
+  const ranks = { worldSize, order: 'Priority' } as const;
+  return planTraining({ program, parameters: {}, batchSize: 1, seed: 1, recycling: true, ranks, ...options }, target);
+}
+
+describe('Planner', function () {
+  this.timeout(60_000);
+
+  it('shards the optimizer state if the budget requires it, unless that is forbidden', async () => {
+    assert.ok(!shardingOf((await plan({ budgetBytes: peakBytes(await plan({})) })).buckets));
+    const budgetBytes = peakBytes(await plan({ shardOptimizer: true }));
+    assert.ok(shardingOf((await plan({ budgetBytes })).buckets));
+    await assert.rejects(plan({ budgetBytes, shardOptimizer: false }), /no plan fits .* raise memory\.budget/);
+  });
+
+  it('does not suggest a budget that exceeds the GPU', async () => {
+    await assert.rejects(
+      plan({ budgetBytes: 2 ** 20 }, { ...gpu, capacityBytes: 2 ** 21 }),
+      /; a rank can allocate at most 2\.00 MiB, so use a larger GPU, /,
+    );
+  });
+
+  it('predicts host memory for the consolidated slots of a sharded optimizer, instead of a snapshot', async () => {
+    const [sharded, replicated] = [await plan({ shardOptimizer: true }), await plan({})];
+    assert.equal(hostBytes(replicated, worldSize) - hostBytes(replicated, 1), 3 * weightBytes);
+    assert.equal(hostBytes(sharded, worldSize) - hostBytes(replicated, 1), 2 * weightBytes);
+  });
+});
+
+describe('budgetBytesOf', () => {
+  it('defaults to 90 % of a GPU, and never exceeds the allocator limit', () => {
+    const budgets = [undefined, '1k', '1M'].map((budget) => budgetBytesOf({ budget }, { ...gpu, capacityBytes: 9500 }));
+    assert.deepEqual(budgets, [9000, 1000, 9500]);
+  });
+});
