@@ -25,18 +25,12 @@ const copiedVerbatim = [
   'crds/examples/custom-program.yaml',
   'crds/examples/hugging-face/commands.jsonl',
   'crds/examples/hugging-face/smollm2.yaml',
+  'deploy/checkpoint-volume.yaml',
   'worker/engine/native/addon',
   'worker/engine/xla/addon',
 ];
-/** Guides that CLI messages refer to. */
-const guides = [
-  'docs/guides/programs.md',
-  'docs/guides/data.md',
-  'docs/guides/hugging-face.md',
-  'docs/guides/jobs.md',
-  'docs/guides/images.md',
-  'docs/guides/install.md',
-];
+/** CLI messages refer to these. */
+const guides = globSync('docs/guides/*.md', { cwd: root });
 const workspaces = ['crds', 'operator', 'worker', 'deploy/local', 'deploy/cli'];
 
 function main(into: string): void {

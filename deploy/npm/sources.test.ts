@@ -12,6 +12,12 @@ describe('A source file in the package', () => {
     assert.match(text, /^\s*\n\s*\n\s*\nexport const one\s*= 1\s*;$/);
   });
 
+  it('keeps doc comments only in type declarations', () => {
+    const text = `export const a = '疾風 /** b */';\n/**\n * α\n */\nexport const c = 1;`;
+    assert.equal(packed(text).text, `export const a = '疾風 /** b */';\n \n \n \nexport const c = 1;`);
+    assert.equal(packed(text, 'a.d.ts').text, text);
+  });
+
   it('rewrites source paths in imports, threads and processes', () => {
     for (const [written, expected] of [
       [`import { a } from '../main.ts';`, `import { a } from '../main.js';`],

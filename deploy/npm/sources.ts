@@ -1,5 +1,6 @@
 import { stripTypeScriptTypes } from 'node:module';
 import path from 'node:path/posix';
+import { parseSync } from 'oxc-parser';
 
 /** Directories of the @hayate/* workspaces, which are not published separately. */
 const workspaces: Readonly<Record<string, string>> = {
@@ -20,7 +21,7 @@ const namedSource = /(['"`])([^'"`\n]+\.ts)\1/g;
  * @param file relative to the repository root, like `sources`
  */
 export function forPackage(file: string, text: string, sources: ReadonlySet<string>): { file: string; text: string } {
-  const plain = /(?<!\.d)\.ts$/.test(file) ? stripTypeScriptTypes(text) : text;
+  const plain = /(?<!\.d)\.ts$/.test(file) ? withoutDocComments(stripTypeScriptTypes(text)) : text;
   const folder = path.dirname(file);
   return {
     file: asScript(file),
@@ -32,6 +33,17 @@ export function forPackage(file: string, text: string, sources: ReadonlySet<stri
       return `${quote}${relative.startsWith('.') ? '' : './'}${relative}${quote}`;
     }),
   };
+}
+
+/** Editors read them from the type declarations, so in JavaScript they would only enlarge the package. */
+function withoutDocComments(code: string): string {
+  const { comments } = parseSync('module.mjs', code);
+  return comments
+    .filter(({ start }) => code.startsWith('/**', start))
+    .reduceRight(
+      (text, { start, end, value }) => text.slice(0, start) + value.replaceAll(/.+/g, ' ') + text.slice(end),
+      code,
+    );
 }
 
 const asScript = (file: string) => file.replace(/(?<!\.d)\.ts$/, '.js');
