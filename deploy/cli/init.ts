@@ -35,7 +35,7 @@ export function init(project: string, terminal: Pick<Terminal, 'write' | 'cwd'>)
   const schema = path.relative(directory, path.join(crds, 'trainingjob.schema.json'));
   const files = {
     'program.ts': example('ts'),
-    'job.yaml': `# yaml-language-server: $schema=${schema}\n${manifest.toString()}`,
+    'job.yaml': `# yaml-language-server: $schema=${schema}\n${manifest.toString({ collectionStyle: 'block' })}`,
     'tsconfig.json': `${JSON.stringify({ compilerOptions }, null, 2)}\n`,
     '.gitignore': 'node_modules/\n.hayate/\n',
   };
