@@ -5,7 +5,6 @@ import { ConfigurationError } from '../../worker/program/program-error.ts';
 const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => Promise<void> }>>> = {
   allreduce: () => import('./allreduce/allreduce.ts'),
   checkpoint: () => import('./checkpoint/main.ts'),
-  compare: () => import('./compare.ts'),
   'cpu-time': () => import('./cpu-time.ts'),
   data: () => import('./data/main.ts'),
   shards: () => import('./data/shards.ts'),

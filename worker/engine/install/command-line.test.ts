@@ -7,7 +7,7 @@ import { execPath } from 'node:process';
 
 const main = path.join(import.meta.dirname, 'main.ts');
 
-describe('npm run native @native', function () {
+describe('the engine installer @native', function () {
   this.timeout(20_000);
   let root: string;
   beforeEach(() => {

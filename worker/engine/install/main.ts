@@ -1,7 +1,7 @@
-/** Entry point of `npm run native`. Images have no `hayate` CLI and run it directly. */
+/** `hayate native` for images, which have no CLI. */
 import { prepareEngine } from './prepare.ts';
 
-const usage = `usage: npm run native -- cpu | xla | gpu | doctor
+const usage = `usage: node worker/engine/install/main.ts cpu | xla | gpu | doctor
   cpu     installs libtensorflow and builds the native engine
   xla     installs XLA's CPU plugin and builds the XLA engine
   gpu     installs XLA's CUDA plugin and the CUDA libraries, and builds the XLA engine

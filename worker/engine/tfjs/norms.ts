@@ -1,9 +1,9 @@
-/** Threads per block in the GPU reduction. The CPU computes the same partial sums sequentially. */
+/** Number of partial sums. Must match native/addon/host/optimizer.cc. */
 const lanes = 256;
 
 /**
- * Squared norms for gradient clipping and LAMB. All engines sum in the same order, within and across blocks, so their
- * results are bitwise identical.
+ * Squared norms for gradient clipping and LAMB. The eager engines sum in the same order, within and across blocks, so
+ * their results are bitwise identical.
  */
 export class Norms {
   gradient = 0;
