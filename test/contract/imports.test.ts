@@ -208,6 +208,7 @@ describe('import rules', () => {
       'node:util/types',
       'node:util',
       'node:zlib',
+      'package.json', // constant data: the version
     ]);
     const found = offenders(
       (s) => isPure(s.file),
