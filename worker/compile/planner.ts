@@ -228,7 +228,7 @@ function searchSpace(request: Request, graph: Graph, allowsMicroBatches: boolean
   const isAlone = request.singleRank === true || (request.ranks?.worldSize ?? 1) === 1;
   const divisors = [1];
   for (let count = 2; count <= (allowsMicroBatches ? maxParts : 1); count++) {
-    if (request.batchSize % count === 0 && count >= 2 * divisors.at(-1)!) divisors.push(count);
+    if (request.batchSize % count === 0 && count >= 2 * divisors.at(-1)) divisors.push(count);
   }
   return {
     recomputation: unlessFixed(request.recomputation, [...Array(maxRecomputationLevel + 1).keys()]),

@@ -46,7 +46,7 @@ export class StrategySearch {
   /** The fastest candidate found that fits, or the smallest if none does. */
   async choose(budgetBytes: number): Promise<Candidate> {
     const path = await this.descend(budgetBytes);
-    const [previous, last] = [path.at(-2), path.at(-1)!];
+    const [previous, last] = [path.at(-2), path.at(-1)];
     if (previous === undefined || last.peakBytes > budgetBytes) return last;
     let best = last;
     const consider = async (strategy: Strategy) => {

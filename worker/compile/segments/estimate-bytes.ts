@@ -69,7 +69,7 @@ export function estimateSegmentBytes({ values, calls, results, updates, paramete
       }
       for (const id of call.outputs) states.set(id, allocate(tensorBytes(typeOf(id)), stage));
       // The zeros that a scatter adds to depend on nothing.
-      if (call.kernel === 'UnsortedSegmentSum') buffers.at(-1)!.first = 0;
+      if (call.kernel === 'UnsortedSegmentSum') buffers.at(-1).first = 0;
     }
   }
   const end = calls.length + 1;
