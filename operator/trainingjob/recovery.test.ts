@@ -106,6 +106,16 @@ describe('pod replacement', () => {
     assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a2', 'vgg-w2-a2']);
   });
 
+  it('does not wait for a survivor whose node turns out to be lost too', () => {
+    const cluster = running(3);
+    kill(cluster, 'vgg-w1-a1');
+    cluster.run('vgg-w1-a2', false);
+    cluster.change('vgg-w2-a1', notReady);
+    completeRestart(cluster);
+    assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a2', 'vgg-w2-a3']);
+    assert.partialDeepStrictEqual(cluster.status.failures?.[0], { reason: 'NodeNotReady', node: 'node-2' });
+  });
+
   it('recreates the group if the spec has changed since the survivors started', () => {
     const cluster = running(2);
     cluster.edit({ communication: { algorithm: 'TwoShot' } });

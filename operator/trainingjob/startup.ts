@@ -47,7 +47,7 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
   const times = members.flatMap(({ pod }) => scheduledMs(pod) ?? []).map((ms) => Math.max(ms, earliestMs));
   const mounting = checkVolumes(observed, members);
   const compilation = compilationOf(observed);
-  const condition = mounting?.condition ?? startingCondition(attempt, size, members, compilation);
+  const condition = mounting?.condition ?? startingCondition(observed.status, size, members, compilation);
   if (times.length === 0) return { kind: 'queued', condition };
   const allScheduled = times.length === size;
   const progressMs = compilation === undefined ? 0 : Date.parse(compilation.time);
@@ -100,7 +100,7 @@ function checkVolumes(
 }
 
 function startingCondition(
-  attempt: number,
+  { attempt = 0, avoidedNodes }: TrainingJobStatus,
   size: number,
   members: readonly Member[],
   compilation: Compilation,
@@ -110,9 +110,10 @@ function startingCondition(
     const message = `attempt ${attempt}: compiling, ${compilation.done}/${compilation.total} executables`;
     return { type: 'Running', status: false, reason: 'Compiling', message };
   }
+  const avoiding = avoidedNodes?.required ? `; avoiding ${avoidedNodes.names.join(', ')} after recent failures` : '';
   const message =
     stuck?.state.kind === 'waiting'
-      ? `attempt ${attempt}: ${stuck.pod.metadata.name} is waiting: ${stuck.state.problem}`
+      ? `attempt ${attempt}: ${stuck.pod.metadata.name} is waiting: ${stuck.state.problem}${avoiding}`
       : startMessage(attempt, size);
   return { type: 'Running', status: false, reason: stuck === undefined ? 'Starting' : 'Waiting', message };
 }

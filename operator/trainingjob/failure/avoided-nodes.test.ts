@@ -58,6 +58,23 @@ describe('a failing node', () => {
     });
   });
 
+  it('stays excluded after a second device fault while the other nodes are busy, until the faults expire', () => {
+    const message =
+      "0/4 nodes are available: 1 node(s) didn't match Pod's node affinity, 3 Insufficient nvidia.com/gpu";
+    const cluster = runningCluster({ workers: { replicas: 1 } });
+    for (let fault = 0; fault < 2; fault++) {
+      failOn(cluster, 18);
+      cluster.schedule(cluster.podNames[0]!, { reason: 'Unschedulable', message });
+      cluster.reconcile();
+    }
+    assert.deepEqual(affinityOf(cluster), required([{ matchFields }]));
+    assert.match(cluster.status.conditions!.find(({ type }) => type === 'Running')!.message, /avoiding bad after/);
+    cluster.nowMs += cluster.plan()!.requeueAfterMs!;
+    cluster.reconcile();
+    assert.equal(affinityOf(cluster)?.requiredDuringSchedulingIgnoredDuringExecution, undefined);
+    assert.equal(cluster.status.restarts?.counted, 2);
+  });
+
   it('is not avoided if the template pins the job to it', () => {
     const cluster = runningCluster({ workers: { replicas: 2, template: { spec: { nodeName: 'bad' } } } });
     failOn(cluster, 18, ['bad', 'bad']);

@@ -61,6 +61,19 @@ export function needsAvoidedNodes(avoided: AvoidedNodes, pods: readonly Pod[]): 
 }
 
 /**
+ * How long an unschedulable job waits for busy nodes instead of returning to a node with two recent device faults. On a
+ * full cluster that node is the only free one, and would use up all restarts.
+ */
+export function capacityWaitMs(status: TrainingJobStatus, pods: readonly Pod[], nowMs: number): number {
+  const conditions = pods.flatMap((pod) => pod.status?.conditions ?? []);
+  const isBusy = conditions.some(({ message = '' }) => /Insufficient|cannot allocate all claims/.test(message));
+  if (!isBusy) return 0;
+  const faults = recentFailures(status, nowMs).filter(isDeviceFault);
+  const recurred = faults.find((a) => faults.some((b) => b.attempt > a.attempt && b.node === a.node));
+  return recurred === undefined ? 0 : Date.parse(recurred.time) + avoidForMs - nowMs;
+}
+
+/**
  * Adds the avoided nodes to the template's node affinity. A preference is only the fallback, because the scheduler's
  * other scores favor a faulty node, which is usually idle.
  */

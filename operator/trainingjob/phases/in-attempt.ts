@@ -13,7 +13,7 @@ import type { Job } from '../desired/labels.ts';
 import { desiredNetworkPolicy } from '../desired/network-policy.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { desiredService, serviceRepair } from '../desired/service.ts';
-import { needsAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
+import { capacityWaitMs, needsAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
 import { withRecoveredBudget } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import { isAwaited, removePods } from '../removal.ts';
@@ -64,7 +64,11 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   delaysMs.push(...[unresponsive, problem].flatMap((pending) => pending?.leftMs ?? []));
 
   const memberPods = members.map(({ pod }) => pod);
-  if (needsAvoidedNodes(status.avoidedNodes, memberPods)) return allowAvoidedNodes(observed, job);
+  if (needsAvoidedNodes(status.avoidedNodes, memberPods)) {
+    const waitMs = capacityWaitMs(status, memberPods, observed.nowMs);
+    if (waitMs === 0) return allowAvoidedNodes(observed, job);
+    delaysMs.push(waitMs);
+  }
 
   const allReady = members.length === size && members.every(({ state }) => isUp(state));
   const isRunning = isTrue(status, 'Running') || allReady;

@@ -57,6 +57,12 @@ export function unresponsiveWorker(
   job: Job,
   { members }: Group,
 ): { termination: Termination; leftMs: number } | undefined {
+  // Workers name only one lost rank per attempt. The next rendezvous would wait for the others until their eviction.
+  const lost = isRecovering(status) ? members.find(({ pod }) => isOnLostNode(pod)) : undefined;
+  if (lost?.state.kind === 'running') {
+    const why = 'its node stopped reporting during a recovery';
+    return { termination: podTermination(lost.pod, 'unresponsive', 'NodeNotReady', why, nowMs), leftMs: 0 };
+  }
   if (lostPeer === undefined || lostPeer.attempt !== status.attempt) return undefined;
   const { rank, message } = lostPeer;
   const pod = members.find((each) => indexOf(each.pod) === Math.floor(rank / job.spec.workers.processesPerWorker))?.pod;
