@@ -26,7 +26,7 @@ export function watchJobs(
   clock: Clock,
   isForeign: (namespace: string) => boolean,
 ): void {
-  const snapshot = observer(caches, clock, isForeign);
+  const snapshot = oncePerScrape(observer(caches, clock, isForeign));
   for (const { name, help, type, labels = [], read } of jobMetrics) {
     const configuration = { name, help, labelNames: ['namespace', 'job_name', ...labels], registers: [registry] };
     const samples = () =>
@@ -44,6 +44,16 @@ export function watchJobs(
       },
     });
   }
+}
+
+/** The registry collects all metrics of a scrape synchronously, so they can share one pass over the pods. */
+function oncePerScrape<T>(compute: () => T): () => T {
+  let value: T | undefined;
+  return () => {
+    if (value === undefined) queueMicrotask(() => (value = undefined));
+    value ??= compute();
+    return value;
+  };
 }
 
 /** Returns a function that takes a snapshot of all jobs. */

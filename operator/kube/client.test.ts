@@ -55,6 +55,18 @@ describe('KubeClient', () => {
     assert.equal(api.requests.length, 1);
   });
 
+  it('reuses connections after a DELETE', async () => {
+    const sockets = new Set<unknown>();
+    api.fault = (_request, response) => {
+      sockets.add(response.socket);
+      response.end('{}');
+      return true;
+    };
+    for (let index = 0; index < 6; index++) await client.delete(things, 'n', 'a', { uid: 'u' });
+    // A request may start just before the previous connection returns to the pool.
+    assert.ok(sockets.size <= 2, `${sockets.size} connections`);
+  });
+
   it('requests strict field validation', async () => {
     let fieldValidation: string | null = null;
     api.fault = ({ url }) => {

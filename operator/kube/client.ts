@@ -262,6 +262,8 @@ export class KubeClient {
       const response = await request(url, {
         dispatcher: agent,
         method,
+        // undici would close the connection after a DELETE with a body, which costs a TLS handshake per pod.
+        reset: false,
         headers: {
           accept: 'application/json',
           'user-agent': this.#options.userAgent ?? 'hayate-operator',

@@ -90,7 +90,8 @@ spec:
                 fieldRef:
                   fieldPath: metadata.namespace
             - name: NODE_OPTIONS
-              value: --max-old-space-size-percentage=75
+              # V8 would otherwise size the young generation by the available memory, and keep it while idle.
+              value: --max-old-space-size-percentage=75 --max-semi-space-size=8
           ports:
             - name: metrics
               containerPort: 8080

@@ -1,4 +1,4 @@
-import { isIPv6 } from 'node:net';
+import { get, type IncomingMessage } from 'node:http';
 import { type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
 import type { Clock } from '../../kube/clock.ts';
 import type { Pod } from '../../kube/core.ts';
@@ -106,24 +106,24 @@ function isSame(left: ReportSource | undefined, right: ReportSource | undefined)
 
 /** Fetches a report. Returns undefined if the request fails or the report is not from this job and attempt. */
 async function readReport(source: ReportSource): Promise<WorkerReport | undefined> {
-  const host = isIPv6(source.address) ? `[${source.address}]` : source.address;
+  const options = { host: source.address, port: source.port, path: '/status', agent: false };
   try {
-    const response = await fetch(`http://${host}:${source.port}/status`, {
-      signal: AbortSignal.timeout(timeoutMs),
-      redirect: 'error',
+    // fetch would allocate a connection pool and web streams for each job.
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      get({ ...options, signal: AbortSignal.timeout(timeoutMs) }, resolve).on('error', reject);
     });
     const text = await readBounded(response);
-    return response.ok && text !== undefined ? parseReport(JSON.parse(text), source) : undefined;
+    return response.statusCode === 200 && text !== undefined ? parseReport(JSON.parse(text), source) : undefined;
   } catch {
     // Workers do not respond during startup and shutdown. Failures show up in the pod status.
     return undefined;
   }
 }
 
-async function readBounded(response: Response): Promise<string | undefined> {
+async function readBounded(body: AsyncIterable<Uint8Array>): Promise<string | undefined> {
   const decoder = new TextDecoder();
   let text = '';
-  for await (const chunk of response.body ?? []) {
+  for await (const chunk of body) {
     text += decoder.decode(chunk, { stream: true });
     if (text.length > maxBytes) return undefined;
   }

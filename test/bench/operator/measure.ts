@@ -2,7 +2,7 @@
 import { loadavg } from 'node:os';
 import { setTimeout } from 'node:timers/promises';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
-import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
+import type { KubeObject } from '@hayate/operator/kube/object.ts';
 import { client, kubectl } from '../../cluster/kubernetes.ts';
 import { gpuJob, operatorUrl, spawnOperator, until } from '../../cluster/scheduling/control-plane.ts';
 import { FakeNodes, gpusPerNode, reflectorOf } from '../../cluster/scheduling/fake-nodes.ts';
@@ -47,21 +47,26 @@ async function settledWrites(): Promise<number> {
   }
 }
 
-function batchJob(name: string, size: number) {
-  const containers = [{ name: 'worker', image: 'worker', resources: { limits: { 'nvidia.com/gpu': 1 } } }];
-  const template = { spec: { restartPolicy: 'Never', containers } };
+const minimalPodSpec = {
+  restartPolicy: 'Never',
+  containers: [{ name: 'worker', image: 'worker', resources: { limits: { 'nvidia.com/gpu': 1 } } }],
+};
+
+function batchJob(name: string, size: number, podSpec: object) {
+  const template = { spec: podSpec };
   const spec = { completionMode: 'Indexed', completions: size, parallelism: size, template };
   return { apiVersion: 'batch/v1', kind: 'Job', metadata: { name, namespace: 'default' }, spec };
 }
 
-/** Seconds from the first submission until all pods are Running. */
-async function start(kind: Resource, count: number, size: number): Promise<number> {
-  const manifest = kind === batchResource ? batchJob : gpuJob;
+/** Seconds from the first submission until all pods are Running. Submits batch Jobs if `podSpec` is given. */
+async function start(count: number, size: number, podSpec?: object): Promise<number> {
+  const kind = podSpec ? batchResource : resource;
+  const manifest = (name: string) => (podSpec ? batchJob(name, size, podSpec) : gpuJob(name, size));
   const isDone = () => pods().filter(({ status }) => status?.phase === 'Running').length === count * size;
   const seconds = waitFor('running pods', isDone);
   let next = 0;
   const submit = async () => {
-    while (next < count) await client.create<KubeObject>(kind, manifest(`job-${results.length}-${next++}`, size));
+    while (next < count) await client.create<KubeObject>(kind, manifest(`job-${results.length}-${next++}`));
   };
   await Promise.all(Array.from({ length: 8 }, submit));
   return seconds;
@@ -79,11 +84,19 @@ async function clear(): Promise<void> {
   await setTimeout(2000);
 }
 
-async function compareStartup(count: number, size: number): Promise<void> {
-  const batchSeconds = await start(batchResource, count, size);
+/** The control plane's cost per pod grows with its spec, so Jobs run with both a minimal spec and the workers' own. */
+async function compareStartup(count: number, size: number, workerPodSpec: object): Promise<void> {
+  const minimalBatchSeconds = await start(count, size, minimalPodSpec);
   await clear();
-  const seconds = await start(resource, count, size);
-  report(`start ${count} × ${size} workers`, { seconds, batchSeconds, ratio: seconds / batchSeconds });
+  const batchSeconds = await start(count, size, workerPodSpec);
+  await clear();
+  const usage = () => Promise.all([metric(/^hayate_rest_client_requests_total/), metric(/^process_cpu_seconds_total/)]);
+  const before = await usage();
+  const seconds = await start(count, size);
+  const after = await usage();
+  const cost = { requests: after[0] - before[0], cpuSeconds: after[1] - before[1] };
+  const ratios = { ratio: seconds / batchSeconds, minimalRatio: seconds / minimalBatchSeconds };
+  report(`start ${count} × ${size} workers`, { seconds, batchSeconds, minimalBatchSeconds, ...ratios, ...cost });
 }
 
 async function failOneWorker(): Promise<void> {
@@ -109,7 +122,7 @@ async function suspendDuringCreation(size: number): Promise<void> {
 }
 
 async function idle(count: number): Promise<void> {
-  await start(resource, count, 1);
+  await start(count, 1);
   await waitFor('all jobs to run', () => allRunning(1));
   const before = await settledWrites();
   await setTimeout(idleSeconds * 1000);
@@ -125,15 +138,16 @@ nodes.pods.onChange(({ kind }) => {
 });
 jobs.start();
 
-await start(resource, 1, 4);
+await start(1, 4);
+const { nodeName: _node, hostname: _hostname, ...workerSpec } = pods()[1]!.spec;
 await failOneWorker();
 await clear();
-await compareStartup(1, settings.workers);
+await compareStartup(1, settings.workers, workerSpec);
 await failOneWorker();
 await clear();
 await suspendDuringCreation(settings.workers);
 await clear();
-await compareStartup(settings.jobs, 2);
+await compareStartup(settings.jobs, 2, workerSpec);
 await clear();
 await idle(settings.idleJobs);
 if (settings.json)

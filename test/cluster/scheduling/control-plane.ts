@@ -39,7 +39,8 @@ export async function spawnOperator(gangScheduler: GangSchedulerName): Promise<C
   const kubeconfig = path.join(files, 'operator.kubeconfig');
   writeFileSync(kubeconfig, admin.replace(/token: '.*'/, `token: '${token.trim()}'`));
   const args = [
-    // The chart's heap limit: 75% of 512 MiB.
+    // The chart's heap limits, with 75% of 512 MiB for the old generation.
+    '--max-semi-space-size=8',
     '--max-old-space-size=384',
     path.resolve(import.meta.dirname, '../../../operator/main.ts'),
     `--kubeconfig=${kubeconfig}`,
