@@ -34,20 +34,21 @@ function product(
   const { a, b } = inputs;
   const [rows, inner] = a.shape.slice(-2) as [number, number];
   const columns = b.shape.at(-1);
-  const batches = [elementsOf(a.shape.slice(0, -2)), elementsOf(b.shape.slice(0, -2))] as const;
-  const count = Math.max(...batches);
+  const outer = broadcast_util.assertAndGetBroadcastShape(a.shape.slice(0, -2), b.shape.slice(0, -2));
+  const count = elementsOf(outer);
+  // The stock kernel flattens the batch axes, so it cannot broadcast only some of them.
+  const isFlatBatch = [a, b].every(({ shape }) => [1, count].includes(elementsOf(shape.slice(0, -2))));
   // The scalar loop indexes the bias incorrectly, so fused matmuls must avoid it.
   const isSmall = rows * inner * columns < smallProduct && kernel === 'BatchMatMul';
-  if (count === 1 || isSmall) {
+  if (count === 1 || (isSmall && isFlatBatch)) {
     if (kernel === 'BatchMatMul' || a.shape.length > 2) return multiply(context, kernel, inputs, attrs);
     const flat = { ...inputs, a: reshaped(a, [1, rows, inner]), b: reshaped(b, [1, inner, columns]) };
     return reshaped(multiply(context, kernel, flat, attrs), [rows, columns]);
   }
-  const outer = broadcast_util.assertAndGetBroadcastShape(a.shape.slice(0, -2), b.shape.slice(0, -2));
   const out = device.allocate([...outer, rows, columns], 'float32');
   for (let i = 0; i < count; i++) {
-    const part = device.withSlice(a, batches[0] === 1 ? 0 : i * rows * inner, [1, rows, inner], (left) =>
-      device.withSlice(b, batches[1] === 1 ? 0 : i * inner * columns, [1, inner, columns], (right) =>
+    const part = device.withSlice(a, matrixIndex(a, outer, i) * rows * inner, [1, rows, inner], (left) =>
+      device.withSlice(b, matrixIndex(b, outer, i) * inner * columns, [1, inner, columns], (right) =>
         multiply(context, kernel, { ...inputs, a: left, b: right }, attrs),
       ),
     );
@@ -55,6 +56,18 @@ function product(
     device.release(part);
   }
   return out;
+}
+
+/** The matrix of an operand that is broadcast to the row-major `position` in `batchShape`. */
+function matrixIndex({ shape }: TensorInfo, batchShape: readonly number[], position: number): number {
+  let [index, stride, rest] = [0, 1, position];
+  for (let axis = -1; axis >= 2 - shape.length; axis--) {
+    const size = shape.at(axis - 2) as number;
+    index += (rest % size) * stride;
+    stride *= size;
+    rest = Math.floor(rest / (batchShape.at(axis) as number));
+  }
+  return index;
 }
 
 /** Runs the stock kernel on untransposed operands. */
