@@ -60,6 +60,8 @@ export async function withNewestSnapshot(
 async function isBestModelLost(context: Context, { step, earlyStopping }: StateMetadata): Promise<boolean> {
   // Resuming repeats the validation of the snapshot's own step.
   if (earlyStopping === undefined || earlyStopping.best.step === step) return false;
+  // The model of validation.onStart is not always stored, and training from a checkpoint would not write it.
+  if (earlyStopping.best.step === 0) return false;
   const storage = jobStorage(context);
   const file = await findBestModel(
     { directory: checkpointDirectory(context), jobUid: context.config.job.uid },
