@@ -1,4 +1,3 @@
-import { randomUUID } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -86,7 +85,6 @@ if (!parsed.ok || !choice.ok) {
     settings,
     program: sourceFiles(parsed.config.training.program, programDirectory(process.env, process.cwd())),
     log,
-    incarnation: randomUUID(),
     clock: () => performance.now(),
     now: () => new Date(),
     stopping: stopping.signal,

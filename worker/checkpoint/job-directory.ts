@@ -8,6 +8,7 @@ import { startError } from './preflight.ts';
  * Layout of <checkpoint.directory>/<job UID>/:
  *   job.json                       identifies the job, for users and for resumeFrom
  *   frozen-<digest>.safetensors    frozen weights, which all checkpoints share
+ *   executables/                   the compilation cache on Kubernetes (rank/executables.ts)
  *   <attempt>/step-N.safetensors   checkpoints
  *   <attempt>/best.safetensors     the model with the best validation result
  *   <attempt>/result.json          the result of a finished run

@@ -30,7 +30,10 @@ export interface BuildSummary extends PlanSummary {
   parameters: number;
   /** Training samples of all ranks, if the program declares their number. */
   datasetSize?: number | undefined;
-  /** Time per layer, normalized to a one-second step. Unset with gradient accumulation. */
+  /**
+   * Time per layer, normalized to a one-second step. Unset with gradient accumulation, micro-batches, a sharded
+   * optimizer or training.maxSkippedSteps.
+   */
   work?: readonly Layer[];
   /** Set if gradients are all-reduced directly between GPUs. */
   device?: DeviceHandshake;

@@ -49,7 +49,6 @@ export interface Variable {
   index: number;
   name: string;
   value: ValueId;
-  /** The logical shape. The shape of `value` is in storage order. */
   shape: readonly number[];
   layer: number;
   kind: 'trained' | 'averaged' | 'accumulated';

@@ -25,7 +25,7 @@ export interface Prediction {
   parameters: number;
   layers: number;
   peakBytes: number;
-  /** The part of the peak that is always in use: weights, optimizer state, constants, and receive buffers of GPUs. */
+  /** The part of the peak that is always in use: weights, optimizer state, constants and gradient buffers. */
   baseBytes: number;
   /** Description of the operation at which the peak occurs. */
   peakAt: string;

@@ -27,7 +27,7 @@ export interface Backend {
   connect: (ranks: readonly PeerInfo[]) => Promise<ConnectResult>;
   /** Prepares the all-reduce for the agreed plan. */
   open: (plan: AllReducePlan) => Promise<GradientAllReduce>;
-  /** Bytes sent by this process in its first `steps` steps. */
+  /** Bytes sent by this rank in the first `steps` steps of the attempt. */
   sentBytes: (steps: number) => Promise<SentBytes>;
   /** Wakes the threads that wait for a peer, after the group has lost `rank`. */
   abort: (rank: number) => void;

@@ -1,4 +1,4 @@
-import { type MessagePort, Worker } from 'node:worker_threads';
+import { Worker } from 'node:worker_threads';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { BuildSummary } from '../compile/summary.ts';
@@ -113,8 +113,8 @@ export class ComputeLink {
     Atomics.store(this.#cancelled, 0, 1);
   };
 
-  #post(message: ToCompute, transfer: readonly MessagePort[] = []): void {
-    this.#thread.postMessage(packMessage(message), [...transfer]);
+  #post(message: ToCompute): void {
+    this.#thread.postMessage(packMessage(message));
   }
 
   #onMessage(message: FromCompute): void {

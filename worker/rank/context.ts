@@ -13,8 +13,6 @@ export interface Context {
   /** Source files of the training program, hashed before it is loaded. */
   program: readonly SourceFile[];
   log: Logger;
-  /** Random ID that distinguishes this process from others with the same rank. */
-  incarnation: string;
   /** Monotonic milliseconds. */
   clock: () => number;
   /** Wall clock, for user-facing timestamps. */

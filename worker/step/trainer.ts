@@ -27,7 +27,7 @@ import { openLedger, Weights } from './weights.ts';
 /**
  * Owns the weights of one rank and the state that spans steps. Steps overlap in two ways: the optimizer update of step
  * N runs during the forward pass of step N + 1, and a GPU receives step N + 1 before the host reads the loss of step N.
- * The pipeline is drained before validation, before a checkpoint and at the end.
+ * The pipeline is drained before validation, before a checkpoint or an in-memory snapshot, and at the end.
  */
 export class Trainer {
   readonly weights: Weights;

@@ -30,7 +30,7 @@ export function openValidator(
     training,
     evaluation: validation.evaluation,
     weights,
-    context: context,
+    context,
     worldSize,
     clock,
     warn,
@@ -43,7 +43,7 @@ export function openValidator(
     start: state,
     gradientAccumulationSteps,
   });
-  // With a single validation, the final model is also the best one.
+  // Without periodic validation, only the final model is kept.
   const savesBest = rank === 0 && (options.everySteps !== undefined || options.everyEpochs !== undefined);
   const completions = new Completions(training, evaluator);
   const generate = async (step: number) => {

@@ -4,7 +4,7 @@ import type { CompileProgress } from '../../engine/compiler.ts';
 /** Interval between log messages while a rank compiles or runs a slow first step. */
 export const progressIntervalMs = 5000;
 
-/** Totals since the process started. `cached` executables were loaded from the cache or fetched from rank 0. */
+/** Totals of this attempt. `cached` executables were loaded from the cache or fetched from rank 0. */
 export interface CompilationTotals {
   compiled: number;
   cached: number;

@@ -14,7 +14,7 @@ export interface TelemetryOptions {
   healthy?: () => Promise<boolean>;
   /** Whether training has started. */
   ready: () => boolean | Promise<boolean>;
-  /** Only rank 0 serves /status. */
+  /** Rank 0 serves /status. Other ranks do so only while they wait for a lost peer's replacement. */
   status: () => WorkerReport | undefined | Promise<WorkerReport | undefined>;
 }
 

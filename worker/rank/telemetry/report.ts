@@ -37,7 +37,7 @@ export interface Run {
   loss?: number;
   /** Duration and exposed communication of the most recent steps. */
   recent: readonly { seconds: number; exposedSeconds: number }[];
-  /** Totals since this process started. `dataSeconds` is the time spent waiting for input data. */
+  /** Totals of this attempt. `dataSeconds` is the time spent waiting for input data. */
   trained: { steps: number; seconds: number; dataSeconds: number };
   exposedSeconds: number;
   straggler?: Straggler | undefined;

@@ -139,7 +139,7 @@ export class Telemetry {
     this.#download = progress;
   }
 
-  /** Registers the source of bytes sent per collective. `read` gets the number of steps run by this process. */
+  /** Registers the source of bytes sent per collective. `read` gets the number of steps run in this attempt. */
   countBytes(read: (steps: number) => Promise<Readonly<Record<string, number>>>): void {
     this.#sentBytes = read;
   }
