@@ -42,7 +42,7 @@ export async function filesOf(model: TrainedModel, format: ModelFormat): Promise
 }
 
 /**
- * Exports a model, replacing any previous export. Readers always see either the old model or the new one.
+ * Exports a model, replacing any previous export. Each file is replaced atomically.
  * @throws StorageError
  */
 export async function writeModel(

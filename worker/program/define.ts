@@ -292,7 +292,7 @@ export interface DataContext<P> {
   batchSize: number;
   /** `training.seed`; the same on all ranks. */
   seed: number;
-  /** The first step to yield a batch for: 0, or the checkpoint's step after a restart. */
+  /** The first step to yield a batch for: 0, or the step of the restored checkpoint or in-memory snapshot. */
   startStep: number;
   /** Samples that all ranks together consumed before `startStep`. Resume from it: the batch size may have changed. */
   startSample: number;

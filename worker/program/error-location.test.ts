@@ -40,6 +40,10 @@ describe('withLocation', () => {
     assert.equal(await loading(write('misspelt.ts', `const a: number = 1;`, `const b = ;`)), ' (at misspelt.ts:2)');
   });
 
+  it('decodes URL delimiters in the file name', async () => {
+    assert.equal(await loading(write('run#1.mjs', `throw new Error();`)), ' (at run#1.mjs:1:7)');
+  });
+
   it('locates the line that threw, regardless of the caller', async () => {
     const module = write(
       'throws.ts',

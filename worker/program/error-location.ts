@@ -75,10 +75,9 @@ const parts: Readonly<Record<string, string>> = {
   batch: 'data',
   dataset: 'data',
   layer: 'model',
-  validation: 'validation',
 };
 const partWords =
-  /\b(learningRate|optimizer|loss|initialWeights|parameters|validation|validation|data|dataset|batch|model|layer)\b/;
+  /\b(learningRate|optimizer|loss|initialWeights|parameters|validation|data|dataset|batch|model|layer)\b/;
 
 function propertyLocation(message: string, module: string): string {
   const word = partWords.exec(message.replace(module, ''))?.[0] ?? '';
@@ -102,4 +101,4 @@ function textOf(file: string): string {
 }
 
 const pathOf = (location: string) =>
-  location.startsWith('file:') ? decodeURI(location.slice('file://'.length)) : location;
+  location.startsWith('file:') ? decodeURIComponent(location.slice('file://'.length)) : location;

@@ -1,5 +1,5 @@
 import { createRequire, registerHooks } from 'node:module';
-import { fileURLToPath } from 'node:url';
+import { fileURLToPath, pathToFileURL } from 'node:url';
 
 export type Reference = 'import' | 'require';
 
@@ -15,7 +15,7 @@ export function resolveAsNode(reference: Reference, specifier: string, from: str
     const found =
       reference === 'require'
         ? createRequire(from).resolve(specifier)
-        : fromUrl(resolveFrom({ specifier, from: toUrl(from) }));
+        : fromUrl(resolveFrom({ specifier, from: pathToFileURL(from).href }));
     return found.startsWith('/') ? found : 'builtin';
   } catch {
     return undefined;
@@ -35,10 +35,6 @@ function resolveFrom(request: { specifier: string; from: string }): string {
     });
   }
   return import.meta.resolve(scheme + encodeURIComponent(JSON.stringify(request)));
-}
-
-function toUrl(file: string): string {
-  return new URL(`file://${encodeURI(file)}`).href;
 }
 
 function fromUrl(url: string): string {

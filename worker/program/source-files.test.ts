@@ -45,6 +45,14 @@ const late = () => import('../late.mjs');`,
     );
   });
 
+  it('are found in a directory whose name has URL delimiters', () => {
+    write({ 'run#1?/main.ts': `import './model.ts'`, 'run#1?/model.ts': '' });
+    assert.deepEqual(
+      files('./run#1?/main.ts').map(({ file }) => file),
+      ['main.ts', 'model.ts'],
+    );
+  });
+
   it('do not depend on their location or on ConfigMap symlinks', () => {
     write({ 'one/main.ts': `import './model.ts'`, 'one/model.ts': '' });
     const before = files('./one/main.ts');
