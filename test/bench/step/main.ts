@@ -97,8 +97,8 @@ function print({ json, ...settings }: Settings, { results, ...measured }: Measur
   console.log(`medians of ${steps} steps, slowest rank; D: step time / lower bound; speedup: over serial\n`);
   const row = (...cells: string[]) =>
     console.log(cells.map((cell, i) => (i === 1 ? cell.padEnd(12) : cell.padStart(9))).join('  '));
-  row('r', 'policy', 'ms', 'D', 'speedup');
-  for (const { ratio, policy, seconds, lowerBoundSeconds } of results) {
+  row('r', 'policy', 'ms', 'D', 'speedup', 'predicted');
+  for (const { ratio, policy, seconds, lowerBoundSeconds, predictedSeconds } of results) {
     const serial = results.find((one) => one.ratio === ratio && one.policy === 'serial');
     row(
       String(ratio),
@@ -106,6 +106,7 @@ function print({ json, ...settings }: Settings, { results, ...measured }: Measur
       (1000 * seconds).toFixed(0),
       (seconds / lowerBoundSeconds).toFixed(3),
       serial === undefined ? '' : (serial.seconds / seconds).toFixed(2),
+      predictedSeconds === undefined ? '' : (1000 * predictedSeconds).toFixed(0),
     );
   }
   console.log('');

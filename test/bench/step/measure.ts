@@ -1,6 +1,6 @@
 import { mergeConstants } from '../../../worker/communication/calibrate.ts';
 import type { TrainedVariable } from '../../../worker/communication/schedule/buckets.ts';
-import { type Layer, lowerBoundForLink } from '../../../worker/communication/schedule/predict-step.ts';
+import { type Layer, lowerBoundForLink, predictStep } from '../../../worker/communication/schedule/predict-step.ts';
 import type { LinkConstants } from '../../../worker/communication/types.ts';
 import { median } from '../document.ts';
 import type { RankProcess } from '../ranks.ts';
@@ -28,6 +28,8 @@ export interface MeasuredPolicy {
   computeSeconds: number;
   /** See lowerBoundForLink. */
   lowerBoundSeconds: number;
+  /** For the scheduled policy: by the predictor of `hayate plan`, from the link's nominal bandwidth. */
+  predictedSeconds?: number;
 }
 
 export interface MeasuredSteps {
@@ -64,11 +66,9 @@ export async function measureSteps(
   for (const ratio of options.ratios) {
     const computeSeconds = serialSeconds / ratio;
     const layers = timed(options.layers, variables, computeSeconds);
-    const lowerBoundSeconds = lowerBoundForLink(
-      layers,
-      { worldSize, ranksPerHost: 1 },
-      { ...constants, betaSecondsPerByte: 1 / bytesPerSecond },
-    );
+    const link = { ...constants, betaSecondsPerByte: 1 / bytesPerSecond };
+    const lowerBoundSeconds = lowerBoundForLink(layers, { worldSize, ranksPerHost: 1 }, link);
+    const plan = planPolicy(policies.scheduled, variables, { worldSize, constants, scale });
     for (const policy of options.policies)
       results.push({
         ratio,
@@ -76,6 +76,7 @@ export async function measureSteps(
         seconds: await secondsOf(policies[policy], layers),
         computeSeconds,
         lowerBoundSeconds,
+        ...(policy === 'scheduled' && { predictedSeconds: predictStep(layers, plan, link, policy).seconds }),
       });
   }
   return { constants, serialSeconds, results };

@@ -1,0 +1,21 @@
+import assert from 'node:assert/strict';
+import { execFileSync, spawnSync } from 'node:child_process';
+import { version } from '@hayate/crds/version.ts';
+import { nodeBinaries } from './binaries.ts';
+import { cacheDirectory } from './cache.ts';
+import { releaseLocally } from './release.ts';
+
+describe('a release of all three images @long @linux', () => {
+  it('has a GPU image that loads its XLA plugin and lacks only the driver', async function () {
+    this.timeout(7_200_000);
+    const binaries = await nodeBinaries(cacheDirectory('cluster'), new AbortController().signal, console.log);
+    using release = await releaseLocally(binaries, ['operator', 'worker', 'worker-gpu']);
+    const options = { env: { ...process.env, ...release.env }, encoding: 'utf8' } as const;
+    const image = `${release.env['HAYATE_TEST_REGISTRY']}/hayate-worker-gpu:${version}`;
+    const container = execFileSync('buildah', ['from', image], options).trim();
+    const open = "(await import('/app/worker/engine/xla/pjrt/open.ts')).openPjrtClient('gpu', process.env)";
+    const { stderr } = spawnSync('buildah', ['run', container, '--', 'node', '--eval', open], options);
+    execFileSync('buildah', ['rm', container], options);
+    assert.match(stderr, /the GPU cannot be used: .*install driver 580/);
+  });
+});
