@@ -83,9 +83,9 @@ describe('a worker config', () => {
 
   it('is accepted within one minor version, ignoring unknown fields', () => {
     const job = { uid: 'job-1', namespace: 'team', name: 'net', attempt: 3, team: 'a' };
-    const parsed = parse({ version: next, elastic: { least: 1 }, job, memory: { recycling: true, budget: '9Gi' } });
+    const parsed = parse({ version: next, elastic: { least: 1 }, job, memory: { recycling: true, offload: true } });
     assert.ok(parsed.ok, parsed.ok ? '' : parsed.problems.join('\n'));
-    assert.deepEqual(parsed.ignored.sort(), ['elastic', 'job.team', 'memory.budget']);
+    assert.deepEqual(parsed.ignored.sort(), ['elastic', 'job.team', 'memory.offload']);
     assert.equal(parsed.config.memory.recycling, true);
   });
 

@@ -80,6 +80,15 @@ describe('lowered optimizers @native', () => {
     }
   });
 
+  it('ApplyLamb completes the update of a shard like the host optimizer', () => {
+    const step: OptimizerStep = { kind: 'lamb', ...moments, weightDecay: 0.2 };
+    const shard = { ...caseOf(step, gradient), attrs: { step, isShard: true } };
+    const direction = vector([...runCases(client, [shard], 'float32')[0]![0]!.data]);
+    const inputs = { variable: vector(variable), direction, scalars: shard.inputs['scalars']! };
+    const [outputs] = runCases(client, [{ kernel: 'ApplyLamb', inputs, attrs: { step } }], 'float32');
+    assertClose(outputs![0]!.data, reference(step)[0]!, 1e-5, 'variable');
+  });
+
   it('SquaredNorm accumulates bf16 gradients in float32', () => {
     const [outputs] = runCases(
       client,
