@@ -30,7 +30,10 @@ export function podAttemptOf(status: Attempts, index: number): number {
 /** The part of a replacement's worker config that locates its group. Addresses are `ip:port`. */
 export const replacement = z.strictObject({
   groupAttempt: z.int().min(1),
-  /** The workers to announce the attempt to. One replacement gets all survivors, and the others only one. */
+  /**
+   * The workers to announce the attempt to. One replacement gets all survivors, and the others only one. At the limit
+   * of `workers.replicas`, IPv6 addresses take 50 KiB of the 128 KiB that an environment variable can hold.
+   */
   survivors: z.array(z.string()).min(1),
   /** Set if rank 0 is a survivor. */
   rank0: z.string().optional(),

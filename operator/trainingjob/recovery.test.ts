@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import { configVariable, workerConfig } from '@hayate/crds/worker-config.ts';
 import { completeRestart, runningCluster, type SimulatedCluster } from './testing/simulated-cluster.ts';
 
@@ -121,6 +122,45 @@ describe('pod replacement', () => {
     cluster.edit({ communication: { algorithm: 'TwoShot' } });
     kill(cluster, 'vgg-w1-a1');
     assert.deepEqual(cluster.podNames, ['vgg-w0-a2', 'vgg-w1-a2']);
+  });
+
+  describe('during the backoff', () => {
+    function backingOff(replicas: number): SimulatedCluster {
+      const cluster = running(replicas);
+      cluster.edit({ failurePolicy: { rules: [{ action: 'FailJob', onExitCodes: [10, 42, 143] }] } });
+      cluster.terminate('vgg-w1-a1', exitCodes.dataFailed);
+      cluster.reconcile();
+      assert.ok(cluster.status.recovery && cluster.status.restarts?.nextTime);
+      return cluster;
+    }
+
+    it('applies a FailJob rule to a survivor, even to the last one', () => {
+      for (const cluster of [3, 2].map(backingOff)) {
+        cluster.terminate('vgg-w0-a1', 42);
+        completeRestart(cluster);
+        assert.equal(cluster.condition('Failed'), 'True FailurePolicy');
+        assert.partialDeepStrictEqual(cluster.status.failures?.[0], { pod: 'vgg-w0-a1', exitCode: 42 });
+      }
+    });
+
+    it('replaces a survivor that matches no rule or has only lost its peer, in the same restart', () => {
+      for (const exitCode of [137, exitCodes.peerLost]) {
+        const cluster = backingOff(3);
+        cluster.terminate('vgg-w0-a1', exitCode);
+        completeRestart(cluster);
+        assert.deepEqual(cluster.podNames, ['vgg-w0-a2', 'vgg-w1-a2', 'vgg-w2-a1']);
+        assert.equal(cluster.status.restarts?.counted, 1);
+      }
+    });
+
+    it('applies no rule to a survivor that the operator has deleted', () => {
+      const cluster = backingOff(2);
+      cluster.edit({ communication: { algorithm: 'TwoShot' } });
+      cluster.reconcile();
+      cluster.terminate('vgg-w0-a1', exitCodes.terminated);
+      completeRestart(cluster);
+      assert.deepEqual(cluster.podNames, ['vgg-w0-a2', 'vgg-w1-a2']);
+    });
   });
 
   const obstacles: Record<string, (cluster: SimulatedCluster) => void> = {

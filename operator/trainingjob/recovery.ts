@@ -15,11 +15,11 @@ import { hasCurrentConfig } from './spec-change.ts';
 /** Failures that keep interrupting a recovery may be caused by a survivor. */
 const maxConsecutiveFailures = 2;
 
-/** The addresses of all survivors must fit in an environment variable of 128 KiB. */
-const maxWorkers = 2048;
-
 /** These causes do not identify a faulty pod. */
 const groupCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['peerLost', 'startupTimeout', 'credentials']);
+
+/** A survivor exits with these causes because another worker failed. */
+const secondaryCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['peerLost', 'allReduceTimeout', 'fenced']);
 
 /** True from the decision to replace pods until all workers are ready again. */
 export function isRecovering(status: TrainingJobStatus): boolean {
@@ -47,15 +47,30 @@ export function recoveryAfter(observed: Observed, job: Job, cause: Termination):
 
 /** Between attempts: the recorded decision, updated for what has happened since. */
 export function pendingRecovery(observed: Observed, job: Job): Recovery | undefined {
-  const { recovery, attempt = 0 } = observed.status;
-  const isPending = replacedIn(recovery, attempt + 1).length > 0 && !isTrue(observed.status, 'Suspended');
-  return isPending ? keepRunningPods(observed, job) : undefined;
+  return isPending(observed.status) ? keepRunningPods(observed, job) : undefined;
+}
+
+/** Between attempts: independent failures of the pods that the recorded decision keeps. */
+export function survivorFailures({ status, pods, nowMs }: Observed): Termination[] {
+  if (!isPending(status)) return [];
+  return pods.flatMap((pod) => {
+    const state = workerState(pod, nowMs);
+    if (state.kind !== 'failed' || attemptOf(pod) !== podAttemptOf(status, indexOf(pod))) return [];
+    const { termination } = state;
+    // The operator itself deletes survivors that turn out to be unable to rejoin.
+    const isDeleted = pod.metadata.deletionTimestamp !== undefined && termination.class !== 'evicted';
+    return isDeleted || secondaryCauses.has(termination.class) ? [] : termination;
+  });
+}
+
+function isPending(status: TrainingJobStatus): boolean {
+  return replacedIn(status.recovery, (status.attempt ?? 0) + 1).length > 0 && !isTrue(status, 'Suspended');
 }
 
 /** Also replaces pods that have not started, because their config lists the survivors of an earlier failure. */
 export function keepRunningPods({ status, pods, nowMs }: Observed, job: Job): Recovery | undefined {
   const { replicas } = job.spec.workers;
-  if (job.spec.failurePolicy.restartStrategy === 'Recreate' || replicas > maxWorkers) return undefined;
+  if (job.spec.failurePolicy.restartStrategy === 'Recreate') return undefined;
   const members = pods.filter((pod) => attemptOf(pod) === podAttemptOf(status, indexOf(pod)));
   const byState = Map.groupBy(members, (pod) => workerState(pod, nowMs).kind);
   const survivors = (byState.get('running') ?? []).filter((pod) => pod.status?.podIP && !isOnLostNode(pod));

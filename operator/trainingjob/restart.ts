@@ -57,7 +57,7 @@ export function indexOf(pod: Pod): number {
   return labelNumber(pod, labels.workerIndex);
 }
 
-/** Attempt of a pod, or −1 if its label is invalid. */
+/** The attempt that created a pod, or −1 if its label is invalid. */
 export function attemptOf(pod: Pod): number {
   return labelNumber(pod, labels.attempt);
 }

@@ -12,7 +12,7 @@ export const volumeAccess = {
 /** Writable directories of a worker, whose root file system is read-only. */
 const scratch = [
   { name: 'worker-tmp', mountPath: '/tmp', emptyDir: {} },
-  // PyTorch data loaders and NCCL share tensors through /dev/shm and fail with the default of 64 MiB. Without a
+  // NCCL connects the ranks of a pod through /dev/shm and can fail with the default of 64 MiB. Without a
   // sizeLimit, the kubelet caps the volume at the pod's memory limit or the node's memory. Its contents count toward
   // the container's memory.
   { name: 'worker-shm', mountPath: '/dev/shm', emptyDir: { medium: 'Memory' } },

@@ -5,15 +5,19 @@ import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
+import { decideRestart } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
-import { pendingRecovery, replacedIn } from '../recovery.ts';
+import { pendingRecovery, replacedIn, survivorFailures } from '../recovery.ts';
 import { isAwaited, removePods } from '../removal.ts';
 import { rescheduleDelayMs } from '../startup.ts';
+import { fail } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember, noWorkers } from '../status/status.ts';
 
 /** Starts the next attempt once the pods that it replaces are deleted and the backoff has elapsed. */
 export function prepareAttempt(observed: Observed, job: Job): Plan {
+  const failed = failByRule(observed, job);
+  if (failed !== undefined) return failed;
   const { status, nowMs } = observed;
   const size = job.spec.workers.replicas;
   const recovery = pendingRecovery(observed, job);
@@ -60,6 +64,17 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
     events: [normal('Started', message)],
     credentialsRequest: { job, attempt, reusable },
   };
+}
+
+/** Applies FailJob rules to survivors. Any other failed survivor is replaced as part of the pending restart. */
+function failByRule(observed: Observed, { spec }: Job): Plan | undefined {
+  const { attempt = 0, failures = [] } = observed.status;
+  const decision = survivorFailures(observed)
+    .map((termination) => decideRestart(termination, attempt, failures, 0, spec.failurePolicy))
+    .find(({ reason }) => reason === 'FailurePolicy');
+  if (decision === undefined) return undefined;
+  const status = { ...observed.status, failures: decision.failures };
+  return fail({ ...observed, status }, decision.reason, `attempt ${attempt}: ${decision.message}`);
 }
 
 function delayMsOf(job: Job, status: TrainingJobStatus): number {

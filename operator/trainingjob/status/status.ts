@@ -58,7 +58,7 @@ function overdueCondition({ report }: Observed): DesiredCondition[] {
 /** Worker counts before any pod exists. */
 export const noWorkers = { desired: 0, created: 0, ready: 0, succeeded: 0, failed: 0 };
 
-/** Counts the pods of the current attempt by their state. */
+/** Counts the current pods, including survivors, by their state. */
 export function countWorkers(observed: Observed, job: Job): NonNullable<TrainingJobStatus['workers']> {
   const desired = job.spec.workers.replicas;
   const states = observed.pods
