@@ -14,7 +14,7 @@ torch.cuda.device_count.return_value = 1
 variables = ["NCCL_MULTI_RANK_GPU_ENABLE", "NCCL_MAX_CTAS", "LD_PRELOAD"]
 torch.multiprocessing.spawn = lambda run, args, nprocs: print(nprocs, *[os.environ.get(name) for name in variables])
 sys.modules["torch"] = torch
-for name in ["distributed", "nn", "nn.parallel"]:
+for name in ["distributed", "nn", "nn.parallel", "utils", "utils.checkpoint"]:
     sys.modules["torch." + name] = eval("torch." + name)
 `;
 

@@ -62,7 +62,7 @@ function product(
 function matrixIndex({ shape }: TensorInfo, batchShape: readonly number[], position: number): number {
   let [index, stride, rest] = [0, 1, position];
   for (let axis = -1; axis >= 2 - shape.length; axis--) {
-    const size = shape.at(axis - 2) as number;
+    const size = shape.at(axis - 2);
     index += (rest % size) * stride;
     stride *= size;
     rest = Math.floor(rest / (batchShape.at(axis) as number));
