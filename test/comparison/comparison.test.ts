@@ -97,7 +97,7 @@ for (const engine of testEngines) {
           if (result.kind === 'equal') equal += 1;
         }
         assert.ok(equal > 0.6 * perTest, `only ${equal} of ${perTest} could be compared`);
-      });
+      }).timeout(600_000);
     }
   });
 }

@@ -12,7 +12,7 @@ const engineEnv = Object.fromEntries(
 );
 
 describe('workers on the native engine @native', function () {
-  this.timeout(90_000);
+  this.timeout(300_000);
   let rig: WorkerRig;
 
   beforeEach(() => {

@@ -37,7 +37,7 @@ describe('A Helm installation', () => {
     assert.equal(await pods(), uids);
     await kubectl('apply', '--server-side', '--force-conflicts', `--filename=${dist}/install.yaml`);
     await kubectl('rollout', 'status', 'deployment/hayate-operator', '--namespace', operatorNamespace);
-    await install('--take-ownership');
+    await install('--take-ownership', '--force-conflicts');
     // The new operator resumes progress updates.
     await jobUntil('untouched', ({ progress }) => (progress?.time ?? '') > (before?.time ?? ''));
     assert.equal(await pods(), uids);
