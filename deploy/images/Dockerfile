@@ -61,7 +61,7 @@ ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]
 # The libraries come first: they are the largest layer, and stay the same from one version of Hayate to the next.
 FROM ${NODE_IMAGE} AS worker-gpu
 LABEL org.opencontainers.image.title="Hayate worker for GPUs" \
-      org.opencontainers.image.licenses="Apache-2.0 AND LGPL-3.0-or-later"
+      org.opencontainers.image.licenses="Apache-2.0 AND LGPL-3.0-or-later AND LicenseRef-NVIDIA-Proprietary"
 COPY --from=native /var/cache/hayate /var/cache/hayate
 WORKDIR /app
 COPY --from=worker-packages /app ./

@@ -29,6 +29,13 @@ const ffiHeader: PartialWheel = {
   unpackedBytes: 31_053,
 };
 
+/** The CUDA plugin's own wheel has no license file. */
+const ffiHeaderAndLicense: PartialWheel = {
+  ...ffiHeader,
+  files: [...ffiHeader.files, 'jaxlib-0.11.2.dist-info/licenses/LICENSE.txt'],
+  unpackedBytes: 260_082,
+};
+
 /** XLA needs ptxas and libdevice to compile. It does not need cuFFT, cuSOLVER, cuSPARSE or CUPTI for our kernels. */
 const cudaWheels: readonly PartialWheel[] = [
   {
@@ -47,8 +54,8 @@ const cudaWheels: readonly PartialWheel[] = [
     version: '13.0.88',
     bytes: 37_384_532,
     sha256: '56fe502eb77625a12f25172caa3cdddb4e4c8ba2c8c17dba44b164761b380f03',
-    files: ['nvidia/cu13/bin/ptxas'],
-    unpackedBytes: 37_741_528,
+    files: ['nvidia/cu13/bin/ptxas', 'nvidia_cuda_nvcc-13.0.88.dist-info/licenses/License.txt'],
+    unpackedBytes: 37_800_790,
   },
   {
     ...tags,
@@ -57,8 +64,8 @@ const cudaWheels: readonly PartialWheel[] = [
     version: '13.0.88',
     bytes: 61_601_415,
     sha256: 'c5f41ffeb6466944a026dfa5317d7d85355c119bbec279205d22f1869d1054e0',
-    files: ['nvidia/cu13/nvvm/libdevice/libdevice.10.bc'],
-    unpackedBytes: 464_132,
+    files: ['nvidia/cu13/nvvm/libdevice/libdevice.10.bc', 'nvidia_nvvm-13.0.88.dist-info/licenses/License.txt'],
+    unpackedBytes: 523_394,
   },
   {
     ...tags,
@@ -67,8 +74,8 @@ const cudaWheels: readonly PartialWheel[] = [
     version: '13.0.96',
     bytes: 2_243_632,
     sha256: '7f82250d7782aa23b6cfe765ecc7db554bd3c2870c43f3d1821f1d18aebf0548',
-    files: ['nvidia/cu13/lib/libcudart.so.13'],
-    unpackedBytes: 704_288,
+    files: ['nvidia/cu13/lib/libcudart.so.13', 'nvidia_cuda_runtime-13.0.96.dist-info/licenses/License.txt'],
+    unpackedBytes: 763_550,
   },
   {
     ...tags,
@@ -77,8 +84,12 @@ const cudaWheels: readonly PartialWheel[] = [
     version: '13.0.88',
     bytes: 90_215_200,
     sha256: 'ad9b6d2ead2435f11cbb6868809d2adeeee302e9bb94bcf0539c7a40d80e8575',
-    files: ['nvidia/cu13/lib/libnvrtc-builtins.so.13.0', 'nvidia/cu13/lib/libnvrtc.so.13'],
-    unpackedBytes: 113_718_680,
+    files: [
+      'nvidia/cu13/lib/libnvrtc-builtins.so.13.0',
+      'nvidia/cu13/lib/libnvrtc.so.13',
+      'nvidia_cuda_nvrtc-13.0.88.dist-info/licenses/License.txt',
+    ],
+    unpackedBytes: 113_777_942,
   },
   {
     ...tags,
@@ -86,8 +97,12 @@ const cudaWheels: readonly PartialWheel[] = [
     version: '13.1.0.3',
     bytes: 423_133_236,
     sha256: 'ee8722c1f0145ab246bccb9e452153b5e0515fd094c3678df50b2a0888b8b171',
-    files: ['nvidia/cu13/lib/libcublas.so.13', 'nvidia/cu13/lib/libcublasLt.so.13'],
-    unpackedBytes: 595_773_576,
+    files: [
+      'nvidia/cu13/lib/libcublas.so.13',
+      'nvidia/cu13/lib/libcublasLt.so.13',
+      'nvidia_cublas-13.1.0.3.dist-info/licenses/License.txt',
+    ],
+    unpackedBytes: 595_832_838,
   },
   {
     ...tags,
@@ -104,8 +119,9 @@ const cudaWheels: readonly PartialWheel[] = [
       'nvidia/cudnn/lib/libcudnn_graph.so.9',
       'nvidia/cudnn/lib/libcudnn_heuristic.so.9',
       'nvidia/cudnn/lib/libcudnn_ops.so.9',
+      'nvidia_cudnn_cu13-9.19.0.56.dist-info/licenses/License.txt',
     ],
-    unpackedBytes: 493_410_224,
+    unpackedBytes: 493_428_398,
   },
   {
     ...tags,
@@ -113,8 +129,8 @@ const cudaWheels: readonly PartialWheel[] = [
     version: '2.32.7',
     bytes: 206_591_681,
     sha256: 'aeb74cd018c1825f5bd5a7c3420a288c648001368b85ac3c5569aa4e7658d4ca',
-    files: ['nvidia/nccl/lib/libnccl.so.2'],
-    unpackedBytes: 198_673_000,
+    files: ['nvidia/nccl/lib/libnccl.so.2', 'nvidia_nccl_cu13-2.32.7.dist-info/licenses/License.txt'],
+    unpackedBytes: 198_674_895,
   },
 ];
 
@@ -126,5 +142,5 @@ export const pluginWheels: Readonly<Record<'cpu' | 'gpu', WheelSet>> = {
     name: 'xla-cpu',
     wheels: [{ ...pjrtHeader, files: [...pjrtHeader.files, pluginFiles.cpu], unpackedBytes: 259_390_571 }, ffiHeader],
   },
-  gpu: { name: 'xla-cuda', wheels: [pjrtHeader, ffiHeader, ...cudaWheels] },
+  gpu: { name: 'xla-cuda', wheels: [pjrtHeader, ffiHeaderAndLicense, ...cudaWheels] },
 };
