@@ -5,6 +5,7 @@ import { joinLocation } from '../data/storage/location.ts';
 import type { Storage } from '../data/storage/storage.ts';
 import { storageError } from '../data/storage/storage-error.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
+import { copiedFiles } from '../program/pretrained.ts';
 import { exportProblem, huggingFaceFormat, replacedFiles } from './hugging-face/export.ts';
 import { layersFormat, type ModelFile, type TrainedModel, tensorContent } from './layers-format.ts';
 import { pageName, reportPage } from './page/page.ts';
@@ -43,6 +44,7 @@ export async function filesOf(model: TrainedModel, format: ModelFormat): Promise
 
 /**
  * Exports a model, replacing any previous export. Each file is replaced atomically.
+ * @param removesOtherFormats also removes the files of the other formats, which would hold an earlier model
  * @throws StorageError
  */
 export async function writeModel(
@@ -50,15 +52,18 @@ export async function writeModel(
   model: TrainedModel,
   formats: readonly ModelFormat[],
   storage: Storage,
+  { removesOtherFormats = false } = {},
 ): Promise<void> {
   try {
     await storage.abortWrites(folder).catch(() => {});
     const files = (await Array.fromAsync(formats, (format) => filesOf(model, format))).flat();
     for (const { name, content } of files) await storage.write(joinLocation(folder, name), content);
     const written = new Set(files.map(({ name }) => name));
+    const replaces = (format: ModelFormat) => removesOtherFormats || formats.includes(format);
     const isOld = (name: string) =>
-      (formats.includes('tfjs') && /^weights-[0-9a-f]{12}\.bin$/.test(name)) ||
-      (formats.includes('huggingface') && replacedFiles.test(name));
+      (replaces('tfjs') && /^(model\.json|weights-[0-9a-f]{12}\.bin)$/.test(name)) ||
+      (replaces('huggingface') && replacedFiles.test(name)) ||
+      (removesOtherFormats && copiedFiles.includes(name));
     for (const name of await storage.list(folder)) {
       if (isOld(name) && !written.has(name)) await storage.remove(joinLocation(folder, name));
     }

@@ -40,3 +40,13 @@ export function pretrainedInfoOf(layers: readonly object[]): PretrainedInfo | un
   if (others.length > 0) throw new Error('it contains several Hugging Face models, but only one is supported');
   return info;
 }
+
+/** The files that an export passes on unchanged. */
+export const copiedFiles = [
+  'tokenizer.json',
+  'tokenizer_config.json',
+  'special_tokens_map.json',
+  'chat_template.jinja',
+  'generation_config.json',
+  'preprocessor_config.json',
+];

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { globSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { digestTensors } from '../checkpoint/digest.ts';
 import { readNewest } from '../checkpoint/read.ts';
@@ -92,6 +92,22 @@ describe('Saver with a state buffer', function () {
     saver.save({ step: 5, tensors: [] }, undefined);
     await saver.flush();
     assert.deepEqual(steps, [3, 4, 5]);
+  });
+
+  it('exports a model without the best model and the other formats of an earlier job of that name', async () => {
+    const folder = `${directory}/models/default/net`;
+    mkdirSync(`${folder}/best`, { recursive: true });
+    const earlier = ['best/model.json', 'adapter_config.json', 'adapter_model.safetensors', 'tokenizer.json'];
+    for (const name of [...earlier, 'README.md']) writeFileSync(`${folder}/${name}`, '');
+    const run = { job: 'net', program: 'mnist', workers: 1, globalBatchSize: 1, time: '2026-01-01T00:00:00Z' };
+    const history = { ...run, spans: [], validations: [] };
+    await open({}).writeModel({ namespace: 'default', name: 'net' }, { step: 1, tensors: [] }, history);
+    assert.deepEqual(
+      readdirSync(folder)
+        .filter((name) => !name.startsWith('weights-'))
+        .sort(),
+      ['README.md', 'index.html', 'model.json', 'model.safetensors'],
+    );
   });
 
   it('writes checksums that a streaming export verifies', async () => {

@@ -116,11 +116,16 @@ export class Saver {
       { frozen: this.#frozen.tensors, ...state },
       history,
     );
-    await writeModel(outputPath, model, [...defaultFormats(model), 'page'], storage);
+    const bestPath = joinLocation(outputPath, 'best');
+    // An earlier job of this name may have left one. It goes first, so that it is never next to this job's model.
+    await storage.removeDirectory(bestPath, { recursive: true }).catch((cause: unknown) => {
+      throw storageError(bestPath, 'remove the best model of an earlier job', cause);
+    });
+    await writeModel(outputPath, model, [...defaultFormats(model), 'page'], storage, { removesOtherFormats: true });
     const best = await findBestModel(this.#options, storage);
     if (best !== undefined) {
       const { model: kept } = await readModel(best, storage, [...state.tensors, ...this.#frozen.tensors]);
-      await writeModel(joinLocation(outputPath, 'best'), kept, defaultFormats(kept), storage);
+      await writeModel(bestPath, kept, defaultFormats(kept), storage);
     }
     return outputPath;
   }

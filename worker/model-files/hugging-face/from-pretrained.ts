@@ -5,6 +5,7 @@ import { rejectUnknownKeys } from '../../data/samples.ts';
 import { loadTokenizer } from '../../data/text/tokenizer.ts';
 import { isRecord } from '../../program/options.ts';
 import type { Transform } from '../../program/pixels.ts';
+import { copiedFiles } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { buildModel, type ModelBuilder } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
@@ -15,7 +16,7 @@ import { weightsFileOf } from './load-weights.ts';
 export interface PretrainedOptions {
   /** A branch, tag or commit on the Hub. Default: `main`. */
   revision?: string | undefined;
-  /** Overrides settings of config.json. Null removes one. */
+  /** Overrides settings of config.json. Null removes one. Default: none. */
   config?: Json | undefined;
 }
 
@@ -27,16 +28,6 @@ export interface PretrainedModel extends ModelBuilder {
   /** The steps of preprocessor_config.json. `augment` crops and flips at random. Throws ProgramError without one. */
   imageTransforms: (options?: { augment?: boolean }) => Transform[];
 }
-
-/** The files that an export passes on unchanged. */
-const companions = [
-  'tokenizer.json',
-  'tokenizer_config.json',
-  'special_tokens_map.json',
-  'chat_template.jinja',
-  'generation_config.json',
-  'preprocessor_config.json',
-];
 
 /** A program's functions are called several times, and must see the same commit. */
 const opened = new Map<string, Promise<PretrainedModel>>();
@@ -68,7 +59,7 @@ export async function fromPretrained(model: string | URL, options: PretrainedOpt
 async function open(name: string, options: PretrainedOptions): Promise<PretrainedModel> {
   const repository = await openRepository(name, options.revision, process.env);
   const { source, unavailable } = repository;
-  const names = ['config.json', ...companions].filter((file) => repository.names.includes(file));
+  const names = ['config.json', ...copiedFiles].filter((file) => repository.names.includes(file));
   const paths = new Map((await repository.fetch(names)).map((path, at) => [names[at] as string, path]));
   const lacks = (file: string): never => {
     throw unavailable ?? modelError(name, `it has no ${file}; create one with save_pretrained of transformers`);
