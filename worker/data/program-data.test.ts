@@ -143,6 +143,23 @@ describe("a program's data", () => {
     }
   });
 
+  it('is checked for validation as it is for training', async () => {
+    const valid = kinds['an in-memory dataset']!;
+    const wrong: [object, RegExp][] = [
+      [{ numSamples: 4 }, /validation\.data declares 4 samples, but y has 10 numbers/],
+      [{ numSamples: Number.NaN, getItem: () => ({}) }, /validation\.data declares NaN samples/],
+      [{ x: numbers }, /validation\.data must return x as a Float32Array/],
+      [{ sampleWeights: new Float32Array(10) }, /the result of validation\.data has sampleWeights/],
+    ];
+    for (const [change, expected] of wrong) {
+      const results = [valid(), { ...valid(), ...change } as Dataset];
+      await assert.rejects(
+        labelsOf(() => results.shift()!, {}, 'validationData'),
+        expected,
+      );
+    }
+  });
+
   it('uses the size that a stream declares, and reads the same batches', async () => {
     const batches = () =>
       numbers.map((label) => ({ x: Float32Array.from(sampleOf(label).xs), y: Int32Array.of(label) }));

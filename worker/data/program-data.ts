@@ -19,6 +19,7 @@ import { batchesOfRows, perSample, repeated, rowsOf, shuffled, specsForBatchSize
 import {
   type BatchIndices,
   batchesOfSamples,
+  checkMapStyle,
   datasetSize,
   gather,
   isMapStyle,
@@ -146,6 +147,7 @@ export class ProgramData implements DataSource {
       if (isMapStyle(data) || isTfDataset(data) || Array.isArray(data)) this.#validationData = data;
       checkClasses(this.#scope.classes, classesOf(data));
       if (isMapStyle(data)) {
+        checkMapStyle(part, data);
         const order =
           data instanceof ShardedDataset ? data.validationBatches(shard) : sequentialIndices(data.numSamples, shard);
         if (isIndexed(data)) return yield* prefetchBatches(this.#pool, data, { part, specs, seed, batchSize }, order);

@@ -67,7 +67,7 @@ export async function* batchesOfSamples(
   shard: ShuffledShard,
   order: Iterable<BatchIndices> = shuffledIndices(data.numSamples, shard),
 ): AsyncGenerator<Batch, void, undefined> {
-  checkLengths(data);
+  checkMapStyle('data', data);
   const { skip } = dataScope();
   for (const { first, indices } of order) {
     if ('getItem' in data) {
@@ -168,8 +168,10 @@ function emptyLike(array: BatchData, length: number): BatchData {
   return array instanceof Int32Array ? new Int32Array(length) : new Float32Array(length);
 }
 
+type DatasetSource = 'data' | 'validation.data';
+
 /** Throws {@link ProgramError} if the samples are plain arrays or tensors instead of typed arrays. */
-function checkTypedArrays({ x, y, sampleWeight }: ArrayDataset): void {
+function checkTypedArrays(source: DatasetSource, { x, y, sampleWeight }: ArrayDataset): void {
   const isArray = (part: unknown) =>
     ArrayBuffer.isView(part) ||
     (typeof part === 'object' && part !== null && Object.values(part).every((each) => ArrayBuffer.isView(each)));
@@ -184,16 +186,17 @@ function checkTypedArrays({ x, y, sampleWeight }: ArrayDataset): void {
   const advice = 'convert a list with Float32Array.from(list.flat()) and a tensor with await tensor.data()';
   throw new ProgramError(
     'badBatch',
-    `data must return ${wrong.join(' and ')} as a Float32Array or an Int32Array, row by row; ${advice}`,
+    `${source} must return ${wrong.join(' and ')} as a Float32Array or an Int32Array, row by row; ${advice}`,
   );
 }
 
-function checkLengths(data: ArrayDataset | IndexedDataset): void {
+/** Throws {@link ProgramError} if `numSamples` is invalid, or if the arrays of an in-memory dataset do not match it. */
+export function checkMapStyle(source: DatasetSource, data: ArrayDataset | IndexedDataset): void {
   const { numSamples } = data;
-  if (!('getItem' in data)) rejectUnknownKeys('the result of data', data, ['numSamples', 'x', 'y', 'sampleWeight']);
   const problems: string[] = [];
   if (!('getItem' in data)) {
-    checkTypedArrays(data);
+    rejectUnknownKeys(`the result of ${source}`, data, ['numSamples', 'x', 'y', 'sampleWeight']);
+    checkTypedArrays(source, data);
     mapBatch(data, (array, { part, name }) => {
       if (array.length === 0 || array.length % numSamples !== 0)
         problems.push(`${part === name ? part : `${part}.${name}`} has ${array.length} numbers`);
@@ -203,6 +206,6 @@ function checkLengths(data: ArrayDataset | IndexedDataset): void {
   if (Number.isInteger(numSamples) && numSamples > 0 && problems.length === 0) return;
   throw new ProgramError(
     'badBatch',
-    `data declares ${numSamples} samples, but ${problems.join(', ') || 'that is not a positive integer'}`,
+    `${source} declares ${numSamples} samples, but ${problems.join(', ') || 'that is not a positive integer'}`,
   );
 }
