@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { text } from 'node:stream/consumers';
+import { withRandomAsync } from '../../engine/random.ts';
 import { failureOf } from '../../errors/classify.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { HttpFile, type RetryPolicy } from './http.ts';
@@ -15,7 +16,7 @@ describe('HttpFile', () => {
     new HttpFile(new URL(server.url(name)), {
       headers: { authorization: 'token' },
       warn: () => {},
-      retry: { attempts: 4, backoffMs: 1, timeoutMs: 60_000, ...retry },
+      retry: { attempts: 4, backoffMs: 1, timeoutMs: 60_000, random: () => 0, ...retry },
     });
 
   it('retries errors and continues after the last byte received', async () => {
@@ -51,6 +52,18 @@ describe('HttpFile', () => {
     assert.ok(performance.now() - startedMs >= 100);
     assert.match(failure.message, /\/a \(byte 0\) in 4 attempts: .*HTTP 500/);
     assert.deepEqual([failure.class, failure.reason], ['dataUnavailable', 'DataUnavailable']);
+  });
+
+  it('leaves the seeded Math.random of a model function alone when it retries', async () => {
+    server.faults.push((response) => response.writeHead(503).end());
+    const file = new HttpFile(new URL(server.url('a')), { warn() {} });
+    assert.equal(
+      await withRandomAsync(
+        () => assert.fail('the seeded generator was advanced'),
+        () => file.size(),
+      ),
+      10,
+    );
   });
 
   it('does not retry a missing file', async () => {

@@ -9,9 +9,12 @@ export interface RetryPolicy {
   backoffMs: number;
   /** Longest wait for the response headers or for the next bytes. */
   timeoutMs: number;
+  /** Source of the jitter, in [0, 1). */
+  random: () => number;
 }
 
-const defaultRetry: RetryPolicy = { attempts: 8, backoffMs: 250, timeoutMs: 15_000 };
+/** Holds the original Math.random. While `model` runs, the global one is seeded, and a retry must not advance it. */
+export const defaultRetry: RetryPolicy = { attempts: 8, backoffMs: 250, timeoutMs: 15_000, random: Math.random };
 const maxRetryAfterMs = 30_000;
 
 interface HttpOptions {
@@ -48,7 +51,7 @@ export class HttpFile {
 
   /** After a network error, continues at the first byte that was not received. */
   async *stream(start = 0, end = Infinity): AsyncGenerator<Uint8Array> {
-    const { attempts, backoffMs, timeoutMs } = this.#options.retry ?? defaultRetry;
+    const { attempts, backoffMs, timeoutMs, random } = this.#options.retry ?? defaultRetry;
     let offset = start;
     let failures = 0;
     while (offset < Math.min(end, this.#sizeBytes ?? Infinity)) {
@@ -91,7 +94,7 @@ export class HttpFile {
         abort.abort();
       }
       // Jitter keeps the ranks from retrying in lockstep.
-      await sleep(Math.max(retryAfterMs, backoffMs * 2 ** (failures - 1) * (0.75 + Math.random() / 2)));
+      await sleep(Math.max(retryAfterMs, backoffMs * 2 ** (failures - 1) * (0.75 + random() / 2)));
     }
   }
 
