@@ -12,6 +12,7 @@ export class ExecError extends Error {
  * Runs a command in a container, like `kubectl exec`, and returns its stdout.
  * @param kubeconfig kubeconfig contents
  * @param onOutput receives stdout in chunks; the result is then empty
+ * @param timeoutMs longest wait for the connection, and for the next output
  * @throws ExecError with the command's stderr, or the reason why it could not run
  */
 export async function execInPod(
@@ -19,9 +20,13 @@ export async function execInPod(
   pod: { namespace: string; name: string; container: string },
   command: readonly string[],
   onOutput?: (chunk: Buffer) => void,
+  timeoutMs = 120_000,
 ): Promise<Buffer> {
   const config = new KubeConfig();
   config.loadFromString(kubeconfig);
+  // The client library has no timeouts, but passes these options on to its WebSocket.
+  const applyOptions = config.applyToHTTPSOptions.bind(config);
+  config.applyToHTTPSOptions = (options) => applyOptions(Object.assign(options, { handshakeTimeout: timeoutMs }));
   const out: Buffer[] = [];
   const err: Buffer[] = [];
   const { promise, resolve, reject } = Promise.withResolvers<void>();
@@ -45,9 +50,15 @@ export async function execInPod(
       throw new ExecError(`cannot exec in pod ${pod.name}: ${reasonOf(error)}`, { cause: error });
     });
   socket.on('close', () => failed('the connection to the pod was lost'));
+  const idle = setTimeout(() => {
+    failed(`it timed out after ${timeoutMs / 1000} s without output; check the pod, its volume and the network`);
+    socket.terminate();
+  }, timeoutMs);
+  socket.on('message', () => idle.refresh());
   try {
     await promise;
   } finally {
+    clearTimeout(idle);
     socket.close();
   }
   return Buffer.concat(out);

@@ -1,8 +1,9 @@
 import { stat } from 'node:fs/promises';
 import { memoryFile, openFile, type ReadableFile } from '../checkpoint/file.ts';
-import { HttpFile, isTransientStatus } from '../data/shards/http.ts';
+import { defaultRetry, HttpFile, isTransientStatus } from '../data/shards/http.ts';
 import { isS3, joinLocation } from '../data/storage/location.ts';
 import { defaultStorage } from '../data/storage/open-storage.ts';
+import { withDeadline } from '../data/storage/retry.ts';
 import { StorageError } from '../data/storage/storage-error.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
 
@@ -16,9 +17,12 @@ export function siblingOf(location: string, name: string): string {
   return isHttp(name) ? name : joinLocation(location, '..', name);
 }
 
-/** Opens a path, an `s3://` URL or an HTTP URL for ranged reads. */
-export async function openWeightsFile(location: string): Promise<ReadableFile> {
-  if (isHttp(location)) return await openHttp(location);
+/**
+ * Opens a path, an `s3://` URL or an HTTP URL for ranged reads.
+ * @param timeoutMs longest wait for the headers or the next bytes of an HTTP response
+ */
+export async function openWeightsFile(location: string, timeoutMs = defaultRetry.timeoutMs): Promise<ReadableFile> {
+  if (isHttp(location)) return await openHttp(location, timeoutMs);
   const file = await openFile(location, defaultStorage, { followLinks: true });
   if (file.ok) return file;
   // Throws ENOENT, from which `hayate validate` concludes that only the workers may have the file.
@@ -27,21 +31,31 @@ export async function openWeightsFile(location: string): Promise<ReadableFile> {
 }
 
 /** A file is held in memory only if its server ignores range requests. */
-async function openHttp(url: string): Promise<ReadableFile> {
-  const file = new HttpFile(new URL(url), { warn() {} });
+async function openHttp(url: string, timeoutMs: number): Promise<ReadableFile> {
+  const file = new HttpFile(new URL(url), { warn() {}, retry: { ...defaultRetry, timeoutMs } });
   const unavailable = (cause: Error): never => {
     if (cause instanceof ProgramError && !cause.retryable) throw cause;
     const why = textOf(cause.cause ?? cause);
     throw new StorageError('failed', `${file.name} is unavailable: ${why}; check the URL and its server`, cause);
   };
+  const abort = new AbortController();
+  const timed = <T>(pending: Promise<T>) =>
+    withDeadline(pending, () => timeoutMs).catch((cause: Error) => {
+      abort.abort();
+      return unavailable(cause);
+    });
   // Not retried, so that `hayate validate` does not wait for a server that only the workers can reach.
-  const probe = await fetch(url, { headers: { range: 'bytes=0-0' } }).catch(unavailable);
+  const probe = await timed(fetch(url, { headers: { range: 'bytes=0-0' }, signal: abort.signal }));
   if (!probe.ok) {
+    abort.abort();
     const error = new Error(`the server responded with ${probe.status} ${probe.statusText}`);
     if (isTransientStatus(probe.status)) unavailable(error);
     throw error;
   }
-  const content = await Array.fromAsync<Uint8Array>(probe.body ?? []).catch(unavailable);
+  const content: Uint8Array[] = [];
+  const reader: ReadableStreamDefaultReader<Uint8Array> | undefined = probe.body?.getReader();
+  if (reader !== undefined)
+    for (let next = await timed(reader.read()); !next.done; next = await timed(reader.read())) content.push(next.value);
   if (probe.status !== 206) return concatenate(content.map(memoryFile));
   const bytes = Number(probe.headers.get('content-range')?.split('/')[1]);
   if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');
