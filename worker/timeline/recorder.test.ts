@@ -31,10 +31,13 @@ const steady: Event[] = [
 describe('recorded steps', () => {
   let recorded: RecordedStep[];
   let nowMs: number;
+  /** On a GPU, each is a CUDA event. */
+  let liveTimestamps: number;
   let recordings: Recordings;
   beforeEach(() => {
     recorded = [];
     nowMs = 1000;
+    liveTimestamps = 0;
     const transferOf = (bucket: number) => ({
       started: nowMs - 2,
       ended: nowMs - 1,
@@ -42,7 +45,14 @@ describe('recorded steps', () => {
       latest: { rank: bucket, waitedMs: 0.5 },
     });
     const onRecorded = (step: RecordedStep) => recorded.push(step);
-    const clock = { now: () => (nowMs += 1), between: (from: number, to: number) => to - from, forget: () => {} };
+    const clock = {
+      now: () => {
+        liveTimestamps += 1;
+        return (nowMs += 1);
+      },
+      between: (from: number, to: number) => to - from,
+      forget: () => void (liveTimestamps = 0),
+    };
     const options = { graph, bucketLayers: [1, 2], transferOf, onRecorded, clock };
     recordings = new Recordings(options, 100);
   });
@@ -98,5 +108,13 @@ describe('recorded steps', () => {
       recorded.map(({ step }) => step),
       [111],
     );
+  });
+
+  it('do not accumulate timestamps if every step is drained', () => {
+    train(110, { isDrained: true });
+    const perStep = liveTimestamps;
+    assert.ok(perStep > 0, 'the all-reduces in flight still record their timestamps');
+    for (let step = 111; step <= 120; step++) train(step, { isDrained: true });
+    assert.equal(liveTimestamps, perStep);
   });
 });

@@ -24,6 +24,8 @@ export class Recordings {
   /** Returns the active recorder if the one-based `step` or its predecessor is being recorded. */
   recorderOf(step: number): StepRecorder | undefined {
     if (this.#current === undefined && step - this.#startStep >= this.#next) {
+      // A drained step's timestamps could not be released in `ended`: its all-reduces had yet to record theirs.
+      this.#options.clock.forget();
       this.#current = { step, recorder: new StepRecorder(this.#options, step) };
     }
     return this.#current?.recorder;
