@@ -9,7 +9,7 @@ export interface PlanTarget {
   /** Peak bytes that a node allocates while it runs. */
   bytesOf: (graph: Graph) => (node: Node) => number;
   /** Set if the step runs as compiled segments. */
-  compiler?: Pick<Compiler, 'settings' | 'compile'> | undefined;
+  compiler?: Pick<Compiler, 'settings' | 'compile' | 'unload'> | undefined;
   /** The limit of a GPU's allocator. */
   capacityBytes?: number | undefined;
   /** `bytesOf` does not come from the engine. */
@@ -52,7 +52,7 @@ export function estimatedTarget(settings: EngineSettings): PlanTarget {
   return {
     bytesOf: estimatedSegmentBytes,
     isEstimate: true,
-    compiler: { settings, compile: () => Promise.resolve([]) },
+    compiler: { settings, compile: () => Promise.resolve([]), unload: () => {} },
   };
 }
 

@@ -1,5 +1,6 @@
 import { receiveBuffers } from '../communication/device/plan.ts';
 import { type CompileOptions, computationOf } from '../engine/compiler.ts';
+import type { Computation } from '../engine/computation.ts';
 import { withGradientAccumulation } from '../graph/accumulate.ts';
 import { type CapturedTraining, captureTraining, type EvaluationGraph } from '../graph/capture.ts';
 import type { Graph } from '../graph/graph.ts';
@@ -104,8 +105,17 @@ export class Planner {
     // Autotuning a step that exceeds the whole GPU could itself run out of memory.
     if (first.peakBytes > Math.max(budgetBytes, capacityBytes))
       throw refuse(this.#size((await this.#order(first.strategy)) as Ordered, estimatedSegmentBytes), true);
-    const { chosen, ...result } = await fitBudget(this.search, budgetBytes, (strategy) => this.#compile(strategy));
-    if (result.peakBytes > budgetBytes) throw refuse(result, isEstimate);
+    const compiled = new Set<Computation>();
+    const { chosen, ...result } = await fitBudget(this.search, budgetBytes, async (strategy) => {
+      const attempt = await this.#compile(strategy);
+      for (const computation of computationsOf(attempt.graph, attempt.evaluation?.graph)) compiled.add(computation);
+      return attempt;
+    });
+    const fits = result.peakBytes <= budgetBytes;
+    // Only now, so that each attempt reuses the executables that it has in common with earlier ones.
+    const kept = new Set(fits ? computationsOf(result.graph, result.evaluation?.graph) : []);
+    this.#target.compiler?.unload(compiled.difference(kept));
+    if (!fits) throw refuse(result, isEstimate);
     const fastest = await this.search.choose(Infinity);
     return { ...result, choice: chosen === fastest ? undefined : describeChoice(budgetBytes, fastest, chosen) };
   }
@@ -145,7 +155,7 @@ export class Planner {
     if (ordered === undefined) throw new RangeError(`${JSON.stringify(strategy)} does not apply to this model`);
     const { step, evaluation } = ordered;
     const notes = await this.#target.compiler?.compile(
-      [...step.graph.nodes, ...(evaluation?.graph.nodes ?? [])].map(computationOf),
+      computationsOf(step.graph, evaluation?.graph),
       this.#request.compilation ?? {},
     );
     const graph = withWholeFeeds(step.graph, strategy.microBatches);
@@ -204,6 +214,10 @@ export class Planner {
       this.#evaluations.set(lossChunks, orderEvaluation(evaluation, this.#target, lossChunks));
     return this.#evaluations.get(lossChunks);
   }
+}
+
+function computationsOf(step: Graph, evaluation: Graph | undefined): Computation[] {
+  return [...step.nodes, ...(evaluation?.nodes ?? [])].map(computationOf);
 }
 
 /** The model was traced once already, so a GraphError is due to the new batch size. */

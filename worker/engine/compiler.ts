@@ -40,6 +40,8 @@ export interface Compiler {
    * @throws EngineError `kernelMissing`, naming the layer, if a kernel has no lowering
    */
   compile(computations: readonly Computation[], options: CompileOptions): Promise<string[]>;
+  /** Frees the executables of computations that will not run, unless other computations share them. */
+  unload(computations: Iterable<Computation>): void;
   /** Reserves contiguous device memory for the planned peak, which limits fragmentation. */
   reserve(bytes: number): void;
   /** Page-locks host memory until the engine is disposed, so that a GPU copies to it directly. Throws EngineError. */

@@ -55,6 +55,7 @@ export class XlaEngine implements Engine {
     this.compiler = {
       settings,
       compile: (computations, options) => executables.compile(computations, options),
+      unload: (computations) => executables.unload(computations),
       reserve: (bytes) => client.reserve(bytes),
       pin: (memory) => client.pin(memory),
       allocateGradients: (types) => this.#allocateGradients(types),

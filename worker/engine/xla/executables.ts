@@ -11,7 +11,9 @@ export class Executables {
   readonly #settings: EngineSettings;
   readonly #concurrency: number;
   readonly #byKey = new Map<string, Executable>();
-  readonly #byComputation = new WeakMap<Computation, Executable>();
+  readonly #byComputation = new WeakMap<Computation, { key: string; executable: Executable }>();
+  /** The number of computations that use each executable. */
+  readonly #references = new Map<Executable, number>();
 
   /** @param concurrency the maximum number of simultaneous compilations */
   constructor(client: PjrtClient, settings: EngineSettings, concurrency: number) {
@@ -41,20 +43,36 @@ export class Executables {
     // Each segment gets its own instance. A shared one would update its CUDA graphs for other addresses in every call.
     const used = new Set<string>();
     for (const { computation, key } of modules) {
+      if (this.#byComputation.has(computation)) continue;
       const shared = this.#byKey.get(key) as Executable;
-      this.#byComputation.set(
-        computation,
-        used.has(key) ? this.#client.deserialize(this.#client.serialize(shared)) : shared,
-      );
+      const executable = used.has(key) ? this.#client.deserialize(this.#client.serialize(shared)) : shared;
+      this.#byComputation.set(computation, { key, executable });
+      this.#references.set(executable, (this.#references.get(executable) ?? 0) + 1);
       used.add(key);
     }
     return [...new Set(modules.flatMap(({ notes }) => notes))];
   }
 
+  /** See `Compiler.unload`. */
+  unload(computations: Iterable<Computation>): void {
+    for (const computation of computations) {
+      const known = this.#byComputation.get(computation);
+      if (known === undefined) continue;
+      const { key, executable } = known;
+      this.#byComputation.delete(computation);
+      const left = (this.#references.get(executable) as number) - 1;
+      this.#references.set(executable, left);
+      if (left > 0) continue;
+      this.#references.delete(executable);
+      if (this.#byKey.get(key) === executable) this.#byKey.delete(key);
+      this.#client.unload(executable);
+    }
+  }
+
   /** Compiles on the calling thread if {@link compile} has not seen the computation. */
   of(computation: Computation): Executable {
     const known = this.#byComputation.get(computation);
-    if (known !== undefined) return known;
+    if (known !== undefined) return known.executable;
     const { key, text, options } = this.#lower(computation);
     const executable = this.#byKey.get(key) ?? this.#client.compileSync(text, options);
     this.#byKey.set(key, executable);
