@@ -148,7 +148,7 @@ describe('worker processes @e2e', function () {
     assert.deepEqual([termination?.class, termination?.reason], ['outOfMemory', 'OutOfMemory']);
     assert.match(
       termination?.message ?? '',
-      /^out of memory while running (\w+); lower globalBatchSize or use more workers \(at \1 → \[\d+, \d+\] \(layer 1, forward\), event \d+ of/,
+      /^out of memory while running (\w+); set a lower memory\.budget, lower globalBatchSize, or use more workers \(at \1 → \[\d+, \d+\] \(layer 1, forward\), event \d+ of/,
     );
     assert.deepEqual(rig.checkpoints(), []);
   });

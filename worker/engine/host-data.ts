@@ -13,8 +13,10 @@ export function ofType(data: HostData, dtype: DType): HostData {
   }
 }
 
+export const outOfMemoryAdvice = 'set a lower memory.budget, lower globalBatchSize, or use more workers';
+
 export function outOfMemory(operation: string, cause: unknown): EngineError {
-  const message = `out of memory while running ${operation}; lower globalBatchSize or use more workers`;
+  const message = `out of memory while running ${operation}; ${outOfMemoryAdvice}`;
   return new EngineError('outOfMemory', message, { cause });
 }
 

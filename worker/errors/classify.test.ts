@@ -6,6 +6,7 @@ import { exitCodes, permanentClasses } from '@hayate/crds/exit-codes.ts';
 import { AllReduceError } from '../communication/all-reduce-error.ts';
 import { buildTraining } from '../compile/build.ts';
 import { EngineError, type EngineErrorCode } from '../engine/engine.ts';
+import { outOfMemory } from '../engine/host-data.ts';
 import { engineErrorOf } from '../engine/native/errors.ts';
 import { openEngine } from '../engine/open.ts';
 import { loadProgram } from '../program/load.ts';
@@ -145,6 +146,11 @@ describe('failureOf', () => {
     assert.equal(failureOf(new AllReduceError('allReduceTimeout', 'late'), 7).class, 'allReduceTimeout');
     assert.equal(failureOf(new AllReduceError('corruptFrame', 'flipped'), 7).class, 'peerLost');
     assert.equal(failureOf(new RangeError('Array buffer allocation failed'), 7).class, 'outOfMemory');
+  });
+
+  it('suggests memory.budget if an allocation fails', () => {
+    for (const error of [outOfMemory('Conv2D', undefined), new RangeError('Array buffer allocation failed')])
+      assert.match(failureOf(error, 7).message, /memory\.budget/);
   });
 
   it('maps every engine error code to a class, reason and message', () => {

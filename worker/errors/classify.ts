@@ -1,5 +1,6 @@
 import { AllReduceError, allReduceClasses } from '../communication/all-reduce-error.ts';
 import { EngineError, type EngineErrorCode, type EngineSettings } from '../engine/engine.ts';
+import { outOfMemoryAdvice } from '../engine/host-data.ts';
 import { isAddonError } from '../engine/install/addon-api.ts';
 import { GraphError } from '../graph/graph-error.ts';
 import { withLocation } from '../program/error-location.ts';
@@ -49,7 +50,7 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
   }
   if (error instanceof EngineError) return failure(engineClass(error), error.code, error.message);
   if (error instanceof RangeError && /allocation failed|out of memory|invalid array/i.test(error.message)) {
-    return failure('outOfMemory', 'heapOutOfMemory', `${error.message}; lower globalBatchSize or use more workers`);
+    return failure('outOfMemory', 'heapOutOfMemory', `${error.message}; ${outOfMemoryAdvice}`);
   }
   const message = error instanceof Error ? (error.stack ?? error.message) : textOf(error);
   return failure('program', 'unexpected', message);

@@ -40,7 +40,7 @@ describe('ncclProblem', () => {
       [
         ['unhandled cuda error (run with NCCL_DEBUG=INFO for details)', "Cuda failure 2 'out of memory'"],
         'outOfMemory',
-        /globalBatchSize/,
+        /memory\.budget.*globalBatchSize/,
       ],
     ];
     for (const [words, cause, setting] of expected) {

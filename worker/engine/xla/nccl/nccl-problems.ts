@@ -38,7 +38,7 @@ const problems: readonly Problem[] = [
     pattern: /out of memory|Failed to CUDA calloc/,
     code: 'outOfMemory',
     summary: "has too little GPU memory left for NCCL's buffers",
-    advice: 'lower globalBatchSize, use more workers, or set NCCL_BUFFSIZE to less than 4194304',
+    advice: 'set a lower memory.budget, lower globalBatchSize, or set NCCL_BUFFSIZE to less than 4194304',
   },
   {
     pattern: /Mismatched NCCL/,
