@@ -22,13 +22,14 @@ async function train(job: Job) {
       return result;
     }),
   );
-  const [{ state, checkpoints, losses, warnings }] = results as [RankResult];
+  const [{ state, checkpoints, losses, warnings, collectives }] = results as [RankResult];
   const replicated = job.step?.shardOptimizer ? { ...state, tensors: withoutSlots(state.tensors) } : state;
   for (const other of results.slice(1)) assert.deepEqual(other.state, replicated);
   return {
     state,
     checkpoints,
     warnings,
+    collectives,
     weights: state.tensors.flatMap(({ data }) => [...data]),
     losses: losses.map((_, update) => results.reduce((sum, each) => sum + each.losses[update]!, 0) / results.length),
     metrics: aggregateMetrics(results.map(({ measures }) => measures)),
@@ -87,6 +88,14 @@ function testSharding(setup: Pick<Job, 'engine' | 'reducer'>): void {
       assert.deepEqual(sharded.warnings, unsharded.warnings); // no deviation from the memory plan
     });
   }
+
+  it('gathers no optimizer state for a validation, unless the run ends there', async () => {
+    const job: Job = { ...base, ...setup, step, program: [adamw], validationEverySteps: 1 };
+    assert.equal((await train(job)).collectives, (await train({ ...job, validationEverySteps: 4 })).collectives);
+    const expected = await train({ ...base, program: [adamw], stopAfter: 2 });
+    for (const by of ['earlyStopping', 'stopRequest'] as const)
+      assertClose((await train({ ...job, interruption: { step: 2, by } })).weights, expected.weights, 1e-5);
+  });
 
   it('combines with micro-batches and recomputation', async () => {
     const program = { ...fc.sample(programSpecs, { seed: 1 })[0]!, heads: ['tokens' as const] };

@@ -14,6 +14,7 @@ import type { TrainingProgram } from '../../worker/program/define.ts';
 import { DeviceReducer } from '../../worker/step/device-reducer.ts';
 import { HostReducer } from '../../worker/step/host-reducer.ts';
 import { runTraining } from '../../worker/step/run.ts';
+import { SnapshotLock } from '../../worker/step/snapshot-lock.ts';
 import { cases } from './cases.ts';
 import { type ProgramSpec, randomProgram } from './programs.ts';
 import { shardedProgram } from './sharded-program.ts';
@@ -30,8 +31,12 @@ export interface Job {
   stopAfter?: number;
   state?: TrainingState;
   step?: Partial<StepOptions>;
+  /** Adds validation to {@link shardedProgram}. */
+  validationEverySteps?: number;
   /** The clock advances by one second per step. */
   checkpointEverySeconds?: number;
+  /** How the validation of `step` ends the run. All others give a best model. Snapshots use the state buffer. */
+  interruption?: { step: number; by: 'earlyStopping' | 'stopRequest' };
 }
 
 export interface RankResult {
@@ -42,6 +47,8 @@ export interface RankResult {
   measures: readonly MetricSum[];
   /** Those of `hayate validate`, and deviations from the memory plan. */
   warnings: string[];
+  /** The number of collectives that this rank took part in. */
+  collectives: number;
 }
 
 interface Message {
@@ -54,6 +61,7 @@ interface Message {
 const rank = workerData as number;
 const channel = new BroadcastChannel('all-reduce');
 const inbox: Message[] = [];
+let collectives = 0;
 channel.addEventListener('message', (event) => inbox.push((event as MessageEvent).data as Message));
 const sleeper = new Int32Array(new SharedArrayBuffer(4));
 
@@ -63,6 +71,7 @@ function connect(group: EmulatedAllReduce, id: number, worldSize: number) {
   const rounds = group.buckets.map(() => peers.map(() => 0));
   const send = (bucket: number, data: Float32Array) => {
     rounds[bucket]![rank]! += 1;
+    collectives += 1;
     channel.postMessage({ id, from: rank, bucket, data } satisfies Message);
   };
   const receive = (bucket: number) => {
@@ -115,13 +124,15 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
   return new DeviceReducer(engine, { ...device, start, join, startFromHost, awaitOnHost });
 }
 
-function programOf({ program }: Job): TrainingProgram {
+function programOf({ program, validationEverySteps: everySteps }: Job): TrainingProgram {
   if (typeof program === 'string') return cases[program];
-  return Array.isArray(program) ? shardedProgram(...program) : randomProgram(program);
+  if (!Array.isArray(program)) return randomProgram(program);
+  const data = () => [{ x: new Float32Array(13 * 24), y: new Float32Array(24) }];
+  return { ...shardedProgram(...program), ...(everySteps !== undefined && { validation: { data, everySteps } }) };
 }
 
 async function train(id: number, job: Job, opened: Engine): Promise<RankResult> {
-  const { worldSize = 1, accumulation = 1 } = job;
+  const { worldSize = 1, accumulation = 1, interruption } = job;
   const program = programOf(job);
   const group = new EmulatedAllReduce(worldSize);
   const engine = job.reducer === 'device' ? group.attach(opened, rank) : opened;
@@ -144,6 +155,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
   const losses: number[] = [];
   const checkpoints: TrainingState[] = [];
   let batches = 0;
+  collectives = 0;
   const { state } = await runTraining({
     training,
     reducer: openReducer(engine, group, id, worldSize),
@@ -161,14 +173,16 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
       if (event.step % accumulation === 0) losses.push(event.loss ?? Number.NaN);
       if (event.warning !== undefined) warnings.push(event.warning);
     },
+    snapshotLock: interruption && new SnapshotLock(),
     stopAfter: () => job.stopAfter,
     reportValidation: async (report) => {
       ({ measures } = report);
-      return { isBest: false };
+      if (report.step !== interruption?.step) return { isBest: interruption !== undefined };
+      return interruption.by === 'earlyStopping' ? { isBest: true, stopReason: 'no improvement' } : undefined;
     },
   });
   engine.allReduce?.close();
-  return { state, checkpoints, losses, measures, warnings };
+  return { state, checkpoints, losses, measures, warnings, collectives };
 }
 
 async function respond({ id, job }: { id: number; job: Job }): Promise<void> {

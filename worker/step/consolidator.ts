@@ -16,19 +16,22 @@ import { trainStep } from './train-step.ts';
  * have to wait until the previous checkpoint is written.
  */
 export class Consolidator {
-  /** On rank 0, the whole optimizer slots as of the last drain, by tensor name. Empty on other ranks. */
+  /** On rank 0, the whole optimizer slots as of the last consolidation, by tensor name. Empty on other ranks. */
   readonly slots: Map<string, Float32Array>;
   readonly #request: RunRequest;
   readonly #sharding: Sharding;
   readonly #eager: EagerShards | undefined;
   /** The entries of {@link slots} that no longer refer to the initial state. */
   readonly #allocated = new Set<string>();
+  /** The completed steps that {@link slots} are of. */
+  #step: number;
   #isVoting = false;
 
   constructor(request: RunRequest, sharding: Sharding, eager: EagerShards | undefined) {
     this.#request = request;
     this.#sharding = sharding;
     this.#eager = eager;
+    this.#step = request.state.step;
     this.slots = new Map(request.rank === 0 ? request.state.tensors.map(({ name, data }) => [name, data]) : []);
   }
 
@@ -43,8 +46,13 @@ export class Consolidator {
     return false;
   }
 
-  /** Updates {@link slots}. All ranks call it after every drain. Throws AllReduceError. */
-  consolidate(context: StepContext): void {
+  /**
+   * Updates {@link slots} to the completed `step`, and returns whether they were older. All ranks must call it for the
+   * same steps, with a drained pipeline. Throws AllReduceError.
+   */
+  consolidate(context: StepContext, step: number): boolean {
+    if (step === this.#step) return false;
+    this.#step = step;
     const { graph, optimizer, plan } = this.#request.training;
     const trained = variablesOf(this.#sharding.reduceScatters).filter((at) => graph.variables[at]?.kind === 'trained');
     for (const slot of slotNamesOf(optimizer).keys()) {
@@ -57,6 +65,7 @@ export class Consolidator {
       if (compiled !== undefined) trainStep(compiled, { ...context, reader }, [], 0);
       else this.#eager?.gatherSlot(slot, (variable) => this.#target(variable, slot));
     }
+    return true;
   }
 
   /** Completes the pending vote and discards it. */

@@ -31,6 +31,21 @@ describe('snapshots in the state buffer', () => {
     assert.deepEqual(written, [bits(postedOf(expected, 'snapshot')[0]!.state)]);
   });
 
+  it('do not delay a stop during validation, since the other ranks may wait in a collective', async () => {
+    let stopAfter: number | undefined;
+    // The stop arrives while validation waits for the writer, which finishes only for the final snapshot.
+    const snapshotLock = new (class extends SnapshotLock {
+      override released() {
+        if (stopAfter !== undefined) this.release();
+        stopAfter = 7;
+        return super.released();
+      }
+    })();
+    snapshotLock.acquire();
+    const { finished } = await trainSingleRank(await build(), { snapshotLock, stopAfter: () => stopAfter });
+    assert.deepEqual([finished.stopped, finished.state.step], [true, 6]);
+  });
+
   it('skip periodic checkpoints while the writer is busy, and wait for it before a best or final model', async () => {
     const expected = await trainSingleRank(await build(), { checkpointEverySteps: 2 });
     const copies = [...postedOf(expected, 'snapshot'), expected.finished].map(({ state }) => bits(state));

@@ -141,7 +141,7 @@ export class Trainer {
     this.#hasPendingUpdate = !shouldDrain && !accumulates && this.#skipper === undefined;
     const { transfers } = this.context.engine;
     if (shouldDrain || (transfers?.arrived(current.loss?.transfer ?? 0) ?? true)) this.#reportInFlight();
-    if (shouldDrain) this.#consolidator?.consolidate(this.context);
+    if (shouldCheckpoint || step === steps) this.#consolidate();
     return { validation: shouldValidate && !shouldStop, checkpoint: shouldCheckpoint };
   }
 
@@ -155,7 +155,10 @@ export class Trainer {
     this.#hasSkippedCheckpoint = true;
   }
 
-  /** Copies weights and optimizer state to the host. Requires a drained pipeline and {@link canSnapshot}. */
+  /**
+   * Copies weights and optimizer state to the host. Requires a drained pipeline and {@link canSnapshot}. The slots of a
+   * sharded optimizer are current only if a checkpoint is due, or at the end.
+   */
   snapshot(): TrainingState {
     const { snapshotLock } = this.#request;
     const state = { ...this.#position(), tensors: this.#copyToHost() };
@@ -201,6 +204,7 @@ export class Trainer {
     const { graph, engine, ledger } = this.context;
     this.#lossScales?.close();
     this.#consolidator?.cancelVote();
+    this.#consolidate();
     await this.#batches.return?.();
     const measuredPeakBytes = engine.peakBytes();
     await this.#request.snapshotLock?.released();
@@ -210,6 +214,11 @@ export class Trainer {
     this.#constraints.free();
     this.weights.free();
     return { kind: 'finished', state, loss: this.#reporter.loss, stopped: false, ...this.#stop, measuredPeakBytes };
+  }
+
+  #consolidate(): void {
+    // The snapshot of a best model may hold this step's weights with older slots.
+    if (this.#consolidator?.consolidate(this.context, this.#completedSteps)) this.#snapshotStep = undefined;
   }
 
   /** Starts the interval of checkpoint.everySeconds unless it is running. The result tells whether it has passed. */

@@ -1,8 +1,11 @@
+import { setTimeout } from 'node:timers/promises';
 import { validationSchedule } from '../validation/schedule.ts';
 import { Completions } from './completions.ts';
 import { Evaluator } from './evaluate.ts';
 import type { RunRequest } from './messages.ts';
 import type { Trainer } from './trainer.ts';
+
+const stopPollMs = 100;
 
 /** Validation, best-model tracking and early stopping for one rank. */
 export interface Validator {
@@ -56,12 +59,14 @@ export function openValidator(
   const run = async () => {
     const step = trainer.completedSteps;
     // A stop request does not cancel the final validation.
-    const measures = await evaluator.evaluate(() => step < steps && stopAfter() !== undefined);
+    const isStopping = () => step < steps && stopAfter() !== undefined;
+    const measures = await evaluator.evaluate(isStopping);
     await generate(step);
     // A best model cannot be skipped. Until the decision, the other ranks wait without an all-reduce timeout.
-    if (savesBest) await snapshotLock?.released();
-    const isStopping = step < steps && stopAfter() !== undefined;
-    const decision = measures && !isStopping ? await reportValidation({ step, measures }) : undefined;
+    // After a stop request they do not: they may be gathering a sharded optimizer's state.
+    const lock = savesBest ? snapshotLock : undefined;
+    while (lock?.isHeld && !isStopping()) await Promise.race([lock.released(), setTimeout(stopPollMs)]);
+    const decision = measures && !isStopping() ? await reportValidation({ step, measures }) : undefined;
     if (decision === undefined) return trainer.stop();
     if (decision.isBest && savesBest) post({ kind: 'best', state: trainer.snapshot() });
     if (step < steps && decision.stopReason !== undefined) trainer.stop(decision.stopReason);
