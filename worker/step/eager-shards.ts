@@ -2,7 +2,7 @@ import { rowOf, rowsOf, type Sharding, shardElements } from '../communication/sc
 import type { CompiledTraining } from '../compile/build.ts';
 import type { EagerEngine } from '../engine/engine.ts';
 import { elementsOf } from '../engine/tensor.ts';
-import { clipFactor } from '../engine/tfjs/norms.ts';
+import { clipFactor, trustRatio } from '../engine/tfjs/norms.ts';
 import { type OptimizerStep, slotNamesOf } from '../engine/updates.ts';
 import type { Variable } from '../graph/graph.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
@@ -131,7 +131,7 @@ export class EagerShards {
   }
 }
 
-/** Turns Adam directions into new weights in place. The formula is that of tfjs/optimizer.ts. */
+/** Turns Adam directions into new weights in place. */
 function lambStep(
   directions: readonly View[],
   variable: Float32Array,
@@ -144,11 +144,8 @@ function lambStep(
     }
   };
   combine(weightDecay, 1);
-  const [ofWeights, ofChange] = [
-    squaredNorm(variable),
-    directions.reduce((sum, { data }) => sum + squaredNorm(data), 0),
-  ];
-  combine(1, -learningRate * (ofWeights > 0 && ofChange > 0 ? Math.sqrt(ofWeights / ofChange) : 1));
+  const change = directions.reduce((sum, { data }) => sum + squaredNorm(data), 0);
+  combine(1, -learningRate * trustRatio({ variable: squaredNorm(variable), change }));
 }
 
 function squaredNorm(data: Float32Array): number {

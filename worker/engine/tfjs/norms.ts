@@ -30,6 +30,11 @@ export class Norms {
   }
 }
 
+/** LAMB's trust ratio, from the squared norms of a variable and of its update. */
+export function trustRatio({ variable, change }: Pick<Norms, 'variable' | 'change'>): number {
+  return variable > 0 && change > 0 ? Math.sqrt(variable) / Math.sqrt(change) : 1;
+}
+
 /** Returns the factor, at most 1, that clips a gradient with the squared norm `squares` to `maxNorm`. */
 export function clipFactor(squares: number, maxNorm: number): number {
   const norm = Math.sqrt(squares);

@@ -1,5 +1,5 @@
 import type { OptimizerStep } from '../updates.ts';
-import { clipFactor, Norms } from './norms.ts';
+import { clipFactor, Norms, trustRatio } from './norms.ts';
 
 type Numbers = Float32Array | Float64Array;
 type StepOf<K extends OptimizerStep['kind']> = Extract<OptimizerStep, { kind: K }>;
@@ -242,8 +242,7 @@ function lamb(
   norms: Norms,
 ): boolean {
   const change = changeOf(variable, first as Float32Array, second as Float32Array, step);
-  const trust = norms.variable > 0 && norms.change > 0 ? Math.sqrt(norms.variable) / Math.sqrt(norms.change) : 1;
-  const rate = step.learningRate * trust;
+  const rate = step.learningRate * trustRatio(norms);
   for (let i = 0; i < variable.length; i++) variable[i] = (variable[i] as number) - rate * change(i);
   return true;
 }
