@@ -8,6 +8,7 @@ import type { BuiltinLoss } from '../program/loss-names.ts';
 import { type Constraint, constraintGraph } from './constraint.ts';
 import { type DescribedModel, describeModel } from './describe-model.ts';
 import { distributionOf } from './distribution.ts';
+import { withEmbeddingSizes } from './embedding-indices.ts';
 import { fuse } from './fuse.ts';
 import { attentionKernel, unfusedAttentionNotes } from './gradients/attention.ts';
 import { patchNormalizations, useBatchNormKernel } from './gradients/batch-norm.ts';
@@ -346,17 +347,16 @@ function finish(
   const frozen: Constant[] = recording.weights
     .filter(({ value }) => !owned.has(value))
     .map(({ name, value, initial }) => ({ value, data: initial, weight: name }));
-  return fuse(
-    prune({
-      values: recording.values,
-      nodes: recording.nodes,
-      constants: [...recording.constants, ...frozen],
-      randomInputs: recording.randomInputs.map(({ value, seed, sample }) => ({
-        value,
-        distribution: distributionOf(sample, seed),
-      })),
-      layerCount: recording.layerCount,
-      ...parts,
-    }),
-  );
+  const graph = prune({
+    values: recording.values,
+    nodes: recording.nodes,
+    constants: [...recording.constants, ...frozen],
+    randomInputs: recording.randomInputs.map(({ value, seed, sample }) => ({
+      value,
+      distribution: distributionOf(sample, seed),
+    })),
+    layerCount: recording.layerCount,
+    ...parts,
+  });
+  return fuse(withEmbeddingSizes(graph));
 }

@@ -101,6 +101,8 @@ export interface Feed {
   preprocessing?: Preprocessing;
   /** Set for the class indices of a built-in loss. */
   labels?: { classes: number; ignoreIndex: number | undefined };
+  /** Set for indices, such as token ids: the rows of the smallest table that they index. */
+  numEmbeddings?: number;
 }
 
 /** A scalar that normalizes a loss term by its global count. See loss/normalize.ts. */

@@ -1,8 +1,9 @@
 import { elementsOf, type HostData } from '../engine/tensor.ts';
-import type { Node, RandomInput, Value } from '../graph/graph.ts';
+import type { Feed, Node, RandomInput, Value } from '../graph/graph.ts';
 import { sampleInto, uniformOf } from '../graph/random-input.ts';
 import type { Event, Schedule } from '../memory/event.ts';
 import { withEvent } from '../memory/explain.ts';
+import { ProgramError } from '../program/program-error.ts';
 import type { StepRecorder } from '../timeline/recorder.ts';
 import type { Reading, StepContext } from './step-context.ts';
 
@@ -51,6 +52,7 @@ const handlers: {
 } = {
   feed: ({ value, feed, microBatch }, context, { batch }) => {
     const data = batch[feed] as HostData;
+    if (!microBatch) checkIndices(context.graph.feeds[feed] as Feed, data);
     if (microBatch === undefined) return upload(context, value, data);
     const length = elementsOf((context.graph.values[value] as Value).shape);
     upload(context, value, data.subarray(microBatch * length, (microBatch + 1) * length));
@@ -94,6 +96,17 @@ const handlers: {
   accumulate: ({ variable, value, isLast }, { optimizer, ledger }, { step }) =>
     optimizer.assign(variable, ledger.handleOf(value), isLast ? 0 : 1, step),
 };
+
+/** Compiled code cannot throw, so XLA would only report a NaN loss. */
+function checkIndices({ name, numEmbeddings }: Feed, indices: HostData): void {
+  if (numEmbeddings === undefined) return;
+  for (let at = 0; at < indices.length; at++) {
+    const index = Math.trunc(indices[at] as number);
+    if (index >= 0 && index < numEmbeddings) continue;
+    const problem = `${name} has the index ${index}, but the rows of its embedding are 0 … ${numEmbeddings - 1}`;
+    throw new ProgramError('badBatch', `${problem}; check the token ids, or raise the embedding's inputDim`);
+  }
+}
 
 function upload({ graph, engine, ledger }: StepContext, id: number, data: HostData): void {
   const { shape, dtype, storage } = graph.values[id] as Value;
