@@ -69,6 +69,16 @@ describe('workers with a large state', function () {
     assert.ok(readFileSync(path.join(rig.directory, 'model.safetensors')).equals(readFileSync(exported())));
   });
 
+  it('keep their progress if the file with the frozen weights is corrupt, and repair it @e2e', async () => {
+    const job = { ...dense, parameters: { layers: 2, frozenLayers: 1, width: 8 } };
+    await complete(rig, { ...job, steps: 2 });
+    const [file] = globSync(inVolume('*/frozen-*')) as [string];
+    const intact = readFileSync(file);
+    writeFileSync(file, Buffer.from(intact).fill(1, intact.length - 1));
+    assert.match(outputs((await resume(rig, job)).workers), /resuming from the checkpoint of step 2/);
+    assert.ok(readFileSync(file).equals(intact));
+  });
+
   for (const [layers, tier] of [
     [1, '@e2e'],
     [400, '@long'],

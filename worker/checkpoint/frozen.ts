@@ -6,7 +6,7 @@ import type { StateTensor } from '../graph/saved-model.ts';
 import { openFile } from './file.ts';
 import { type Decoded, encodeCheckpoint, type Layout } from './format.ts';
 import { type AttemptLocation, jobDirectory } from './job-directory.ts';
-import { readLayout, type StoredTensor } from './tensor-file.ts';
+import { loadTensors, readLayout, type StoredTensor } from './tensor-file.ts';
 
 /** The file is content-addressed, so a stale attempt cannot replace it with other weights. */
 function frozenName(frozen: Layout['frozen']): string {
@@ -49,4 +49,19 @@ export async function openFrozen(
   if (!layout.ok) return unusable(layout.reason);
   if (frozenName(layout.value.tensors) !== name) return unusable('it has other weights');
   return { ok: true, value: layout.value.tensors.map((tensor) => ({ ...tensor, file })) };
+}
+
+/**
+ * Reads the frozen weights of a checkpoint into `targets`.
+ * @returns the reason if they are missing or corrupt
+ * @throws StorageError if the storage is unavailable
+ */
+export async function loadFrozen(
+  checkpoint: string,
+  layout: Layout,
+  targets: readonly StateTensor[],
+  storage: Storage,
+): Promise<string | undefined> {
+  const stored = await openFrozen(checkpoint, layout, storage);
+  return stored.ok ? await loadTensors(stored.value, targets) : stored.reason;
 }

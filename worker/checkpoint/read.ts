@@ -2,9 +2,10 @@ import type { Storage } from '../data/storage/storage.ts';
 import { StorageError } from '../data/storage/storage-error.ts';
 import type { TensorSpec } from '../graph/saved-model.ts';
 import type { SourceFile } from '../program/source-files.ts';
+import { digestTensors } from './digest.ts';
 import { type ReadableFile, type UnusableFile, withFile } from './file.ts';
 import type { Decoded, Layout } from './format.ts';
-import { openFrozen } from './frozen.ts';
+import { loadFrozen } from './frozen.ts';
 import type { History } from './history.ts';
 import { type CheckpointFile, listCheckpoints } from './job-directory.ts';
 import type { TrainingState } from './state.ts';
@@ -17,6 +18,8 @@ export interface CheckpointRequirements {
   initial: TrainingState;
   /** Total steps of the job, which may depend on where it resumes. Later checkpoints are from another configuration. */
   steps: number | ((start: Pick<TrainingState, 'step' | 'samples'>) => number);
+  /** Fills `initial` with the state of step 0. It replaces a corrupt file of frozen weights, if their checksums match. */
+  initialize?: (() => Promise<unknown>) | undefined;
 }
 
 /** Result of searching for a checkpoint to resume from. */
@@ -25,6 +28,8 @@ export interface CheckpointSearch {
   state: TrainingState | undefined;
   /** The newest checkpoint. `mismatch` describes how it differs from the model. */
   newest?: CheckpointFile & { program: readonly SourceFile[]; history: History | undefined; mismatch?: string };
+  /** Why the stored frozen weights were unusable, if they come from `initialize`. They must then be written again. */
+  frozenProblem?: string;
   /** Files that could not be used, each with its reason. */
   skipped: readonly { file: string; reason: string }[];
 }
@@ -81,7 +86,7 @@ async function searchOnce(
     const read = await withFile(file.path, storage, (opened) =>
       loadState({ ...opened, path: file.path }, requirements, storage),
     );
-    if (read.ok) return { state: read.value, newest, skipped, hasVanishedFiles };
+    if (read.ok) return { ...read.value, newest, skipped, hasVanishedFiles };
     skip(file, read);
   }
   return { state: undefined, skipped, hasVanishedFiles };
@@ -92,17 +97,19 @@ export async function loadState(
   file: ReadableFile & { path: string },
   requirements: CheckpointRequirements,
   storage: Storage,
-): Promise<Decoded<TrainingState>> {
+): Promise<Decoded<{ state: TrainingState; frozenProblem?: string }>> {
   const layout = await readLayout(file);
   if (!layout.ok) return layout;
   const { step, samples, skippedSteps, earlyStopping } = layout.value;
   const wrong = jobMismatch(layout.value, requirements) ?? mismatchOf(layout.value, requirements.initial);
   if (wrong !== undefined) return { ok: false, reason: wrong };
-  const storedFrozen = await openFrozen(file.path, layout.value, storage);
-  if (!storedFrozen.ok) return storedFrozen;
-  const stored = [...layout.value.tensors.map((tensor) => ({ ...tensor, file })), ...storedFrozen.value];
   const { tensors, frozen = [] } = requirements.initial;
-  const problem = await loadTensors(stored, [...tensors, ...frozen]);
+  // This comes first, because `initialize` also overwrites the trained weights.
+  const frozenProblem = await loadFrozen(file.path, layout.value, frozen, storage);
+  if (frozenProblem !== undefined && !(await reinitializeFrozen(layout.value, requirements)))
+    return { ok: false, reason: frozenProblem };
+  const stored = layout.value.tensors.map((tensor) => ({ ...tensor, file }));
+  const problem = await loadTensors(stored, tensors);
   if (problem !== undefined) return { ok: false, reason: problem };
   const state = {
     step,
@@ -110,8 +117,20 @@ export async function loadState(
     ...(skippedSteps !== undefined && { skippedSteps }),
     tensors,
     ...(earlyStopping && { earlyStopping }),
+    ...(frozen.length > 0 && { frozen }),
   };
-  return { ok: true, value: { ...state, ...(frozen.length > 0 && { frozen }) } };
+  return { ok: true, value: { state, ...(frozenProblem !== undefined && { frozenProblem }) } };
+}
+
+/** Returns whether the frozen weights of step 0 are those of the checkpoint. They differ if their source has changed. */
+async function reinitializeFrozen(
+  { frozen }: Layout,
+  { initial, initialize }: CheckpointRequirements,
+): Promise<boolean> {
+  if (initialize === undefined) return false;
+  await initialize();
+  const digests = await digestTensors(initial.frozen ?? []);
+  return frozen.every(({ sha256 }, index) => sha256 === digests[index]);
 }
 
 /** Returns why a checkpoint does not belong to this job, or undefined if it does. */

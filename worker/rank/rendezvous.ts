@@ -67,11 +67,12 @@ export async function rendezvous(
     totalSteps(config.training, built.datasetSize, start);
   const buffer = retained.buffer ?? allocateState(built.layout);
   retained.buffer = undefined;
-  const restored = await restore(context, buffer, steps);
+  const initialize = () => initializeWeights(context, compute, buffer, built.initialWeights);
+  // Only rank 0 reads the program's initialWeights.
+  const restored = await restore(context, { initial: buffer, steps, ...(config.rank === 0 && { initialize }) });
   const isRestored = restored.state !== buffer;
   const isEmpty = !isRestored && expectsBroadcast(context, built);
-  const initialWeights =
-    isRestored || isEmpty ? undefined : await initializeWeights(context, compute, buffer, built.initialWeights);
+  const initialWeights = isRestored || isEmpty ? undefined : await initialize();
   const {
     state: local,
     outcome,
@@ -84,7 +85,7 @@ export async function rendezvous(
   saver?.setModel(built.model, {
     tensors: local.frozen ?? [],
     digests: digests.tensors.slice(local.tensors.length),
-    isStored: isRestored && isFromOtherJob !== true,
+    isStored: restored.isFrozenStored === true,
   });
   if (local.step < steps(local)) await saver?.checkFreeSpace(local);
   if (isFromOtherJob === true) saver?.save(local, history);

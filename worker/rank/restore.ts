@@ -19,6 +19,8 @@ export function checkpointDirectory({ config, environment }: Pick<Context, 'conf
   return resolveLocation(environment.volume ?? '.', config.checkpoint.directory);
 }
 
+type Requirements = Omit<CheckpointRequirements, 'jobUid'>;
+
 /** A rank's candidate initial state and its origin. */
 export interface Restored {
   state: TrainingState;
@@ -28,6 +30,8 @@ export interface Restored {
   unusable: readonly string[];
   /** The state comes from another job, whose checkpoint may be deleted before this job has written its own. */
   isFromOtherJob?: boolean;
+  /** The job's directory has an intact file with the frozen weights of `state`. */
+  isFrozenStored?: boolean;
   /** The history stored in the checkpoint. */
   history?: History | undefined;
 }
@@ -37,21 +41,20 @@ export interface Restored {
  * `initial`. Rank 0 is authoritative, and ranks with a different state later fetch it. Rank 0 throws WorkerError if the
  * checkpoint does not match the program or model, or if resumeFrom has no checkpoint.
  */
-export async function restore(
-  context: Context,
-  initial: TrainingState,
-  steps: CheckpointRequirements['steps'],
-): Promise<Restored> {
+export async function restore(context: Context, requirements: Requirements): Promise<Restored> {
   const { config, log } = context;
-  const own = await findCheckpoint(context, initial, steps, config.job);
+  const { initial } = requirements;
+  const own = await findCheckpoint(context, requirements, config.job);
   const unusable = own.skipped.map(({ file }) => file);
   const { resumeFrom } = config.checkpoint;
   const isOwn = own.newest !== undefined || resumeFrom === undefined;
-  const found = isOwn ? own : await findInEarlierJob(context, initial, steps, resumeFrom);
+  const found = isOwn ? own : await findInEarlierJob(context, requirements, resumeFrom);
   const isAccepted = config.checkpoint.acceptChangedProgram === true;
   const changes = found.newest === undefined ? [] : changesBetween(found.newest.program, context.program);
   const outcome = isOwn ? await outcomeOf(context, found) : undefined;
-  if (found.state !== undefined && outcome !== undefined) return { state: found.state, unusable, outcome };
+  const isFrozenStored = isOwn && found.frozenProblem === undefined;
+  if (found.state !== undefined && outcome !== undefined)
+    return { state: found.state, unusable, isFrozenStored, outcome };
   const problem = rejection(found, isAccepted ? [] : changes, isOwn ? config.job.name : resumeFrom);
   if (problem !== undefined) {
     if (config.rank !== 0) return { state: initial, unusable };
@@ -62,7 +65,7 @@ export async function restore(
   for (const change of changes) log.warn(`the training program has changed since that checkpoint: ${change}`);
   // A new job resets early stopping and tracks its own best model.
   const state = isOwn ? found.state : { ...found.state, earlyStopping: undefined };
-  return { state, unusable, isFromOtherJob: !isOwn, history: found.newest.history };
+  return { state, unusable, isFromOtherJob: !isOwn, isFrozenStored, history: found.newest.history };
 }
 
 /** The result of a run that finished with these weights. It stays valid if the program is edited later. */
@@ -83,25 +86,20 @@ export function trainingDigest(config: WorkerConfig): string {
 
 async function findCheckpoint(
   context: Context,
-  initial: TrainingState,
-  steps: CheckpointRequirements['steps'],
+  requirements: Requirements,
   { uid: jobUid, directory = checkpointDirectory(context) }: { uid: string; directory?: string },
 ): Promise<CheckpointSearch> {
-  const requirements = { jobUid, initial, steps };
-  const found = await readNewest(directory, requirements, jobStorage(context));
+  const found = await readNewest(directory, { ...requirements, jobUid }, jobStorage(context));
   for (const { file, reason } of found.skipped) context.log.warn(`checkpoint ${file} is not used: ${reason}`);
+  if (found.frozenProblem !== undefined)
+    context.log.warn(`restored the checkpoint's frozen weights from the initial weights: ${found.frozenProblem}`);
   return found;
 }
 
 /**
  * Looks for a checkpoint of the job named by resumeFrom. Rank 0 throws a WorkerError if there is none to resume from.
  */
-async function findInEarlierJob(
-  context: Context,
-  initial: TrainingState,
-  steps: CheckpointRequirements['steps'],
-  name: string,
-): Promise<CheckpointSearch> {
+async function findInEarlierJob(context: Context, requirements: Requirements, name: string): Promise<CheckpointSearch> {
   const { namespace, uid } = context.config.job;
   const directory = checkpointDirectory(context);
   const storage = jobStorage(context);
@@ -109,7 +107,7 @@ async function findInEarlierJob(
     ? (await locateJobs(name, storage)).find((stored) => isNamedBy(stored, name))
     : await earlierJob(directory, { namespace, name, uid }, storage);
   const found: CheckpointSearch =
-    job === undefined ? { state: undefined, skipped: [] } : await findCheckpoint(context, initial, steps, job);
+    job === undefined ? { state: undefined, skipped: [] } : await findCheckpoint(context, requirements, job);
   if (found.newest !== undefined || context.config.rank !== 0) return found;
   const missing = isS3(name)
     ? `${name} has no checkpoint, or is neither DIRECTORY/models/NAMESPACE/NAME nor DIRECTORY/UID`

@@ -3,7 +3,7 @@ import { globSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, wr
 import { tmpdir } from 'node:os';
 import { digestTensors } from '../checkpoint/digest.ts';
 import { readNewest } from '../checkpoint/read.ts';
-import { allocateState } from '../checkpoint/state-buffer.ts';
+import { allocateState, allTensors } from '../checkpoint/state-buffer.ts';
 import { defaultStorage as storage } from '../data/storage/open-storage.ts';
 import { faultyDisk } from '../data/storage/testing/faulty-disk.ts';
 import { readModel } from '../model-files/read-model.ts';
@@ -71,6 +71,23 @@ describe('Saver with a state buffer', function () {
     assert.equal((await search()).skipped[0]?.reason, 'checksum mismatch in tensor stem');
     rmSync(find('frozen'));
     assert.match((await search()).skipped[0]!.reason, /frozen weights are in frozen-.*: it does not exist/);
+  });
+
+  it('writes checkpoints whose frozen weights can be replaced by identical initial weights only', async () => {
+    await save(1);
+    const search = (value: number) => {
+      const initial = allocateState(layout);
+      const initialize = async () => allTensors(initial).map(({ data }) => data.fill(value));
+      return readNewest(directory, { jobUid: 'job', initial, steps: 9, initialize }, storage);
+    };
+    assert.equal((await search(0)).frozenProblem, undefined);
+    for (const damage of [corrupt, rmSync]) {
+      damage(find('frozen'));
+      const { state, frozenProblem } = await search(0);
+      assert.deepEqual([state?.step, state?.tensors[0]?.data.at(-1), state?.frozen?.[0]?.data.at(-1)], [4, 1, 0]);
+      assert.match(frozenProblem ?? '', /checksum mismatch in tensor stem|does not exist/);
+      assert.equal((await search(2)).state, undefined);
+    }
   });
 
   it('needs no free space for frozen weights that are already stored', async () => {

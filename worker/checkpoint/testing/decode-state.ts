@@ -4,7 +4,12 @@ import { type CheckpointRequirements, loadState } from '../read.ts';
 import { allocateState } from '../state-buffer.ts';
 
 /** Loads a checkpoint from memory into a new state buffer. */
-export function decodeState(bytes: Uint8Array, requirements: CheckpointRequirements) {
+export async function decodeState(bytes: Uint8Array, requirements: CheckpointRequirements) {
   const initial = allocateState(requirements.initial);
-  return loadState({ ...memoryFile(bytes), path: 'checkpoint' }, { ...requirements, initial }, defaultStorage);
+  const read = await loadState(
+    { ...memoryFile(bytes), path: 'checkpoint' },
+    { ...requirements, initial },
+    defaultStorage,
+  );
+  return read.ok ? { ...read, value: read.value.state } : read;
 }
