@@ -50,6 +50,18 @@ describe('memory of a training step', () => {
     });
   }
 
+  it("is measured for TensorFlow.js's gradient tape with a map-style dataset", async () => {
+    const program: TrainingProgram = {
+      model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [2], units: 2 })] }),
+      loss: 'sparseSoftmaxCrossEntropy',
+      optimizer: () => ({ kind: 'sgd', learningRate: 0.1 }),
+      data: async () => ({ numSamples: 3, x: new Float32Array(6), y: new Int32Array(3) }),
+    };
+    const options = { program, parameters: {}, batchSize: 2, seed: 42 };
+    const { peakBytes, seconds } = await runStock({ ...options, steps: 2 });
+    assert.deepEqual([peakBytes, seconds.length], [await stockPeakBytes(options), 2]);
+  });
+
   it('is at least 60 % below stock for the small VGG', async () => {
     const request = { program: vgg, parameters: {}, batchSize: 16, seed: 42, recycling: true };
     const { plan } = await buildTraining({ ...request, engine: await openEngine('wasm') });

@@ -1,4 +1,4 @@
-import { openBatches } from '../../worker/data/program-data.ts';
+import { openBatches } from '../../worker/data/testing/open-batches.ts';
 import type { EngineSettings } from '../../worker/engine/engine.ts';
 import { type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
 import { regularized } from '../../worker/graph/loss/loss.ts';

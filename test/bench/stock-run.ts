@@ -1,3 +1,4 @@
+import { openBatches } from '../../worker/data/testing/open-batches.ts';
 import { type Tensor, type TensorInfo, tf, type Variable } from '../../worker/engine/tf.ts';
 import { customWasmKernels, runKernel } from '../../worker/engine/tfjs/kernel-table.ts';
 import { MeteredWasm } from '../../worker/engine/tfjs/metered-wasm.ts';
@@ -6,8 +7,7 @@ import { loadWasmModule } from '../../worker/engine/tfjs/wasm-module.ts';
 import { buildModel } from '../../worker/graph/model.ts';
 import { stockLossOf } from '../../worker/graph/stock/stock-loss.ts';
 import { stockOptimizer } from '../../worker/graph/stock/stock-optimizer.ts';
-import type { Batch, TrainingProgram } from '../../worker/program/define.ts';
-import { withTf } from '../../worker/program/with-tf.ts';
+import type { TrainingProgram } from '../../worker/program/define.ts';
 
 export interface StockRun {
   program: TrainingProgram;
@@ -26,13 +26,19 @@ export async function runStock({ program, parameters, batchSize, seed, steps }: 
   const model = await buildModel({ program, parameters, batchSize, seed });
   const minimizer = stockOptimizer(program.optimizer(parameters));
   const variables = model.trainableWeights.map((weight) => (weight as unknown as { val: Variable }).val);
-  const batches = program.data(
-    withTf({ parameters, rank: 0, worldSize: 1, batchSize, seed, startStep: 0, startSample: 0 }),
-  ) as Iterable<Batch>;
+  const batches = openBatches(program, {
+    parameters,
+    rank: 0,
+    worldSize: 1,
+    batchSize,
+    seed,
+    startStep: 0,
+    startSample: 0,
+  });
   const seconds: number[] = [];
   await tf.setBackend(backendName);
   let done = 0;
-  for (const batch of batches) {
+  for await (const batch of batches) {
     if (done === 1) backend.meter.peak = backend.meter.live;
     const started = performance.now();
     const shape = [batchSize, ...(model.inputs[0]?.shape.slice(1) ?? [])] as number[];

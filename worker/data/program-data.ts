@@ -216,11 +216,6 @@ function isOneSample(example: Example | undefined, specs: readonly FeedSpec[]): 
   return x?.length === perSample(input);
 }
 
-/** Iterates over a program's batches. Does not support `tf.data` datasets. */
-export async function* openBatches(program: TrainingProgram, context: Context): BatchGenerator {
-  yield* toBatches(await callData(program, context), context);
-}
-
 async function callData(program: TrainingProgram, context: Context): Promise<Dataset> {
   try {
     return await program.data(withTf(context));

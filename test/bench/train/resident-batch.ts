@@ -1,4 +1,4 @@
-import { openBatches } from '../../../worker/data/program-data.ts';
+import { openBatches } from '../../../worker/data/testing/open-batches.ts';
 import type { Engine } from '../../../worker/engine/engine.ts';
 import type { Handle, HostData } from '../../../worker/engine/tensor.ts';
 import type { Batch, TrainingProgram } from '../../../worker/program/define.ts';
