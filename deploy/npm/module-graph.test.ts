@@ -15,7 +15,6 @@ describe('the module graph of this repository', () => {
       'allreduce/allreduce-rank.ts',
       'train/train-rank.ts',
       'train/train-rank-thread.ts',
-      'train/train-rank-resident.ts',
       'programs/vgg.ts',
     ];
     const threads = ['worker/rank/compute/thread.ts', 'worker/communication/comm-thread.ts'];

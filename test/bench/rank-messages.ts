@@ -2,9 +2,15 @@ import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { type Endpoint } from '@hayate/worker/communication/channels.ts';
 import type { ChannelsOptions } from '../../worker/communication/channels.ts';
 import type { AllReducePlan, Bucket, LinkConstants } from '../../worker/communication/types.ts';
+import type { PlannerOptions } from '../../worker/compile/planner.ts';
 import type { PlanSummary } from '../../worker/compile/summary.ts';
 import type { EngineName, EngineSettings } from '../../worker/engine/engine.ts';
 import type { EmulatedStep } from './step/emulate.ts';
+
+/** Settings of a compute thread that a worker's configuration cannot express. */
+export interface ComputeOverrides extends Pick<PlannerOptions, 'recomputation' | 'lossChunks' | 'microBatches'> {
+  isBatchResident: boolean;
+}
 
 export type RankOptions = ChannelsOptions;
 
@@ -27,7 +33,7 @@ export type RankCommand =
       config: WorkerConfig;
       engine: EngineName;
       settings: EngineSettings;
-      isBatchResident: boolean;
+      overrides: ComputeOverrides;
       /** If false, the rank waits for another to fill the compilation cache. */
       compiles: boolean;
     }

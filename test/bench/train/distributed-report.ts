@@ -25,6 +25,7 @@ export async function runDistributed(
     throw new RangeError(`--engine ${engine} does not support distributed training; omit --world-size`);
   }
   if (options.isProfiling) throw new RangeError('--profile supports only one process; omit --world-size');
+  if (options.pause) throw new RangeError('--pause supports only one process; omit --world-size');
   const request: DistributedOptions = { ...options, engine, source: model.source, ...group };
   const summary = await (group.isGpuShared
     ? onSharedGpu(group.worldSize, process.env, (env) => measure(request, env))

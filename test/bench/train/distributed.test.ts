@@ -2,8 +2,11 @@ import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
+import { buildTraining } from '../../../worker/compile/build.ts';
+import { openEngine } from '../../../worker/engine/open.ts';
 import { WorkerRig } from '../../e2e/worker-group.ts';
 import type { BenchDocument } from '../document.ts';
+import { modelNamed, trainingOf } from '../models.ts';
 import type { TrainedRank } from '../rank-messages.ts';
 import { rankEnvironment } from './distributed.ts';
 import { compareWithBaseline, summarizeRanks } from './distributed-summary.ts';
@@ -56,6 +59,17 @@ describe('bench train --world-size @e2e', function () {
     assert.notEqual(resident.ranks[0]?.weightsDigest, fresh.ranks[0]?.weightsDigest);
     assert.notEqual(resident.ranks[0]?.loss, resident.ranks[1]?.loss);
     assert.equal(resident.measuredPeakBytes, resident.predictedPeakBytes);
+  });
+
+  it("passes the planner's options to every rank", async () => {
+    const args = ['--batch', '16', '--steps', '1', '--micro-batches', '4', '--recomputation', '1'];
+    const { predictedPeakBytes, measuredPeakBytes, identical } = await bench('--world-size', '2', ...args);
+    const request = { ...(await trainingOf(modelNamed('mnist'), { batch: '16' })), recycling: true };
+    const engine = await openEngine('wasm');
+    const ranks = { worldSize: 2, order: 'Priority' } as const;
+    const { plan } = await buildTraining({ ...request, engine, ranks, microBatches: 4, recomputation: 1 });
+    engine.dispose();
+    assert.deepEqual([predictedPeakBytes, measuredPeakBytes, identical], [plan.peak.bytes, plan.peak.bytes, true]);
   });
 
   it('rejects unsupported options with a one-line error', async () => {

@@ -8,10 +8,10 @@ import type { PlanSummary } from '../../../worker/compile/summary.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import type { ProgramSource } from '../../../worker/program/load.ts';
 import { gpuOf } from '../../../worker/rank/processes/gpu.ts';
-import type { ToRank, TrainedRank } from '../rank-messages.ts';
+import type { ComputeOverrides, ToRank, TrainedRank } from '../rank-messages.ts';
 import { RankError, type RankProcess, startRanks } from '../ranks.ts';
 
-export interface DistributedOptions extends EngineSettings {
+export interface DistributedOptions extends EngineSettings, ComputeOverrides {
   source: ProgramSource;
   parameters: unknown;
   /** Before parsing, which each rank does itself. */
@@ -26,7 +26,6 @@ export interface DistributedOptions extends EngineSettings {
   gradientPrecision?: 'float32' | 'bfloat16';
   steps: number;
   warmupSteps: number;
-  isBatchResident: boolean;
   /** All ranks use the first GPU. */
   isGpuShared: boolean;
 }
@@ -114,6 +113,7 @@ async function build(
   isFirst: boolean,
 ): Promise<BuiltGroup> {
   const { engine, device, precision, deterministic = false, isBatchResident, worldSize } = options;
+  const { recomputation, lossChunks, microBatches } = options;
   const settings = { device, precision, deterministic };
   const built = await Promise.all(
     ranks.map((rank, r) =>
@@ -123,7 +123,7 @@ async function build(
           config: configOf(options, r),
           engine,
           settings,
-          isBatchResident,
+          overrides: { isBatchResident, recomputation, lossChunks, microBatches },
           compiles: isFirst && r === 0,
         },
         'built',

@@ -1,7 +1,13 @@
-import { parentPort } from 'node:worker_threads';
+import { getEnvironmentData, parentPort } from 'node:worker_threads';
 import { serveCompute } from '../../../worker/rank/compute/serve.ts';
+import type { ComputeOverrides } from '../rank-messages.ts';
+import { withResidentBatch } from './resident-batch.ts';
 import { withoutValidation } from './without-validation.ts';
 
-/** Compute thread entry point: the same as a worker's, but without validation. */
+/** Compute thread entry point: the same as a worker's, but without validation and with the benchmark's overrides. */
 if (parentPort === null) throw new Error('this module must run in a worker thread');
-serveCompute(parentPort, withoutValidation);
+const { isBatchResident, ...choices } = getEnvironmentData('overrides') as ComputeOverrides;
+serveCompute(parentPort, (opened) => {
+  const changed = withoutValidation(opened);
+  return { ...(isBatchResident ? withResidentBatch(changed) : changed), ...choices };
+});

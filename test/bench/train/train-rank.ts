@@ -1,5 +1,6 @@
 /** Process entry point for one training rank. It uses a worker's channels and compute thread, but no rendezvous. */
 import { setTimeout } from 'node:timers/promises';
+import { setEnvironmentData } from 'node:worker_threads';
 import { digestWeights } from '../../../worker/checkpoint/digest.ts';
 import { allocateState } from '../../../worker/checkpoint/state-buffer.ts';
 import type { Channels } from '../../../worker/communication/channels.ts';
@@ -41,11 +42,9 @@ await runRank(async (command, channels) => {
   }
 });
 
-async function build({ config, engine, settings, isBatchResident, compiles }: Command<'build'>): Promise<FromRank> {
-  const entry = isBatchResident
-    ? new URL('./train-rank-resident.ts', import.meta.url)
-    : new URL('./train-rank-thread.ts', import.meta.url);
-  compute = new ComputeLink(entry, {
+async function build({ config, engine, settings, overrides, compiles }: Command<'build'>): Promise<FromRank> {
+  setEnvironmentData('overrides', overrides);
+  compute = new ComputeLink(new URL('./train-rank-thread.ts', import.meta.url), {
     store: openBenchStore(compiles ? 0 : 600_000),
     onReport: (report) => {
       if (report.kind === 'warning') console.error(report.message);

@@ -5,6 +5,7 @@ import { promisify } from 'node:util';
 import type { BenchDocument } from '../document.ts';
 import type { Profile } from '../profile.ts';
 import type { Compilation } from './compilation.ts';
+import { run } from './train.ts';
 
 const main = fileURLToPath(new URL('../main.ts', import.meta.url));
 const small = ['--model', 'resnet50', '--image-size', '32', '--width', '0.125', '--batch', '4'];
@@ -24,6 +25,21 @@ const assertRejected = (args: string[], message: RegExp) =>
     assert.equal(stderr.trim().split('\n').length, 1, stderr);
     return code === 2;
   });
+
+describe('the options of bench train', () => {
+  it('are rejected if they would have no effect', async () => {
+    const cases: Readonly<Record<string, RegExp>> = {
+      '--engine stock --recomputation 1 --memory-budget 1Gi':
+        /stock does not support --memory-budget, --recomputation;/,
+      '--engine stock-node --micro-batches 2 --loss-chunks 2 --pause': /--loss-chunks, --micro-batches, --pause;/,
+      '--channels 2': /--channels is for the all-reduce; add --world-size 2/,
+      '--engine xla --gradient-precision bfloat16': /--gradient-precision is for the all-reduce/,
+      '--world-size 2 --pause': /--pause supports only one process/,
+    };
+    for (const [args, message] of Object.entries(cases))
+      await assert.rejects(run(['--model', 'mnist', ...args.split(' ')]), { name: 'RangeError', message });
+  });
+});
 
 describe('bench train @e2e', () => {
   for (const engine of ['wasm', 'stock']) {

@@ -45,7 +45,7 @@ const commandLine = {
   pause: { type: 'boolean', default: false },
   'world-size': { type: 'string', default: '1' },
   'share-gpu': { type: 'boolean', default: false },
-  'gradient-precision': { type: 'string', default: 'float32' },
+  'gradient-precision': { type: 'string' },
   channels: { type: 'string' },
   json: { type: 'boolean', default: false },
 } as const;
@@ -59,7 +59,7 @@ export async function run(argv: string[]): Promise<void> {
   const settings = engineSettings(values);
   const engine = engineChoice(values.engine ?? (settings.device === 'gpu' ? 'xla' : 'wasm'));
   checkSupported(engine, values);
-  const { 'gradient-precision': gradientPrecision, json } = values;
+  const { 'gradient-precision': gradientPrecision = 'float32', json } = values;
   if (gradientPrecision !== 'float32' && gradientPrecision !== 'bfloat16')
     throw new RangeError(`--gradient-precision ${gradientPrecision}: expected float32 or bfloat16`);
   const defaultWarmUp = engine === 'stock' ? '1' : settings.device === 'gpu' ? '10' : '2';
@@ -79,6 +79,10 @@ export async function run(argv: string[]): Promise<void> {
   const isGpuShared = values['share-gpu'];
   if (isGpuShared && (worldSize === 1 || settings.device === 'cpu')) {
     throw new RangeError('--share-gpu is for several ranks on one GPU; add --device gpu --world-size 2');
+  }
+  for (const name of ['channels', 'gradient-precision'] as const) {
+    if (worldSize === 1 && values[name] !== undefined)
+      throw new RangeError(`--${name} is for the all-reduce; add --world-size 2`);
   }
   if (worldSize > 1)
     return runDistributed(model, options, { worldSize, channels, isGpuShared, gradientPrecision, json });
@@ -131,8 +135,13 @@ function checkSupported(engine: EngineChoice, values: Values): void {
       '--engine stock loads a new batch every step and warms up for one step; omit --resident-batch and --warm-up',
     );
   }
-  if (values.profile && (engine === 'stock' || engine === 'stock-node'))
-    throw new RangeError(`--engine ${engine} does not support profiling; omit --profile`);
+  if (engine !== 'stock' && engine !== 'stock-node') return;
+  if (values.profile) throw new RangeError(`--engine ${engine} does not support profiling; omit --profile`);
+  const unsupported = (['memory-budget', 'recomputation', 'loss-chunks', 'micro-batches', 'pause'] as const)
+    .filter((name) => values[name])
+    .map((name) => `--${name}`);
+  if (unsupported.length > 0)
+    throw new RangeError(`--engine ${engine} does not support ${unsupported.join(', ')}; use wasm, native or xla`);
 }
 
 function engineChoice(text: string): EngineChoice {

@@ -42,7 +42,7 @@ export interface ProgramAndEngine {
 
 /**
  * Handles the messages in messages.ts on the compute thread.
- * @param change lets a benchmark substitute the program or the engine
+ * @param change lets a benchmark substitute the program or the engine, and add PlannerOptions that the config lacks
  */
 export function serveCompute(
   port: MessagePort,
