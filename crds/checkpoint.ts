@@ -4,6 +4,9 @@ import type { CelRule } from './cel-rule.ts';
 /** Mount path of the checkpoint volume in the worker container. */
 export const volumePath = '/volume';
 
+/** Name of the checkpoint volume in the pod. */
+export const volumeName = 'worker-volume';
+
 export const defaultStorageTimeoutSeconds = 120;
 
 export const isS3Url = (location: string): boolean => location.startsWith('s3://');

@@ -1,5 +1,6 @@
 import { z } from 'zod';
-import { checkpoint, volumePath } from './checkpoint.ts';
+import { checkpoint, volumeName, volumePath } from './checkpoint.ts';
+import { defaultWorkerName } from './pod-template.ts';
 import { scheduling } from './scheduling.ts';
 
 /** Validated as part of each job's pod template. */
@@ -48,7 +49,7 @@ export function withJobDefaults<S extends Spec>(spec: S, defaults: JobDefaults |
   const pod = (spec.workers.template?.spec ?? {}) as PodSpec;
   const [own = {}, ...sidecars] = pod.containers ?? [];
   const worker = {
-    name: 'worker',
+    name: defaultWorkerName,
     ...own,
     ...(resources && { resources: withDefaultResources(own.resources ?? {}, resources) }),
     ...(envFrom && { envFrom: [...envFrom, ...(own.envFrom ?? [])] }),
@@ -76,7 +77,7 @@ function hasCheckpointLocation({ checkpoint: own }: Spec, { containers, volumes 
   return (
     own.directory !== checkpoint.shape.directory.parse(undefined) ||
     own.volumeClaimName !== undefined ||
-    volumes.some(({ name }) => name === 'worker-volume') ||
+    volumes.some(({ name }) => name === volumeName) ||
     (containers?.[0]?.volumeMounts ?? []).some(({ mountPath }) => `${mountPath}/`.startsWith(`${volumePath}/`))
   );
 }

@@ -1,6 +1,9 @@
 import { nearest } from './nearest.ts';
 import { parseQuantity } from './quantity.ts';
 
+/** Name of the worker container if the template defines none. */
+export const defaultWorkerName = 'worker';
+
 /** A pod validation error, worded like the API server's. `field` is a path such as `spec.containers[0].name`. */
 export interface PodProblem {
   field: string;

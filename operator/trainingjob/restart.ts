@@ -1,4 +1,5 @@
 import { causeDistances, type FailureClass, failureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
+import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import type { Failure } from '@hayate/crds/trainingjob.ts';
 import {
   configVariable,
@@ -9,7 +10,6 @@ import {
 } from '@hayate/crds/worker-config.ts';
 import type { Container, ContainerStatus, Pod, Terminated } from '../kube/core.ts';
 import { withAdvice } from './advice.ts';
-import { defaultWorkerName } from './desired/pod.ts';
 
 /** Why a worker terminated, derived from its exit code or from the state of its pod. */
 export type CauseClass =

@@ -4,6 +4,7 @@ import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { volumePath } from '@hayate/crds/checkpoint.ts';
 import { credentialsMount } from '@hayate/crds/credentials.ts';
+import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
@@ -46,7 +47,7 @@ export async function downloadCheckpoint(
     throw new CommandError('BadInput', `the checkpoints of job ${name} were lost with its pod; ${advice}`);
   }
   const reader = isRunning ? worker : await startReader(client, job, worker);
-  const container = reader.spec.containers[0]?.name ?? 'worker';
+  const container = reader.spec.containers[0]?.name ?? defaultWorkerName;
   const run = (command: readonly string[], onOutput?: (chunk: Buffer) => void) =>
     execInPod(kubeconfig, { namespace, name: reader.metadata.name, container }, command, onOutput);
   try {

@@ -1,3 +1,4 @@
+import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import type { Progress, TrainingJob } from '@hayate/crds/trainingjob.ts';
 import {
@@ -11,8 +12,6 @@ import {
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 
-/** Name of the worker container if the template defines none. */
-const defaultContainer = 'worker';
 /** A worker logs its report last, but its libraries may still log a few lines after it. */
 const linesWithReport = 20;
 const maxConcurrentRequests = 16;
@@ -92,7 +91,7 @@ export async function readPodLogTail(
   pod: string,
   lines: number,
 ): Promise<string[]> {
-  const container = job.spec.workers.template?.spec?.containers?.[0]?.name ?? defaultContainer;
+  const container = job.spec.workers.template?.spec?.containers?.[0]?.name ?? defaultWorkerName;
   const text = await client.podLog(job.metadata.namespace, pod, container, lines).catch(() => '');
   return text.split('\n').filter((line) => line !== '');
 }

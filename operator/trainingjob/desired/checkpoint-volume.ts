@@ -1,14 +1,11 @@
 import path from 'node:path/posix';
-import { isS3Url, volumePath } from '@hayate/crds/checkpoint.ts';
+import { isS3Url, volumeName, volumePath } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '../../kube/core.ts';
 import type { DesiredCondition } from '../conditions.ts';
 import { volumeAccess } from './pod-defaults.ts';
 
 type Checkpoint = TrainingJobSpec['checkpoint'];
-
-/** Name of the volume in the pod. */
-const volumeName = 'worker-volume';
 
 /**
  * Mounts the checkpoint volume. In order of precedence, it is the job's PVC, a template volume that is mounted at the

@@ -1,4 +1,5 @@
 import { acceleratorOf, deviceOf } from '@hayate/crds/accelerator.ts';
+import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import type { Replacement } from '@hayate/crds/recovery.ts';
 import {
   configVariable,
@@ -12,9 +13,6 @@ import type { Container, Pod } from '../../kube/core.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
 import { withPodDefaults } from './pod-defaults.ts';
 import { withoutMount, withProgram } from './program-volume.ts';
-
-/** Name of the worker container if the template defines none. */
-export const defaultWorkerName = 'worker';
 
 /** Pod names include the attempt, so creation is idempotent and attempts never share a name. */
 export function podName(job: Pick<Job, 'name'>, index: number, attempt: number): string {
