@@ -1,18 +1,14 @@
 import { z } from 'zod';
 import { classTokenPooling } from '../../../program/layers.ts';
 import { defineArchitecture, only, probability, size } from './architecture.ts';
-import { activation, type Layer, type Modules, type Node, sequential } from './modules.ts';
+import { encoderConfig } from './encoder-config.ts';
+import { type Layer, type Modules, type Node, sequential } from './modules.ts';
 
 const schema = z.object({
   vocab_size: size.default(30_522),
   type_vocab_size: size.default(2),
   max_position_embeddings: size.default(512),
-  hidden_size: size.default(768),
-  intermediate_size: size.default(3072),
-  num_hidden_layers: size.default(12),
-  num_attention_heads: size.default(12),
-  hidden_act: activation.default('gelu'),
-  layer_norm_eps: z.number().positive().default(1e-12),
+  ...encoderConfig,
   hidden_dropout_prob: probability.default(0.1),
   attention_probs_dropout_prob: probability.default(0.1),
   classifier_dropout: probability.optional(),

@@ -1,7 +1,8 @@
 import { z } from 'zod';
 import { classTokenPooling } from '../../../program/layers.ts';
 import { defineArchitecture, only, probability, size } from './architecture.ts';
-import { activation, sequential } from './modules.ts';
+import { encoderConfig } from './encoder-config.ts';
+import { sequential } from './modules.ts';
 
 const savedNames = {
   'vit.layers': 'vit.encoder.layer',
@@ -20,12 +21,7 @@ export const vit = defineArchitecture({
     image_size: size.default(224),
     patch_size: size.default(16),
     num_channels: size.default(3),
-    hidden_size: size.default(768),
-    intermediate_size: size.default(3072),
-    num_hidden_layers: size.default(12),
-    num_attention_heads: size.default(12),
-    hidden_act: activation.default('gelu'),
-    layer_norm_eps: z.number().positive().default(1e-12),
+    ...encoderConfig,
     hidden_dropout_prob: probability.default(0),
     attention_probs_dropout_prob: probability.default(0),
     qkv_bias: only(true),
