@@ -3,11 +3,12 @@ import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { existsSync, globSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
-import { homedir, tmpdir } from 'node:os';
+import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { S3, type S3ClientConfig } from '@aws-sdk/client-s3';
+import { cacheRoot } from '../../../engine/install/cache.ts';
 import { OutageProxy } from './outage-proxy.ts';
 
 const version = '4.18';
@@ -110,7 +111,7 @@ async function freePorts(count: number): Promise<number[]> {
 
 /** Returns the path of `weed`. */
 export async function installSeaweedFs(): Promise<string> {
-  const cache = path.join(process.env['XDG_CACHE_HOME'] ?? path.join(homedir(), '.cache'), 'hayate');
+  const cache = path.dirname(cacheRoot(process.env));
   const weed = path.join(cache, `weed-${version}`);
   if (existsSync(weed)) return weed;
   const prefix = `${weed}.${process.pid}`;
