@@ -239,7 +239,7 @@ function obstacleOf(
 function searchSpace(request: Request, graph: Graph, allowsMicroBatches: boolean): SearchSpace {
   const unlessFixed = <T>(fixed: T | undefined, values: T[]) => (fixed === undefined ? values : [fixed]);
   const doubling = (first: number, max: number): number[] => (first > max ? [] : [first, ...doubling(2 * first, max)]);
-  const isAlone = request.singleRank === true || (request.ranks?.worldSize ?? 1) === 1;
+  const isSingleRank = request.singleRank === true || (request.ranks?.worldSize ?? 1) === 1;
   const divisors = [1];
   for (let count = 2; count <= (allowsMicroBatches ? maxParts : 1); count++) {
     if (request.batchSize % count === 0 && count >= 2 * divisors.at(-1)) divisors.push(count);
@@ -249,6 +249,6 @@ function searchSpace(request: Request, graph: Graph, allowsMicroBatches: boolean
     forwardSegments: unlessFixed(request.forwardSegments, doubling(defaultForwardSegments(graph), maxForwardSegments)),
     lossChunks: unlessFixed(request.lossChunks, doubling(1, maxParts)),
     microBatches: unlessFixed(request.microBatches, divisors),
-    shardOptimizer: isAlone ? [false] : unlessFixed(request.shardOptimizer, [false, true]),
+    shardOptimizer: isSingleRank ? [false] : unlessFixed(request.shardOptimizer, [false, true]),
   };
 }

@@ -1,6 +1,6 @@
 /** A kernel invocation. Tensors are referenced by their graph value ids. */
 export interface KernelCall {
-  /** Name of a TensorFlow.js kernel or of one in tfjs/lean-kernels. */
+  /** Name of a TensorFlow.js kernel or of one in tfjs/fused-kernels. */
   kernel: string;
   /** Keyed by TensorFlow.js input name, in argument order. */
   inputs: Readonly<Record<string, number | readonly number[]>>;

@@ -237,7 +237,7 @@ const decompositions = { ...ops3d, ...indexing, ...operands, ...padding, ...eins
 /** Runs `body`, recording its ops on the TensorFlow.js tape and its kernels in `recording`. */
 function forward<T>(session: Session, body: () => T): { result: T; tape: TapeNode[] } {
   const { backend, recording, seed } = session;
-  const engine = tf.engine() as unknown as Taping;
+  const engine = tf.engine() as unknown as TapeEngine;
   const source = generator(seed, 1);
   const random = () => {
     recording.pendingSeed = source();
@@ -262,7 +262,7 @@ function forward<T>(session: Session, body: () => T): { result: T; tape: TapeNod
   );
 }
 
-interface Taping {
+interface TapeEngine {
   startTape(): void;
   endTape(): void;
   state: { activeTape: TapeNode[] };

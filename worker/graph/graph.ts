@@ -87,7 +87,7 @@ export type Resident = { value: ValueId } & (
 export interface RandomInput {
   value: ValueId;
   distribution: { kind: 'uniform'; min: number; max: number } | { kind: 'normal'; mean: number; stddev: number };
-  /** The index of the random input whose numbers this one draws again, for a recomputation. */
+  /** The index of the random input whose numbers this one samples again, for a recomputation. */
   repeats?: number;
 }
 

@@ -41,7 +41,7 @@ export function prune(graph: Graph): Graph {
       .map((constant) => ({ ...constant, value: renumbered(constant.value) })),
     randomInputs: graph.randomInputs
       .filter(({ value }) => needed.has(value))
-      .map((draw) => ({ ...draw, value: renumbered(draw.value) })),
+      .map((randomInput) => ({ ...randomInput, value: renumbered(randomInput.value) })),
     feeds: graph.feeds.map((feed) => ({ ...feed, value: renumbered(feed.value) })),
     ...(graph.loss !== undefined && { loss: renumbered(graph.loss) }),
     outputs: graph.outputs.map(renumbered),

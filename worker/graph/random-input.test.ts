@@ -22,9 +22,9 @@ describe('sampleInto', () => {
 
   it('samples different values for each random input of a step', () => {
     const [first, second] = [new Float32Array(8), new Float32Array(8)];
-    const draw = { value: 0, distribution: { kind: 'uniform', min: 0, max: 1 } } as const;
-    sampleInto(draw, 0, at, first);
-    sampleInto(draw, 1, at, second);
+    const randomInput = { value: 0, distribution: { kind: 'uniform', min: 0, max: 1 } } as const;
+    sampleInto(randomInput, 0, at, first);
+    sampleInto(randomInput, 1, at, second);
     assert.notDeepEqual(first, second);
   });
 });

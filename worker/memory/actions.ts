@@ -7,7 +7,7 @@ import { orderNodes } from './order.ts';
 import { shardedUpdates, variablesOf } from './sharded-actions.ts';
 
 /** A local gradient that can be applied, because the step no longer reads its variable. */
-interface Applicable {
+interface ReadyGradient {
   variable: number;
   value: ValueId;
 }
@@ -56,7 +56,7 @@ export function stepActions(
 
   const nodes = orderNodes(graph);
   const lastUse = lastUses(graph, nodes);
-  const applicable = new Map<number, Applicable[]>();
+  const applicable = new Map<number, ReadyGradient[]>();
   const apply = applying(graph, actions, accumulates ? onePass : passes);
 
   const markReady = ({ index, value, localGradient, kind }: Variable, at: number): void => {
@@ -114,8 +114,8 @@ function preparations(
 ): (root: ValueId) => void {
   const first = new Map<ValueId, (readonly Action[])[]>();
   graph.feeds.forEach(({ value }, feed) => first.set(value, [[{ kind: 'feed', feed, value }]]));
-  graph.randomInputs.forEach(({ value, repeats }, draw) =>
-    first.set(value, [[{ kind: 'draw', draw: repeats ?? draw, value }]]),
+  graph.randomInputs.forEach(({ value, repeats }, randomInput) =>
+    first.set(value, [[{ kind: 'sampleRandom', randomInput: repeats ?? randomInput, value }]]),
   );
   const sharding = shardingOf(buckets);
   const pending = sharding
@@ -159,13 +159,13 @@ function updateActions(graph: Graph, buckets: readonly Bucket[], { all, perVaria
   return [
     ...buckets.map(({ id }): Action => ({ kind: 'await', bucket: id })),
     ...all.flatMap((pass) => parts.filter(isTrained).map((part): Action => ({ kind: 'update', pass, ...part }))),
-    ...[...Map.groupBy(parts, ({ variable }) => variable)].flatMap(([variable, ofOne]): Action[] =>
+    ...[...Map.groupBy(parts, ({ variable }) => variable)].flatMap(([variable, variableParts]): Action[] =>
       isTrained({ variable })
         ? [
-            ...perVariable.flatMap((pass) => ofOne.map((part): Action => ({ kind: 'update', pass, ...part }))),
+            ...perVariable.flatMap((pass) => variableParts.map((part): Action => ({ kind: 'update', pass, ...part }))),
             ...constraining(graph, variable),
           ]
-        : ofOne.map((part) => ({ kind: 'average', ...part })),
+        : variableParts.map((part) => ({ kind: 'average', ...part })),
     ),
   ];
 }
@@ -179,14 +179,14 @@ function applying(
   graph: Graph,
   actions: Action[],
   { all, perVariable }: Passes,
-): (ready: readonly Applicable[], isEnd?: boolean) => void {
-  const waiting: Applicable[] = [];
-  const isTrained = ({ variable }: Applicable) => graph.variables[variable]?.kind === 'trained';
+): (ready: readonly ReadyGradient[], isEnd?: boolean) => void {
+  const waiting: ReadyGradient[] = [];
+  const isTrained = ({ variable }: ReadyGradient) => graph.variables[variable]?.kind === 'trained';
   return (ready, isEnd = false) => {
     waiting.push(...ready);
     if (!isEnd && all.length > 0) return;
     const applicable = waiting.splice(0);
-    const over = (passes: Passes['perVariable'], some: readonly Applicable[]) =>
+    const over = (passes: Passes['perVariable'], some: readonly ReadyGradient[]) =>
       passes.flatMap((pass) => some.map((each): Action => ({ kind: 'apply', pass, ...each })));
     actions.push(...over(all, applicable.filter(isTrained)));
     for (const each of applicable) {

@@ -15,9 +15,9 @@ export type Event =
   /** Uploads one tensor of the batch, or of its micro-batch with this index. */
   | { kind: 'feed'; feed: number; value: ValueId; microBatch?: number }
   /** Samples a random input for this step. */
-  | { kind: 'draw'; draw: number; value: ValueId }
+  | { kind: 'sampleRandom'; randomInput: number; value: ValueId }
   /** Uploads the keys from which a segment generates these random inputs. */
-  | { kind: 'randomKeys'; draws: readonly number[]; value: ValueId }
+  | { kind: 'randomKeys'; randomInputs: readonly number[]; value: ValueId }
   /** Uploads the learning rate and related scalars of this step or, if `isDeferred`, of the previous one. */
   | { kind: 'optimizerScalars'; value: ValueId; isDeferred: boolean }
   /** Makes the compute thread or GPU stream wait for the bucket's all-reduce. */

@@ -26,7 +26,7 @@ export function lifetimes(graph: Graph, actions: readonly Action[]): Map<ValueId
 export function definedBy(graph: Graph, event: Event): readonly ValueId[] {
   if (event.kind === 'run') return (graph.nodes[event.node] as Node).outputs;
   const { kind } = event;
-  return kind === 'feed' || kind === 'draw' || kind === 'randomKeys' || kind === 'optimizerScalars'
+  return kind === 'feed' || kind === 'sampleRandom' || kind === 'randomKeys' || kind === 'optimizerScalars'
     ? [event.value]
     : [];
 }

@@ -29,7 +29,7 @@ function replay({ graph, optimizerSlots }: ArbitraryStep, events: readonly Event
       inputsOf(node).forEach(read);
       node.outputs.forEach(make);
     }
-    if (event.kind === 'feed' || event.kind === 'draw') make(event.value);
+    if (event.kind === 'feed' || event.kind === 'sampleRandom') make(event.value);
     if (['markReady', 'apply', 'accumulate', 'read'].includes(event.kind)) read((event as { value: ValueId }).value);
     if (event.kind === 'free') {
       read(event.value);

@@ -2,8 +2,8 @@ import { formatPercent } from '../format.ts';
 
 /** Ignored, because the prefetch queue is still filling. */
 const warmupSteps = 10;
-const watchedSteps = 20;
-const tolerableShare = 0.2;
+const windowSteps = 20;
+const maxStallFraction = 0.2;
 
 /** Warns once if steps spend a large fraction of their time waiting for data. */
 export class DataStallDetector {
@@ -20,9 +20,9 @@ export class DataStallDetector {
     if (this.#steps === warmupSteps) this.#sinceMs = readyMs;
     if (this.#steps <= warmupSteps) return undefined;
     this.#waitedMs += readyMs - startedMs;
-    if (this.#steps !== warmupSteps + watchedSteps) return undefined;
+    if (this.#steps !== warmupSteps + windowSteps) return undefined;
     const share = this.#waitedMs / (readyMs - this.#sinceMs);
-    if (!(share > tolerableShare)) return undefined;
+    if (!(share > maxStallFraction)) return undefined;
     return `this rank waits ${formatPercent(share)} of the time for the program's data; speed up data loading, for example with smaller files or less preprocessing`;
   }
 }

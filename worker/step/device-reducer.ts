@@ -19,7 +19,7 @@ export class DeviceReducer implements GradientReducer {
     this.clock = {
       now: () => engine.mark(),
       between: (from, to) => engine.between(from, to),
-      forget: () => engine.clearMarks(),
+      clear: () => engine.clearMarks(),
     };
   }
 

@@ -9,7 +9,7 @@ describe('HostReducer', () => {
     const { clock } = new HostReducer(engine as unknown as Engine, {} as never);
     assert.ok(clock.between(clock.now(), clock.now()) >= 0);
     assert.equal(marks.length, 2);
-    clock.forget();
+    clock.clear();
     assert.equal(marks.length, 0);
   });
 });

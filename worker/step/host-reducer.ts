@@ -14,7 +14,7 @@ export class HostReducer implements GradientReducer {
       return monotonicMs();
     },
     between: (from, to) => to - from,
-    forget: () => {
+    clear: () => {
       if (this.#engine.compiler !== undefined) this.#engine.clearMarks();
     },
   };

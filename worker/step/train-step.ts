@@ -57,8 +57,9 @@ const handlers: {
     const length = elementsOf((context.graph.values[value] as Value).shape);
     upload(context, value, data.subarray(microBatch * length, (microBatch + 1) * length));
   },
-  draw: ({ value, draw }, context, { step }) => sampleRandomInput(context, value, draw, step),
-  randomKeys: ({ value, draws }, context, { step }) => upload(context, value, randomKeys(context, draws, step)),
+  sampleRandom: ({ value, randomInput }, context, { step }) => sampleRandomInput(context, value, randomInput, step),
+  randomKeys: ({ value, randomInputs }, context, { step }) =>
+    upload(context, value, randomKeys(context, randomInputs, step)),
   optimizerScalars: ({ value, isDeferred }, context, { step }) =>
     upload(context, value, context.optimizer.scalarsOf(isDeferred ? step - 1 : step)),
   run: ({ node: id }, { graph, engine, ledger }) => {
@@ -113,18 +114,19 @@ function upload({ graph, engine, ledger }: StepContext, id: number, data: HostDa
   ledger.hold(id, engine.upload(data, shape, dtype, storage));
 }
 
-function randomKeys({ graph, seed, rank }: StepContext, draws: readonly number[], step: number): Int32Array {
-  const keyOf = (draw: number) => uniformOf(graph.randomInputs[draw] as RandomInput, draw, { seed, step, rank })?.key;
-  return Int32Array.from(draws.flatMap((draw) => keyOf(draw) ?? []));
+function randomKeys({ graph, seed, rank }: StepContext, randomInputs: readonly number[], step: number): Int32Array {
+  const keyOf = (randomInput: number) =>
+    uniformOf(graph.randomInputs[randomInput] as RandomInput, randomInput, { seed, step, rank })?.key;
+  return Int32Array.from(randomInputs.flatMap((randomInput) => keyOf(randomInput) ?? []));
 }
 
 function sampleRandomInput(context: StepContext, id: number, index: number, step: number): void {
   const { graph, engine, ledger, seed, rank } = context;
   const { shape } = graph.values[id] as Value;
-  const drawn = graph.randomInputs[index] as RandomInput;
-  const uniform = uniformOf(drawn, index, { seed, step, rank });
+  const randomInput = graph.randomInputs[index] as RandomInput;
+  const uniform = uniformOf(randomInput, index, { seed, step, rank });
   if (uniform !== undefined) return ledger.hold(id, engine.uniform(shape, uniform));
   const numbers = new Float32Array(elementsOf(shape));
-  sampleInto(drawn, index, { seed, step, rank }, numbers);
+  sampleInto(randomInput, index, { seed, step, rank }, numbers);
   upload(context, id, numbers);
 }

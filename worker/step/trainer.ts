@@ -20,8 +20,8 @@ import { StepReader } from './readers.ts';
 import type { Reading, StepContext } from './step-context.ts';
 import { type InFlightStep, StepReporter } from './step-reporter.ts';
 import { StepSkipper } from './step-skipper.ts';
+import { tracedStep, traceReuse } from './trace-reuse.ts';
 import { trainStep } from './train-step.ts';
-import { watchedStep, watchReuse } from './watch-reuse.ts';
 import { openLedger, Weights } from './weights.ts';
 
 /**
@@ -258,7 +258,7 @@ export class Trainer {
     const step = this.#completedSteps;
     const variants = accumulates ? (training.plan.accumulating ?? training.plan) : training.plan;
     const schedule = this.#hasPendingUpdate ? variants.steady : variants.first;
-    const measureReuse = step === state.step + watchedStep ? watchReuse(this.context, schedule) : undefined;
+    const measureReuse = step === state.step + tracedStep ? traceReuse(this.context, schedule) : undefined;
     const recorder = this.#recordings?.recorderOf(step + 1);
     const { exposedSeconds, read } = trainStep(schedule, this.context, feeds, step, recorder);
     const reuse = measureReuse?.();

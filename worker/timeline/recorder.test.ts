@@ -51,7 +51,7 @@ describe('recorded steps', () => {
         return (nowMs += 1);
       },
       between: (from: number, to: number) => to - from,
-      forget: () => void (liveTimestamps = 0),
+      clear: () => void (liveTimestamps = 0),
     };
     const options = { graph, bucketLayers: [1, 2], transferOf, onRecorded, clock };
     recordings = new Recordings(options, 100);

@@ -21,7 +21,7 @@ export interface StepClock {
   /** Milliseconds between two timestamps. */
   between: (from: number, to: number) => number;
   /** Releases all timestamps taken so far. */
-  forget: () => void;
+  clear: () => void;
 }
 
 /** The start of an activity, which lasts until the next one starts. */
@@ -135,7 +135,7 @@ export class StepRecorder {
       case 'submit':
         return { kind: 'markReady', layer: this.#options.bucketLayers[event.bucket]! };
       case 'feed':
-      case 'draw':
+      case 'sampleRandom':
       case 'accumulate':
       case 'randomKeys':
       case 'optimizerScalars':

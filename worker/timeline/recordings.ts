@@ -25,7 +25,7 @@ export class Recordings {
   recorderOf(step: number): StepRecorder | undefined {
     if (this.#current === undefined && step - this.#startStep >= this.#next) {
       // A drained step's timestamps could not be released in `ended`: its all-reduces had yet to record theirs.
-      this.#options.clock.forget();
+      this.#options.clock.clear();
       this.#current = { step, recorder: new StepRecorder(this.#options, step) };
     }
     return this.#current?.recorder;
@@ -39,7 +39,7 @@ export class Recordings {
     this.#current = undefined;
     if (recorded === step) return;
     const done = recorder.finish();
-    this.#options.clock.forget();
+    this.#options.clock.clear();
     if (done === undefined) return;
     this.#next *= 2;
     this.#options.onRecorded(done);

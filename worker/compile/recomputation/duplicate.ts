@@ -6,7 +6,7 @@ import { selectRecomputed } from './select.ts';
 
 /**
  * Recomputation for eager engines: copies forward nodes to just before their first use in the backward pass. A copy
- * draws the same random numbers again, and assigns no variable. See {@link selectRecomputed} for `level`.
+ * samples the same random numbers again, and assigns no variable. See {@link selectRecomputed} for `level`.
  */
 export function withRecomputation(graph: Graph, level: number, forwardSegments: number | undefined): Graph {
   if (level === 0) return graph;
@@ -14,9 +14,9 @@ export function withRecomputation(graph: Graph, level: number, forwardSegments: 
   const selection = { graph, partition: partition(graph, forwardSegments), costs: eagerCosts(graph) };
   const selected = selectRecomputed({ ...selection, inlined: new Set(views), pinned: new Set() }, level);
   const producers = new Map([...selected].flatMap((node) => node.outputs.map((id) => [id, node] as const)));
-  const draws = new Map(graph.randomInputs.map((input, repeats) => [input.value, { ...input, repeats }]));
+  const resampled = new Map(graph.randomInputs.map((input, repeats) => [input.value, { ...input, repeats }]));
   for (const view of views) {
-    if (inputsOf(view).some((id) => producers.has(id) || draws.has(id)))
+    if (inputsOf(view).some((id) => producers.has(id) || resampled.has(id)))
       producers.set(view.outputs[0] as ValueId, view);
   }
 
@@ -37,8 +37,8 @@ export function withRecomputation(graph: Graph, level: number, forwardSegments: 
   };
   const recompute = (id: ValueId, { layer }: Node): ValueId => {
     if (!copies.has(id)) {
-      const [producer, draw] = [producers.get(id), draws.get(id)];
-      if (draw) randomInputs.push({ ...draw, value: copyValue(id) });
+      const [producer, randomInput] = [producers.get(id), resampled.get(id)];
+      if (randomInput) randomInputs.push({ ...randomInput, value: copyValue(id) });
       if (producer) append({ ...producer, layer, role: 'inputGradient', outputs: producer.outputs.map(copyValue) });
     }
     return copies.get(id) ?? id;

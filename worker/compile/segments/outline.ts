@@ -101,12 +101,15 @@ export class Outliner {
     const needed = new Set([...read, ...segments.flatMap(({ parameters }) => [...parameters.keys()])]);
     const uploads: Action[] = [
       ...this.source.feeds.map(({ value }, feed) => ({ kind: 'feed', feed, value }) as const),
-      ...this.source.randomInputs.map(({ value }, draw) => ({ kind: 'draw', draw, value }) as const),
+      ...this.source.randomInputs.map(
+        ({ value }, randomInput) => ({ kind: 'sampleRandom', randomInput, value }) as const,
+      ),
     ].filter(({ value }) => needed.has(value));
     const runs = segments.map((segment, at) => {
-      const { draws } = segment;
-      const keys = draws.length === 0 ? [] : [this.step.add({ shape: [draws.length, 2], type: 'i32' }, 'int32')];
-      uploads.push(...keys.map((value) => ({ kind: 'randomKeys', draws, value }) as const));
+      const { randomInputs } = segment;
+      const keys =
+        randomInputs.length === 0 ? [] : [this.step.add({ shape: [randomInputs.length, 2], type: 'i32' }, 'int32')];
+      uploads.push(...keys.map((value) => ({ kind: 'randomKeys', randomInputs, value }) as const));
       const outputs = [...segment.saved.keys()].filter((id) => needed.has(id));
       const role = at < this.middle || this.source.loss === undefined ? 'forward' : 'backward';
       return this.addNode(segment, { role, layer: this.#firstLayer(at) }, outputs, keys);

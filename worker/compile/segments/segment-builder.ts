@@ -17,7 +17,7 @@ export class SegmentBuilder {
   /** The values that later segments can receive from this one. */
   readonly saved = new Map<ValueId, LocalId>();
   /** The random inputs that the segment generates, in the order of their keys. */
-  readonly draws: number[] = [];
+  readonly randomInputs: number[] = [];
   readonly #step: StepValues;
   readonly #values: TensorType[] = [];
   readonly #calls: Computation['calls'][number][] = [];
@@ -77,11 +77,11 @@ export class SegmentBuilder {
     return this.#updates.get(this.use(id)) ?? this.use(id);
   }
 
-  /** If the segment has {@link draws}, its last parameter holds their keys. */
+  /** If the segment has {@link randomInputs}, its last parameter holds their keys. */
   build(results: readonly ValueId[]): Computation {
     const parameters = [...this.parameters.values()];
     if (this.#keys !== undefined) {
-      this.#values[this.#keys] = { shape: [this.draws.length, 2], type: 'i32' };
+      this.#values[this.#keys] = { shape: [this.randomInputs.length, 2], type: 'i32' };
       parameters.push(this.#keys);
     }
     return {
@@ -102,16 +102,20 @@ export class SegmentBuilder {
       case 'literal':
         return void this.#locals.set(id, this.call('Constant', {}, type, source.attrs));
       case 'uniform':
-        return void this.#locals.set(id, this.#uniform(source.draw, source.distribution, type));
+        return void this.#locals.set(id, this.#uniform(source.randomInput, source.distribution, type));
       case undefined:
         this.#locals.set(id, this.#add(type));
         this.parameters.set(id, this.use(id));
     }
   }
 
-  #uniform(draw: number, { min, max }: Extract<RandomInput['distribution'], { kind: 'uniform' }>, type: TensorType) {
+  #uniform(
+    randomInput: number,
+    { min, max }: Extract<RandomInput['distribution'], { kind: 'uniform' }>,
+    type: TensorType,
+  ) {
     this.#keys ??= this.#add({ shape: [0, 2], type: 'i32' });
-    const attrs = { row: this.draws.push(draw) - 1, shape: type.shape, min, width: max - min };
+    const attrs = { row: this.randomInputs.push(randomInput) - 1, shape: type.shape, min, width: max - min };
     return this.call('RandomUniform', { keys: this.#keys }, type, attrs);
   }
 

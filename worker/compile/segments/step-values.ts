@@ -9,7 +9,7 @@ import { comparedValues } from './recompute.ts';
 type Source =
   | { kind: 'recomputed'; node: Node }
   | { kind: 'literal'; attrs: KernelAttrs }
-  | { kind: 'uniform'; draw: number; distribution: Extract<RandomInput['distribution'], { kind: 'uniform' }> };
+  | { kind: 'uniform'; randomInput: number; distribution: Extract<RandomInput['distribution'], { kind: 'uniform' }> };
 
 /** Larger constants are parameters, because literals slow down compilation. */
 const maxLiteralElements = 64;
@@ -31,8 +31,8 @@ export class StepValues {
       const { shape, dtype } = graph.values[value] as Value;
       this.#sources.set(value, { kind: 'literal', attrs: { shape, dtype, values: [...data] } });
     }
-    graph.randomInputs.forEach(({ value, distribution }, draw) => {
-      if (distribution.kind === 'uniform') this.#sources.set(value, { kind: 'uniform', draw, distribution });
+    graph.randomInputs.forEach(({ value, distribution }, randomInput) => {
+      if (distribution.kind === 'uniform') this.#sources.set(value, { kind: 'uniform', randomInput, distribution });
     });
   }
 

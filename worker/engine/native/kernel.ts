@@ -4,7 +4,7 @@ import type { Ops, Tensor } from './ops.ts';
 export type KernelInputs = Readonly<Record<string, Tensor | readonly Tensor[] | undefined>>;
 
 /**
- * Implements a TensorFlow.js or tfjs/lean-kernels kernel with TensorFlow ops. Returns new tensors or aliases, and must
+ * Implements a TensorFlow.js or tfjs/fused-kernels kernel with TensorFlow ops. Returns new tensors or aliases, and must
  * release its temporaries.
  */
 export type Kernel = (ops: Ops, inputs: KernelInputs, attrs: KernelAttrs) => Tensor | Tensor[];

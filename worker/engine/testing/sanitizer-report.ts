@@ -6,7 +6,7 @@ export interface SanitizerFindings {
 }
 
 /** A stack frame in the addon. */
-const ours = /\bhayate::|\/(native|xla)\/addon\/[\w/-]+\.(cc|h):\d/;
+const addonFrame = /\bhayate::|\/(native|xla)\/addon\/[\w/-]+\.(cc|h):\d/;
 /** A stack frame in Node, which keeps some memory for every object that a worker thread has not released. */
 const nodes = /\/bin\/node\+0x|\bnapi_/;
 /** The thread pool is leaked on purpose. */
@@ -17,13 +17,13 @@ export function findingsOf(report: string): SanitizerFindings {
   const paragraphs = report.split(/\n\s*\n/).map((text) => text.trim());
   return {
     errors: paragraphs.filter((text) => /ERROR: (?!LeakSanitizer)|runtime error: /.test(text)),
-    leaks: paragraphs.filter((text) => /^(Direct|Indirect) leak of /.test(text) && isOurs(text)),
+    leaks: paragraphs.filter((text) => /^(Direct|Indirect) leak of /.test(text) && isAddonLeak(text)),
   };
 }
 
 /** Whether the addon has allocated the memory, directly or through a library other than Node. */
-function isOurs(leak: string): boolean {
+function isAddonLeak(leak: string): boolean {
   const frames = leak.split('\n').filter((line) => /^\s*#\d+ /.test(line));
-  const first = frames.findIndex((frame) => ours.test(frame));
+  const first = frames.findIndex((frame) => addonFrame.test(frame));
   return first >= 0 && !kept.test(leak) && !frames.slice(0, first).some((frame) => nodes.test(frame));
 }

@@ -2,23 +2,23 @@ import { getKernel, type NamedAttrMap, type TensorInfo } from '@tensorflow/tfjs-
 import { EngineError } from '../engine.ts';
 import type { KernelAttrs } from '../kernel-call.ts';
 import type { Device, KernelInputs } from './device.ts';
+import { fusedKernels } from './fused-kernels/table.ts';
 import type { Kernel } from './kernel.ts';
-import { leanKernels } from './lean-kernels/table.ts';
 import { nodeBackendName } from './node-package.ts';
 import { cast, expandDims, identity, reshape } from './wasm-kernels/alias.ts';
 import { avgPoolGrad } from './wasm-kernels/avg-pool-grad.ts';
 import { unsupportedKernels, wasmKernels } from './wasm-kernels/table.ts';
 
 const custom: Record<Device['name'], ReadonlyMap<string, Kernel>> = {
-  wasm: new Map([...wasmKernels, ...leanKernels]),
-  cpu: new Map([['AvgPoolGrad', avgPoolGrad], ...leanKernels]),
+  wasm: new Map([...wasmKernels, ...fusedKernels]),
+  cpu: new Map([['AvgPoolGrad', avgPoolGrad], ...fusedKernels]),
   node: new Map([
     ['AvgPoolGrad', avgPoolGrad],
     ['Cast', cast],
     ['ExpandDims', expandDims],
     ['Identity', identity],
     ['Reshape', reshape],
-    ...leanKernels,
+    ...fusedKernels,
   ]),
 };
 

@@ -1,6 +1,6 @@
 import * as core from '@tensorflow/tfjs-core';
 
-type Given = core.Tensor | core.TensorLike;
+type TensorOrLike = core.Tensor | core.TensorLike;
 
 /**
  * Ignores the op's seed, with which TensorFlow.js would reuse one mask in every step. The job's seed applies instead.
@@ -8,7 +8,7 @@ type Given = core.Tensor | core.TensorLike;
 const dropout: typeof core.dropout = (x, rate, noiseShape) => core.dropout(x, rate, noiseShape);
 
 /** Differentiable, unlike the stock op. The gradient is 0 for elements with b = 0. */
-function divNoNan(a: Given, b: Given): core.Tensor {
+function divNoNan(a: TensorOrLike, b: TensorOrLike): core.Tensor {
   const isZero = core.equal(b, 0);
   const quotient = core.div(a, core.where(isZero, core.onesLike(b), b));
   return core.where<core.Tensor>(isZero, core.zerosLike(quotient), quotient);

@@ -4,7 +4,7 @@ import { EngineError } from '../engine.ts';
 
 type WasmModule = BackendWasm['wasm'];
 type Native = (...args: unknown[]) => unknown;
-type Wrapping = { cwrap(name: string, result: string | null, types: string[]): Native };
+type EmscriptenModule = { cwrap(name: string, result: string | null, types: string[]): Native };
 
 let loading: Promise<WasmModule> | undefined;
 let dry = false;
@@ -28,7 +28,7 @@ async function load(): Promise<WasmModule> {
   const switched = {
     wasm: {
       cwrap: (name: string, result: string | null, types: string[]): Native => {
-        const native = (wasm as unknown as Wrapping).cwrap(name, result, types);
+        const native = (wasm as unknown as EmscriptenModule).cwrap(name, result, types);
         return (...args) => (dry ? 0 : native(...args));
       },
     },

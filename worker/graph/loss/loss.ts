@@ -174,7 +174,7 @@ function customLoss(loss: LossFunction, y: unknown, prediction: unknown, weight:
   try {
     returned = loss(tf, y as Tensor, prediction as Tensor, weight as Tensor);
   } catch (error) {
-    throw asGraphError(`loss, whose y ${describeShape(y)},`, error, adviceOnArguments(loss));
+    throw asGraphError(`loss, whose y ${describeShape(y)},`, error, signatureAdvice(loss));
   }
   return parseMeans('loss', returned);
 }
@@ -183,7 +183,7 @@ function customLoss(loss: LossFunction, y: unknown, prediction: unknown, weight:
  * Keras and TensorFlow.js losses and metrics take (y, prediction), without tf. Returns a hint for a function that
  * appears to have that signature, and an empty string otherwise.
  */
-export function adviceOnArguments(called: { name: string; length: number }): string {
+export function signatureAdvice(called: { name: string; length: number }): string {
   if (called.length > 2) return '';
   const stock = Object.keys(tf.losses).find((name) => called.name === `${name}__op`);
   return stock === undefined

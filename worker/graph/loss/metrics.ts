@@ -2,7 +2,7 @@ import { type Tensor, tf } from '../../engine/tf.ts';
 import type { MetricFunction, Metrics, ValidationOptions } from '../../program/define.ts';
 import { asGraphError, GraphError } from '../graph-error.ts';
 import { builtinMetric, type MetricInput, meanStatistics, type Statistics } from './builtin-metrics.ts';
-import { adviceOnArguments } from './loss.ts';
+import { signatureAdvice } from './loss.ts';
 import { parseMeans } from './mean.ts';
 import type { Objective } from './objective.ts';
 import type { MetricLayout } from './statistics.ts';
@@ -113,7 +113,7 @@ function customMetrics(
     try {
       returned = (metric as MetricFunction<unknown, unknown>)(tf, y, prediction);
     } catch (error) {
-      throw asGraphError(`metric ${name}`, error, adviceOnArguments(metric));
+      throw asGraphError(`metric ${name}`, error, signatureAdvice(metric));
     }
     return { name: `${prefix}${name}`, ...meanStatistics(parseMeans(`the metric ${name}`, returned), samples) };
   });

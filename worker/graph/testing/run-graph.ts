@@ -30,10 +30,10 @@ export function runGraph(
   for (const { value, index } of graph.variables) upload(value, start.variables[index] as Float32Array);
   for (const { value, data } of graph.constants) upload(value, data);
   for (const { name, value } of graph.feeds) upload(value, start.feeds[name] as HostData);
-  graph.randomInputs.forEach((draw, index) => {
-    const target = new Float32Array(elementsOf(valueAt(graph, draw.value).shape));
-    sampleInto(draw, index, { seed: start.seed ?? 0, step: 0, rank: 0 }, target);
-    upload(draw.value, target);
+  graph.randomInputs.forEach((randomInput, index) => {
+    const target = new Float32Array(elementsOf(valueAt(graph, randomInput.value).shape));
+    sampleInto(randomInput, index, { seed: start.seed ?? 0, step: 0, rank: 0 }, target);
+    upload(randomInput.value, target);
   });
   for (const node of graph.nodes) {
     engine

@@ -46,7 +46,7 @@ export function visibleDevices({
   if (names === undefined) return gpus.map((gpu) => ({ name: gpu.uuid, gpu }));
   const visible: VisibleDevice[] = [];
   for (const name of names.split(',').map((part) => part.trim())) {
-    const gpu = gpuCalled(name, gpus);
+    const gpu = findGpuByName(name, gpus);
     if (gpu === undefined) break; // like the driver, ignore everything after an unknown entry
     visible.push({ name, gpu });
   }
@@ -54,7 +54,7 @@ export function visibleDevices({
 }
 
 /** `name` is an index, a UUID prefix or a MIG instance, which counts as one GPU. */
-function gpuCalled(name: string, gpus: readonly Gpu[]): Gpu | undefined {
+function findGpuByName(name: string, gpus: readonly Gpu[]): Gpu | undefined {
   if (/^\d+$/.test(name)) return gpus[Number(name)];
   if (name.startsWith('MIG-')) return gpus[0];
   return name.startsWith('GPU-') ? gpus.find(({ uuid }) => uuid.startsWith(name)) : undefined;

@@ -5,15 +5,15 @@ export const ncclAdvice =
   'run npx hayate native gpu, use the GPU worker image, or set HAYATE_NCCL_LIBRARY to a recent libnccl.so.2';
 
 /** The oldest version with which several ranks can share a GPU. */
-const oldestForSharing = 23_000;
+const minVersionForSharedGpu = 23_000;
 
 /** Describes the NCCL version and the features it supports. */
 export function describeNccl(probed: NcclProbe): string {
   if ('problem' in probed) return `multi-GPU training is unavailable: ${probed.problem}; ${ncclAdvice}`;
   const { version } = probed;
   const own = versionText(version);
-  if (version >= oldestForSharing) return `${own}, supports multi-GPU training`;
-  return `${own}, supports multi-GPU training; GPU sharing needs ${versionText(oldestForSharing)} or newer`;
+  if (version >= minVersionForSharedGpu) return `${own}, supports multi-GPU training`;
+  return `${own}, supports multi-GPU training; GPU sharing needs ${versionText(minVersionForSharedGpu)} or newer`;
 }
 
 export function versionText(version: number): string {

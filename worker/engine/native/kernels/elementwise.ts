@@ -72,7 +72,7 @@ const eluGrad: Kernel = (ops, inputs) => {
   return ops.one('EluGrad', [dy, input(inputs, 'y')], dy);
 };
 
-/** See tfjs/lean-kernels/relu-grad.ts. */
+/** See tfjs/fused-kernels/relu-grad.ts. */
 const reluGrad: Kernel = (ops, inputs, attrs) => {
   const [dy, y] = [input(inputs, 'dy'), input(inputs, 'y')];
   const dy2 = inputs['dy2'] as Tensor | undefined;

@@ -7,7 +7,7 @@ const softmax: Kernel = (ops, inputs) => {
   return ops.one('Softmax', [logits], logits);
 };
 
-/** Returns per-row losses and the logits gradient. See tfjs/lean-kernels/softmax-cross-entropy.ts for the labels. */
+/** Returns per-row losses and the logits gradient. See tfjs/fused-kernels/softmax-cross-entropy.ts for the labels. */
 function crossEntropy(ops: Ops, logits: Tensor, labels: Tensor): [Tensor, Tensor] {
   const rows = { shape: logits.shape.slice(0, 1), dtype: logits.dtype };
   const op = labels.dtype === 'int32' ? 'SparseSoftmaxCrossEntropyWithLogits' : 'SoftmaxCrossEntropyWithLogits';

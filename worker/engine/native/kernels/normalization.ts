@@ -56,7 +56,7 @@ function movingAverage(ops: Ops, before: Tensor, batch: Tensor, momentum: number
   return after;
 }
 
-/** See tfjs/lean-kernels/batch-norm.ts. */
+/** See tfjs/fused-kernels/batch-norm.ts. */
 const batchNormTraining: Kernel = (ops, inputs, attrs) => {
   const [x, gamma, beta] = [input(inputs, 'x'), input(inputs, 'gamma'), input(inputs, 'beta')];
   const residual = inputs['residual'] as Tensor | undefined;
@@ -77,7 +77,7 @@ const batchNormTraining: Kernel = (ops, inputs, attrs) => {
   return [y, mean, variance, movedMean, movingAverage(ops, input(inputs, 'movingVariance'), variance, momentum)];
 };
 
-/** See tfjs/lean-kernels/batch-norm.ts. */
+/** See tfjs/fused-kernels/batch-norm.ts. */
 const batchNormTrainingGrad: Kernel = (ops, inputs, attrs) => {
   const [upstream, x, gamma] = [input(inputs, 'dy'), input(inputs, 'x'), input(inputs, 'gamma')];
   const result = inputs['y'] as Tensor | undefined;

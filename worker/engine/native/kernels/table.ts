@@ -10,7 +10,7 @@ import { poolings } from './pooling.ts';
 import { reductions } from './reduction.ts';
 import { shapes } from './shape.ts';
 
-/** All native kernels, keyed by their TensorFlow.js or tfjs/lean-kernels name. */
+/** All native kernels, keyed by their TensorFlow.js or tfjs/fused-kernels name. */
 export const kernels: ReadonlyMap<string, Kernel> = new Map([
   ...convolutions,
   ...elementwise,

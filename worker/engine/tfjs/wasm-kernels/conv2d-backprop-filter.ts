@@ -23,14 +23,14 @@ export const conv2dBackpropFilter: Kernel = (context, inputs, attrs) => {
   const dy = input(inputs, 'dy');
   const filterShape = attrs['filterShape'] as number[];
   const window = convWindow(x.shape, filterShape, attrs);
-  const group = imagesAtOnce(window);
+  const group = imagesPerChunk(window);
   if (group >= window.batchSize) return gradient(context, x, dy, window, filterShape);
   const out = device.allocate(filterShape, 'float32');
   if (device.computes) floats(device, out).fill(0);
   for (let n = 0; n < window.batchSize; n += group) {
     const part = { ...window, batchSize: Math.min(group, window.batchSize - n) };
-    const summand = someImages(context, x, n, part, (images) =>
-      someImages(context, dy, n, part, (gradients) => gradient(context, images, gradients, part, filterShape)),
+    const summand = sliceImages(context, x, n, part, (images) =>
+      sliceImages(context, dy, n, part, (gradients) => gradient(context, images, gradients, part, filterShape)),
     );
     if (device.computes) accumulate(floats(device, out), floats(device, summand));
     device.release(summand);
@@ -38,7 +38,7 @@ export const conv2dBackpropFilter: Kernel = (context, inputs, attrs) => {
   return out;
 };
 
-function imagesAtOnce(w: Window): number {
+function imagesPerChunk(w: Window): number {
   const outSize = w.outHeight * w.outWidth;
   const few = w.inChannels <= fewChannels;
   const perImage = few
@@ -48,7 +48,7 @@ function imagesAtOnce(w: Window): number {
   return Math.max(limit.images, Math.floor(limit.bytes / (4 * perImage)));
 }
 
-function someImages<T>(
+function sliceImages<T>(
   { device }: KernelContext,
   tensor: TensorInfo,
   first: number,

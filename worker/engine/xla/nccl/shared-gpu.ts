@@ -1,5 +1,5 @@
 /** Fraction of GPU memory reserved for CUDA, its libraries and NCCL. */
-const shareOfLibraries = 0.2;
+const libraryMemoryFraction = 0.2;
 
 /**
  * Environment variables that let `ranks` processes share one GPU, which is slow and meant for testing.
@@ -10,6 +10,6 @@ export function sharedGpuEnvironment(ranks: number, gpu: { memoryMiB: number }):
   return {
     NCCL_MULTI_RANK_GPU_ENABLE: '1',
     NCCL_MAX_CTAS: '8',
-    HAYATE_GPU_MEMORY_LIMIT_MIB: String(Math.floor(((1 - shareOfLibraries) * gpu.memoryMiB) / ranks)),
+    HAYATE_GPU_MEMORY_LIMIT_MIB: String(Math.floor(((1 - libraryMemoryFraction) * gpu.memoryMiB) / ranks)),
   };
 }

@@ -54,9 +54,9 @@ function multinomial(
   const [rows, classes] = logits.shape as [number, number];
   const fractions = new Float32Array(rows * attrs.numSamples);
   fillUniform({ key: [attrs.seed, (attrs.seed % 1) * 2 ** 32], min: 0, width: 1 }, fractions);
-  const draws = logits.builder.constant([...fractions], 'f32', [rows, attrs.numSamples, 1]);
+  const samples = logits.builder.constant([...fractions], 'f32', [rows, attrs.numSamples, 1]);
   const cumulative = scan('sum', attrs.normalized ? f32(logits) : softmax(logits), 1);
-  return min(sum(compare(reshape(cumulative, [rows, 1, classes]), '<=', draws), [2]), classes - 1);
+  return min(sum(compare(reshape(cumulative, [rows, 1, classes]), '<=', samples), [2]), classes - 1);
 }
 
 /** Constants, sequences and random numbers. */

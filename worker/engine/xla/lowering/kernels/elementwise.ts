@@ -27,16 +27,16 @@ import type { Tensor } from '../stablehlo/builder.ts';
 import { convert, f32, isFloat, widen } from '../stablehlo/types.ts';
 import type { Inputs, Lowering, Lowerings } from './lowering.ts';
 
-function ofOne(formula: (x: Tensor) => Tensor): Lowering {
+function unaryLowering(formula: (x: Tensor) => Tensor): Lowering {
   return ({ x }: Inputs<'x'>) => formula(x);
 }
 
-function ofTwo(formula: (a: Tensor, b: Tensor) => Tensor): Lowering {
+function binaryLowering(formula: (a: Tensor, b: Tensor) => Tensor): Lowering {
   return ({ a, b }: Inputs<'a' | 'b'>) => formula(a, b);
 }
 
-const inFloat32 = (kind: string) => ofOne((x) => unary(kind)(f32(x)));
-const rounding = (kind: string) => ofOne((x) => (isFloat(x) ? unary(kind)(x) : x));
+const inFloat32 = (kind: string) => unaryLowering((x) => unary(kind)(f32(x)));
+const rounding = (kind: string) => unaryLowering((x) => (isFloat(x) ? unary(kind)(x) : x));
 
 /** The remainder with the sign of the divisor. */
 function floorMod(a: Tensor, b: Tensor): Tensor {
@@ -58,17 +58,17 @@ function addN({ tensors }: { tensors: Tensor[] }): Tensor {
 }
 
 export const elementwise: Lowerings = {
-  Abs: ofOne(abs),
+  Abs: unaryLowering(abs),
   Acos: inFloat32('chlo.acos'),
   Acosh: inFloat32('chlo.acosh'),
-  Add: ofTwo(add),
+  Add: binaryLowering(add),
   AddN: addN,
   Asin: inFloat32('chlo.asin'),
   Asinh: inFloat32('chlo.asinh'),
   Atan: inFloat32('chlo.atan'),
-  Atan2: ofTwo(binary('atan2')),
+  Atan2: binaryLowering(binary('atan2')),
   Atanh: inFloat32('chlo.atanh'),
-  BitwiseAnd: ofTwo(and),
+  BitwiseAnd: binaryLowering(and),
   Cast: ({ x }: Inputs<'x'>, { dtype }: { dtype: DType }) =>
     dtype === 'float32' && isFloat(x) ? x : convert(x, elementTypes[dtype]),
   Ceil: rounding('ceil'),
@@ -76,44 +76,44 @@ export const elementwise: Lowerings = {
     clamp(widen(x), attrs.clipValueMin, attrs.clipValueMax),
   Cos: inFloat32('cosine'),
   Cosh: inFloat32('chlo.cosh'),
-  Equal: ofTwo((a, b) => compare(a, '==', b)),
+  Equal: binaryLowering((a, b) => compare(a, '==', b)),
   Erf: inFloat32('chlo.erf'),
   Exp: inFloat32('exponential'),
   Expm1: inFloat32('exponential_minus_one'),
   Floor: rounding('floor'),
-  FloorDiv: ofTwo(floorDiv),
-  Greater: ofTwo((a, b) => compare(a, '>', b)),
-  GreaterEqual: ofTwo((a, b) => compare(a, '>=', b)),
-  IsFinite: ofOne((x) => finite(f32(x))),
-  IsInf: ofOne((x) => compare(abs(f32(x)), '==', Infinity)),
-  IsNan: ofOne((x) => compare(x, '!=', x)),
-  Less: ofTwo((a, b) => compare(a, '<', b)),
-  LessEqual: ofTwo((a, b) => compare(a, '<=', b)),
+  FloorDiv: binaryLowering(floorDiv),
+  Greater: binaryLowering((a, b) => compare(a, '>', b)),
+  GreaterEqual: binaryLowering((a, b) => compare(a, '>=', b)),
+  IsFinite: unaryLowering((x) => finite(f32(x))),
+  IsInf: unaryLowering((x) => compare(abs(f32(x)), '==', Infinity)),
+  IsNan: unaryLowering((x) => compare(x, '!=', x)),
+  Less: binaryLowering((a, b) => compare(a, '<', b)),
+  LessEqual: binaryLowering((a, b) => compare(a, '<=', b)),
   Log: inFloat32('log'),
   Log1p: inFloat32('log_plus_one'),
-  LogicalAnd: ofTwo(and),
-  LogicalNot: ofOne(unary('not')),
-  LogicalOr: ofTwo(or),
-  LogicalXor: ofTwo(xor),
-  Maximum: ofTwo(max),
-  Minimum: ofTwo(min),
-  Mod: ofTwo(floorMod),
-  Multiply: ofTwo(mul),
-  Neg: ofOne(negate),
-  NotEqual: ofTwo((a, b) => compare(a, '!=', b)),
-  Pow: ofTwo(pow),
-  RealDiv: ofTwo((a, b) => div(f32(a), b)),
-  Reciprocal: ofOne((x) => div(1, f32(x))),
+  LogicalAnd: binaryLowering(and),
+  LogicalNot: unaryLowering(unary('not')),
+  LogicalOr: binaryLowering(or),
+  LogicalXor: binaryLowering(xor),
+  Maximum: binaryLowering(max),
+  Minimum: binaryLowering(min),
+  Mod: binaryLowering(floorMod),
+  Multiply: binaryLowering(mul),
+  Neg: unaryLowering(negate),
+  NotEqual: binaryLowering((a, b) => compare(a, '!=', b)),
+  Pow: binaryLowering(pow),
+  RealDiv: binaryLowering((a, b) => div(f32(a), b)),
+  Reciprocal: unaryLowering((x) => div(1, f32(x))),
   Round: rounding('round_nearest_even'),
   Rsqrt: inFloat32('rsqrt'),
   Select: ({ condition, t, e }: Inputs<'condition' | 't' | 'e'>) => select(condition, t, e),
-  Sign: ofOne(unary('sign')),
+  Sign: unaryLowering(unary('sign')),
   Sin: inFloat32('sine'),
   Sinh: inFloat32('chlo.sinh'),
   Sqrt: inFloat32('sqrt'),
-  Square: ofOne((x) => square(widen(x))),
-  SquaredDifference: ofTwo((a, b) => square(sub(widen(a), b))),
-  Sub: ofTwo(sub),
+  Square: unaryLowering((x) => square(widen(x))),
+  SquaredDifference: binaryLowering((a, b) => square(sub(widen(a), b))),
+  Sub: binaryLowering(sub),
   Tan: inFloat32('tan'),
   Tanh: inFloat32('tanh'),
 };

@@ -20,7 +20,7 @@ async function train(
   addressRangeOf: Engine['addressRangeOf'] = (handle) => engine.addressRangeOf(handle),
 ) {
   let queries = 0;
-  const watched = new Proxy(engine, {
+  const traced = new Proxy(engine, {
     get: (target, name) => {
       if (name === 'addressRangeOf')
         return (handle: Handle) => {
@@ -33,7 +33,7 @@ async function train(
   });
   const program = mnist as unknown as TrainingProgram;
   const request = { program, parameters: { learningRate: 0.01 }, batchSize: 128, seed: 7, recycling: true };
-  const training = await buildTraining({ ...request, engine: watched });
+  const training = await buildTraining({ ...request, engine: traced });
   const steps: StepDone[] = [];
   await runTraining({
     training,
@@ -50,7 +50,7 @@ async function train(
   return { training, steps, queries };
 }
 
-describe('a watched step', () => {
+describe('a traced step', () => {
   for (const name of ['wasm', 'native'] as const satisfies readonly EngineName[]) {
     it(`of mnist on the ${name} engine reuses memory as planned, and no two live buffers overlap${name === 'native' ? ' @native' : ''}`, async function () {
       const problem = name === 'native' ? installProblem(env, testSettings.device) : undefined;
@@ -60,12 +60,12 @@ describe('a watched step', () => {
       }
       const engine = await openEngine(name, name === 'native' ? testSettings : undefined);
       const { training, steps } = await train(engine);
-      const watched = steps.filter(({ reuse }) => reuse !== undefined);
+      const traced = steps.filter(({ reuse }) => reuse !== undefined);
       assert.deepEqual(
-        watched.map(({ step }) => step),
+        traced.map(({ step }) => step),
         [3],
       );
-      const { plannedBytes, hitBytes, overlap } = watched[0]!.reuse!;
+      const { plannedBytes, hitBytes, overlap } = traced[0]!.reuse!;
       assert.equal(plannedBytes, plannedReuse(training.graph, training.plan.steady.events).plannedBytes);
       assert.ok(hitBytes > 0 && hitBytes <= plannedBytes, `${hitBytes} of ${plannedBytes} bytes`);
       assert.equal(overlap, undefined);

@@ -5,7 +5,7 @@ import { reluGrad } from './relu-grad.ts';
 import { softmaxCrossEntropy, softmaxCrossEntropyGrad } from './softmax-cross-entropy.ts';
 
 /** Fused kernels that TensorFlow.js lacks. They save fewer activations and do less work than the stock gradients. */
-export const leanKernels: ReadonlyMap<string, Kernel> = new Map([
+export const fusedKernels: ReadonlyMap<string, Kernel> = new Map([
   ['BatchNormTraining', batchNormTraining],
   ['BatchNormTrainingGrad', batchNormTrainingGrad],
   ['MaxPoolReluGrad', maxPoolReluGrad],

@@ -6,9 +6,9 @@ import { measureReuse, type Observation, type Reuse } from '../memory/measured-r
 import { plannedReuse } from '../memory/planned-reuse.ts';
 
 /** The zero-based step whose allocations are traced. Engines have chosen their algorithms by then. */
-export const watchedStep = 2;
+export const tracedStep = 2;
 
-interface Watched {
+interface TraceContext {
   graph: Graph;
   engine: Engine;
   ledger: Ledger;
@@ -18,14 +18,14 @@ interface Watched {
  * Starts tracing buffer addresses. Call the returned function at the end of the step to get the measured reuse, or
  * undefined if the engine exposes no addresses. Only one step is traced, because each buffer costs an engine call.
  */
-export function watchReuse({ graph, engine, ledger }: Watched, { events }: Schedule): () => Reuse | undefined {
+export function traceReuse({ graph, engine, ledger }: TraceContext, { events }: Schedule): () => Reuse | undefined {
   const observed: Observation[] = [];
-  let isPlaced = true;
+  let hasAddresses = true;
   let hasBegun = false;
   ledger.watch({
     allocated(value, handle) {
       const range = engine.addressRangeOf(handle);
-      if (range === undefined) isPlaced = false;
+      if (range === undefined) hasAddresses = false;
       else observed.push({ kind: hasBegun ? 'allocated' : 'resident', value, ...range });
     },
     freed: (value) => void observed.push({ kind: 'freed', value }),
@@ -33,6 +33,6 @@ export function watchReuse({ graph, engine, ledger }: Watched, { events }: Sched
   hasBegun = true;
   return () => {
     ledger.watch(undefined);
-    return isPlaced ? measureReuse(graph, plannedReuse(graph, events), observed) : undefined;
+    return hasAddresses ? measureReuse(graph, plannedReuse(graph, events), observed) : undefined;
   };
 }
