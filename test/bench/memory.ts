@@ -87,7 +87,7 @@ async function measure(model: Model, { values, repeats, planOnly }: Settings): P
   const started = performance.now();
   const training = await buildTraining(request);
   const planSeconds = (performance.now() - started) / 1000;
-  const keeping = await buildTraining({ ...request, recycling: false });
+  const withoutRecycling = await buildTraining({ ...request, recycling: false });
   const stockPeak = await stockPeakBytes(request);
   const { peak, steady } = training.plan;
   const ours = planOnly || peak.bytes > maxWasmBytes ? undefined : await trainSingleRank(training, repeats);
@@ -111,8 +111,8 @@ async function measure(model: Model, { values, repeats, planOnly }: Settings): P
     peakOp: describeEvent(training.graph, steady.events[peak.event]),
     savings: {
       percent: 100 * (1 - peak.bytes / stockPeak),
-      leanGraphBytes: stockPeak - keeping.plan.peak.bytes,
-      recyclingBytes: keeping.plan.peak.bytes - peak.bytes,
+      leanGraphBytes: stockPeak - withoutRecycling.plan.peak.bytes,
+      recyclingBytes: withoutRecycling.plan.peak.bytes - peak.bytes,
     },
   };
 }

@@ -28,12 +28,12 @@ export function withoutSlots<T extends TensorSpec>(tensors: readonly T[]): T[] {
 export function allocateState(layout: StateLayout): TrainingState {
   const buffer = new SharedArrayBuffer(totalBytes(allTensors(layout)));
   let offset = 0;
-  const place = ({ name, shape }: TensorSpec): StateTensor => {
+  const allocate = ({ name, shape }: TensorSpec): StateTensor => {
     const data = new Float32Array(buffer, offset, elementsOf(shape));
     offset += data.byteLength;
     return { name, shape, data };
   };
-  return { step: 0, ...mapTensors(layout, place) };
+  return { step: 0, ...mapTensors(layout, allocate) };
 }
 
 export function mapTensors<T extends TensorSpec, U extends TensorSpec>(

@@ -15,7 +15,8 @@ export async function* batchesOf(
     const dataset = await make();
     if (!isIterable(dataset)) throw notBatches(part, dataset);
     for await (const batch of dataset) {
-      if (!isBatch(batch)) throw new ProgramError('badBatch', `${part} must yield { x, y }, not ${formOf(batch)}`);
+      if (!isBatch(batch))
+        throw new ProgramError('badBatch', `${part} must yield { x, y }, not ${describeValue(batch)}`);
       rejectUnknownKeys(`a batch of ${part}`, batch);
       yield batch;
     }
@@ -30,7 +31,7 @@ const isIterable = (dataset: unknown) =>
 const isBatch = (batch: Partial<Batch> | null | undefined) => typeof batch?.x === 'object' && batch.x !== null;
 
 /** Describes an object by its keys only, since the values may be huge. */
-function formOf(batch: unknown): string {
+function describeValue(batch: unknown): string {
   const names = typeof batch === 'object' && batch !== null && !Array.isArray(batch) ? Object.keys(batch) : [];
   return names.length === 0 ? textOf(batch) : `{ ${names.join(', ')} }`;
 }
@@ -40,7 +41,7 @@ function notBatches(part: string, dataset: unknown): ProgramError {
   const advice = xs === undefined ? '' : '; if this is the entire dataset, return { numSamples, x, y }';
   return new ProgramError(
     'badBatch',
-    `${part} must return an iterable of batches, such as a generator (function*) or an array, not ${formOf(dataset)}${advice}`,
+    `${part} must return an iterable of batches, such as a generator (function*) or an array, not ${describeValue(dataset)}${advice}`,
   );
 }
 
@@ -90,8 +91,8 @@ function* problemsOfParts(feeds: readonly FeedSpec[], batch: Batch): Iterable<st
     const isList = Object.hasOwn(batch[part] ?? {}, 0) && !names.includes('0');
     if (names.length < 2 || !(isSingle || isList)) continue;
     const given = isSingle ? 'one for all' : 'a list';
-    const whose = part === 'x' ? 'input' : 'output';
-    yield `${part} must be { ${names.join(', ')} }, an array for each ${whose} of the model, not ${given}`;
+    const role = part === 'x' ? 'input' : 'output';
+    yield `${part} must be { ${names.join(', ')} }, an array for each ${role} of the model, not ${given}`;
   }
   const isTraining = feeds.some(({ part }) => part !== 'x');
   if (isTraining && batch.sampleWeight !== undefined && !feeds.some(({ part }) => part === 'sampleWeight'))

@@ -93,13 +93,13 @@ export class DataThread implements DataSource {
   /** Awaits `pending`. Warns after `slowMs` and terminates the thread after `maxMs`. */
   async #withTimeout<T>(pending: Promise<T>, maxMs: number, what: string): Promise<T> {
     const late = (ms: number) => `data of the training program has not yielded ${what} in ${ms / 1000} s`;
-    const giveUp = () => this.#fail(new DataUnavailableError(late(maxMs), { blamedRank: this.#rank }));
+    const onTimeout = () => this.#fail(new DataUnavailableError(late(maxMs), { blamedRank: this.#rank }));
     const { slowMs, warn } = this.#timeouts;
     const warnSlow = () => {
       warn(`${late(slowMs)}; training is waiting for it`);
-      timer = setTimeout(giveUp, maxMs - slowMs);
+      timer = setTimeout(onTimeout, maxMs - slowMs);
     };
-    let timer = maxMs > slowMs ? setTimeout(warnSlow, slowMs) : setTimeout(giveUp, maxMs);
+    let timer = maxMs > slowMs ? setTimeout(warnSlow, slowMs) : setTimeout(onTimeout, maxMs);
     try {
       return await pending;
     } finally {

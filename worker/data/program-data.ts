@@ -101,7 +101,7 @@ export class ProgramData implements DataSource {
   ): AsyncGenerator<PreparedBatch, void, undefined> {
     const { startStep, steps, batchSize } = shard;
     if (isTfDataset(this.#dataset)) {
-      const batches = this.#ofDataset(specs, shard);
+      const batches = this.#tfDataBatches(specs, shard);
       for (let step = startStep; step < steps; step++) yield (await batches.next()).value as PreparedBatch;
       return;
     }
@@ -178,7 +178,7 @@ export class ProgramData implements DataSource {
   }
 
   /** Repeats a `tf.data` dataset indefinitely. Unbatched samples are shuffled; a batched dataset keeps its order. */
-  async *#ofDataset(
+  async *#tfDataBatches(
     specs: readonly FeedSpec[],
     shard: DataShard & StepRange,
   ): AsyncGenerator<PreparedBatch, void, undefined> {
@@ -186,12 +186,12 @@ export class ProgramData implements DataSource {
     const { example } = this;
     const bytes = specs.reduce((sum, each) => sum + 4 * perSample(each), 0);
     const bufferSize = Math.min(maxShuffled, Math.floor(maxShuffledBytes / bytes));
-    const passOf = (pass: number) => {
+    const rowsOfEpoch = (epoch: number) => {
       const rows = rowsOf(elementsOf(dataset), specs, 'element');
-      return isOneSample(example, specs) ? shuffled(rows, bufferSize, generator(shard.seed, pass)) : rows;
+      return isOneSample(example, specs) ? shuffled(rows, bufferSize, generator(shard.seed, epoch)) : rows;
     };
     try {
-      yield* batchesOfRows(repeated(passOf, shard.startSample), specs, shard);
+      yield* batchesOfRows(repeated(rowsOfEpoch, shard.startSample), specs, shard);
     } catch (error) {
       throw asProgramError('data', error);
     }

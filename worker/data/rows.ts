@@ -55,10 +55,10 @@ export async function* shuffled(
   const buffer: Row[] = [];
   const swap = (row: Row): Row => {
     const at = Math.floor(random() * (buffer.length + 1));
-    const drawn = buffer[at];
-    if (drawn === undefined) return row;
+    const sampled = buffer[at];
+    if (sampled === undefined) return row;
     buffer[at] = row;
-    return drawn;
+    return sampled;
   };
   for await (const row of rows) {
     if (buffer.length < size) buffer.push(row);
@@ -72,20 +72,20 @@ export async function* shuffled(
  * read, except for epoch 0, which is needed to count the samples.
  */
 export async function* repeated(
-  passOf: (pass: number) => AsyncIterable<Row>,
+  rowsOfEpoch: (epoch: number) => AsyncIterable<Row>,
   first: number,
 ): AsyncGenerator<Row, void, undefined> {
   let before = 0;
-  for (let pass = 0; ; pass++) {
+  for (let epoch = 0; ; epoch++) {
     let samples = 0;
-    for await (const row of passOf(pass)) {
+    for await (const row of rowsOfEpoch(epoch)) {
       if (before + samples >= first) yield row;
       samples += 1;
     }
     if (samples === 0) throw new ProgramError('badBatch', 'the dataset that data returned has no elements');
     before += samples;
     const unread = Math.max(0, Math.floor((first - before) / samples));
-    pass += unread;
+    epoch += unread;
     before += unread * samples;
   }
 }

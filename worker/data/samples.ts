@@ -43,12 +43,12 @@ export function* shuffledIndices(
   numSamples: number,
   { rank, worldSize, batchSize, seed, startSample }: ShuffledShard,
 ): Generator<BatchIndices, never, undefined> {
-  let pass = -1;
+  let orderEpoch = -1;
   let order = new Uint32Array();
   const sampleAt = (position: number): number => {
     const epoch = Math.floor(position / numSamples);
-    if (epoch !== pass) order = permutation(numSamples, seed, epoch);
-    pass = epoch;
+    if (epoch !== orderEpoch) order = permutation(numSamples, seed, epoch);
+    orderEpoch = epoch;
     return order[position % numSamples] as number;
   };
   for (let first = startSample + rank * batchSize; ; first += worldSize * batchSize)
@@ -73,7 +73,7 @@ export async function* batchesOfSamples(
     if ('getItem' in data) {
       const load = (index: number, at: number) =>
         loadSample(data, index, { seed: shard.seed, position: first + at, skip, replace: true });
-      yield joined((await Promise.all(indices.map(load))) as Batch[]);
+      yield collate((await Promise.all(indices.map(load))) as Batch[]);
     } else yield gather(data, indices);
   }
 }
@@ -95,10 +95,10 @@ const maxReplacements = 100;
 
 /** A dataset whose random access is expensive can choose the replacements of its corrupt samples. */
 export interface SampleSource extends IndexedDataset {
-  /** The indices to draw from. It must be a pure function. Default: all. */
+  /** The indices to sample from. It must be a pure function. Default: all. */
   replacementRange?: (
     index: number,
-    draw: { seed: number; epoch: number; attempt: number },
+    context: { seed: number; epoch: number; attempt: number },
   ) => { start: number; count: number };
 }
 
@@ -147,7 +147,7 @@ export function gather(data: ArrayDataset, chosen: readonly number[]): Batch {
 }
 
 /** Concatenates single-sample batches. */
-function joined(parts: readonly Batch[]): Batch {
+function collate(parts: readonly Batch[]): Batch {
   return mapBatch(parts[0] as Batch, (first, feed) => {
     const arrays = parts.map((part) => dataOf(part, feed) ?? emptyLike(first, 0));
     const all = emptyLike(

@@ -40,12 +40,12 @@ function stackLocation({ stack = '' }: Error): string | undefined {
     const location = /[\s(]((?:file:\/\/)?\/[^()]+:\d+:\d+)\)?$/.exec(line)?.[1];
     if (location === undefined) continue;
     const file = pathOf(location);
-    if (isOfProgram(file)) return file;
+    if (isProgramFile(file)) return file;
   }
   return undefined;
 }
 
-function isOfProgram(file: string): boolean {
+function isProgramFile(file: string): boolean {
   if (file.includes('/node_modules/')) return false;
   return file.startsWith(builtin) || !hayateDirectories.some((folder) => file.startsWith(folder));
 }
@@ -54,7 +54,7 @@ function isOfProgram(file: string): boolean {
 function importLocation({ message }: Error): string | undefined {
   const [, specifier = '', importer = ''] = /^Cannot find \w+ '([^']+)' imported from (\/.+)$/m.exec(message) ?? [];
   const name = path.basename(specifier).replace(/[^\w-]/g, '\\$&');
-  return importer === '' || !isOfProgram(importer) ? undefined : lineOf(importer, new RegExp(`['"/]${name}['"/]`));
+  return importer === '' || !isProgramFile(importer) ? undefined : lineOf(importer, new RegExp(`['"/]${name}['"/]`));
 }
 
 /** Runs `node --check` to find the line of a syntax error, which the error object does not include. */

@@ -31,7 +31,7 @@ const script = fileURLToPath(new URL('../pytorch/allreduce.py', import.meta.url)
 export async function compareBackends(settings: Settings): Promise<void> {
   const { worldSize, bytes, repeats, rounds, transports, gloo, json } = settings;
   const backends = await Promise.all(transports.map((transport) => ours(settings, transport)));
-  if (gloo !== undefined) backends.push(ofGloo(settings, gloo));
+  if (gloo !== undefined) backends.push(glooBackend(settings, gloo));
   const loads: number[] = [];
   const seconds = backends.map((): number[][] => []);
   try {
@@ -86,7 +86,7 @@ async function ours(settings: Settings, transport: Settings['transports'][number
   return { name: transport.toLowerCase(), measure, end: () => Promise.all(ranks.map((rank) => rank.kill())) };
 }
 
-function ofGloo({ worldSize, bytes, repeats }: Settings, python: string): Backend {
+function glooBackend({ worldSize, bytes, repeats }: Settings, python: string): Backend {
   const options = ['--device', 'cpu', '--world-size', worldSize, '--repeats', repeats, '--bytes', ...bytes].map(String);
   const measure = async () => {
     const { stdout } = await promisify(execFile)(python, [script, ...options]).catch(({ message }: Error) => {

@@ -15,11 +15,11 @@ export interface SuiteResult {
   compilation?: Compilation;
 }
 
-type Known = number | null | undefined;
+type OptionalNumber = number | null | undefined;
 
-const ratio = (a: Known, b: Known, digits = 2) => (a && b ? (a / b).toFixed(digits) : '-');
+const ratio = (a: OptionalNumber, b: OptionalNumber, digits = 2) => (a && b ? (a / b).toFixed(digits) : '-');
 const ms = (result: SuiteResult | undefined) => ratio(result?.windowSeconds, 1e-3);
-const mib = (bytes: Known) => ratio(bytes, 2 ** 20, 0);
+const mib = (bytes: OptionalNumber) => ratio(bytes, 2 ** 20, 0);
 
 export function describeResult(result: SuiteResult): string {
   const { model, mode, allocatorPeakBytes: peak, allocatorReservedBytes: reserved, predictedPeakBytes } = result;

@@ -51,18 +51,18 @@ function emulate(
   allReduce: AllReduce,
   device: Device,
 ): void {
-  const ofLayer = (index: number) => buckets.filter(({ layer }) => layer === index + 1);
+  const bucketsOfLayer = (index: number) => buckets.filter(({ layer }) => layer === index + 1);
   const awaitAll = (pending: readonly ScheduledBucket[]) => {
     for (const { id } of pending) device.waited(allReduce.await(id));
   };
   for (const [index, { backwardSeconds }] of [...layers.entries()].toReversed()) {
     device.compute(backwardSeconds);
-    if (submits === 'when ready') for (const { id } of ofLayer(index).toReversed()) allReduce.submit(id);
+    if (submits === 'when ready') for (const { id } of bucketsOfLayer(index).toReversed()) allReduce.submit(id);
   }
   if (submits === 'after backward') for (const { id } of buckets.toReversed()) allReduce.submit(id);
   if (awaits === 'all') awaitAll(buckets);
   for (const [index, { forwardSeconds }] of layers.entries()) {
-    if (awaits === 'each') awaitAll(ofLayer(index));
+    if (awaits === 'each') awaitAll(bucketsOfLayer(index));
     device.compute(forwardSeconds);
   }
 }

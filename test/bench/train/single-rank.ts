@@ -35,7 +35,7 @@ export async function trainSingleRank(
   const losses: number[] = [];
   const endedMs: number[] = [];
   const { engine } = training.request;
-  let held: DeviceMemory | undefined;
+  let deviceMemory: DeviceMemory | undefined;
   let reuse: Reuse | undefined;
   let exact = true;
   const state = allocateState(training.initializers);
@@ -56,7 +56,7 @@ export async function trainSingleRank(
         engine.resetPeak(); // exclude autotuning
       }
       if (message.step === counted) {
-        held = engine.deviceMemory();
+        deviceMemory = engine.deviceMemory();
         observer?.start();
       }
       if (message.step === observed) observer?.stop();
@@ -84,9 +84,9 @@ export async function trainSingleRank(
   return {
     peakBytes,
     /** Peak device allocator usage during the timed steps; undefined without an allocator. */
-    allocatorPeakBytes: held?.peak,
+    allocatorPeakBytes: deviceMemory?.peak,
     /** Bytes that the allocator has reserved on the device. */
-    allocatorReservedBytes: held?.reserved,
+    allocatorReservedBytes: deviceMemory?.reserved,
     /** Planned and actual buffer reuse in one step; undefined if the engine does not expose addresses. */
     reuse,
     firstStepSeconds: seconds[0] as number,

@@ -167,12 +167,12 @@ function printResult(result: Result, steps: number): void {
   const mib = (bytes: number | null) => (bytes === null ? 'not' : `${(bytes / 2 ** 20).toFixed(1)} MiB`);
   const ms = (seconds: number) => `${(1000 * seconds).toPrecision(4)} ms`;
   const { allocatorReservedBytes: reserved } = result;
-  const taken = reserved === null ? '' : ` (${mib(reserved)} reserved)`;
+  const reservedText = reserved === null ? '' : ` (${mib(reserved)} reserved)`;
   console.log(`
 ${model}, batch ${batch}, ${optimizer}, engine ${engine} on the ${device} in ${precision}, median of ${steps} steps in one process
   step     ${ms(stepSeconds)}, of which ${ms(result.exposedCommunicationSeconds)} exposed communication; ${ms(windowSeconds)} per step on average
   samples  ${samplesPerSecond.toPrecision(4)} per second
-  memory   ${mib(result.predictedPeakBytes)} predicted, ${mib(result.measuredPeakBytes)} measured, ${mib(result.allocatorPeakBytes)} by the allocator${taken}${reuseText(result.reuse)}`);
+  memory   ${mib(result.predictedPeakBytes)} predicted, ${mib(result.measuredPeakBytes)} measured, ${mib(result.allocatorPeakBytes)} by the allocator${reservedText}${reuseText(result.reuse)}`);
   if (result.compilation !== undefined) {
     const { seconds, executables, cached } = result.compilation;
     const firstStep = `first step ${result.firstStepSeconds?.toFixed(1)} s`;

@@ -46,8 +46,8 @@ const minMsPerSample = 0.02;
 /** Doubles the pool if training waits for data and JavaScript is the bottleneck, within half of the free memory. */
 export function threadsToAdd(load: LoaderLoad, { cores, ranks }: LoaderLimits): number {
   if (load.starved < 0.5 || load.utilization < 0.6 || load.msPerSample < minMsPerSample) return 0;
-  const affordable = Math.floor(load.availableBytes / 2 / ranks / load.threadBytes);
-  const total = Math.min(cores, Math.max(2, 2 * load.threads), load.threads + affordable);
+  const threadsThatFit = Math.floor(load.availableBytes / 2 / ranks / load.threadBytes);
+  const total = Math.min(cores, Math.max(2, 2 * load.threads), load.threads + threadsThatFit);
   // A single loader thread would be no faster than the data thread.
   return total < 2 ? 0 : total - load.threads;
 }

@@ -34,15 +34,15 @@ export class BlockReader {
       idle: Promise.resolve(),
     };
     this.#streams.set(id, stream);
-    const wanted = (this.#blocks[nextBlock] as Block).sizeBytes <= maxPrefetchBytes ? [block, nextBlock] : [block];
-    for (const each of wanted) {
+    const needed = (this.#blocks[nextBlock] as Block).sizeBytes <= maxPrefetchBytes ? [block, nextBlock] : [block];
+    for (const each of needed) {
       if (stream.loaded.has(each)) continue;
       const other = this.#streams.values().find(({ loaded }) => loaded.has(each));
       const loading = other?.loaded.get(each) ?? stream.idle.then(() => loadBlock(this.#blocks[each] as Block));
       stream.loaded.set(each, loading);
       stream.idle = loading.then(ignore, ignore);
     }
-    for (const each of stream.loaded.keys()) if (!wanted.includes(each)) stream.loaded.delete(each);
+    for (const each of stream.loaded.keys()) if (!needed.includes(each)) stream.loaded.delete(each);
     return (await (stream.loaded.get(block) as Promise<LoadedBlock>))(offset);
   }
 }

@@ -72,12 +72,12 @@ export class HttpFile {
         while (position <= end) {
           const { done, value } = await timed(reader.read());
           if (done) break;
-          const wanted = value.subarray(offset - position, end - position);
+          const chunk = value.subarray(offset - position, end - position);
           position += value.length;
-          offset += wanted.length;
-          if (wanted.length === 0) continue;
+          offset += chunk.length;
+          if (chunk.length === 0) continue;
           failures = 0;
-          yield wanted;
+          yield chunk;
         }
         if (offset >= Math.min(end, this.#sizeBytes ?? 0)) return;
         throw new Error('the response ended early');

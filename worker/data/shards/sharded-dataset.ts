@@ -51,8 +51,8 @@ export class ShardedDataset implements SampleSource {
     const { block: own } = layout.locate(index);
     // The first attempt avoids the sample's own block, which may be entirely corrupt.
     const candidates = this.numSamples - (attempt === 1 ? (layout.counts[own] as number) : 0);
-    const drawn = layout.start(own + 1) + Math.floor(generator(seed, epoch, own, attempt)() * candidates);
-    const { block } = layout.locate(drawn % this.numSamples);
+    const sampled = layout.start(own + 1) + Math.floor(generator(seed, epoch, own, attempt)() * candidates);
+    const { block } = layout.locate(sampled % this.numSamples);
     return { start: layout.start(block), count: layout.counts[block] as number };
   };
 

@@ -3,8 +3,8 @@ import { withDeadline, withRetries } from './retry.ts';
 import type { StorageOptions } from './storage.ts';
 import { codeOf } from './storage-error.ts';
 
-/** One try of a request. */
-interface Try {
+/** One attempt of a request. */
+interface RequestAttempt {
   s3: S3;
   options: { abortSignal: AbortSignal };
   /** Applies the deadline to a response, or to one chunk of its body. */
@@ -25,17 +25,17 @@ export class S3Requests {
   }
 
   /** `request` must be idempotent. */
-  send<T>(location: string, request: (s3: S3, options: Try['options']) => Promise<T>): Promise<T> {
+  send<T>(location: string, request: (s3: S3, options: RequestAttempt['options']) => Promise<T>): Promise<T> {
     return this.retry(location, ({ s3, options, timed }) => timed(request(s3, options)));
   }
 
   /** Like {@link send}, for an operation that applies the deadline to each of its steps. */
-  async retry<T>(location: string, operation: (current: Try) => Promise<T>): Promise<T> {
+  async retry<T>(location: string, operation: (current: RequestAttempt) => Promise<T>): Promise<T> {
     const { timeoutMs, onRetry } = this.#options;
     this.#client ??= createClient(this.#config);
     const s3 = await this.#client;
-    const timed: Try['timed'] = (step) => withDeadline(step, timeoutMs);
-    const tryOnce = async () => {
+    const timed: RequestAttempt['timed'] = (step) => withDeadline(step, timeoutMs);
+    const attempt = async () => {
       const abort = new AbortController();
       const result = await operation({ s3, options: { abortSignal: abort.signal }, timed }).catch((error: unknown) => {
         abort.abort();
@@ -44,7 +44,7 @@ export class S3Requests {
       this.#hadCredentials = true;
       return result;
     };
-    return await withRetries(tryOnce, {
+    return await withRetries(attempt, {
       shouldRetry: (error, _, elapsedMs) => (error as S3Error).isTransient && elapsedMs < timeoutMs(),
       onFirstRetry: ({ message }) => onRetry?.(`${location} is unavailable (${message}); retrying`),
     });

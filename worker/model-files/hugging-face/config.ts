@@ -20,7 +20,7 @@ const common = z.object({
 });
 
 /** Settings for bookkeeping, generation and the Trainer, which do not change the logits. */
-const inertSettings = new Set([
+const ignoredSettings = new Set([
   ...'transformers_version transformers.js_config dtype torch_dtype label2id finetuning_task problem_type'.split(' '),
   ...'use_cache gradient_checkpointing chunk_size_feed_forward tokenizer_class task_specific_params'.split(' '),
   ...'return_dict output_attentions output_hidden_states do_sample max_length temperature top_k top_p'.split(' '),
@@ -48,7 +48,7 @@ export function parseConfig(name: string, json: Json): ParsedConfig {
   }
   const given = Object.fromEntries(Object.entries(json).filter(([, value]) => value !== null));
   const [shared, own] = [common.safeParse(given), architecture.config.safeParse(given)];
-  const known = new Set(Object.keys({ ...common.shape, ...architecture.config.shape })).union(inertSettings);
+  const known = new Set(Object.keys({ ...common.shape, ...architecture.config.shape })).union(ignoredSettings);
   const problems = [
     ...[shared, own].flatMap(({ error }) => unsupportedValues('config.json', given, error)),
     ...Object.keys(given)

@@ -61,10 +61,10 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   const { source, unavailable } = repository;
   const names = ['config.json', ...copiedFiles].filter((file) => repository.names.includes(file));
   const paths = new Map((await repository.fetch(names)).map((path, at) => [names[at] as string, path]));
-  const lacks = (file: string): never => {
+  const throwMissing = (file: string): never => {
     throw unavailable ?? modelError(name, `it has no ${file}; create one with save_pretrained of transformers`);
   };
-  const read = (file: string) => readFileSync(paths.get(file) ?? lacks(file));
+  const read = (file: string) => readFileSync(paths.get(file) ?? throwMissing(file));
   const readJson = (file: string) => parseJson(name, file, read(file));
 
   const config = parseConfig(name, { ...readJson('config.json'), ...options.config });
@@ -78,7 +78,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   return {
     config: config.settings,
     get tokenizer() {
-      return tokenizer ?? lacks('tokenizer.json');
+      return tokenizer ?? throwMissing('tokenizer.json');
     },
     imageTransforms: ({ augment = false } = {}) =>
       imageTransforms(name, readJson('preprocessor_config.json'), Number(config.settings['image_size']), augment),

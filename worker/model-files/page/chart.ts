@@ -10,7 +10,7 @@ export interface Chart {
   /** Labels of the x axis. */
   labels: readonly { at: number; text: string }[];
   values: readonly number[];
-  look: 'line' | 'area';
+  kind: 'line' | 'area';
   yScale: Scale;
   /** A second series on the same axes. */
   second?: { names: readonly [first: string, second: string]; positions: readonly number[]; values: readonly number[] };
@@ -23,7 +23,7 @@ export interface Chart {
 }
 
 /** Series up to this length also get point markers. */
-const fewValues = 24;
+const maxMarkers = 24;
 /** Size of the SVG viewBox, which is stretched to fit the page. */
 const size = 1000;
 
@@ -40,7 +40,7 @@ export function dataScript(data: unknown, id = ''): string {
 /** Lines are drawn in a stretched SVG. Text is HTML, so that it is not distorted. */
 export function chartHtml(chart: Chart): string {
   const { title, summary, positions, labels, yScale, text, level, readings, second } = chart;
-  const percent = (share: number) => `${(100 * share).toFixed(2)}%`;
+  const percent = (fraction: number) => `${(100 * fraction).toFixed(2)}%`;
   const rules = yScale.ticks.map(
     (value) => `<i style="bottom:${percent(yScale.position(value))}"><span>${escapeHtml(text(value))}</span></i>`,
   );
@@ -59,17 +59,17 @@ export function chartHtml(chart: Chart): string {
   return `<figure class="chart">
 <figcaption><h2>${escapeHtml(title)}${names}${scale}</h2><output class="reading">${escapeHtml(summary)}</output></figcaption>
 <div class="plot">${rules.join('')}
-<svg viewBox="0 0 ${size} ${size}" preserveAspectRatio="none" role="img" aria-label="${escapeHtml(`${title}: ${summary}`)}">${drawn(chart)}</svg>
+<svg viewBox="0 0 ${size} ${size}" preserveAspectRatio="none" role="img" aria-label="${escapeHtml(`${title}: ${summary}`)}">${seriesSvg(chart)}</svg>
 ${compared}<div class="cursor" hidden></div></div>
 <div class="labels" aria-hidden="true">${below.join('')}</div>
 ${dataScript(positions.map((at, point) => [Number(at.toFixed(4)), readings[point]]))}
 </figure>`;
 }
 
-function drawn({ values, look, positions, yScale, second }: Chart): string {
+function seriesSvg({ values, kind, positions, yScale, second }: Chart): string {
   const line = lineOf(positions, values, yScale);
   const [first = 0, last = 0] = [positions[0], positions.at(-1)].map((x) => size * (x as number));
-  const area = look === 'area' ? `<path class="fill" d="${line}L${last} ${size}L${first} ${size}Z"/>` : '';
+  const area = kind === 'area' ? `<path class="fill" d="${line}L${last} ${size}L${first} ${size}Z"/>` : '';
   const other = second && `<g class="second">${withDots(lineOf(second.positions, second.values, yScale))}</g>`;
   return `${area}${withDots(line)}${other ?? ''}`;
 }
@@ -85,6 +85,6 @@ function lineOf(positions: readonly number[], values: readonly number[], yScale:
 function withDots(line: string): string {
   const points = line.slice(1).split('L');
   const dots =
-    points.length > fewValues ? '' : `<path class="dots" d="${points.map((point) => `M${point}h0`).join('')}"/>`;
+    points.length > maxMarkers ? '' : `<path class="dots" d="${points.map((point) => `M${point}h0`).join('')}"/>`;
   return `<path d="${line}"/>${dots}`;
 }

@@ -121,13 +121,13 @@ function show() {
   const isEmpty = strokes.length === 0;
   document.getElementById('recognizer').classList.toggle('empty', isEmpty);
   if (isEmpty) eye.clearRect(0, 0, side, side);
-  const shares = isEmpty ? Array(10).fill(0) : predict(scaled());
-  const best = shares.indexOf(Math.max(...shares));
+  const probabilities = isEmpty ? Array(10).fill(0) : predict(scaled());
+  const best = probabilities.indexOf(Math.max(...probabilities));
   answer.textContent = isEmpty ? '?' : String(best);
   bars.forEach((bar, digit) => {
-    bar.style.setProperty('--share', shares[digit]);
+    bar.style.setProperty('--share', probabilities[digit]);
     bar.classList.toggle('best', !isEmpty && digit === best);
-    bar.title = `${digit}: ${Math.round(100 * shares[digit])} %`;
+    bar.title = `${digit}: ${Math.round(100 * probabilities[digit])} %`;
   });
 }
 

@@ -8,17 +8,17 @@ import { fractionScale, linear, linearOrLogarithmic, type Scale, stepScale } fro
 export function chartsOf({ spans, validations, memory, globalBatchSize, workers }: History): Chart[] {
   const [first] = spans;
   const last = spans.at(-1);
-  const ofMemory = memory === undefined || memory.bytes.length === 0 ? [] : [memoryChart(memory)];
-  if (first === undefined || last === undefined) return ofMemory;
+  const memoryCharts = memory === undefined || memory.bytes.length === 0 ? [] : [memoryChart(memory)];
+  if (first === undefined || last === undefined) return memoryCharts;
   const steps = stepScale(first.step - first.steps, last.step);
-  const calm = smoothed(spans);
+  const smoothedSpans = smoothed(spans);
   const metrics = Object.keys(validations.at(-1)?.metrics ?? {}).filter((name) => name !== 'loss');
   return [
     lossChart(spans, validations, steps),
     ...(validations.length > 1 ? metrics.map((name) => metricChart(name, validations, steps)) : []),
-    speedChart(calm, steps, globalBatchSize),
-    ...(workers > 1 ? [waitingChart(calm, steps)] : []),
-    ...ofMemory,
+    speedChart(smoothedSpans, steps, globalBatchSize),
+    ...(workers > 1 ? [waitingChart(smoothedSpans, steps)] : []),
+    ...memoryCharts,
   ];
 }
 
@@ -32,7 +32,7 @@ export const formatInteger = (value: number) => Math.round(value).toLocaleString
 const short = (text: string) => text.replace(/(\.\d*?)0+(?!\d)/, '$1').replace(/\.(?!\d)/, '');
 const threeDigits = (value: number) => String(Number(value.toPrecision(3)));
 
-function overSteps(spans: readonly Span[], steps: Scale): Pick<Chart, 'positions' | 'labels'> {
+function stepAxis(spans: readonly Span[], steps: Scale): Pick<Chart, 'positions' | 'labels'> {
   return {
     positions: spans.map((span) => steps.position(span.step - (span.steps - 1) / 2)),
     labels: stepLabels(steps),
@@ -57,9 +57,9 @@ function lossChart(spans: readonly Span[], validations: readonly ValidationResul
   return {
     title: 'Loss',
     summary: `${spans.length === 1 ? last : `from ${first} to ${last}`}${validation}`,
-    ...overSteps(spans, steps),
+    ...stepAxis(spans, steps),
     values,
-    look: 'line',
+    kind: 'line',
     ...(validationData.length > 0 && {
       second: {
         names: ['training', 'validation'],
@@ -91,16 +91,16 @@ function metricChart(name: string, validations: readonly ValidationResult[], ste
     return value === undefined ? [] : [{ step, value }];
   });
   const values = found.map(({ value }) => value);
-  const isShare = isAccuracy(name);
+  const isFraction = isAccuracy(name);
   return {
     title: `${humanize(name)} on validation data`,
     summary: `${formatMetric(name, values.at(-1) ?? 0)} at the end`,
     positions: found.map(({ step }) => steps.position(step)),
     labels: stepLabels(steps),
     values,
-    look: 'line',
-    yScale: isShare ? fractionScale(values) : linear(values),
-    text: (value) => (isShare ? short(formatPercent(value)) : threeDigits(value)),
+    kind: 'line',
+    yScale: isFraction ? fractionScale(values) : linear(values),
+    text: (value) => (isFraction ? short(formatPercent(value)) : threeDigits(value)),
     readings: found.map(({ step, value }) => `after step ${formatInteger(step)}: ${formatMetric(name, value)}`),
   };
 }
@@ -110,9 +110,9 @@ function speedChart(spans: readonly Span[], steps: Scale, batchSize: number): Ch
   return {
     title: 'Samples per second',
     summary: `${formatInteger((batchSize * sumOver(spans, () => 1)) / sumOver(spans, ({ seconds }) => seconds))} on average`,
-    ...overSteps(spans, steps),
+    ...stepAxis(spans, steps),
     values,
-    look: 'line',
+    kind: 'line',
     yScale: linear(values),
     text: formatInteger,
     readings: spans.map((span, at) => `${stepsOf(span)}: ${formatInteger(values[at] as number)}`),
@@ -120,18 +120,18 @@ function speedChart(spans: readonly Span[], steps: Scale, batchSize: number): Ch
 }
 
 function waitingChart(spans: readonly Span[], steps: Scale): Chart {
-  const shareOf = (waited: number, all: number) => waited / Math.max(all, 1e-9);
-  const values = spans.map(({ waitedSeconds, seconds }) => shareOf(waitedSeconds, seconds));
-  const mean = shareOf(
+  const fractionOf = (waited: number, all: number) => waited / Math.max(all, 1e-9);
+  const values = spans.map(({ waitedSeconds, seconds }) => fractionOf(waitedSeconds, seconds));
+  const mean = fractionOf(
     sumOver(spans, ({ waitedSeconds }) => waitedSeconds),
     sumOver(spans, ({ seconds }) => seconds),
   );
   return {
     title: 'Exposed communication',
     summary: `${formatPercent(mean)} of the time`,
-    ...overSteps(spans, steps),
+    ...stepAxis(spans, steps),
     values,
-    look: 'area',
+    kind: 'area',
     yScale: linear(values),
     text: (value) => short(formatPercent(value)),
     readings: spans.map(
@@ -154,7 +154,7 @@ function memoryChart({ bytes, forward, peakIn, stockPeakBytes }: StepMemory): Ch
       { at: (1 + middle) / 2, text: 'backward' },
     ],
     values: bytes,
-    look: 'area',
+    kind: 'area',
     yScale: linear(all, 1024 ** Math.floor(Math.log(Math.max(...all, 1)) / Math.log(1024))),
     text: (value) => short(formatBytes(value)),
     level:

@@ -25,10 +25,10 @@ export function linear(values: readonly number[], unit = 1): Scale {
 }
 
 /** An axis for fractions, from the tick below the minimum up to 1. */
-export function fractionScale(shares: readonly number[]): Scale {
-  const missing = linear(shares.map((share) => 1 - share));
+export function fractionScale(fractions: readonly number[]): Scale {
+  const missing = linear(fractions.map((fraction) => 1 - fraction));
   return {
-    position: (share) => 1 - missing.position(1 - share),
+    position: (fraction) => 1 - missing.position(1 - fraction),
     ticks: missing.ticks.map((tick) => 1 - tick).toReversed(),
     isLogarithmic: false,
   };

@@ -73,7 +73,7 @@ ${legend(height - 6)}
 </svg>`;
 }
 
-const meanings: readonly (readonly [name: string, text: string])[] = [
+const legendEntries: readonly (readonly [name: string, text: string])[] = [
   ['backward', 'backward pass'],
   ['forward', 'next forward pass'],
   ['busy update', 'copying gradients, updating weights'],
@@ -83,7 +83,7 @@ const meanings: readonly (readonly [name: string, text: string])[] = [
 
 function legend(y: number): string {
   let x = left;
-  return meanings
+  return legendEntries
     .map(([name, text]) => {
       const part = `<rect class="${name}" x="${x}" y="${y - 9}" width="10" height="10"/><text x="${x + 15}" y="${y}">${text}</text>`;
       x += 40 + 6.2 * text.length;

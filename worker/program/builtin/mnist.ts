@@ -81,19 +81,19 @@ function allDigits(): Digits {
 
 type Shift = readonly [rows: number, columns: number];
 
-const unmoved: Shift = [0, 0];
+const noShift: Shift = [0, 0];
 
 function shiftOf(random: () => number): Shift {
   const pixels = () => Math.floor(random() * (2 * maxShift + 1)) - maxShift;
   return [pixels(), pixels()];
 }
 
-function pick(digits: Digits, indices: ArrayLike<number>, shift: (i: number) => Shift = () => unmoved): Batch {
+function pick(digits: Digits, indices: ArrayLike<number>, shift: (i: number) => Shift = () => noShift): Batch {
   const x = new Float32Array(indices.length * pixelsPerDigit);
   const y = new Int32Array(indices.length);
   for (let i = 0; i < indices.length; i++) {
     const digit = indices[i] as number;
-    draw(x, i * pixelsPerDigit, digits.pixels, digit * pixelsPerDigit, shift(i));
+    copyShifted(x, i * pixelsPerDigit, digits.pixels, digit * pixelsPerDigit, shift(i));
     y[i] = digits.labels[digit] as number;
   }
   return { x, y };
@@ -103,7 +103,7 @@ function pick(digits: Digits, indices: ArrayLike<number>, shift: (i: number) => 
 const greys = Float32Array.from({ length: 256 }, (_, grey) => grey / 255);
 
 /** Copies one shifted digit into a zeroed target. */
-function draw(target: Float32Array, to: number, pixels: Uint8Array, from: number, [down, right]: Shift): void {
+function copyShifted(target: Float32Array, to: number, pixels: Uint8Array, from: number, [down, right]: Shift): void {
   const [top, bottom] = [Math.max(0, down), side + Math.min(0, down)];
   const [left, end] = [Math.max(0, right), side + Math.min(0, right)];
   for (let row = top; row < bottom; row++) {

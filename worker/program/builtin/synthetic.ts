@@ -57,7 +57,7 @@ function ring({ parameters: { imageSize, classes }, batchSize, seed }: ImageCont
   for (let image = 0; image < count; image++) {
     const original = image % distinct;
     if (image === original) {
-      y[image] = paint(x.subarray(image * pixels, (image + 1) * pixels), imageSize, classes, seed, image);
+      y[image] = fillImage(x.subarray(image * pixels, (image + 1) * pixels), imageSize, classes, seed, image);
     } else {
       x.copyWithin(image * pixels, original * pixels, (original + 1) * pixels);
       y[image] = y[original] as number;
@@ -67,16 +67,16 @@ function ring({ parameters: { imageSize, classes }, batchSize, seed }: ImageCont
 }
 
 /** Paints one image and returns its class. */
-function paint(target: Float32Array, imageSize: number, classes: number, seed: number, image: number): number {
+function fillImage(target: Float32Array, imageSize: number, classes: number, seed: number, image: number): number {
   const random = generator(seed, image);
   const label = Math.floor(random() * classes);
   const style = generator(label);
   const [across, down, shift] = [1 + 7 * style(), 1 + 7 * style(), 2 * Math.PI * style()];
-  const turn = (2 * Math.PI) / imageSize;
+  const radiansPerPixel = (2 * Math.PI) / imageSize;
   for (let at = 0; at < target.length; at++) {
     const pixel = Math.floor(at / 3);
     const wave = across * (pixel % imageSize) + down * Math.floor(pixel / imageSize);
-    target[at] = Math.sin(turn * wave + (1 + (at % 3)) * shift) + random() - 0.5;
+    target[at] = Math.sin(radiansPerPixel * wave + (1 + (at % 3)) * shift) + random() - 0.5;
   }
   return label;
 }

@@ -5,7 +5,7 @@ import { textDataset } from '../../../data/text/text-dataset.ts';
 import type { Tf } from '../../../engine/tf.ts';
 import { defineTraining } from '../../../program/define.ts';
 import { modelError } from '../config.ts';
-import { fineTuningParameters, holdoutStride, openModel, openSplit, optimizer } from './fine-tuning.ts';
+import { fineTuningParameters, openModel, openSplit, optimizer, validationStride } from './fine-tuning.ts';
 
 const schema = fineTuningParameters.extend({
   format: z.enum(['text', 'prompt-completion']).default('text'),
@@ -64,7 +64,7 @@ async function samplePrompts(parameters: Parameters): Promise<string[]> {
   let index = 0;
   for (const file of openFiles(validationData ?? data, textExtensions, {})) {
     for await (const { prompt, text } of readDocuments(file, columnsOf(parameters))) {
-      if (validationData === undefined && index++ % holdoutStride > 0) continue;
+      if (validationData === undefined && index++ % validationStride > 0) continue;
       if (prompts.push(prompt ?? text.trim().slice(0, 80).split(/\s+/, 6).join(' ')) === 3) return prompts;
     }
   }

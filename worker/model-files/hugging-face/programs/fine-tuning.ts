@@ -39,7 +39,7 @@ export function optimizer({
 }
 
 /** Without `validationData`, every tenth sample is held out. An image folder is sorted, so this stratifies by class. */
-export const holdoutStride = 10;
+export const validationStride = 10;
 
 export async function openSplit(
   split: 'training' | 'validation',
@@ -50,12 +50,12 @@ export async function openSplit(
   const all = await open(data);
   if (all.numSamples < 2)
     throw new ProgramError('badBatch', `${data} has only one sample; add data, or set validationData`);
-  const heldOut = Math.ceil(all.numSamples / holdoutStride);
+  const validationSamples = Math.ceil(all.numSamples / validationStride);
   const indexOf = (index: number) =>
-    split === 'training' ? index + 1 + Math.floor(index / (holdoutStride - 1)) : index * holdoutStride;
+    split === 'training' ? index + 1 + Math.floor(index / (validationStride - 1)) : index * validationStride;
   return {
     ...all,
-    numSamples: split === 'training' ? all.numSamples - heldOut : heldOut,
+    numSamples: split === 'training' ? all.numSamples - validationSamples : validationSamples,
     getItem: (index, random) => all.getItem(indexOf(index), random),
   };
 }
