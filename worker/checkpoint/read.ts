@@ -18,7 +18,7 @@ export interface CheckpointRequirements {
   initial: TrainingState;
   /** Total steps of the job, which may depend on where it resumes. Later checkpoints are from another configuration. */
   steps: number | ((start: Pick<TrainingState, 'step' | 'samples'>) => number);
-  /** Fills `initial` with the state of step 0. It replaces a corrupt file of frozen weights, if their checksums match. */
+  /** Fills `initial` with the state of step 0. Its frozen weights replace a corrupt file, if the digests match. */
   initialize?: (() => Promise<unknown>) | undefined;
 }
 
@@ -122,7 +122,7 @@ export async function loadState(
   return { ok: true, value: { state, ...(frozenProblem !== undefined && { frozenProblem }) } };
 }
 
-/** Returns whether the frozen weights of step 0 are those of the checkpoint. They differ if their source has changed. */
+/** Returns whether the frozen weights of step 0 are the checkpoint's. They differ if their source has changed. */
 async function reinitializeFrozen(
   { frozen }: Layout,
   { initial, initialize }: CheckpointRequirements,

@@ -152,7 +152,7 @@ describe("a program's data", () => {
       [{ sampleWeights: new Float32Array(10) }, /the result of validation\.data has sampleWeights/],
     ];
     for (const [change, expected] of wrong) {
-      const results = [valid(), { ...valid(), ...change } as Dataset];
+      const results = [valid(), Object.assign(valid(), change)];
       await assert.rejects(
         labelsOf(() => results.shift()!, {}, 'validationData'),
         expected,
