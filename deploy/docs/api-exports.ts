@@ -1,45 +1,110 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
+import { type Comment, type Node, parseSync, type Span, visitorKeys } from 'oxc-parser';
 
-export interface Export {
+export interface Declaration {
   name: string;
+  file: string;
   doc: string;
-  /** The indented lines of the declaration. */
-  body: string;
-  /** The declaration, without the body of a function or class. */
+  /** The source, without the bodies of functions. */
   signature: string;
+  /** The names that the signature uses as types. */
+  references: string[];
 }
 
-const declaration = /(?:^\/\*\*((?:(?!\*\/)[\s\S])*)\*\/\n)?^export (?:async )?\w+ (\w+).*\n((?: .*\n)*)/gm;
-const reexport = /^export (?:type )?(?:\*|\{([^}]*)\})(?: from '(.*)')?;/gm;
+interface Module {
+  declarations: Declaration[];
+  /** Where a name that is imported from another file of the project comes from. */
+  imports: Map<string, { file: string; name: string }>;
+  exports: () => Declaration[];
+}
+
+const modules = new Map<string, Module>();
 
 /** The declarations that a module exports, following re-exports. Fails if one cannot be found. */
-export function exportsOf(file: string): Export[] {
-  const text = readFileSync(file, 'utf8');
-  const from = (specifier = '') => exportsOf(path.resolve(path.dirname(file), specifier));
-  const own = [...text.matchAll(declaration)].map(([, doc = '', name = '', body = '']) => ({
-    name,
-    doc,
-    body,
-    signature: signatureOf(text, name),
-  }));
-  const lists = [...text.matchAll(reexport)];
-  assert.equal(own.length + lists.length, text.match(/^export /gm)?.length, `${file} has an unknown form of export`);
-  const others = lists.flatMap(([, names, specifier]) => {
-    if (names === undefined) return from(specifier);
-    return (names.match(/\b(?!type\b)\w+/g) ?? []).map((name) => {
-      const source = specifier ?? new RegExp(`^import [^;]*\\b${name}\\b[^;]*'(.*)';`, 'm').exec(text)?.[1];
-      return from(source).find((each) => each.name === name) ?? assert.fail(`${source} does not declare ${name}`);
-    });
-  });
-  return [...own, ...others];
+export const exportsOf = (file: string): Declaration[] => moduleOf(file).exports();
+
+/** The declarations that a signature uses as types, except those of other packages. */
+export const referencesOf = ({ file, references }: Declaration): Declaration[] =>
+  references.flatMap((name) => resolve(file, name) ?? []);
+
+function resolve(file: string, name: string): Declaration | undefined {
+  const { declarations, imports } = moduleOf(file);
+  const source = imports.get(name);
+  if (source === undefined) return declarations.find((each) => each.name === name);
+  return resolve(source.file, source.name) ?? assert.fail(`${source.file} does not declare ${source.name}`);
 }
 
-function signatureOf(text: string, name: string): string {
-  const pattern = new RegExp(`^export ((?:async )?\\w+ ${name}\\b.*\\n(?:[ )}>].*\\n|\\n(?= ))*)`, 'm');
-  const whole = pattern.exec(text)?.[1] ?? name;
-  return /^(type|interface|const) /.test(whole)
-    ? whole
-    : (/^(?:\S.*?|[^]*?\n\S.*?)(?= \{\n)/.exec(whole)?.[0] ?? whole);
+function moduleOf(file: string): Module {
+  const module = modules.get(file) ?? parse(file);
+  modules.set(file, module);
+  return module;
+}
+
+function parse(file: string): Module {
+  const text = readFileSync(file, 'utf8');
+  const { program, comments, module } = parseSync(file, text);
+  const sibling = (specifier: string) => path.resolve(path.dirname(file), specifier);
+  const imports: Module['imports'] = new Map();
+  for (const { moduleRequest, entries } of module.staticImports) {
+    if (!moduleRequest.value.startsWith('.')) continue;
+    for (const { importName, localName } of entries) {
+      if (importName.name) imports.set(localName.value, { file: sibling(moduleRequest.value), name: importName.name });
+    }
+  }
+  const exported = module.staticExports.flatMap(({ entries }) => entries);
+  for (const { moduleRequest, importName, exportName } of exported) {
+    if (moduleRequest?.value.startsWith('.') && importName.name && exportName.name) {
+      imports.set(exportName.name, { file: sibling(moduleRequest.value), name: importName.name });
+    }
+  }
+  const declarations = program.body.flatMap((statement) => {
+    const node = statement.type === 'ExportNamedDeclaration' ? statement.declaration : statement;
+    const name = node && nameOf(node);
+    if (!node || !name) return [];
+    return [{ name, file, doc: docOf(statement, comments, text), ...signatureOf(node, text) }];
+  });
+  const exports = () =>
+    exported.flatMap(({ moduleRequest, exportName: { name } }) =>
+      name === null
+        ? exportsOf(sibling(moduleRequest?.value ?? ''))
+        : (resolve(file, name) ?? assert.fail(`${file} does not declare ${name}`)),
+    );
+  return { declarations, imports, exports };
+}
+
+function nameOf(node: Node): string | undefined {
+  const named = node.type === 'VariableDeclaration' ? node.declarations[0] : node;
+  return named && 'id' in named && named.id?.type === 'Identifier' ? named.id.name : undefined;
+}
+
+function docOf({ start }: Span, comments: readonly Comment[], text: string): string {
+  const last = comments.findLast(({ end }) => end <= start);
+  return last?.value.startsWith('*') && text.slice(last.end, start) === '\n' ? last.value.slice(1) : '';
+}
+
+function signatureOf(declaration: Node, text: string): Pick<Declaration, 'signature' | 'references'> {
+  const references = new Set<string>();
+  let signature = '';
+  let copied = declaration.start;
+  const visit = (node: Node): void => {
+    if (node.type === 'BlockStatement') {
+      signature += text.slice(copied, node.start).trimEnd();
+      copied = node.end;
+      return;
+    }
+    const used = usedType(node);
+    if (used?.type === 'Identifier') references.add(used.name);
+    const fields = node as unknown as Record<string, Node | null | (Node | null)[]>;
+    for (const child of (visitorKeys[node.type] ?? []).flatMap((key) => fields[key])) if (child) visit(child);
+  };
+  visit(declaration);
+  return { signature: signature + text.slice(copied, declaration.end), references: [...references] };
+}
+
+function usedType(node: Node): Node | undefined {
+  if (node.type === 'TSTypeReference') return node.typeName;
+  if (node.type === 'TSTypeQuery') return node.exprName;
+  return node.type === 'TSInterfaceHeritage' ? node.expression : undefined;
 }

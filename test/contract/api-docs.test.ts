@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { exportsOf } from '../../deploy/docs/api-exports.ts';
@@ -12,12 +12,11 @@ describe('TSDoc of the hayate package', () => {
   const all = exportsOf(path.join(root, 'worker/api.ts'));
   const exampleOf = (doc: string) => doc.split('@example')[1]?.replaceAll(/^ \*/gm, '') ?? '';
 
-  for (const { name, doc, body } of all) {
-    it(`${name} has an equivalent, an example and documented fields`, () => {
+  for (const { name, doc } of all) {
+    it(`${name} has an equivalent and an example`, () => {
       assert.match(doc, /PyTorch|Keras/);
       assert.ok(exampleOf(doc).includes(name), 'no @example uses it');
       if (name in api) assert.match(doc, /throws/);
-      else assert.doesNotMatch(body, /(?<!\*\/\n)^ {2}\w+\??[:(].*;$/m);
     });
   }
 
@@ -40,5 +39,44 @@ describe('TSDoc of the hayate package', () => {
     } finally {
       rmSync(directory, { recursive: true });
     }
+  });
+});
+
+// These read the page as text, so that they do not share a mistake with its generator.
+describe('Program API reference', () => {
+  const page = readFileSync(path.join(root, 'docs/reference/program-api.md'), 'utf8');
+  const sections = [...page.matchAll(/^#{2,3} (?:\w+ )?(\w+)\n\n```ts\n(.*?)^```$/gms)].map(
+    ([, name = '', signature = '']) => ({ name, signature }),
+  );
+
+  it('has a section for every export, and for every type that a signature uses', () => {
+    const standard = 'AsyncIterable Float32Array Int32Array Iterable IteratorResult Pick Promise Readonly Record';
+    const others = 'ReturnType Uint8Array URL Tf DataTf LayersModel Shape TfTensor ProgramError';
+    const known = new Set([...sections.map(({ name }) => name), ...`${standard} ${others}`.split(' ')]);
+    const used = sections.flatMap(({ signature }) => {
+      const code = signature.replaceAll(/\/\*\*.*?\*\/|'.*?'|`.*?`/gs, '');
+      const typeParameters = /^[\w ]+<(.*)>/.exec(code)?.[1]?.match(/(?<=^|, )\w+/g) ?? ([] as string[]);
+      return (code.match(/(?<![.\w])[A-Z]\w*/g) ?? []).filter((name) => !typeParameters.includes(name));
+    });
+    assert.deepEqual([...new Set([...Object.keys(api), ...used]).difference(known)], []);
+  });
+
+  it('has a docstring for every field', () => {
+    const undocumented = sections.flatMap(({ name, signature }) =>
+      [...signature.matchAll(/(?<!\*\/\n)^ +(?:readonly )?(\w+)\??[:(].*;$/gm)]
+        .filter(([, field]) => field !== 'kind')
+        .map(([, field]) => `${name}.${field}`),
+    );
+    assert.deepEqual(undocumented, []);
+  });
+
+  it('gives the default of every option, or says when it is required', () => {
+    const options = sections.filter(({ name }) => /(Options|Schedule|Program)$/.test(name));
+    const lacking = options.flatMap(({ name, signature }) =>
+      [...signature.matchAll(/(?:\/\*\*((?:(?!\*\/).)*)\*\/\s+|^ +\| \{ [^\n]*?)(\w+)\?:/gms)]
+        .filter(([, doc = '']) => !/default|required/i.test(doc))
+        .map(([, , field]) => `${name}.${field}`),
+    );
+    assert.deepEqual(lacking, []);
   });
 });

@@ -254,23 +254,23 @@ export type Metrics<Y = Tensor, Prediction = Tensor> = readonly (
 export interface ValidationOptions<P = unknown, Y = Tensor, Prediction = Tensor> {
   /** Returns the whole validation set, which Hayate shards. It must be finite; batches may have any size. */
   data: (context: Pick<DataContext<P>, 'tf' | 'parameters' | 'seed'>) => Dataset | Promise<Dataset>;
-  /** Interval in steps. Rejected together with `everyEpochs`. */
+  /** Interval in steps. Rejected together with `everyEpochs`. Default: none. */
   everySteps?: number;
-  /** Interval in epochs, as `validation_freq`. Rejected unless the training data has `numSamples`. */
+  /** Interval in epochs, as `validation_freq`. Rejected unless the training data has `numSamples`. Default: none. */
   everyEpochs?: number;
-  /** For several outputs, also a list per output layer name. Results are then named like `box_mae`. */
+  /** For several outputs, also a list per output layer name. Results are then named like `box_mae`. Default: none. */
   metrics?: Metrics<Y, Prediction> | Readonly<Record<string, Metrics>>;
   /** The metric that selects the best model, which is saved. Default: `loss`. */
   monitor?: string;
   /** Whether lower or higher is better. Required if `monitor` is a custom metric. */
   mode?: 'min' | 'max';
-  /** Stops training after this many validations without improvement. Requires an interval. */
+  /** Stops training after this many validations without improvement. Requires an interval. Default: never. */
   patience?: number;
   /** Smallest absolute change that counts as an improvement for `patience`. Default: 0. */
   minDelta?: number;
   /** Whether to also validate before the first step, as Hugging Face's `eval_on_start`. Default: false. */
   onStart?: boolean;
-  /** Completes prompts for the training report at the last validation and, with `onStart`, before training. */
+  /** Completes prompts for the report at the last validation and, with `onStart`, before training. Default: none. */
   completions?: (parameters: P) => CompletionOptions | Promise<CompletionOptions>;
 }
 
@@ -304,14 +304,14 @@ export interface DataContext<P> {
  * const withHuber = (program: TrainingProgram): TrainingProgram => ({ ...program, loss: 'huber' });
  */
 export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
-  /** zod schema of the hyperparameters in `training.parameters`. */
+  /** zod schema of the hyperparameters in `training.parameters`. Default: none. */
   parameters?: z.ZodType<P>;
   /** Builds or loads the model with this `tf`. Only the batch axis may be unknown. `Math.random` is seeded here. */
   model: (tf: Tf, parameters: P) => LayersModel | Promise<LayersModel>;
   /**
    * Pretrained weights, matched by name as by `load_state_dict(strict=False)`: the URL or program-relative path of a
    * `model.json` or safetensors file, or `job:NAME` for an earlier job with the same `checkpoint.directory`.
-   * `hayate validate` lists the weights that do not match.
+   * `hayate validate` lists the weights that do not match. Default: the initializers of the layers.
    */
   initialWeights?: string | ((parameters: P) => string | undefined);
   /** The penalties of the layers' regularizers are added to it. */

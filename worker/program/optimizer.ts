@@ -46,8 +46,36 @@ interface SharedOptions {
 export type OptimizerOptions = SharedOptions &
   (
     | { kind: 'sgd' }
-    | { kind: 'momentum'; momentum: number; nesterov?: boolean }
-    | { kind: 'rmsprop'; decay?: number; momentum?: number; centered?: boolean; epsilon?: number }
-    | { kind: 'adagrad'; initialAccumulatorValue?: number }
-    | { kind: 'adam' | 'adamw' | 'lamb'; beta1?: number; beta2?: number; epsilon?: number }
+    | {
+        kind: 'momentum';
+        /** Momentum factor, such as 0.9. */
+        momentum: number;
+        /** Whether to use Nesterov momentum. Default: false. */
+        nesterov?: boolean;
+      }
+    | {
+        kind: 'rmsprop';
+        /** Decay rate of the mean squared gradient, as PyTorch's `alpha`. Default: 0.9. */
+        decay?: number;
+        /** Momentum factor. Default: 0. */
+        momentum?: number;
+        /** Whether to normalize by the variance of the gradient instead of its mean square. Default: false. */
+        centered?: boolean;
+        /** Added for numerical stability. Default: 1e-7. */
+        epsilon?: number;
+      }
+    | {
+        kind: 'adagrad';
+        /** Initial sum of squared gradients. Default: 0.1. */
+        initialAccumulatorValue?: number;
+      }
+    | {
+        kind: 'adam' | 'adamw' | 'lamb';
+        /** Decay rate of the first moment. Default: 0.9. */
+        beta1?: number;
+        /** Decay rate of the second moment. Default: 0.999. */
+        beta2?: number;
+        /** Added for numerical stability. Default: 1e-7 for adam, 1e-8 for adamw and 1e-6 for lamb. */
+        epsilon?: number;
+      }
   );

@@ -19,7 +19,9 @@ export interface Preprocessing {
   shape: readonly [number, number, number];
   /** Excludes `normalize`. */
   transforms: readonly Transform[];
+  /** The means of `normalize`. */
   mean: readonly number[];
+  /** The standard deviations of `normalize`. */
   std: readonly number[];
 }
 

@@ -7,6 +7,7 @@ export interface Tokenizer {
   eosTokenId?: number;
   /** Adds the special tokens of the post-processor by default. Never truncates or pads. */
   encode(text: string, options?: { addSpecialTokens?: boolean }): number[];
+  /** Converts token ids back to text. */
   decode(ids: Iterable<number>): string;
   /** Throws if the token is not in the vocabulary. */
   tokenToId(token: string): number;

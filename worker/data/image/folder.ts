@@ -14,7 +14,7 @@ import { type Listing, listImages, pathAt, subdirectories } from './listing.ts';
 import { applyTransforms, checkTransforms, toPixels } from './pipeline.ts';
 
 export interface ImageFolderOptions {
-  /** Applied in order. All images must end up with the size of the model's input. */
+  /** Applied in order. All images must end up with the size of the model's input. Default: none. */
   transforms?: readonly Transform[];
   /** Class names by label; other subdirectories are ignored. Default: those of the program's first folder, sorted. */
   classes?: readonly string[];
@@ -23,7 +23,9 @@ export interface ImageFolderOptions {
 }
 
 export interface ImageFolder extends IndexedDataset {
+  /** Class names by label. */
   classes: readonly string[];
+  /** Decodes and transforms one image. Random transforms need `random`. */
   getItem: (index: number, random?: () => number) => Promise<{ x: Pixels; y: Int32Array }>;
 }
 

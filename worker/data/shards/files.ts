@@ -13,7 +13,7 @@ import { S3File } from './s3-file.ts';
 export type DataFiles = string | URL | readonly (string | URL)[];
 
 export interface FileOptions {
-  /** Sent with every HTTP request for the data files, for example `authorization`. */
+  /** Sent with every HTTP request for the data files, for example `authorization`. Default: none. */
   headers?: Readonly<Record<string, string>>;
 }
 

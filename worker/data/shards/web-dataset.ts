@@ -11,11 +11,17 @@ import type { ShardIndex } from './tar-index.ts';
 
 /** The files of one sample by extension. Reading a missing `cls` throws; other missing files are undefined. */
 export interface WebDatasetSample {
+  /** The path of the sample's files in the shard, without extension. */
   __key__: string;
+  /** The class index. */
   cls: number;
+  /** Decoded as UTF-8. */
   txt: string;
+  /** Parsed. */
   json: unknown;
+  /** The bytes of the file, for `decodeImage`. */
   jpg: Uint8Array;
+  /** The bytes of the file, for `decodeImage`. */
   png: Uint8Array;
   [extension: string]: unknown;
 }

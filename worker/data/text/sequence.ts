@@ -3,11 +3,14 @@ import { ProgramError, textOf } from '../../program/program-error.ts';
 
 /** A sample for next-token prediction. Both arrays are `[sequenceLength]`. */
 export interface TokenSequence {
+  /** Token ids. */
   x: Int32Array;
+  /** The token that follows each, or -100 if it has no label. */
   y: Int32Array;
 }
 
 export interface SequenceDataset extends IndexedDataset {
+  /** Returns the sequence at a zero-based index. */
   getItem: (index: number) => Promise<TokenSequence>;
 }
 

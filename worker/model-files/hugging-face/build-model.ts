@@ -10,9 +10,12 @@ import { type Json, modelError, type ParsedConfig, parseConfig } from './config.
 export interface BuildOptions {
   /** Tokens per sample. Required for text models. */
   sequenceLength?: number;
-  /** Class names by label. Builds a classifier, whose head is newly initialized unless the pretrained one fits. */
+  /**
+   * Class names by label. Builds a classifier, whose head is newly initialized unless the pretrained one fits.
+   * Default: the head of config.json.
+   */
   labels?: readonly string[];
-  /** Freezes the model, except for a classification head, and adds LoRA adapters. */
+  /** Freezes the model, except for a classification head, and adds LoRA adapters. Default: none. */
   lora?: LoraConfig | undefined;
   /** Dropout rate of the attention weights. Fused attention needs 0. Default: that of config.json. */
   attentionDropout?: number;

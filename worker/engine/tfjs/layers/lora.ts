@@ -31,6 +31,7 @@ export function createAdapter(
 }
 
 export interface LoraDenseOptions extends LayerOptions, LoraOptions {
+  /** Output features. */
   units: number;
   /** Default: true. */
   useBias?: boolean;
