@@ -18,8 +18,9 @@ export function schemaSections(schema: Schema, name = ''): string[] {
   if (schema.items !== undefined) return schemaSections(schema.items, `${name}[]`);
   const fields = Object.entries(schema.properties ?? {});
   if (fields.length === 0) return [];
+  const pathOf = (key: string) => (name === '' ? key : `${name}.${key}`);
   const rows = fields.map(([key, field]) => [
-    code(key),
+    hasSection(field) ? `[${code(key)}](#${pathOf(key).toLowerCase().replaceAll(/\W/g, '')})` : code(key),
     typeOf(field),
     schema.required?.includes(key) ? 'required' : defaultOf(field),
     field.description ?? '',
@@ -34,9 +35,11 @@ export function schemaSections(schema: Schema, name = ''): string[] {
       ? ['All other fields of the Kubernetes type are allowed too.']
       : []),
     ...(rules.length === 0 ? [] : ['Validation rules:', rules.join('\n')]),
-    ...fields.flatMap(([key, field]) => schemaSections(field, name === '' ? key : `${name}.${key}`)),
+    ...fields.flatMap(([key, field]) => schemaSections(field, pathOf(key))),
   ];
 }
+
+const hasSection = (schema: Schema): boolean => schemaSections(schema).length > 0;
 
 function typeOf({ type = 'any', items, enum: values }: Schema): string {
   if (values !== undefined) return values.map((value) => code(String(value))).join(', ');
