@@ -69,7 +69,7 @@ function progress() {
     statPanel({
       title: 'Steps at risk',
       description:
-        'Steps since the last checkpoint: a restart repeats them. If that is too much work to lose, lower checkpoint.everySteps.',
+        'Steps since the last checkpoint: a restart repeats them unless an in-memory snapshot is newer. If that is too much work to lose, lower checkpoint.everySteps.',
       queries: {
         steps: `max(hayate_job_step{${selector}}) - (max(hayate_job_checkpoint_step{${selector}}) or vector(0))`,
       },
@@ -144,7 +144,7 @@ function speed() {
     }),
     timeSeriesPanel({
       title: 'Samples per second',
-      description: 'Throughput of all workers combined. It should be steady; gaps are restarts.',
+      description: 'Throughput of all workers combined. It should be steady; dips are usually restarts.',
       queries: { 'samples/s': `sum(rate(hayate_samples_total{${selector}}[$__rate_interval]))` },
       width: 12,
     }),

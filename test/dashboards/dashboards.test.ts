@@ -23,6 +23,14 @@ describe('dashboards', () => {
     }
   });
 
+  it('have figures that show every panel', () => {
+    for (const [name, { panels }] of all) {
+      const figure = readFileSync(path.join(root, `docs/figures/dashboard-${name}.svg`), 'utf8');
+      const missing = panels.map(({ title }) => title).filter((title) => !figure.includes(`>${title}<`));
+      assert.deepEqual(missing, [], `update the figure of the ${name} dashboard; see CONTRIBUTING.md`);
+    }
+  });
+
   it('link only to existing dashboards', () => {
     const uids = [...all.values()].map(({ uid }) => uid);
     const links = [...all.values()].flatMap((dashboard) => [

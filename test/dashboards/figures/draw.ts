@@ -51,7 +51,7 @@ function svg(recording: Recording): string {
       '</g></g>',
     ].join('\n');
   });
-  const note = `Drawn by test/dashboards/figures from the dashboard's own queries over a real run of ${minutes} minutes, on a machine without GPUs. Grafana shows the same numbers in its own way.`;
+  const note = `Rendered from the dashboard's queries over a ${minutes}-minute run without GPUs. Not a Grafana screenshot.`;
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}" font-family="Inter, system-ui, 'Segoe UI', 'DejaVu Sans', sans-serif">`,
     `<rect width="${width}" height="${height}" rx="10" fill="${colors.page}"/>`,

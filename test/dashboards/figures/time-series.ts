@@ -29,11 +29,11 @@ export function overTime(
   const stepSeconds = Math.min(...times.slice(1).map((time, at) => time - (times[at] as number)));
   const areas = isStacked ? stacked(lines, times) : lines.map((line) => ({ ...line, below: undefined }));
   const largest = Math.max(0, ...areas.flatMap(({ points }) => [...points.values()]));
-  const ticks = ticksOf(panel.fieldConfig.defaults.max ?? largest);
+  const { unit, decimals, max = largest } = panel.fieldConfig.defaults;
+  const ticks = unit === 's' && max > 120 ? ticksOf(max / 60).map((tick) => tick * 60) : ticksOf(max);
   const x = (time: number) => margin.left + ((time - from) / (to - from)) * (size.width - margin.left - margin.right);
   const bottom = size.height - margin.bottom;
   const y = (value: number) => bottom - (value / Math.max(...ticks)) * (bottom - margin.top);
-  const { unit, decimals } = panel.fieldConfig.defaults;
 
   const path = (points: readonly (readonly [number, number])[]) =>
     points.map(([time, value]) => `${x(time).toFixed(1)} ${y(value).toFixed(1)}`).join('L');
