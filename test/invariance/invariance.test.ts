@@ -90,11 +90,12 @@ function testSharding(setup: Pick<Job, 'engine' | 'reducer'>): void {
   }
 
   it('gathers no optimizer state for a validation, unless the run ends there', async () => {
-    const job: Job = { ...base, ...setup, step, program: [adamw], validationEverySteps: 1 };
-    assert.equal((await train(job)).collectives, (await train({ ...job, validationEverySteps: 4 })).collectives);
-    const expected = await train({ ...base, program: [adamw], stopAfter: 2 });
-    for (const by of ['earlyStopping', 'stopRequest'] as const)
-      assertClose((await train({ ...job, interruption: { step: 2, by } })).weights, expected.weights, 1e-5);
+    const job: Job = { ...base, ...setup, step, program: [adamw] };
+    const often = await train({ ...job, validationEverySteps: 1, interruption: { step: 3, by: 'earlyStopping' } });
+    const rarely = await train({ ...job, validationEverySteps: 3, interruption: { step: 3, by: 'stopRequest' } });
+    assert.equal(often.collectives, rarely.collectives);
+    const expected = await train({ ...base, program: [adamw], stopAfter: 3 });
+    for (const { weights } of [often, rarely]) assertClose(weights, expected.weights, 1e-5);
   });
 
   it('combines with micro-batches and recomputation', async () => {

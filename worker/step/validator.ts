@@ -64,8 +64,8 @@ export function openValidator(
     await generate(step);
     // A best model cannot be skipped. Until the decision, the other ranks wait without an all-reduce timeout.
     // After a stop request they do not: they may be gathering a sharded optimizer's state.
-    const lock = savesBest ? snapshotLock : undefined;
-    while (lock?.isHeld && !isStopping()) await Promise.race([lock.released(), setTimeout(stopPollMs)]);
+    const mustWait = () => savesBest && snapshotLock?.isHeld === true && !isStopping();
+    while (mustWait()) await Promise.race([snapshotLock?.released(), setTimeout(stopPollMs)]);
     const decision = measures && !isStopping() ? await reportValidation({ step, measures }) : undefined;
     if (decision === undefined) return trainer.stop();
     if (decision.isBest && savesBest) post({ kind: 'best', state: trainer.snapshot() });
