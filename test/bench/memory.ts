@@ -43,10 +43,10 @@ interface Result {
   planSeconds: number;
   peakOp: string;
   /**
-   * Savings by source: `leanGraphBytes` from retaining fewer tensors, `recyclingBytes` from freeing tensors within the
+   * Savings by source: `fusedKernelsBytes` from retaining fewer tensors, `recyclingBytes` from freeing tensors within the
    * step.
    */
-  savings: { percent: number; leanGraphBytes: number; recyclingBytes: number };
+  savings: { percent: number; fusedKernelsBytes: number; recyclingBytes: number };
 }
 
 /** `argv` excludes the benchmark name. */
@@ -111,7 +111,7 @@ async function measure(model: Model, { values, repeats, planOnly }: Settings): P
     peakOp: describeEvent(training.graph, steady.events[peak.event]),
     savings: {
       percent: 100 * (1 - peak.bytes / stockPeak),
-      leanGraphBytes: stockPeak - withoutRecycling.plan.peak.bytes,
+      fusedKernelsBytes: stockPeak - withoutRecycling.plan.peak.bytes,
       recyclingBytes: withoutRecycling.plan.peak.bytes - peak.bytes,
     },
   };
@@ -146,7 +146,7 @@ ${model}, batch ${batch}, ${optimizer}, engine ${engine}
   planned             ${mib(planned)}   measured ${mib(result.ledgerPeakBytes)}   ${savings.percent.toFixed(1)} % below stock
   without temporaries ${mib(result.plannedWithoutTemporariesBytes)}
   prediction          ${describePrediction(result.predictionExact)}
-  saved by            lean graph ${mib(savings.leanGraphBytes)}, recycling ${mib(savings.recyclingBytes)}
+  saved by            fused kernels ${mib(savings.fusedKernelsBytes)}, recycling ${mib(savings.recyclingBytes)}
   peak at             ${result.peakOp}
   step                ${ms(stepSeconds)}, stock ${ms(stockStepSeconds)}; planned in ${ms(result.planSeconds)}`);
 }

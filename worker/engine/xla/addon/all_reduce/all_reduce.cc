@@ -65,8 +65,8 @@ double GpuAllReduce::Waited() {
     float more = 0;
     cuda::Check(driver_.event_elapsed(&more, before, after), "reading the elapsed time");
     measuring_ += more;
-    events_.GiveBack(before);
-    events_.GiveBack(after);
+    events_.Release(before);
+    events_.Release(after);
     waits_.pop_front();
     if (waits_.empty()) waited_ = std::exchange(measuring_, 0);
   }

@@ -31,7 +31,7 @@ void AllReduceThread::AwaitStream(const Channel& channel) {
     ThrowIfTimedOut(since, "the all-reduce did not complete");
     std::this_thread::sleep_for(kSleepDuration);
   }
-  events_.GiveBack(event);
+  events_.Release(event);
 }
 
 void AllReduceThread::Watch() {

@@ -35,7 +35,7 @@ class GpuEvents {
   cuda::Event Take();
   // Records an event on the stream.
   cuda::Event Record(cuda::Stream stream);
-  void GiveBack(cuda::Event event) { spare_.push_back(event); }
+  void Release(cuda::Event event) { spare_.push_back(event); }
   bool IsComplete(cuda::Event event) const;
 
  private:
