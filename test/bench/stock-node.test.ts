@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import { buildTraining } from '../../worker/compile/build.ts';
 import { hostFloat32 } from '../../worker/engine/engine.ts';
 import { openEngine } from '../../worker/engine/open.ts';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
 import type { TrainingProgram } from '../../worker/program/define.ts';
 import { chosenModels, type Model, trainingOf } from './models.ts';
 import { runStockNode } from './stock-node-run.ts';
@@ -19,9 +20,8 @@ const models = [
 
 describe("TensorFlow.js's Node backend @native", () => {
   before(function () {
-    if (existsSync(stockPaths(process.env).directory)) return;
-    console.log('      skipped: the backend is not installed; run npm run bench -- stock-setup');
-    this.skip();
+    if (!existsSync(stockPaths(process.env).directory))
+      skipTest(this, 'the backend is not installed; run npm run bench -- stock-setup');
   });
 
   for (const { values, comparedSteps } of models) {

@@ -1,6 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import path from 'node:path';
 import { parseAllDocuments } from 'yaml';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
 
 export const chart = path.resolve(import.meta.dirname, '../../charts/hayate');
 
@@ -12,8 +13,7 @@ export function describeChart(what: string, tests: () => void): void {
     this.timeout(120_000);
     before(function () {
       if (spawnSync(program, ['version']).status === 0) return;
-      console.log('      skipped: Helm was not found; add it to PATH or set HELM');
-      this.skip();
+      skipTest(this, 'Helm was not found; add it to PATH or set HELM');
     });
     tests();
   });

@@ -4,6 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parse } from 'yaml';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { findPrometheus, prometheusMissing } from './prometheus.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
@@ -111,10 +112,7 @@ describe('alerts @e2e', () => {
   let directory: string;
   before(function () {
     const found = findPrometheus('promtool');
-    if (found === undefined) {
-      console.log(`    alerts are not tested: ${prometheusMissing}`);
-      this.skip();
-    }
+    if (found === undefined) skipTest(this, prometheusMissing);
     promtool = found;
     directory = mkdtempSync(path.join(tmpdir(), 'hayate-alerts-'));
   });

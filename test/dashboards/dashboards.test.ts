@@ -4,6 +4,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { createJob, isFinished, mnistJob, rankOf, waitForJob, workerPids } from '../e2e/local-cluster.ts';
 import { type Dashboard, dashboards, type Selection } from './expressions.ts';
 import { type MonitoredCluster, startMonitoredCluster } from './monitored-cluster.ts';
@@ -50,10 +51,7 @@ describe('dashboards and alerts over a real run @e2e', function () {
   /** One job runs to completion. The other loses a worker three times. */
   before(async function () {
     const program = findPrometheus('prometheus');
-    if (program === undefined) {
-      console.log(`    expressions are not tested: ${prometheusMissing}`);
-      this.skip();
-    }
+    if (program === undefined) skipTest(this, prometheusMissing);
     const from = Math.floor(Date.now() / 1000);
     directory = await mkdtemp(path.join(tmpdir(), 'hayate-dashboards-'));
     monitored = await startMonitoredCluster(program, directory, [rules]);

@@ -4,6 +4,7 @@ import { env } from 'node:process';
 import { cachePaths } from '../../worker/engine/install/cache.ts';
 import { installProblem } from '../../worker/engine/install/installed.ts';
 import { cpuRelease } from '../../worker/engine/install/release.ts';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { WorkerRig } from './worker-group.ts';
 
 /** Environment variables that locate the installed engine. */
@@ -22,10 +23,7 @@ describe('workers on the native engine @native', function () {
 
   it('train mnist on four ranks to bitwise identical weights, with the predicted peak memory', async function () {
     const problem = installProblem(env);
-    if (problem !== undefined) {
-      console.log(`      skipped: ${problem}`);
-      this.skip();
-    }
+    if (problem !== undefined) skipTest(this, problem);
     const workers = rig.start({
       worldSize: 4,
       program: { builtin: 'mnist' },
@@ -52,10 +50,7 @@ describe('workers on the native engine @native', function () {
 
   it('exit 15 without TensorFlow log noise if no GPU is available @gpu', async function () {
     const problem = installProblem(env, 'gpu');
-    if (problem !== undefined) {
-      console.log(`      skipped: ${problem}`);
-      this.skip();
-    }
+    if (problem !== undefined) skipTest(this, problem);
     const [only] = rig.start({ worldSize: 1, device: 'gpu', env: { ...engineEnv, CUDA_VISIBLE_DEVICES: '' } });
     const { code, termination } = await only!.ended;
     assert.equal(code, 15, only!.output);

@@ -10,6 +10,7 @@ import { type Span, type ValidationResult, withStep } from '../../worker/checkpo
 import { buildTraining } from '../../worker/compile/build.ts';
 import { defaultStorage } from '../../worker/data/storage/open-storage.ts';
 import { openEngine } from '../../worker/engine/open.ts';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { type Tensor, tf } from '../../worker/engine/tf.ts';
 import { aggregateMetrics } from '../../worker/membership/aggregate.ts';
 import { memoryProfile } from '../../worker/memory/profile.ts';
@@ -104,10 +105,7 @@ describe('The report page of a finished run @e2e', () => {
 
   before(async function () {
     const found = await openBrowser();
-    if (found === undefined) {
-      console.log(`    skipped: ${missing}`);
-      this.skip();
-    }
+    if (found === undefined) skipTest(this, missing);
     browser = found;
     folder = mkdtempSync(path.join(tmpdir(), 'hayate-page-'));
     await trainInto(folder);

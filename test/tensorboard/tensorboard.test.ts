@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { defaultStorage } from '../../worker/data/storage/open-storage.ts';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { TensorBoardRun } from '../../worker/rank/tensorboard/run.ts';
 import { findTensorBoard, missing } from './install.ts';
 
@@ -24,10 +25,7 @@ describe('TensorBoard @e2e', () => {
   before(function () {
     this.timeout(600_000);
     const found = findTensorBoard();
-    if (found === undefined) {
-      console.log(`    skipped: ${missing}`);
-      this.skip();
-    }
+    if (found === undefined) skipTest(this, missing);
     packages = found;
     directory = mkdtempSync(path.join(tmpdir(), 'hayate-tensorboard-'));
   });

@@ -6,6 +6,7 @@ import { stockPaths } from '../../test/bench/stock-tensorflow/paths.ts';
 import { EngineError, hostFloat32 } from './engine.ts';
 import { openEngine } from './open.ts';
 import { engineContract } from './testing/engine-contract.ts';
+import { skipTest } from './testing/skip.ts';
 import { nodeBackend } from './tfjs/node-package.ts';
 
 describe('wasm engine', () => {
@@ -22,8 +23,7 @@ describe('node engine @native', () => {
     try {
       nodeBackend();
     } catch (error) {
-      console.log(`      skipped: ${(error as Error).message}`);
-      this.skip();
+      skipTest(this, (error as Error).message);
     }
   });
   engineContract(() => openEngine('node'));

@@ -7,6 +7,7 @@ import { installProblem } from '../engine/install/installed.ts';
 import { openEngine } from '../engine/open.ts';
 import type { Handle } from '../engine/tensor.ts';
 import { testSettings } from '../engine/testing/native-setup.ts';
+import { skipTest } from '../engine/testing/skip.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
 import mnist from '../program/builtin/mnist.ts';
 import type { TrainingProgram } from '../program/define.ts';
@@ -54,10 +55,7 @@ describe('a traced step', () => {
   for (const name of ['wasm', 'native'] as const satisfies readonly EngineName[]) {
     it(`of mnist on the ${name} engine reuses memory as planned, and no two live buffers overlap${name === 'native' ? ' @native' : ''}`, async function () {
       const problem = name === 'native' ? installProblem(env, testSettings.device) : undefined;
-      if (problem !== undefined) {
-        console.log(`      skipped: ${problem}`);
-        this.skip();
-      }
+      if (problem !== undefined) skipTest(this, problem);
       const engine = await openEngine(name, name === 'native' ? testSettings : undefined);
       const { training, steps } = await train(engine);
       const traced = steps.filter(({ reuse }) => reuse !== undefined);

@@ -3,6 +3,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { env } from 'node:process';
+import { skipTest } from '../testing/skip.ts';
 import { cachePaths } from './cache.ts';
 import { runCommand } from './command.ts';
 import { installProblem } from './installed.ts';
@@ -48,8 +49,7 @@ describe('loading the addon @native', () => {
     try {
       await runCommand('g++', ['-shared', '-fPIC', source, '-o', paths.addon]);
     } catch (error) {
-      console.log(`      skipped: ${(error as Error).message}`);
-      this.skip();
+      skipTest(this, (error as Error).message);
     }
     const advice = /NODE_MODULE_VERSION 1\.[\s\S]*; remove .*hayate\.node and run npx hayate native cpu$/;
     assert.throws(() => loadAddon(cpuRelease, cache), isEngineMissing(advice));
@@ -66,10 +66,7 @@ describe('loading the addon @native', () => {
 
   it('rejects the wrong TensorFlow version and reports the installed one', function () {
     const problem = installProblem(env);
-    if (problem !== undefined) {
-      console.log(`      skipped: ${problem}`);
-      this.skip();
-    }
+    if (problem !== undefined) skipTest(this, problem);
     const pattern =
       /^the installed TensorFlow is 2\.21\.0, expected 2\.20\.0; remove .* and run npx hayate native cpu$/;
     assert.throws(() => loadAddon({ ...cpuRelease, version: '2.20.0' }, env), isEngineMissing(pattern));

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import { Worker } from 'node:worker_threads';
 import { installProblem } from '../install/installed.ts';
+import { skipTest } from '../testing/skip.ts';
 
 const module = (file: string) => JSON.stringify(new URL(file, import.meta.url).href);
 
@@ -53,10 +54,7 @@ describe('two native engine contexts in one process @native', () => {
   for (const threads of [1, 2]) {
     it(`give bitwise identical results concurrently and sequentially, with ${threads} thread(s) each`, async function () {
       const problem = installProblem(env, 'cpu');
-      if (problem !== undefined) {
-        console.log(`      skipped: ${problem}`);
-        this.skip();
-      }
+      if (problem !== undefined) skipTest(this, problem);
       const sequential = [await train(1, threads), await train(2, threads)];
       assert.notEqual(sequential[0], sequential[1]);
       assert.deepEqual(await Promise.all([train(1, threads), train(2, threads)]), sequential);

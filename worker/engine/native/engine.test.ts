@@ -11,6 +11,7 @@ import { openEngine } from '../open.ts';
 import { generator } from '../random.ts';
 import type { HostData } from '../tensor.ts';
 import { engineContract } from '../testing/engine-contract.ts';
+import { skipTest } from '../testing/skip.ts';
 import type { OptimizerStep } from '../updates.ts';
 import { slotNamesOf } from '../updates.ts';
 
@@ -45,9 +46,7 @@ const optimizers: Readonly<Record<string, readonly OptimizerStep[]>> = {
 describe('native engine @native', () => {
   before(function () {
     const problem = installProblem(env, 'cpu');
-    if (problem === undefined) return;
-    console.log(`      skipped: ${problem}`);
-    this.skip();
+    if (problem !== undefined) skipTest(this, problem);
   });
 
   engineContract(() => openEngine('native'));

@@ -8,6 +8,7 @@ import { generator } from '../random.ts';
 import type { Handle } from '../tensor.ts';
 import { elementsOf } from '../tensor.ts';
 import { cases, type KernelCase, type Operand } from '../testing/kernel-cases.ts';
+import { skipTest } from '../testing/skip.ts';
 import { kernels } from './kernels/table.ts';
 
 /** Largest difference between engines, relative to the largest element. */
@@ -20,10 +21,7 @@ describe('native kernels @native', () => {
 
   before(async function () {
     const problem = installProblem(env, 'cpu');
-    if (problem !== undefined) {
-      console.log(`      skipped: ${problem}`);
-      this.skip();
-    }
+    if (problem !== undefined) skipTest(this, problem);
     native = await openEngine('native');
     wasm = await openEngine('wasm');
   });

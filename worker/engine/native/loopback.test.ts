@@ -10,6 +10,7 @@ import { singleRankReducer } from '../../step/loopback.ts';
 import { runTraining } from '../../step/run.ts';
 import { installProblem } from '../install/installed.ts';
 import { openEngine } from '../open.ts';
+import { skipTest } from '../testing/skip.ts';
 
 /** Trains a small network on one rank. Gradients go through a loopback all-reduce unless `singleRank` is set. */
 async function train(name: BuiltinName, imageSize: number, singleRank: boolean) {
@@ -44,10 +45,7 @@ function digestsOf({ tensors }: TrainingState): string[] {
 describe('loopback all-reduce on the native engine @native', () => {
   before(function () {
     const problem = installProblem(env, 'cpu');
-    if (problem !== undefined) {
-      console.log(`      skipped: ${problem}`);
-      this.skip();
-    }
+    if (problem !== undefined) skipTest(this, problem);
   });
 
   for (const [name, imageSize] of [

@@ -12,6 +12,7 @@ import { singleRankReducer } from '../../step/loopback.ts';
 import { runTraining } from '../../step/run.ts';
 import { installProblem } from '../install/installed.ts';
 import { openEngine } from '../open.ts';
+import { skipTest } from '../testing/skip.ts';
 
 const steps = 6;
 
@@ -58,10 +59,7 @@ describe('resuming from a checkpoint on the native engine @native', () => {
   it('matches an uninterrupted run bitwise', async function () {
     this.timeout(120_000);
     const problem = installProblem(env, 'cpu');
-    if (problem !== undefined) {
-      console.log(`      skipped: ${problem}`);
-      this.skip();
-    }
+    if (problem !== undefined) skipTest(this, problem);
     const through = await train();
     const checkpoint = await restored(through.snapshots[0]!);
     assert.equal(checkpoint.step, steps / 2);

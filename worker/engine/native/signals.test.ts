@@ -6,6 +6,7 @@ import path from 'node:path';
 import { env, execPath } from 'node:process';
 import { promisify } from 'node:util';
 import { installProblem } from '../install/installed.ts';
+import { skipTest } from '../testing/skip.ts';
 
 /** Repeats one matmul and prints the number of distinct results. */
 const products = `
@@ -27,10 +28,7 @@ const products = `
 describe('native engine under a profiler @native', () => {
   it('gives identical results while signals arrive', async function () {
     const problem = installProblem(env, 'cpu');
-    if (problem !== undefined) {
-      console.log(`      skipped: ${problem}`);
-      this.skip();
-    }
+    if (problem !== undefined) skipTest(this, problem);
     const directory = await mkdtemp(path.join(tmpdir(), 'hayate-profile-'));
     try {
       const profiling = ['--cpu-prof', '--cpu-prof-interval', '200', '--cpu-prof-dir', directory];

@@ -4,6 +4,7 @@ import type { Addon } from '../install/addon-api.ts';
 import { installProblem } from '../install/installed.ts';
 import { loadAddon } from '../install/load.ts';
 import { cpuRelease } from '../install/release.ts';
+import { skipTest } from './skip.ts';
 
 /** Settings for native engine tests: the GPU if HAYATE_TEST_DEVICE is gpu, otherwise the CPU. */
 export const testSettings: EngineSettings = {
@@ -14,9 +15,6 @@ export const testSettings: EngineSettings = {
 /** Loads the CPU addon, or skips the suite with a message if it is not installed. */
 export function installedAddon(suite: Mocha.Context): Addon {
   const problem = installProblem(env, 'cpu');
-  if (problem !== undefined) {
-    console.log(`      skipped: ${problem}`);
-    suite.skip();
-  }
+  if (problem !== undefined) skipTest(suite, problem);
   return loadAddon(cpuRelease, env);
 }

@@ -8,6 +8,7 @@ import { promisify } from 'node:util';
 import { runCommand } from '../../install/command.ts';
 import { installProblem } from '../../install/installed.ts';
 import { loadPlugin } from '../../install/xla/load.ts';
+import { skipTest } from '../../testing/skip.ts';
 
 /** Creates an NCCL unique id, which needs NCCL and a network interface but no GPU. */
 const script = `
@@ -33,9 +34,7 @@ describe('the installed NCCL @gpu', function () {
   this.timeout(60_000);
   before(function () {
     const problem = installProblem(env, 'gpu');
-    if (problem === undefined) return;
-    console.log(`      skipped: ${problem}`);
-    this.skip();
+    if (problem !== undefined) skipTest(this, problem);
   });
 
   it('stays nonblocking, and so abortable, regardless of NCCL_COMM_BLOCKING', async () => {
