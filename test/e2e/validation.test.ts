@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { decodeLayout } from '@hayate/worker/checkpoint/format.ts';
+import { Stopwatch } from './stopwatch.ts';
 import { type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker-group.ts';
 
 const program = { module: path.resolve(import.meta.dirname, 'programs/overfitting.ts') };
@@ -88,12 +89,12 @@ describe('a run with validation data @e2e', function () {
   it('exits within 2 s and names a rank that dies during validation', async () => {
     const workers = start({ worldSize: 3, parameters: { validationDataMs: 30_000 } });
     await workers[2]?.waitForOutput(/validation samples are read again/);
-    const killedMs = performance.now();
+    using stopwatch = new Stopwatch(workers);
     workers[2]?.signal('SIGKILL');
     const { all } = await codes(workers, [10, 10, null]);
     for (const { atMs, termination } of all.slice(0, 2)) {
       assert.equal(termination?.blamedRank, 2, termination?.message);
-      assert.ok(atMs - killedMs < 2000, `it took ${Math.round(atMs - killedMs)} ms`);
+      assert.ok(stopwatch.elapsedMs(atMs) < 2000, `it took ${stopwatch.elapsedMs(atMs)} ms`);
     }
   });
 

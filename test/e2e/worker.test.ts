@@ -5,6 +5,7 @@ import { type AddressInfo, createServer } from 'node:net';
 import path from 'node:path';
 import { workerReport } from '@hayate/crds/worker-config.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
+import { Stopwatch } from './stopwatch.ts';
 import {
   controlAddress,
   large,
@@ -95,13 +96,13 @@ describe('worker processes @e2e', function () {
     for (const victim of [2, 0]) {
       const workers = rig.start({ ...long, attempt: victim + 1 });
       await started(workers);
-      const killedMs = performance.now();
+      using stopwatch = new Stopwatch(workers);
       workers[victim]!.signal('SIGKILL');
       const all = await ends(workers);
       for (const rank of range(3).filter((r) => r !== victim)) {
         const { code, atMs, termination } = all[rank]!;
         assert.equal(code, 10, workers[rank]!.output);
-        assert.ok(atMs - killedMs < 2000, `rank ${rank} took ${Math.round(atMs - killedMs)} ms`);
+        assert.ok(stopwatch.elapsedMs(atMs) < 2000, `rank ${rank} took ${stopwatch.elapsedMs(atMs)} ms`);
         assert.equal(termination?.class, 'peerLost');
         assert.equal(termination.blamedRank, victim, termination.message);
       }
@@ -327,8 +328,8 @@ describe('worker processes @e2e', function () {
     const workers = rig.start({ ...long, ...pair });
     await started(workers);
     for (const worker of workers) worker.closeStdin();
-    const closedMs = performance.now();
-    for (const { atMs } of await ends(workers)) assert.ok(atMs - closedMs < 2000);
+    using stopwatch = new Stopwatch(workers);
+    for (const { atMs } of await ends(workers)) assert.ok(stopwatch.elapsedMs(atMs) < 2000);
   });
 
   it('support a world size of 1', async () => {

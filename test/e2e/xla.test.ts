@@ -8,6 +8,7 @@ import { installProblem } from '../../worker/engine/install/installed.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { defaultCacheDirectory } from '../../worker/engine/xla/executable-cache.ts';
 import { complete, exitsOf, outputs, programNamed } from './outcomes.ts';
+import { Stopwatch } from './stopwatch.ts';
 import { type WorkerProcess, WorkerRig } from './worker-group.ts';
 
 /** The executables that a worker compiled and loaded at startup, according to its log. */
@@ -72,7 +73,7 @@ describe("workers on XLA's CPU plugin @native", function () {
     const { compilation } = workerReport.parse(JSON.parse((await first.get('/status')).text));
     assert.ok(compilation !== undefined && compilation.done < compilation.total);
     assert.deepEqual([(await first.get('/healthz')).status, (await first.get('/readyz')).status], [200, 503]);
-    const signalledMs = performance.now();
+    using stopwatch = new Stopwatch(workers);
     first.signal('SIGTERM');
     assert.deepEqual(
       await exitsOf(workers),
@@ -82,7 +83,7 @@ describe("workers on XLA's CPU plugin @native", function () {
       ],
       outputs(workers),
     );
-    assert.ok(performance.now() - signalledMs < 5000);
+    assert.ok(stopwatch.elapsedMs() < 5000);
     assert.doesNotMatch(outputs(workers), /executables ready/);
   });
 });

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as fc from 'fast-check';
-import { type WorkerProcess, WorkerRig } from '../e2e/worker-group.ts';
+import { Stopwatch } from '../e2e/stopwatch.ts';
+import { WorkerRig } from '../e2e/worker-group.ts';
 
 /** See CONTRIBUTING.md. */
 const kills = Number(process.env['KILLS'] ?? 10);
@@ -49,14 +49,12 @@ describe('a rank that is killed or stopped at a random moment @e2e', function ()
       await workers[0]!.waitForOutput(line);
       await sleep(delayMs);
       const others = workers.filter(({ rank }) => rank !== victim);
-      const watch = new RunQueueMonitor(others);
-      const killedMs = performance.now();
+      using stopwatch = new Stopwatch(others);
       workers[victim]!.signal(signal);
       const ends = await Promise.all(others.map(({ ended }) => ended));
-      watch.end();
       for (const [at, { code, atMs, termination }] of ends.entries()) {
         const { rank, output } = others[at]!;
-        const tookMs = Math.round(atMs - killedMs - watch.waitedMs);
+        const tookMs = stopwatch.elapsedMs(atMs);
         const what = `rank ${rank} took ${tookMs} ms: ${output}`;
         if (output.includes(`finished ${steps} steps`)) continue;
         assert.deepEqual([code, termination?.blamedRank], [10, victim], what);
@@ -65,33 +63,3 @@ describe('a rank that is killed or stopped at a random moment @e2e', function ()
     });
   }
 });
-
-/** Measures the run-queue wait of processes, so that CPU contention does not count against deadlines. */
-class RunQueueMonitor {
-  readonly #timer: NodeJS.Timeout;
-  readonly #waits: Map<number, { beforeMs: number; nowMs: number }>;
-
-  constructor(workers: readonly WorkerProcess[]) {
-    this.#waits = new Map(workers.map(({ pid }) => [pid, { beforeMs: waitedMs(pid) ?? 0, nowMs: 0 }]));
-    this.#timer = setInterval(() => {
-      for (const [pid, wait] of this.#waits) wait.nowMs = waitedMs(pid) ?? wait.nowMs;
-    }, 10);
-  }
-
-  get waitedMs(): number {
-    return [...this.#waits.values()].reduce((sum, { beforeMs, nowMs }) => sum + Math.max(0, nowMs - beforeMs), 0);
-  }
-
-  end(): void {
-    clearInterval(this.#timer);
-  }
-}
-
-/** Total run-queue wait of a process, or undefined if it has exited. */
-function waitedMs(pid: number): number | undefined {
-  try {
-    return Number(readFileSync(`/proc/${pid}/schedstat`, 'utf8').split(' ')[1]) / 1e6;
-  } catch {
-    return undefined;
-  }
-}

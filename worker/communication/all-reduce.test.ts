@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { referenceSum } from '../../test/bench/allreduce/reference.ts';
 import { type RankProcess, startRanks } from '../../test/bench/ranks.ts';
+import { Stopwatch } from '../../test/e2e/stopwatch.ts';
 import { mergeConstants } from './calibrate.ts';
 import { planBuckets } from './schedule/buckets.ts';
 import type { AlgorithmSetting } from './schedule/choose.ts';
@@ -80,10 +81,10 @@ describe('all-reduce across processes @integration', () => {
     const plan = planOf(4, { order: 'Priority', algorithm: 'Auto', chunkBytes: 4096 });
     const waiting = [0, 1].map((rank) => ranks[rank]!);
     for (const rank of waiting) rank.send({ kind: 'steps', plan, steps });
-    const killed = performance.now();
+    using stopwatch = new Stopwatch(ranks.map(({ child }) => child));
     ranks[3]!.child.kill('SIGKILL');
     const failures = await Promise.all([0, 1, 2].map((rank) => ranks[rank]!.receive('failed')));
-    assert.ok(performance.now() - killed < 2000);
+    assert.ok(stopwatch.elapsedMs() < 2000);
     for (const { code, blamedRank, message } of failures) {
       assert.deepEqual([code, blamedRank], ['peerLost', 3]);
       assert.match(message, /^rank 3 is gone: /);
