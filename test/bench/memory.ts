@@ -64,13 +64,11 @@ function parse(argv: string[]): Settings {
     args: argv,
     options: {
       ...modelOptions,
-      engine: { type: 'string', default: 'wasm' },
       repeats: { type: 'string', default: '3' },
       'plan-only': { type: 'boolean', default: false },
       json: { type: 'boolean', default: false },
     },
   });
-  if (values.engine !== 'wasm') throw new RangeError(`--engine ${values.engine}: memory is compared on wasm only`);
   return {
     models: chosenModels(values),
     values,

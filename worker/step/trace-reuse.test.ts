@@ -6,7 +6,6 @@ import type { Engine, EngineName } from '../engine/engine.ts';
 import { installProblem } from '../engine/install/installed.ts';
 import { openEngine } from '../engine/open.ts';
 import type { Handle } from '../engine/tensor.ts';
-import { testSettings } from '../engine/testing/native-setup.ts';
 import { skipTest } from '../engine/testing/skip.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
 import mnist from '../program/builtin/mnist.ts';
@@ -54,9 +53,9 @@ async function train(
 describe('a traced step', () => {
   for (const name of ['wasm', 'native'] as const satisfies readonly EngineName[]) {
     it(`of mnist on the ${name} engine reuses memory as planned, and no two live buffers overlap${name === 'native' ? ' @native' : ''}`, async function () {
-      const problem = name === 'native' ? installProblem(env, testSettings.device) : undefined;
+      const problem = name === 'native' ? installProblem(env, 'cpu') : undefined;
       if (problem !== undefined) skipTest(this, problem);
-      const engine = await openEngine(name, name === 'native' ? testSettings : undefined);
+      const engine = await openEngine(name);
       const { training, steps } = await train(engine);
       const traced = steps.filter(({ reuse }) => reuse !== undefined);
       assert.deepEqual(
@@ -67,8 +66,7 @@ describe('a traced step', () => {
       assert.equal(plannedBytes, plannedReuse(training.graph, training.plan.steady.events).plannedBytes);
       assert.ok(hitBytes > 0 && hitBytes <= plannedBytes, `${hitBytes} of ${plannedBytes} bytes`);
       assert.equal(overlap, undefined);
-      // a GPU may hold more than planned
-      for (const { warning } of steps) assert.doesNotMatch(warning ?? '', /\blive\b/);
+      for (const { warning } of steps) assert.equal(warning, undefined);
       engine.dispose();
     });
   }

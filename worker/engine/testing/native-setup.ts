@@ -6,7 +6,7 @@ import { loadAddon } from '../install/load.ts';
 import { cpuRelease } from '../install/release.ts';
 import { skipTest } from './skip.ts';
 
-/** Settings for native engine tests: the GPU if HAYATE_TEST_DEVICE is gpu, otherwise the CPU. */
+/** Settings for XLA engine tests: the GPU if HAYATE_TEST_DEVICE is gpu, otherwise the CPU. */
 export const testSettings: EngineSettings = {
   device: env['HAYATE_TEST_DEVICE'] === 'gpu' ? 'gpu' : 'cpu',
   precision: 'float32',
