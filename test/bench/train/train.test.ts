@@ -39,6 +39,29 @@ describe('the options of bench train', () => {
     for (const [args, message] of Object.entries(cases))
       await assert.rejects(run(['--model', 'mnist', ...args.split(' ')]), { name: 'RangeError', message });
   });
+
+  it('are rejected in one line if they are invalid', async () => {
+    const cases: readonly [string[], RegExp][] = [
+      [[], /--model: expected one of mnist, .*resnet50/],
+      [['--model', 'lenet'], /--model lenet/],
+      [['--model', 'alexnet', '--image-size', '20'], /imageSize.*57/],
+      [['--model', 'mnist', '--image-size', '20'], /fixed input size/],
+      [[...small, '--engine', 'abacus'], /one of wasm, native, xla, stock/],
+      [[...small, '--engine', 'wasm', '--device', 'gpu'], /wasm computes on the CPU/],
+      [[...small, '--engine', 'native', '--precision', 'tf32'], /tf32 is for GPUs/],
+      [[...small, '--engine', 'stock', '--profile'], /does not support profiling/],
+      [[...small, '--engine', 'stock', '--resident-batch'], /new batch every step/],
+      [[...small, '--precision', 'bfloat16'], /does not support bfloat16/],
+      [[...small, '--parameters', 'width=1'], /expected a JSON object/],
+    ];
+    for (const [args, message] of cases) {
+      await assert.rejects(run(args), (error: Error) => {
+        assert.match(error.message, message);
+        assert.doesNotMatch(error.message, /\n/);
+        return error instanceof RangeError;
+      });
+    }
+  });
 });
 
 describe('bench train @e2e', () => {
@@ -102,19 +125,8 @@ describe('bench train @e2e', () => {
     assert.ok((results[0] as Row).stepSeconds > 0);
   });
 
-  it('rejects unsupported options with a one-line error', async function () {
+  it('exits with status 2 and a one-line error if a step does not fit', async function () {
     this.timeout(120_000);
-    await assertRejected(['train'], /--model: expected one of mnist, .*resnet50/);
-    await assertRejected(['train', '--model', 'lenet'], /--model lenet/);
-    await assertRejected(['train', '--model', 'alexnet', '--image-size', '20'], /imageSize.*57/);
-    await assertRejected(['train', '--model', 'mnist', '--image-size', '20'], /fixed input size/);
-    await assertRejected(['train', ...small, '--engine', 'abacus'], /one of wasm, native, xla, stock/);
-    await assertRejected(['train', ...small, '--engine', 'wasm', '--device', 'gpu'], /wasm computes on the CPU/);
-    await assertRejected(['train', ...small, '--engine', 'native', '--precision', 'tf32'], /tf32 is for GPUs/);
-    await assertRejected(['train', ...small, '--engine', 'stock', '--profile'], /does not support profiling/);
-    await assertRejected(['train', ...small, '--engine', 'stock', '--resident-batch'], /new batch every step/);
-    await assertRejected(['train', ...small, '--precision', 'bfloat16'], /does not support bfloat16/);
-    await assertRejected(['train', ...small, '--parameters', 'width=1'], /expected a JSON object/);
     await assertRejected(['train', '--model', 'vgg16', '--width', '0.125', '--batch', '512'], /GiB.*smaller --batch/);
   });
 });
