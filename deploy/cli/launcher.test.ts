@@ -127,7 +127,7 @@ describe('a command whose launcher exits @e2e', () => {
 
   it('keeps running under nohup when its terminal closes', async () => {
     await begin('sh', '-c', `_=/usr/bin/nohup exec nohup npx hayate ${run}`);
-    process.kill(-(started?.pid ?? 0), 'SIGHUP');
+    process.kill(-started!.pid!, 'SIGHUP');
     await until('npx to exit', () => !left().some(({ command }) => command.startsWith('npm exec')));
     await sleep(detectionTimeoutMs);
     process.kill(pidOf(/hayate run/), 'SIGTERM');

@@ -77,20 +77,22 @@ export default { ...small, optimizer: () => ({ kind: 'sgd', learningRate }) };`,
     const program = { program: { builtin: 'mnist' }, worldSize: 2, globalBatchSize: 16 } as const;
     await run(program);
     const [before] = rig.reports(2);
+    assert.ok(before?.validation);
     const kept = path.join(rig.directory, 'checkpoints/uid-1/1/result.json');
     const { report } = JSON.parse(readFileSync(kept, 'utf8')) as { report: unknown };
-    assert.deepEqual(workerReport.parse(report).validation, before?.validation);
+    assert.deepEqual(workerReport.parse(report).validation, before.validation);
     rig.clearReports();
     const { output } = await run({ ...program, attempt: 2 });
     assert.equal(output.match(/nothing to train: all 10 steps are already complete/g)?.length, 2);
     assert.deepEqual(rig.reports(2)[0], before);
-    assert.equal(rig.reports(2)[1]?.weightsDigest, before?.weightsDigest);
+    assert.equal(rig.reports(2)[1]?.weightsDigest, before.weightsDigest);
     const left = rig.checkpoints().filter((file) => !file.startsWith('models/'));
     assert.deepEqual(left, ['uid-1/1/step-5.safetensors', 'uid-1/1/step-10.safetensors']);
     // Without result.json, the saved weights are evaluated again.
     rmSync(kept);
+    rig.clearReports();
     await run({ ...program, attempt: 3 });
-    assert.deepEqual(rig.reports(2)[0]?.validation, before?.validation);
+    assert.deepEqual(rig.reports(2)[0]?.validation, before.validation);
     assert.ok(
       existsSync(path.join(rig.directory, 'checkpoints/uid-1/3/result.json')),
       readdirSync(rig.directory).join(),

@@ -75,13 +75,15 @@ describe('a multi-process worker @e2e', function () {
       second?.termination?.message ?? '',
       /^rank [23] received SIGTERM and stopped after step \d+, with all/,
     );
-    assert.equal(first?.termination?.report?.checkpoint?.step, first?.termination?.report?.step);
+    const last = first?.termination?.report;
+    assert.ok(last, outputs(workers));
+    assert.equal(last.checkpoint?.step, last.step);
   });
 
   it('exits with the status of the killed rank, not of the peer that lost it', async () => {
     const workers = await started(single);
     const ranks = rankPids(workers[0]);
-    process.kill(ranks[1] ?? 0, 'SIGKILL');
+    process.kill(ranks[1]!, 'SIGKILL');
     assert.deepEqual(await codesOf(workers, ranks), [137], outputs(workers));
     const { termination } = await workers[0].ended;
     assert.deepEqual([termination?.class, termination?.rank, termination?.report?.totalSteps], ['killed', 1, 100_000]);
@@ -101,7 +103,7 @@ describe('a multi-process worker @e2e', function () {
   it('kills a rank that hangs after the others exit', async () => {
     const workers = await started({ ...single, heartbeatTimeoutSeconds: 2 });
     const ranks = rankPids(workers[0]);
-    process.kill(ranks[1] ?? 0, 'SIGSTOP');
+    process.kill(ranks[1]!, 'SIGSTOP');
     assert.deepEqual(await codesOf(workers, ranks), [10], outputs(workers));
     assert.match((await workers[0].ended).termination?.message ?? '', /rank 1 .*silent/);
   });
@@ -129,7 +131,7 @@ describe('a job with multi-process workers @e2e', () => {
 
       await reaches('together', ({ status }) => status?.phase === 'Running');
       const victim = workerPids(cluster.directory).find((pid) => localRankOf(pid) === 1 && rankOf(pid) === 0);
-      process.kill(victim ?? 0, 'SIGKILL');
+      process.kill(victim!, 'SIGKILL');
       const { status } = await reaches(
         'together',
         (job) => job.status?.attempt === 2 && job.status.phase === 'Running',
