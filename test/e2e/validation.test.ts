@@ -45,6 +45,7 @@ describe('a run with validation data @e2e', function () {
     assert.doesNotMatch(again.output, /validation after step/);
     // Without result.json, validation runs again and reaches the same decision.
     rmSync(file('uid-1/1/result.json'));
+    rig.clearReports();
     const third = await codes(start({ attempt: 3 }), [0, 0]);
     assert.match(third.output, /stopped early after step 20/);
     assert.equal(rig.reports(2)[0]?.weightsDigest, reports[0]?.weightsDigest);
@@ -53,12 +54,11 @@ describe('a run with validation data @e2e', function () {
   it('stops at the same step with the same weights after a kill and resume', async () => {
     await codes(start(), [0, 0]);
     const [undisturbed] = rig.reports(2);
-    const slow = { jobUid: 'uid-2', parameters: { batchMs: 50 } };
-    const workers = start(slow);
+    const workers = start({ jobUid: 'uid-2', parameters: { hangsAfter: 19 } });
     await workers[0]?.waitForOutput(/wrote \S*step-10/);
     workers[1]?.signal('SIGKILL');
     await codes(workers, [10, null]);
-    const { output } = await codes(start({ ...slow, attempt: 2 }), [0, 0]);
+    const { output } = await codes(start({ jobUid: 'uid-2', attempt: 2 }), [0, 0]);
     assert.match(output, /resuming from the checkpoint of step 10/);
     const [resumed] = rig.reports(2);
     assert.deepEqual([resumed?.steps, resumed?.weightsDigest], [20, undisturbed?.weightsDigest]);

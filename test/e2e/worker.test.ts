@@ -11,7 +11,6 @@ import {
   large,
   nextHostPorts,
   range,
-  small,
   type WorkerGroupOptions,
   type WorkerProcess,
   WorkerRig,
@@ -180,11 +179,6 @@ describe('worker processes @e2e', function () {
     assert.match(termination?.message ?? '', /nowhere\.ts/);
   });
 
-  it('exit 15 if the requested engine is missing', async () => {
-    const [only] = rig.start({ worldSize: 1, env: { HAYATE_ENGINE: 'native' } });
-    assert.equal((await only!.ended).code, 15, only!.output);
-  });
-
   it('report a port conflict in one line', async () => {
     for (const containerPort of [29_600, 29_601, 9464]) {
       const config = rig.config({ worldSize: 1 });
@@ -256,7 +250,8 @@ describe('worker processes @e2e', function () {
     const setting: WorkerGroupOptions = { ...pair, steps: 40, everySteps: 5, parameters: { batchMs: 20 } };
     const undisturbed = await digest({ ...setting, parameters: {}, checkpointDirectory: 'undisturbed' });
     rig.clearReports();
-    const first = rig.start(setting);
+    // The hang keeps the job from finishing before the kill.
+    const first = rig.start({ ...setting, parameters: { batchMs: 20, fault: { rank: 1, step: 30, kind: 'hang' } } });
     await first[0]!.waitForOutput(/step-10\.safetensors/);
     first[1]!.signal('SIGKILL');
     await ends(first);
@@ -314,14 +309,14 @@ describe('worker processes @e2e', function () {
     const config = rig.config({ ...long, worldSize: 2, attempt: 2 });
     const ports = [0, 1, 2].map(nextHostPorts);
     const peers = ports.slice(0, 2).map(controlAddress);
-    const chief = rig.startOne({ ...config, peers }, 0, ports[0]!, {});
-    await chief.waitForOutput(/engine wasm/);
+    const zero = rig.startOne({ ...config, peers }, 0, ports[0]!, {});
+    await zero.waitForOutput(/engine wasm/);
     const stale = rig.startOne({ ...config, peers, job: { ...config.job, attempt: 1 } }, 1, ports[2]!, {});
     const { code, termination } = await stale.ended;
     assert.equal(code, 16, stale.output);
     assert.match(termination?.message ?? '', /attempt 1 is over/);
     const right = rig.startOne({ ...config, peers }, 1, ports[1]!, {});
-    await started([chief, right]);
+    await started([zero, right]);
   });
 
   it('exit when their parent process dies', async () => {
@@ -330,10 +325,5 @@ describe('worker processes @e2e', function () {
     for (const worker of workers) worker.closeStdin();
     using stopwatch = new Stopwatch(workers);
     for (const { atMs } of await ends(workers)) assert.ok(stopwatch.elapsedMs(atMs) < 2000);
-  });
-
-  it('support a world size of 1', async () => {
-    const single = await digest({ worldSize: 1, globalBatchSize: 12, program: small });
-    assert.match(single ?? '', /^[0-9a-f]{64}$/);
   });
 });

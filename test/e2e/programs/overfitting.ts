@@ -11,6 +11,8 @@ export default defineTraining({
   parameters: z.object({
     /** Delay before each batch. */
     batchMs: z.number().default(0),
+    /** The data hangs after this many batches. */
+    hangsAfter: z.number().optional(),
     /** Delay before each validation pass except the first. */
     validationDataMs: z.number().default(0),
   }),
@@ -20,8 +22,9 @@ export default defineTraining({
     }),
   loss: 'meanSquaredError',
   optimizer: () => ({ kind: 'momentum', learningRate: 0.01, momentum: 0.5 }),
-  async *data({ parameters: { batchMs }, batchSize }): AsyncGenerator<Batch> {
-    for (;;) {
+  async *data({ parameters: { batchMs, hangsAfter }, batchSize }): AsyncGenerator<Batch> {
+    for (let batches = 0; ; batches++) {
+      if (batches === hangsAfter) await sleep(2 ** 30);
       if (batchMs > 0) await sleep(batchMs);
       yield { x: x.slice(0, batchSize), y: x.slice(0, batchSize) };
     }
