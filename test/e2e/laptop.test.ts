@@ -71,7 +71,8 @@ describe('A machine with only 127.0.0.1, no /proc, and a symlinked temporary dir
 
   function run(...args: string[]): Command {
     const enter = [`--target=${namespaces.child.pid}`, '--user', '--preserve-credentials', '--net', '--mount'];
-    const env = { PATH: process.env['PATH'], HOME: directory, TMPDIR: directory };
+    const { PATH, NODE_COMPILE_CACHE } = process.env;
+    const env = { PATH, NODE_COMPILE_CACHE, HOME: directory, TMPDIR: directory };
     const command = new Command('nsenter', [...enter, ...args], env);
     commands.push(command);
     return command;

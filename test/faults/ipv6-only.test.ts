@@ -25,9 +25,10 @@ function startPod(name: string, ip: string, module: string, env: NodeJS.ProcessE
     ),
   );
   const cwd = mkdtempSync('/run/pod-');
+  const { PATH, NODE_COMPILE_CACHE } = process.env;
   spawn('ip', ['netns', 'exec', name, process.execPath, fileURLToPath(import.meta.resolve(module)), ...args], {
     cwd,
-    env: { ...env, PATH: process.env['PATH'], HAYATE_VOLUME: cwd },
+    env: { ...env, PATH, NODE_COMPILE_CACHE, HAYATE_VOLUME: cwd },
     stdio: ['ignore', 'inherit', 'inherit'],
   });
 }
