@@ -27,9 +27,14 @@ async function bench(...args: string[]): Promise<Result> {
 
 describe('bench train --world-size @e2e', function () {
   this.timeout(120_000);
+  const twoRanks = ['--world-size', '2', '--batch', '16', '--warm-up', '2', '--steps', '3'];
+  let result: Result;
+
+  before(async () => {
+    result = await bench(...twoRanks);
+  });
 
   it('runs one process per rank and reaches the same weights as real workers', async () => {
-    const result = await bench('--world-size', '2', '--batch', '16', '--warm-up', '2', '--steps', '3');
     assert.deepEqual([result.worldSize, result.identical, result.ranks.length], [2, true, 2]);
     assert.ok(result.stepSeconds > 0 && result.windowSeconds > 0 && result.allReducedBytes > 0);
     assert.equal(result.samplesPerSecond, 32 / result.stepSeconds);
@@ -53,10 +58,9 @@ describe('bench train --world-size @e2e', function () {
   });
 
   it('gives each rank its own resident batch', async () => {
-    const args = ['--world-size', '2', '--batch', '16', '--steps', '3'];
-    const [fresh, resident] = [await bench(...args), await bench(...args, '--resident-batch')];
+    const resident = await bench(...twoRanks, '--resident-batch');
     assert.deepEqual([resident.residentBatch, resident.identical], [true, true]);
-    assert.notEqual(resident.ranks[0]?.weightsDigest, fresh.ranks[0]?.weightsDigest);
+    assert.notEqual(resident.ranks[0]?.weightsDigest, result.ranks[0]?.weightsDigest);
     assert.notEqual(resident.ranks[0]?.loss, resident.ranks[1]?.loss);
     assert.equal(resident.measuredPeakBytes, resident.predictedPeakBytes);
   });
