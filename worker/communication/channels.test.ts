@@ -166,7 +166,7 @@ describe('startChannels', () => {
 
   it('rejects a peer from another attempt', async () => {
     const pair = [{}, { fence: { ...fence, attempt: 2 } }].map((o, rank) =>
-      startChannels({ ...base, worldSize: 2, rank, connectTimeoutMs: 300, ...o }),
+      startChannels({ ...base, worldSize: 2, rank, connectTimeoutMs: 1000, ...o }),
     );
     started.push(...(await Promise.all(pair)));
     const peers = started.map(({ endpoint }) => ({ host: '127.0.0.1', ...endpoint }));

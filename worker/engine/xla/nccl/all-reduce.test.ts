@@ -3,6 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { treeSum } from '../../../../test/bench/allreduce/reference.ts';
+import { Stopwatch } from '../../../../test/e2e/stopwatch.ts';
 import { candidates } from '../../../communication/schedule/choose.ts';
 import type { AllReducePlan } from '../../../communication/types.ts';
 import { fromBfloat16, toBfloat16 } from '../bfloat16.ts';
@@ -156,9 +157,9 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
       if (isReal || hasWindows) await onAll((rank) => rank.call('cancelAfter', 500));
       const failed = onAll((rank) => expectFailure(rank, plan, 'peerLost'));
       await Promise.all(pool.splice(2).map((rank) => rank.kill()));
-      const killedMs = performance.now();
+      using stopwatch = new Stopwatch(ranks);
       await failed;
-      assert.ok(performance.now() - killedMs < 2000);
+      assert.ok(stopwatch.elapsedMs() < 2000);
     });
   }
 

@@ -21,6 +21,10 @@ export class Rank {
     this.#exited = new Promise((resolve) => this.#child.once('exit', (code, signal) => resolve(signal ?? code ?? 0)));
   }
 
+  get pid(): number | undefined {
+    return this.#child.pid;
+  }
+
   /** Rejects with the `code` and `message` of the rank's error. */
   async call<K extends keyof Commands>(name: K, ...args: Parameters<Commands[K]>): Promise<ReturnType<Commands[K]>> {
     this.#child.send([name, args]);
