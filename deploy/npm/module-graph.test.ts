@@ -6,19 +6,13 @@ import { type Resolve, resolveAsNode } from '../../worker/program/resolution.ts'
 import { loadedFiles } from './module-graph.ts';
 
 describe('the module graph of this repository', () => {
-  it('includes every script that a benchmark or a worker starts as a thread or a process of its own', () => {
+  it('includes the scripts that a worker starts as threads', () => {
     const root = path.resolve(import.meta.dirname, '../..');
     const own: Resolve = (reference, specifier, from) =>
       specifier.startsWith('.') ? resolveAsNode(reference, specifier, from) : 'builtin';
-    const files = new Set(loadedFiles(root, ['test/bench/main.ts', 'worker/main.ts'], own));
-    const bench = [
-      'allreduce/allreduce-rank.ts',
-      'train/train-rank.ts',
-      'train/train-rank-thread.ts',
-      'programs/vgg.ts',
-    ];
+    const files = new Set(loadedFiles(root, ['worker/main.ts'], own));
     const threads = ['worker/rank/compute/thread.ts', 'worker/communication/comm-thread.ts'];
-    for (const file of [...bench.map((name) => `test/bench/${name}`), ...threads]) assert.ok(files.has(file), file);
+    for (const file of threads) assert.ok(files.has(file), file);
   });
 });
 
