@@ -141,7 +141,7 @@ describe('loadProgram', () => {
     write('layers.ts', 'export const units = 3;');
     write('sizes.json', '{}');
     await assertRejected(
-      write('termination.ts', `import './layers';`),
+      write('extension.ts', `import './layers';`),
       'moduleFailed',
       /add the file extension: layers\.ts$/,
     );
