@@ -46,11 +46,10 @@ const script = 'script.py';`,
       ...Object.fromEntries(
         ['a', 'type', 'effect', 'all', 'later', 'thread', 'child', 'apart'].map((name) => [`${name}.ts`, '']),
       ),
-      'script.py': 'import json\nfrom part import numbers\n',
-      'part.py': '',
+      'script.py': '',
     });
     const modules = ['a.ts', 'all.ts', 'child.ts', 'effect.ts', 'later.ts', 'main.ts'];
-    const expected = [...modules, 'part.py', 'script.py', 'thread.ts'];
+    const expected = [...modules, 'script.py', 'thread.ts'];
     assert.deepEqual(loaded(), expected);
   });
 

@@ -14,20 +14,13 @@ export interface References {
 const data = /['"]([\w@.][\w@./-]*\.(?:wasm|proto|py|cc))['"]/g;
 const commentLine = /^\s*(?:\/\/|\/?\*[\s*]).*$/gm;
 
-/** Also matches standard library modules, whose paths will not exist next to the script. */
-const pythonImport = /^(?:from|import) (\w+)/gm;
-
 /** Whitespace and comments between two tokens. */
 const trivia = String.raw`(?:\s|//.*[\r\n]|/\*(?:[^*]|\*(?!/))*\*/)*`;
 const moduleUrlArgument = new RegExp(String.raw`^${trivia},${trivia}import\.meta\.url\b`);
 const pathAfterDirname = new RegExp(String.raw`^\.dirname${trivia},${trivia}['"]([^'"\n]+)['"]`);
 
-/** Scans JavaScript, TypeScript or Python source for references. Type-only imports load nothing and are omitted. */
+/** Scans JavaScript or TypeScript source for references. Type-only imports load nothing and are omitted. */
 export function referencesIn(file: string, source: string): References {
-  if (file.endsWith('.py')) {
-    const beside = ([, name]: RegExpExecArray) => path.join(path.dirname(file), `${name}.py`);
-    return { modules: [], files: [...source.matchAll(pythonImport)].map(beside) };
-  }
   if (!/\.[cm]?[jt]s$/.test(file)) return { modules: [], files: [] };
   const code = stripTypes(file, source);
   const [imports = []] = lex(code) ?? [];
