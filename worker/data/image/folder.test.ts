@@ -70,7 +70,7 @@ describe('imageFolder', () => {
     assert.equal(imageFolder(root, { classes: ['cats'] }).numSamples, 1);
   });
 
-  it('reports an IO error as unavailable data, not as a corrupt sample', async () => {
+  it('reports an IO error as unavailable data, not as a corrupt sample @linux', async () => {
     mkdirSync(path.join(root, 'a'));
     // Reading address 0 fails with EIO.
     symlinkSync('/proc/self/mem', path.join(root, 'a/0.jpg'));

@@ -98,7 +98,7 @@ describe('pod logs', () => {
     assert.equal(await read(plain, join(directory, 'none.log')), '');
   });
 
-  it('report a full disk or another write error without stopping the process', async () => {
+  it('report a full disk or another write error without stopping the process @linux', async () => {
     for (const bad of ['/dev/full', join(directory, 'no', 'such', 'directory')]) {
       const writer = new LogWriter(
         bad,
