@@ -1,4 +1,4 @@
-import { jobDefaults } from '@hayate/crds/job-defaults.ts';
+import { strictJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { z } from 'zod';
 
 const name = z.string().max(253);
@@ -122,15 +122,7 @@ export const values = z.strictObject({
     .describe(
       'Which scheduler places all workers of a job, or none. auto: kube-scheduler, if the cluster serves native PodGroups. volcano: Volcano, which must be installed. none: create no PodGroups. Jobs select Kueue independently, with scheduling.queueName.',
     ),
-  jobDefaults: jobDefaults
-    .extend({
-      checkpoint: jobDefaults.shape.checkpoint
-        .unwrap()
-        .strict()
-        .optional()
-        .describe(jobDefaults.shape.checkpoint.description ?? ''),
-    })
-    .strict()
+  jobDefaults: strictJobDefaults
     .default({})
     .describe(
       'Defaults for all jobs: checkpoint, resources, envFrom, tolerations and queueName. A job keeps the defaults that it was created with.',

@@ -6,7 +6,7 @@ import { scheduling } from './scheduling.ts';
 /** Validated as part of each job's pod template. */
 const passthrough = z.looseObject({});
 
-/** The chart value `jobDefaults`, and `status.defaults` of a TrainingJob. */
+/** `status.defaults` of a TrainingJob. */
 export const jobDefaults = z.object({
   checkpoint: z
     .object({
@@ -27,6 +27,38 @@ export const jobDefaults = z.object({
 });
 
 export type JobDefaults = z.output<typeof jobDefaults>;
+
+const quantities = z.record(
+  z.string(),
+  z.union([z.number(), z.string().regex(/^(\d+\.?\d*|\.\d+)([numkMGTPE]|[KMGTPE]i|[eE][+-]?\d+)?$/)]),
+);
+const reference = z.strictObject({ name: z.string().min(1), optional: z.boolean().optional() });
+
+const envSource = z
+  .strictObject({ secretRef: reference, configMapRef: reference, prefix: z.string() })
+  .partial()
+  .refine(({ secretRef, configMapRef }) => !secretRef !== !configMapRef, 'set either secretRef or configMapRef');
+
+const toleration = z
+  .strictObject({
+    key: z.string(),
+    operator: z.enum(['Equal', 'Exists', 'Lt', 'Gt']),
+    value: z.string(),
+    effect: z.enum(['', 'NoSchedule', 'PreferNoSchedule', 'NoExecute']),
+    tolerationSeconds: z.int(),
+  })
+  .partial();
+
+const strictField = <T extends z.ZodType>(name: keyof JobDefaults, schema: T) =>
+  schema.optional().describe(jobDefaults.shape[name].description ?? '');
+
+/** The chart value `jobDefaults`. It rejects unknown fields, because a typo would be copied to every new job. */
+export const strictJobDefaults = jobDefaults.strict().extend({
+  checkpoint: strictField('checkpoint', jobDefaults.shape.checkpoint.unwrap().strict()),
+  resources: strictField('resources', z.strictObject({ requests: quantities, limits: quantities }).partial()),
+  envFrom: strictField('envFrom', z.array(envSource)),
+  tolerations: strictField('tolerations', z.array(toleration)),
+});
 
 type Resources = Partial<Record<'requests' | 'limits', object>>;
 

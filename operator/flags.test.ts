@@ -34,6 +34,22 @@ describe('readFlags', () => {
     assert.throws(() => read({ checkpoint: { directory: 'gs://models' } }), /makes jobs invalid/);
   });
 
+  it('rejects misspelled fields of job defaults', () => {
+    const misspelled = [
+      { checkpoint: { dir: 's3://models' } },
+      { resources: { request: { cpu: 2 } } },
+      { resources: { cpu: 2 } },
+      { resources: { requests: { memory: '8GB' } } },
+      { envFrom: [{ secretref: { name: 'a' } }] },
+      { envFrom: [{ secretRef: 'a' }] },
+      { envFrom: [{ prefix: 'A' }] },
+      { tolerations: [{ operator: 'Foo' }] },
+      { tolerations: [{ kye: 'gpu' }] },
+    ];
+    for (const json of misspelled.map((defaults) => JSON.stringify(defaults)))
+      assert.throws(() => readInCluster([`--job-defaults=${json}`]), /--job-defaults/, json);
+  });
+
   it('gives each process a unique identity, even within one pod', () => {
     const [first, second] = [1, 2].map(() => leaseOf([], { POD_NAMESPACE: 'n', POD_NAME: 'operator-x' })?.identity);
     assert.match(first ?? '', /^operator-x_/);

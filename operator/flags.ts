@@ -3,7 +3,7 @@ import { hostname } from 'node:os';
 import { parseArgs } from 'node:util';
 import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { wildcardAddress } from '@hayate/crds/ip-families.ts';
-import { type JobDefaults, jobDefaults, withJobDefaults } from '@hayate/crds/job-defaults.ts';
+import { type JobDefaults, strictJobDefaults, withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { podSpecProblems } from '@hayate/crds/pod-template.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import { apiVersion, resource, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
@@ -118,7 +118,11 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
 
 /** Tries the defaults on a minimal job, so that a mistake stops the operator's rollout instead of every new job. */
 function parseJobDefaults(json: string): JobDefaults {
-  const defaults = jobDefaults.strict().parse(JSON.parse(json));
+  const { data: defaults, error } = strictJobDefaults.safeParse(JSON.parse(json));
+  if (error !== undefined)
+    throw new Error(
+      error.issues.map(({ path, message }) => `--job-defaults .${path.join('.')}: ${message}`).join('\n'),
+    );
   const training = { program: { builtin: 'mnist' }, globalBatchSize: 1, steps: 1 };
   const spec = withJobDefaults(trainingJobSpec.parse({ workers: { replicas: 1 }, training }), defaults);
   // The API server validates a job's GPU count, precision and transport without its defaults.

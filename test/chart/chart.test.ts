@@ -61,6 +61,13 @@ describeChart('the chart', () => {
     assert.partialDeepStrictEqual(readFlags(operatorOf(render(values)).args, { KUBECONFIG: 'any' }), values);
   });
 
+  it('rejects misspelled job defaults', () => {
+    for (const value of ['resources.request.cpu=2', 'resources.requests.memory=8GB', 'tolerations[0].kye=gpu']) {
+      const { ok, text } = helm(['template'], ['--set', `images.registry=registry.test,jobDefaults.${value}`]);
+      assert.ok(!ok && text.includes('jobDefaults'), `${value}: ${text}`);
+    }
+  });
+
   it('creates nothing outside its namespace with scope=namespace', () => {
     const objects = render({ scope: 'namespace', 'networkPolicies.enabled': true });
     const outside = objects.filter(({ metadata }) => metadata.namespace !== 'here');
