@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { execFileSync, spawnSync } from 'node:child_process';
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parse } from 'yaml';
@@ -36,6 +37,25 @@ describe('hayate init', () => {
     );
     schema.parse(parse(manifest));
     assert.throws(() => schema.parse(parse(manifest.replace('steps:', 'step:'))), /unrecognized_keys/);
+  });
+
+  it('prints a command that a shell can run', () => {
+    let output = '';
+    init("Bob's Project (1)", { ...terminal, write: (text) => (output += text) });
+    const file = execFileSync('sh', ['-c', `printf %s ${/hayate run (.*)/.exec(output)![1]}`], { encoding: 'utf8' });
+    assert.equal(file, "Bob's Project (1)/job.yaml");
+  });
+
+  it('writes a project that type-checks in a clone of the repository @integration', function () {
+    this.timeout(120_000);
+    const root = path.resolve(import.meta.dirname, '../..');
+    symlinkSync(path.join(root, 'node_modules'), path.join(terminal.cwd, 'node_modules'));
+    init('.', terminal);
+    const paths = { hayate: [path.join(root, 'worker/api.ts')] };
+    const project = path.join(terminal.cwd, 'clone.json');
+    writeFileSync(project, JSON.stringify({ extends: './tsconfig.json', compilerOptions: { paths } }));
+    const { status, stdout } = spawnSync(path.join(root, 'node_modules/.bin/tsc'), ['-p', project]);
+    assert.equal(status, 0, String(stdout));
   });
 
   it('overwrites nothing', () => {

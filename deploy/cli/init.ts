@@ -9,6 +9,7 @@ const crds = path.resolve(import.meta.dirname, '../../crds');
 /** Only for type checking: Node runs the program by stripping its types. */
 const compilerOptions = {
   target: 'es2024',
+  lib: ['esnext'],
   module: 'preserve',
   types: ['node'],
   strict: true,
@@ -45,9 +46,11 @@ export function init(project: string, terminal: Pick<Terminal, 'write' | 'cwd'>)
     if (!isKept) writeFileSync(path.join(directory, file), text);
     terminal.write(`${isKept ? 'kept   ' : 'created'} ${path.join(project, file)}\n`);
   }
-  terminal.write(`\nTo train the model:\n  npx hayate run ${path.join(project, 'job.yaml')}\n`);
+  terminal.write(`\nTo train the model:\n  npx hayate run ${shellQuote(path.join(project, 'job.yaml'))}\n`);
   return 0;
 }
+
+const shellQuote = (word: string) => (/^[\w./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
 /** An RFC 1035 label that leaves room for the suffixes of pod names. */
 function jobName(directory: string): string {
