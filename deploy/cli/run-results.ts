@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs';
 import { join } from 'node:path';
 import { type FinalReport, finalReport } from '@hayate/crds/worker-config.ts';
 import { lastLines } from '@hayate/local/kubelet/logs/read-log.ts';
@@ -10,9 +10,15 @@ export function readReports(directory: string, jobUid: string): FinalReport[] {
   const reports: FinalReport[] = [];
   for (const file of filesOf(path)) {
     const report = file.endsWith('.json') ? finalReport.safeParse(jsonOf(join(path, file))) : undefined;
-    if (report?.success) reports.push(report.data);
+    if (report?.success) reports.push(withRealModelPath(report.data));
   }
   return reports.sort((a, b) => a.rank - b.rank);
+}
+
+/** The run's volume is a symlink to a shared one, where the next job of this name replaces the model. */
+function withRealModelPath(report: FinalReport): FinalReport {
+  const { model } = report;
+  return model !== undefined && existsSync(model) ? { ...report, model: realpathSync(model) } : report;
 }
 
 /** Longer log lines are truncated for display. */
