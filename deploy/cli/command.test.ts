@@ -49,7 +49,7 @@ describe('parseCommand', () => {
       latency: 50e-6,
     });
     assert.deepEqual(command('validate', 'a'), { kind: 'validate', files: ['a'] });
-    const exported = { kind: 'export', source: 'a', output: '.', best: false };
+    const exported = { kind: 'export', source: 'a', output: '.', best: false, overwrite: false };
     assert.deepEqual(command('export', 'a'), exported);
     assert.deepEqual(command('export', 'a', '--format', 'tfjs', '--step=5'), { ...exported, format: 'tfjs', step: 5 });
     const recording = { source: 'a', json: false };

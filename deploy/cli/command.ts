@@ -171,6 +171,7 @@ function defineCommands(program: Command) {
       .addArgument(source)
       .option('--format <name>', 'write only the model, as tfjs, safetensors or huggingface', modelFormat)
       .option('--output <dir>', 'parent of the exported directory', string, '.')
+      .option('--overwrite', 'replace the files of an earlier export', false)
       .option('--best', 'export the best checkpoint; requires periodic validation', false)
       .addOption(new Option('--step <n>', 'export the checkpoint of this step').argParser(integer(0)).conflicts('best'))
       .addOption(context)

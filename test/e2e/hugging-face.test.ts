@@ -51,7 +51,7 @@ describe('the SmolLM2 example', function () {
     rmSync(path.join(directory, 'hub'), { recursive: true });
     mkdirSync(path.join(directory, 'smollm2'));
     writeFileSync(path.join(directory, 'smollm2/config.json'), 'of an earlier export without LoRA');
-    await hayate('export', 'smollm2', '--format', 'huggingface');
+    await hayate('export', 'smollm2', '--format', 'huggingface', '--overwrite');
     const files = ['adapter_config.json', 'adapter_model.safetensors', 'base_config.json', 'tokenizer.json'];
     assert.deepEqual(readdirSync(path.join(directory, 'smollm2')), files);
     const { base_model_name_or_path: base, revision } = JSON.parse(read('smollm2/adapter_config.json'));

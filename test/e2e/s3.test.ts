@@ -83,7 +83,7 @@ describe('a job in S3 @e2e', function () {
     ]);
     assert.match(await hayate('export', model, '--best'), /^net: 1 weight after 5 steps/);
     for (const source of ['net', `${directory}/`])
-      assert.match(await hayate('export', source), /^net: 1 weight after 10 steps/);
+      assert.match(await hayate('export', source, '--overwrite'), /^net: 1 weight after 10 steps/);
     const exported = readFileSync(path.join(rig.directory, 'net/model.safetensors'));
     assert.deepEqual(exported, await withFile(`${model}/model.safetensors`, storage, readBytes));
   });

@@ -5,7 +5,7 @@ import { isS3, joinLocation } from '../data/storage/location.ts';
 import { defaultStorage } from '../data/storage/open-storage.ts';
 import { pageName } from '../model-files/page/page.ts';
 import { type CheckpointModel, readModel } from '../model-files/read-model.ts';
-import { defaultFormats, type ModelFormat, writeModel } from '../model-files/write-model.ts';
+import { defaultFormats, type ModelFormat, type WriteOptions, writeModel } from '../model-files/write-model.ts';
 
 /** Parses the file name of a checkpoint. Undefined for other files. */
 export function stepOf(file: string): number | 'best' | undefined {
@@ -29,12 +29,14 @@ export async function exportModel(
   directory: string,
   model: CheckpointModel['model'],
   format?: ModelFormat,
+  options?: WriteOptions,
 ): Promise<void> {
   await writeModel(
     directory,
     model,
     format === undefined ? [...defaultFormats(model), 'page'] : [format],
     defaultStorage,
+    options,
   );
 }
 

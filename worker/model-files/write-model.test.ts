@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises';
+import { mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { TrainingState } from '../checkpoint/state.ts';
@@ -45,6 +45,21 @@ describe('an exported model', () => {
     const state: TrainingState = { step: 5, tensors, frozen: described.frozen };
     return { model: described.model, state };
   }
+
+  it("keeps a LoRA adapter's base model if that is in the same folder, and replaces any other", async () => {
+    await symlink(folder, path.join(folder, 'link'));
+    const exportAdapter = async (base: string) => {
+      const pretrained = { source: { name: base }, config: {}, adapterConfig: {}, weights: [], files: {} };
+      const model = trainedModel({ topology: {}, weights: [], pretrained }, { step: 1, tensors: [] });
+      await writeModel(folder, model, ['huggingface'], defaultStorage, { removesOtherFormats: true });
+      return await readdir(folder);
+    };
+    const base = ['config.json', 'model.safetensors', 'tokenizer.json'];
+    const others = ['adapter_config.json', 'adapter_model.safetensors', 'base_config.json', 'link'];
+    for (const name of base) await writeFile(path.join(folder, name), '');
+    assert.deepEqual(await exportAdapter(path.join(folder, 'link')), [...others, ...base].sort());
+    assert.deepEqual(await exportAdapter('owner/name'), others);
+  });
 
   async function load(model: TrainedModel) {
     await writeModel(folder, model, ['tfjs', 'safetensors'], defaultStorage);

@@ -6,7 +6,7 @@ import type { Storage } from '../data/storage/storage.ts';
 import { storageError } from '../data/storage/storage-error.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { copiedFiles } from '../program/pretrained.ts';
-import { exportProblem, huggingFaceFormat, replacedFiles } from './hugging-face/export.ts';
+import { exportProblem, holdsBaseModel, huggingFaceFormat, replacedFiles } from './hugging-face/export.ts';
 import { layersFormat, type ModelFile, type TrainedModel, tensorContent } from './layers-format.ts';
 import { pageName, reportPage } from './page/page.ts';
 
@@ -42,9 +42,17 @@ export async function filesOf(model: TrainedModel, format: ModelFormat): Promise
   }
 }
 
+export interface WriteOptions {
+  /** Also removes the files of the other formats, which would hold an earlier model. */
+  removesOtherFormats?: boolean;
+  /** Receives the existing files that are about to be overwritten or removed. If it throws, nothing is changed. */
+  beforeReplacing?: (names: readonly string[]) => void;
+  /** The setting that selects the folder, for errors. */
+  setting?: string;
+}
+
 /**
  * Exports a model, replacing any previous export. Each file is replaced atomically.
- * @param removesOtherFormats also removes the files of the other formats, which would hold an earlier model
  * @throws StorageError
  */
 export async function writeModel(
@@ -52,23 +60,27 @@ export async function writeModel(
   model: TrainedModel,
   formats: readonly ModelFormat[],
   storage: Storage,
-  { removesOtherFormats = false } = {},
+  { removesOtherFormats = false, beforeReplacing, setting }: WriteOptions = {},
 ): Promise<void> {
+  const fail = (cause: unknown): never => {
+    throw storageError(folder, 'write the model', cause, setting);
+  };
+  const files = (await Array.fromAsync(formats, (format) => filesOf(model, format)).catch(fail)).flat();
+  const written = new Set(files.map(({ name }) => name));
+  const keepsBase = holdsBaseModel(folder, model);
+  const replaces = (format: ModelFormat) => removesOtherFormats || formats.includes(format);
+  const isStale = (name: string) =>
+    (replaces('tfjs') && /^(model\.json|weights-[0-9a-f]{12}\.bin)$/.test(name)) ||
+    (!keepsBase && replaces('huggingface') && replacedFiles.test(name)) ||
+    (!keepsBase && removesOtherFormats && copiedFiles.includes(name));
+  const replaced = (await storage.list(folder).catch(fail)).filter((name) => written.has(name) || isStale(name));
+  if (replaced.length > 0) beforeReplacing?.(replaced.toSorted());
   try {
     await storage.abortWrites(folder).catch(() => {});
-    const files = (await Array.fromAsync(formats, (format) => filesOf(model, format))).flat();
     for (const { name, content } of files) await storage.write(joinLocation(folder, name), content);
-    const written = new Set(files.map(({ name }) => name));
-    const replaces = (format: ModelFormat) => removesOtherFormats || formats.includes(format);
-    const isOld = (name: string) =>
-      (replaces('tfjs') && /^(model\.json|weights-[0-9a-f]{12}\.bin)$/.test(name)) ||
-      (replaces('huggingface') && replacedFiles.test(name)) ||
-      (removesOtherFormats && copiedFiles.includes(name));
-    for (const name of await storage.list(folder)) {
-      if (isOld(name) && !written.has(name)) await storage.remove(joinLocation(folder, name));
-    }
+    for (const name of replaced) if (!written.has(name)) await storage.remove(joinLocation(folder, name));
   } catch (cause) {
-    throw storageError(folder, 'write the model', cause);
+    fail(cause);
   }
 }
 

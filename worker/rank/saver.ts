@@ -14,6 +14,7 @@ import { joinLocation } from '../data/storage/location.ts';
 import { storageError } from '../data/storage/storage-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
+import { holdsBaseModel } from '../model-files/hugging-face/export.ts';
 import { readModel } from '../model-files/read-model.ts';
 import { defaultFormats, trainedModel, writeModel } from '../model-files/write-model.ts';
 import type { SourceFile } from '../program/source-files.ts';
@@ -118,9 +119,11 @@ export class Saver {
     );
     const bestPath = joinLocation(outputPath, 'best');
     // An earlier job of this name may have left one. It goes first, so that it is never next to this job's model.
-    await storage.removeDirectory(bestPath, { recursive: true }).catch((cause: unknown) => {
-      throw storageError(bestPath, 'remove the best model of an earlier job', cause);
-    });
+    if (!holdsBaseModel(bestPath, model)) {
+      await storage.removeDirectory(bestPath, { recursive: true }).catch((cause: unknown) => {
+        throw storageError(bestPath, 'remove the best model of an earlier job', cause);
+      });
+    }
     await writeModel(outputPath, model, [...defaultFormats(model), 'page'], storage, { removesOtherFormats: true });
     const best = await findBestModel(this.#options, storage);
     if (best !== undefined) {

@@ -1,5 +1,15 @@
 import assert from 'node:assert/strict';
-import { lutimesSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs';
+import {
+  lutimesSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
@@ -58,34 +68,49 @@ describe('hayate export', () => {
     assert.equal(latestRunOf('other', root), undefined);
   });
 
-  it("does not mistake a previous export's directory for the source", async () => {
-    const data = Float32Array.of(1, 2);
-    const state = { step: 7, tensors: [{ name: 'dense1/bias', shape: [2], data }] };
-    const weights = [{ name: 'dense1/bias', layersName: 'dense_Dense1/bias' }];
-    const { tensors } = await digestState(state);
-    const chunks = encodeCheckpoint('uid-a', state, tensors, { model: { topology: {}, weights } });
-    writeFileSync(put('.hayate/volume/checkpoints/uid-a/1/step-7.safetensors'), Buffer.concat(chunks));
-    mkdirSync(join(root, '.hayate/work/default'), { recursive: true });
-    symlinkSync('../.uid/uid-a', join(root, '.hayate/work/default/vgg'));
-    const written: string[] = [];
-    const terminal = { cwd: root, write: (text: string) => written.push(text) } as unknown as Terminal;
-    const request = {
-      source: 'vgg',
-      output: '.',
-      best: false,
-    };
+  describe('of a local job', () => {
+    const request = { source: 'vgg', output: '.', best: false, overwrite: false };
     const before = process.cwd();
-    process.chdir(root);
-    try {
-      for (const _ of [1, 2]) await exportModels(request, terminal, {});
-    } finally {
-      process.chdir(before);
-    }
-    assert.deepEqual(written, Array(2).fill('vgg: 1 weight after 7 steps, in vgg\n'));
-    await assert.rejects(
-      exportModels({ ...request, source: './other' }, terminal, {}),
-      /no such file or directory: \.\/other/,
-    );
+    let written: string[];
+    let terminal: Terminal;
+    beforeEach(async () => {
+      const state = { step: 7, tensors: [{ name: 'dense1/bias', shape: [2], data: Float32Array.of(1, 2) }] };
+      const weights = [{ name: 'dense1/bias', layersName: 'dense_Dense1/bias' }];
+      const { tensors } = await digestState(state);
+      const chunks = encodeCheckpoint('uid-a', state, tensors, { model: { topology: {}, weights } });
+      writeFileSync(put('.hayate/volume/checkpoints/uid-a/1/step-7.safetensors'), Buffer.concat(chunks));
+      mkdirSync(join(root, '.hayate/work/default'), { recursive: true });
+      symlinkSync('../.uid/uid-a', join(root, '.hayate/work/default/vgg'));
+      written = [];
+      terminal = { cwd: root, write: (text: string) => written.push(text) } as unknown as Terminal;
+      process.chdir(root);
+    });
+    afterEach(() => process.chdir(before));
+
+    it("does not mistake a previous export's directory for the source", async () => {
+      for (const overwrite of [false, true]) await exportModels({ ...request, overwrite }, terminal, {});
+      assert.deepEqual(written, Array(2).fill('vgg: 1 weight after 7 steps, in vgg\n'));
+      await assert.rejects(
+        exportModels({ ...request, source: './other' }, terminal, {}),
+        /no such file or directory: \.\/other/,
+      );
+    });
+
+    it('overwrites and removes nothing without --overwrite', async () => {
+      const names = ['model.safetensors', 'program.ts', 'weights-0123456789ab.bin'];
+      for (const name of names) put(`vgg/${name}`);
+      await assert.rejects(
+        exportModels(request, terminal, {}),
+        /^CommandError: vgg already has model.safetensors, weights-0123456789ab.bin; .*--overwrite.*--output/,
+      );
+      assert.deepEqual(readdirSync('vgg'), names);
+      assert.equal(readFileSync('vgg/model.safetensors', 'utf8'), '');
+    });
+
+    it('names --output if the directory cannot be created', async () => {
+      put('file');
+      await assert.rejects(exportModels({ ...request, output: 'file' }, terminal, {}), /or change --output$/);
+    });
   });
 
   it('searches a checkpoint directory and breaks ties by modification time', () => {

@@ -28,9 +28,17 @@ export async function exportModels(request: CommandOf<'export'>, terminal: Termi
   const selector = request.best ? 'best' : request.step;
   for await (const { job, step, model } of modelsOf(request, selector, terminal, env)) {
     const directory = join(resolve(terminal.cwd, request.output), job);
-    await exportModel(directory, model, request.format);
-    const weights = count(model.layers.weights.length, 'weight');
-    terminal.write(`${job}: ${weights} after ${count(step, 'step')}, in ${displayPath(directory, terminal.cwd)}\n`);
+    const shown = displayPath(directory, terminal.cwd);
+    const beforeReplacing = (names: readonly string[]) => {
+      if (request.overwrite) return;
+      const advice = 'add --overwrite to replace them, or choose another directory with --output';
+      throw new CommandError('BadInput', `${shown} already has ${names.join(', ')}; ${advice}`);
+    };
+    await exportModel(directory, model, request.format, { beforeReplacing, setting: '--output' });
+    const { weights, pretrained } = model.layers;
+    const isAdapter = pretrained?.adapterConfig !== undefined && (request.format ?? 'huggingface') === 'huggingface';
+    const exported = isAdapter ? 'LoRA adapter' : count(weights.length, 'weight');
+    terminal.write(`${job}: ${exported} after ${count(step, 'step')}, in ${shown}\n`);
   }
   return 0;
 }

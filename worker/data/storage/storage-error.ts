@@ -25,29 +25,34 @@ export class StorageError extends Error {
   }
 }
 
-/** Wraps an error of a Storage operation in a StorageError with advice. */
-export function storageError(directory: string, action: string, cause: unknown): StorageError {
+/** Wraps an error of a Storage operation in a StorageError with advice. `setting` selects the directory. */
+export function storageError(
+  directory: string,
+  action: string,
+  cause: unknown,
+  setting = 'checkpoint.directory',
+): StorageError {
   if (cause instanceof StorageError) return cause;
   const code = codeOf(cause);
   const isFull = code === 'ENOSPC' || code === 'EDQUOT';
   const detail = isS3(directory) || code === 'ETIMEDOUT' ? (cause as Error).message : code;
   const why = isFull ? 'the disk is full' : (detail ?? String(cause));
-  const message = `could not ${action} in ${directory}: ${why}; ${isS3(directory) ? s3Advice(code) : fileSystemAdvice(code)}`;
+  const message = `could not ${action} in ${directory}: ${why}; ${isS3(directory) ? s3Advice(code) : fileSystemAdvice(code, setting)}`;
   return new StorageError(isFull ? 'full' : 'failed', message, cause);
 }
 
-function fileSystemAdvice(code: string | undefined): string {
+function fileSystemAdvice(code: string | undefined, setting: string): string {
   switch (code ?? '') {
     case 'ENOSPC':
     case 'EDQUOT':
-      return 'free space there, enlarge the volume, or change checkpoint.directory';
+      return `free space there, enlarge the volume, or change ${setting}`;
     case 'EEXIST':
     case 'ENOTDIR':
-      return 'a path component is not a directory: remove it, or change checkpoint.directory';
+      return `a path component is not a directory: remove it, or change ${setting}`;
     case 'ENOENT':
-      return 'it does not exist and cannot be created: change checkpoint.directory';
+      return `it does not exist and cannot be created: change ${setting}`;
     case 'EROFS':
-      return 'it is read-only: use a writable volume, or change checkpoint.directory';
+      return `it is read-only: use a writable volume, or change ${setting}`;
     case 'EACCES':
     case 'EPERM':
       return `user ${process.getuid?.()} has no write permission: change the permissions, or in a cluster set securityContext.fsGroup in workers.template`;

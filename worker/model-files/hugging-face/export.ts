@@ -1,3 +1,5 @@
+import { statSync } from 'node:fs';
+import { isAbsolute } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { safetensorsHeader } from '../../checkpoint/format.ts';
 import { StorageError } from '../../data/storage/storage-error.ts';
@@ -11,6 +13,18 @@ import { stateDictEntries } from './load-weights.ts';
 
 /** An export replaces all of these. Otherwise transformers could load an earlier adapter instead of a new model. */
 export const replacedFiles = /^(adapter_|base_)?(config\.json|model\.safetensors)$/;
+
+/** Whether `model` is a LoRA adapter of the model in `folder`, without which it is useless. */
+export function holdsBaseModel(folder: string, { layers: { pretrained } }: TrainedModel): boolean {
+  const base = pretrained?.adapterConfig && pretrained.source?.name;
+  if (base === undefined || !isAbsolute(base)) return false;
+  try {
+    const [a, b] = [statSync(base, { bigint: true }), statSync(folder, { bigint: true })];
+    return a.dev === b.dev && a.ino === b.ino;
+  } catch {
+    return false;
+  }
+}
 
 /**
  * The files that `save_pretrained` of transformers writes, or with LoRA those of PEFT. Weights are float32.
