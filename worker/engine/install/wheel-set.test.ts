@@ -113,8 +113,21 @@ describe('diskBytesOf', () => {
 });
 
 describe('the CUDA wheels', () => {
+  const isLicense = (file: string) => file.includes('.dist-info/licenses/');
+
+  it('are installed with their licenses, because the GPU image redistributes them', () => {
+    const unlicensed = pluginWheels.gpu.wheels.filter(({ files }) => !files.some(isLicense));
+    // These wheels have no license file. That of jaxlib covers XLA and its dependencies.
+    assert.deepEqual(
+      unlicensed.map((wheel) => wheel.package),
+      ['xla-cpu-pjrt', 'jax-cuda13-pjrt'],
+    );
+  });
+
   it('list every required file once', () => {
-    const names = pluginWheels.gpu.wheels.flatMap(({ files }) => files.map((file) => path.basename(file)));
+    const names = pluginWheels.gpu.wheels
+      .flatMap(({ files }) => files)
+      .map((file) => (isLicense(file) ? file : path.basename(file)));
     assert.equal(new Set(names).size, names.length);
     for (const name of [...requiredCudaLibraries, 'ptxas', 'libdevice.10.bc']) assert.ok(names.includes(name), name);
     for (const { sha256 } of pluginWheels.gpu.wheels) assert.match(sha256, /^[0-9a-f]{64}$/);
