@@ -43,8 +43,8 @@ interface Result {
   planSeconds: number;
   peakOp: string;
   /**
-   * Savings by source: `fusedKernelsBytes` from retaining fewer tensors, `recyclingBytes` from freeing tensors within the
-   * step.
+   * Savings by source: `fusedKernelsBytes` from retaining fewer tensors, `recyclingBytes` from freeing tensors within
+   * the step.
    */
   savings: { percent: number; fusedKernelsBytes: number; recyclingBytes: number };
 }
