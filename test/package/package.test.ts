@@ -49,6 +49,7 @@ describe('The npm package @e2e', function () {
       throw error;
     });
     assert.match(output, /job.yaml: moons is valid\n[^]*predicted peak[^]*moons finished in .*% accuracy/);
+    assert.match(output, /^ {2}model +\.hayate\/volume\/checkpoints\/models\/default\/moons$/m);
     assert.deepEqual(tutorialBlocks('first-model', 'ts'), [
       readFileSync(path.join(directory, 'moons/program.ts'), 'utf8'),
     ]);

@@ -111,13 +111,14 @@ describe('Saver with a state buffer', function () {
     assert.deepEqual(steps, [3, 4, 5]);
   });
 
+  const run = { job: 'net', program: 'mnist', workers: 1, globalBatchSize: 1, time: '2026-01-01T00:00:00Z' };
+  const history = { ...run, spans: [], validations: [] };
+
   it('exports a model without the best model and the other formats of an earlier job of that name', async () => {
     const folder = `${directory}/models/default/net`;
     mkdirSync(`${folder}/best`, { recursive: true });
     const earlier = ['best/model.json', 'adapter_config.json', 'adapter_model.safetensors', 'tokenizer.json'];
     for (const name of [...earlier, 'README.md']) writeFileSync(`${folder}/${name}`, '');
-    const run = { job: 'net', program: 'mnist', workers: 1, globalBatchSize: 1, time: '2026-01-01T00:00:00Z' };
-    const history = { ...run, spans: [], validations: [] };
     await open({}).writeModel({ namespace: 'default', name: 'net' }, { step: 1, tensors: [] }, history);
     assert.deepEqual(
       readdirSync(folder)
@@ -125,6 +126,17 @@ describe('Saver with a state buffer', function () {
         .sort(),
       ['README.md', 'index.html', 'model.json', 'model.safetensors'],
     );
+  });
+
+  it('keeps the best model of an earlier job if it is the base model of this LoRA adapter', async () => {
+    const best = `${directory}/models/default/net/best`;
+    mkdirSync(best, { recursive: true });
+    writeFileSync(`${best}/model.safetensors`, '');
+    const saver = open({});
+    const pretrained = { source: { name: best }, config: {}, adapterConfig: {}, weights: [], files: {} };
+    saver.setModel({ topology: {}, weights: [], pretrained }, { tensors: [], digests: [], isStored: true });
+    await saver.writeModel({ namespace: 'default', name: 'net' }, { step: 1, tensors: [] }, history);
+    assert.deepEqual(readdirSync(best), ['model.safetensors']);
   });
 
   it('writes checksums that a streaming export verifies', async () => {
