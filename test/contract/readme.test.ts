@@ -35,8 +35,10 @@ describe('README', () => {
     assert.ok(read('README.md').trimEnd().split('\n').length <= 150);
   });
 
-  it('shows the fine-tuning example', () => {
-    assert.deepEqual(blocks(read('README.md'), 'yaml'), [read('crds/examples/hugging-face/smollm2.yaml')]);
+  it('shows the fine-tuning example, which has at most 25 lines', () => {
+    const example = read('crds/examples/hugging-face/smollm2.yaml');
+    assert.deepEqual(blocks(read('README.md'), 'yaml'), [example]);
+    assert.ok(example.trimEnd().split('\n').length <= 25);
   });
 
   it('links a guide that shows what hayate plan prints', async () => {

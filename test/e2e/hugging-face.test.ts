@@ -58,8 +58,7 @@ describe('the SmolLM2 example', function () {
     assert.deepEqual([base, revision], ['test/SmolLM2-135M', commit]);
   });
 
-  it('has at most 25 lines, and lowers the validation loss on two workers @long', async () => {
-    assert.ok(read('smollm2.yaml').split('\n').length <= 25);
+  it('lowers the validation loss on two workers @long', async () => {
     assert.ok((await train()) < 0.1);
   });
 });
