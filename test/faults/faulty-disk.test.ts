@@ -77,27 +77,34 @@ describe('a faulty checkpoint volume @e2e', function () {
     }
   });
 
-  it("uses the pod's grace period for a final checkpoint that takes 35 s @long", async () => {
-    const cluster = await freshCluster();
-    try {
-      const containers = [{ name: 'worker', env: Object.entries(env).map(([name, value]) => ({ name, value })) }];
-      const spec = {
-        workers: { replicas: 2, template: { spec: { containers, terminationGracePeriodSeconds: 300 } } },
-        training: { program: small, globalBatchSize: 8, ...endless },
-        checkpoint: { everySteps: 1_000_000, timeoutSeconds: 20 },
-      };
-      await createJob(cluster, mnistJob('job', spec));
-      const until = (condition: (job: TrainingJob) => boolean) => waitForJob(cluster, 'job', condition, 90_000);
-      await until(({ status }) => status?.phase === 'Running');
-      inject('hang');
-      const { metadata } = await cluster.client.get(podResource, 'default', 'job-w1-a1');
-      await cluster.client.delete(podResource, 'default', metadata.name, { uid: metadata.uid! });
-      await sleep(35_000);
-      repair('hang');
-      await until(({ status }) => status?.attempt === 2 && status.phase === 'Running');
-      assert.equal(globSync('volume/**/1/step-*.safetensors', { cwd: cluster.directory }).length, 1);
-    } finally {
-      await cluster.remove();
-    }
-  });
+  // A rank 0 that survives has no grace period, so checkpoint.timeoutSeconds applies to it.
+  for (const [restartStrategy, deleted] of [
+    ['Recreate', 'job-w1-a1'],
+    ['ReplaceFailed', 'job-w0-a1'],
+  ] as const) {
+    it(`uses rank 0's grace period for a final checkpoint that takes 35 s, with ${restartStrategy} @long`, async () => {
+      const cluster = await freshCluster();
+      try {
+        const containers = [{ name: 'worker', env: Object.entries(env).map(([name, value]) => ({ name, value })) }];
+        const spec = {
+          workers: { replicas: 2, template: { spec: { containers, terminationGracePeriodSeconds: 300 } } },
+          training: { program: small, globalBatchSize: 8, ...endless },
+          checkpoint: { everySteps: 1_000_000, timeoutSeconds: 20 },
+          failurePolicy: { restartStrategy },
+        };
+        await createJob(cluster, mnistJob('job', spec));
+        const until = (condition: (job: TrainingJob) => boolean) => waitForJob(cluster, 'job', condition, 90_000);
+        await until(({ status }) => status?.phase === 'Running');
+        inject('hang');
+        const { metadata } = await cluster.client.get(podResource, 'default', deleted);
+        await cluster.client.delete(podResource, 'default', metadata.name, { uid: metadata.uid! });
+        await sleep(35_000);
+        repair('hang');
+        await until(({ status }) => status?.attempt === 2 && status.phase === 'Running');
+        assert.equal(globSync('volume/**/1/step-*.safetensors', { cwd: cluster.directory }).length, 1);
+      } finally {
+        await cluster.remove();
+      }
+    });
+  }
 });
