@@ -3,6 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { skipTest } from '../../../worker/engine/testing/skip.ts';
 import { chart } from '../../chart/helm.ts';
 import { discover } from '../../dashboards/discovery.ts';
 import { dashboards } from '../../dashboards/expressions.ts';
@@ -15,10 +16,7 @@ import { client, jobUntil, killContainer, waitForSuccess } from '../kubernetes.t
 describe('Prometheus on a real cluster', () => {
   it('has data for every panel, and no alert, after a job that lost a worker', async function () {
     const program = findPrometheus('prometheus');
-    if (program === undefined) {
-      console.error(`skipped: ${prometheusMissing}`);
-      this.skip();
-    }
+    if (program === undefined) return skipTest(this, prometheusMissing);
     const directory = await mkdtemp(path.join(tmpdir(), 'hayate-monitoring-'));
     const targets = path.join(directory, 'targets.json');
     const discovery = discover(client, targets, []);
