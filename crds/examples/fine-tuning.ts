@@ -1,4 +1,4 @@
-import { readDigits } from '@hayate/worker/program/builtin/digits.ts';
+import { readDigits } from '@hayate/worker/builtin/digits.ts';
 import { type Batch, defineTraining } from 'hayate';
 import { z } from 'zod';
 

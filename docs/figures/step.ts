@@ -1,5 +1,5 @@
 /** Plots the latest recorded step of a run: `node docs/figures/step.ts RUN > docs/figures/step.svg`. */
-import { defaultStorage } from '@hayate/worker/data/storage/open-storage.ts';
+import { defaultStorage } from '@hayate/worker/storage/open-storage.ts';
 import { findCheckpoints } from '@hayate/cli/export/find.ts';
 import { readModel } from '@hayate/worker/model-files/read-model.ts';
 import { stepFigure } from '@hayate/worker/model-files/page/step-figure.ts';

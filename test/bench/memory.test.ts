@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
+import mnist from '../../worker/builtin/mnist.ts';
 import { type BuildRequest, buildTraining } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { stockPeakBytes } from '../../worker/graph/stock/stock.ts';
-import mnist from '../../worker/program/builtin/mnist.ts';
 import type { TrainingProgram } from '../../worker/program/define.ts';
 import type { FromCompute } from '../../worker/rank/compute/messages.ts';
 import { singleRankReducer } from '../../worker/step/loopback.ts';

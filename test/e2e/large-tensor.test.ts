@@ -8,13 +8,13 @@ import { readNewest } from '../../worker/checkpoint/read.ts';
 import { allocateState } from '../../worker/checkpoint/state-buffer.ts';
 import { writeCheckpoint } from '../../worker/checkpoint/write.ts';
 import { initializeState } from '../../worker/compile/initial-state.ts';
-import { defaultStorage as storage } from '../../worker/data/storage/open-storage.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { readModel } from '../../worker/model-files/read-model.ts';
 import { readWeights } from '../../worker/model-files/read-weights.ts';
 import { readTensor } from '../../worker/model-files/source-tensor.ts';
 import { writeModel } from '../../worker/model-files/write-model.ts';
 import { download } from '../../worker/step/download.ts';
+import { defaultStorage as storage } from '../../worker/storage/open-storage.ts';
 
 describe('a tensor above 4 GiB @long', function () {
   this.timeout(900_000);

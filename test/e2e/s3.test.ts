@@ -7,10 +7,10 @@ import { readBytes, withFile } from '../../worker/checkpoint/file.ts';
 import { beginAttempt, throwIfFenced } from '../../worker/checkpoint/job-directory.ts';
 import { readRange } from '../../worker/data/shards/files.ts';
 import { S3File } from '../../worker/data/shards/s3-file.ts';
-import { S3Storage } from '../../worker/data/storage/s3.ts';
-import { type S3Server, startS3Server } from '../../worker/data/storage/testing/s3-server.ts';
 import { DataUnavailableError } from '../../worker/errors/data-unavailable.ts';
 import { openObjectStore } from '../../worker/rank/executables.ts';
+import { S3Storage } from '../../worker/storage/s3.ts';
+import { type S3Server, startS3Server } from '../../worker/storage/testing/s3-server.ts';
 import { mnistJob } from './local-cluster.ts';
 import { type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker-group.ts';
 

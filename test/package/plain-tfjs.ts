@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import { defaultStorage } from '../../worker/data/storage/open-storage.ts';
 import { captureTraining } from '../../worker/graph/capture.ts';
 import { trainedModel, writeModel } from '../../worker/model-files/write-model.ts';
 import { inputValues, layerModels } from '../../worker/program/testing/layer-models.ts';
+import { defaultStorage } from '../../worker/storage/open-storage.ts';
 
 /** Predicts with each model, and again after zeroing its embedding table. */
 const script = `

@@ -3,9 +3,9 @@ import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { defaultStorage } from '../../worker/data/storage/open-storage.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { TensorBoardRun } from '../../worker/rank/tensorboard/run.ts';
+import { defaultStorage } from '../../worker/storage/open-storage.ts';
 import { findTensorBoard, missing } from './install.ts';
 
 /** Prints the series that TensorBoard would plot: run → tag → [step, value]. */

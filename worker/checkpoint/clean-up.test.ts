@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, readdirSync, rmSync, utimesSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { defaultStorage } from '../data/storage/open-storage.ts';
+import { defaultStorage } from '../storage/open-storage.ts';
 import { type CleanupAction, cleanUp, cleanupAction } from './clean-up.ts';
 import { beginAttempt } from './job-directory.ts';
 import type { JobFile } from './jobs.ts';

@@ -1,6 +1,6 @@
 import type { NamespaceJobs } from '@hayate/crds/worker-config.ts';
-import { joinLocation } from '../data/storage/location.ts';
-import type { Storage } from '../data/storage/storage.ts';
+import { joinLocation } from '../storage/location.ts';
+import type { Storage } from '../storage/storage.ts';
 import { modifiedMs } from './file.ts';
 import { jobDirectory, jobFileName } from './job-directory.ts';
 import { isNamedBy, type JobFile, listJobs } from './jobs.ts';

@@ -1,7 +1,7 @@
 import path from 'node:path';
 import type { z } from 'zod';
-import type { Storage } from '../data/storage/storage.ts';
-import { isAbsent, storageError } from '../data/storage/storage-error.ts';
+import type { Storage } from '../storage/storage.ts';
+import { isAbsent, storageError } from '../storage/storage-error.ts';
 
 /** A file that is absent or corrupt, and why. An unavailable file is a StorageError instead. */
 export interface UnusableFile {

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
-import { joinLocation } from '../data/storage/location.ts';
-import type { Storage } from '../data/storage/storage.ts';
-import { storageError } from '../data/storage/storage-error.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
+import { joinLocation } from '../storage/location.ts';
+import type { Storage } from '../storage/storage.ts';
+import { storageError } from '../storage/storage-error.ts';
 import { openFile } from './file.ts';
 import { type Decoded, encodeCheckpoint, type Layout } from './format.ts';
 import { type AttemptLocation, jobDirectory } from './job-directory.ts';

@@ -1,6 +1,6 @@
-import { joinLocation } from '../data/storage/location.ts';
-import type { Storage } from '../data/storage/storage.ts';
-import { StorageError, storageError } from '../data/storage/storage-error.ts';
+import { joinLocation } from '../storage/location.ts';
+import type { Storage } from '../storage/storage.ts';
+import { StorageError, storageError } from '../storage/storage-error.ts';
 import { listDirectory } from './file.ts';
 import { startError } from './preflight.ts';
 

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { defaultStorage } from '../data/storage/open-storage.ts';
-import type { Storage } from '../data/storage/storage.ts';
-import { StorageError } from '../data/storage/storage-error.ts';
-import { errno, faultyDisk } from '../data/storage/testing/faulty-disk.ts';
+import { defaultStorage } from '../storage/open-storage.ts';
+import type { Storage } from '../storage/storage.ts';
+import { StorageError } from '../storage/storage-error.ts';
+import { errno, faultyDisk } from '../storage/testing/faulty-disk.ts';
 import { beginAttempt } from './job-directory.ts';
 import { checkFreeSpace } from './preflight.ts';
 

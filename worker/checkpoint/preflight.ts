@@ -1,6 +1,6 @@
-import type { Storage } from '../data/storage/storage.ts';
-import { codeOf, StorageError, storageError } from '../data/storage/storage-error.ts';
 import { formatBytes } from '../format.ts';
+import type { Storage } from '../storage/storage.ts';
+import { codeOf, StorageError, storageError } from '../storage/storage-error.ts';
 import type { TrainingState } from './state.ts';
 
 /** Errors that persist until the volume, its permissions or the manifest change. */

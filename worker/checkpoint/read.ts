@@ -1,7 +1,7 @@
-import type { Storage } from '../data/storage/storage.ts';
-import { StorageError } from '../data/storage/storage-error.ts';
 import type { TensorSpec } from '../graph/saved-model.ts';
 import type { SourceFile } from '../program/source-files.ts';
+import type { Storage } from '../storage/storage.ts';
+import { StorageError } from '../storage/storage-error.ts';
 import { digestTensors } from './digest.ts';
 import { type ReadableFile, type UnusableFile, withFile } from './file.ts';
 import type { Decoded, Layout } from './format.ts';

@@ -1,7 +1,7 @@
 import { finalReport, workerReport } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
-import { joinLocation } from '../data/storage/location.ts';
-import type { Storage } from '../data/storage/storage.ts';
+import { joinLocation } from '../storage/location.ts';
+import type { Storage } from '../storage/storage.ts';
 import { readJson } from './file.ts';
 import { resultName } from './job-directory.ts';
 

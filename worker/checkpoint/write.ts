@@ -1,6 +1,6 @@
-import { joinLocation } from '../data/storage/location.ts';
-import type { Content, Storage } from '../data/storage/storage.ts';
-import { storageError } from '../data/storage/storage-error.ts';
+import { joinLocation } from '../storage/location.ts';
+import type { Content, Storage } from '../storage/storage.ts';
+import { storageError } from '../storage/storage-error.ts';
 import {
   type AttemptLocation,
   attemptDirectory,

@@ -3,13 +3,13 @@ import { earlierJob } from '../checkpoint/jobs.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { ProgramData } from '../data/program-data.ts';
-import { isS3 } from '../data/storage/location.ts';
-import { defaultStorage } from '../data/storage/open-storage.ts';
-import { S3Error } from '../data/storage/s3-client.ts';
 import { initialWeightsSource, matchMessages } from '../model-files/initial-weights.ts';
 import { jobIn, matchPretrainedWeights, type WeightSourceContext } from '../model-files/pretrained-weights.ts';
 import type { DataContext, TrainingProgram } from '../program/define.ts';
 import { adviceOnPath } from '../program/program-error.ts';
+import { isS3 } from '../storage/location.ts';
+import { defaultStorage } from '../storage/open-storage.ts';
+import { S3Error } from '../storage/s3-client.ts';
 
 /** Result of checking a program's data and initial weights. */
 export interface InputCheck {

@@ -1,11 +1,11 @@
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { locateJobs, type StoredJob } from '../checkpoint/locate.ts';
-import { isS3, joinLocation } from '../data/storage/location.ts';
-import { defaultStorage } from '../data/storage/open-storage.ts';
 import { pageName } from '../model-files/page/page.ts';
 import { type CheckpointModel, readModel } from '../model-files/read-model.ts';
 import { defaultFormats, type ModelFormat, type WriteOptions, writeModel } from '../model-files/write-model.ts';
+import { isS3, joinLocation } from '../storage/location.ts';
+import { defaultStorage } from '../storage/open-storage.ts';
 
 /** Parses the file name of a checkpoint. Undefined for other files. */
 export function stepOf(file: string): number | 'best' | undefined {

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
+import mnist from '../builtin/mnist.ts';
 import { captureTraining } from '../graph/capture.ts';
 import type { Node, ValueId } from '../graph/graph.ts';
 import { inputsOf } from '../graph/graph.ts';
-import mnist from '../program/builtin/mnist.ts';
 import { orderNodes } from './order.ts';
 import { arbitraryStep } from './testing/arbitrary-graph.ts';
 

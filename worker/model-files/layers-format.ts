@@ -2,8 +2,8 @@ import { createHash } from 'node:crypto';
 import { digestTensors } from '../checkpoint/digest.ts';
 import type { History } from '../checkpoint/history.ts';
 import { byteChunks } from '../checkpoint/state-buffer.ts';
-import { type Content } from '../data/storage/storage.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
+import { type Content } from '../storage/storage.ts';
 import { type ModelTensor, valuesOf } from './source-tensor.ts';
 
 /** A model to export: its topology and all weight values. */

@@ -5,7 +5,7 @@ import path from 'node:path';
 import { digestState } from '../checkpoint/digest.ts';
 import { encodeCheckpoint } from '../checkpoint/format.ts';
 import { writeFrozen } from '../checkpoint/frozen.ts';
-import { defaultStorage } from '../data/storage/open-storage.ts';
+import { defaultStorage } from '../storage/open-storage.ts';
 import { loadPretrainedWeights, type WeightSourceContext } from './pretrained-weights.ts';
 
 const tensor = (name: string, number: number) => ({ name, shape: [1], data: Float32Array.of(number) });

@@ -1,10 +1,10 @@
 import { listCheckpoints } from '../checkpoint/job-directory.ts';
 import { earlierJob, type JobFile, missingJobMessage } from '../checkpoint/jobs.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
-import { defaultStorage } from '../data/storage/open-storage.ts';
-import { StorageError } from '../data/storage/storage-error.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { ProgramError } from '../program/program-error.ts';
+import { defaultStorage } from '../storage/open-storage.ts';
+import { StorageError } from '../storage/storage-error.ts';
 import type { DownloadProgress } from './hugging-face/hub/repository.ts';
 import { matchStateDict, openStateDict } from './hugging-face/load-weights.ts';
 import { matchWeights, type WeightMatch } from './initial-weights.ts';

@@ -1,11 +1,11 @@
 import { stat } from 'node:fs/promises';
 import { memoryFile, openFile, type ReadableFile } from '../checkpoint/file.ts';
 import { defaultRetry, HttpFile, isTransientStatus } from '../data/shards/http.ts';
-import { isS3, joinLocation } from '../data/storage/location.ts';
-import { defaultStorage } from '../data/storage/open-storage.ts';
-import { withDeadline } from '../data/storage/retry.ts';
-import { StorageError } from '../data/storage/storage-error.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
+import { isS3, joinLocation } from '../storage/location.ts';
+import { defaultStorage } from '../storage/open-storage.ts';
+import { withDeadline } from '../storage/retry.ts';
+import { StorageError } from '../storage/storage-error.ts';
 
 export function isHttp(location: string): boolean {
   return /^https?:/.test(location);

@@ -3,10 +3,10 @@ import { mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/prom
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { defaultStorage } from '../data/storage/open-storage.ts';
 import { type Tensor, tf } from '../engine/tf.ts';
 import { captureTraining } from '../graph/capture.ts';
 import { defineTraining } from '../program/define.ts';
+import { defaultStorage } from '../storage/open-storage.ts';
 import type { TrainedModel } from './layers-format.ts';
 import { trainedModel, writeModel } from './write-model.ts';
 

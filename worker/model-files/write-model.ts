@@ -1,11 +1,11 @@
 import { safetensorsHeader } from '../checkpoint/format.ts';
 import type { History } from '../checkpoint/history.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { joinLocation } from '../data/storage/location.ts';
-import type { Storage } from '../data/storage/storage.ts';
-import { storageError } from '../data/storage/storage-error.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { copiedFiles } from '../program/pretrained.ts';
+import { joinLocation } from '../storage/location.ts';
+import type { Storage } from '../storage/storage.ts';
+import { storageError } from '../storage/storage-error.ts';
 import { exportProblem, holdsBaseModel, huggingFaceFormat, replacedFiles } from './hugging-face/export.ts';
 import { layersFormat, type ModelFile, type TrainedModel, tensorContent } from './layers-format.ts';
 import { pageName, reportPage } from './page/page.ts';

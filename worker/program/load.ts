@@ -44,25 +44,22 @@ export async function loadProgram(source: ProgramSource, workingDirectory: strin
   return program as TrainingProgram;
 }
 
+/** Built-in programs use the public API, which is above this layer, so they are loaded by location like a user's. */
 const builtins = {
-  mnist: () => import('./builtin/mnist.ts'),
-  alexnet: () => import('./builtin/alexnet.ts'),
-  vgg16: () => import('./builtin/vgg16.ts'),
-  resnet50: () => import('./builtin/resnet50.ts'),
-  gpt2: () => import('./builtin/gpt2.ts'),
-  vit: () => import('./builtin/vit.ts'),
-  'causal-lm': () => importProgram(new URL('../model-files/hugging-face/programs/causal-lm.ts', import.meta.url)),
-  'image-classification': () =>
-    importProgram(new URL('../model-files/hugging-face/programs/image-classification.ts', import.meta.url)),
+  mnist: new URL('../builtin/mnist.ts', import.meta.url),
+  alexnet: new URL('../builtin/alexnet.ts', import.meta.url),
+  vgg16: new URL('../builtin/vgg16.ts', import.meta.url),
+  resnet50: new URL('../builtin/resnet50.ts', import.meta.url),
+  gpt2: new URL('../builtin/gpt2.ts', import.meta.url),
+  vit: new URL('../builtin/vit.ts', import.meta.url),
+  'causal-lm': new URL('../builtin/causal-lm.ts', import.meta.url),
+  'image-classification': new URL('../builtin/image-classification.ts', import.meta.url),
 };
-
-/** A program that uses the higher layers of the API is loaded by location, like a user's. */
-const importProgram = (url: URL) => import(url.href) as Promise<{ default: unknown }>;
 
 export type BuiltinName = keyof typeof builtins;
 
 export async function loadBuiltin(name: BuiltinName): Promise<TrainingProgram> {
-  return (await builtins[name]()).default as TrainingProgram;
+  return ((await import(builtins[name].href)) as { default: TrainingProgram }).default;
 }
 
 async function importDefault(file: string, problems: string[]): Promise<unknown> {

@@ -1,4 +1,4 @@
-import { StorageError } from '../data/storage/storage-error.ts';
+import { StorageError } from '../storage/storage-error.ts';
 
 /** A healthy storage is assumed to be at least this fast. */
 const minBytesPerSecond = 20e6;

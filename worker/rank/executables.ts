@@ -1,11 +1,11 @@
 import { readBytes, withFile } from '../checkpoint/file.ts';
-import { isS3, joinLocation } from '../data/storage/location.ts';
-import { defaultStorage } from '../data/storage/open-storage.ts';
-import type { Storage } from '../data/storage/storage.ts';
 import type { ExecutableStore } from '../engine/compiler.ts';
 import { openDirectoryStore, verifyChecksum, withChecksum } from '../engine/xla/executable-cache.ts';
 import type { Member } from '../membership/member.ts';
 import type { RecoveryPeer } from '../membership/recovery/service.ts';
+import { isS3, joinLocation } from '../storage/location.ts';
+import { defaultStorage } from '../storage/open-storage.ts';
+import type { Storage } from '../storage/storage.ts';
 import type { Context } from './context.ts';
 import { checkpointDirectory } from './restore.ts';
 

@@ -10,14 +10,14 @@ import type { TrainingState } from '../checkpoint/state.ts';
 import { withoutSlots } from '../checkpoint/state-buffer.ts';
 import { runTasks } from '../checkpoint/tasks/pool.ts';
 import { type WriteOptions, writeCheckpoint } from '../checkpoint/write.ts';
-import { joinLocation } from '../data/storage/location.ts';
-import { storageError } from '../data/storage/storage-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
 import { holdsBaseModel } from '../model-files/hugging-face/export.ts';
 import { readModel } from '../model-files/read-model.ts';
 import { defaultFormats, trainedModel, writeModel } from '../model-files/write-model.ts';
 import type { SourceFile } from '../program/source-files.ts';
+import { joinLocation } from '../storage/location.ts';
+import { storageError } from '../storage/storage-error.ts';
 
 export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
   /** Source files of the training program. */

@@ -9,12 +9,12 @@ import { buildTraining } from '../compile/build.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { imageFolder } from '../data/image/folder.ts';
 import { transforms } from '../data/image/transforms.ts';
-import { defaultStorage } from '../data/storage/open-storage.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { readModel } from '../model-files/read-model.ts';
 import { writeModel } from '../model-files/write-model.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
+import { defaultStorage } from '../storage/open-storage.ts';
 import { trainSingleRank } from './testing/train-single-rank.ts';
 
 const stripes = path.resolve(import.meta.dirname, '../../crds/examples/stripes/training');

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import mnist from '../builtin/mnist.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { AllReduce } from '../communication/all-reduce.ts';
 import type { BucketSizes } from '../communication/schedule/buckets.ts';
@@ -6,7 +7,6 @@ import { buildTraining } from '../compile/build.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { failureOf } from '../errors/classify.ts';
-import mnist from '../program/builtin/mnist.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
 import { HostReducer } from './host-reducer.ts';
 import { loopback } from './loopback.ts';

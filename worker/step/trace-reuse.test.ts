@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
+import mnist from '../builtin/mnist.ts';
 import { buildTraining } from '../compile/build.ts';
 import type { AddressRange } from '../engine/diagnostics.ts';
 import type { Engine, EngineName } from '../engine/engine.ts';
@@ -8,7 +9,6 @@ import { openEngine } from '../engine/open.ts';
 import type { Handle } from '../engine/tensor.ts';
 import { skipTest } from '../engine/testing/skip.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
-import mnist from '../program/builtin/mnist.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { singleRankReducer } from './loopback.ts';
 import type { StepDone } from './messages.ts';

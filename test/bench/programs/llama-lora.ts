@@ -1,5 +1,5 @@
 import { defineTraining, fromConfig } from '@hayate/worker/api.ts';
-import { syntheticTokens } from '@hayate/worker/program/builtin/tokens.ts';
+import { syntheticTokens } from '@hayate/worker/builtin/tokens.ts';
 import { z } from 'zod';
 
 /** LoRA on the query and value projections of a Llama with random weights. The defaults are those of Llama 2 7B. */

@@ -1,5 +1,5 @@
+import { imageParameters, syntheticImages, widened } from '@hayate/worker/builtin/synthetic.ts';
 import type { Tf } from '@hayate/worker/engine/tf.ts';
-import { imageParameters, syntheticImages, widened } from '@hayate/worker/program/builtin/synthetic.ts';
 import { defineTraining } from '@hayate/worker/program/define.ts';
 
 type Node = ReturnType<Tf['input']>;

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
+import mnist from '../../../worker/builtin/mnist.ts';
 import { buildTraining } from '../../../worker/compile/build.ts';
 import type { Engine } from '../../../worker/engine/engine.ts';
 import { openEngine } from '../../../worker/engine/open.ts';
-import mnist from '../../../worker/program/builtin/mnist.ts';
 import type { TrainingProgram } from '../../../worker/program/define.ts';
 import { modelNamed, trainingOf } from '../models.ts';
 import { withResidentBatch } from './resident-batch.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
 import path from 'node:path';
-import { installSeaweedFs } from '../../../worker/data/storage/testing/s3-server.ts';
 import { transformersPython } from '../../../worker/model-files/hugging-face/testing/python.ts';
+import { installSeaweedFs } from '../../../worker/storage/testing/s3-server.ts';
 
 describe('the cluster tutorial @long @linux', () => {
   it('works as written, and fills every dashboard panel', async function () {

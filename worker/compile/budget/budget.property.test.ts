@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { parseQuantity } from '@hayate/crds/quantity.ts';
 import * as fc from 'fast-check';
+import { type Node, transformer } from '../../builtin/transformer.ts';
 import type { Engine } from '../../engine/engine.ts';
 import { generator } from '../../engine/random.ts';
 import { openTestEngine } from '../../engine/testing/test-engines.ts';
-import { type Node, transformer } from '../../program/builtin/transformer.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { tiedOutputHead } from '../../program/layers.ts';
 import { everything } from '../../step/testing/small-programs.ts';

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import mnist from '../../program/builtin/mnist.ts';
+import mnist from '../../builtin/mnist.ts';
 import type { OptimizerOptions, TrainingProgram } from '../../program/define.ts';
 import { planTraining } from '../build.ts';
 import { outputBytes } from '../plan-target.ts';

@@ -3,9 +3,9 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { asUnavailable } from '../../errors/data-unavailable.ts';
 import { adviceOnPath, ProgramError, textOf } from '../../program/program-error.ts';
+import { isS3 } from '../../storage/location.ts';
+import { defaultStorage } from '../../storage/open-storage.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
-import { isS3 } from '../storage/location.ts';
-import { defaultStorage } from '../storage/open-storage.ts';
 import { HttpFile } from './http.ts';
 import { S3File } from './s3-file.ts';
 

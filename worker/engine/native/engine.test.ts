@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
+import mnist from '../../builtin/mnist.ts';
 import { captureTraining } from '../../graph/capture.ts';
 import { runGraph } from '../../graph/testing/run-graph.ts';
-import mnist from '../../program/builtin/mnist.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { withTf } from '../../program/with-tf.ts';
 import { everything, rectified } from '../../step/testing/small-programs.ts';

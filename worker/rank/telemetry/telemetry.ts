@@ -6,14 +6,14 @@ import { type Completion, type History, type ValidationResult, withValidation } 
 import type { RunResult } from '../../checkpoint/result.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
-import { defaultStorage } from '../../data/storage/open-storage.ts';
-import { storageError } from '../../data/storage/storage-error.ts';
 import type { CompileProgress } from '../../engine/compiler.ts';
 import type { Termination } from '../../errors/termination.ts';
 import { formatBytes } from '../../format.ts';
 import type { StepTotals } from '../../membership/generated/control.ts';
 import type { DownloadProgress } from '../../model-files/hugging-face/hub/repository.ts';
 import type { StepDone } from '../../step/messages.ts';
+import { defaultStorage } from '../../storage/open-storage.ts';
+import { storageError } from '../../storage/storage-error.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { RecordedStep } from '../../timeline/recorded-step.ts';
 import { overdueAfterMs, watchWrite } from '../checkpoint-watchdog.ts';

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { isS3 } from '../../data/storage/location.ts';
-import type { Storage } from '../../data/storage/storage.ts';
+import { isS3 } from '../../storage/location.ts';
+import type { Storage } from '../../storage/storage.ts';
 
 export interface EventFileOptions {
   /** Chooses the location of the file. */

@@ -1,7 +1,7 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { listDirectory } from '../../checkpoint/file.ts';
-import { joinLocation } from '../../data/storage/location.ts';
-import type { Storage } from '../../data/storage/storage.ts';
+import { joinLocation } from '../../storage/location.ts';
+import type { Storage } from '../../storage/storage.ts';
 
 /*
  * Layout of the TensorBoard logs in <checkpoint.directory>/<namespace>/:

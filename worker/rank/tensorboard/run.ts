@@ -1,9 +1,9 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { ValidationResult } from '../../checkpoint/history.ts';
-import { joinLocation } from '../../data/storage/location.ts';
-import type { Storage } from '../../data/storage/storage.ts';
-import { storageError } from '../../data/storage/storage-error.ts';
 import type { StepDone } from '../../step/messages.ts';
+import { joinLocation } from '../../storage/location.ts';
+import type { Storage } from '../../storage/storage.ts';
+import { storageError } from '../../storage/storage-error.ts';
 import { EventFile } from './event-file.ts';
 import { fileHeader, scalarsEvent } from './events.ts';
 import { nextEventFile, runDirectory } from './run-directory.ts';

@@ -1,4 +1,4 @@
-import { defineTraining } from '../define.ts';
+import { defineTraining } from '../program/define.ts';
 import { imageParameters, syntheticImages, widened } from './synthetic.ts';
 
 /** Convolution channels of each block. Each block ends with max pooling. */

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
-import { buildTraining } from '../../compile/build.ts';
-import { openEngine } from '../../engine/open.ts';
-import { captureTraining } from '../../graph/capture.ts';
-import type { Node } from '../../graph/graph.ts';
-import { planStep } from '../../memory/plan.ts';
-import { singleRankReducer } from '../../step/loopback.ts';
-import { runTraining } from '../../step/run.ts';
-import type { Batch } from '../define.ts';
-import { type BuiltinName, loadBuiltin } from '../load.ts';
-import { parseParameters } from '../parameters.ts';
-import { withTf } from '../with-tf.ts';
+import { buildTraining } from '../compile/build.ts';
+import { openEngine } from '../engine/open.ts';
+import { captureTraining } from '../graph/capture.ts';
+import type { Node } from '../graph/graph.ts';
+import { planStep } from '../memory/plan.ts';
+import type { Batch } from '../program/define.ts';
+import { type BuiltinName, loadBuiltin } from '../program/load.ts';
+import { parseParameters } from '../program/parameters.ts';
+import { withTf } from '../program/with-tf.ts';
+import { singleRankReducer } from '../step/loopback.ts';
+import { runTraining } from '../step/run.ts';
 
 interface Expected {
   name: BuiltinName;

@@ -1,9 +1,9 @@
 import { z } from 'zod';
-import type { IndexedDataset, OptimizerOptions } from '../../../program/define.ts';
-import { ProgramError } from '../../../program/program-error.ts';
-import { probability } from '../architectures/architecture.ts';
-import { loraConfig } from '../architectures/lora-targets.ts';
-import { fromPretrained } from '../from-pretrained.ts';
+import { probability } from '../model-files/hugging-face/architectures/architecture.ts';
+import { loraConfig } from '../model-files/hugging-face/architectures/lora-targets.ts';
+import { fromPretrained } from '../model-files/hugging-face/from-pretrained.ts';
+import type { IndexedDataset, OptimizerOptions } from '../program/define.ts';
+import { ProgramError } from '../program/program-error.ts';
 
 export const fineTuningParameters = z.object({
   model: z.string('must be owner/name on the Hugging Face Hub, or the path of a folder'),

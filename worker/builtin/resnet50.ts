@@ -1,5 +1,5 @@
-import type { Tf } from '../../engine/tf.ts';
-import { defineTraining } from '../define.ts';
+import type { Tf } from '../engine/tf.ts';
+import { defineTraining } from '../program/define.ts';
 import { imageParameters, syntheticImages, widened } from './synthetic.ts';
 
 type Node = ReturnType<Tf['input']>;

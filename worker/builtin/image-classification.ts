@@ -1,8 +1,8 @@
 import { z } from 'zod';
-import { imageFolder } from '../../../data/image/folder.ts';
-import { subdirectories } from '../../../data/image/listing.ts';
-import { defineTraining } from '../../../program/define.ts';
-import { modelError } from '../config.ts';
+import { imageFolder } from '../data/image/folder.ts';
+import { subdirectories } from '../data/image/listing.ts';
+import { modelError } from '../model-files/hugging-face/config.ts';
+import { defineTraining } from '../program/define.ts';
 import { fineTuningParameters, openModel, openSplit, optimizer } from './fine-tuning.ts';
 
 const schema = fineTuningParameters.extend({

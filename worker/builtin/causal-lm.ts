@@ -1,10 +1,10 @@
 import { z } from 'zod';
-import { openFiles } from '../../../data/shards/files.ts';
-import { readDocuments, textExtensions } from '../../../data/text/documents.ts';
-import { textDataset } from '../../../data/text/text-dataset.ts';
-import type { Tf } from '../../../engine/tf.ts';
-import { defineTraining } from '../../../program/define.ts';
-import { modelError } from '../config.ts';
+import { openFiles } from '../data/shards/files.ts';
+import { readDocuments, textExtensions } from '../data/text/documents.ts';
+import { textDataset } from '../data/text/text-dataset.ts';
+import type { Tf } from '../engine/tf.ts';
+import { modelError } from '../model-files/hugging-face/config.ts';
+import { defineTraining } from '../program/define.ts';
 import { fineTuningParameters, openModel, openSplit, optimizer, validationStride } from './fine-tuning.ts';
 
 const schema = fineTuningParameters.extend({

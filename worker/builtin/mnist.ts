@@ -1,7 +1,7 @@
 import { z } from 'zod';
-import { generator } from '../../engine/random.ts';
-import { type Batch, type DataContext, defineTraining } from '../define.ts';
-import { permutation } from '../permutation.ts';
+import { generator } from '../engine/random.ts';
+import { type Batch, type DataContext, defineTraining } from '../program/define.ts';
+import { permutation } from '../program/permutation.ts';
 import { type Digits, pixelsPerDigit, readDigits } from './digits.ts';
 
 const side = 28;

@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { generator } from '../../engine/random.ts';
-import type { Batch, DataContext } from '../define.ts';
+import { generator } from '../engine/random.ts';
+import type { Batch, DataContext } from '../program/define.ts';
 
 export interface ImageParameters {
   /** Height and width in pixels; three channels. */

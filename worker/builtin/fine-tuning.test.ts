@@ -2,14 +2,14 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { openTestEngine } from '../../../engine/testing/test-engines.ts';
-import { type BuiltinName, loadBuiltin } from '../../../program/load.ts';
-import { parseParameters } from '../../../program/parameters.ts';
-import { postedOf, trainSingleRank } from '../../../step/testing/train-single-rank.ts';
-import { fixture, start } from '../testing/fine-tune.ts';
+import { openTestEngine } from '../engine/testing/test-engines.ts';
+import { fixture, start } from '../model-files/hugging-face/testing/fine-tune.ts';
+import { type BuiltinName, loadBuiltin } from '../program/load.ts';
+import { parseParameters } from '../program/parameters.ts';
+import { postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
 import { fineTuningParameters, openSplit } from './fine-tuning.ts';
 
-const examples = join(import.meta.dirname, '../../../../crds/examples');
+const examples = join(import.meta.dirname, '../../crds/examples');
 
 async function train(name: BuiltinName, parameters: Record<string, unknown>, engine: 'wasm' | 'xla' = 'wasm') {
   const program = await loadBuiltin(name);

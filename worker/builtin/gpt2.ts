@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { defineTraining } from '../define.ts';
-import { positionEmbedding, tiedOutputHead } from '../layers.ts';
+import { defineTraining } from '../program/define.ts';
+import { positionEmbedding, tiedOutputHead } from '../program/layers.ts';
 import { fileTokens, syntheticTokens } from './tokens.ts';
 import { type Node, transformer, transformerOptimizer, transformerParameters } from './transformer.ts';
 

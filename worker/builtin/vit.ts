@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { defineTraining } from '../define.ts';
-import { classToken, classTokenPooling, positionEmbedding } from '../layers.ts';
+import { defineTraining } from '../program/define.ts';
+import { classToken, classTokenPooling, positionEmbedding } from '../program/layers.ts';
 import { imageParameters, syntheticImages } from './synthetic.ts';
 import { type Node, transformer, transformerOptimizer, transformerParameters } from './transformer.ts';
 

@@ -1,4 +1,4 @@
-import { defineTraining } from '../define.ts';
+import { defineTraining } from '../program/define.ts';
 import { imageParameters, syntheticImages, widened } from './synthetic.ts';
 
 /** Single-tower AlexNet (Krizhevsky, 2014): 61,100,840 parameters for 224 × 224 images and 1000 classes. */

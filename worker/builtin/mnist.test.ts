@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
-import type { Batch } from '../define.ts';
-import { permutation } from '../permutation.ts';
-import { withTf } from '../with-tf.ts';
+import type { Batch } from '../program/define.ts';
+import { permutation } from '../program/permutation.ts';
+import { withTf } from '../program/with-tf.ts';
 import { parseDigits, pixelsPerDigit, readDigits } from './digits.ts';
 import mnist from './mnist.ts';
 

@@ -1,7 +1,7 @@
 import { z } from 'zod';
-import type { Tf } from '../../engine/tf.ts';
-import type { OptimizerOptions } from '../define.ts';
-import { multiHeadAttention } from '../layers.ts';
+import type { Tf } from '../engine/tf.ts';
+import type { OptimizerOptions } from '../program/define.ts';
+import { multiHeadAttention } from '../program/layers.ts';
 
 export type Node = ReturnType<Tf['input']>;
 

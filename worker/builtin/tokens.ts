@@ -1,6 +1,6 @@
 import { open, stat } from 'node:fs/promises';
-import { generator } from '../../engine/random.ts';
-import type { Batch, IndexedDataset } from '../define.ts';
+import { generator } from '../engine/random.ts';
+import type { Batch, IndexedDataset } from '../program/define.ts';
 
 interface TokenParameters {
   sequenceLength: number;
