@@ -7,21 +7,23 @@ import type { Member } from '../membership/member.ts';
 import { RecoveryPeer } from '../membership/recovery/service.ts';
 import { reuseMessage } from '../memory/measured-reuse.ts';
 import { type Backend, openBackend } from './backend.ts';
+import type { Report } from './compute-link.ts';
 import { type Context, times } from './context.ts';
 import type { EarlyBuild } from './early-build.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
 import { FirstFailure } from './first-failure.ts';
 import { type Group, openGroup } from './group.ts';
 import { gracePeriodMs } from './job-storage.ts';
-import { rendezvous } from './rendezvous.ts';
+import { type RendezvousResult, rendezvous } from './rendezvous.ts';
 import { trainingDigest } from './restore.ts';
 import type { Retained } from './retained.ts';
+import type { Saver } from './saver.ts';
 import type { Telemetry } from './telemetry/telemetry.ts';
 import { afterGroupFailure, mayBeSecondary, terminated, terminationOf, WorkerError } from './termination.ts';
-import { cleanUpDeletedJobs, openSaver, train } from './train.ts';
+import { cleanUpDeletedJobs, openSaver, type TrainResult, train } from './train.ts';
 import { ValidationTracker } from './validation-tracker.ts';
 
-interface Attempt {
+interface Resources {
   telemetry: Telemetry;
   retained: Retained;
   build: EarlyBuild;
@@ -32,115 +34,113 @@ interface Attempt {
 }
 
 /**
- * Runs one attempt of a rank: setup, rendezvous, training and the final barrier.
+ * Runs one attempt of a rank.
  * @returns undefined on completion, or the termination after a graceful stop
  * @throws WorkerError with the root cause of any failure
  */
-export async function work(
-  context: Context,
-  { telemetry, retained, build, open, unwind }: Attempt,
-): Promise<Termination | undefined> {
-  const { config, log } = context;
-  const { compute, building } = build;
-  const { announcements, credentials, executables, snapshots } = retained;
-  const failure = new FirstFailure();
-  let group: Group | undefined;
-  let backend: Backend | undefined;
-  let stop: Stop | undefined;
-
-  const tracker = new ValidationTracker();
-  const saver = openSaver(context, failure, telemetry);
-  const joined = Promise.withResolvers<Member>();
-  const warn = (message: string) => log.warn(message);
-  const [survivor] = config.replacement?.survivors.map((address) => new RecoveryPeer(address, credentials)) ?? [];
-  build.attach({
-    store:
-      config.rank === 0 ? openRank0Store(cacheDirectory(context), warn, survivor) : openPeerStore(joined.promise, warn),
-    onReport: (report) => {
-      // After a rank is lost, other GPUs may briefly continue with partially reduced gradients. Those results must not
-      // be checkpointed.
-      if (failure.hasFailed) return;
-      switch (report.kind) {
-        case 'compiling':
-          group?.coordinator?.restartStartupTimeout();
-          return telemetry.compiling(report.progress);
-        case 'downloading':
-          group?.coordinator?.restartStartupTimeout();
-          return telemetry.downloading(report.progress);
-        case 'completions':
-          return telemetry.generated(report);
-        case 'step':
-          telemetry.stepped(report);
-          group?.member.stepped(report.step, report.loss ?? Number.NaN, telemetry.stepTotals);
-          if (report.reuse !== undefined) log.info(`memory: ${reuseMessage(report.reuse)}`);
-          if (report.warning !== undefined) log.warn(report.warning);
-          return;
-        case 'warning':
-          return log.warn(report.message);
-        case 'memorySnapshot':
-          telemetry.memorySnapshotTaken(report.position.step, report.pauseSeconds);
-          return snapshots?.commit({ ...tracker.attachTo(report.position), history: telemetry.history });
-        case 'recorded':
-          return telemetry.recorded(report.recorded);
-        case 'validationReport':
-          return group?.member.reportValidation(report.measured);
-        case 'snapshot':
-          log.info(`the snapshot of step ${report.state.step} took ${report.pauseSeconds.toFixed(3)} s`);
-          return saver?.save(tracker.attachTo(report.state), telemetry.history);
-        case 'best':
-          return saver?.saveBest(report.state, telemetry.history);
-      }
-    },
-    flush: () => saver?.flush(),
-    onFailure: failure.fail,
-  });
-  open.defer(() => telemetry.close());
-  // The next attempt overwrites the state buffer, and would fence a pending write.
-  unwind.defer(() => saver?.flush());
-
-  // The operator may learn of a lost node before the heartbeat timeout. A graceful stop is completed first.
-  const onAnnouncement = ({ attempt, rank }: Announcement) => {
-    if (attempt === config.job.attempt || stop !== undefined) return;
-    const message = `rank ${rank} has a new pod in attempt ${attempt}`;
-    failure.fail(new WorkerError({ class: 'peerLost', reason: 'PeerReplaced', message, blamedRank: rank }));
-  };
-  onAnnouncement(announcements.latest);
-  announcements.on('change', onAnnouncement);
-  open.defer(() => void announcements.off('change', onAnnouncement));
-
+export async function work(context: Context, resources: Resources): Promise<Termination | undefined> {
+  const attempt = new Attempt(context, resources);
   try {
+    const group = await attempt.join();
+    const agreed = await attempt.rendezvous(group);
+    const trained = await attempt.train(agreed);
+    return await attempt.finish(group, agreed, trained);
+  } catch (error) {
+    throw await attempt.abort(error);
+  }
+}
+
+/** The phases of an attempt, and the events of the compute thread and the group, which arrive during any phase. */
+class Attempt {
+  readonly #context: Context;
+  readonly #resources: Resources;
+  readonly #failure = new FirstFailure();
+  readonly #tracker = new ValidationTracker();
+  readonly #saver: Saver | undefined;
+  readonly #joined = Promise.withResolvers<Member>();
+  readonly #gracePeriodEnd = Promise.withResolvers<void>();
+  #group: Group | undefined;
+  #backend: Backend | undefined;
+  #stop: Stop | undefined;
+  #cleaning: Promise<void> | undefined;
+
+  constructor(context: Context, resources: Resources) {
+    const { config, log } = context;
+    const { telemetry, retained, build, open, unwind } = resources;
+    const { announcements, credentials } = retained;
+    this.#context = context;
+    this.#resources = resources;
+    this.#saver = openSaver(context, this.#failure, telemetry);
+
+    const warn = (message: string) => log.warn(message);
+    const [survivor] = config.replacement?.survivors.map((address) => new RecoveryPeer(address, credentials)) ?? [];
+    build.attach({
+      store:
+        config.rank === 0
+          ? openRank0Store(cacheDirectory(context), warn, survivor)
+          : openPeerStore(this.#joined.promise, warn),
+      onReport: (report) => this.#onReport(report),
+      flush: () => this.#saver?.flush(),
+      onFailure: this.#failure.fail,
+    });
+    open.defer(() => telemetry.close());
+    // The next attempt overwrites the state buffer, and would fence a pending write.
+    unwind.defer(() => this.#saver?.flush());
+
+    this.#onAnnouncement(announcements.latest);
+    announcements.on('change', this.#onAnnouncement);
+    open.defer(() => void announcements.off('change', this.#onAnnouncement));
+  }
+
+  async join(): Promise<Group> {
+    const { telemetry, retained, build, open } = this.#resources;
+    const { config, log } = this.#context;
     // Runs before rendezvous, so that an unwritable volume is reported immediately instead of after hours of training.
-    if (saver !== undefined) await failure.race(saver.begin(jobFileOf(config)));
-    group = openGroup(context, retained, {
+    if (this.#saver !== undefined) await this.#failure.race(this.#saver.begin(jobFileOf(config)));
+    const group = openGroup(this.#context, retained, {
       onLoss: (loss) => telemetry.recordLoss(loss),
       stopStep: () => telemetry.unreachedStep,
-      onStop: (agreed) => {
-        stop = agreed;
-        compute.stop(agreed.afterStep);
+      onStop: (stop) => {
+        this.#stop = stop;
+        build.compute.stop(stop.afterStep);
       },
-      decide: (step, metrics) => tracker.decide(step, metrics),
+      decide: (step, metrics) => this.#tracker.decide(step, metrics),
       onConfusionMatrix: (matrix) => telemetry.recordConfusionMatrix(matrix),
       onStraggler: (straggler) => telemetry.recordStraggler(straggler),
       onValidationDecision: ({ stopReason, ...result }) => {
         if (config.rank === 0) log.info(formatValidation(result));
-        else tracker.decide(result.step, result.metrics);
+        else this.#tracker.decide(result.step, result.metrics);
         telemetry.validated(result);
-        compute.sendValidationDecision({ isBest: result.isBest, stopReason });
+        build.compute.sendValidationDecision({ isBest: result.isBest, stopReason });
       },
-      onEnd: failure.fail,
+      onEnd: this.#failure.fail,
     });
+    this.#group = group;
     open.defer(group.close);
-    const gracePeriodEnd = stopOnSigterm(context, group, failure, open);
+    this.#stopOnSigterm(group);
+    await this.#failure.race(group.member.join());
+    this.#joined.resolve(group.member);
+    return group;
+  }
 
-    await failure.race(group.member.join());
-    joined.resolve(group.member);
-    const first = await failure.race(building);
-    group.coordinator?.offerExecutables(executables);
-    log.info('joined the process group and built the model');
-    backend = await openBackend(context, { group, compute, built: first, onFailure: failure.fail });
+  async rendezvous(group: Group): Promise<RendezvousResult> {
+    const { telemetry, retained, build, open } = this.#resources;
+    const { compute } = build;
+    const built = await this.#failure.race(build.building);
+    group.coordinator?.offerExecutables(retained.executables);
+    this.#context.log.info('joined the process group and built the model');
+    const backend = await openBackend(this.#context, { group, compute, built, onFailure: this.#failure.fail });
+    this.#backend = backend;
     open.defer(backend.close);
     telemetry.countBytes(backend.sentBytes);
-    const agreed = await failure.race(rendezvous(context, { group, backend, compute, saver, retained }));
+    return await this.#failure.race(
+      rendezvous(this.#context, { group, backend, compute, saver: this.#saver, retained }),
+    );
+  }
+
+  async train(agreed: RendezvousResult): Promise<TrainResult> {
+    const { telemetry, retained, build } = this.#resources;
+    const { log } = this.#context;
     const { built, plan, constants, state } = agreed;
     for (const choice of built.choices) log.info(choice);
     log.info(
@@ -148,42 +148,120 @@ export async function work(
         ? `training ${built.parameters} parameters from step ${state.step} to ${agreed.steps}`
         : `nothing to train: all ${state.step} steps are already complete`,
     );
-    tracker.begin(built.monitor, state.earlyStopping);
+    this.#tracker.begin(built.monitor, state.earlyStopping);
     telemetry.started(built, { plan, constants }, state.step, agreed);
-    const cleaning = cleanUpDeletedJobs(context);
-    const { finished, weightsDigest } = await failure.race(train(compute, agreed, snapshots));
+    this.#cleaning = cleanUpDeletedJobs(this.#context);
+    const { finished, weightsDigest } = await this.#failure.race(train(build.compute, agreed, retained.snapshots));
     if (finished.stoppedEarly !== undefined)
       log.info(`stopped early after step ${finished.state.step}: ${finished.stoppedEarly}`);
     telemetry.ended(finished, weightsDigest);
+    return { finished, weightsDigest };
+  }
+
+  /** Compares the final weights of all ranks, and saves the last checkpoint, the model and the result. */
+  async finish(
+    group: Group,
+    { outcome }: RendezvousResult,
+    { finished, weightsDigest }: TrainResult,
+  ): Promise<Termination | undefined> {
+    const { telemetry } = this.#resources;
+    const { config, log } = this.#context;
+    const { state, stopped } = finished;
     const save = async () => {
-      saver?.save(tracker.attachTo(finished.state), telemetry.history);
-      await saver?.flush();
+      this.#saver?.save(this.#tracker.attachTo(state), telemetry.history);
+      await this.#saver?.flush();
     };
     // After SIGTERM the worker may be killed at any time, so it saves immediately. On normal completion, rank 0 saves
     // only after all ranks have reported identical weights.
     // The state after a stop stays valid if a peer is killed, so only the grace period limits that write.
-    if (finished.stopped) await Promise.race([save(), gracePeriodEnd]);
-    await failure.race(group.member.done({ step: finished.state.step, weightsDigest }));
-    if (!finished.stopped && agreed.outcome === undefined) {
-      await failure.race(save());
+    if (stopped) await Promise.race([save(), this.#gracePeriodEnd.promise]);
+    await this.#failure.race(group.member.done({ step: state.step, weightsDigest }));
+    if (!stopped && outcome === undefined) {
+      await this.#failure.race(save());
       telemetry.exported(
-        await saver?.writeModel(config.job, finished.state, telemetry.history).catch(warnExportFailed(log)),
+        await this.#saver?.writeModel(config.job, state, telemetry.history).catch(warnExportFailed(log)),
       );
     }
 
-    if (stop !== undefined && finished.stopped) return stopTermination(context, stop, finished.state.step);
-    await cleaning;
+    if (this.#stop !== undefined && stopped) return stopTermination(this.#context, this.#stop, state.step);
+    await this.#cleaning;
     const ended = await telemetry.report();
-    if (agreed.outcome === undefined) {
-      await saver?.saveResult(ended, trainingDigest(config)).catch((error: Error) => log.warn(error.message));
+    if (outcome === undefined) {
+      await this.#saver?.saveResult(ended, trainingDigest(config)).catch((error: Error) => log.warn(error.message));
     }
     // Log the report too, since a pod's logs outlive its files.
-    log.info({ report: ended.final }, `finished ${finished.state.step} steps; weights ${weightsDigest}`);
+    log.info({ report: ended.final }, `finished ${state.step} steps; weights ${weightsDigest}`);
     return undefined;
-  } catch (error) {
-    const cause = await firstCause(error, group, context, telemetry.stepsDone);
-    unwind.defer(() => backend?.abort(cause.termination.blamedRank ?? announcements.latest.rank));
-    throw cause;
+  }
+
+  /** Reports a failure to the group, and returns its root cause. */
+  async abort(error: unknown): Promise<WorkerError> {
+    const { telemetry, retained, unwind } = this.#resources;
+    const cause = await firstCause(error, this.#group, this.#context, telemetry.stepsDone);
+    unwind.defer(() => this.#backend?.abort(cause.termination.blamedRank ?? retained.announcements.latest.rank));
+    return cause;
+  }
+
+  #onReport(report: Report): void {
+    // After a rank is lost, other GPUs may briefly continue with partially reduced gradients. Those results must not be
+    // checkpointed.
+    if (this.#failure.hasFailed) return;
+    const { telemetry, retained } = this.#resources;
+    const { log } = this.#context;
+    switch (report.kind) {
+      case 'compiling':
+        this.#group?.coordinator?.restartStartupTimeout();
+        return telemetry.compiling(report.progress);
+      case 'downloading':
+        this.#group?.coordinator?.restartStartupTimeout();
+        return telemetry.downloading(report.progress);
+      case 'completions':
+        return telemetry.generated(report);
+      case 'step':
+        telemetry.stepped(report);
+        this.#group?.member.stepped(report.step, report.loss ?? Number.NaN, telemetry.stepTotals);
+        if (report.reuse !== undefined) log.info(`memory: ${reuseMessage(report.reuse)}`);
+        if (report.warning !== undefined) log.warn(report.warning);
+        return;
+      case 'warning':
+        return log.warn(report.message);
+      case 'memorySnapshot':
+        telemetry.memorySnapshotTaken(report.position.step, report.pauseSeconds);
+        return retained.snapshots?.commit({ ...this.#tracker.attachTo(report.position), history: telemetry.history });
+      case 'recorded':
+        return telemetry.recorded(report.recorded);
+      case 'validationReport':
+        return this.#group?.member.reportValidation(report.measured);
+      case 'snapshot':
+        log.info(`the snapshot of step ${report.state.step} took ${report.pauseSeconds.toFixed(3)} s`);
+        return this.#saver?.save(this.#tracker.attachTo(report.state), telemetry.history);
+      case 'best':
+        return this.#saver?.saveBest(report.state, telemetry.history);
+    }
+  }
+
+  /** The operator may learn of a lost node before the heartbeat timeout. A graceful stop is completed first. */
+  readonly #onAnnouncement = ({ attempt, rank }: Announcement): void => {
+    if (attempt === this.#context.config.job.attempt || this.#stop !== undefined) return;
+    const message = `rank ${rank} has a new pod in attempt ${attempt}`;
+    this.#failure.fail(new WorkerError({ class: 'peerLost', reason: 'PeerReplaced', message, blamedRank: rank }));
+  };
+
+  /** On SIGTERM, requests a common stop step. Fails the rank when the grace period is about to expire. */
+  #stopOnSigterm({ member }: Group): void {
+    const { stopping, config } = this.#context;
+    const fail = (when: string) => this.#failure.fail(terminated(config.rank, when));
+    const expire = () => {
+      fail('without a final checkpoint; raise terminationGracePeriodSeconds');
+      this.#gracePeriodEnd.resolve();
+    };
+    const end = () => {
+      if (!member.requestStop()) fail('before it had joined its group');
+      setTimeout(expire, Math.max(gracePeriodMs(config) - times.exitMs, 1000)).unref();
+    };
+    if (stopping.aborted) end();
+    else stopping.addEventListener('abort', end, { once: true });
+    this.#resources.open.defer(() => stopping.removeEventListener('abort', end));
   }
 }
 
@@ -192,28 +270,6 @@ function warnExportFailed(log: Context['log']) {
   return (error: Error): undefined => {
     log.warn(`${error.message}; run hayate export to create the model from the last checkpoint`);
   };
-}
-
-/** On SIGTERM, requests a common stop step. Fails the rank and resolves when the grace period is about to expire. */
-function stopOnSigterm(
-  { stopping, config }: Context,
-  group: Group,
-  failure: FirstFailure,
-  open: AsyncDisposableStack,
-): Promise<void> {
-  const { promise, resolve } = Promise.withResolvers<void>();
-  const expire = () => {
-    failure.fail(terminated(config.rank, 'without a final checkpoint; raise terminationGracePeriodSeconds'));
-    resolve();
-  };
-  const end = () => {
-    if (!group.member.requestStop()) failure.fail(terminated(config.rank, 'before it had joined its group'));
-    setTimeout(expire, Math.max(gracePeriodMs(config) - times.exitMs, 1000)).unref();
-  };
-  if (stopping.aborted) end();
-  else stopping.addEventListener('abort', end, { once: true });
-  open.defer(() => stopping.removeEventListener('abort', end));
-  return promise;
 }
 
 /** The termination after a graceful stop, depending on whether this rank or a peer received SIGTERM. */

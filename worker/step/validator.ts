@@ -1,5 +1,6 @@
 import { setTimeout } from 'node:timers/promises';
 import { validationSchedule } from '../validation/schedule.ts';
+import type { Checkpointer } from './checkpointer.ts';
 import { Completions } from './completions.ts';
 import { Evaluator } from './evaluate.ts';
 import type { RunRequest } from './messages.ts';
@@ -21,6 +22,7 @@ export interface Validator {
 export function openValidator(
   { training, state, rank, worldSize, steps, reportValidation, clock, post, stopAfter, snapshotLock }: RunRequest,
   trainer: Trainer,
+  checkpointer: Checkpointer,
 ): Validator | undefined {
   const { validation, request, data, optimizer } = training;
   const options = request.program.validation;
@@ -68,7 +70,7 @@ export function openValidator(
     while (mustWait()) await Promise.race([snapshotLock?.released(), setTimeout(stopPollMs)]);
     const decision = measures && !isStopping() ? await reportValidation({ step, measures }) : undefined;
     if (decision === undefined) return trainer.stop();
-    if (decision.isBest && savesBest) post({ kind: 'best', state: trainer.snapshot() });
+    if (decision.isBest && savesBest) post({ kind: 'best', state: checkpointer.snapshot() });
     if (step < steps && decision.stopReason !== undefined) trainer.stop(decision.stopReason);
   };
   const begin = async () => {

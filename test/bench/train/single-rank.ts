@@ -73,13 +73,13 @@ export async function trainSingleRank(
     stopAfter: () => observed + 1,
   });
   while (trainer.shouldContinue()) {
-    await trainer.step();
+    await trainer.step(() => ({ isValidationStep: false }));
     if (trainer.completedSteps === defaultWarmUpSteps) await pause?.();
     await setImmediate(); // as in runTraining
   }
   const peakBytes = engine.peakBytes();
-  // The final snapshot of a large model takes seconds, and disposing an XLA engine frees its buffers anyway.
-  if (engine.compiler === undefined) await trainer.finish();
+  // Disposing an XLA engine frees its buffers anyway.
+  if (engine.compiler === undefined) await trainer.finish(async () => state);
   const [first, last] = [endedMs[warmupSteps - 1], endedMs[counted - 1]] as [number, number];
   return {
     peakBytes,
