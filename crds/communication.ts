@@ -29,6 +29,12 @@ export const communication = z
         'Element type of the all-reduce. BFloat16 halves the bytes that GPUs send, and accumulates in float32. Engines other than xla log a warning and use Float32, the default.',
       ),
     transport,
+    requireRdma: z
+      .boolean()
+      .optional()
+      .describe(
+        'If true, a GPU job of several nodes fails at startup if NCCL falls back to TCP sockets. By default it trains, and gets the condition NetworkDegraded if its pods have an RDMA device. Has no effect on CPUs.',
+      ),
     port: z
       .int32()
       .min(1024)

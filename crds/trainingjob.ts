@@ -13,6 +13,7 @@ import type { ObjectMeta } from './object-meta.ts';
 import { program } from './program.ts';
 import { recovery } from './recovery.ts';
 import { scheduling, schedulingStatus, schedulingWhileSuspended } from './scheduling.ts';
+import type { WarningType } from './warnings.ts';
 import { workers } from './workers.ts';
 import { batchSizeDivisible, worldSizeOf } from './world-size.ts';
 
@@ -217,7 +218,8 @@ export type ConditionType =
   | 'Straggler'
   | 'Suspended'
   | 'Succeeded'
-  | 'Failed';
+  | 'Failed'
+  | WarningType;
 
 const condition = z.object({
   // Not an enum: after a rollback, the operator must read conditions written by a newer version.
@@ -265,6 +267,12 @@ export const progress = z.object({
     .optional()
     .describe('Lower bound on the step time, assuming an optimal all-reduce schedule.'),
   memory: z.object({ predicted: decimal, measured: decimal, device: decimal.optional() }).optional(),
+  network: z
+    .object({ name: z.string().max(64), nodes: z.int32().optional(), busBytesPerSecond: decimal.optional() })
+    .optional()
+    .describe(
+      'name: the network that NCCL chose between nodes, such as IB or Socket; TCP or gRPC on CPUs. nodes: the number of nodes that NCCL sees. busBytesPerSecond: the bus bandwidth of the all-reduce, measured at startup.',
+    ),
   engine: z.string().max(64).optional(),
   weightsDigest: z.string().max(128).optional(),
   time,

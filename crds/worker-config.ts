@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { replacement } from './recovery.ts';
 import { trainingJobSpec } from './trainingjob.ts';
 import { compatibilityWith, droppedFields, version, versionAdvice, withoutUnknownFields } from './version.ts';
+import { reportedWarnings } from './warnings.ts';
 
 /** Environment variable that holds the worker config. */
 export const configVariable = 'HAYATE_CONFIG';
@@ -180,6 +181,17 @@ export function describeStraggler({ rank, cause, delaySeconds }: Straggler): str
   return `rank ${rank} is a straggler: it ${action} ${Number(delaySeconds.toPrecision(2))} s longer per step than the median rank; ${advice}`;
 }
 
+/** The network of a job with several ranks. */
+const network = z.object({
+  /** NCCL's name for it, such as `IB`, `AWS Libfabric` or `Socket`. On CPUs, `TCP` or `gRPC`. */
+  name: z.string(),
+  /** Number of nodes, as NCCL counts them. Within one node, NCCL prefers NVLink and shared memory. Unset on CPUs. */
+  nodes: z.int32().optional(),
+  /** Bus bandwidth of the all-reduce, measured at startup. */
+  busBytesPerSecond: z.number().optional(),
+});
+export type Network = z.output<typeof network>;
+
 /** Response of rank 0 to `GET /status`. The operator copies it into the job status if uid and attempt match. */
 export const workerReport = z.object({
   job: z.object({ uid: z.string(), attempt: z.int() }),
@@ -198,6 +210,8 @@ export const workerReport = z.object({
   stepSeconds: z.number().optional(),
   exposedCommunicationSeconds: z.number().optional(),
   straggler: straggler.optional(),
+  network: network.optional(),
+  warnings: reportedWarnings.optional(),
   /** Set while the worker waits for the replacement of this rank. All workers serve /status during that time. */
   lostPeer: z.object({ rank: z.int32(), message: z.string() }).optional(),
   /** See `limits` in {@link finalReport}. */
@@ -250,7 +264,9 @@ export const finalReport = z.object({
   seconds: z.number(),
   /** Steps run by this process and their total duration. `dataSeconds` is the part spent waiting for data. */
   trained: z.object({ steps: z.int(), seconds: z.number(), dataSeconds: z.number() }),
+  warnings: reportedWarnings.optional(),
   communication: z.object({
+    network: network.optional(),
     bytesByCollective: z.record(z.string(), z.number()),
     bucketsByCollective: z.record(z.string(), z.number()),
     exposedSeconds: z.number(),

@@ -8,7 +8,8 @@ import {
   type TrainingJobStatus,
   trainingJobStatus,
 } from '@hayate/crds/trainingjob.ts';
-import type { ReportedValidation, WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { ReportedWarning } from '@hayate/crds/warnings.ts';
+import type { Network, ReportedValidation, WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { NetworkPolicy, Pod, Service } from '../kube/core.ts';
 import { controllerOf, type KubeObject } from '../kube/object.ts';
 import type { Cache } from '../kube/store.ts';
@@ -30,6 +31,7 @@ interface Reported {
   /** Messages on how well the initial weights match the model. Empty if this attempt did not load them. */
   initialWeights: readonly string[];
   straggler: WorkerReport['straggler'];
+  warnings: readonly ReportedWarning[];
   progress: Omit<Progress, 'time'>;
   checkpoint?: NonNullable<TrainingJobStatus['checkpoint']>;
   overdueCheckpointStep?: number | undefined;
@@ -144,6 +146,7 @@ function reported(report: WorkerReport): Reported {
     overdueCheckpointStep: report.overdueCheckpointStep,
     initialWeights: report.initialWeights ?? [],
     straggler: report.straggler,
+    warnings: report.warnings ?? [],
     progress: {
       step,
       totalSteps,
@@ -152,6 +155,7 @@ function reported(report: WorkerReport): Reported {
       ...(best === undefined ? {} : { best: inDecimals(best) }),
       ...(stoppedEarly === undefined ? {} : { stoppedEarly: stoppedEarly.slice(0, 1024) }),
       ...(memory === undefined ? {} : { memory: peaksOf(memory) }),
+      ...(report.network && { network: networkOf(report.network) }),
       engine: engine.slice(0, 64),
       ...(weightsDigest === undefined ? {} : { weightsDigest: weightsDigest.slice(0, 128) }),
     },
@@ -170,6 +174,14 @@ function peaksOf({ predictedBytes, measuredBytes, deviceBytes }: NonNullable<Wor
     predicted: decimal(predictedBytes, 15),
     measured: decimal(measuredBytes, 15),
     ...(deviceBytes === undefined ? {} : { device: decimal(deviceBytes, 15) }),
+  };
+}
+
+function networkOf({ name, nodes, busBytesPerSecond }: Network) {
+  return {
+    name: name.slice(0, 64),
+    ...(nodes !== undefined && { nodes }),
+    ...(busBytesPerSecond !== undefined && { busBytesPerSecond: decimal(busBytesPerSecond, 3) }),
   };
 }
 

@@ -229,6 +229,29 @@ describe('planJob: progress', () => {
     assert.deepEqual(cluster.events, ['Started', 'Running']);
   });
 
+  it("shows the workers' warnings as conditions and events, until an attempt runs without them", () => {
+    const cluster = runningCluster();
+    const message = 'rank 1 uses sockets';
+    const network = { name: 'Socket', nodes: 2, busBytesPerSecond: 1_234_567_890 };
+    const warnings = [
+      { reason: 'SocketFallback', message },
+      { reason: 'Succeeded', message: 'from a newer worker' },
+    ];
+    cluster.report = { ...report(1), network, warnings };
+    cluster.reconcile();
+    cluster.reconcile();
+    assert.equal(cluster.condition('NetworkDegraded'), 'True SocketFallback');
+    assert.equal(cluster.condition('WorkerWarning'), 'True UnknownWarning');
+    assert.deepEqual(cluster.status.progress?.network, { name: 'Socket', nodes: 2, busBytesPerSecond: '1230000000' });
+    assert.deepEqual(cluster.events, ['Started', 'Running', 'SocketFallback', 'UnknownWarning']);
+    cluster.report = undefined;
+    cluster.reconcile();
+    assert.equal(cluster.condition('NetworkDegraded'), 'True SocketFallback');
+    cluster.report = report(1);
+    cluster.reconcile();
+    assert.equal(cluster.condition('NetworkDegraded'), 'False Resolved');
+  });
+
   it('names a straggler in a condition and an event, until it recovers or the attempt ends', () => {
     const cluster = runningCluster();
     const after = (cause?: 'data' | 'compute') => {

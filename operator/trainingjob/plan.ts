@@ -14,6 +14,7 @@ import { withYielding } from './placement/yielding.ts';
 import { afterRejection } from './rejection.ts';
 import { serviceAccountProblem } from './service-account.ts';
 import { withGoodput } from './status/goodput.ts';
+import { workerWarningEvents } from './status/warnings.ts';
 
 /**
  * Pure planner for a TrainingJob. A job is in one of four states: finished, suspended, between attempts (attempt 0,
@@ -41,7 +42,8 @@ export function planJob(observed: Observed, settings: PlanSettings): Plan {
 /** Decides the status to write after a plan's actions have run. Only their `rejection` reveals an exhausted quota. */
 export function planOutcome(observed: Observed, plan: Plan, rejection?: ApiError): Omit<Plan, 'actions'> {
   const outcome = withYielding(observed, rejection === undefined ? plan : afterRejection(observed, plan, rejection));
-  return { ...outcome, status: withGoodput(observed, outcome.status) };
+  const events = [...workerWarningEvents(observed.status, outcome.status), ...outcome.events];
+  return { ...outcome, events, status: withGoodput(observed, outcome.status) };
 }
 
 function withOverdueEvent(plan: Plan, before: TrainingJobStatus): Plan {

@@ -1,3 +1,5 @@
+import { type WarningReason, warningConditions } from '@hayate/crds/warnings.ts';
+
 /** Every reason that a condition can have. Each needs an entry in docs/guides/runbook.md. */
 export const conditionReasons = [
   // Lifecycle
@@ -66,6 +68,9 @@ export const conditionReasons = [
   'Written',
   'Loaded',
   'NoStraggler',
+  // Warnings of workers
+  ...(Object.keys(warningConditions) as WarningReason[]),
+  'Resolved',
 ] as const;
 
 export type ConditionReason = (typeof conditionReasons)[number];

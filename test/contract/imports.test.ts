@@ -17,9 +17,9 @@ const offenders = (where: (source: Source) => boolean, forbidden: (target: strin
 
 /** Pure modules: no IO, clock or randomness. */
 const pure = [
-  /^crds\/(accelerator|communication|credentials|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|exit-codes|object-meta|nearest|failure-policy|managed-by|job-defaults|memory|goodput|scheduling|pod-template|quantity|recovery|version)\.ts$/,
+  /^crds\/(accelerator|communication|credentials|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|exit-codes|object-meta|nearest|failure-policy|managed-by|job-defaults|memory|goodput|scheduling|pod-template|quantity|recovery|version|warnings)\.ts$/,
   /^crds\/schema\//,
-  /^operator\/trainingjob\/status\/(end-attempt|goodput|straggler|status)\.ts$/,
+  /^operator\/trainingjob\/status\/(end-attempt|goodput|straggler|status|warnings)\.ts$/,
   /^operator\/trainingjob\/(gang\/[a-z-]+|placement\/(membership|yielding))\.ts$/,
   /^operator\/trainingjob\/(plan|batches|decision|conditions|advice|restart|recovery|rejection|removal|startup|spec-change|service-account|metrics)\.ts$/,
   /^operator\/kube\/(merge-diff|object)\.ts$/,

@@ -12,6 +12,7 @@ import {
   type Rejection,
   type ValidationDecision,
   type ValidationReport,
+  type Warning,
 } from './generated/control.ts';
 import {
   type Effect,
@@ -39,6 +40,7 @@ export interface CoordinatorOptions {
   onConfusionMatrix?: ((matrix: number[][]) => void) | undefined;
   /** See {@link StragglerDetector}. */
   onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
+  onWarning?: ((warning: Warning) => void) | undefined;
 }
 
 /** The coordinator's outbound side of a member connection. */
@@ -124,6 +126,8 @@ export class Coordinator {
           this.#apply({ kind, rank, afterStep: this.#options.stopStep() });
         } else if (kind === 'validationReport') {
           this.#onValidationReport(rank, value);
+        } else if (kind === 'warning') {
+          this.#options.onWarning?.(value);
         } else {
           if (kind === 'heartbeat') this.#losses.add(rank, value.step, value.losses);
           if (kind === 'heartbeat' && value.totals) this.#stragglers.record(rank, value.totals);

@@ -14,6 +14,7 @@ import type {
   Stop,
   ValidationDecision,
   ValidationReport,
+  Warning,
 } from './generated/control.ts';
 import { parseFailureClass } from './quorum.ts';
 
@@ -163,6 +164,11 @@ export class Member {
   /** Sends this rank's validation metrics. The response arrives through `onValidationDecision`. */
   reportValidation(value: ValidationReport): void {
     this.#link?.send({ $case: 'validationReport', value });
+  }
+
+  /** Sends a warning to rank 0, which reports it to the operator. */
+  warn({ reason, message }: Warning): void {
+    this.#link?.send({ $case: 'warning', value: { reason, message: message.slice(0, maxCharacters) } });
   }
 
   /**

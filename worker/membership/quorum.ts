@@ -61,7 +61,7 @@ export type Quorum = { joined: ByRank<Joined> } & (
 );
 
 /** Messages that change the quorum after the hello. */
-type LaterMessage = Exclude<MemberMessage, { $case: 'hello' | 'stopRequest' | 'validationReport' }>;
+type LaterMessage = Exclude<MemberMessage, { $case: 'hello' | 'stopRequest' | 'validationReport' | 'warning' }>;
 
 export type QuorumEvent =
   | { kind: 'hello'; hello: Hello }

@@ -1,4 +1,6 @@
 import { availableParallelism } from 'node:os';
+import type { Warning } from '@hayate/crds/warnings.ts';
+import type { Network } from '@hayate/crds/worker-config.ts';
 import { peerLostError } from '../communication/all-reduce-error.ts';
 import { defaultChannels, startChannels } from '../communication/channels.ts';
 import { type SentBytes, sentBytes } from '../communication/device/sent-bytes.ts';
@@ -39,6 +41,8 @@ export interface BackendOptions {
   compute: ComputeLink;
   built: BuildSummary;
   onFailure: (error: Error) => void;
+  onNetwork: (network: Network) => void;
+  onWarning: (warning: Warning) => void;
 }
 
 /** Uses NCCL if the engine has it, and comm threads otherwise. Throws AllReduceError `portInUse`. */
@@ -49,7 +53,7 @@ export async function openBackend(context: Context, options: BackendOptions): Pr
 
 async function openChannels(
   { config, environment }: Context,
-  { group, built, onFailure }: BackendOptions,
+  { group, built, onFailure, onNetwork }: BackendOptions,
 ): Promise<Backend> {
   const channels = await startChannels({
     ...listenAddress(environment, config.communication.port + 1 + (environment.process ?? 0)),
@@ -73,6 +77,7 @@ async function openChannels(
         ranks.map((peer) => ({ host: peer.host ?? '', port: peer.port, channels: peer.channels })),
       );
       const { name, reason } = channels.transport;
+      onNetwork({ name: name === 'tcp' ? 'TCP' : 'gRPC' });
       const choices = [...built.choices, `all-reduce uses ${name === 'tcp' ? 'TCP' : 'gRPC'}: ${reason}`];
       // Channels send float32, also for gradients that the engine has rounded to bfloat16.
       const buckets = built.buckets.map((bucket) => ({ ...bucket, elementBytes: undefined }));

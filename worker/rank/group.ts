@@ -21,6 +21,7 @@ export interface GroupHandlers {
   decide: CoordinatorOptions['decide'];
   onConfusionMatrix?: CoordinatorOptions['onConfusionMatrix'];
   onStraggler: CoordinatorOptions['onStraggler'];
+  onWarning: CoordinatorOptions['onWarning'];
   onValidationDecision: (decision: ValidationDecision) => void;
   onEnd: (error: unknown) => void;
 }
@@ -62,6 +63,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
           decide: handlers.decide,
           onConfusionMatrix: handlers.onConfusionMatrix,
           onStraggler: handlers.onStraggler,
+          onWarning: handlers.onWarning,
         });
   const resolve = resolver(environment.hostsFile);
   let rank0: Address | undefined;

@@ -86,7 +86,11 @@ export const finished: Termination = { class: 'done', reason: 'Finished', messag
 export function terminationText(termination: Termination, rank: number, last?: WorkerReport): string {
   // Many metrics or long weight names can exceed the size limit.
   const isLong = Buffer.byteLength(JSON.stringify(last ?? {})) > maxTerminationBytes / 2;
-  const report = last && isLong ? { ...last, validation: undefined, best: undefined, initialWeights: undefined } : last;
+  const warnings = last?.warnings
+    ?.slice(0, 4)
+    .map((each) => ({ ...each, message: abbreviated(each.message, 1600 / Math.min(4, last.warnings?.length ?? 1)) }));
+  const report =
+    last && isLong ? { ...last, validation: undefined, best: undefined, initialWeights: undefined, warnings } : last;
   const { class: cause, reason, step, blamedRank } = termination;
   const text = (message: string) =>
     JSON.stringify({
@@ -103,6 +107,12 @@ export function terminationText(termination: Termination, rank: number, last?: W
     message = `${message.slice(0, Math.floor(message.length * 0.8))}…`;
   }
   return text(message);
+}
+
+function abbreviated(text: string, maxBytes: number): string {
+  let kept = text;
+  while (Buffer.byteLength(JSON.stringify(kept)) > maxBytes) kept = `${kept.slice(0, Math.floor(kept.length * 0.8))}…`;
+  return kept;
 }
 
 function named(

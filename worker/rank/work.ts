@@ -1,4 +1,5 @@
 import { setImmediate } from 'node:timers/promises';
+import type { Warning } from '@hayate/crds/warnings.ts';
 import { jobFileOf } from '../checkpoint/jobs.ts';
 import type { Termination } from '../errors/termination.ts';
 import { formatValidation } from '../format.ts';
@@ -107,6 +108,7 @@ class Attempt {
       decide: (step, metrics) => this.#tracker.decide(step, metrics),
       onConfusionMatrix: (matrix) => telemetry.recordConfusionMatrix(matrix),
       onStraggler: (straggler) => telemetry.recordStraggler(straggler),
+      onWarning: (warning) => telemetry.recordWarning(warning),
       onValidationDecision: ({ stopReason, ...result }) => {
         if (config.rank === 0) log.info(formatValidation(result));
         else this.#tracker.decide(result.step, result.metrics);
@@ -129,7 +131,14 @@ class Attempt {
     const built = await this.#failure.race(build.building);
     group.coordinator?.offerExecutables(retained.executables);
     this.#context.log.info('joined the process group and built the model');
-    const backend = await openBackend(this.#context, { group, compute, built, onFailure: this.#failure.fail });
+    const backend = await openBackend(this.#context, {
+      group,
+      compute,
+      built,
+      onFailure: this.#failure.fail,
+      onNetwork: (network) => telemetry.connected(network),
+      onWarning: (warning) => this.#warn(warning),
+    });
     this.#backend = backend;
     open.defer(backend.close);
     telemetry.countBytes(backend.sentBytes);
@@ -202,6 +211,12 @@ class Attempt {
     return cause;
   }
 
+  /** Logs a warning and has rank 0 report it, so that it becomes a condition of the job. */
+  #warn(warning: Warning): void {
+    this.#context.log.warn(warning.message);
+    void this.#joined.promise.then((member) => member.warn(warning));
+  }
+
   #onReport(report: Report): void {
     // After a rank is lost, other GPUs may briefly continue with partially reduced gradients. Those results must not be
     // checkpointed.
@@ -224,7 +239,9 @@ class Attempt {
         if (report.warning !== undefined) log.warn(report.warning);
         return;
       case 'warning':
-        return log.warn(report.message);
+        return report.reason === undefined
+          ? log.warn(report.message)
+          : this.#warn({ ...report, reason: report.reason });
       case 'memorySnapshot':
         telemetry.memorySnapshotTaken(report.position.step, report.pauseSeconds);
         return retained.snapshots?.commit({ ...this.#tracker.attachTo(report.position), history: telemetry.history });

@@ -1,3 +1,4 @@
+import type { WarningReason } from '@hayate/crds/warnings.ts';
 import type { Completion } from '../checkpoint/history.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { CompiledTraining } from '../compile/build.ts';
@@ -69,7 +70,8 @@ export interface RunRequest {
 /** What the training loop reports while it runs. */
 export type TrainingEvent =
   | StepDone
-  | { kind: 'warning'; message: string }
+  /** With a `reason`, the warning also becomes a condition of the job. */
+  | { kind: 'warning'; message: string; reason?: WarningReason }
   /** {@link RunRequest.snapshotBuffer} holds the state at `position`. */
   | { kind: 'memorySnapshot'; position: Omit<TrainingState, 'tensors'>; pauseSeconds: number }
   | { kind: 'recorded'; recorded: RecordedStep }

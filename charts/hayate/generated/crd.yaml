@@ -385,6 +385,9 @@ versions:
                       - Auto
                       - TCP
                       - GRPC
+                  requireRdma:
+                    type: boolean
+                    description: If true, a GPU job of several nodes fails at startup if NCCL falls back to TCP sockets. By default it trains, and gets the condition NetworkDegraded if its pods have an RDMA device. Has no effect on CPUs.
                   port:
                     type: integer
                     description: Port for control messages (gRPC). CPU workers use the following ports for the all-reduce, one per process. GPU workers use NCCL, which chooses its own ports.
@@ -1004,6 +1007,24 @@ versions:
                         description: A decimal number encoded as a string.
                         maxLength: 32
                       device:
+                        type: string
+                        description: A decimal number encoded as a string.
+                        maxLength: 32
+                  network:
+                    type: object
+                    description: "name: the network that NCCL chose between nodes, such as IB or Socket; TCP or gRPC on CPUs. nodes: the number of nodes that NCCL sees. busBytesPerSecond: the bus bandwidth of the all-reduce, measured at startup."
+                    required:
+                      - name
+                    properties:
+                      name:
+                        type: string
+                        maxLength: 64
+                      nodes:
+                        type: integer
+                        minimum: -2147483648
+                        maximum: 2147483647
+                        format: int32
+                      busBytesPerSecond:
                         type: string
                         description: A decimal number encoded as a string.
                         maxLength: 32

@@ -1,5 +1,6 @@
 import type { Failure, Phase, TrainingJob } from '@hayate/crds/trainingjob.ts';
-import type { ReportedValidation, WorkerReport } from '@hayate/crds/worker-config.ts';
+import { type ReportedWarning, warningConditions } from '@hayate/crds/warnings.ts';
+import type { Network, ReportedValidation, WorkerReport } from '@hayate/crds/worker-config.ts';
 
 /** The observed state of a running job. */
 export interface JobState {
@@ -18,6 +19,8 @@ export interface JobState {
   report?: WorkerReport;
   /** Messages about the initial weights, once they have been printed. */
   initialWeights?: readonly string[];
+  /** Messages of the warnings that have been printed. */
+  warned?: readonly string[];
   /** Step of the last printed validation. */
   validatedStep?: number;
   /** When the current attempt was first seen training, and at which step, to estimate the remaining time. */
@@ -34,6 +37,8 @@ export type JobEvent =
   | { event: 'phase'; job: string; phase: Phase; attempt: number; message: string }
   | { event: 'waiting'; job: string; message: string }
   | { event: 'ephemeralModel'; job: string; message: string }
+  | ({ event: 'warning'; job: string } & ReportedWarning)
+  | ({ event: 'network'; job: string } & Network)
   | { event: 'ready'; job: string; ready: number; workers: number }
   | ({ event: 'failure'; job: string } & Omit<Failure, 'time'>)
   | { event: 'initialWeights'; job: string; messages: readonly string[] }
@@ -112,6 +117,8 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
       events.push({ event: 'ephemeralModel', job: state.name, message: kept.message });
     }
   }
+  const raised = status.conditions?.filter(({ type, status }) => warningTypes.has(type) && status === 'True');
+  events.push(...newWarnings(state, raised));
   if (state.phase === 'Starting' && state.ready !== before.ready) {
     events.push({ event: 'ready', job: state.name, ready: state.ready, workers: state.workers });
   }
@@ -134,6 +141,10 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
     state.initialWeights = initialWeights;
     events.push({ event: 'initialWeights', job: state.name, messages: initialWeights });
   }
+  const { network } = report;
+  if (network?.nodes !== undefined && network.busBytesPerSecond !== before.report?.network?.busBytesPerSecond)
+    events.push({ event: 'network', job: state.name, ...network });
+  events.push(...newWarnings(state, report.warnings));
   const { step, totalSteps, loss, samplesPerSecond, stepSeconds, exposedCommunicationSeconds } = report;
   if (step > (before.report?.step ?? 0)) {
     const fields = { loss, samplesPerSecond, stepSeconds, exposedCommunicationSeconds };
@@ -147,6 +158,18 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
     events.push({ event: 'validation', job: state.name, isBest: best?.step === validation.step, ...validation });
   }
   return { state, events };
+}
+
+const warningTypes = new Set<string>(Object.values(warningConditions));
+
+/** Marks `warnings` as printed in `state`. Each arrives twice: in a report, and joined with others in a condition. */
+function newWarnings(state: JobState, warnings: readonly ReportedWarning[] = []): JobEvent[] {
+  const { warned = [] } = state;
+  const added = warnings.filter(
+    ({ message }) => !warned.some((old) => old.includes(message) || message.startsWith(old)),
+  );
+  if (added.length > 0) state.warned = [...warned, ...added.map(({ message }) => message)];
+  return added.map(({ reason, message }) => ({ event: 'warning', job: state.name, reason, message }));
 }
 
 /** Seconds until the last step at the mean step time of this attempt; undefined until that is known. */

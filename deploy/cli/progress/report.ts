@@ -9,6 +9,7 @@ import { sharedVolume } from '../run-directory.ts';
 import type { FollowedJob } from './follow.ts';
 import { isFinished, type JobState, lastRootCause, unrecoverableFailure } from './job-state.ts';
 import { slowdownOf, slowdownText } from './slowdown.ts';
+import { networkText } from './view.ts';
 
 /** The result of a job. `seconds` is the time since its creation; `ranks` is sorted by rank. */
 export interface JobResult {
@@ -55,6 +56,7 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
     ...communicationRows(first, ranks),
     ...memoryRows(first, ranks),
     row('restarts', state.restarts === 0 ? 'none' : restartsText(state)),
+    ...(first.warnings ?? []).map(({ message }) => row('warning', message)),
     ...modelRows(state, first, shown),
   ];
 }
@@ -144,7 +146,7 @@ function weightsText({ worldSize }: FinalReport, ranks: readonly FinalReport[]):
 }
 
 function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): string[] {
-  const { bytesByCollective, bucketsByCollective } = first.communication;
+  const { bytesByCollective, bucketsByCollective, network } = first.communication;
   const used = Object.entries(bytesByCollective).filter(([, bytes]) => bytes > 0);
   const sent = used.map(([collective, bytes]) => {
     const buckets = bucketsByCollective[collective];
@@ -160,6 +162,7 @@ function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): s
     row('all-reduce', `${sent.join(', ')} (rank 0)`),
     row('', `${perStep} exposed communication per step${share}, slowest rank`),
     ...(slowdown === undefined ? [] : [row('', slowdownText(slowdown))]),
+    ...(network?.nodes === undefined ? [] : [row('network', networkText(network))]),
   ];
 }
 
@@ -269,6 +272,7 @@ export function finishedEvent(result: JobResult): object {
     stoppedEarly: first?.stoppedEarly ?? null,
     ranks: ranks.map((r) => ({ rank: r.rank, weightsDigest: r.weightsDigest })),
     communication: {
+      network: first?.communication.network ?? null,
       slowdown: slowdownOf(ranks)?.ratio ?? null,
       bytesByCollective: first?.communication.bytesByCollective ?? {},
       bucketsByCollective: first?.communication.bucketsByCollective ?? {},
@@ -285,6 +289,7 @@ export function finishedEvent(result: JobResult): object {
       measuredReuseBytes: first?.memory.measuredReuseBytes ?? null,
     },
     restarts: state.restarts,
+    warnings: first?.warnings ?? [],
     engine: first?.engine ?? state.report?.engine ?? null,
     device: first?.device ?? null,
     precision: first?.precision ?? null,

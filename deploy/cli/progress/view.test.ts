@@ -351,6 +351,7 @@ describe('finishedEvent', () => {
         bytesByCollective: { 'one-shot': 37_958_451, 'two-shot': 0 },
         bucketsByCollective: { 'one-shot': 2, 'two-shot': 0 },
         exposedSeconds: 7,
+        network: null,
         reasons: ['bucket 0: one-shot, since it is small'],
       },
       memory: {
@@ -362,6 +363,7 @@ describe('finishedEvent', () => {
         plannedReuseBytes: null,
         measuredReuseBytes: null,
       },
+      warnings: [],
       restarts: 0,
       engine: 'wasm',
       device: 'cpu',

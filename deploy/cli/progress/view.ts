@@ -1,4 +1,5 @@
 import { type FailureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
+import type { Network } from '@hayate/crds/worker-config.ts';
 import { digits, formatBytes, formatMetric, formatSeconds, formatValidation } from '@hayate/worker/format.ts';
 import { count, formatRoundedSeconds } from '../format.ts';
 import { isFinished, type JobEvent, type JobState, remainingSeconds } from './job-state.ts';
@@ -98,10 +99,20 @@ export function eventLines(event: JobEvent, state: JobState): string[] {
     case 'waiting':
     case 'ephemeralModel':
       return [`${event.job}: ${event.message}`];
+    case 'warning':
+      return [`${event.job}: warning: ${event.message}`];
+    case 'network':
+      return [`${event.job}: ${networkText(event)}`];
     case 'ready':
     case 'progress':
       return [];
   }
+}
+
+/** Describes NCCL's network: `NCCL uses IB between 8 nodes, bus bandwidth 303 GB/s`. */
+export function networkText({ name, nodes = 1, busBytesPerSecond }: Network): string {
+  const route = nodes > 1 ? `NCCL uses ${name} between ${nodes} nodes` : 'NCCL runs within one node';
+  return busBytesPerSecond === undefined ? route : `${route}, bus bandwidth ${digits(busBytesPerSecond / 1e9)} GB/s`;
 }
 
 function phaseLines(event: Extract<JobEvent, { event: 'phase' }>, state: JobState): string[] {

@@ -9,6 +9,7 @@ import { type Job, selectorOf } from '../desired/labels.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, indexOf, type WorkerState, workerState } from '../restart.ts';
 import { stragglerCondition } from './straggler.ts';
+import { workerWarningConditions } from './warnings.ts';
 
 /** Minimum interval between progress-only status updates. */
 const progressEveryMs = 15_000;
@@ -27,6 +28,7 @@ export function completeStatus(
     ...weightsCondition(observed),
     ...stragglerCondition(observed, desired),
     ...overdueCondition(observed),
+    ...workerWarningConditions(observed),
   ];
   const next = withConditions(kept, identity.generation, nowMs, conditions);
   if (next.phase !== 'Starting') delete next.compilation;

@@ -62,6 +62,7 @@ export interface MemberMessage {
     | { readonly $case: "done"; readonly value: Done }
     | { readonly $case: "peerInfo"; readonly value: PeerInfo }
     | { readonly $case: "validationReport"; readonly value: ValidationReport }
+    | { readonly $case: "warning"; readonly value: Warning }
     | undefined;
 }
 
@@ -191,6 +192,12 @@ export interface Abort {
   readonly class: string;
   /** The rank that failed first, if known. */
   readonly blamedRank?: number | undefined;
+  readonly message: string;
+}
+
+/** A problem that does not stop training, for the job's status. See crds/warnings.ts. */
+export interface Warning {
+  readonly reason: string;
   readonly message: string;
 }
 
@@ -483,6 +490,9 @@ export const MemberMessage: MessageFns<MemberMessage> = {
       case "validationReport":
         ValidationReport.encode(message.body.value, writer.uint32(74).fork()).join();
         break;
+      case "warning":
+        Warning.encode(message.body.value, writer.uint32(82).fork()).join();
+        break;
     }
     return writer;
   },
@@ -570,6 +580,14 @@ export const MemberMessage: MessageFns<MemberMessage> = {
             }
 
             message.body = { $case: "validationReport", value: ValidationReport.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.body = { $case: "warning", value: Warning.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -1694,6 +1712,63 @@ export const Abort: MessageFns<Abort> = {
           }
           case 3: {
             if (tag !== 26) {
+              break;
+            }
+
+            message.message = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseWarning(): Warning {
+  return { reason: "", message: "" };
+}
+
+export const Warning: MessageFns<Warning> = {
+  encode(message: Warning, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.reason !== "") {
+      writer.uint32(10).string(message.reason);
+    }
+    if (message.message !== "") {
+      writer.uint32(18).string(message.message);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Warning {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseWarning() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
               break;
             }
 

@@ -1,4 +1,4 @@
-import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { Network, WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { Counter, Gauge, Histogram, type Metric, Registry } from 'prom-client';
 import type { ValidationResult } from '../../checkpoint/history.ts';
 import type { DeviceMemory } from '../../engine/diagnostics.ts';
@@ -16,6 +16,7 @@ export interface MetricsSource {
   engine: { engine: EngineName } & EngineSettings;
   bytesByCollective: () => Promise<Readonly<Record<string, number>>>;
   compilation: () => CompilationTotals;
+  network: () => Network | undefined;
   memory: () => {
     predictedBytes: number;
     measuredBytes: number;
@@ -137,7 +138,7 @@ export function createMetrics(source: MetricsSource): Metrics {
 }
 
 /** Metrics collected at scrape time. */
-function collected({ bytesByCollective, memory, compilation }: MetricsSource): Metric[] {
+function collected({ bytesByCollective, memory, compilation, network }: MetricsSource): Metric[] {
   return [
     new Counter({
       name: 'hayate_compilation_seconds_total',
@@ -167,6 +168,16 @@ function collected({ bytesByCollective, memory, compilation }: MetricsSource): M
         const sent = Object.entries(await bytesByCollective());
         this.reset();
         for (const [collective, bytes] of sent) this.inc({ collective }, bytes);
+      },
+    }),
+    new Gauge({
+      name: 'hayate_bus_bandwidth_bytes_per_second',
+      help: 'Bus bandwidth of the all-reduce at startup. The label is the network between nodes. Absent with one rank.',
+      labelNames: ['network'],
+      registers: [],
+      collect() {
+        const known = network();
+        if (known?.busBytesPerSecond !== undefined) this.set({ network: known.name }, known.busBytesPerSecond);
       },
     }),
     new Gauge({

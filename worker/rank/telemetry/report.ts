@@ -1,4 +1,5 @@
-import type { FinalReport, Straggler, WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { ReportedWarning } from '@hayate/crds/warnings.ts';
+import type { FinalReport, Network, Straggler, WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
 import {
   type History,
   type Predictions,
@@ -41,6 +42,9 @@ export interface Run {
   trained: { steps: number; seconds: number; dataSeconds: number };
   exposedSeconds: number;
   straggler?: Straggler | undefined;
+  network?: Network;
+  /** Of all ranks. Set on rank 0 only. */
+  warnings?: ReportedWarning[];
   /** Curves since step 0, across restarts. */
   spans: readonly Span[];
   validations: readonly ValidationResult[];
@@ -185,6 +189,8 @@ export function workerReport(run: Run): WorkerReport {
     ...(seconds === undefined ? {} : { stepSeconds: seconds }),
     ...(exposed === undefined ? {} : { exposedCommunicationSeconds: exposed }),
     ...(run.straggler && { straggler: run.straggler }),
+    ...(run.network && { network: run.network }),
+    ...(run.warnings && { warnings: run.warnings }),
     ...(limits && { stepLowerBoundSeconds: limits.stepLowerBoundSeconds }),
     ...(run.built === undefined ? {} : { memory: memoryNow(run, run.built) }),
     ...(run.checkpoint === undefined ? {} : { checkpoint: run.checkpoint }),
@@ -228,7 +234,9 @@ export function finalReport(
     precision: run.settings.precision,
     seconds: end.seconds,
     trained: run.trained,
+    ...(run.warnings && { warnings: run.warnings }),
     communication: {
+      ...(run.network && { network: run.network }),
       bytesByCollective: { ...end.bytesByCollective },
       bucketsByCollective,
       exposedSeconds: run.exposedSeconds,

@@ -158,6 +158,7 @@ describe('telemetry server', () => {
   let device: DeviceMemory | undefined;
   let reuse: Reuse | undefined;
   const metrics = createMetrics({
+    network: () => undefined,
     config: config(),
     compilation: () => ({ compiled: 2, cached: 1, seconds: 3 }),
     engine: { engine: 'native', device: 'gpu', precision: 'tf32' },

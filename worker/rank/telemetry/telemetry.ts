@@ -1,7 +1,14 @@
 import { access, constants } from 'node:fs/promises';
 import path from 'node:path';
 import { defaultStorageTimeoutSeconds } from '@hayate/crds/checkpoint.ts';
-import { describeStraggler, type FinalReport, type Straggler, type WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { ReportedWarning } from '@hayate/crds/warnings.ts';
+import {
+  describeStraggler,
+  type FinalReport,
+  type Network,
+  type Straggler,
+  type WorkerReport,
+} from '@hayate/crds/worker-config.ts';
 import { type Completion, type History, type ValidationResult, withValidation } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
@@ -71,6 +78,7 @@ export class Telemetry {
       engine: { engine: context.engine, ...context.settings },
       bytesByCollective: () => this.#bytesByCollective(),
       compilation: () => this.#compilation.totals,
+      network: () => this.#run.network,
       memory: () => ({
         predictedBytes: this.#run.built?.predictedPeakBytes ?? 0,
         measuredBytes: this.#run.measuredPeakBytes,
@@ -174,6 +182,8 @@ export class Telemetry {
   started(built: BuildSummary, agreed: NonNullable<Run['agreed']>, step: number, earlier: RestoredRun = {}): void {
     const { outcome, history, initialWeights } = earlier;
     const { spans = [], validations = [], timeline, predictions } = history ?? {};
+    const { network } = this.#run;
+    const busBytesPerSecond = 1 / agreed.constants.betaSecondsPerByte;
     this.#run = {
       ...this.#run,
       built,
@@ -182,6 +192,7 @@ export class Telemetry {
       step,
       spans,
       validations,
+      ...(network && Number.isFinite(busBytesPerSecond) && { network: { ...network, busBytesPerSecond } }),
       ...(timeline && { timeline }),
       ...(predictions && { predictions }),
       ...(outcome === undefined ? {} : { outcome }),
@@ -227,6 +238,18 @@ export class Telemetry {
     if (straggler === undefined) log.info(`rank ${this.#run.straggler?.rank} is no longer a straggler`);
     else log.warn(describeStraggler(straggler));
     this.#run = { ...this.#run, straggler };
+  }
+
+  /** Adds a warning to rank 0's reports. Many ranks may have the same problem, so the first of each reason is kept. */
+  recordWarning({ reason, message }: ReportedWarning): void {
+    const { warnings = [] } = this.#run;
+    if (warnings.some((known) => known.reason === reason)) return;
+    this.#run = { ...this.#run, warnings: [...warnings, { reason, message }] };
+  }
+
+  /** Records the network between the ranks. {@link started} adds its bandwidth. */
+  connected(network: Network): void {
+    if (this.#run.worldSize > 1) this.#run = { ...this.#run, network };
   }
 
   /** Records the global mean loss of a recent step. */
