@@ -55,5 +55,5 @@ jobs:
         uses: azure/setup-kubectl@v4
       - run: npm ci
       - if: matrix.tier != 'cluster'
-        run: npx hayate native cpu && npx hayate native xla && npm run bench -- stock-setup
+        run: npx hayate install cpu && npm run bench -- stock-setup
       - run: npm run test:${{ matrix.tier }}

@@ -66,7 +66,8 @@ describe('parseCommand', () => {
       bandwidth: 1e9,
       latency: 0.002,
     });
-    assert.deepEqual(command('native', 'gpu'), { kind: 'native', target: 'gpu' });
+    assert.deepEqual(command('install', 'gpu'), { kind: 'install', target: 'gpu' });
+    assert.deepEqual(command('doctor'), { kind: 'doctor' });
     assert.equal(help('--version'), `${version}\n`);
   });
 

@@ -205,16 +205,22 @@ function defineCommands(program: Command) {
       .addOption(json('job'))
       .addOption(context)
       .addOption(namespace),
-    native: command(
-      'native',
+    install: command(
+      'install',
       'cpu',
-      'Install or diagnose the native engine',
-      'Downloads libraries to your cache directory and builds an engine. Requires Linux on x64, pip and g++.',
-      'cpu installs libtensorflow (1 GB), which trains two to four times as fast as the default engine. gpu installs ' +
-        'XLA and the CUDA libraries for NVIDIA GPUs (2 GB). xla installs XLA for CPUs (0.3 GB), which runs the GPU ' +
-        'code path without a GPU. doctor reports what is installed and why a GPU is or is not used.',
+      'Install XLA, the fast engine',
+      'Downloads XLA to your cache directory. Jobs on this machine then use it by default. Requires Linux on x64 and ' +
+        'pip. A clone of the repository also needs g++.',
+      'cpu installs XLA for CPUs (0.3 GB). gpu installs XLA and the CUDA libraries for NVIDIA GPUs (2 GB).',
       'Exit status: 0 if the engine is ready, 1 if something is missing, 2 for invalid arguments.',
-    ).addArgument(new Argument('<target>', 'an engine, or doctor').choices(['cpu', 'xla', 'gpu', 'doctor'] as const)),
+    ).addArgument(new Argument('<target>', 'the device').choices(['cpu', 'gpu'] as const)),
+    doctor: command(
+      'doctor',
+      '',
+      'Diagnose XLA and the GPUs',
+      'Reports what is installed, which prerequisites are missing, and why a GPU is or is not used.',
+      'Exit status: 0 if XLA loads for CPUs or for GPUs, otherwise 1.',
+    ),
   };
 }
 

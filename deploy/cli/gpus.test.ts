@@ -43,7 +43,7 @@ describe('requireGpus', () => {
   it('says how many are missing, and what to do', () => {
     assert.equal(
       errorFor(['x'], job('a', 4, 'nvidia.com/gpu')),
-      "0.yaml: a needs 4 nvidia.com/gpu, one for each worker; this machine has 1: 3 missing; set workers.replicas to 1, or set workers.resourceName to '' to train on the CPU, or set HAYATE_SHARE_GPU=1 to share GPUs between ranks, which is slow (npx hayate native doctor lists the detected GPUs)",
+      "0.yaml: a needs 4 nvidia.com/gpu, one for each worker; this machine has 1: 3 missing; set workers.replicas to 1, or set workers.resourceName to '' to train on the CPU, or set HAYATE_SHARE_GPU=1 to share GPUs between ranks, which is slow (npx hayate doctor lists the detected GPUs)",
     );
   });
 

@@ -49,5 +49,5 @@ function shortageOf(name: string, workers: TrainingJobSpec['workers'], has: numb
       : `set workers.resourceName to ''`;
   const shared = has === 0 ? '' : ', or set HAYATE_SHARE_GPU=1 to share GPUs between ranks, which is slow';
   const advice = `${fewer}${none} to train on the CPU${shared}`;
-  return `${needs}: ${missing} missing; ${advice} (npx hayate native doctor lists the detected GPUs)`;
+  return `${needs}: ${missing} missing; ${advice} (npx hayate doctor lists the detected GPUs)`;
 }

@@ -73,10 +73,16 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
       return (await lazyCommands.explain())(command, terminal, process.env);
     case 'replay':
       return (await lazyCommands.replayStep())(command, terminal, process.env);
-    case 'native': {
+    case 'install':
+    case 'doctor': {
       const log = (line: string) => terminal.write(`${line}\n`);
       const logError = (line: string) => terminal.writeError(`${line}\n`);
-      return (await lazyCommands.prepareEngine())(command.target, process.env, log, logError);
+      return (await lazyCommands.prepareEngine())(
+        command.kind === 'doctor' ? 'doctor' : command.target,
+        process.env,
+        log,
+        logError,
+      );
     }
   }
 }

@@ -94,7 +94,7 @@ function progress() {
     statPanel({
       title: 'Engine',
       description:
-        'Engine, device and precision. GPUs use `xla`. On CPUs, `native` is the fastest engine; `wasm` means that the native engine was not found on the worker.',
+        'Engine, device and precision. `xla` is the fast engine on GPUs and CPUs; `wasm` means that XLA is not installed on the worker.',
       queries: {
         '{{engine}}, {{device}}, {{precision}}': `max by (engine, device, precision) (hayate_engine_info{${selector}})`,
       },

@@ -16,7 +16,7 @@ const read = (file: string) => readFileSync(path.join(root, file), 'utf8');
 const readPackageJson = (folder: string) => JSON.parse(read(path.join(folder, 'package.json'))) as PackageJson;
 
 const programApi = 'worker/api.ts';
-/** Copied verbatim: examples, and the C++ that `hayate native` compiles. */
+/** Copied verbatim: examples, and the C++ that `hayate install` compiles. */
 const copiedVerbatim = [
   'LICENSE',
   'CHANGELOG.md',
@@ -26,7 +26,6 @@ const copiedVerbatim = [
   'crds/examples/hugging-face/commands.jsonl',
   'crds/examples/hugging-face/smollm2.yaml',
   'deploy/checkpoint-volume.yaml',
-  'worker/engine/native/addon',
   'worker/engine/xla/addon',
 ];
 /** CLI messages refer to these. */

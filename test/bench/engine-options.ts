@@ -33,7 +33,7 @@ export function engineSettings(values: { device: string; precision: string; dete
 }
 
 /** Opens an engine. Throws RangeError if it is not installed. */
-export async function openBenchEngine(name: 'wasm' | 'native' | 'xla', settings: EngineSettings): Promise<Engine> {
+export async function openBenchEngine(name: 'wasm' | 'xla', settings: EngineSettings): Promise<Engine> {
   try {
     return await openEngine(name, settings);
   } catch (error) {

@@ -8,7 +8,7 @@ import { shrink } from './shrink.ts';
 import { Tally } from './tally.ts';
 import type { TestCase } from './test-case.ts';
 
-const usage = `usage: npm run compare -- [--engine wasm|native|xla] [--device cpu|gpu] [--models N] [--seed N] [--from N] [--model JSON]
+const usage = `usage: npm run compare -- [--engine wasm|xla] [--device cpu|gpu] [--models N] [--seed N] [--from N] [--model JSON]
 
 Trains random models on an engine and with stock TensorFlow.js. Prints a minimal reproduction of each mismatch,
 followed by a summary. Exits with code 1 if there was a mismatch.
@@ -35,8 +35,7 @@ if (values.help) {
 }
 
 const settings = engineSettings(values);
-const open = () =>
-  openBenchEngine(values.engine === 'native' || values.engine === 'xla' ? values.engine : 'wasm', settings);
+const open = () => openBenchEngine(values.engine === 'xla' ? values.engine : 'wasm', settings);
 const runComparison = (testCase: TestCase) => compare(open, testCase);
 await shapeBackends(); // also selects the TensorFlow.js CPU backend
 

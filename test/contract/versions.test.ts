@@ -67,7 +67,7 @@ describe('version skew between operator and worker', () => {
       const message = read(minor, 'termination-message.json');
       const parsed = parseWorkerConfig(JSON.stringify(documentFor(read(minor, 'job.json'))));
       assert.ok(parsed.ok);
-      const run = beginRun(parsed.config, 'native', { device: 'gpu', precision: 'tf32' });
+      const run = beginRun(parsed.config, 'xla', { device: 'gpu', precision: 'tf32' });
       const report = workerReport({ ...run, step: 120 });
       const termination = { class: 'program', reason: 'Threw', message: 'x is not defined' } as const;
       assert.partialDeepStrictEqual(JSON.parse(terminationText(termination, 0, report)), message);

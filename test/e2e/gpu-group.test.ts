@@ -41,7 +41,7 @@ function shareOneGpu(suite: Mocha.Suite): void {
   suite.timeout(180_000 * kills);
   before(function () {
     if (!isDryRun && env['HAYATE_TEST_DEVICE'] !== 'gpu') skipTest(this, 'HAYATE_TEST_DEVICE is not gpu');
-    const problem = installProblem(env, isDryRun ? 'xla' : 'gpu');
+    const problem = installProblem(env, isDryRun ? 'cpu' : 'gpu');
     if (problem !== undefined) skipTest(this, problem);
   });
   beforeEach(async () => {

@@ -19,7 +19,7 @@ import { defaultStorage as storage } from '../../worker/storage/open-storage.ts'
 describe('a tensor above 4 GiB @long', function () {
   this.timeout(900_000);
 
-  it('is initialized, hashed, checkpointed, restored, exported, imported and copied through the engines', async () => {
+  it('is initialized, hashed, checkpointed, restored, exported, imported and copied through XLA', async () => {
     using folder = mkdtempDisposableSync(`${tmpdir()}/hayate-large-tensor-`);
     const initializers = {
       tensors: [
@@ -49,12 +49,10 @@ describe('a tensor above 4 GiB @long', function () {
     assert.equal(execFileSync('sh', ['-c', command], { cwd: folder.path }).toString('utf8', 0, 64), digests[0]);
     await restores(async () => readTensor((await readWeights('model.safetensors', folder.path))[0]!, data));
 
-    for (const name of ['native', 'xla'] as const) {
-      const engine = await openEngine(name);
-      const handle = engine.upload(data, shape, 'float32');
-      await restores(() => download(engine, [{ handle, data }]));
-      engine.free(handle);
-      engine.dispose();
-    }
+    const engine = await openEngine('xla');
+    const handle = engine.upload(data, shape, 'float32');
+    await restores(() => download(engine, [{ handle, data }]));
+    engine.free(handle);
+    engine.dispose();
   });
 });

@@ -21,7 +21,7 @@ describe("workers on XLA's CPU plugin @native", function () {
   let xlaEnv: Record<string, string>;
 
   before(function () {
-    const problem = installProblem(env, 'xla');
+    const problem = installProblem(env, 'cpu');
     if (problem !== undefined) skipTest(this, problem);
   });
   beforeEach(() => {

@@ -126,12 +126,10 @@ describe('splitting the global batch over ranks, accumulation steps and validati
   after(() => Promise.all(threads.splice(0).map((thread) => thread.terminate())));
 
   it('does not change the losses, gradients or metrics of random programs', () => checkRandomPrograms('wasm', 5));
-  it('does not change them on the native engine @native', () => checkRandomPrograms('native', 8));
   it('does not change them on the XLA engine @native', () => checkRandomPrograms('xla', 4));
   it('does not change them for 200 programs @long', () => checkRandomPrograms('wasm', 200)).timeout(1_800_000);
 
   describe('a sharded optimizer', () => testSharding({}));
-  describe('a sharded optimizer on the native engine @native', () => testSharding({ engine: 'native' }));
   describe('a sharded optimizer on the XLA engine @native', () => testSharding({ reducer: 'device' }));
 
   for (const program of ['tokenMean', 'sumAndCount', 'kerasMask'] as const) {

@@ -18,6 +18,9 @@ const files = globSync(tier.files, { exclude: ['**/node_modules'] })
 const platformFilter = process.platform === 'linux' ? '' : '^(?!.*@linux)';
 if (platformFilter !== '') console.log(`tests tagged @linux are excluded on ${process.platform}`);
 
+// An empty value selects the default engine, and keeps default-engine.ts from selecting WASM.
+if (tier.usesXla) process.env['HAYATE_ENGINE'] ??= '';
+
 // Most of the time of a cross-process test goes into loading modules.
 process.env['NODE_COMPILE_CACHE'] ??= fileURLToPath(new URL('../../node_modules/.cache/modules', import.meta.url));
 

@@ -18,6 +18,8 @@ export interface Tier {
   parallel: boolean;
   /** A test may skip itself if a prerequisite is missing. In other tiers, a skipped test fails. */
   allowsSkips: boolean;
+  /** Jobs use XLA if it is installed, as they do for users. In other tiers, they use WASM. */
+  usesXla?: true;
 }
 
 const noneFrom = (index: number) => `^(?!.*(${tags.slice(index).join('|')}))`;
@@ -34,7 +36,7 @@ export const tiers = {
   /** Includes the unit tests. */
   integration: { files: everywhere, titles: below('@e2e'), parallel: true, allowsSkips: false },
   e2e: { ...tagged('@e2e'), parallel: false, allowsSkips: true },
-  native: { ...tagged('@native'), parallel: true, allowsSkips: false },
-  gpu: { ...tagged('@gpu'), parallel: false, allowsSkips: true },
-  long: { ...tagged('@long'), parallel: false, allowsSkips: false },
+  native: { ...tagged('@native'), parallel: true, allowsSkips: false, usesXla: true },
+  gpu: { ...tagged('@gpu'), parallel: false, allowsSkips: true, usesXla: true },
+  long: { ...tagged('@long'), parallel: false, allowsSkips: false, usesXla: true },
 } satisfies Record<string, Tier>;

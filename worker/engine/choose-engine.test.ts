@@ -18,16 +18,16 @@ const chosen = (overrides: Partial<EngineOverrides>, request: EngineRequest, ins
 };
 
 describe('chooseEngine', () => {
-  it('defaults to the native CPU engine if it is installed, and to WASM otherwise', () => {
-    assert.equal(chosen({}, onCpu), 'native cpu float32');
-    assert.equal(chosen({ engine: '', device: '' }, onCpu), 'native cpu float32');
+  it('defaults to XLA if it is installed, and to WASM otherwise', () => {
+    assert.equal(chosen({}, onCpu), 'xla cpu float32');
+    assert.equal(chosen({ engine: '', device: '' }, onCpu), 'xla cpu float32');
     assert.equal(chosen({}, onCpu, []), 'wasm cpu float32');
     assert.equal(chosen({}, onCpu, ['gpu']), 'wasm cpu float32');
   });
 
   it('honours HAYATE_ENGINE without fallback, even if that engine is not installed', () => {
     assert.equal(chosen({ engine: 'wasm' }, onCpu), 'wasm cpu float32');
-    assert.equal(chosen({ engine: 'native' }, onCpu, []), 'native cpu float32');
+    assert.equal(chosen({ engine: 'xla' }, onCpu, []), 'xla cpu float32');
   });
 
   it("uses a GPU with the job's precision if the job requests one", () => {
@@ -38,7 +38,7 @@ describe('chooseEngine', () => {
 
   it('honours HAYATE_DEVICE if the job requests no GPU', () => {
     assert.equal(chosen({ device: 'gpu' }, onCpu), 'xla gpu float32');
-    assert.equal(chosen({ device: 'cpu' }, onCpu), 'native cpu float32');
+    assert.equal(chosen({ device: 'cpu' }, onCpu), 'xla cpu float32');
   });
 
   it('runs XLA on the CPU and tfjs-node-gpu on a GPU on request', () => {
@@ -65,15 +65,15 @@ describe('chooseEngine', () => {
     const missing = chosen({}, onGpu, ['cpu']);
     assert.match(
       missing,
-      /^engineMissing: the job requests a GPU, and .* is not installed here; run npx hayate native gpu/,
+      /^engineMissing: the job requests a GPU, and .* is not installed here; run npx hayate install gpu/,
     );
-    assert.match(missing, /npx hayate native doctor/);
+    assert.match(missing, /npx hayate doctor/);
     assert.match(chosen({ device: 'gpu' }, onCpu, ['cpu']), /^engineMissing: HAYATE_DEVICE requests a GPU, and/);
     assert.match(chosen({ engine: 'xla' }, onGpu, ['cpu']), /^engineMissing: /);
   });
 
   it('explains how to resolve conflicting settings', () => {
-    for (const engine of ['wasm', 'cpu', 'native']) {
+    for (const engine of ['wasm', 'cpu']) {
       assert.equal(
         chosen({ engine }, onGpu),
         `configuration: HAYATE_ENGINE is ${engine}, which computes on the CPU, but the job requests a GPU; unset HAYATE_ENGINE, or set workers.resourceName to '' in the manifest`,
@@ -92,7 +92,7 @@ describe('chooseEngine', () => {
   it('reports all unknown values together', () => {
     assert.equal(
       chosen({ engine: 'cuda', device: 'tpu' }, onCpu),
-      'configuration: HAYATE_ENGINE: "cuda" is not one of wasm, cpu, node, native, xla; HAYATE_DEVICE: "tpu" is not one of cpu, gpu',
+      'configuration: HAYATE_ENGINE: "cuda" is not one of wasm, cpu, node, xla; HAYATE_DEVICE: "tpu" is not one of cpu, gpu',
     );
   });
 

@@ -24,12 +24,12 @@ export type EngineChoice =
   /** The engine for GPUs is not installed. */
   | { ok: false; class: 'engineMissing'; settings: EngineSettings; problems: readonly string[] };
 
-const engines: readonly EngineName[] = ['wasm', 'cpu', 'node', 'native', 'xla'];
+const engines: readonly EngineName[] = ['wasm', 'cpu', 'node', 'xla'];
 const devices: readonly EngineSettings['device'][] = ['cpu', 'gpu'];
 const precisions = { Float32: 'float32', TF32: 'tf32', BFloat16: 'bfloat16' } as const;
 
 /**
- * Selects the engine. On the CPU the precedence is HAYATE_ENGINE, the native engine if installed, then WASM. A GPU
+ * Selects the engine. On the CPU the precedence is HAYATE_ENGINE, XLA if installed, then WASM. A GPU
  * uses XLA, or tfjs-node-gpu with HAYATE_ENGINE=node, and never falls back to the CPU.
  */
 export function chooseEngine(
@@ -63,7 +63,7 @@ export function chooseEngine(
     return choose('xla', `${requesterOf(request)} a GPU`);
   }
   if (engine !== undefined) return choose(engine, 'chosen by HAYATE_ENGINE');
-  return isInstalled('cpu') ? choose('native', 'installed on this machine') : choose('wasm', 'the default');
+  return isInstalled('cpu') ? choose('xla', 'installed on this machine') : choose('wasm', 'the default');
 }
 
 /** The requested settings that only XLA implements. */
@@ -76,7 +76,7 @@ function ignoredFields({ device, precision, gradientPrecision, deterministic }: 
 }
 
 function ignoredWarning(engine: EngineName, field: string): string {
-  return `engine ${engine} ignores ${field}; HAYATE_ENGINE=xla supports it`;
+  return `engine ${engine} ignores ${field}; only XLA implements it (see npx hayate install --help)`;
 }
 
 /** Reports environment variables that conflict with a GPU request. */
@@ -85,7 +85,7 @@ function contradictions(overrides: EngineOverrides, request: EngineRequest): str
   if (overrides.device === 'cpu') {
     problems.push(`HAYATE_DEVICE is cpu, but the job requests a GPU; unset HAYATE_DEVICE, or ${withoutGpu}`);
   }
-  if (overrides.engine === 'wasm' || overrides.engine === 'cpu' || overrides.engine === 'native') {
+  if (overrides.engine === 'wasm' || overrides.engine === 'cpu') {
     const either = request.device === 'gpu' ? withoutGpu : 'unset HAYATE_DEVICE';
     problems.push(
       `HAYATE_ENGINE is ${overrides.engine}, which computes on the CPU, but ${requesterOf(request)} a GPU; unset HAYATE_ENGINE, or ${either}`,
@@ -97,8 +97,7 @@ function contradictions(overrides: EngineOverrides, request: EngineRequest): str
 const withoutGpu = "set workers.resourceName to '' in the manifest";
 
 function notInstalled(request: EngineRequest): string {
-  const advice =
-    'run npx hayate native gpu, or use a worker image built with it (npx hayate native doctor shows details)';
+  const advice = 'run npx hayate install gpu, or use a worker image built with it (npx hayate doctor shows details)';
   return `${requesterOf(request)} a GPU, and the engine for GPUs is not installed here; ${advice}`;
 }
 

@@ -9,8 +9,8 @@ import type { Transfer, Transfers } from './transfers.ts';
 import type { Uniform } from './uniform.ts';
 import type { Updates } from './updates.ts';
 
-/** `wasm`, `cpu` and `node` are TensorFlow.js backends; `native` is libtensorflow. `xla` compiles the step. */
-export type EngineName = 'wasm' | 'cpu' | 'node' | 'native' | 'xla';
+/** `wasm`, `cpu` and `node` are TensorFlow.js backends. `xla` compiles the step. */
+export type EngineName = 'wasm' | 'cpu' | 'node' | 'xla';
 
 export type { EngineSettings };
 

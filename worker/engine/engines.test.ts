@@ -30,14 +30,16 @@ describe('node engine @native', () => {
 });
 
 describe('openEngine', () => {
-  it('suggests the install command if the native engine is missing', async () => {
+  it('suggests the install command if XLA is missing', async () => {
     const { XDG_CACHE_HOME: caches } = process.env;
     process.env['XDG_CACHE_HOME'] = '/nowhere';
     try {
       await assert.rejects(
-        openEngine('native'),
+        openEngine('xla'),
         (error: unknown) =>
-          error instanceof EngineError && error.code === 'engineMissing' && /npx hayate native cpu/.test(error.message),
+          error instanceof EngineError &&
+          error.code === 'engineMissing' &&
+          /npx hayate install cpu/.test(error.message),
       );
     } finally {
       if (caches === undefined) delete process.env['XDG_CACHE_HOME'];

@@ -1,5 +1,4 @@
 import { type EagerEngine, type Engine, type EngineName, type EngineSettings, hostFloat32 } from './engine.ts';
-import { openNativeEngine } from './native/open.ts';
 import { openCpuEngine } from './tfjs/cpu.ts';
 import { openNodeEngine } from './tfjs/node.ts';
 import { openWasmEngine } from './tfjs/wasm.ts';
@@ -16,8 +15,6 @@ export async function openEngine(name: EngineName, settings: EngineSettings = ho
       return openCpuEngine();
     case 'node':
       return openNodeEngine(settings.device);
-    case 'native':
-      return openNativeEngine();
     case 'xla':
       return openXlaEngine(settings);
   }

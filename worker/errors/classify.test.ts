@@ -7,8 +7,8 @@ import { AllReduceError } from '../communication/all-reduce-error.ts';
 import { buildTraining } from '../compile/build.ts';
 import { EngineError, type EngineErrorCode } from '../engine/engine.ts';
 import { outOfMemory } from '../engine/host-data.ts';
-import { engineErrorOf } from '../engine/native/errors.ts';
 import { openEngine } from '../engine/open.ts';
+import { engineErrorOf } from '../engine/xla/pjrt/errors.ts';
 import { loadProgram } from '../program/load.ts';
 import { asProgramError } from '../program/program-error.ts';
 import { failureOf, withDoctorHint } from './classify.ts';
@@ -169,8 +169,7 @@ describe('failureOf', () => {
   });
 
   it('distinguishes a retryable device failure from a permanent kernel failure', () => {
-    const addonError = (code: string) =>
-      Object.assign(new Error('stream: unspecified launch failure'), { code, op: '' });
+    const addonError = (code: string) => Object.assign(new Error('stream: unspecified launch failure'), { code });
     const failed = (code: string) => engineErrorOf('MatMul', addonError(code));
     const lost = failureOf(failed('INTERNAL'), 7);
     assert.deepEqual([lost.class, lost.reason, exitCodes[lost.class]], ['deviceFailed', 'KernelFailed', 18]);
@@ -192,7 +191,7 @@ describe('withDoctorHint', () => {
     const two = new EngineError('engineMissing', '2 GPUs are visible; set CUDA_VISIBLE_DEVICES');
     const hinted = withDoctorHint(two, 'gpu');
     assert.ok(hinted instanceof EngineError);
-    assert.match(hinted.message, /^2 GPUs are visible; set CUDA_VISIBLE_DEVICES; npx hayate native doctor checks/);
+    assert.match(hinted.message, /^2 GPUs are visible; set CUDA_VISIBLE_DEVICES; npx hayate doctor checks/);
     assert.deepEqual([failureOf(hinted, undefined).class, hinted.cause], ['engineMissing', two]);
     assert.equal(withDoctorHint(hinted, 'gpu'), hinted);
   });

@@ -1,7 +1,6 @@
 import { AllReduceError, allReduceClasses } from '../communication/all-reduce-error.ts';
 import { EngineError, type EngineErrorCode, type EngineSettings } from '../engine/engine.ts';
 import { outOfMemoryAdvice } from '../engine/host-data.ts';
-import { isAddonError } from '../engine/install/addon-api.ts';
 import { GraphError } from '../graph/graph-error.ts';
 import { withLocation } from '../program/error-location.ts';
 import { ConfigurationError, ProgramError, textOf } from '../program/program-error.ts';
@@ -62,14 +61,16 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
  */
 function engineClass({ code, retryable, cause }: EngineError): Class {
   if (code !== 'kernelFailed') return engineClasses[code];
-  return retryable || (isAddonError(cause) && cause.code === 'INTERNAL') ? 'deviceFailed' : engineClasses[code];
+  return retryable || (cause as NodeJS.ErrnoException | undefined)?.code === 'INTERNAL'
+    ? 'deviceFailed'
+    : engineClasses[code];
 }
 
-/** Appends a `hayate native doctor` hint if the GPU engine failed to open. */
+/** Appends a `hayate doctor` hint if the GPU engine failed to open. */
 export function withDoctorHint(error: unknown, device: EngineSettings['device']): unknown {
   if (device !== 'gpu' || !(error instanceof EngineError) || error.code !== 'engineMissing') return error;
   if (error.message.includes('doctor')) return error;
   const { message, retryable } = error;
-  const advice = 'npx hayate native doctor checks the GPU, driver and libraries';
+  const advice = 'npx hayate doctor checks the GPU, driver and libraries';
   return new EngineError('engineMissing', `${message}; ${advice}`, { retryable, cause: error });
 }

@@ -31,7 +31,7 @@ describe('transformer layers', () => {
       assert.equal(tf.memory().numTensors, before + 1);
     });
 
-    for (const engineName of ['wasm', 'native', 'xla'] as const) {
+    for (const engineName of ['wasm', 'xla'] as const) {
       it(`${name} has PyTorch's loss and gradients on ${engineName}${engineName === 'wasm' ? '' : ' @native'}`, async function () {
         this.timeout(60_000);
         const fusedAttention = engineName === 'xla';

@@ -35,7 +35,6 @@ function normalizedByHand(): IndexedDataset {
 for (const [name, tag] of [
   ['cpu', '@integration'],
   ['wasm', '@integration'],
-  ['native', '@native'],
   ['xla', '@native'],
 ] as const) {
   describe(`uint8 images on the ${name} engine ${tag}`, function () {

@@ -32,7 +32,7 @@ const squareRoot = (batches: readonly (readonly [x: number, y: number])[]): Trai
 
 const tensorBits = ({ finished }: SingleRankResult) => bits({ ...finished.state, step: 0 });
 
-for (const name of ['wasm', 'native', 'xla'] as const) {
+for (const name of ['wasm', 'xla'] as const) {
   describe(`skipping non-finite steps on the ${name} engine${name === 'wasm' ? '' : ' @native'}`, () => {
     let engine: Engine;
     beforeEach(async () => {

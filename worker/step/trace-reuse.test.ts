@@ -1,13 +1,10 @@
 import assert from 'node:assert/strict';
-import { env } from 'node:process';
 import mnist from '../builtin/mnist.ts';
 import { buildTraining } from '../compile/build.ts';
 import type { AddressRange } from '../engine/diagnostics.ts';
-import type { Engine, EngineName } from '../engine/engine.ts';
-import { installProblem } from '../engine/install/installed.ts';
+import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import type { Handle } from '../engine/tensor.ts';
-import { skipTest } from '../engine/testing/skip.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { singleRankReducer } from './loopback.ts';
@@ -51,25 +48,21 @@ async function train(
 }
 
 describe('a traced step', () => {
-  for (const name of ['wasm', 'native'] as const satisfies readonly EngineName[]) {
-    it(`of mnist on the ${name} engine reuses memory as planned, and no two live buffers overlap${name === 'native' ? ' @native' : ''}`, async function () {
-      const problem = name === 'native' ? installProblem(env, 'cpu') : undefined;
-      if (problem !== undefined) skipTest(this, problem);
-      const engine = await openEngine(name);
-      const { training, steps } = await train(engine);
-      const traced = steps.filter(({ reuse }) => reuse !== undefined);
-      assert.deepEqual(
-        traced.map(({ step }) => step),
-        [3],
-      );
-      const { plannedBytes, hitBytes, overlap } = traced[0]!.reuse!;
-      assert.equal(plannedBytes, plannedReuse(training.graph, training.plan.steady.events).plannedBytes);
-      assert.ok(hitBytes > 0 && hitBytes <= plannedBytes, `${hitBytes} of ${plannedBytes} bytes`);
-      assert.equal(overlap, undefined);
-      for (const { warning } of steps) assert.equal(warning, undefined);
-      engine.dispose();
-    });
-  }
+  it('of mnist reuses memory as planned, and no two live buffers overlap', async () => {
+    const engine = await openEngine('wasm');
+    const { training, steps } = await train(engine);
+    const traced = steps.filter(({ reuse }) => reuse !== undefined);
+    assert.deepEqual(
+      traced.map(({ step }) => step),
+      [3],
+    );
+    const { plannedBytes, hitBytes, overlap } = traced[0]!.reuse!;
+    assert.equal(plannedBytes, plannedReuse(training.graph, training.plan.steady.events).plannedBytes);
+    assert.ok(hitBytes > 0 && hitBytes <= plannedBytes, `${hitBytes} of ${plannedBytes} bytes`);
+    assert.equal(overlap, undefined);
+    for (const { warning } of steps) assert.equal(warning, undefined);
+    engine.dispose();
+  });
 
   it('queries the address of each resident handle and of each handle allocated in that step', async () => {
     const { training, queries } = await train(await openEngine('wasm'));

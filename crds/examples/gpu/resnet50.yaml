@@ -1,6 +1,6 @@
 # Two workers, one GPU each, train ResNet-50 on synthetic images.
 #
-# Workers fail if they cannot use a GPU. `npx hayate native gpu` installs the GPU engine, and `npx hayate native doctor`
+# Workers fail if they cannot use a GPU. `npx hayate install gpu` installs the GPU engine, and `npx hayate doctor`
 # checks the installation. `hayate run` needs one GPU per worker, unless HAYATE_SHARE_GPU=1 lets them share one, which
 # is slow. To try the manifest without a GPU, set resourceName to '' and precision to Float32, and use smaller images:
 #   parameters: { imageSize: 32, classes: 10 }

@@ -25,7 +25,7 @@ const onCpu: Prediction = {
   optimizerCosts: [],
   stockPeakBytes: 400 * mib,
 };
-const onGpu: Prediction = { ...onCpu, engine: 'native', settings: { device: 'gpu', precision: 'tf32' } };
+const onGpu: Prediction = { ...onCpu, engine: 'xla', settings: { device: 'gpu', precision: 'tf32' } };
 
 const text = (prediction: Prediction) => predictionLines(prediction).join('\n');
 

@@ -8,7 +8,7 @@ describe('final reports in pod logs', () => {
     worldSize: 4,
     steps: 1,
     weightsDigest: 'a',
-    engine: 'native',
+    engine: 'xla',
     device: 'cpu',
     precision: 'float32',
     seconds: 1,

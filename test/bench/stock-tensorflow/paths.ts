@@ -1,11 +1,10 @@
 import path from 'node:path';
-import { cachePaths } from '../../../worker/engine/install/cache.ts';
-import { cpuRelease } from '../../../worker/engine/install/release.ts';
+import { cacheRoot } from '../../../worker/engine/install/cache.ts';
 
 /** Version of both tfjs-node and tfjs-core. */
 export const stockVersion = '4.22.0';
 
-/** Paths of a tfjs-node installation built against the native engine's TensorFlow library. */
+/** Paths of a tfjs-node installation built against a current libtensorflow. */
 export interface StockPaths {
   /** Created atomically when the installation is complete. */
   directory: string;
@@ -13,21 +12,20 @@ export interface StockPaths {
   modules: string;
   /** The tfjs-node addon, compiled against `library`. */
   binding: string;
-  /** Libraries and headers that `hayate native` has installed. */
+  /** TensorFlow's libraries and headers. */
   library: string;
 }
 
-/** `env` determines the cache directory, as it does for the native engine. */
+/** `env` determines the cache directory, as it does for XLA. */
 export function stockPaths(env: Readonly<Record<string, string | undefined>>): StockPaths {
-  const { root, library } = cachePaths(env, cpuRelease);
-  return stockPathsIn(path.join(root, `stock-tfjs-${stockVersion}-cpu`), library);
+  return stockPathsIn(path.join(cacheRoot(env), `tfjs-node-${stockVersion}`));
 }
 
-export function stockPathsIn(directory: string, library: string): StockPaths {
+export function stockPathsIn(directory: string): StockPaths {
   return {
     directory,
     modules: path.join(directory, 'node_modules'),
     binding: path.join(directory, 'binding.node'),
-    library,
+    library: path.join(directory, 'libtensorflow', 'tensorflow'),
   };
 }

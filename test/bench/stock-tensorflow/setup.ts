@@ -1,14 +1,35 @@
-/** `npm run bench -- stock-setup`: installs tfjs-node as a baseline. */
+/** `npm run bench -- stock-setup`: installs tfjs-node and libtensorflow, for tests and benchmarks. */
 import { existsSync } from 'node:fs';
 import { mkdir, rename, rm } from 'node:fs/promises';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
 import { runCommand } from '../../../worker/engine/install/command.ts';
 import { inspectMachine } from '../../../worker/engine/install/machine.ts';
+import { fetchWheel, unpackWheel, type Wheel } from '../../../worker/engine/install/wheel.ts';
 import { type StockPaths, stockPaths, stockPathsIn, stockVersion } from './paths.ts';
 
 /** tfjs-node and the one dependency that this checkout does not provide. */
 const packages = ['@tensorflow/tfjs-node', 'google-protobuf'];
+
+const tensorflowWheel: Wheel = {
+  package: 'tensorflow-cpu',
+  version: '2.21.0',
+  pythonVersion: '3.11',
+  platform: 'manylinux_2_27_x86_64',
+  bytes: 273_829_956,
+  sha256: '2b847d217b02ee7731ed91431daf3250daa0196c3c94614d23be27232e6e5b6c',
+};
+
+const libraryNames = ['libtensorflow_cc.so.2', 'libtensorflow_framework.so.2'];
+
+/** Path prefixes of the libraries and of the C API's headers. */
+const tensorflowFiles = [
+  ...libraryNames.map((name) => `tensorflow/${name}`),
+  'tensorflow/include/tensorflow/c/',
+  'tensorflow/include/tensorflow/core/platform/ctstring',
+  'tensorflow/include/tsl/platform/ctstring',
+  'tensorflow/include/xla/tsl/c/',
+];
 
 /** Does nothing if the package is already installed. `argv` excludes the command name. */
 export async function run(argv: string[]): Promise<void> {
@@ -20,27 +41,24 @@ export async function run(argv: string[]): Promise<void> {
 
 /** Installs and compiles the package atomically. Throws a RangeError that lists all missing prerequisites. */
 async function setUp(paths: StockPaths): Promise<void> {
-  const { nodeHeaders, compiler } = await inspectMachine(path.dirname(paths.directory), process.env);
-  const problems = missingHeaders(paths);
+  const { nodeHeaders, compiler, pip } = await inspectMachine(path.dirname(paths.directory), process.env);
+  const problems = pip === undefined ? ['pip is missing; install it for python3 (Debian: python3-pip).'] : [];
   if (compiler === undefined) problems.push('g++ is missing; install a C++17 compiler (Debian: g++).');
   if (nodeHeaders === undefined) problems.push("Node's headers are missing; run npm install in this checkout.");
   if (nodeHeaders === undefined || problems.length > 0) throw new RangeError(problems.join('\n'));
-  const partial = stockPathsIn(`${paths.directory}.partial`, paths.library);
+  const partial = stockPathsIn(`${paths.directory}.partial`);
   await rm(partial.directory, { recursive: true, force: true });
+  await installLibrary(partial);
   await install(partial);
   console.log('compiling the binding');
-  await compile(partial, nodeHeaders, path.relative(paths.directory, paths.library));
+  await compile(partial, nodeHeaders);
   await rename(partial.directory, paths.directory);
 }
 
-/** Returns one message per missing TensorFlow header. */
-function missingHeaders({ library }: StockPaths): string[] {
-  const advice = 'run npx hayate native cpu';
-  if (!existsSync(library)) return [`TensorFlow's library is not installed here; ${advice}.`];
-  const needed = ['c/eager/c_api.h', 'core/platform/ctstring_internal.h'];
-  return needed
-    .filter((name) => !existsSync(path.join(library, 'include', 'tensorflow', name)))
-    .map((name) => `tensorflow/${name} is missing; remove ${library} and ${advice}.`);
+async function installLibrary({ directory, library }: StockPaths): Promise<void> {
+  const download = path.join(directory, 'download');
+  await unpackWheel(await fetchWheel(tensorflowWheel, download, console.log), path.dirname(library), tensorflowFiles);
+  await rm(download, { recursive: true });
 }
 
 /** Skips the packages' install scripts, which would download a 2022 release of TensorFlow. */
@@ -57,13 +75,13 @@ async function install({ directory, modules }: StockPaths): Promise<void> {
   await rm(everything, { recursive: true });
 }
 
-async function compile({ modules, binding, library }: StockPaths, nodeHeaders: string, libraryFrom: string) {
+async function compile({ directory, modules, binding, library }: StockPaths, nodeHeaders: string) {
   const sources = ['tfjs_backend.cc', 'tfjs_binding.cc'].map((name) =>
     path.join(modules, '@tensorflow/tfjs-node', 'binding', name),
   );
   const flags = ['-std=c++17', '-O2', '-fPIC', '-shared', '-w', '-DNAPI_VERSION=8'];
   const headers = ['-isystem', path.join(library, 'include'), '-isystem', nodeHeaders];
-  const libraries = ['libtensorflow_cc.so.2', 'libtensorflow_framework.so.2'].map((name) => path.join(library, name));
-  const search = `-Wl,-rpath,$ORIGIN/${libraryFrom}`;
+  const libraries = libraryNames.map((name) => path.join(library, name));
+  const search = `-Wl,-rpath,$ORIGIN/${path.relative(directory, library)}`;
   await runCommand('g++', [...flags, ...headers, ...sources, ...libraries, search, '-o', binding]);
 }

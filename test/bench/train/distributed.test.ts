@@ -118,8 +118,8 @@ describe('rankEnvironment', () => {
       { CUDA_VISIBLE_DEVICES: '0,1', A: 'b' },
       8,
     );
-    assert.deepEqual(env, { CUDA_VISIBLE_DEVICES: '0,1', A: 'b', HAYATE_NATIVE_THREADS: '2' });
-    assert.equal(rankEnvironment(gpu, 0, { HAYATE_NATIVE_THREADS: '7' }, 8)['HAYATE_NATIVE_THREADS'], '7');
+    assert.deepEqual(env, { CUDA_VISIBLE_DEVICES: '0,1', A: 'b', PJRT_NPROC: '2' });
+    assert.equal(rankEnvironment(gpu, 0, { PJRT_NPROC: '7' }, 8)['PJRT_NPROC'], '7');
   });
 });
 

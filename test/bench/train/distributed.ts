@@ -22,7 +22,7 @@ export interface DistributedOptions extends EngineSettings, ComputeOverrides {
   budgetBytes?: number | undefined;
   worldSize: number;
   channels: number;
-  engine: 'wasm' | 'native' | 'xla';
+  engine: 'wasm' | 'xla';
   gradientPrecision?: 'float32' | 'bfloat16';
   steps: number;
   warmupSteps: number;
@@ -163,10 +163,10 @@ export function rankEnvironment(
   env: NodeJS.ProcessEnv,
   cores: number,
 ): NodeJS.ProcessEnv {
-  const threads = env['HAYATE_NATIVE_THREADS'] ?? String(Math.max(1, Math.floor(cores / worldSize)));
+  const threads = env['PJRT_NPROC'] ?? String(Math.max(1, Math.floor(cores / worldSize)));
   return {
     ...env,
-    HAYATE_NATIVE_THREADS: threads,
+    PJRT_NPROC: threads,
     ...(device === 'gpu' && { CUDA_VISIBLE_DEVICES: gpuOf(isGpuShared ? 0 : rank, env) ?? '' }),
   };
 }

@@ -16,10 +16,10 @@ import { trainSingleRank } from './single-rank.ts';
 import { withoutValidation } from './without-validation.ts';
 
 /**
- * `wasm`, `native` and `xla` are Hayate's engines. The others use TensorFlow.js's gradient tape and optimizer: `stock`
+ * `wasm` and `xla` are Hayate's engines. The others use TensorFlow.js's gradient tape and optimizer: `stock`
  * on Hayate's WASM kernels, `stock-node` on tfjs-node.
  */
-export type EngineChoice = 'wasm' | 'native' | 'xla' | 'stock' | 'stock-node';
+export type EngineChoice = 'wasm' | 'xla' | 'stock' | 'stock-node';
 
 export type PlannerChoices = Pick<
   BuildRequest,
@@ -71,7 +71,6 @@ export interface Measured {
 export function measure(options: TrainOptions): Promise<Measured> {
   switch (options.engine) {
     case 'wasm':
-    case 'native':
     case 'xla':
       return ours(options, options.engine);
     case 'stock':
@@ -83,7 +82,7 @@ export function measure(options: TrainOptions): Promise<Measured> {
   }
 }
 
-async function ours(options: TrainOptions, name: 'wasm' | 'native' | 'xla'): Promise<Measured> {
+async function ours(options: TrainOptions, name: 'wasm' | 'xla'): Promise<Measured> {
   const { device, precision, deterministic = false, pause } = options;
   const settings = { device, precision, deterministic };
   const opened = withoutValidation({ program: options.program, engine: await openBenchEngine(name, settings) });

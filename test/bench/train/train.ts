@@ -12,7 +12,7 @@ import { profileLines } from '../profile.ts';
 import { runDistributed } from './distributed-report.ts';
 import { type EngineChoice, measure, type PlannerChoices, summaryOf, type TrainOptions } from './train-measure.ts';
 
-const engines: readonly EngineChoice[] = ['wasm', 'native', 'xla', 'stock', 'stock-node'];
+const engines: readonly EngineChoice[] = ['wasm', 'xla', 'stock', 'stock-node'];
 
 interface Result extends ReturnType<typeof summaryOf> {
   model: string;
@@ -141,7 +141,7 @@ function checkSupported(engine: EngineChoice, values: Values): void {
     .filter((name) => values[name])
     .map((name) => `--${name}`);
   if (unsupported.length > 0)
-    throw new RangeError(`--engine ${engine} does not support ${unsupported.join(', ')}; use wasm, native or xla`);
+    throw new RangeError(`--engine ${engine} does not support ${unsupported.join(', ')}; use wasm or xla`);
 }
 
 function engineChoice(text: string): EngineChoice {

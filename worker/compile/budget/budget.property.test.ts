@@ -179,24 +179,22 @@ describe('memory budget', function () {
     });
   }
 
-  for (const name of ['native', 'xla'] as const) {
-    it(`gives the same results with all techniques on the ${name} engine @native`, async () => {
-      const recomputing = { recomputation: maxRecomputationLevel, forwardSegments: 3 };
-      const { validation: _, ...tied } = languageModel('tied');
-      const cases: [TrainingProgram, Partial<BuildRequest>][] = [
-        [deep, recomputing],
-        [languageModel('dense'), { lossChunks: 2, microBatches: 2 }],
-        [tied, { ...recomputing, lossChunks: 3, microBatches: 4, singleRank: false }],
-      ];
-      const engine = await openTestEngine(name);
-      try {
-        for (const [program, changes] of cases)
-          assertClose(await train(engine, program, changes), await train(wasm, program));
-      } finally {
-        engine.dispose();
-      }
-    });
-  }
+  it('gives the same results with all techniques on XLA @native', async () => {
+    const recomputing = { recomputation: maxRecomputationLevel, forwardSegments: 3 };
+    const { validation: _, ...tied } = languageModel('tied');
+    const cases: [TrainingProgram, Partial<BuildRequest>][] = [
+      [deep, recomputing],
+      [languageModel('dense'), { lossChunks: 2, microBatches: 2 }],
+      [tied, { ...recomputing, lossChunks: 3, microBatches: 4, singleRank: false }],
+    ];
+    const engine = await openTestEngine('xla');
+    try {
+      for (const [program, changes] of cases)
+        assertClose(await train(engine, program, changes), await train(wasm, program));
+    } finally {
+      engine.dispose();
+    }
+  });
 
   it('holds frozen matrices only in bfloat16, in training and validation @native', async () => {
     const engine = await openTestEngine('xla', { precision: 'bfloat16' });

@@ -1,4 +1,4 @@
-import { localRankCount } from '../../engine/native/threads.ts';
+import { localRankCount } from '../../engine/threads.ts';
 
 type Variables = Record<string, string | undefined>;
 

@@ -25,7 +25,7 @@ describe('the engine installer @native', function () {
       );
     });
 
-  for (const device of ['cpu', 'xla', 'gpu']) {
+  for (const device of ['cpu', 'gpu']) {
     it(`lists all missing prerequisites for ${device}, exits with 1 and leaves no files`, async () => {
       const { code, out, err } = await run(device);
       assert.deepEqual([code, out], [1, '']);

@@ -9,7 +9,7 @@ export interface Gpu {
   computeCapability: number | undefined;
 }
 
-/** The native engine's prerequisites as detected on this machine. Missing ones are undefined. */
+/** XLA's prerequisites as detected on this machine. Missing ones are undefined. */
 export interface Machine {
   platform: string;
   glibc: string | undefined;

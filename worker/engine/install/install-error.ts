@@ -1,4 +1,4 @@
-/** The native engine could not be installed. Each problem is an actionable message. */
+/** XLA could not be installed. Each problem is an actionable message. */
 export class InstallError extends Error {
   override readonly name = 'InstallError';
   readonly code = 'installFailed';

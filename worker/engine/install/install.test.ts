@@ -1,17 +1,10 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
-import { createHash } from 'node:crypto';
-import { chmodSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import path from 'node:path';
-import { cachePaths } from './cache.ts';
+import { cacheRoot } from './cache.ts';
 import type { Machine } from './hardware.ts';
-import { InstallError } from './install-error.ts';
-import { missingXlaComponents } from './install-xla.ts';
+import { missingXlaComponents } from './install.ts';
 import { withLock } from './lock.ts';
 import { missingPrerequisites } from './machine.ts';
-import { cpuRelease, type Release } from './release.ts';
-import { installLibrary } from './wheel.ts';
 import { xlaPaths } from './xla/paths.ts';
 
 const readyMachine: Machine = {
@@ -27,9 +20,9 @@ const readyMachine: Machine = {
   memoryLimitMib: undefined,
   cudaFiles: [],
 };
-const all = { diskBytes: cpuRelease.diskBytes, addon: true };
+const all = { diskBytes: 1.5e9, addon: true };
 
-describe('missingPrerequisites @native', () => {
+describe('missingPrerequisites', () => {
   it('finds nothing missing on a machine that has everything', () => {
     assert.deepEqual(missingPrerequisites(readyMachine, all), []);
   });
@@ -75,17 +68,10 @@ describe('missingPrerequisites @native', () => {
   });
 });
 
-describe('cachePaths @native', () => {
-  it('use XDG_CACHE_HOME, then the home directory, then /var/cache', () => {
-    const roots = [{ XDG_CACHE_HOME: '/x', HOME: '/h' }, { XDG_CACHE_HOME: '', HOME: '/h' }, {}].map(
-      (env) => cachePaths(env, cpuRelease).root,
-    );
+describe('cacheRoot', () => {
+  it('uses XDG_CACHE_HOME, then the home directory, then /var/cache', () => {
+    const roots = [{ XDG_CACHE_HOME: '/x', HOME: '/h' }, { XDG_CACHE_HOME: '', HOME: '/h' }, {}].map(cacheRoot);
     assert.deepEqual(roots, ['/x/hayate/native', '/h/.cache/hayate/native', '/var/cache/hayate/native']);
-  });
-
-  it('use a separate addon for each library', () => {
-    const [one, other] = [cpuRelease, { ...cpuRelease, sha256: 'x' }].map((release) => cachePaths({}, release).addon);
-    assert.notEqual(one, other);
   });
 });
 
@@ -134,72 +120,5 @@ describe('withLock @native', () => {
       },
     );
     assert.deepEqual([await entered, waited], [true, true]);
-  });
-});
-
-describe('installLibrary @native', () => {
-  let root: string;
-  let release: Release;
-  const wheelText = 'a wheel';
-  beforeEach(() => {
-    root = mkdtempSync(path.join(tmpdir(), 'hayate-install-'));
-    release = { ...cpuRelease, sha256: createHash('sha256').update(wheelText).digest('hex') };
-  });
-  afterEach(() => rmSync(root, { recursive: true }));
-
-  /** Runs `body` with a fake python3. A download writes a wheel with `contents`, and unpacking creates a library. */
-  const withPython = async (contents: string, body: () => Promise<void>) => {
-    const bin = path.join(root, 'bin');
-    mkdirSync(bin);
-    const script = `#!/bin/sh
-if [ "$1" = -c ]; then mkdir -p "$4/tensorflow/include" && exit; fi
-for last; do :; done
-echo "$@" >> ${root}/requests
-printf '${contents}' > "$last/some.whl"
-`;
-    writeFileSync(path.join(bin, 'python3'), script);
-    chmodSync(path.join(bin, 'python3'), 0o755);
-    const before = process.env['PATH'];
-    process.env['PATH'] = `${bin}:${before}`;
-    try {
-      await body();
-    } finally {
-      process.env['PATH'] = before;
-    }
-  };
-
-  it('installs the library and cleans up', async () => {
-    const paths = cachePaths({ XDG_CACHE_HOME: root }, release);
-    await withPython(wheelText, () => installLibrary(release, paths, () => {}));
-    assert.deepEqual(readdirSync(paths.root), [release.name]);
-    assert.ok(existsSync(path.join(paths.library, 'include')));
-  });
-
-  it('rejects and removes a wheel with the wrong digest', async () => {
-    const paths = cachePaths({ XDG_CACHE_HOME: root }, release);
-    await withPython('another', () =>
-      assert.rejects(
-        installLibrary(release, paths, () => {}),
-        (error: unknown) => error instanceof InstallError && error.message.includes(release.sha256),
-      ),
-    );
-    assert.deepEqual(readdirSync(paths.download), []);
-    assert.ok(!existsSync(paths.library));
-  });
-
-  it('reuses a complete wheel and downloads a truncated one again', async () => {
-    const paths = cachePaths({ XDG_CACHE_HOME: root }, release);
-    mkdirSync(paths.download, { recursive: true });
-    writeFileSync(path.join(paths.download, 'some.whl'), wheelText.slice(1));
-    await withPython(wheelText, async () => {
-      await installLibrary(release, paths, () => {});
-      assert.ok(existsSync(path.join(root, 'requests')));
-      rmSync(path.join(root, 'requests'));
-      rmSync(paths.library, { recursive: true });
-      mkdirSync(paths.download, { recursive: true });
-      writeFileSync(path.join(paths.download, 'some.whl'), wheelText);
-      await installLibrary(release, paths, () => {});
-    });
-    assert.ok(!existsSync(path.join(root, 'requests')));
   });
 });

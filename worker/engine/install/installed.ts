@@ -1,21 +1,14 @@
 import { existsSync } from 'node:fs';
 import { EngineError } from '../engine.ts';
-import { cachePaths } from './cache.ts';
-import { loadAddon } from './load.ts';
-import { cpuRelease } from './release.ts';
 import { loadPlugin } from './xla/load.ts';
 import { xlaPaths } from './xla/paths.ts';
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
-/** What `hayate native` installs: libtensorflow, XLA's CPU plugin, or XLA's CUDA plugin. */
-export type InstallTarget = 'cpu' | 'xla' | 'gpu';
-
-/** Returns the reason `target` cannot be loaded, or undefined if it loads. Does not open a device. */
-export function installProblem(env: Environment, target: InstallTarget = 'cpu'): string | undefined {
+/** Returns the reason that XLA for `device` cannot be loaded, or undefined if it loads. Does not open the device. */
+export function installProblem(env: Environment, device: 'cpu' | 'gpu'): string | undefined {
   try {
-    if (target === 'cpu') loadAddon(cpuRelease, env);
-    else loadPlugin(target === 'gpu' ? 'gpu' : 'cpu', env);
+    loadPlugin(device, env);
     return undefined;
   } catch (error) {
     if (error instanceof EngineError) return error.message;
@@ -23,12 +16,9 @@ export function installProblem(env: Environment, target: InstallTarget = 'cpu'):
   }
 }
 
-/** Whether the files of `target` exist. A wrong HAYATE_XLA_PLUGIN is left for the engine to report. */
-export function isInstalled(env: Environment, target: InstallTarget = 'cpu'): boolean {
-  if (target === 'cpu') {
-    const { library, addon } = cachePaths(env, cpuRelease);
-    return existsSync(library) && existsSync(addon);
-  }
-  const { plugin, addon, isExternal } = xlaPaths(env, target === 'gpu' ? 'gpu' : 'cpu');
-  return (isExternal || existsSync(plugin)) && existsSync(addon);
+/** Whether the files of XLA for `device` exist. A wrong HAYATE_XLA_PLUGIN is left for the engine to report. */
+export function isInstalled(env: Environment, device: 'cpu' | 'gpu'): boolean {
+  const { plugin, addon, isExternal } = xlaPaths(env, device);
+  // HAYATE_XLA_PLUGIN usually names a CUDA plugin, which must not become the default of CPU jobs.
+  return (isExternal ? device === 'gpu' : existsSync(plugin)) && existsSync(addon);
 }

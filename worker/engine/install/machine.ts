@@ -53,11 +53,11 @@ export function missingPrerequisites(machine: Machine, needs: MissingComponents)
   const problems: string[] = [];
   const { platform, glibc, python, pip, compiler, nodeHeaders: headers, freeBytes: free } = machine;
   if (platform !== 'linux-x64') {
-    problems.push(`The native engine requires linux-x64, but this machine is ${platform}; use the wasm engine.`);
+    problems.push(`XLA requires linux-x64, but this machine is ${platform}; use the wasm engine.`);
   } else if (!isAtLeast(glibc ?? '', oldestGlibc)) {
     const [major, minor] = oldestGlibc;
     problems.push(
-      `The native engine requires glibc ${major}.${minor} or newer, but found ${glibc ?? 'a different C library'}; use a newer Linux.`,
+      `XLA requires glibc ${major}.${minor} or newer, but found ${glibc ?? 'a different C library'}; use a newer Linux.`,
     );
   }
   if (needs.diskBytes > 0) {

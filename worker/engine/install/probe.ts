@@ -1,9 +1,6 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import type { NcclProbe } from './cuda/nccl.ts';
-import type { InstallTarget } from './installed.ts';
-import { loadAddon } from './load.ts';
-import { cpuRelease } from './release.ts';
 import { type LoadedPlugin, loadPlugin } from './xla/load.ts';
 
 /** The result of trying to load an addon. */
@@ -15,11 +12,10 @@ export interface Probe {
   nccl?: NcclProbe;
 }
 
-function probeInProcess(target: InstallTarget, env: Readonly<Record<string, string | undefined>>): Probe {
+function probeInProcess(device: 'cpu' | 'gpu', env: Readonly<Record<string, string | undefined>>): Probe {
   try {
-    if (target === 'cpu') return { version: `TensorFlow ${loadAddon(cpuRelease, env).version()}` };
-    const plugin = loadPlugin(target === 'gpu' ? 'gpu' : 'cpu', env);
-    return { version: `PJRT ${plugin.version}`, ...(target === 'gpu' && { nccl: probeNccl(plugin) }) };
+    const plugin = loadPlugin(device, env);
+    return { version: `PJRT ${plugin.version}`, ...(device === 'gpu' && { nccl: probeNccl(plugin) }) };
   } catch (error) {
     return { problem: messageOf(error) };
   }
@@ -38,9 +34,9 @@ function messageOf(error: unknown): string {
 }
 
 /** Loads the addon in a subprocess, which isolates crashes. */
-export async function probeInSubprocess(target: InstallTarget): Promise<Probe> {
+export async function probeInSubprocess(device: 'cpu' | 'gpu'): Promise<Probe> {
   try {
-    const { stdout } = await promisify(execFile)(process.execPath, [import.meta.filename, target]);
+    const { stdout } = await promisify(execFile)(process.execPath, [import.meta.filename, device]);
     return JSON.parse(stdout.trim().split('\n').at(-1) ?? '') as Probe;
   } catch (error) {
     const { signal, code } = error as { signal?: string; code?: string | number };
@@ -49,5 +45,5 @@ export async function probeInSubprocess(target: InstallTarget): Promise<Probe> {
 }
 
 if (import.meta.main) {
-  console.log(JSON.stringify(probeInProcess(process.argv[2] as InstallTarget, process.env)));
+  console.log(JSON.stringify(probeInProcess(process.argv[2] as 'cpu' | 'gpu', process.env)));
 }

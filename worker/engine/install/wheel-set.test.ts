@@ -98,6 +98,16 @@ printf "$name" > "$last/$name.whl"
     assert.ok(!existsSync(directoryOf(cache(), other)));
   });
 
+  it('reuses a complete wheel of an interrupted run, and downloads a truncated one again', async () => {
+    for (const [name, contents] of Object.entries({ one: 'one', two: 'tw' })) {
+      const download = path.join(`${directoryOf(cache(), set)}.download`, name);
+      mkdirSync(download, { recursive: true });
+      writeFileSync(path.join(download, `${name}.whl`), contents);
+    }
+    await withPython('', install);
+    assert.equal(readFileSync(path.join(root, 'requests'), 'utf8'), 'two\n');
+  });
+
   it('reinstalls when the pinned wheels change', async () => {
     const next = { ...set, wheels: [wheelOf('three', 'nvidia/lib/three.so')] };
     await withPython('', install);

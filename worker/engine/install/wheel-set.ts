@@ -2,8 +2,7 @@ import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { chmod, mkdir, rename, rm } from 'node:fs/promises';
 import path from 'node:path';
-import type { Wheel } from './release.ts';
-import { fetchWheel, unpackWheel } from './wheel.ts';
+import { fetchWheel, unpackWheel, type Wheel } from './wheel.ts';
 
 /** A wheel of which only some files are installed. */
 export interface PartialWheel extends Wheel {

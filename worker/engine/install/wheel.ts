@@ -1,22 +1,19 @@
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
-import { mkdir, readdir, rename, rm, rmdir } from 'node:fs/promises';
+import { mkdir, readdir, rm, rmdir } from 'node:fs/promises';
 import path from 'node:path';
 import { pipeline } from 'node:stream/promises';
-import type { CachePaths } from './cache.ts';
 import { runCommand } from './command.ts';
 import { InstallError } from './install-error.ts';
-import type { Release, Wheel } from './release.ts';
 
-/** Downloads TensorFlow, verifies its digest and unpacks the required files atomically. */
-export async function installLibrary(release: Release, paths: CachePaths, log: (line: string) => void): Promise<void> {
-  const wheel = await fetchWheel(release, paths.download, log);
-  log(`unpacking into ${paths.library}`);
-  const partial = `${paths.library}.partial`;
-  await unpackWheel(wheel, partial, release.members);
-  await rename(path.join(partial, 'tensorflow'), paths.library);
-  await rm(partial, { recursive: true, force: true });
-  await rm(paths.download, { recursive: true, force: true });
+/** A Python wheel. The tags identify one exact file, regardless of which Python runs pip. */
+export interface Wheel {
+  package: string;
+  version: string;
+  pythonVersion: string;
+  platform: string;
+  bytes: number;
+  sha256: string;
 }
 
 /**

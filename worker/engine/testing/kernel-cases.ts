@@ -374,7 +374,7 @@ const layers: KernelCase[] = [
   },
 ];
 
-/** Test cases that cover every native kernel. */
+/** Test cases that cover every kernel. */
 export const cases: readonly KernelCase[] = [
   ...elementwise,
   ...filters,

@@ -1,14 +1,12 @@
 import { execFile, spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { mkdtemp, readdir, readFile, rm, symlink } from 'node:fs/promises';
+import { mkdir, mkdtemp, readdir, readFile, rm, symlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import { cachePaths, compilerFlags } from '../install/cache.ts';
-import { compileVariant } from '../install/compile.ts';
-import { compileXlaAddon } from '../install/install-xla.ts';
+import { cacheRoot } from '../install/cache.ts';
+import { compileXlaAddon } from '../install/install.ts';
 import { inspectMachine } from '../install/machine.ts';
-import { cpuRelease } from '../install/release.ts';
 import { directoryOf } from '../install/wheel-set.ts';
 import { xlaCompilerFlags, xlaPaths } from '../install/xla/paths.ts';
 import { pluginWheels } from '../install/xla/wheels.ts';
@@ -17,19 +15,14 @@ import { skipCommand } from './skip.ts';
 
 const checkout = path.resolve(import.meta.dirname, '../../..');
 const mocha = path.join(checkout, 'node_modules', 'mocha', 'bin', 'mocha.js');
-const tests = ['addon', 'kernels', 'host-kernels', 'engine', 'contexts'].map(
-  (name) => `worker/engine/native/${name}.test.ts`,
-);
 const xlaTest = 'worker/engine/xla/pjrt/client.test.ts';
 const runs: readonly (readonly string[])[] = [
-  [mocha, '--timeout', '600000', ...tests],
   [mocha, xlaTest],
-  ['test/soak/native-training.ts', '200'],
+  ['test/soak/xla-training.ts', '200'],
 ];
 
 const sanitized = (flags: readonly string[]) => [
-  ...flags.filter((flag) => flag !== '-O3'),
-  '-O1',
+  ...flags,
   '-g',
   '-fno-omit-frame-pointer',
   '-fsanitize=address,undefined',
@@ -39,7 +32,7 @@ const sanitized = (flags: readonly string[]) => [
 const asanOptions = [
   'detect_leaks=1',
   'malloc_context_size=20',
-  // V8 and TensorFlow mismatch some allocation and deallocation functions.
+  // V8 and XLA mismatch some allocation and deallocation functions.
   'alloc_dealloc_mismatch=0',
   'handle_segv=1',
   'allow_user_segv_handler=1',
@@ -55,8 +48,6 @@ const withoutCodeCollection = '--no-wasm-code-gc';
 /** Runs one of {@link runs}. Returns true if it passes without sanitizer findings. */
 async function runSanitized(args: readonly string[], caches: string, preload: readonly string[]): Promise<boolean> {
   const log = path.join(caches, 'report');
-  // Leaks are attributed by stack trace, and only slow unwinding gets past TensorFlow's frames. XLA hangs with it.
-  const unwinding = `fast_unwind_on_malloc=${args.includes(xlaTest) ? 1 : 0}`;
   const child = spawn(process.execPath, [withoutCodeCollection, ...args], {
     cwd: checkout,
     stdio: 'inherit',
@@ -64,7 +55,7 @@ async function runSanitized(args: readonly string[], caches: string, preload: re
       ...process.env,
       XDG_CACHE_HOME: caches,
       LD_PRELOAD: preload.join(':'),
-      ASAN_OPTIONS: [...asanOptions, unwinding, `log_path=${log}`].join(':'),
+      ASAN_OPTIONS: [...asanOptions, `log_path=${log}`].join(':'),
       LSAN_OPTIONS: 'exitcode=0',
       UBSAN_OPTIONS: `print_stacktrace=1:log_path=${log}`,
     },
@@ -98,22 +89,21 @@ async function sanitizerLibraries(): Promise<string[] | undefined> {
 }
 
 /**
- * `npm run test:sanitizers`: builds both addons with AddressSanitizer and UndefinedBehaviorSanitizer, then runs their
+ * `npm run test:sanitizers`: builds the addon with AddressSanitizer and UndefinedBehaviorSanitizer, then runs its
  * tests and a training run. Returns the exit code.
  */
 async function sanitize(): Promise<number> {
-  const paths = cachePaths(process.env, cpuRelease);
-  const { compiler, nodeHeaders } = await inspectMachine(paths.root, process.env);
-  if (!existsSync(paths.library)) return skipCommand('TensorFlow is not installed; run npx hayate native cpu');
-  const wheels = directoryOf(paths.root, pluginWheels.cpu);
-  if (!existsSync(wheels)) return skipCommand('XLA is not installed; run npx hayate native xla');
+  const root = cacheRoot(process.env);
+  const { compiler, nodeHeaders } = await inspectMachine(root, process.env);
+  const wheels = directoryOf(root, pluginWheels.cpu);
+  if (!existsSync(wheels)) return skipCommand('XLA is not installed; run npx hayate install cpu');
   if (compiler === undefined || nodeHeaders === undefined) return skipCommand("g++ or Node's headers are missing");
   const preload = await sanitizerLibraries();
   if (preload === undefined) return skipCommand('g++ has no sanitizer runtimes (Debian: libasan, libubsan)');
   const caches = await mkdtemp(path.join(tmpdir(), 'hayate-sanitized-'));
   try {
-    await compileVariant(paths, cpuRelease, nodeHeaders, caches, sanitized(compilerFlags));
     const variant = xlaPaths({ XDG_CACHE_HOME: caches }, 'cpu');
+    await mkdir(variant.root, { recursive: true });
     await symlink(wheels, directoryOf(variant.root, variant.wheels));
     await compileXlaAddon(variant.addon, wheels, nodeHeaders, sanitized(xlaCompilerFlags));
     let passed = true;

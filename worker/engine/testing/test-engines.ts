@@ -2,8 +2,8 @@ import type { Engine, EngineName, EngineSettings } from '../engine.ts';
 import { openEngine } from '../open.ts';
 import { testSettings } from './native-setup.ts';
 
-/** Tests of all but `wasm` belong to the native tier. */
-export const testEngines = ['wasm', 'native', 'xla'] as const;
+/** Tests of `xla` belong to the native tier. */
+export const testEngines = ['wasm', 'xla'] as const;
 
 /** The XLA engine runs on a GPU if HAYATE_TEST_DEVICE is gpu. */
 export function openTestEngine(name: EngineName, settings: Partial<EngineSettings> = {}): Promise<Engine> {

@@ -15,7 +15,7 @@ interface NodeBackend extends KernelBackend {
 }
 
 /**
- * Opens an engine on an existing tfjs-node installation. Custom kernels run in JavaScript here, so `native` is faster.
+ * Opens an engine on an existing tfjs-node installation. Custom kernels run in JavaScript here, so `xla` is faster.
  * All engines in a process share one backend and byte counter.
  * @throws EngineError `engineMissing` if the package is not installed, or does not find the requested GPU.
  */

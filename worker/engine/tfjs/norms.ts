@@ -1,4 +1,4 @@
-/** Number of partial sums. Must match native/addon/host/optimizer.cc. */
+/** Number of partial sums. */
 const lanes = 256;
 
 /**

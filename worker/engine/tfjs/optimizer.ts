@@ -4,13 +4,9 @@ import { clipFactor, Norms, trustRatio } from './norms.ts';
 type Numbers = Float32Array | Float64Array;
 type StepOf<K extends OptimizerStep['kind']> = Extract<OptimizerStep, { kind: K }>;
 
-/** Must match native/addon/host/optimizer.cc for norms to be bitwise identical. */
 const blockElements = 4096;
 
-/**
- * See `Updates.update`. Computes in float64 and matches native/addon/host/formulas.h bitwise. Returns false for
- * a non-finite gradient.
- */
+/** See `Updates.update`. Computes in float64. Returns false for a non-finite gradient. */
 export function applyUpdate(
   variable: Float32Array,
   slots: readonly Float32Array[],

@@ -36,7 +36,7 @@ describe('checkpoints from the Hugging Face Hub @long', function () {
     const library = given.targetModules === undefined ? 'transformers' : 'PEFT';
     it(`${given.model.split('/').at(-1)}: logits, three AdamW steps and the export match ${library}`, async () => {
       const [exportFolder, output] = [join(folder, 'export'), join(folder, 'reference.safetensors')];
-      const { before, losses, after } = await fineTune(given, exportFolder, await openEngine('native'));
+      const { before, losses, after } = await fineTune(given, exportFolder, await openEngine('xla'));
       const args = [fixture('../reference.py'), 'compare', JSON.stringify(given), exportFolder, output];
       execFileSync(python, args, { stdio: 'pipe' });
       const expected = await readSafetensors(output);

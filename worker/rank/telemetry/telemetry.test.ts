@@ -62,7 +62,7 @@ const built: BuildSummary = {
   planHash: '',
   predictedPeakBytes: 10,
   stockPeakBytes: 20,
-  engine: 'native',
+  engine: 'xla',
   layers: 1,
   parameters: 1,
   choices: [],
@@ -114,7 +114,7 @@ describe('reports', () => {
 
   it('keeps the latest GPU allocator statistics', () => {
     const deviceMemory = { inUse: 5, peak: 12, limit: 99, largest: 4, reserved: 20 };
-    const run = withStep(beginRun(config(), 'native', { device: 'gpu', precision: 'tf32' }), {
+    const run = withStep(beginRun(config(), 'xla', { device: 'gpu', precision: 'tf32' }), {
       ...step(1, 1),
       deviceMemory,
     });
@@ -161,7 +161,7 @@ describe('telemetry server', () => {
     network: () => undefined,
     config: config(),
     compilation: () => ({ compiled: 2, cached: 1, seconds: 3 }),
-    engine: { engine: 'native', device: 'gpu', precision: 'tf32' },
+    engine: { engine: 'xla', device: 'gpu', precision: 'tf32' },
     bytesByCollective: () => Promise.resolve({ 'one-shot': 5, 'two-shot': 7 }),
     memory: () => ({ predictedBytes: 10, measuredBytes: 11, device, reuse }),
   });
@@ -230,7 +230,7 @@ describe('telemetry server', () => {
     has('hayate_communication_bytes_total{collective="two-shot"} 7');
     has('hayate_memory_peak_bytes{kind="predicted"} 10');
     has('hayate_memory_peak_bytes{kind="measured"} 11');
-    has('hayate_engine_info{engine="native",device="gpu",precision="tf32"} 1');
+    has('hayate_engine_info{engine="xla",device="gpu",precision="tf32"} 1');
     has('hayate_step 3');
     has('hayate_samples_total 32');
     has('hayate_loss 1.5');

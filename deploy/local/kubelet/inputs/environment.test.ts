@@ -21,7 +21,7 @@ describe('podEnvironment', () => {
 
   it('inherits engine, device, NCCL, AWS and CA settings', () => {
     const host = {
-      HAYATE_ENGINE: 'native',
+      HAYATE_ENGINE: 'xla',
       HAYATE_DEVICE: 'gpu',
       HAYATE_LOADER_THREADS: '2',
       CUDA_VISIBLE_DEVICES: '1',

@@ -38,7 +38,7 @@ const inherited: readonly string[] = [
   // Engine and device selection, thread counts, and library locations.
   'HAYATE_ENGINE',
   'HAYATE_DEVICE',
-  'HAYATE_NATIVE_THREADS',
+  'PJRT_NPROC',
   'HAYATE_LOADER_THREADS',
   'HAYATE_GPU_MEMORY_LIMIT_MIB',
   'HAYATE_XLA_PLUGIN',

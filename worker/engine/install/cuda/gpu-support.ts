@@ -86,7 +86,7 @@ function libraryProblems(files: readonly string[]): string[] {
     const others = [...names].filter((name) => name.startsWith(stem));
     return others.length === 0 ? soname : `${soname} (${others.join(', ')} has the wrong major version)`;
   });
-  return [`CUDA libraries are missing: ${described.join(', ')}; run npx hayate native gpu`];
+  return [`CUDA libraries are missing: ${described.join(', ')}; run npx hayate install gpu`];
 }
 
 export function architectureProblem({

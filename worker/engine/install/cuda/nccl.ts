@@ -2,7 +2,7 @@
 export type NcclProbe = { version: number } | { problem: string };
 
 export const ncclAdvice =
-  'run npx hayate native gpu, use the GPU worker image, or set HAYATE_NCCL_LIBRARY to a recent libnccl.so.2';
+  'run npx hayate install gpu, use the GPU worker image, or set HAYATE_NCCL_LIBRARY to a recent libnccl.so.2';
 
 /** The oldest version with which several ranks can share a GPU. */
 const minVersionForSharedGpu = 23_000;

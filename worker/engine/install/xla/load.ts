@@ -1,6 +1,8 @@
 import { existsSync } from 'node:fs';
 import { createRequire } from 'node:module';
+import { availableParallelism } from 'node:os';
 import { EngineError } from '../../engine.ts';
+import { intraOpThreads } from '../../threads.ts';
 import type { XlaAddon } from './addon-api.ts';
 import { type CudaFiles, cudaFiles, xlaPaths } from './paths.ts';
 
@@ -33,7 +35,7 @@ export function xlaFlags(device: 'cpu' | 'gpu', userFlags = ''): string {
 /** Loads the addon and the plugin, which needs no driver. Throws EngineError `engineMissing`. */
 export function loadPlugin(device: 'cpu' | 'gpu', env: Environment): LoadedPlugin {
   const { addon: addonFile, plugin: file, isExternal } = xlaPaths(env, device);
-  const command = `npx hayate native ${device === 'gpu' ? 'gpu' : 'xla'}`;
+  const command = `npx hayate install ${device}`;
   const advice = isExternal ? `correct HAYATE_XLA_PLUGIN, or unset it and run ${command}` : `run ${command}`;
   if (!existsSync(file)) {
     const problem = isExternal ? `${file} does not exist` : `for the ${device.toUpperCase()} is not installed`;
@@ -42,6 +44,8 @@ export function loadPlugin(device: 'cpu' | 'gpu', env: Environment): LoadedPlugi
   const addon = loadXlaAddon(addonFile, command);
   const flags = xlaFlags(device, env['XLA_FLAGS']);
   addon.setEnvironment('XLA_FLAGS', flags);
+  // By default, each rank would start a thread for every core of the node, whatever the container's CPU limit.
+  if (device === 'cpu') addon.setEnvironment('PJRT_NPROC', String(intraOpThreads(env, availableParallelism())));
   // XLA logs slow autotuning as errors. Real errors are also returned to the caller.
   addon.setEnvironment('TF_CPP_MIN_LOG_LEVEL', env['TF_CPP_MIN_LOG_LEVEL'] ?? '3');
   try {

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { cacheRoot, filesOfAddon } from '../cache.ts';
+import { cacheRoot } from '../cache.ts';
 import { nvidiaDirectory } from '../cuda/libraries.ts';
 import { directoryOf, type WheelSet } from '../wheel-set.ts';
 import { headerWheels, pluginFiles, pluginWheels } from './wheels.ts';
@@ -43,6 +43,13 @@ export function xlaPaths(env: Environment, device: 'cpu' | 'gpu'): XlaPaths {
   if (external) return { root, addon, plugin: path.resolve(external), isExternal: true, wheels: headerWheels };
   const wheels = pluginWheels[device];
   return { root, addon, plugin: path.join(directoryOf(root, wheels), pluginFiles[device]), isExternal: false, wheels };
+}
+
+/** Paths of the addon's source files, relative to `directory`. */
+export function filesOfAddon(directory: string): string[] {
+  const entries = readdirSync(directory, { recursive: true, withFileTypes: true });
+  const files = entries.filter((entry) => entry.isFile());
+  return files.map((file) => path.relative(directory, path.join(file.parentPath, file.name))).sort();
 }
 
 function addonKey(): string {

@@ -104,7 +104,7 @@ export class NcclAllReduce implements DeviceAllReduce {
     if (address === undefined || (tensorBytes(buffer) > 0 && this.#client.addressOf(buffer.id) !== address)) {
       throw new EngineError(
         'kernelFailed',
-        `bucket ${bucket} is not in its all-reduce buffer; use the XLA plugin that npx hayate native gpu installs`,
+        `bucket ${bucket} is not in its all-reduce buffer; use the XLA plugin that npx hayate install gpu installs`,
       );
     }
     const start = address + first * elementBytes[buffer.type];

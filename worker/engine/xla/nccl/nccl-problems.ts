@@ -50,7 +50,7 @@ const problems: readonly Problem[] = [
     pattern: /driver version is insufficient|Insufficient driver/,
     code: 'engineMissing',
     summary: 'has a driver that is too old for NCCL',
-    advice: 'run npx hayate native doctor to see the required version',
+    advice: 'run npx hayate doctor to see the required version',
   },
 ];
 

@@ -24,8 +24,8 @@ describe(`openPjrtClient ${device === 'gpu' ? '@gpu' : '@native'}`, function () 
 
   it('names the command that installs a missing plugin or addon', () => {
     const empty = { XDG_CACHE_HOME: directory };
-    assert.throws(() => openPjrtClient('cpu', empty), { code, message: /not installed; run npx hayate native xla$/ });
-    assert.throws(() => openPjrtClient('gpu', empty), { code, message: /not installed; run npx hayate native gpu$/ });
+    assert.throws(() => openPjrtClient('cpu', empty), { code, message: /not installed; run npx hayate install cpu$/ });
+    assert.throws(() => openPjrtClient('gpu', empty), { code, message: /not installed; run npx hayate install gpu$/ });
     assert.throws(() => openPjrtClient('gpu', { ...empty, HAYATE_XLA_PLUGIN: process.execPath }), {
       code,
       message: /^the XLA engine is not installed/,

@@ -22,7 +22,7 @@ export function openPjrtClient(device: 'cpu' | 'gpu', env: Environment): AddonCl
   } catch (cause) {
     if (cause instanceof EngineError && cause.code === 'outOfMemory') throw cause;
     const problem = `the GPU cannot be used: ${(cause as Error).message}`;
-    throw new EngineError('engineMissing', `${problem} (see npx hayate native doctor)`, { cause });
+    throw new EngineError('engineMissing', `${problem} (see npx hayate doctor)`, { cause });
   }
 }
 

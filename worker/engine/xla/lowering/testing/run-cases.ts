@@ -22,7 +22,7 @@ const arrayOf = ({ type }: TensorType) => (type === 'f32' ? Float32Array : type 
 
 /** Opens the test device, or skips the suite if its plugin is not installed. */
 export function openTestClient(suite: Mocha.Context): PjrtClient {
-  const problem = testSettings.device === 'gpu' ? undefined : installProblem(env, 'xla');
+  const problem = testSettings.device === 'gpu' ? undefined : installProblem(env, 'cpu');
   return problem === undefined ? openPjrtClient(testSettings.device, env) : skipTest(suite, problem);
 }
 

@@ -1,4 +1,4 @@
-/** Trains MNIST on a single rank with the native engine: `node test/soak/native-training.ts STEPS`. */
+/** Trains MNIST on a single rank with XLA: `node test/soak/xla-training.ts STEPS`. */
 import { buildTraining } from '../../worker/compile/build.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { loadBuiltin } from '../../worker/program/load.ts';
@@ -6,7 +6,7 @@ import { parseParameters } from '../../worker/program/parameters.ts';
 import { singleRankReducer } from '../../worker/step/loopback.ts';
 import { runTraining } from '../../worker/step/run.ts';
 
-const engine = await openEngine('native');
+const engine = await openEngine('xla');
 const program = await loadBuiltin('mnist');
 const parameters = parseParameters(program, {});
 const training = await buildTraining({ program, parameters, batchSize: 32, seed: 1, recycling: true, engine });

@@ -3,10 +3,10 @@ import { configVariable } from '@hayate/crds/worker-config.ts';
 /**
  * Number of threads that one op may use: the cores divided by the ranks that share them, at least 1. With a hosts file
  * (HAYATE_HOSTS_FILE) all ranks of the job share this machine. Without one, only the ranks of the same worker share its
- * cores. HAYATE_NATIVE_THREADS overrides the number.
+ * cores. XLA's own variable PJRT_NPROC overrides the number.
  */
-export function opThreads(env: Readonly<Record<string, string | undefined>>, cores: number): number {
-  const requested = Number(env['HAYATE_NATIVE_THREADS']);
+export function intraOpThreads(env: Readonly<Record<string, string | undefined>>, cores: number): number {
+  const requested = Number(env['PJRT_NPROC']);
   if (Number.isInteger(requested) && requested > 0) return requested;
   return Math.max(1, Math.floor(cores / localRankCount(env)));
 }
