@@ -24,7 +24,7 @@ export const memory = z
       .boolean()
       .optional()
       .describe(
-        'Shard the optimizer state over all ranks (ZeRO-1). If unset, it is sharded if the memory budget requires it.',
+        'Shard the optimizer state over all ranks (ZeRO-1). Needs the XLA engine. If unset, it is sharded if the memory budget requires it.',
       ),
   })
   .describe('Device memory planning.');

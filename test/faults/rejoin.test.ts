@@ -56,7 +56,12 @@ describe('a job with a sharded optimizer whose rank 0 hangs @long', () => {
     this.timeout(400_000);
     const cluster = await freshCluster();
     try {
-      const spec = { communication: { heartbeatTimeoutSeconds: 4 }, memory: { shardOptimizer: true } };
+      const containers = [{ name: 'worker', env: [{ name: 'HAYATE_ENGINE', value: 'xla' }] }];
+      const spec = {
+        workers: { replicas: 2, template: { spec: { containers } } },
+        communication: { heartbeatTimeoutSeconds: 4 },
+        memory: { shardOptimizer: true },
+      };
       await createJob(cluster, faultyJob('job', { parameters: { batchMs: 100 } }, spec));
       await waitForJob(cluster, 'job', ({ status }) => status?.phase === 'Running', 200_000);
       await waitForReport(cluster, 'job', ({ checkpoint }) => (checkpoint?.step ?? 0) >= 30);

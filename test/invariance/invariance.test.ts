@@ -129,8 +129,8 @@ describe('splitting the global batch over ranks, accumulation steps and validati
   it('does not change them on the XLA engine @native', () => checkRandomPrograms('xla', 4));
   it('does not change them for 200 programs @long', () => checkRandomPrograms('wasm', 200)).timeout(1_800_000);
 
-  describe('a sharded optimizer', () => testSharding({}));
-  describe('a sharded optimizer on the XLA engine @native', () => testSharding({ reducer: 'device' }));
+  describe('a sharded optimizer with the host reducer @native', () => testSharding({ engine: 'xla' }));
+  describe('a sharded optimizer with the device reducer @native', () => testSharding({ reducer: 'device' }));
 
   for (const program of ['tokenMean', 'sumAndCount', 'kerasMask'] as const) {
     it(`weights every token equally: ${program}`, async () => {

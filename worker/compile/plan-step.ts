@@ -1,10 +1,4 @@
-import {
-  type BucketSizes,
-  defaultMaxBucketBytes,
-  planBuckets,
-  planReduceScatters,
-} from '../communication/schedule/buckets.ts';
-import { shardBuckets } from '../communication/schedule/sharding.ts';
+import { type BucketSizes, defaultMaxBucketBytes, planBuckets } from '../communication/schedule/buckets.ts';
 import type { AllReducePlan, Bucket } from '../communication/types.ts';
 import type { EngineSettings } from '../engine/engine.ts';
 import { elementsOf } from '../engine/tensor.ts';
@@ -13,7 +7,7 @@ import type { Graph, Node } from '../graph/graph.ts';
 import { onePass } from '../memory/actions.ts';
 import { type Plan, planMemory, planStep } from '../memory/plan.ts';
 import type { OptimizerOptions } from '../program/define.ts';
-import { clipsByNorm, passesOf } from './optimizer/optimizer-steps.ts';
+import { passesOf } from './optimizer/optimizer-steps.ts';
 import type { PlanTarget } from './plan-target.ts';
 import { eagerCosts, stepTiming, type Timing, totalTime } from './recomputation/costs.ts';
 import { withRecomputation } from './recomputation/duplicate.ts';
@@ -27,7 +21,7 @@ export interface StepOptions {
   maxSkippedSteps?: number | undefined;
   /** Defaults to one rank. */
   ranks?: Pick<AllReducePlan, 'worldSize' | 'order'>;
-  /** Shards the optimizer state over all ranks (ZeRO-1, ADR 30). Gradients are then always reduced in f32. */
+  /** Shards the optimizer state over all ranks (ZeRO-1, ADR 30), which needs XLA. Gradients are reduced in f32. */
   shardOptimizer?: boolean | undefined;
   /** Overrides the default bucket sizes. */
   bucketSizes?: BucketSizes;
@@ -57,12 +51,7 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
   const sizes = graph.variables
     .filter(({ kind }) => kind !== 'accumulated')
     .map(({ index, layer, shape }) => ({ index, layer, elements: elementsOf(shape) }));
-  const shards = shardsOf(options);
-  const norms = clipsByNorm(optimizer) ? graph.variables.length : 0;
-  const buckets =
-    shards > 1
-      ? shardBuckets(planReduceScatters(sizes, shards, bucketSizes), norms)
-      : planBuckets(singleRank ? [] : sizes, bucketSizes);
+  const buckets = planBuckets(singleRank ? [] : sizes, bucketSizes);
   const passes = passesOf(optimizer);
   const plan: OrderedStep['plan'] = (bytesOf) => {
     const request = {
@@ -71,7 +60,6 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
       constraintBytes: constraintBytes(graph, bytesOf, recycling),
       buckets,
       optimizerSlots: slotNamesOf(optimizer).length,
-      shards,
       singleRank,
       recycling,
       microBatches,
@@ -96,7 +84,7 @@ export function segmentedStep(
 ): OrderedStep {
   const { recycling, singleRank, ranks, bucketSizes, maxSkippedSteps } = options;
   const { forwardSegments, recomputation, microBatches } = options;
-  const shards = shardsOf(options);
+  const shards = options.shardOptimizer ? (ranks?.worldSize ?? 1) : 1;
   const gradientType = singleRank || shards > 1 ? 'f32' : (options.gradientType ?? 'f32');
   const maxBucketBytes = bucketSizes?.maxBytes ?? defaultMaxBucketBytes;
   const skipsNonFinite = Boolean(maxSkippedSteps);
@@ -119,10 +107,6 @@ export function segmentedStep(
     globalNormBytes: 0,
   });
   return { graph, buckets, timing: step.timing, plan };
-}
-
-function shardsOf({ shardOptimizer, ranks }: StepOptions): number {
-  return shardOptimizer ? (ranks?.worldSize ?? 1) : 1;
 }
 
 function constraintBytes(graph: Graph, bytesOf: PlanTarget['bytesOf'], recycling: boolean) {

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { shardingOf } from '../communication/schedule/sharding.ts';
+import { openEngine } from '../engine/open.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
 import { hostBytes, planTraining } from './build.ts';
-import { budgetBytesOf, estimatedTarget, type PlanTarget } from './plan-target.ts';
+import { budgetBytesOf, estimatedTarget, type PlanTarget, targetOf } from './plan-target.ts';
 import type { PlannerOptions } from './planner.ts';
 
 const gpu = estimatedTarget({ device: 'gpu', precision: 'float32' });
@@ -34,6 +35,16 @@ describe('Planner', function () {
     const budgetBytes = peakBytes(await plan({ shardOptimizer: true }));
     assert.ok(shardingOf((await plan({ budgetBytes })).buckets));
     await assert.rejects(plan({ budgetBytes, shardOptimizer: false }), /no plan fits .* raise memory\.budget/);
+  });
+
+  it('never shards without XLA, and refuses a request to', async () => {
+    const eager = targetOf(await openEngine('wasm'));
+    const budgetBytes = peakBytes(await plan({}, eager)) - weightBytes;
+    await assert.rejects(plan({ budgetBytes }, eager), /no plan fits/);
+    await assert.rejects(plan({ shardOptimizer: true }, eager), {
+      name: 'ConfigurationError',
+      message: /^memory\.shardOptimizer needs the XLA engine; run `hayate install cpu`/,
+    });
   });
 
   it('does not suggest a budget that exceeds the GPU', async () => {

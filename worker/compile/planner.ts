@@ -71,6 +71,14 @@ export class Planner {
 
   /** Throws for any error in the program's model, loss, metrics or optimizer. */
   static async trace(given: Request, target: PlanTarget): Promise<Planner> {
+    if (given.shardOptimizer && target.compiler === undefined) {
+      throw new ConfigurationError(
+        [
+          'memory.shardOptimizer needs the XLA engine; run `hayate install cpu` or `hayate install gpu` (Linux x64), use a worker image that has XLA, or omit the setting',
+        ],
+        'needsXla',
+      );
+    }
     const request = { ...given, fusedAttention: target.compiler !== undefined, largeWeights: 'deferred' as const };
     const { program, parameters } = request;
     const optimizer = checkOptimizer(callProgram('optimizer', () => program.optimizer(parameters)));
@@ -85,7 +93,7 @@ export class Planner {
     this.#target = target;
     this.traces = traces;
     this.obstacle = obstacleOf(request, traces);
-    this.#space = searchSpace(request, traces.training.graph, this.obstacle === undefined);
+    this.#space = searchSpace(request, traces.training.graph, this.obstacle === undefined, target);
     this.search = new StrategySearch(this.#space, (strategy) => this.#estimate(strategy));
   }
 
@@ -236,10 +244,11 @@ function obstacleOf(
 }
 
 /** A dimension that the request sets is fixed. */
-function searchSpace(request: Request, graph: Graph, allowsMicroBatches: boolean): SearchSpace {
+function searchSpace(request: Request, graph: Graph, allowsMicroBatches: boolean, target: PlanTarget): SearchSpace {
   const unlessFixed = <T>(fixed: T | undefined, values: T[]) => (fixed === undefined ? values : [fixed]);
   const doubling = (first: number, max: number): number[] => (first > max ? [] : [first, ...doubling(2 * first, max)]);
   const isSingleRank = request.singleRank === true || (request.ranks?.worldSize ?? 1) === 1;
+  const canShard = !isSingleRank && target.compiler !== undefined;
   const divisors = [1];
   for (let count = 2; count <= (allowsMicroBatches ? maxParts : 1); count++) {
     if (request.batchSize % count === 0 && count >= 2 * divisors.at(-1)) divisors.push(count);
@@ -249,6 +258,6 @@ function searchSpace(request: Request, graph: Graph, allowsMicroBatches: boolean
     forwardSegments: unlessFixed(request.forwardSegments, doubling(defaultForwardSegments(graph), maxForwardSegments)),
     lossChunks: unlessFixed(request.lossChunks, doubling(1, maxParts)),
     microBatches: unlessFixed(request.microBatches, divisors),
-    shardOptimizer: isSingleRank ? [false] : unlessFixed(request.shardOptimizer, [false, true]),
+    shardOptimizer: canShard ? unlessFixed(request.shardOptimizer, [false, true]) : [false],
   };
 }

@@ -1,10 +1,7 @@
-import { rowsOf, shardingOf } from '../communication/schedule/sharding.ts';
 import type { Bucket } from '../communication/types.ts';
-import { elementsOf } from '../engine/tensor.ts';
 import { type Graph, inputsOf, type Node, rootOf, type ValueId, type Variable } from '../graph/graph.ts';
 import type { Action, Passes } from './event.ts';
 import { orderNodes } from './order.ts';
-import { shardedUpdates, variablesOf } from './sharded-actions.ts';
 
 /** A local gradient that can be applied, because the step no longer reads its variable. */
 interface ReadyGradient {
@@ -40,13 +37,11 @@ export function stepActions(
   { singleRank, accumulates = false, passes = onePass }: ActionOptions,
 ): Action[] {
   const actions: Action[] = [];
-  const sizeOf = (variable: number) => elementsOf((graph.variables[variable] as Variable).shape);
-  const partsOf = (bucket: Bucket) => (bucket.phase === undefined ? bucket.parts : rowsOf(bucket, sizeOf));
   const slices = Map.groupBy(
-    buckets.flatMap((bucket) => partsOf(bucket).map((part) => ({ ...part, bucket: bucket.id }))),
+    buckets.flatMap((bucket) => bucket.parts.map((part) => ({ ...part, bucket: bucket.id }))),
     ({ variable }) => variable,
   );
-  const missing = new Map(buckets.map((bucket) => [bucket.id, partsOf(bucket).length]));
+  const missing = new Map(buckets.map((bucket) => [bucket.id, bucket.parts.length]));
   const prepare = preparations(graph, buckets, passes, actions);
   // Store accumulators before marking gradients ready, because the all-reduce may overwrite a gradient in place.
   const accumulatedFirst = graph.variables.toSorted(
@@ -117,16 +112,10 @@ function preparations(
   graph.randomInputs.forEach(({ value, repeats }, randomInput) =>
     first.set(value, [[{ kind: 'sampleRandom', randomInput: repeats ?? randomInput, value }]]),
   );
-  const sharding = shardingOf(buckets);
-  const pending = sharding
-    ? shardedUpdates(graph, sharding)
-    : awaitGroups(graph, buckets, passes).map((group) => ({
-        variables: variablesOf(group),
-        actions: updateActions(graph, group, passes),
-      }));
-  for (const { variables, actions: updates } of pending) {
-    for (const variable of variables) {
-      const { value } = graph.variables[variable] as Variable;
+  for (const group of awaitGroups(graph, buckets, passes)) {
+    const updates = updateActions(graph, group, passes);
+    for (const variable of variablesOf(group)) {
+      const { value } = graph.variables[variable]!;
       first.set(value, [...(first.get(value) ?? []), updates]);
     }
   }
@@ -205,4 +194,8 @@ function lastUses(graph: Graph, nodes: readonly Node[]): Map<ValueId, number> {
     }
   });
   return last;
+}
+
+export function variablesOf(buckets: readonly Bucket[]): number[] {
+  return [...new Set(buckets.flatMap(({ parts }) => parts.map(({ variable }) => variable)))];
 }

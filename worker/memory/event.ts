@@ -28,12 +28,6 @@ export type Event =
   | { kind: 'apply'; pass: Pass; variable: number; value: ValueId }
   /** Overwrites an assigned variable with its mean across ranks, starting at element `first`. */
   | { kind: 'average'; variable: number; first: number; bucket: number; offset: number; length: number }
-  /** Sharded optimizer: all-reduces the squared norms of the gradient shards. */
-  | { kind: 'reduceNorms' }
-  /** Sharded optimizer: replaces this rank's shard of a reduced gradient with the input of the all-gather. */
-  | { kind: 'updateShard'; variable: number }
-  /** Sharded optimizer: updates the whole variable from the result of the all-gather. */
-  | { kind: 'applyGathered'; variable: number }
   /** Applies the variable's weight constraint after an update. */
   | { kind: 'constrain'; variable: number }
   /** Stores the running gradient total `value` in its accumulator, or zeroes the accumulator if `isLast` is set. */

@@ -1,4 +1,3 @@
-import { shardElements } from '../communication/schedule/sharding.ts';
 import type { Bucket } from '../communication/types.ts';
 import type { Graph, Node, ValueId } from '../graph/graph.ts';
 import { stepActions } from './actions.ts';
@@ -35,8 +34,6 @@ export interface PlanRequest {
   buckets: readonly Bucket[];
   /** Number of variable-sized state tensors that the optimizer keeps per trainable variable. */
   optimizerSlots: number;
-  /** The number of ranks over which those tensors are sharded. Defaults to 1. */
-  shards?: number;
   /** Defaults to a single update pass. */
   passes?: Passes;
   /** Temporary bytes of each weight constraint, by variable index. */
@@ -95,7 +92,7 @@ export function planStep(request: PlanRequest): Plan {
 export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'buckets' | 'passes'>): Plan {
   const { graph, nodeBytes, optimizerSlots, constraintBytes, singleRank = false, recycling } = request;
   const { microBatches = 1 } = request;
-  const baseBytes = persistentBytes(graph, optimizerSlots, request.shards);
+  const baseBytes = persistentBytes(graph, optimizerSlots);
   const last = withFrees(graph, variants.actions, recycling);
   const accumulating = withFrees(graph, variants.accumulating ?? [], recycling);
   const events = microBatches === 1 ? last : repeatForMicroBatches(accumulating, last, request);
@@ -149,7 +146,7 @@ function splitDeferred(
   const [deferred, current]: [Event[], Event[]] = [[], []];
   for (const event of events) {
     const isDeferred =
-      ['await', 'copyBack', 'update', 'average', 'reduceNorms', 'updateShard', 'applyGathered'].includes(event.kind) ||
+      ['await', 'copyBack', 'update', 'average'].includes(event.kind) ||
       ('isDeferred' in event && event.isDeferred) ||
       (event.kind === 'run' && graph.nodes[event.node]?.role === 'update') ||
       (event.kind === 'constrain' && !singleRank) ||
@@ -160,7 +157,7 @@ function splitDeferred(
   return { deferred, current };
 }
 
-function persistentBytes(graph: Graph, optimizerSlots: number, shards = 1): number {
+function persistentBytes(graph: Graph, optimizerSlots: number): number {
   const bytesOf = (id: ValueId) => graph.values[id]?.bytes ?? 0;
   const constants = [...graph.constants, ...(graph.residents ?? [])].reduce(
     (sum, { value }) => sum + bytesOf(value),
@@ -168,7 +165,7 @@ function persistentBytes(graph: Graph, optimizerSlots: number, shards = 1): numb
   );
   return graph.variables.reduce((sum, { value, kind, constraint }) => {
     const constants = constraint?.constants.reduce((more, { data }) => more + data.byteLength, 0) ?? 0;
-    const slots = kind === 'trained' ? optimizerSlots * 4 * shardElements(bytesOf(value) / 4, shards) : 0;
+    const slots = kind === 'trained' ? optimizerSlots * bytesOf(value) : 0;
     return sum + bytesOf(value) + slots + constants;
   }, constants);
 }

@@ -26,7 +26,7 @@ export class Checkpointer {
     const sharding = shardingOf(request.training.buckets);
     this.#request = request;
     this.#trainer = trainer;
-    this.#consolidator = sharding && new Consolidator(request, sharding, trainer.context.shards);
+    this.#consolidator = sharding && new Consolidator(request, sharding);
     this.#memorySnapshots = request.snapshotBuffer && new MemorySnapshots(request.snapshotBuffer, request.clock);
   }
 

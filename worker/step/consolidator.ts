@@ -1,11 +1,9 @@
 import type { Sharding } from '../communication/schedule/sharding.ts';
 import { tensorNames } from '../compile/initial-state.ts';
 import { elementsOf } from '../engine/tensor.ts';
-import { slotNamesOf } from '../engine/updates.ts';
 import type { Variable } from '../graph/graph.ts';
-import { variablesOf } from '../memory/sharded-actions.ts';
+import { variablesOf } from '../memory/actions.ts';
 import { download } from './download.ts';
-import type { EagerShards } from './eager-shards.ts';
 import type { RunRequest } from './messages.ts';
 import type { StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
@@ -20,17 +18,15 @@ export class Consolidator {
   readonly slots: Map<string, Float32Array>;
   readonly #request: RunRequest;
   readonly #sharding: Sharding;
-  readonly #eager: EagerShards | undefined;
   /** The entries of {@link slots} that no longer refer to the initial state. */
   readonly #allocated = new Set<string>();
   /** The completed steps that {@link slots} are of. */
   #step: number;
   #isVoting = false;
 
-  constructor(request: RunRequest, sharding: Sharding, eager: EagerShards | undefined) {
+  constructor(request: RunRequest, sharding: Sharding) {
     this.#request = request;
     this.#sharding = sharding;
-    this.#eager = eager;
     this.#step = request.state.step;
     this.slots = new Map(request.rank === 0 ? request.state.tensors.map(({ name, data }) => [name, data]) : []);
   }
@@ -53,17 +49,15 @@ export class Consolidator {
   consolidate(context: StepContext, step: number): boolean {
     if (step === this.#step) return false;
     this.#step = step;
-    const { graph, optimizer, plan } = this.#request.training;
+    const { graph, plan } = this.#request.training;
     const trained = variablesOf(this.#sharding.reduceScatters).filter((at) => graph.variables[at]?.kind === 'trained');
-    for (const slot of slotNamesOf(optimizer).keys()) {
+    for (const [slot, gather] of plan.slotGathers?.entries() ?? []) {
       const reader: StepContext['reader'] = (handle, which) => {
         const data = this.#target(trained[which] as number, slot);
         if (data !== undefined) download(context.engine, [{ handle, data }]);
         return { data: data ?? new Float32Array(), transfer: 0 };
       };
-      const compiled = plan.slotGathers?.[slot];
-      if (compiled !== undefined) trainStep(compiled, { ...context, reader }, [], 0);
-      else this.#eager?.gatherSlot(slot, (variable) => this.#target(variable, slot));
+      trainStep(gather, { ...context, reader }, [], 0);
     }
     return true;
   }

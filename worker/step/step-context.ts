@@ -3,7 +3,6 @@ import type { Handle, HostData } from '../engine/tensor.ts';
 import type { Transfer } from '../engine/transfers.ts';
 import type { Graph } from '../graph/graph.ts';
 import type { Ledger } from '../memory/ledger.ts';
-import type { EagerShards } from './eager-shards.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
 import type { Weights } from './weights.ts';
 
@@ -14,8 +13,6 @@ export interface StepContext {
   ledger: Ledger;
   /** Applies reduced or local gradients to the variables. */
   optimizer: Pick<Weights, 'update' | 'average' | 'apply' | 'assign' | 'scalarsOf'>;
-  /** Set if an eager engine shards the optimizer. */
-  shards?: EagerShards | undefined;
   /** Applies a variable's weight constraint after its update. */
   constrain: (variable: number, step: number) => void;
   reducer: GradientReducer;

@@ -86,11 +86,6 @@ const handlers: {
   copyBack: ({ value, buckets }, { reducer, ledger }) => reducer.copyBack(buckets, ledger.handleOf(value)),
   constrain: ({ variable }, context, { step }) => context.constrain(variable, step),
 
-  // A sharded optimizer updates between the reduce-scatter and the all-gather.
-  reduceNorms: (_, { shards }) => shards?.reduceNorms(),
-  updateShard: ({ variable }, { shards }, { step }) => shards?.updateShard(variable, step - 1),
-  applyGathered: ({ variable }, { shards }, { step }) => shards?.applyGathered(variable, step - 1),
-
   // No communication: single-rank updates and gradient accumulation.
   apply: ({ variable, value, pass }, { optimizer, ledger }, { step }) =>
     optimizer.apply(variable, ledger.handleOf(value), step, pass),

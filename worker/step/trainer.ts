@@ -10,7 +10,6 @@ import { type AfterStep, type AfterStepInputs, afterStep } from './after-step.ts
 import { Constraints } from './constraints.ts';
 import { DataStallDetector } from './data-stall.ts';
 import { Deviations } from './deviations.ts';
-import { EagerShards } from './eager-shards.ts';
 import { LossScales } from './loss-scales.ts';
 import type { Finished, RunRequest } from './messages.ts';
 import { StepReader } from './readers.ts';
@@ -70,8 +69,7 @@ export class Trainer {
     this.#losses = new StepReader(engine);
     this.#skipper = training.skipVote && new StepSkipper(request, weights, training.skipVote.id);
     const optimizer = this.#skipper?.optimizer ?? weights;
-    const shards = sharding && !engine.compiler ? new EagerShards(training, sharding, weights, reducer) : undefined;
-    const context = { graph, engine, reducer, ledger, optimizer, shards, reader: this.#losses.read, seed, rank };
+    const context = { graph, engine, reducer, ledger, optimizer, reader: this.#losses.read, seed, rank };
     this.#constraints = new Constraints(training, weights, context);
     this.context = { ...context, constrain: (variable, step) => this.#constraints.apply(variable, step) };
     const deviations = new Deviations(graph, peakBytes(training), ledger);

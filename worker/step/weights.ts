@@ -112,11 +112,6 @@ export class Weights {
     }
   }
 
-  /** The update rule and the gradient scale for the gradient of the zero-based `step`. */
-  updateOf(variable: number, step: number): { op: OptimizerStep; scale: number } {
-    return { op: this.#stepOf(variable, step, 0, 'update'), scale: this.#gradientScale(step) };
-  }
-
   /** Sets the variable to its mean across ranks. The arguments are as for {@link update}. */
   average(variable: number, sum: ReducedGradient, step: number, first = 0): void {
     this.assign(variable, sum, 1 / this.#worldSize, step, first);

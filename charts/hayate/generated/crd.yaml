@@ -426,7 +426,7 @@ versions:
                     default: true
                   shardOptimizer:
                     type: boolean
-                    description: Shard the optimizer state over all ranks (ZeRO-1). If unset, it is sharded if the memory budget requires it.
+                    description: Shard the optimizer state over all ranks (ZeRO-1). Needs the XLA engine. If unset, it is sharded if the memory budget requires it.
               checkpoint:
                 type: object
                 description: Checkpoint settings. A checkpoint holds the weights, optimizer state, step and data position.

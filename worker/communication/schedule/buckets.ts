@@ -1,6 +1,5 @@
 import type { Bucket, BucketPart } from '../types.ts';
 import { maxSliceBytes } from './routes.ts';
-import { reduceScatterBucket, shardBytes, shardElements } from './sharding.ts';
 
 /** A trainable variable with `elements` float32 values. Layers are numbered by first use in the forward pass. */
 export interface TrainedVariable {
@@ -79,17 +78,6 @@ export function planBuckets(
     .map((group) => ({ layer: Math.min(...group.map((v) => v.layer)), group }))
     .sort((a, b) => a.layer - b.layer)
     .map(({ layer, group }, id) => ({ id, layer, ...pack(group) }));
-}
-
-/** Like {@link planBuckets}, for a sharded optimizer. By default, no bucket exceeds a slice. See sharding.ts. */
-export function planReduceScatters(
-  variables: readonly TrainedVariable[],
-  shards: number,
-  { bucketBytes, maxBytes = maxSliceBytes }: BucketSizes = { bucketBytes: defaultBucketBytes(variables) },
-): Bucket[] {
-  const ofOneShard = variables.map((variable) => ({ ...variable, elements: shardElements(variable.elements, shards) }));
-  const sizes = { bucketBytes: shardBytes(bucketBytes, shards), maxBytes: shardBytes(maxBytes, shards) };
-  return planBuckets(ofOneShard, sizes).map((bucket) => reduceScatterBucket(bucket, shards));
 }
 
 function chunksOf(variable: TrainedVariable, maxElements: number): Chunk[] {

@@ -1,4 +1,4 @@
-import type { Bucket, BucketPart } from '../types.ts';
+import type { Bucket } from '../types.ts';
 
 /*
  * Buckets for a sharded optimizer (ADR 30).
@@ -59,20 +59,4 @@ export function shardingOf(buckets: readonly Bucket[]): Sharding | undefined {
   const checkpointVote = buckets.findIndex(({ holdsCounts }) => holdsCounts);
   const norms = checkpointVote > 2 * length ? 2 * length : undefined;
   return { shards, reduceScatters, allGatherOf: (bucket) => length + bucket, norms, checkpointVote };
-}
-
-/** Locates one row of a part in the flat variable and in the flat bucket. Excludes padding, so it may be empty. */
-export function rowOf(bucket: Bucket, part: BucketPart, variableElements: number, shard: number): BucketPart {
-  const { elements, shards = 1 } = bucket;
-  const first = shard * shardElements(variableElements, shards) + part.first;
-  const length = Math.max(0, Math.min(part.length, variableElements - first));
-  return { variable: part.variable, first, offset: (shard * elements) / shards + part.offset, length };
-}
-
-/** The non-empty rows of all parts. See {@link rowOf}. */
-export function rowsOf(bucket: Bucket, elementsOf: (variable: number) => number): BucketPart[] {
-  const shards = Array.from({ length: bucket.shards ?? 1 }, (_, shard) => shard);
-  return bucket.parts
-    .flatMap((part) => shards.map((shard) => rowOf(bucket, part, elementsOf(part.variable), shard)))
-    .filter(({ length }) => length > 0);
 }

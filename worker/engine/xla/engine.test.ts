@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { CompileProgress, ExecutableStore } from '../compiler.ts';
+import { type CompileProgress, type ExecutableStore, segmentKernel } from '../compiler.ts';
 import type { Computation } from '../computation.ts';
 import type { EngineSettings } from '../engine.ts';
 import { withCompiledUpdates } from '../testing/compiled-updates.ts';
@@ -60,6 +60,25 @@ describe('xla engine @native', () => {
     for (const [key, bytes] of cache) cache.set(key, bytes.subarray(0, 50));
     assert.equal((await compile(computations, cache))?.cached, 0);
     assert.equal((await compile(computations, cache))?.cached, 2);
+  });
+
+  it('runs the copies of an executable that was loaded from the cache', async () => {
+    const cache = new Map<string, Uint8Array>();
+    await compile([binary('Add')], cache);
+    const computations = [binary('Add'), binary('Add', 'dense2')];
+    const engine = await openTestEngine('xla');
+    await engine.compiler?.compile(computations, {
+      store: { get: async (key) => cache.get(key), put: async () => {} },
+    });
+    const input = engine.upload(Float32Array.of(1, 2, 3, 4), [2, 2], 'float32');
+    for (const computation of computations) {
+      const [sum] = engine.run(
+        { kernel: segmentKernel, attrs: { computation }, inputs: { tensors: [0] } },
+        { tensors: [input] },
+      );
+      assert.deepEqual([...engine.read(sum!)], [2, 4, 6, 8]);
+    }
+    engine.dispose();
   });
 
   it('names the kernel and the layer if there is no lowering', async () => {

@@ -14,6 +14,8 @@ export class Executables {
   readonly #byComputation = new WeakMap<Computation, { key: string; executable: Executable }>();
   /** The number of computations that use each executable. */
   readonly #references = new Map<Executable, number>();
+  /** The CPU plugin omits the machine code when it serializes a deserialized executable, so copies need these bytes. */
+  readonly #loadedFrom = new WeakMap<Executable, Uint8Array>();
 
   /** @param concurrency the maximum number of simultaneous compilations */
   constructor(client: PjrtClient, settings: EngineSettings, concurrency: number) {
@@ -45,7 +47,7 @@ export class Executables {
     for (const { computation, key } of modules) {
       if (this.#byComputation.has(computation)) continue;
       const shared = this.#byKey.get(key) as Executable;
-      const executable = used.has(key) ? this.#client.deserialize(this.#client.serialize(shared)) : shared;
+      const executable = used.has(key) ? this.#copy(shared) : shared;
       this.#byComputation.set(computation, { key, executable });
       this.#references.set(executable, (this.#references.get(executable) ?? 0) + 1);
       used.add(key);
@@ -99,12 +101,19 @@ export class Executables {
 
   /** Returns undefined for an executable that this plugin rejects, which is then compiled again. */
   #load(bytes: Uint8Array | undefined): Executable | undefined {
+    if (bytes === undefined) return undefined;
     try {
-      return bytes && this.#client.deserialize(bytes);
+      const executable = this.#client.deserialize(bytes);
+      this.#loadedFrom.set(executable, bytes);
+      return executable;
     } catch (error) {
       if (error instanceof EngineError) return undefined;
       throw error;
     }
+  }
+
+  #copy(executable: Executable): Executable {
+    return this.#client.deserialize(this.#loadedFrom.get(executable) ?? this.#client.serialize(executable));
   }
 
   async #compileAndStore({ key, text, options }: Module, store: ExecutableStore | undefined): Promise<Executable> {
