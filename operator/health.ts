@@ -5,7 +5,7 @@ export interface HealthOptions {
   host: string;
   /** 0 selects a free port. */
   port: number;
-  /** Messages on why this replica can neither lead nor stand by. Empty if it is ready. */
+  /** What /readyz reports, such as a missing CRD or permission. Empty if the replica is ready, as leader or standby. */
   readinessProblems: () => string[];
   metrics: () => Promise<{ contentType: string; text: string }>;
 }

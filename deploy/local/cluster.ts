@@ -11,12 +11,13 @@ import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { startOperator } from '@hayate/operator/main.ts';
 import { noMpsWarning, startMps } from '@hayate/worker/engine/xla/nccl/mps.ts';
 import type { Logger } from 'pino';
+import type { LogSource } from './api/logs.ts';
 import { kubeconfig, startEmbeddedApi, writeKubeconfig } from './api/server.ts';
 import { ignoredFieldsWarning } from './kubelet/inputs/ignored-fields.ts';
 import { startKubelet } from './kubelet/kubelet.ts';
+import { readLog } from './kubelet/logs/read-log.ts';
 import { podApi } from './kubelet/pod-api.ts';
-import { podLogs } from './kubelet/pod-logs.ts';
-import { runDirectory } from './kubelet/pod-process.ts';
+import { logPath, type RunDirectory, runDirectory } from './kubelet/pod-process.ts';
 import { PortAllocator } from './kubelet/port-allocator.ts';
 
 /** An in-process cluster: API server, operator and kubelet. Workers are child processes. */
@@ -121,4 +122,14 @@ function abortable(signal: AbortSignal | undefined): <T>(work: Promise<T>) => Pr
   });
   aborted.catch(() => {});
   return (work) => Promise.race([work, aborted]);
+}
+
+/** Serves pod logs. Following stops once `isRunning` returns false. */
+function podLogs(directory: RunDirectory, isRunning: (uid: string) => boolean): LogSource {
+  return {
+    open({ namespace, name, uid }, options) {
+      const path = logPath(directory, { metadata: { namespace, name, uid }, spec: { containers: [] } });
+      return readLog(path, options, () => !isRunning(uid), options.signal);
+    },
+  };
 }

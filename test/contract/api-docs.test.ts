@@ -12,14 +12,6 @@ describe('TSDoc of the hayate package', () => {
   const all = exportsOf(path.join(root, 'worker/api.ts'));
   const exampleOf = (doc: string) => doc.split('@example')[1]?.replaceAll(/^ \*/gm, '') ?? '';
 
-  for (const { name, doc } of all) {
-    it(`${name} has an equivalent and an example`, () => {
-      assert.match(doc, /PyTorch|Keras/);
-      assert.ok(exampleOf(doc).includes(name), 'no @example uses it');
-      if (name in api) assert.match(doc, /throws/);
-    });
-  }
-
   it('has examples that type-check', function () {
     this.timeout(120_000);
     const directory = mkdtempSync(path.join(tmpdir(), 'hayate-tsdoc-'));

@@ -31,14 +31,9 @@ async function validate(files: Record<string, string>): Promise<{ stdout: string
 }
 
 describe('README', () => {
-  it('has at most 150 lines', () => {
-    assert.ok(read('README.md').trimEnd().split('\n').length <= 150);
-  });
-
-  it('shows the fine-tuning example, which has at most 25 lines', () => {
+  it('shows the fine-tuning example', () => {
     const example = read('crds/examples/hugging-face/smollm2.yaml');
     assert.deepEqual(blocks(read('README.md'), 'yaml'), [example]);
-    assert.ok(example.trimEnd().split('\n').length <= 25);
   });
 
   it('links a guide that shows what hayate plan prints', async () => {

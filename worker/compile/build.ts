@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { allTensors, mapTensors, totalBytes, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
@@ -23,7 +24,6 @@ import { initialState, type StateInitializers, stateInitializers } from './initi
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
 import { allBuckets, type CountPlan } from './plan-counts.ts';
 import type { EvaluationPlan } from './plan-evaluation.ts';
-import { planHash } from './plan-hash.ts';
 import { type PlanTarget, targetOf } from './plan-target.ts';
 import { Planner, type PlannerOptions } from './planner.ts';
 import type { BuildSummary, PlanSummary } from './summary.ts';
@@ -188,4 +188,27 @@ function describePlan(training: CompiledTraining): PlanSummary {
 
 export function parameterCount(graph: Graph): number {
   return graph.variables.reduce((sum, { value }) => sum + (graph.values[value]?.bytes ?? 0) / 4, 0);
+}
+
+/** SHA-256 of everything that must match across ranks: the graph, its constants, the events and the optimizer. */
+function planHash(graph: Graph, plan: Plan, optimizer: OptimizerOptions): string {
+  const hash = createHash('sha256');
+  const { constants, ...structure } = graph;
+  hash.update(canonical({ structure, events: plan.steady.events, optimizer }));
+  for (const { value, data, weight } of constants) {
+    hash.update(`constant ${value} ${weight ?? ''} `);
+    // Weight values are skipped: all ranks load them from the same state.
+    if (weight === undefined) hash.update(new Uint8Array(data.buffer, data.byteOffset, data.byteLength));
+  }
+  return hash.digest('hex');
+}
+
+/** JSON with sorted keys. Functions are serialized as source text. */
+function canonical(value: unknown): string {
+  return JSON.stringify(value, (_, inner: unknown) => {
+    if (typeof inner === 'function') return String(inner);
+    return typeof inner === 'object' && inner !== null && !Array.isArray(inner)
+      ? Object.fromEntries(Object.entries(inner).sort(([a], [b]) => (a < b ? -1 : 1)))
+      : inner;
+  });
 }

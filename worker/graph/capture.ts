@@ -5,6 +5,7 @@ import type { DType } from '../engine/tensor.ts';
 import { type LayersModel, type Tensor, tf } from '../engine/tf.ts';
 import { type FusedAttention, withFusedAttention } from '../engine/tfjs/layers/dot-product-attention.ts';
 import type { BuiltinLoss } from '../program/loss-names.ts';
+import { affineOf, type Preprocessing } from '../program/pixels.ts';
 import { type Constraint, constraintGraph } from './constraint.ts';
 import { type DescribedModel, describeModel } from './describe-model.ts';
 import { distributionOf } from './distribution.ts';
@@ -33,7 +34,6 @@ import { normalizeLoss } from './loss/normalize.ts';
 import { type Objective, objectiveOf } from './loss/objective.ts';
 import type { MetricLayout } from './loss/statistics.ts';
 import { buildModel, type CaptureRequest, exampleFor, outputsOf, weightOrigins } from './model.ts';
-import { normalizeInput } from './normalize-input.ts';
 import { prune } from './prune.ts';
 import { type RecordedWeight, Recording } from './recording.ts';
 
@@ -359,4 +359,17 @@ function finish(
     ...parts,
   });
   return fuse(withEmbeddingSizes(graph));
+}
+
+/** Normalizes a channels-last feed of values from 0 to 255. */
+function normalizeInput(pixels: Tensor, preprocessing: Preprocessing | undefined): Tensor {
+  if (preprocessing === undefined) return pixels;
+  const { scale, offset } = affineOf(preprocessing);
+  const scaled = tf.mul(pixels, constantOf(scale));
+  return offset.every((each) => each === 0) ? scaled : tf.add(scaled, constantOf(offset));
+}
+
+/** Scalars broadcast faster. */
+function constantOf(values: Float32Array): Tensor {
+  return new Set(values).size === 1 ? tf.scalar(values[0] as number) : tf.tensor1d(values);
 }

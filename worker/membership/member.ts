@@ -59,7 +59,10 @@ export interface MemberOptions {
 /** Maximum length of a failure message. An oversized message would break the connection. */
 const maxCharacters = 2048;
 
-/** A rank that has failed or exited is identified within this time. Waiting for a silent one would delay restarts. */
+/**
+ * A rank whose all-reduce fails may be only a victim, so it waits this long for the coordinator to name the cause. That
+ * is enough if a peer failed or exited. A silent peer takes the heartbeat timeout, which would delay the restart.
+ */
 const maxBlameMs = 3000;
 
 /** One rank's side of the control protocol. Call the methods in declaration order. */

@@ -5,7 +5,8 @@ export async function withDeadline<T>(operation: Promise<T>, timeoutMs: () => nu
   const expired = Promise.withResolvers<never>();
   let waitedMs = 0;
   let timer: NodeJS.Timeout | undefined;
-  // Counts short intervals, so that a process that was suspended does not blame the storage.
+  // After a process was paused, e.g. by SIGSTOP, one long timer would fire at once and blame the storage. With timers
+  // of at most a second, a pause counts as only one of them.
   const tick = () => {
     const intervalMs = Math.min(timeoutMs() - waitedMs, 1000);
     if (intervalMs <= 0) {

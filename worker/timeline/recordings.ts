@@ -24,7 +24,8 @@ export class Recordings {
   /** Returns the active recorder if the one-based `step` or its predecessor is being recorded. */
   recorderOf(step: number): StepRecorder | undefined {
     if (this.#current === undefined && step - this.#startStep >= this.#next) {
-      // A drained step's timestamps could not be released in `ended`: its all-reduces had yet to record theirs.
+      // If the last recorded step drained the pipeline, `ended` dropped it while its all-reduces could still write
+      // timestamps. They have completed by now, so those timestamps can be freed.
       this.#options.clock.clear();
       this.#current = { step, recorder: new StepRecorder(this.#options, step) };
     }

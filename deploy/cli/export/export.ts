@@ -1,6 +1,6 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { basename, join, resolve } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
@@ -8,15 +8,14 @@ import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { ExecError } from '@hayate/operator/kube/exec.ts';
-import { exportModel, loadModel } from '@hayate/worker/inspect/model.ts';
+import { exportModel, jobsAt, loadModel } from '@hayate/worker/inspect/model.ts';
 import { type CommandOf, defaultDirectory } from '../command.ts';
 import { CommandError } from '../command-error.ts';
 import { count, displayPath } from '../format.ts';
 import type { Terminal } from '../output.ts';
 import { accessOf } from '../submit/access.ts';
-import { type CheckpointSelector, type FoundCheckpoint, findCheckpoints, latestRunOf } from './find.ts';
-import { downloadCheckpoint } from './from-cluster.ts';
-import { findInS3 } from './from-s3.ts';
+import { type CheckpointSelector, type FoundCheckpoint, findCheckpoints, latestRunOf, noBest } from './find.ts';
+import { downloadCheckpoint, selectCheckpoint } from './from-cluster.ts';
 
 /** A local run, checkpoint directory or checkpoint file, or a job name. */
 type Source = Pick<CommandOf<'export'>, 'source' | 'context' | 'namespace'>;
@@ -113,4 +112,26 @@ async function fromCluster(
   } finally {
     await client.close();
   }
+}
+
+/**
+ * Finds the selected checkpoint of each job at an `s3://` URL, with the user's own AWS credentials.
+ * @throws CommandError if none matches, or StorageError
+ */
+async function findInS3(url: string, selector: CheckpointSelector, namespace?: string): Promise<FoundCheckpoint[]> {
+  if (url.endsWith('.safetensors')) return [{ job: basename(url, '.safetensors'), file: url }];
+  const jobs = (await jobsAt(url)).filter((job) => namespace === undefined || job.namespace === namespace);
+  if (new Set(jobs.map(({ name }) => name)).size < jobs.length)
+    throw new CommandError('BadInput', `${url} has jobs with the same name in several namespaces; specify --namespace`);
+  const found = jobs.flatMap(({ name, files }) => {
+    const file = selectCheckpoint(files, selector);
+    return file === undefined ? [] : [{ job: name, file }];
+  });
+  if (found.length > 0) return found;
+  if (jobs.length === 0)
+    throw new CommandError('BadInput', `${url} has no checkpoint; specify the checkpoint.directory of a job`);
+  throw new CommandError(
+    'BadInput',
+    `${url} has ${selector === 'best' ? noBest : `no checkpoint of step ${selector}`}`,
+  );
 }

@@ -92,25 +92,6 @@ export function conflict(resource: ResourceName, name: string, why?: string): St
   return new StatusError(409, 'Conflict', message, details(resource, name));
 }
 
-/** 409: a server-side apply would change fields of other managers. `owner` is the quoted manager name. */
-export function applyConflict(conflicts: readonly { owner: string; field: string }[]): StatusError {
-  const byOwner = Map.groupBy(conflicts, (conflict) => conflict.owner);
-  const owners = [...byOwner].sort(([a], [b]) => (a < b ? -1 : 1));
-  const lines = owners.flatMap(([owner, fields]) => [
-    `conflicts with ${owner}:`,
-    ...fields.map((conflict) => `- ${conflict.field}`),
-  ]);
-  const [first] = conflicts;
-  const message =
-    conflicts.length === 1
-      ? `Apply failed with 1 conflict: conflict with ${first?.owner}: ${first?.field}`
-      : `Apply failed with ${conflicts.length} conflicts: ${lines.join('\n')}`;
-  const causes = conflicts.map(({ owner, field }) => {
-    return { reason: 'FieldManagerConflict', message: `conflict with ${owner}`, field };
-  });
-  return new StatusError(409, 'Conflict', message, { causes });
-}
-
 /** 422: validation failed. */
 export function invalid(resource: ResourceName, name: string, causes: readonly StatusCause[]): StatusError {
   const kind = resource.group === '' ? resource.kind : `${resource.kind}.${resource.group}`;

@@ -1,10 +1,6 @@
 import assert from 'node:assert/strict';
 import { objectTypes, parseBody } from './http/body.ts';
 import { withTimeout } from './http/timeout.ts';
-import type { JsonObject, KubeObject } from './kinds/object.ts';
-import { applyConfiguration } from './patch/apply.ts';
-import { trackUpdate, type Writer } from './patch/managed-fields.ts';
-import { coreShape } from './patch/shape.ts';
 import { strategicPatch } from './patch/strategic.ts';
 import { validate } from './schema/validate.ts';
 import { labelSelector } from './watch/selectors.ts';
@@ -12,9 +8,6 @@ import { labelSelector } from './watch/selectors.ts';
 const count = 40_000;
 const numbers = Array.from({ length: count }, (_, index) => index);
 const items = numbers.map((index) => ({ name: `n${index}` }));
-const data = (value: string): JsonObject => ({ data: Object.fromEntries(numbers.map((n) => [`k${n}`, value])) });
-const by = (manager: string): Writer => ({ manager, operation: 'Apply', apiVersion: 'v1', time: '' });
-const object = (value: JsonObject): KubeObject => ({ apiVersion: 'v1', kind: 'K', metadata: { name: 'n' }, ...value });
 
 const schema = {
   type: 'object' as const,
@@ -38,11 +31,6 @@ const works: Record<string, () => unknown> = {
   'removals from a long list of plain values': () => {
     const finalizers = numbers.map((n) => `f${n}`);
     return strategicPatch({ finalizers }, { '$deleteFromPrimitiveList/finalizers': finalizers.toReversed() });
-  },
-  'ownership of many fields': () => {
-    const first = applyConfiguration({}, data('1'), [], by('m'), coreShape(), false);
-    const second = applyConfiguration(first.value, data('2'), first.entries, by('n'), coreShape(), true);
-    return trackUpdate(object(second.value), object({}), second.entries, by('o'), coreShape());
   },
   'a list with keys that an update leaves in another order': () =>
     validate(schema, { list: items }, { list: items.toReversed() }),

@@ -66,7 +66,7 @@ function writeReply(call: Call, method: string, mediaType: string | undefined, b
 }
 
 function writeRequest(call: Call): WriteRequest {
-  const options = writeOptions(call.query, call.request.headers['user-agent'] ?? '');
+  const options = writeOptions(call.query);
   return { ...call.target, ...options, warnings: call.warnings };
 }
 

@@ -2,10 +2,9 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import type { Duplex } from 'node:stream';
 import type { CustomResourceDefinition } from '@hayate/crds/schema/apiextensions.ts';
 import { admittedPath } from './access.ts';
-import type { Backend } from './backend.ts';
+import { type Backend, storeKey, typeOfKey } from './backend.ts';
 import { startCollector } from './collector.ts';
 import { noSuchPath } from './errors.ts';
-import { expireEvents } from './event-ttl.ts';
 import { bodyReader, contentType, objectTypes, parseBody } from './http/body.ts';
 import { boundConnections, type ConnectionLimits } from './http/connections.ts';
 import { describeServer } from './http/documents.ts';
@@ -156,4 +155,29 @@ export async function startEmbeddedApi(options: {
 function split(url: string): [path: string, query: string] {
   const at = url.indexOf('?');
   return at < 0 ? [url, ''] : [url.slice(0, at), url.slice(at + 1)];
+}
+
+/** Beyond this count, the oldest events are deleted. */
+const maxEvents = 5000;
+const sweepMs = 30_000;
+
+/** Periodically deletes expired and excess events. Returns a function that stops the timer. */
+function expireEvents(backend: Backend, ttlMs: number): () => void {
+  const type = typeOfKey(backend, 'events');
+  if (type === undefined) return () => {};
+  const sweep = (): void => {
+    const key = storeKey(type);
+    const events = backend.store.list(key).map((event) => {
+      return { event, bornMs: Date.parse(event.metadata.creationTimestamp ?? '') };
+    });
+    const limit = backend.now().getTime() - ttlMs;
+    events
+      .sort((a, b) => b.bornMs - a.bornMs)
+      .forEach(({ event, bornMs }, index) => {
+        if (index >= maxEvents || bornMs < limit) backend.store.remove(key, event);
+      });
+  };
+  const timer = setInterval(sweep, Math.min(sweepMs, ttlMs));
+  timer.unref();
+  return () => clearInterval(timer);
 }

@@ -17,10 +17,6 @@ describe('writes of the embedded API', () => {
   after(() => server.api.close());
   const post = (path: string, body: unknown, headers?: Record<string, string>): Promise<ApiResponse> =>
     server.call('POST', path, body, headers);
-  const managers = (answer: ApiResponse): string[] =>
-    answer.body.metadata.managedFields.map((entry: { manager: string; operation: string; subresource?: string }) =>
-      [entry.manager, entry.operation, entry.subresource].filter((part) => part !== undefined).join(' '),
-    );
 
   describe('creation', () => {
     it('overwrites server-set fields, applies defaults and starts at generation 1', async () => {
@@ -207,49 +203,20 @@ describe('writes of the embedded API', () => {
   });
 
   describe('server-side apply', () => {
-    it('creates with 201, merges lists by key, rejects the fields of others and gives up its own', async () => {
+    it('creates with 201, and then replaces all but the finalizers', async () => {
       const path = `${widgetsPath}/applied`;
-      const first = await server.apply(path, widget('applied', { count: 1, parts: [{ name: 'a', size: 1 }] }), 'one');
+      const first = await server.apply(path, widget('applied', { count: 1 }, { finalizers: ['test.dev/hold'] }), 'one');
       assert.equal(first.code, 201);
-      const second = await server.apply(path, widget('applied', { parts: [{ name: 'b' }] }), 'two');
-      assert.deepEqual(second.body.spec.parts, [{ name: 'a', size: 1 }, { name: 'b' }]);
-      const refused = await server.apply(path, widget('applied', { count: 2 }), 'two');
-      assert.equal(refused.code, 409);
-      assert.equal(refused.body.message, 'Apply failed with 1 conflict: conflict with "one": .spec.count');
-      const forced = await server.apply(path, widget('applied', { count: 2 }), 'two&force=true');
-      assert.deepEqual(forced.body.spec, { count: 2, color: 'red', parts: [{ name: 'a', size: 1 }] });
-      const less = await server.apply(path, widget('applied', {}), 'one');
-      assert.deepEqual(less.body.spec, { count: 2, color: 'red' });
-      assert.deepEqual(managers(less), ['one Apply', 'two Apply']);
+      const { code, body } = await server.apply(path, widget('applied', { parts: [{ name: 'b' }] }), 'two');
+      assert.deepEqual(body.spec, { color: 'red', parts: [{ name: 'b' }] });
+      assert.deepEqual(
+        [code, body.metadata.uid, body.metadata.finalizers],
+        [200, first.body.metadata.uid, ['test.dev/hold']],
+      );
       const nameless = await server.call('PATCH', path, widget('applied'), {
         'Content-Type': 'application/apply-patch+yaml',
       });
       assert.equal(nameless.code, 422);
-    });
-
-    it('protects what an update has set, by manager and subresource', async () => {
-      const path = `${widgetsPath}/mixed`;
-      await server.apply(path, widget('mixed', { count: 1, color: 'blue' }), 'file');
-      await server.call(
-        'PATCH',
-        `${path}?fieldManager=hand`,
-        { spec: { count: 5 } },
-        { 'Content-Type': 'application/merge-patch+json' },
-      );
-      const status = await server.call(
-        'PATCH',
-        `${path}/status`,
-        { status: { count: 1 } },
-        { 'Content-Type': 'application/merge-patch+json', 'User-Agent': 'hayate/1.2' },
-      );
-      assert.deepEqual(managers(status), ['file Apply', 'hand Update', 'hayate Update status']);
-      const refused = await server.apply(path, widget('mixed', { count: 1, color: 'blue' }), 'file');
-      assert.match(
-        refused.body.message,
-        /^Apply failed with 1 conflict: conflict with "hand" using test\.dev\/v1 at 2026-01-02T03:04:05Z: \.spec\.count$/,
-      );
-      const agreed = await server.apply(path, widget('mixed', { count: 5 }), 'file');
-      assert.equal(agreed.code, 200);
     });
 
     it('applies to /status the status alone, and elsewhere all but the status', async () => {
@@ -259,25 +226,7 @@ describe('writes of the embedded API', () => {
       assert.equal(main.body.status, undefined);
       const status = await server.apply(`${path}/status`, { ...both, spec: { count: 5 } }, 'status');
       assert.deepEqual([status.body.spec.count, status.body.status], [1, { count: 9 }]);
-      assert.deepEqual(managers(status), ['spec Apply', 'status Apply status']);
       assert.equal((await server.apply(`${widgetsPath}/none/status`, widget('none'))).code, 404);
-    });
-
-    it('lets a client rewrite managedFields, and reset it', async () => {
-      const path = `${widgetsPath}/mixed`;
-      const patch = (value: unknown): Promise<ApiResponse> =>
-        server.call('PATCH', path, [{ op: 'replace', path: '/metadata/managedFields', value }], {
-          'Content-Type': 'application/json-patch+json',
-        });
-      const entry = {
-        manager: 'kubectl',
-        operation: 'Apply',
-        apiVersion: 'test.dev/v1',
-        fieldsType: 'FieldsV1',
-        fieldsV1: { 'f:spec': { 'f:count': {} } },
-      };
-      assert.deepEqual(managers(await patch([entry])), ['kubectl Apply']);
-      assert.equal((await patch([{}])).body.metadata.managedFields, undefined);
     });
 
     it('keeps the resource version on a no-op apply', async () => {

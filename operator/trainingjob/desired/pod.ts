@@ -1,5 +1,6 @@
 import { acceleratorOf, deviceOf } from '@hayate/crds/accelerator.ts';
 import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
+import { type ProgramSpec, programMount } from '@hayate/crds/program.ts';
 import type { Replacement } from '@hayate/crds/recovery.ts';
 import {
   configVariable,
@@ -9,10 +10,9 @@ import {
   telemetryPort,
 } from '@hayate/crds/worker-config.ts';
 import { worldSizeOf } from '@hayate/crds/world-size.ts';
-import type { Container, Pod } from '../../kube/core.ts';
+import type { Container, Pod, Volume } from '../../kube/core.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
 import { withPodDefaults } from './pod-defaults.ts';
-import { withoutMount, withProgram } from './program-volume.ts';
 
 /** Pod names include the attempt, so creation is idempotent and attempts never share a name. */
 export function podName(job: Pick<Job, 'name'>, index: number, attempt: number): string {
@@ -136,4 +136,23 @@ function configOf(
     replacement,
     ...(index > 0 || namespaceJobs === undefined ? {} : { namespaceJobs }),
   });
+}
+
+/** If the training program is in a ConfigMap, mounts it in the worker's container. */
+function withProgram({ configMap }: ProgramSpec, pod: Pod): Pod {
+  const [worker, ...others] = pod.spec.containers;
+  if (configMap === undefined || worker === undefined) return pod;
+  const { volume: name, path, variable } = programMount;
+  const mounted: Container = {
+    ...worker,
+    env: [...(worker.env ?? []), { name: variable, value: path }],
+    volumeMounts: [...(worker.volumeMounts ?? []), { name, mountPath: path, readOnly: true }],
+  };
+  const volumes = [...(pod.spec.volumes ?? []), { name, configMap } as Volume];
+  return { ...pod, spec: { ...pod.spec, volumes, containers: [mounted, ...others] } };
+}
+
+/** Strips the ConfigMap reference, so that workers do not treat a renamed ConfigMap as a changed program. */
+function withoutMount({ builtin, module }: ProgramSpec): ProgramSpec {
+  return { builtin, module };
 }

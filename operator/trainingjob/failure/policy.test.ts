@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { completeRestart, runningCluster } from '../testing/simulated-cluster.ts';
+import { withRecoveredBudget } from './policy.ts';
 
 describe('failurePolicy.rules', () => {
   const rules = [
@@ -52,5 +53,15 @@ describe('the restart budget', () => {
       }
       assert.deepEqual([cluster.condition('Failed'), cluster.status.attempt], ['True MaxRestartsReached', attempt]);
     }
+  });
+
+  it("does not recover early because the clock of rank 0's node is ahead", () => {
+    const cluster = runningCluster();
+    const { nowMs } = cluster;
+    const checkpoint = { step: 2, time: new Date(nowMs + 3_600_000).toISOString() };
+    const status = { ...cluster.status, restarts: { counted: 1 }, checkpoint };
+    const recoveredAfter = (seconds: number) =>
+      withRecoveredBudget(status, 1800, nowMs + 1000 * seconds).restarts?.recovered;
+    assert.deepEqual([recoveredAfter(1700), recoveredAfter(1800)], [undefined, 1]);
   });
 });

@@ -6,12 +6,18 @@ import { hasPods, isBackingOff, isOlder, shortageIndex, waitingJobs } from '../g
 import type { StoredJob } from '../observe.ts';
 import { isActive } from './membership.ts';
 
-/** Time for the quota controller to recount, and then for each job to create its pods before the next one tries. */
+/**
+ * When a pod ends, the jobs that wait for ResourceQuota retry one after another, this far apart. The first delay lets
+ * the quota controller recount, and each further one lets a job create its pods before the next competes with it.
+ */
 const quotaStaggerMs = 500;
-/** Younger jobs find free quota at their periodic retry. */
+/** When a pod ends, only this many of the oldest waiting jobs are requeued. The others keep their periodic retry. */
 const maxQuotaWakeUps = 8;
 
-/** Requeues waiting jobs after the changes of other jobs that concern them. */
+/**
+ * A waiting job gets no watch event when another job competes for its resources or frees them. This requeues it when
+ * another job starts to wait, or when a pod of its namespace ends.
+ */
 export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>, queue: KeyedQueue): void {
   jobs.onChange((change) => {
     const shortage = shortageIndex(change.object);

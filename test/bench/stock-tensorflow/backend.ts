@@ -19,10 +19,10 @@ const unionPackage = '@tensorflow/tfjs';
  * @throws RangeError if the backend is not installed, or if a GPU is requested.
  */
 export function openStockBackend({ device }: EngineSettings): { name: string } {
-  if (device === 'gpu') throw new RangeError('--engine stock-node computes on the CPU; remove --device gpu');
+  if (device === 'gpu') throw new RangeError('this build of tfjs-node computes on the CPU');
   const paths = stockPaths(process.env);
   if (!existsSync(paths.directory)) {
-    throw new RangeError('--engine stock-node is not installed; run npm run bench -- stock-setup');
+    throw new RangeError('tfjs-node is not installed; run npm run bench -- stock-setup');
   }
   configure();
   const opened = tf.findBackend(name) as NodeBackend | null;

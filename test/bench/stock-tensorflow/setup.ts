@@ -1,4 +1,4 @@
-/** `npm run bench -- stock-setup`: installs tfjs-node and libtensorflow, for tests and benchmarks. */
+/** `npm run bench -- stock-setup`: installs tfjs-node and libtensorflow, for the tests of the node engine. */
 import { existsSync } from 'node:fs';
 import { mkdir, rename, rm } from 'node:fs/promises';
 import path from 'node:path';
@@ -36,7 +36,7 @@ export async function run(argv: string[]): Promise<void> {
   parseArgs({ args: argv });
   const paths = stockPaths(process.env);
   if (!existsSync(paths.directory)) await setUp(paths);
-  console.log(`stock TensorFlow.js ${stockVersion} is ready in ${paths.directory}; choose it with --engine stock-node`);
+  console.log(`stock TensorFlow.js ${stockVersion} is ready in ${paths.directory}`);
 }
 
 /** Installs and compiles the package atomically. Throws a RangeError that lists all missing prerequisites. */

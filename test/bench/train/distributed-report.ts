@@ -21,7 +21,7 @@ export async function runDistributed(
   }: Pick<DistributedOptions, 'worldSize' | 'channels' | 'isGpuShared' | 'gradientPrecision'> & { json: boolean },
 ): Promise<void> {
   const { engine } = options;
-  if (engine === 'stock' || engine === 'stock-node') {
+  if (engine === 'stock') {
     throw new RangeError(`--engine ${engine} does not support distributed training; omit --world-size`);
   }
   if (options.isProfiling) throw new RangeError('--profile supports only one process; omit --world-size');

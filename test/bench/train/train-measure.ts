@@ -8,18 +8,14 @@ import { median } from '../document.ts';
 import { openBenchEngine } from '../engine-options.ts';
 import { maxWasmBytes, type trainingOf } from '../models.ts';
 import { type Profile, Profiler } from '../profile.ts';
-import { runStockNode } from '../stock-node-run.ts';
 import { runStock } from '../stock-run.ts';
 import { type Compilation, timedCompilation } from './compilation.ts';
 import { withResidentBatch } from './resident-batch.ts';
 import { trainSingleRank } from './single-rank.ts';
 import { withoutValidation } from './without-validation.ts';
 
-/**
- * `wasm` and `xla` are Hayate's engines. The others use TensorFlow.js's gradient tape and optimizer: `stock`
- * on Hayate's WASM kernels, `stock-node` on tfjs-node.
- */
-export type EngineChoice = 'wasm' | 'xla' | 'stock' | 'stock-node';
+/** `stock` uses TensorFlow.js's gradient tape and optimizer, on Hayate's WASM kernels. */
+export type EngineChoice = 'wasm' | 'xla' | 'stock';
 
 export type PlannerChoices = Pick<
   BuildRequest,
@@ -75,8 +71,6 @@ export function measure(options: TrainOptions): Promise<Measured> {
       return ours(options, options.engine);
     case 'stock':
       return stock(options);
-    case 'stock-node':
-      return stockNode(options);
     default:
       throw new RangeError(`unknown engine ${String(options.engine satisfies never)}`);
   }
@@ -138,19 +132,6 @@ async function stock(options: TrainOptions): Promise<Measured> {
   const windowSeconds = seconds.reduce((sum, each) => sum + each, 0) / seconds.length;
   const none = { allocatorPeakBytes: null, allocatorReservedBytes: null, reuse: null };
   const peaks = { predictedPeakBytes, measuredPeakBytes: peakBytes, ...none };
-  return { seconds, exposedSeconds: [0], windowSeconds, ...peaks };
-}
-
-async function stockNode(options: TrainOptions): Promise<Measured> {
-  const predictedPeakBytes = await stockPeakBytes(options);
-  const { seconds, windowSeconds } = await runStockNode(options);
-  const peaks = {
-    predictedPeakBytes,
-    measuredPeakBytes: null,
-    allocatorPeakBytes: null,
-    allocatorReservedBytes: null,
-    reuse: null,
-  };
   return { seconds, exposedSeconds: [0], windowSeconds, ...peaks };
 }
 

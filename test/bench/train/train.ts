@@ -12,7 +12,7 @@ import { profileLines } from '../profile.ts';
 import { runDistributed } from './distributed-report.ts';
 import { type EngineChoice, measure, type PlannerChoices, summaryOf, type TrainOptions } from './train-measure.ts';
 
-const engines: readonly EngineChoice[] = ['wasm', 'xla', 'stock', 'stock-node'];
+const engines: readonly EngineChoice[] = ['wasm', 'xla', 'stock'];
 
 interface Result extends ReturnType<typeof summaryOf> {
   model: string;
@@ -135,7 +135,7 @@ function checkSupported(engine: EngineChoice, values: Values): void {
       '--engine stock loads a new batch every step and warms up for one step; omit --resident-batch and --warm-up',
     );
   }
-  if (engine !== 'stock' && engine !== 'stock-node') return;
+  if (engine !== 'stock') return;
   if (values.profile) throw new RangeError(`--engine ${engine} does not support profiling; omit --profile`);
   const unsupported = (['memory-budget', 'recomputation', 'loss-chunks', 'micro-batches', 'pause'] as const)
     .filter((name) => values[name])

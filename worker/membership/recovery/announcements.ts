@@ -15,8 +15,8 @@ export class Announcements extends EventEmitter<{ change: [Announcement] }> {
   }
 
   /**
-   * Accepts a higher attempt, or rank 0's address for the known one. A pod of an earlier group, which DNS may still
-   * name, must not join a later one: its rank already has a new pod.
+   * Accepts a higher attempt, or rank 0's address for the known one. After all pods were recreated, a stale DNS record
+   * can route an announcement to an old pod. That pod ignores it, because its rank already has a new pod.
    */
   accept(announced: Announcement): void {
     const { jobUid, groupAttempt, attempt, rank0 } = this.#latest;

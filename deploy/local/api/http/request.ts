@@ -9,13 +9,10 @@ export interface ResourceTarget {
   subresource: string | undefined;
 }
 
-/** Options of a write, from the query and the headers. */
+/** Options of a write, from the query. */
 export interface WriteOptions {
   dryRun: boolean;
-  fieldManager: string;
   fieldValidation: 'Strict' | 'Warn' | 'Ignore';
-  /** Server-side apply only: take ownership of conflicting fields. */
-  force: boolean;
   /** Collects the response's Warning headers. */
   warnings: string[];
 }
@@ -61,7 +58,7 @@ function decodePart(part: string): string {
 }
 
 /** Throws 400 if an option is invalid. */
-export function writeOptions(query: URLSearchParams, userAgent: string): Omit<WriteOptions, 'warnings'> {
+export function writeOptions(query: URLSearchParams): Omit<WriteOptions, 'warnings'> {
   const dryRun = query.getAll('dryRun');
   if (dryRun.some((value) => value !== 'All'))
     throw badRequest(`invalid dryRun option: ${dryRun.join(', ')}; only All is known`);
@@ -69,13 +66,7 @@ export function writeOptions(query: URLSearchParams, userAgent: string): Omit<Wr
   if (fieldValidation !== 'Strict' && fieldValidation !== 'Warn' && fieldValidation !== 'Ignore') {
     throw badRequest(`invalid fieldValidation option: ${fieldValidation}; known are Strict, Warn and Ignore`);
   }
-  const fieldManager = query.get('fieldManager') ?? '';
-  return {
-    dryRun: dryRun.length > 0,
-    fieldManager: fieldManager === '' ? (userAgent.split('/')[0]?.slice(0, 128) ?? '') : fieldManager.slice(0, 128),
-    fieldValidation,
-    force: query.get('force') === 'true',
-  };
+  return { dryRun: dryRun.length > 0, fieldValidation };
 }
 
 /** Parses an integer query parameter. Throws 400 if it is malformed or below `minimum`. */

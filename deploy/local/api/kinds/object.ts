@@ -6,20 +6,8 @@ export interface JsonObject {
   [field: string]: Json;
 }
 
-/** One entry of metadata.managedFields: which manager owns which fields. */
-export interface ManagedFieldsEntry {
-  manager: string;
-  operation: 'Apply' | 'Update';
-  apiVersion: string;
-  time?: string;
-  fieldsType?: 'FieldsV1';
-  fieldsV1?: JsonObject;
-  subresource?: string;
-}
-
 export interface ObjectMeta extends CommonMeta {
   generateName?: string;
-  managedFields?: ManagedFieldsEntry[];
 }
 
 /** Stored objects are immutable: every write creates a new one. */

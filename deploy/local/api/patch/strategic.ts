@@ -24,7 +24,7 @@ const mergeKeys: Readonly<Record<string, readonly string[]>> = {
 };
 
 /** Merge keys of the list with this field name; undefined if the list is replaced as a whole. */
-export function mergeKeysOf(list: string): readonly string[] | undefined {
+function mergeKeysOf(list: string): readonly string[] | undefined {
   return Object.hasOwn(mergeKeys, list) ? mergeKeys[list] : undefined;
 }
 

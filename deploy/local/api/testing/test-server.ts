@@ -23,7 +23,6 @@ export interface Body {
     deletionTimestamp: string;
     deletionGracePeriodSeconds: number;
     creationTimestamp: string;
-    managedFields: { manager: string; operation: string; subresource?: string; fieldsV1: JsonObject }[];
   };
   spec: JsonObject & { containers: { name: string; image: string }[] };
   status: JsonObject & { resourceRules: { verbs: string[] }[]; userInfo: { username: string } };

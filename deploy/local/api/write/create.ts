@@ -13,10 +13,8 @@ import {
 } from '../errors.ts';
 import type { WriteRequest } from '../http/request.ts';
 import { settable } from '../kinds/metadata.ts';
-import type { Json, KubeObject, ManagedFieldsEntry, ObjectMeta } from '../kinds/object.ts';
+import type { Json, KubeObject, ObjectMeta } from '../kinds/object.ts';
 import type { ResourceType } from '../kinds/resources.ts';
-import { trackUpdate } from '../patch/managed-fields.ts';
-import { shapeOf, writer } from './ownership.ts';
 
 /** After this many name collisions, generateName fails with 409. */
 const generatedNameTries = 8;
@@ -28,27 +26,12 @@ export function createObject(backend: Backend, request: WriteRequest, body: Json
     throw badRequest('resourceVersion should not be set on objects to be created');
   }
   const complete = newObject(backend, request, object);
-  const entries = trackUpdate(undefined, complete, [], writer(backend, request, 'Update'), shapeOf(request.type));
-  return storeNew(backend, request, complete, entries);
-}
-
-/** Puts a complete new object into the store, with its field ownership. */
-export function storeNew(
-  backend: Backend,
-  request: WriteRequest,
-  object: KubeObject,
-  entries: ManagedFieldsEntry[],
-): KubeObject {
-  request.warnings.push(...backend.warningsOf(object));
-  const owned = {
-    ...object,
-    metadata: { ...object.metadata, ...(entries.length === 0 ? {} : { managedFields: entries }) },
-  };
-  return request.dryRun ? owned : backend.store.putBounded(storeKey(request.type), owned);
+  request.warnings.push(...backend.warningsOf(complete));
+  return request.dryRun ? complete : backend.store.putBounded(storeKey(request.type), complete);
 }
 
 /** Assigns name, defaults and UID to a new object, and validates it. */
-export function newObject(backend: Backend, request: WriteRequest, object: KubeObject): KubeObject {
+function newObject(backend: Backend, request: WriteRequest, object: KubeObject): KubeObject {
   const { type } = request;
   const namespace = targetNamespace(backend, request, object.metadata);
   const { status, ...rest } = object;

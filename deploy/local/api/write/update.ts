@@ -3,10 +3,8 @@ import { type Backend, storeKey } from '../backend.ts';
 import { badRequest, conflict, invalid, notFound } from '../errors.ts';
 import type { WriteRequest } from '../http/request.ts';
 import { updatedMetadata } from '../kinds/metadata.ts';
-import { isObject, type Json, jsonEqual, type KubeObject, type ManagedFieldsEntry } from '../kinds/object.ts';
-import { trackUpdate } from '../patch/managed-fields.ts';
+import { type Json, jsonEqual, type KubeObject } from '../kinds/object.ts';
 import { hasGeneration } from './create.ts';
-import { shapeOf, writer } from './ownership.ts';
 
 /** Returns the stored object that the request targets. Throws 404. */
 export function liveObject(backend: Backend, request: Pick<WriteRequest, 'type' | 'namespace' | 'name'>): KubeObject {
@@ -29,31 +27,15 @@ export function replaceObject(backend: Backend, request: WriteRequest, body: Jso
   return updateObject(backend, request, live, wanted);
 }
 
-/** The update path shared by all writes except server-side apply. */
+/** The update path shared by all writes. */
 export function updateObject(
   backend: Backend,
   request: WriteRequest,
   live: KubeObject,
   wanted: KubeObject,
 ): KubeObject {
-  const { type } = request;
   checkIdentity(request, live, wanted);
-  const next = nextObject(request, live, wanted);
-  const entries = trackUpdate(
-    live,
-    next,
-    requestedEntries(live, wanted),
-    writer(backend, request, 'Update'),
-    shapeOf(type),
-  );
-  return storeNext(backend, request, live, next, entries);
-}
-
-/** Returns the managedFields to start from. A client can overwrite them, or clear them with a single empty entry. */
-function requestedEntries(live: KubeObject, wanted: KubeObject): ManagedFieldsEntry[] {
-  const given = wanted.metadata.managedFields;
-  if (given === undefined || given.length === 0) return live.metadata.managedFields ?? [];
-  return given.filter((entry) => typeof entry.manager === 'string' && isObject(entry.fieldsV1));
+  return storeNext(backend, request, live, nextObject(request, live, wanted));
 }
 
 function checkIdentity(request: WriteRequest, live: KubeObject, wanted: KubeObject): void {
@@ -78,7 +60,7 @@ function checkIdentity(request: WriteRequest, live: KubeObject, wanted: KubeObje
 }
 
 /** Returns the defaulted and validated result of the write. Only /status can change the status. Throws 422. */
-export function nextObject(request: WriteRequest, live: KubeObject, wanted: KubeObject): KubeObject {
+function nextObject(request: WriteRequest, live: KubeObject, wanted: KubeObject): KubeObject {
   const { type, subresource } = request;
   const ofStatus = subresource === 'status';
   const { status: liveStatus, ...liveRest } = live;
@@ -108,35 +90,18 @@ function desiredState(object: KubeObject): object {
 }
 
 /** Stores the new state if it differs. If the object is being deleted and has no finalizers left, removes it. */
-export function storeNext(
-  backend: Backend,
-  request: WriteRequest,
-  live: KubeObject,
-  next: KubeObject,
-  entries: readonly ManagedFieldsEntry[],
-): KubeObject {
-  const { managedFields: _, ...metadata } = next.metadata;
-  const owned = {
-    ...next,
-    metadata: { ...metadata, ...(entries.length === 0 ? {} : { managedFields: [...entries] }) },
-  };
+function storeNext(backend: Backend, request: WriteRequest, live: KubeObject, next: KubeObject): KubeObject {
   const key = storeKey(request.type);
-  if (jsonEqual(withoutTimes(owned), withoutTimes(live))) return live;
-  if (request.dryRun) return owned;
-  const { deletionTimestamp, finalizers = [], deletionGracePeriodSeconds = 0 } = owned.metadata;
+  if (jsonEqual(next, live)) return live;
+  if (request.dryRun) return next;
+  const { deletionTimestamp, finalizers = [], deletionGracePeriodSeconds = 0 } = next.metadata;
   if (
     deletionTimestamp !== undefined &&
     finalizers.length === 0 &&
     deletionGracePeriodSeconds === 0 &&
     request.type.plural !== 'namespaces'
   ) {
-    return backend.store.remove(key, owned);
+    return backend.store.remove(key, next);
   }
-  return backend.store.putBounded(key, owned);
-}
-
-/** Strips managedFields timestamps, which must not count as a change. */
-function withoutTimes(object: KubeObject): object {
-  const managedFields = object.metadata.managedFields?.map((entry) => ({ ...entry, time: '' }));
-  return { ...object, metadata: { ...object.metadata, managedFields } };
+  return backend.store.putBounded(key, next);
 }

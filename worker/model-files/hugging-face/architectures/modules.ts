@@ -119,7 +119,10 @@ export class Modules {
     return this.tf.layers.embedding({ name, inputDim, outputDim, ...options });
   }
 
-  /** @param maxLength rows of an `nn.Embedding`; if omitted, `name` is a parameter of `[1, length, features]` */
+  /**
+   * GPT-2 and BERT store their positions in an `nn.Embedding` with `maxLength` rows. ViT stores them in a plain
+   * parameter of shape `[1, length, features]`, which is assumed if `maxLength` is omitted.
+   */
   positionEmbedding(name: string, maxLength?: number): Layer {
     if (maxLength !== undefined) this.#map(name, { embeddings: 'weight' });
     else this.weights.push({ name: `${name}/embeddings`, keys: [name], layout: 'batched', role: 'backbone' });
