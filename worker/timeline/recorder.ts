@@ -127,8 +127,6 @@ export class StepRecorder {
       case 'update':
       case 'apply':
       case 'average':
-      case 'updateShard':
-      case 'applyGathered':
       case 'constrain':
         return { kind: 'update', layer: this.#options.graph.variables[event.variable]!.layer };
       case 'markReady':
@@ -139,7 +137,6 @@ export class StepRecorder {
       case 'accumulate':
       case 'randomKeys':
       case 'optimizerScalars':
-      case 'reduceNorms':
       case 'copyBack':
       case 'read':
       case 'free':

@@ -1,5 +1,4 @@
 import type { Bucket, BucketPart } from '../types.ts';
-import { maxSliceBytes } from './routes.ts';
 
 /** A trainable variable with `elements` float32 values. Layers are numbered by first use in the forward pass. */
 export interface TrainedVariable {

@@ -73,7 +73,7 @@ describe('xla engine @native', () => {
     const input = engine.upload(Float32Array.of(1, 2, 3, 4), [2, 2], 'float32');
     for (const computation of computations) {
       const [sum] = engine.run(
-        { kernel: segmentKernel, attrs: { computation }, inputs: { tensors: [0] } },
+        { kernel: segmentKernel, attrs: { computation }, inputs: { tensors: [0] }, outputs: [1] },
         { tensors: [input] },
       );
       assert.deepEqual([...engine.read(sum!)], [2, 4, 6, 8]);
