@@ -16,6 +16,7 @@ export const exitCodes = {
   dataUnavailable: 20,
   dataFailed: 21,
   credentials: 22,
+  networkFailed: 23,
   terminated: 143,
 } as const;
 
@@ -54,6 +55,7 @@ export const permanentClasses: ReadonlySet<FailureClass> = new Set<FailureClass>
 export const causeDistances: Readonly<Record<FailureClass, number>> = {
   peerLost: 3,
   allReduceTimeout: 2,
+  networkFailed: 2,
   fenced: 2,
   terminated: 1,
   done: 0,
@@ -80,6 +82,7 @@ export const failureMessages: Readonly<Record<FailureClass, string>> = {
   program: 'the training program failed, and would fail again; correct it',
   peerLost: 'lost a peer; another rank failed first',
   allReduceTimeout: 'an all-reduce did not finish within communication.timeoutSeconds',
+  networkFailed: 'could not reach the other ranks through the network of the GPUs, although none had failed',
   outOfMemory: 'ran out of device memory; set a lower memory.budget, lower globalBatchSize, or use more workers',
   memoryPlanInfeasible: 'the memory plan does not fit its budget',
   nonFinite: 'the loss or a gradient became NaN or infinite; lower the learning rate or check the data',

@@ -11,6 +11,7 @@ import { programDirectory } from './program/directory.ts';
 import { sourceFiles } from './program/source-files.ts';
 import { Attempts } from './rank/attempts.ts';
 import { readEnvironment } from './rank/environment.ts';
+import { prepareFabric } from './rank/fabric/fabric.ts';
 import { launchRanks } from './rank/processes/launcher.ts';
 import { exitCode, finished, terminationOf, terminationText } from './rank/termination.ts';
 
@@ -78,6 +79,7 @@ if (!parsed.ok || !choice.ok) {
     );
   }
   const open = new AsyncDisposableStack();
+  const usesNccl = settings.device === 'gpu' && parsed.config.worldSize > 1;
   const context = {
     config: parsed.config,
     environment,
@@ -88,6 +90,7 @@ if (!parsed.ok || !choice.ok) {
     clock: () => performance.now(),
     now: () => new Date(),
     stopping: stopping.signal,
+    ...(usesNccl && { fabric: prepareFabric(parsed.config, environment.podIp) }),
   };
   attempts = new Attempts(context);
   const termination = await attempts.run(open).catch(terminationOf);

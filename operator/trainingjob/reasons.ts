@@ -50,6 +50,7 @@ export const conditionReasons = [
   'PodDeleted',
   'Credentials',
   'AllReduceTimeout',
+  'NetworkFailed',
   'PeerLost',
   'Unresponsive',
   'RecoveryFailed',

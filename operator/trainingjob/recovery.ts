@@ -16,10 +16,20 @@ import { hasCurrentConfig } from './spec-change.ts';
 const maxConsecutiveFailures = 2;
 
 /** These causes do not identify a faulty pod. */
-const groupCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['peerLost', 'startupTimeout', 'credentials']);
+const groupCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
+  'peerLost',
+  'networkFailed',
+  'startupTimeout',
+  'credentials',
+]);
 
 /** A survivor exits with these causes because another worker failed. */
-const secondaryCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['peerLost', 'allReduceTimeout', 'fenced']);
+const secondaryCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
+  'peerLost',
+  'allReduceTimeout',
+  'networkFailed',
+  'fenced',
+]);
 
 /** True from the decision to replace pods until all workers are ready again. */
 export function isRecovering(status: TrainingJobStatus): boolean {

@@ -202,6 +202,7 @@ const stoppedClasses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'podFailed',
   'peerLost',
   'allReduceTimeout',
+  'networkFailed',
 ]);
 
 /** Pod conditions that Kubernetes and Kueue, respectively, set before they evict or preempt a pod. */

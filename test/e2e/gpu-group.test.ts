@@ -22,7 +22,7 @@ const kills = Number(env['KILLS'] ?? 1);
 const steps = Number(env['STEPS'] ?? 20);
 const images = { ...onGpus, program: programNamed('convolutional'), deterministic: true, steps, everySteps: 5 };
 const long: WorkerGroupOptions = { ...onGpus, steps: 100_000, parameters: { batchMs: 20 }, everySteps: 100_000 };
-const connecting = isDryRun ? /built the model/ : /NCCL_DEBUG=INFO shows/;
+const connecting = isDryRun ? /built the model/ : /connecting the GPUs/;
 const peerAccess = /all-reduce through peer-to-peer GPU memory/;
 
 let rig: WorkerRig;

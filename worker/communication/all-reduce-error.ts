@@ -4,6 +4,7 @@ import { rankNames } from '../format.ts';
 export type AllReduceErrorCode =
   | 'peerLost'
   | 'allReduceTimeout'
+  | 'networkFailed'
   | 'corruptFrame'
   | 'nonFinite'
   | 'portInUse'
@@ -13,6 +14,7 @@ export type AllReduceErrorCode =
 export const allReduceClasses = {
   peerLost: 'peerLost',
   allReduceTimeout: 'allReduceTimeout',
+  networkFailed: 'networkFailed',
   corruptFrame: 'peerLost',
   nonFinite: 'nonFinite',
   portInUse: 'configuration',
@@ -32,7 +34,7 @@ export class AllReduceError extends Error {
   ) {
     super(message, { cause: options.cause });
     this.code = code;
-    this.retryable = allReduceClasses[code] === 'peerLost' || code === 'allReduceTimeout';
+    this.retryable = allReduceClasses[code] === 'peerLost' || code === 'allReduceTimeout' || code === 'networkFailed';
     this.blamedRank = options.blamedRank;
   }
 }

@@ -287,7 +287,7 @@ function blame(quorum: Quorum, { class: className, blamedRank, message: text }: 
   const cause = parseFailureClass(className);
   const maxStep = Math.max(...[...quorum.joined.values()].map(({ step }) => step));
   const behind = [...quorum.joined].filter(([, { step }]) => step < maxStep).map(([rank]) => rank);
-  if (blamedRank !== undefined || cause === 'peerLost' || behind.length === 0) {
+  if (blamedRank !== undefined || cause === 'peerLost' || cause === 'networkFailed' || behind.length === 0) {
     return abort(quorum, cause, blamedRank, text);
   }
   const late = `${rankNames(behind)} had not finished step ${maxStep}, which others had`;

@@ -12,7 +12,9 @@ import type { GradientAllReduce } from './compute/messages.ts';
 import type { ComputeLink } from './compute-link.ts';
 import { type Context, times } from './context.ts';
 import { listenAddress } from './environment.ts';
+import { diagnose } from './fabric/diagnosis.ts';
 import type { Group } from './group.ts';
+import { WorkerError } from './termination.ts';
 
 /** This rank's calibration result, and the build info, which connecting may have changed. */
 interface ConnectResult {
@@ -94,8 +96,8 @@ async function openChannels(
 }
 
 function openNccl(
-  { config, environment, log }: Context,
-  { compute, built }: BackendOptions,
+  { config, environment, log, fabric }: Context,
+  { compute, built, onNetwork, onWarning }: BackendOptions,
   device: DeviceHandshake,
 ): Backend {
   let opened: AllReducePlan | undefined;
@@ -104,11 +106,18 @@ function openNccl(
     sizes: sizes.gpu,
     connect: async ([rank0]) => {
       const settings = environment.nccl.length === 0 ? 'no NCCL_ variable is set' : environment.nccl.join(' ');
-      log.info(`${device.device}, ${device.library}: ${settings}; NCCL_DEBUG=INFO shows which network is used`);
+      log.info(`${device.device}, ${device.library}: ${settings}; connecting the GPUs`);
       const { constants } = await compute.connect(
         (rank0 as PeerInfo).uniqueId,
         config.communication.timeoutSeconds * 1000,
       );
+      if (fabric !== undefined) {
+        const { network, warnings, failure } = diagnose(fabric());
+        if (failure !== undefined) throw new WorkerError(failure);
+        log.info(`NCCL uses the network ${network.name}; nodes: ${network.nodes}`);
+        onNetwork(network);
+        warnings.forEach(onWarning);
+      }
       return { constants, built };
     },
     open: async (plan) => {

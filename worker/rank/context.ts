@@ -3,6 +3,7 @@ import type { Logger } from 'pino';
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
 import type { SourceFile } from '../program/source-files.ts';
 import type { Environment } from './environment.ts';
+import type { Fabric } from './fabric/fabric.ts';
 
 /** Process-wide dependencies, created by main.ts. */
 export interface Context {
@@ -19,6 +20,8 @@ export interface Context {
   now: () => Date;
   /** Aborted on SIGTERM. */
   stopping: AbortSignal;
+  /** Set if the rank uses NCCL. */
+  fabric?: Fabric;
 }
 
 /** Membership timeouts and intervals. */

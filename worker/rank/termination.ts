@@ -61,9 +61,9 @@ export function terminationOf(error: unknown): Termination {
   return { class: 'unknown', reason: 'Unexpected', message };
 }
 
-/** Whether this failure class is caused by another rank. */
+/** Whether this failure class may be caused by another rank. */
 function isPeerFailure({ class: cause }: Termination): boolean {
-  return cause === 'peerLost' || cause === 'allReduceTimeout';
+  return cause === 'peerLost' || cause === 'allReduceTimeout' || cause === 'networkFailed';
 }
 
 /** Whether the failure may have originated on another rank. If so, the group's root cause takes precedence. */

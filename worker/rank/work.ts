@@ -12,6 +12,7 @@ import type { Report } from './compute-link.ts';
 import { type Context, times } from './context.ts';
 import type { EarlyBuild } from './early-build.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
+import { explainFailure } from './fabric/diagnosis.ts';
 import { FirstFailure } from './first-failure.ts';
 import { type Group, openGroup } from './group.ts';
 import { gracePeriodMs } from './job-storage.ts';
@@ -300,10 +301,10 @@ function stopTermination({ stopping, config }: Context, stop: Stop, step: number
 async function firstCause(
   error: unknown,
   group: Group | undefined,
-  { config: { rank }, stopping }: Context,
+  { config: { rank }, stopping, fabric }: Context,
   step: number,
 ): Promise<WorkerError> {
-  const termination = terminationOf(error);
+  const termination = fabric ? explainFailure(terminationOf(error), fabric()) : terminationOf(error);
   const isSecondary = mayBeSecondary(termination, rank);
   const cause = {
     class: termination.class,

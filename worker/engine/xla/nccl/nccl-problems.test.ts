@@ -37,6 +37,12 @@ describe('ncclProblem', () => {
         /\/dev\/shm/,
       ],
       [[system, 'Call to ibv_reg_mr failed with error Cannot allocate memory'], 'engineMissing', /NCCL_IB_DISABLE/],
+      [[usage, 'Failed to initialize any NET plugin'], 'engineMissing', /LD_LIBRARY_PATH, or unset NCCL_NET/],
+      [
+        [usage, 'Mismatched NCCL version detected : rank 1 version 23007 rank 3 version 23207'],
+        'engineMissing',
+        /same worker image/,
+      ],
       [
         ['unhandled cuda error (run with NCCL_DEBUG=INFO for details)', "Cuda failure 2 'out of memory'"],
         'outOfMemory',
@@ -46,7 +52,7 @@ describe('ncclProblem', () => {
     for (const [words, cause, setting] of expected) {
       const found = termination(...words);
       assert.equal(found.cause, cause);
-      assert.match(found.message, /^rank 3 (has|shares|may not)/);
+      assert.match(found.message, /^rank 3 (has|shares|may not|cannot|runs)/);
       assert.match(found.message.replace(words.join('; '), ''), setting);
     }
   });
@@ -63,6 +69,23 @@ describe('ncclProblem', () => {
       const { cause, blamedRank, message } = termination(word);
       assert.deepEqual([cause, blamedRank], ['peerLost', undefined]);
       assert.ok(message.includes(word.replace('\n', '; ')));
+    }
+  });
+
+  it('tells a failed network from a lost peer', () => {
+    const remote = 'remote process exited or there was a network error';
+    for (const words of [
+      [
+        remote,
+        'NET/IB: Got completion from peer 10.0.0.7<41234> with status=IBV_WC_RETRY_EXC_ERR(12) opcode=IBV_WC_SEND(0) vendor_err=129 qp_num=7 hca mlx5_2',
+      ],
+      [system, 'Call to ibv_modify_qp failed with 110 Connection timed out, on dev mlx5_0:1'],
+      [system, 'NET/OFI Request 0x7f completed with error. RC: 103'],
+      [system, 'ncclOsSocketPollConnect to 10.0.0.7<41234> failed with error No route to host'],
+    ]) {
+      const { cause, blamedRank, message } = termination(...words);
+      assert.deepEqual([cause, blamedRank], ['networkFailed', undefined]);
+      assert.ok(message.startsWith(`the network failed on rank 3: ${words.join('; ')}; `), message);
     }
   });
 

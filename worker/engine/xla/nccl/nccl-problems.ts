@@ -9,6 +9,13 @@ interface Problem {
   advice: string;
 }
 
+/** The errors of verbs and libfabric when memory cannot be pinned. */
+export const memlockFailure = /(?:ibv_\w+ failed with error|Unable to register memory.*) Cannot allocate memory/;
+
+/** A capability has no effect for a user other than root, and Kubernetes has no field for resource limits. */
+export const memlockAdvice =
+  "set LimitMEMLOCK=infinity in the systemd unit of the node's container runtime (docker run: --ulimit memlock=-1)";
+
 const problems: readonly Problem[] = [
   {
     pattern: /Duplicate GPU|Multiple Ranks are using the same GPU/,
@@ -29,10 +36,16 @@ const problems: readonly Problem[] = [
     advice: "raise the sizeLimit of its volume at /dev/shm, or its container's memory limit (docker run: --shm-size)",
   },
   {
-    pattern: /ibv_\w+ failed with error Cannot allocate memory/,
+    pattern: memlockFailure,
     code: 'engineMissing',
-    summary: 'may not lock enough memory for InfiniBand',
-    advice: 'raise the limit of locked memory (ulimit -l) on its node, or set NCCL_IB_DISABLE=1 to use Ethernet',
+    summary: 'may not lock enough memory for RDMA',
+    advice: `${memlockAdvice}, or set NCCL_IB_DISABLE=1 to use TCP`,
+  },
+  {
+    pattern: /Failed to initialize any NET plugin|network .+ not found/,
+    code: 'engineMissing',
+    summary: 'cannot use the network that NCCL_NET names',
+    advice: "install the network's plugin in the image and add its directory to LD_LIBRARY_PATH, or unset NCCL_NET",
   },
   {
     pattern: /out of memory|Failed to CUDA calloc/,
@@ -44,7 +57,7 @@ const problems: readonly Problem[] = [
     pattern: /Mismatched NCCL/,
     code: 'engineMissing',
     summary: 'runs a different NCCL version than its peers',
-    advice: 'use the same worker image in all pods',
+    advice: 'use the same worker image and HAYATE_NCCL_LIBRARY in all pods',
   },
   {
     pattern: /driver version is insufficient|Insufficient driver/,
@@ -57,6 +70,16 @@ const problems: readonly Problem[] = [
 /** Advice for ranks that are running but cannot connect to each other. */
 export const reachAdvice = 'let workers reach each other on all ports, and check NCCL_SOCKET_IFNAME';
 
+/** Failures of the network itself. A process that has exited closes or refuses connections instead. */
+const networkErrors = [
+  {
+    pattern: /NET\/(?:IB|OFI)|ibv_\w+/,
+    advice:
+      'check the links and switch ports of the adapters in the message, and for RoCE also NCCL_IB_GID_INDEX and flow control',
+  },
+  { pattern: /Connection timed out|No route to host|Network is (?:unreachable|down)/, advice: reachAdvice },
+];
+
 /** NCCL errors that are local to this rank. Any other error may be caused by a lost peer or the network. */
 const localErrors = /unhandled cuda error|invalid (?:argument|usage)/;
 
@@ -64,14 +87,18 @@ const localErrors = /unhandled cuda error|invalid (?:argument|usage)/;
  * Converts an NCCL failure into an actionable error.
  * @param output NCCL's result text, last error and warnings
  * @param rank the calling rank
- * @returns EngineError if this rank is at fault, otherwise AllReduceError `peerLost` with no blamed rank, because NCCL
- *   does not identify the lost peer
+ * @returns EngineError if this rank is at fault. Otherwise AllReduceError `networkFailed` or `peerLost` with no blamed
+ *   rank: NCCL does not identify a lost peer, and over RDMA one looks like a broken link. If the group has lost a rank,
+ *   that takes precedence.
  */
 export function ncclProblem(output: string, rank: number): EngineError | AllReduceError {
   const detail = output.trim().replaceAll(/\s*\n\s*/g, '; ');
   const known = problems.find((problem) => problem.pattern.test(output));
   if (known !== undefined)
     return new EngineError(known.code, `rank ${rank} ${known.summary}; ${known.advice} (${detail})`);
+  const network = networkErrors.find(({ pattern }) => pattern.test(output));
+  if (network !== undefined)
+    return new AllReduceError('networkFailed', `the network failed on rank ${rank}: ${detail}; ${network.advice}`);
   if (localErrors.test(output)) {
     const message = `NCCL failed on rank ${rank}: ${detail}; set NCCL_DEBUG=INFO for details in the worker's log`;
     return new EngineError('kernelFailed', message, { retryable: true });

@@ -1,0 +1,147 @@
+import type { FailureClass } from '@hayate/crds/exit-codes.ts';
+import type { Warning } from '@hayate/crds/warnings.ts';
+import type { Network } from '@hayate/crds/worker-config.ts';
+import { memlockAdvice, memlockFailure } from '../../engine/xla/nccl/nccl-problems.ts';
+import type { Termination } from '../../errors/termination.ts';
+import { formatBytes } from '../../format.ts';
+import type { RdmaHost } from './host.ts';
+import type { NcclSettings } from './nccl-log.ts';
+
+/** What a rank knows after it has connected, or failed to. */
+export interface Evidence {
+  rank: number;
+  /** Number of pods, which stands in for the number of nodes if NCCL has not logged it. */
+  workers: number;
+  requireRdma: boolean;
+  /** Lines of NCCL's log, oldest first. The patterns here are from NCCL 2.32. */
+  log: readonly string[];
+  settings: NcclSettings;
+  host: RdmaHost;
+}
+
+export interface Diagnosis {
+  network: Network;
+  warnings: Warning[];
+  /** Set if the job must not train. */
+  failure?: Termination;
+}
+
+/** NCCL pins several MiB for each connection. The usual defaults of container runtimes are 64 KiB and 8 MiB. */
+const minMemlockBytes = 2 ** 30;
+
+/** Judges the network of a rank that has connected. */
+export function diagnose(evidence: Evidence): Diagnosis {
+  const { rank, host, requireRdma } = evidence;
+  const name = lastMatch(evidence, /Using network (.+)/) ?? 'unknown';
+  const nodes = nodesOf(evidence);
+  const healthy = { network: { name, nodes }, warnings: [] };
+  if (nodes === 1) return healthy;
+  const missing = missingPlugin(evidence);
+  if (missing !== undefined) return { ...healthy, failure: missing };
+  if (name === 'unknown') {
+    const message = `communication.requireRdma is set, but NCCL did not log its network on rank ${rank}; use the NCCL of the worker image, or unset communication.requireRdma`;
+    return requireRdma ? { ...healthy, failure: misconfigured('RdmaUnavailable', message) } : healthy;
+  }
+  if (name !== 'Socket') {
+    if (!host.hasDevice || host.memlockBytes >= minMemlockBytes) return healthy;
+    const message = `rank ${rank} may lock only ${formatBytes(host.memlockBytes)} of memory, so RDMA may fail when NCCL opens more connections; ${memlockAdvice}`;
+    return { ...healthy, warnings: [{ reason: 'LowMemlockLimit', message }] };
+  }
+  const fallback = `rank ${rank} uses TCP sockets between ${nodes} nodes`;
+  if (requireRdma) {
+    const message = `${fallback}, but communication.requireRdma is set: ${likelyCause(evidence)}`;
+    return { ...healthy, failure: misconfigured('RdmaUnavailable', message) };
+  }
+  if (!host.hasDevice) return healthy;
+  const message = `${fallback} although its pod has an RDMA device, which makes the all-reduce several times slower: ${likelyCause(evidence)}`;
+  return { ...healthy, warnings: [{ reason: 'SocketFallback', message }] };
+}
+
+/**
+ * Replaces a failure of NCCL with its cause on this rank, if the log shows one. NCCL's own error has only its last
+ * warning, which is often a consequence.
+ */
+export function explainFailure(failure: Termination, evidence: Evidence): Termination {
+  const mayBeOfNccl = failure.blamedRank === undefined && ncclClasses.has(failure.class);
+  return (mayBeOfNccl ? localCause(evidence) : undefined) ?? failure;
+}
+
+const ncclClasses = new Set<FailureClass>([
+  'engineMissing',
+  'deviceFailed',
+  'networkFailed',
+  'peerLost',
+  'allReduceTimeout',
+]);
+
+function localCause(evidence: Evidence): Termination | undefined {
+  const { rank, host, log, settings } = evidence;
+  const denied = log.find((line) => line.includes('NCCL WARN') && memlockFailure.test(line));
+  if (denied !== undefined && host.memlockBytes < Infinity) {
+    const message = `rank ${rank} may lock only ${formatBytes(host.memlockBytes)} of memory, which is too little for RDMA; ${memlockAdvice} (${messageOf(denied)})`;
+    return { class: 'engineMissing', reason: 'MemlockTooLow', message };
+  }
+  if (settings['NCCL_NET'] === 'IB' && lastMatch(evidence, /(Failed to initialize any NET|network IB not found)/))
+    return misconfigured('RdmaUnavailable', `rank ${rank} cannot use NCCL_NET=IB: ${likelyCause(evidence)}`);
+  if (nodesOf(evidence) === 1) return undefined;
+  // A rank that falls back to sockets cannot connect to ranks that use RDMA.
+  const usesSockets = lastMatch(evidence, /Using network (.+)/) === 'Socket';
+  return usesSockets ? diagnose(evidence).failure : missingPlugin(evidence);
+}
+
+/** NCCL continues without a plugin that the user has named, and says so only at level INFO. */
+function missingPlugin(evidence: Evidence): Termination | undefined {
+  const plugin = evidence.settings['NCCL_NET_PLUGIN'];
+  if (!plugin || plugin.toLowerCase() === 'none' || hasPlugin(evidence)) return undefined;
+  const detail = lastMatch(evidence, /(NET\/Plugin: (?!Loaded|Plugin name).+|External network plugin .+)/);
+  if (detail === undefined) return undefined;
+  const message = `rank ${evidence.rank} cannot load NCCL_NET_PLUGIN=${plugin}; install a version for this NCCL in the image and add its directory to LD_LIBRARY_PATH, or unset NCCL_NET_PLUGIN (${detail})`;
+  return { class: 'engineMissing', reason: 'NcclPluginMissing', message };
+}
+
+function hasPlugin({ log }: Evidence): boolean {
+  return log.some((line) => /Loaded net plugin|Successfully loaded external network plugin/.test(line));
+}
+
+/** Why NCCL uses no RDMA, and what to change. The checks are in the order in which the causes take effect. */
+function likelyCause(evidence: Evidence): string {
+  const { settings, host } = evidence;
+  const names = host.adapters.map(({ name }) => name).join(', ');
+  if (settings['NCCL_NET']?.toLowerCase() === 'socket') return 'NCCL_NET=Socket is set; remove it';
+  if (!host.hasDevice) {
+    return host.adapters.length === 0
+      ? 'its node has no RDMA adapter; select nodes that have one'
+      : `its node has ${names}, but the pod has no device in /dev/infiniband; request the node's RDMA resource in workers.template`;
+  }
+  if (hasPlugin(evidence)) {
+    const warning = lastMatch(evidence, /NCCL WARN (NET\/.+)/);
+    return `NCCL's network plugin did not initialize${warning ? ` (${warning})` : ''}; set NCCL_DEBUG=INFO to see why`;
+  }
+  if (host.adapters.some(({ isEfa }) => isEfa))
+    return 'EFA needs the plugin aws-ofi-nccl; use an image that has it and libfabric in LD_LIBRARY_PATH';
+  if (Number(settings['NCCL_IB_DISABLE'] ?? 0) !== 0) return 'NCCL_IB_DISABLE is set; remove it';
+  if (!host.hasVerbs) return 'the image lacks libibverbs; install the packages libibverbs1 and ibverbs-providers';
+  if (host.adapters.length > 0 && !host.adapters.some(({ isActive }) => isActive))
+    return `no port of ${names} is active; check the node's links and the subnet manager`;
+  const unopened = lastMatch(evidence, /Unable to (?:open|query) device (\S+)/);
+  if (unopened !== undefined) return `it cannot open ${unopened}; let the pod's user read and write /dev/infiniband`;
+  if (settings['NCCL_IB_HCA'])
+    return `NCCL_IB_HCA=${settings['NCCL_IB_HCA']} may match no active adapter (found: ${names || 'none'}); correct or remove it`;
+  return "NCCL found no usable adapter; check that the image has the adapter's provider (ibverbs-providers) and, for RoCE, that the pod is attached to the adapter's network";
+}
+
+function nodesOf(evidence: Evidence): number {
+  return Number(lastMatch(evidence, /nNodes (\d+)/) ?? evidence.workers);
+}
+
+function misconfigured(reason: string, message: string): Termination {
+  return { class: 'configuration', reason, message };
+}
+
+function lastMatch({ log }: Evidence, pattern: RegExp): string | undefined {
+  return pattern.exec(log.findLast((line) => pattern.test(line)) ?? '')?.[1]?.trim();
+}
+
+function messageOf(line: string): string {
+  return line.replace(/^.*? NCCL WARN /, '');
+}

@@ -1,0 +1,79 @@
+import { readdirSync, readFileSync } from 'node:fs';
+import type { NetworkInterfaceInfo } from 'node:os';
+import path from 'node:path';
+import type { NcclSettings } from './nccl-log.ts';
+
+/** What the container offers for RDMA. */
+export interface RdmaHost {
+  /** Whether the container has a verbs device, as an RDMA device plugin provides it. */
+  hasDevice: boolean;
+  /** The node's adapters. They are visible in sysfs even if the container may not use them. */
+  adapters: readonly { name: string; isActive: boolean; isEfa: boolean }[];
+  /** Whether the process has loaded libibverbs. NCCL 2.32 tries to, and does not log a failure. */
+  hasVerbs: boolean;
+  /** Infinity if it is unlimited or unknown, or if the process has CAP_IPC_LOCK. */
+  memlockBytes: number;
+}
+
+const ipcLockCapability = 1n << 14n;
+
+/** Reads /dev, /sys and /proc under `root`. */
+export function readRdmaHost(root: string): RdmaHost {
+  const devices = path.join(root, 'sys/class/infiniband');
+  const adapters = list(devices).map((name) => ({
+    name,
+    isActive: list(path.join(devices, name, 'ports')).some((port) =>
+      /\bACTIVE\b/.test(readOptional(path.join(devices, name, 'ports', port, 'state'))),
+    ),
+    isEfa: /^DRIVER=efa$/m.test(readOptional(path.join(devices, name, 'device/uevent'))),
+  }));
+  const limit = /^Max locked memory +(\d+)/m.exec(readOptional(path.join(root, 'proc/self/limits')))?.[1];
+  const capabilities = /^CapEff:\s+(\w+)/m.exec(readOptional(path.join(root, 'proc/self/status')))?.[1] ?? '0';
+  const isExempt = (BigInt(`0x${capabilities}`) & ipcLockCapability) !== 0n;
+  return {
+    hasDevice: list(path.join(root, 'dev/infiniband')).some((name) => name.startsWith('uverbs')),
+    adapters,
+    hasVerbs: readOptional(path.join(root, 'proc/self/maps')).includes('/libibverbs.so'),
+    memlockBytes: limit === undefined || isExempt ? Infinity : Number(limit),
+  };
+}
+
+/** NCCL's settings in its own order of precedence: the environment, the user's file, and /etc/nccl.conf. */
+export function readNcclSettings(env: NcclSettings, root: string): NcclSettings {
+  const files = ['/etc/nccl.conf', env['NCCL_CONF_FILE'] || path.join(env['HOME'] ?? '/', '.nccl.conf')];
+  const lines = files.flatMap((file) => [...readOptional(path.join(root, file)).matchAll(/^(NCCL_\w+)=(.*)$/gm)]);
+  return {
+    ...Object.fromEntries(lines.map(([, name, value]) => [name, value])),
+    ...Object.fromEntries(Object.entries(env).filter(([name]) => name.startsWith('NCCL_'))),
+  };
+}
+
+/**
+ * The NCCL_SOCKET_IFNAME that selects the interface with the pod's address, at which the other workers reach it. NCCL
+ * would take the first interface, which on the host's network may be a bridge or a rail that has no route to them.
+ */
+export function socketInterface(
+  podIp: string,
+  interfaces: NodeJS.Dict<readonly Pick<NetworkInterfaceInfo, 'address'>[]>,
+): string | undefined {
+  const [name] = Object.entries(interfaces).find(([, all]) => all?.some(({ address }) => address === podIp)) ?? [];
+  // Without the equals sign, eth1 would also match eth10.
+  return name === undefined ? undefined : `=${name}`;
+}
+
+/** The text of a file, or '' if it cannot be read. */
+export function readOptional(file: string): string {
+  try {
+    return readFileSync(file, 'utf8');
+  } catch {
+    return '';
+  }
+}
+
+function list(directory: string): string[] {
+  try {
+    return readdirSync(directory);
+  } catch {
+    return [];
+  }
+}

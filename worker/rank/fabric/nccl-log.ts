@@ -1,0 +1,114 @@
+import { appendFileSync, closeSync, openSync, readSync, rmSync, writeFileSync, writeSync } from 'node:fs';
+import { StringDecoder } from 'node:string_decoder';
+
+/** NCCL's variables, from the environment and its configuration files. */
+export type NcclSettings = Readonly<Record<string, string | undefined>>;
+
+/** The lines from which diagnosis.ts draws its conclusions. */
+const diagnostic = /Using network |nNodes \d|NET\/(?:IB|OFI|Plugin)|network plugin| NCCL WARN /;
+const maxKeptLines = 1000;
+const pollMs = 100;
+
+function isVerbose({ NCCL_DEBUG: level = '', NCCL_DEBUG_LEVELS: levels = '' }: NcclSettings): boolean {
+  return /INFO|ABORT|TRACE/i.test(`${level},${levels}`);
+}
+
+/** The variables that make NCCL log its initialization to `file`, in addition to what the user has asked for. */
+export function logVariables(user: NcclSettings, file: string): Record<string, string> {
+  const variables = { NCCL_DEBUG_FILE: file.replaceAll('%', '%%') };
+  if (!isVerbose(user)) return { ...variables, NCCL_DEBUG: 'INFO', NCCL_DEBUG_SUBSYS: 'INIT' };
+  const subsystems = user['NCCL_DEBUG_SUBSYS'];
+  if (subsystems === undefined) return variables;
+  if (!subsystems.startsWith('^')) return { ...variables, NCCL_DEBUG_SUBSYS: `${subsystems},INIT` };
+  const excluded = subsystems.slice(1).split(',');
+  const rest = excluded.filter((name) => name.toUpperCase() !== 'INIT');
+  return { ...variables, NCCL_DEBUG_SUBSYS: rest.length === 0 ? 'ALL' : `^${rest.join(',')}` };
+}
+
+/**
+ * Follows NCCL's log, which is the only place where NCCL names its network. Warnings are always passed on, and other
+ * lines if the user's NCCL_DEBUG asks for them. They go where NCCL would have written them: to the user's
+ * NCCL_DEBUG_FILE, or to stdout.
+ */
+export class NcclLog {
+  readonly #file: string;
+  readonly #descriptor: number;
+  readonly #isVerbose: boolean;
+  readonly #write: (text: string) => void;
+  readonly #timer = setInterval(() => this.read(), pollMs).unref();
+  readonly #decoder = new StringDecoder();
+  readonly #buffer = Buffer.allocUnsafe(64 << 10);
+  #kept: string[] = [];
+  #partialLine = '';
+  #isInfo = false;
+  #isLinked = true;
+
+  /** Creates `file`. Pass the same to {@link logVariables}. */
+  constructor(file: string, user: NcclSettings, write: (text: string) => void) {
+    this.#file = file;
+    this.#descriptor = openSync(file, 'wx+', 0o600);
+    this.#isVerbose = isVerbose(user);
+    this.#write = write;
+  }
+
+  /** Passes on new lines, and returns the most recent ones that concern the network. */
+  read(): readonly string[] {
+    for (let bytes; (bytes = readSync(this.#descriptor, this.#buffer)) > 0; ) {
+      // NCCL has opened the file, so it needs no name any more, and a killed worker leaves nothing behind.
+      this.#unlink();
+      const lines = (this.#partialLine + this.#decoder.write(this.#buffer.subarray(0, bytes))).split('\n');
+      this.#partialLine = lines.pop() ?? '';
+      const shown = lines.filter((line) => this.#shows(line));
+      if (shown.length > 0) this.#write(`${shown.join('\n')}\n`);
+      this.#kept = [...this.#kept, ...lines.filter((line) => diagnostic.test(line))].slice(-maxKeptLines);
+    }
+    return this.#kept;
+  }
+
+  close(): void {
+    clearInterval(this.#timer);
+    this.read();
+    this.#unlink();
+    closeSync(this.#descriptor);
+  }
+
+  /** A line without a level continues the previous message. NCCL follows some warnings with a hint at level INFO. */
+  #shows(line: string): boolean {
+    const level = / NCCL (INFO|WARN|ATTN) /.exec(line)?.[1];
+    if (level !== undefined) this.#isInfo = level === 'INFO' && !line.includes('HINT: ');
+    return line !== '' && (this.#isVerbose || !this.#isInfo);
+  }
+
+  #unlink(): void {
+    if (this.#isLinked) rmSync(this.#file, { force: true });
+    this.#isLinked = false;
+  }
+}
+
+/** Returns a writer for the user's NCCL_DEBUG_FILE. Like NCCL, it falls back to stdout. */
+export function userLogWriter(user: NcclSettings, host: string, pid: number): (text: string) => void {
+  const fields: Record<string, string> = { '%h': host.split('.')[0]!, '%p': String(pid), '%%': '%' };
+  const file = user['NCCL_DEBUG_FILE']?.replaceAll(/%[hp%]/g, (field) => fields[field]!);
+  let isFirst = true;
+  return (text) => {
+    try {
+      if (!file) return writeToStdout(text);
+      (isFirst ? writeFileSync : appendFileSync)(file, text);
+      isFirst = false;
+    } catch {
+      writeToStdout(text);
+    }
+  };
+}
+
+/** Writes synchronously, because the process may be exiting. A pipe may be nonblocking and full. */
+function writeToStdout(text: string): void {
+  for (let rest = Buffer.from(text); rest.length > 0; ) {
+    try {
+      rest = rest.subarray(writeSync(1, rest));
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') return;
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+    }
+  }
+}
