@@ -11,6 +11,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   largest: () => import('./pytorch/largest.ts'),
   loss: () => import('./pytorch/loss-parity.ts'),
   pytorch: () => import('./pytorch/suite.ts'),
+  membership: () => import('./membership.ts'),
   memory: () => import('./memory.ts'),
   recovery: () => import('./recovery.ts'),
   operator: () => import('./operator/main.ts'),

@@ -92,7 +92,7 @@ export class Coordinator {
       fetchState: (call) => void this.#fetchState(call),
       fetchExecutable: (call) => void this.#fetchExecutable(call),
     };
-    this.#server.addService(ControlService, service);
+    this.#server.addService({ ...ControlService, join: { ...ControlService.join, responseSerialize } }, service);
     this.#lastTickMs = options.clock();
     this.#timer = setInterval(() => this.#tick(), options.heartbeatMs);
   }
@@ -247,6 +247,15 @@ export class Coordinator {
   #isOfAttempt(hello: Hello | undefined): boolean {
     return hello?.jobUid === this.#group.jobUid && hello.attempt === this.#group.attempt;
   }
+}
+
+const encoded = new WeakMap<CoordinatorMessage, Buffer>();
+
+/** Encodes a broadcast once. The peer table has an entry for every rank, and goes to every rank. */
+function responseSerialize({ body }: { body: CoordinatorMessage }): Buffer {
+  const bytes = encoded.get(body) ?? ControlService.join.responseSerialize({ body });
+  encoded.set(body, bytes);
+  return bytes;
 }
 
 function refuse(call: FetchCall<unknown>, what: string): void {

@@ -201,6 +201,8 @@ export class Member {
       ? new MembershipError(parseFailureClass(cause.class), cause.message, cause.blamedRank)
       : errorForRank(cause, -1);
     if (this.#link !== undefined) {
+      // Rank 0 may blame a rank by its step, which in a large group is up to 2 s old.
+      if (this.#end === undefined && !this.#left) this.#sendHeartbeat();
       if (mayLearnRootCause(cause) && this.#options.hello.worldSize > 1)
         await this.#endWithin(Math.min(maxBlameMs, 1.5 * this.#options.heartbeatTimeoutMs));
       const value = { ...cause, message: cause.message.slice(0, maxCharacters) };

@@ -7,6 +7,7 @@ import {
   type Effect,
   emptyQuorum,
   type Group,
+  heartbeatIntervalMs,
   protocolVersion,
   type Quorum,
   type QuorumEvent,
@@ -281,5 +282,13 @@ describe('transition', () => {
         (text) => assert.equal(classOf(text), 'unknown'),
       ),
     );
+  });
+});
+
+describe('heartbeatIntervalMs', () => {
+  it("bounds rank 0's message rate, and leaves five heartbeats for each timeout", () => {
+    const intervals = [2, 64, 512, 1024, 8192].map((worldSize) => heartbeatIntervalMs(worldSize, 30_000));
+    assert.deepEqual(intervals, [200, 200, 1024, 2000, 2000]);
+    assert.equal(heartbeatIntervalMs(1024, 3000), 600);
   });
 });

@@ -8,7 +8,7 @@ import { findPeerMismatch } from './mismatch.ts';
 /*
  * The rendezvous and failure detection state machine of an attempt.
  *
- * Rank 0 holds the state. The pure function `transition` maps an event to the next state and the messages to send. Each
+ * Rank 0 holds the state. The function `transition` maps an event to the next state and the messages to send. Each
  * phase is a barrier: once every rank has sent its message, rank 0 broadcasts the response.
  *
  *   phase         every rank sends                    rank 0 broadcasts
@@ -21,11 +21,19 @@ import { findPeerMismatch } from './mismatch.ts';
  * attempt and is named in the abort. The operator then starts the next attempt, whose number fences out stale ranks.
  *
  * This is not a consensus protocol. As with torch.distributed's TCPStore, rank 0 is the single authority, and the
- * attempt ends if it is lost. Each rank sends four messages at startup, then a heartbeat every 200 ms.
+ * attempt ends if it is lost. Each rank sends four messages at startup, then only heartbeats.
  */
 
 /** Version of the control messages; both ends must have the same. */
 export const protocolVersion = 8;
+
+/**
+ * The interval of heartbeats in both directions. Rank 0 spends CPU time on each, so the interval grows with the group:
+ * from 200 ms up to 100 ranks to 2 s from 1,000. It stays well below the timeout.
+ */
+export function heartbeatIntervalMs(worldSize: number, timeoutMs: number): number {
+  return Math.max(200, Math.min(2 * worldSize, 2000, timeoutMs / 5));
+}
 
 /** Settings of an attempt. Timestamps use one monotonic clock. */
 export interface Group {
@@ -40,7 +48,7 @@ export interface Group {
   mergeConstants: (all: readonly LinkConstants[]) => LinkConstants;
 }
 
-/** Rank 0's record of a member. */
+/** Rank 0's record of a member. Messages update it in place, since a copy of all records for each is quadratic. */
 interface Joined {
   lastSeenMs: number;
   /** Number of completed steps. */
@@ -85,13 +93,13 @@ export interface Transition {
 
 export const emptyQuorum: Quorum = { phase: 'joining', joined: new Map() };
 
-/** Pure transition function of the state machine. */
+/** The transition function. It does no IO, and changes nothing in `quorum` except the {@link Joined} records. */
 export function transition(group: Group, quorum: Quorum, event: QuorumEvent, nowMs: number): Transition {
   if (event.kind === 'hello') return hello(group, quorum, event.hello, nowMs);
   if (isTerminal(quorum)) return unchanged(quorum);
   switch (event.kind) {
     case 'message':
-      return message(group, withRank(quorum, event.rank, { lastSeenMs: nowMs }), event.rank, event.message);
+      return message(group, quorum, event.rank, event.message, nowMs);
     case 'stopRequest':
       return stopRequest(quorum, event.rank, event.afterStep);
     case 'lost':
@@ -142,9 +150,17 @@ function reject(group: Group, quorum: Quorum, hello: Hello): Rejection | undefin
 }
 
 /** Messages for another phase are late or duplicated, and are ignored. */
-function message(group: Group, quorum: Quorum, rank: number, { $case: kind, value }: LaterMessage): Transition {
-  if (!quorum.joined.has(rank)) return unchanged(quorum);
-  if (kind === 'heartbeat') return unchanged(withRank(quorum, rank, { step: value.step }));
+function message(
+  group: Group,
+  quorum: Quorum,
+  rank: number,
+  { $case: kind, value }: LaterMessage,
+  nowMs: number,
+): Transition {
+  const known = quorum.joined.get(rank);
+  if (known === undefined) return unchanged(quorum);
+  known.lastSeenMs = nowMs;
+  if (kind === 'heartbeat') known.step = value.step;
   if (kind === 'abort') return blame(quorum, value);
   if (kind === 'peerInfo' && quorum.phase === 'joining') return peerInfo(group, quorum, rank, value);
   if (kind === 'constants' && quorum.phase === 'calibrating') return constants(group, quorum, rank, value);
@@ -154,7 +170,8 @@ function message(group: Group, quorum: Quorum, rank: number, { $case: kind, valu
 }
 
 function peerInfo(group: Group, quorum: Quorum, rank: number, received: PeerInfo): Transition {
-  const { joined } = quorum.joined.get(rank)?.peerInfo ? quorum : withRank(quorum, rank, { peerInfo: received });
+  const { joined } = quorum;
+  joined.get(rank)!.peerInfo ??= received;
   const members = ranks(group).flatMap((r) => joined.get(r)?.peerInfo ?? []);
   if (members.length < group.worldSize) return unchanged({ phase: 'joining', joined });
   const problem = findPeerMismatch(members);
@@ -313,13 +330,6 @@ const unchanged = (quorum: Quorum): Transition => ({ quorum, effects: [] });
 const advance = (quorum: Quorum, message: CoordinatorMessage): Transition => {
   return { quorum, effects: [{ kind: 'broadcast', message }] };
 };
-
-function withRank(quorum: Quorum, rank: number, change: Partial<Joined>): Quorum {
-  const known = quorum.joined.get(rank);
-  return known === undefined
-    ? quorum
-    : { ...quorum, joined: new Map(quorum.joined).set(rank, { ...known, ...change }) };
-}
 
 /** Only the first message of a rank counts. */
 function withFirst<T>(known: ByRank<T>, rank: number, value: T): ByRank<T> {

@@ -26,7 +26,6 @@ export interface Context {
 
 /** Membership timeouts and intervals. */
 export const times = {
-  heartbeatMs: 200,
   helloMs: 3000,
   retryMs: 100,
   /**

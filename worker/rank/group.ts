@@ -6,7 +6,7 @@ import { grpcLink, localLink, type OpenLink } from '../membership/dial.ts';
 import type { Stop, ValidationDecision } from '../membership/generated/control.ts';
 import { type Address, formatAddress, localAddressFor, parseAddress, resolver } from '../membership/hosts.ts';
 import { Member } from '../membership/member.ts';
-import { protocolVersion } from '../membership/quorum.ts';
+import { heartbeatIntervalMs, protocolVersion } from '../membership/quorum.ts';
 import { type Context, times } from './context.ts';
 import { announce } from './recovery/announce.ts';
 import type { Retained } from './retained.ts';
@@ -42,6 +42,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
   const { uid: jobUid, attempt } = config.job;
   const startupMs = config.startupSeconds * 1000;
   const heartbeatTimeoutMs = config.communication.heartbeatTimeoutSeconds * 1000;
+  const heartbeatMs = heartbeatIntervalMs(config.worldSize, heartbeatTimeoutMs);
   const { credentials, control } = retained;
   const coordinator =
     config.rank > 0 || control === undefined
@@ -56,7 +57,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
             heartbeatTimeoutMs,
             mergeConstants,
           },
-          heartbeatMs: times.heartbeatMs,
+          heartbeatMs,
           helloMs: times.helloMs,
           clock,
           stopStep: handlers.stopStep,
@@ -80,6 +81,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
     // Let rank 0 time out first, since it can name the missing ranks.
     startupMs: startupMs + (coordinator === undefined ? 1000 : 0),
     ...times,
+    heartbeatMs,
     heartbeatTimeoutMs,
     onSlow: (lastError) =>
       log.warn(
