@@ -260,6 +260,11 @@ export const progress = z.object({
   best: validation.optional().describe('Validation metrics of the best model so far.'),
   stoppedEarly: z.string().max(1024).optional().describe('Reason for early stopping.'),
   samplesPerSecond: decimal.optional(),
+  tokensPerSecond: decimal.optional().describe('Tokens of all ranks, including padding.'),
+  modelFlopsUtilization: decimal.optional().describe("Model FLOPs per second as a fraction of the GPUs' peak (MFU)."),
+  gradientNorm: decimal
+    .optional()
+    .describe('Global norm of the gradients before clip.globalNorm, with the XLA engine.'),
   stepSeconds: decimal.optional(),
   firstStepSeconds: decimal.optional().describe('Elapsed time of the first step after compilation, while it runs.'),
   exposedCommunicationSeconds: decimal.optional(),

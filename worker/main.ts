@@ -13,6 +13,7 @@ import { Attempts } from './rank/attempts.ts';
 import { readEnvironment } from './rank/environment.ts';
 import { prepareFabric } from './rank/fabric/fabric.ts';
 import { launchRanks } from './rank/processes/launcher.ts';
+import { bindToNumaNode } from './rank/processes/numa.ts';
 import { exitCode, finished, terminationOf, terminationText } from './rank/termination.ts';
 
 /** Fallback for an invalid configuration, so that environment errors can be reported at the same time. */
@@ -79,6 +80,7 @@ if (!parsed.ok || !choice.ok) {
     );
   }
   const open = new AsyncDisposableStack();
+  if (settings.device === 'gpu') bindToNumaNode(process.env, log);
   const usesNccl = settings.device === 'gpu' && parsed.config.worldSize > 1;
   const context = {
     config: parsed.config,

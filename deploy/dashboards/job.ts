@@ -32,7 +32,7 @@ export function job(): DashboardBuilder {
       queryVariable('job', 'Job', 'label_values(hayate_job_phase{namespace="$namespace"}, job_name)', false),
     )
     .annotation(failures);
-  const panels = [...progress(), ...speed(), ...resources(), ...goodput(), ...storage()];
+  const panels = [...progress(), ...speed(), ...efficiency(), ...resources(), ...goodput(), ...storage()];
   return panels.reduce((all, panel) => all.withPanel(panel), dashboard);
 }
 
@@ -147,6 +147,51 @@ function speed() {
       description: 'Throughput of all workers combined. It should be steady; dips are usually restarts.',
       queries: { 'samples/s': `sum(rate(hayate_samples_total{${selector}}[$__rate_interval]))` },
       width: 12,
+    }),
+  ];
+}
+
+function efficiency() {
+  return [
+    statPanel({
+      title: 'Network and bus bandwidth',
+      description:
+        'The network between nodes, and the bus bandwidth of the all-reduce at startup. With RDMA, expect `IB` or the name of a plugin. `Socket` means TCP: see the condition NetworkDegraded. A job on one node does not use the network.',
+      queries: { '{{network}}': `max by (network) (hayate_bus_bandwidth_bytes_per_second{${selector}})` },
+      unit: 'Bps',
+      noValue: 'one rank',
+      last: true,
+      width: 6,
+    }),
+    statPanel({
+      title: 'Tokens per second',
+      description: 'Throughput of all workers combined, including padding.',
+      queries: { 'tokens/s': `sum(rate(hayate_tokens_total{${selector}}[$__rate_interval]))` },
+      unit: 'short',
+      noValue: 'no tokens',
+      last: true,
+      width: 6,
+    }),
+    statPanel({
+      title: 'Model FLOPs utilization',
+      description:
+        "Model FLOPs per second as a fraction of the GPUs' peak, without recomputation. Large transformers in bfloat16 reach about 40%. If it is much lower, check the data wait and the exposed communication, or raise the batch size.",
+      queries: { MFU: `avg(hayate_model_flops_utilization{${selector}})` },
+      unit: 'percentunit',
+      decimals: 0,
+      noValue: 'no known GPU',
+      last: true,
+      width: 6,
+    }),
+    statPanel({
+      title: 'Gradient norm',
+      description:
+        'Global norm of the gradients before clipping, with clip.globalNorm and the XLA engine. If it keeps growing, lower the learning rate. TensorBoard has its curve.',
+      queries: { norm: `max(hayate_gradient_norm{${selector}})` },
+      decimals: 3,
+      noValue: 'not computed',
+      last: true,
+      width: 6,
     }),
   ];
 }

@@ -135,6 +135,9 @@ function reported(report: WorkerReport): Reported {
   const numbers = {
     loss: report.loss,
     samplesPerSecond: report.samplesPerSecond,
+    tokensPerSecond: report.tokensPerSecond,
+    modelFlopsUtilization: report.modelFlopsUtilization,
+    gradientNorm: report.gradientNorm,
     stepSeconds: report.stepSeconds,
     firstStepSeconds: report.firstStepSeconds,
     exposedCommunicationSeconds: report.exposedCommunicationSeconds,

@@ -17,6 +17,9 @@ export async function runQuery(
   return { filled, series: await prometheus.query(filled, range) };
 }
 
+/** These need a language model, a GPU or global-norm clipping. telemetry.test.ts checks that workers export them. */
+const optionalMetrics = /hayate_(?:tokens_total|model_flops_utilization|gradient_norm)\{/;
+
 /** Lists the panels that have no data, with their expressions. Throws if an expression is invalid. */
 export async function emptyPanels(
   prometheus: Prometheus,
@@ -28,7 +31,7 @@ export async function emptyPanels(
     if (targets.length === 0) empty.push(`${title} has no queries`);
     for (const { expr, instant = false } of targets) {
       const { filled, series } = await runQuery(prometheus, dashboard, selection, expr, instant);
-      if (!series.some(hasNumber)) empty.push(`${title}: ${filled}`);
+      if (!series.some(hasNumber) && !optionalMetrics.test(expr)) empty.push(`${title}: ${filled}`);
     }
   }
   return empty;

@@ -26,6 +26,7 @@ import { allBuckets, type CountPlan } from './plan-counts.ts';
 import type { EvaluationPlan } from './plan-evaluation.ts';
 import { type PlanTarget, targetOf } from './plan-target.ts';
 import { Planner, type PlannerOptions } from './planner.ts';
+import { stepWork } from './step-work.ts';
 import type { BuildSummary, PlanSummary } from './summary.ts';
 
 export interface BuildRequest extends PlannerOptions {
@@ -169,6 +170,11 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     engine: request.engine.name,
     layers: graph.layerCount,
     parameters: parameterCount(graph),
+    stepWork: stepWork(
+      graph,
+      request.engine.allReduce?.device,
+      request.engine.compiler?.settings.precision ?? 'float32',
+    ),
     datasetSize: training.data.samples,
     ...((optimizer.gradientAccumulationSteps ?? 1) === 1 &&
       !shardingOf(training.buckets) &&

@@ -5,6 +5,7 @@ import type { EngineName } from '../engine/engine.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import type { StepMemory } from '../memory/profile.ts';
 import type { Monitor } from '../validation/monitor.ts';
+import type { StepWork } from './step-work.ts';
 
 export interface PlanSummary {
   /** Hash of the graph and memory plan. Must match across ranks. */
@@ -28,6 +29,7 @@ export interface BuildSummary extends PlanSummary {
   engine: EngineName;
   layers: number;
   parameters: number;
+  stepWork?: StepWork;
   /** Training samples of all ranks, if the program declares their number. */
   datasetSize?: number | undefined;
   /**

@@ -79,6 +79,8 @@ export type Resident = { value: ValueId } & (
    * would have to update its CUDA graphs every time.
    */
   | { kind: 'loss' }
+  /** The squared global norm that the last update clipped by. Negative before the first. */
+  | { kind: 'squaredNorm' }
   /** Whether all losses so far were finite. */
   | { kind: 'lossIsFinite' }
 );

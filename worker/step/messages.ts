@@ -22,6 +22,11 @@ export interface StepDone {
   loss: number | undefined;
   /** Learning rate of the update that uses the step's gradients. */
   learningRate: number;
+  /**
+   * The global norm of the gradients before clipping, in the latest update. With several ranks, that is the update of
+   * the previous step. Set by the XLA engine with `clip.globalNorm`.
+   */
+  gradientNorm?: number;
   seconds: number;
   /** Time that the compute thread waited for data. */
   dataSeconds: number;

@@ -19,6 +19,8 @@ export interface InFlightStep {
   dataSeconds: number;
   exposedSeconds: number;
   loss: Reading | undefined;
+  /** Read after the loss, and as asynchronously. */
+  squaredNorm: Reading | undefined;
   reuse: Reuse | undefined;
 }
 
@@ -55,13 +57,15 @@ export class StepReporter {
    * @throws NonFiniteError or AllReduceError
    */
   end(
-    { step, accumulates, startedMs, dataSeconds, exposedSeconds, loss: reading, reuse }: InFlightStep,
+    { step, accumulates, startedMs, dataSeconds, exposedSeconds, loss: reading, squaredNorm, reuse }: InFlightStep,
     hasPendingUpdate: boolean,
   ): void {
     const { training, reducer, weights, deviations, clock, post } = this.#options;
     const { engine } = training.request;
     if (reading !== undefined) engine.transfers?.wait(reading.transfer);
+    if (squaredNorm !== undefined) engine.transfers?.wait(squaredNorm.transfer);
     reducer.check();
+    const gradientNorm = Math.sqrt(squaredNorm?.data[0] ?? -1);
     const loss = reading?.data[0] ?? Number.NaN;
     if (!Number.isFinite(loss) && training.skipVote === undefined) {
       if (hasPendingUpdate) this.#awaitAllReduce();
@@ -83,6 +87,7 @@ export class StepReporter {
       dataSeconds,
       exposedSeconds: exposedSeconds + reducer.waitedSeconds(),
       measuredPeakBytes,
+      ...(Number.isFinite(gradientNorm) && { gradientNorm }),
       ...(weights.skippedSteps > 0 && { skippedSteps: weights.skippedSteps }),
       ...(device !== undefined && { deviceMemory: device }),
       ...(reuse !== undefined && { reuse }),

@@ -126,7 +126,8 @@ export class Trainer {
     this.drainMs = shouldDrain ? 1000 * (current.exposedSeconds - exposedBefore) : undefined;
     this.#hasPendingUpdate = !shouldDrain && !accumulates && this.#skipper === undefined;
     const { transfers } = this.context.engine;
-    if (shouldDrain || (transfers?.arrived(current.loss?.transfer ?? 0) ?? true)) this.#reportInFlight();
+    if (shouldDrain || (transfers?.arrived((current.squaredNorm ?? current.loss)?.transfer ?? 0) ?? true))
+      this.#reportInFlight();
     return due;
   }
 
@@ -179,7 +180,7 @@ export class Trainer {
     const { exposedSeconds, read } = trainStep(schedule, this.context, feeds, step, recorder);
     const reuse = measureReuse?.();
     this.#losses.next();
-    return { exposedSeconds, loss: read[0], reuse };
+    return { exposedSeconds, loss: read[0], squaredNorm: read[1], reuse };
   }
 
   #reportInFlight(): void {

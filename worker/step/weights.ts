@@ -243,6 +243,7 @@ export function openLedger(engine: Engine, graph: Graph, weights: Weights): Ledg
     const { kind, value } = resident;
     if (kind === 'slot') ledger.hold(value, weights.handleOf(resident.variable, resident.slot));
     else if (kind === 'loss') ledger.hold(value, engine.upload(Float32Array.of(0), [], 'float32'));
+    else if (kind === 'squaredNorm') ledger.hold(value, engine.upload(Float32Array.of(-1), [], 'float32'));
     else if (kind === 'lossIsFinite') ledger.hold(value, engine.upload(Uint8Array.of(1), [], 'bool'));
     else if (kind === 'shardIndex') ledger.hold(value, engine.upload(Int32Array.of(weights.shard.index), [], 'int32'));
     else gradients.push(graph.values[value] as Value);

@@ -976,6 +976,18 @@ versions:
                     type: string
                     description: A decimal number encoded as a string.
                     maxLength: 32
+                  tokensPerSecond:
+                    type: string
+                    description: Tokens of all ranks, including padding.
+                    maxLength: 32
+                  modelFlopsUtilization:
+                    type: string
+                    description: Model FLOPs per second as a fraction of the GPUs' peak (MFU).
+                    maxLength: 32
+                  gradientNorm:
+                    type: string
+                    description: Global norm of the gradients before clip.globalNorm, with the XLA engine.
+                    maxLength: 32
                   stepSeconds:
                     type: string
                     description: A decimal number encoded as a string.

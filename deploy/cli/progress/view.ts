@@ -46,9 +46,11 @@ function fields(state: JobState, nowMs: number): string[] {
   if (state.epochs !== undefined)
     parts.push(`epoch ${Math.max(1, Math.ceil((report.step * state.epochs) / state.totalSteps))}/${state.epochs}`);
   if (report.loss !== undefined) parts.push(`loss ${formatMetric('loss', report.loss)}`);
-  if (report.samplesPerSecond !== undefined) parts.push(`${digits(report.samplesPerSecond)} samples/s`);
+  if (report.tokensPerSecond !== undefined) parts.push(`${digits(report.tokensPerSecond)} tokens/s`);
+  else if (report.samplesPerSecond !== undefined) parts.push(`${digits(report.samplesPerSecond)} samples/s`);
   const left = remainingSeconds(state, nowMs);
   if (left !== undefined && left > 0) parts.push(`${formatRoundedSeconds(left)} left`);
+  if (report.modelFlopsUtilization !== undefined) parts.push(`MFU ${digits(100 * report.modelFlopsUtilization)} %`);
   const { exposedCommunicationSeconds: waited, stepSeconds } = report;
   if (waited !== undefined) {
     const share = stepSeconds ? ` (${Math.round((100 * waited) / stepSeconds)} %)` : '';

@@ -140,6 +140,7 @@ function stepActions(
       ...reduced.filter(({ segment }) => segment === at).flatMap((buffer) => submissions(buffer)),
     ]),
     { kind: 'read', value: loss },
+    ...(updates.squaredNorm === undefined ? [] : [{ kind: 'read', value: updates.squaredNorm } as const]),
   ];
 }
 

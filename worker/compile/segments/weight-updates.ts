@@ -26,6 +26,8 @@ export class WeightUpdates {
   /** Whether each update needs the norm of all gradients. */
   readonly needsGlobalNorm: boolean;
   readonly needsNorms: boolean;
+  /** Keeps the global norm for the metrics. */
+  readonly squaredNorm: ValueId | undefined;
   readonly #shards: number;
   readonly #optimizer: OptimizerOptions;
   readonly #lossIsFinite: ValueId;
@@ -39,6 +41,8 @@ export class WeightUpdates {
     this.scalars = step.add({ shape: [4], type: 'f32' });
     this.#lossIsFinite = step.add(flag, 'bool');
     this.residents.push({ kind: 'lossIsFinite', value: this.#lossIsFinite });
+    this.squaredNorm = this.needsGlobalNorm ? step.add(scalar) : undefined;
+    if (this.squaredNorm !== undefined) this.residents.push({ kind: 'squaredNorm', value: this.squaredNorm });
     for (const { index, shape } of variables.filter(({ kind }) => kind === 'trained')) {
       const slotShape = shards > 1 ? [shardElements(elementsOf(shape), shards)] : shape;
       const slots = slotNamesOf(optimizer).map(() => step.add({ shape: slotShape, type: 'f32' }));
@@ -97,6 +101,7 @@ export class WeightUpdates {
   ): LocalId {
     const step = this.#stepOf(variable);
     const slots = this.slotsOf(variable);
+    if (this.squaredNorm !== undefined) segment.assign(this.squaredNorm, squaredNorm!);
     const inputs = {
       variable: weights,
       slots: slots.map((id) => segment.use(id)),

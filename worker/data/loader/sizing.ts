@@ -2,6 +2,9 @@ import { localRankCount } from '../../engine/threads.ts';
 
 type Variables = Record<string, string | undefined>;
 
+/** Set by a rank that binds itself to a NUMA node, after which it sees only part of the cores that it shares. */
+export const containerCoresVariable = 'HAYATE_CONTAINER_CORES';
+
 export interface LoaderLimits {
   /** Ranks that share this container's cores and memory. */
   ranks: number;
@@ -16,7 +19,7 @@ export function loaderLimits(env: Readonly<Variables>, cores: number): LoaderLim
   const ranks = localRankCount(env);
   const fixed = env['HAYATE_LOADER_THREADS'] ?? '';
   const threads = /^\d+$/.test(fixed) ? Number(fixed) : undefined;
-  return { ranks, cores: Math.max(1, Math.floor(cores / ranks)), threads };
+  return { ranks, cores: Math.max(1, Math.floor(Number(env[containerCoresVariable] ?? cores) / ranks)), threads };
 }
 
 /**

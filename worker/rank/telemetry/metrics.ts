@@ -1,6 +1,7 @@
 import type { Network, WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { Counter, Gauge, Histogram, type Metric, Registry } from 'prom-client';
 import type { ValidationResult } from '../../checkpoint/history.ts';
+import type { StepWork } from '../../compile/step-work.ts';
 import type { DeviceMemory } from '../../engine/diagnostics.ts';
 import type { EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { Reuse } from '../../memory/measured-reuse.ts';
@@ -28,6 +29,7 @@ export interface MetricsSource {
 export interface Metrics {
   registry: Registry;
   step: (step: StepDone) => void;
+  worked: (work: StepWork, modelFlopsUtilization: number | undefined) => void;
   /** Mean over all ranks. */
   loss: (loss: number) => void;
   validated: (result: ValidationResult) => void;
@@ -86,6 +88,24 @@ export function createMetrics(source: MetricsSource): Metrics {
     help: 'Samples that this rank has trained on.',
     registers,
   });
+  const tokens = new Counter({
+    name: 'hayate_tokens_total',
+    help: 'Tokens that this rank has trained on, including padding. Absent if the model takes no token ids.',
+    registers,
+  });
+  const flops = new Counter({
+    name: 'hayate_model_flops_total',
+    help: "FLOPs of this rank's matmuls, convolutions and attention, without recomputation.",
+    registers,
+  });
+  const utilization = gauge(
+    'hayate_model_flops_utilization',
+    "Model FLOPs per second in the last 20 steps, as a fraction of the GPU's peak. Absent on CPUs and unknown GPUs.",
+  );
+  const gradientNorm = gauge(
+    'hayate_gradient_norm',
+    'Global norm of the gradients before clipping, in a recent step. Needs clip.globalNorm and the XLA engine.',
+  );
   const skipped = new Counter({
     name: 'hayate_skipped_steps_total',
     help: 'Optimizer steps skipped for a non-finite loss or gradient, including those before a restart.',
@@ -105,7 +125,8 @@ export function createMetrics(source: MetricsSource): Metrics {
     'precision',
   );
   // Gauges default to 0, but these have no value before the first step.
-  for (const unknown of [loss, learningRate, lowerBound, snapshotStep]) unknown.remove();
+  for (const unknown of [loss, learningRate, lowerBound, snapshotStep, tokens, utilization, gradientNorm])
+    unknown.remove();
   const { engine: name, device, precision } = source.engine;
   engine.set({ engine: name, device, precision }, 1);
   for (const metric of [...collected(source), ...processMetrics()]) registry.registerMetric(metric);
@@ -120,6 +141,12 @@ export function createMetrics(source: MetricsSource): Metrics {
       skipped.inc(step.skippedSteps ?? 0);
       learningRate.set(step.learningRate);
       samples.inc(training.globalBatchSize / worldSize);
+      if (step.gradientNorm !== undefined) gradientNorm.set(step.gradientNorm);
+    },
+    worked: (work, modelFlopsUtilization) => {
+      flops.inc(work.modelFlops);
+      if (work.tokens !== undefined) tokens.inc(work.tokens);
+      if (modelFlopsUtilization !== undefined) utilization.set(modelFlopsUtilization);
     },
     loss: (mean) => loss.set(mean),
     validated: ({ metrics }) => {

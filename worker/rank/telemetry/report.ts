@@ -36,6 +36,7 @@ export interface Run {
   agreed?: { plan: AllReducePlan; constants: LinkConstants };
   /** Mean over all ranks. */
   loss?: number;
+  gradientNorm?: number;
   /** Duration and exposed communication of the most recent steps. */
   recent: readonly { seconds: number; exposedSeconds: number }[];
   /** Totals of this attempt. `dataSeconds` is the time spent waiting for input data. */
@@ -107,6 +108,7 @@ export function withStep(run: Run, done: StepDone): Run {
     measuredPeakBytes: Math.max(run.measuredPeakBytes, measuredPeakBytes),
     ...(deviceMemory === undefined ? {} : { deviceMemory }),
     ...(reuse === undefined ? {} : { reuse }),
+    ...(done.gradientNorm !== undefined && { gradientNorm: done.gradientNorm }),
   };
 }
 
@@ -153,6 +155,17 @@ export function stepSeconds(run: Run): number | undefined {
   return mean(run.recent.map(({ seconds }) => seconds));
 }
 
+/** Tokens per second of all ranks, and model FLOPs utilization (MFU) from 0 to 1, over the recent steps. */
+export function throughputOf(run: Run): Pick<WorkerReport, 'tokensPerSecond' | 'modelFlopsUtilization'> {
+  const seconds = stepSeconds(run);
+  if (!seconds || run.built?.stepWork === undefined) return {};
+  const { tokens, modelFlops, peakFlopsPerSecond } = run.built.stepWork;
+  return {
+    ...(tokens !== undefined && { tokensPerSecond: (run.worldSize * tokens) / seconds }),
+    ...(peakFlopsPerSecond !== undefined && { modelFlopsUtilization: modelFlops / seconds / peakFlopsPerSecond }),
+  };
+}
+
 /** The history to store in checkpoints and show in the HTML report. */
 export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date): History {
   const { program } = training;
@@ -186,6 +199,8 @@ export function workerReport(run: Run): WorkerReport {
     ...(isFinite(run.loss) ? { loss: run.loss } : {}),
     ...validationsOf(run),
     ...(seconds === undefined || seconds === 0 ? {} : { samplesPerSecond: run.globalBatchSize / seconds }),
+    ...throughputOf(run),
+    ...(run.gradientNorm !== undefined && { gradientNorm: run.gradientNorm }),
     ...(seconds === undefined ? {} : { stepSeconds: seconds }),
     ...(exposed === undefined ? {} : { exposedCommunicationSeconds: exposed }),
     ...(run.straggler && { straggler: run.straggler }),

@@ -105,6 +105,33 @@ describe('reports', () => {
     assert.equal(stoppedEarly, 'why');
   });
 
+  it('reports tokens per second, MFU, the gradient norm and the network, also as metrics', async () => {
+    const stepWork = { tokens: 8192, modelFlops: 1e14, peakFlopsPerSecond: 1e15 };
+    const done = { ...step(1, 0.25), gradientNorm: 1.5 };
+    const run = { ...withStep(beginRun(config(), 'xla', hostFloat32), done), built: { ...built, stepWork } };
+    const { tokensPerSecond, modelFlopsUtilization, gradientNorm } = workerReportSchema.parse(workerReport(run));
+    assert.deepEqual([tokensPerSecond, modelFlopsUtilization, gradientNorm], [65_536, 0.4, 1.5]);
+
+    const metrics = createMetrics({
+      config: config(),
+      engine: { engine: 'xla', ...hostFloat32 },
+      bytesByCollective: async () => ({}),
+      compilation: () => ({ seconds: 0, compiled: 0, cached: 0 }),
+      network: () => ({ name: 'IB', nodes: 2, busBytesPerSecond: 3e11 }),
+      memory: () => ({ predictedBytes: 0, measuredBytes: 0, device: undefined, reuse: undefined }),
+    });
+    const optional = /^hayate_(?:tokens_total|model_flops_utilization|gradient_norm)\{.* (.*)$/gm;
+    const values = async () => [...(await metrics.render()).text.matchAll(optional)].map(([, value]) => Number(value));
+    assert.deepEqual(await values(), []);
+    metrics.step(done);
+    metrics.worked(stepWork, modelFlopsUtilization);
+    assert.deepEqual(await values(), [8192, 0.4, 1.5]);
+    assert.match(
+      (await metrics.render()).text,
+      /^hayate_bus_bandwidth_bytes_per_second\{network="IB".* 300000000000$/m,
+    );
+  });
+
   it('computes rates over the last 20 steps', () => {
     let run = beginRun(config(), 'wasm', hostFloat32);
     for (let n = 1; n <= 40; n += 1) run = withStep(run, step(n, n <= 20 ? 100 : 1));

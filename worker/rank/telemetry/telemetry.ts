@@ -39,6 +39,7 @@ import {
   historyOf,
   type Run,
   stepSeconds,
+  throughputOf,
   withRecorded,
   withStep,
   workerReport,
@@ -224,6 +225,8 @@ export class Telemetry {
     this.#run = withStep(this.#run, step);
     this.#compilation.stepEnded();
     this.#metrics.step(step);
+    const { built } = this.#run;
+    if (built?.stepWork) this.#metrics.worked(built.stepWork, throughputOf(this.#run).modelFlopsUtilization);
     this.#board?.stepped(step);
   }
 

@@ -39,13 +39,14 @@ export class TensorBoardRun {
     this.#training = this.#open('.', options.step + 1);
   }
 
-  stepped({ step, loss, learningRate, seconds, exposedSeconds }: StepDone): void {
+  stepped({ step, loss, learningRate, gradientNorm, seconds, exposedSeconds }: StepDone): void {
     const { steps, config } = this.#options;
     const { globalBatchSize } = config.training;
     if (step % Math.ceil(steps / maxPoints) !== 0 && step !== steps) return;
     const values = {
       ...(loss !== undefined && { loss }),
       'training/learning_rate': learningRate,
+      ...(gradientNorm !== undefined && { 'training/gradient_norm': gradientNorm }),
       'training/samples_per_second': globalBatchSize / Math.max(seconds, 1e-9),
       'training/exposed_communication_seconds': exposedSeconds,
     };

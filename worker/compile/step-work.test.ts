@@ -1,0 +1,41 @@
+import assert from 'node:assert/strict';
+import { captureTraining } from '../graph/capture.ts';
+import type { Graph } from '../graph/graph.ts';
+import { loadBuiltin } from '../program/load.ts';
+import { parseParameters } from '../program/parameters.ts';
+import { plain } from '../step/testing/small-programs.ts';
+import { stepWork } from './step-work.ts';
+
+describe('stepWork', () => {
+  for (const fusedAttention of [true, false]) {
+    it(`counts 6 N + 12 L H T FLOPs per token of GPT-2, ${fusedAttention ? 'with' : 'without'} fused attention`, async () => {
+      const [layers, hiddenSize, sequenceLength, vocabularySize] = [2, 16, 32, 20];
+      const program = await loadBuiltin('gpt2');
+      const parameters = parseParameters(program, { layers, hiddenSize, heads: 2, sequenceLength, vocabularySize });
+      const { graph } = await captureTraining({ program, parameters, batchSize: 4, seed: 1, fusedAttention });
+      const matrixElements = 12 * layers * hiddenSize ** 2 + vocabularySize * hiddenSize;
+      const perToken = 6 * matrixElements + 12 * layers * hiddenSize * sequenceLength;
+      assert.deepEqual(stepWork(graph, undefined, 'float32'), { tokens: 128, modelFlops: 128 * perToken });
+    });
+  }
+
+  it('counts convolutions, and no tokens in images', async () => {
+    const { graph } = await captureTraining({ program: plain, parameters: {}, batchSize: 5, seed: 1 });
+    // The first layer needs no gradient of its input.
+    const macs = 2 * (4 * 4 * 4 * 9) + 3 * (16 * 3);
+    assert.deepEqual(stepWork(graph, undefined, 'float32'), { modelFlops: 2 * 5 * macs });
+  });
+
+  it('knows the peak of whole GPUs only', () => {
+    const empty = { feeds: [], nodes: [] } as unknown as Graph;
+    const names = [
+      'NVIDIA H100 80GB HBM3',
+      'NVIDIA H100 PCIe',
+      'NVIDIA A100-SXM4-40GB',
+      'NVIDIA H200 MIG 1g.18gb',
+      'NVIDIA L40',
+    ];
+    const peaks = names.map((name) => stepWork(empty, name, 'bfloat16').peakFlopsPerSecond);
+    assert.deepEqual(peaks, [989e12, 756e12, 312e12, undefined, undefined]);
+  });
+});
