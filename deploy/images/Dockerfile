@@ -62,6 +62,11 @@ ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]
 FROM ${NODE_IMAGE} AS worker-gpu
 LABEL org.opencontainers.image.title="Hayate worker for GPUs" \
       org.opencontainers.image.licenses="Apache-2.0 AND LGPL-3.0-or-later AND LicenseRef-NVIDIA-Proprietary"
+# NCCL loads these for InfiniBand and RoCE, and falls back to TCP without them.
+RUN apt-get update && apt-get install -y --no-install-recommends libibverbs1 ibverbs-providers \
+ && rm -rf /var/lib/apt/lists/*
+# GKE mounts the driver here, and does not update the linker's cache.
+ENV LD_LIBRARY_PATH=/usr/local/nvidia/lib64 PATH=$PATH:/usr/local/nvidia/bin
 COPY --from=native /var/cache/hayate /var/cache/hayate
 WORKDIR /app
 COPY --from=worker-packages /app ./

@@ -15,7 +15,10 @@ describe('a release of all three images @long @linux', () => {
     const container = execFileSync('buildah', ['from', image], options).trim();
     const open = "(await import('/app/worker/engine/xla/pjrt/open.ts')).openPjrtClient('gpu', process.env)";
     const { stderr } = spawnSync('buildah', ['run', container, '--', 'node', '--eval', open], options);
+    const check = 'echo $LD_LIBRARY_PATH && command -v taskset && /sbin/ldconfig -p';
+    const { stdout } = spawnSync('buildah', ['run', container, '--', 'sh', '-c', check], options);
     execFileSync('buildah', ['rm', container], options);
     assert.match(stderr, /the GPU cannot be used: .*install driver 580/);
+    assert.match(stdout, /^\/usr\/local\/nvidia\/lib64\n.*taskset.*libmlx5\.so\.1.*libibverbs\.so\.1/s);
   });
 });

@@ -5,6 +5,8 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
+import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
+import { parse } from 'yaml';
 
 const root = path.resolve(import.meta.dirname, '../..');
 const read = (file: string) => readFileSync(path.join(root, file), 'utf8');
@@ -53,6 +55,12 @@ describe('README', () => {
       named.filter((name) => name !== undefined && scripts[name] === undefined),
       [],
     );
+  });
+
+  it('links a multi-node guide with valid manifests', () => {
+    const checked = blocks(read('docs/guides/multi-node.md'), 'yaml').map((text) => validateTrainingJob(parse(text)));
+    const names = checked.map((each) => (each.ok ? each.job.metadata.name : each.problems));
+    assert.deepEqual(names, ['infiniband', 'roce', 'efa', 'gke']);
   });
 
   it('and the installation guide show valid manifests', async () => {

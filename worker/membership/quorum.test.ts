@@ -292,3 +292,16 @@ describe('heartbeatIntervalMs', () => {
     assert.equal(heartbeatIntervalMs(1024, 3000), 600);
   });
 });
+
+describe('an error of an adapter', () => {
+  it('is a failed network if all ranks are alive, and otherwise the loss of the silent rank', () => {
+    const failure = message(1, { $case: 'abort', value: { class: 'networkFailed', message: 'mlx5_0 gave up' } });
+    const after = (alive: number[]) => {
+      const heartbeats = alive.map((rank) => message(rank, { $case: 'heartbeat', value: { step: rank, losses: [] } }));
+      const { quorum } = play(group(4), [...heartbeats, failure], play(group(4), joined).quorum, 1000);
+      return quorum.phase === 'aborted' && [quorum.abort.class, quorum.abort.blamedRank];
+    };
+    assert.deepEqual(after(ranks), ['networkFailed', undefined]);
+    assert.deepEqual(after([0, 1, 3]), ['peerLost', 2]);
+  });
+});

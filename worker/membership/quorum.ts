@@ -161,6 +161,7 @@ function message(
   if (known === undefined) return unchanged(quorum);
   known.lastSeenMs = nowMs;
   if (kind === 'heartbeat') known.step = value.step;
+  if (kind === 'abort' && value.class === 'networkFailed') return networkFailed(group, quorum, value, nowMs);
   if (kind === 'abort') return blame(quorum, value);
   if (kind === 'peerInfo' && quorum.phase === 'joining') return peerInfo(group, quorum, rank, value);
   if (kind === 'constants' && quorum.phase === 'calibrating') return constants(group, quorum, rank, value);
@@ -304,11 +305,19 @@ function blame(quorum: Quorum, { class: className, blamedRank, message: text }: 
   const cause = parseFailureClass(className);
   const maxStep = Math.max(...[...quorum.joined.values()].map(({ step }) => step));
   const behind = [...quorum.joined].filter(([, { step }]) => step < maxStep).map(([rank]) => rank);
-  if (blamedRank !== undefined || cause === 'peerLost' || cause === 'networkFailed' || behind.length === 0) {
+  if (blamedRank !== undefined || cause === 'peerLost' || behind.length === 0) {
     return abort(quorum, cause, blamedRank, text);
   }
   const late = `${rankNames(behind)} had not finished step ${maxStep}, which others had`;
   return abort(quorum, cause, Math.min(...behind), `${late}: ${text}`);
+}
+
+/** Over RDMA, a lost node looks like a broken link, and the adapters may give up before the heartbeat timeout. */
+function networkFailed(group: Group, quorum: Quorum, { message: text }: Abort, nowMs: number): Transition {
+  const [rank] =
+    [...quorum.joined].find(([, { lastSeenMs }]) => nowMs - lastSeenMs > group.heartbeatTimeoutMs / 3) ?? [];
+  if (rank === undefined) return abort(quorum, 'networkFailed', undefined, text);
+  return abort(quorum, 'peerLost', rank, `rank ${rank} has stopped sending heartbeats, and ${text}`);
 }
 
 /** Parses a failure class from the wire. Unrecognized values become `unknown`. */
