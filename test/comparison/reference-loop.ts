@@ -40,7 +40,7 @@ export function referenceLoop(
   gradientsAt: (step: number) => LossAndGradients,
 ): Omit<Outcome, 'metrics'> {
   const { gradientAccumulationSteps = 1 } = settings;
-  const update = referenceOptimizer(settings, allSteps);
+  const update = referenceOptimizer(settings, Math.ceil(allSteps / gradientAccumulationSteps));
   for (const variable of weights.values()) assign(variable, numbersOf(variable));
   const losses: number[] = [];
   const windowLosses: number[] = [];
@@ -63,7 +63,7 @@ export function referenceLoop(
       const variable = weights.get(name) as Variable;
       return { name, variable, gradient: tf.div(sum, count), constraint: constraints.get(name) ?? null };
     });
-    update(updated, step + 1 - count);
+    update(updated, Math.floor(step / gradientAccumulationSteps));
     accumulated = new Map();
   }
   const read = (tensors: Gradients) => new Map([...tensors].map(([name, tensor]) => [name, numbersOf(tensor)]));

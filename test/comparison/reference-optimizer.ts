@@ -13,7 +13,7 @@ export interface Updated {
 
 /**
  * Returns an update function built from TensorFlow.js ops and, if available, its optimizers. The function's `step` is
- * the zero-based index of the first step that contributed to the gradients.
+ * the zero-based index of the update, and `steps` their number.
  */
 export function referenceOptimizer(
   settings: OptimizerOptions,

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import type { StateTensor } from '../graph/saved-model.ts';
-import type { TrainingState } from './state.ts';
+import { countersOf, type TrainingState } from './state.ts';
 import { allTensors, withoutSlots } from './state-buffer.ts';
 import { runTasks } from './tasks/pool.ts';
 
@@ -8,7 +8,7 @@ import { runTasks } from './tasks/pool.ts';
 export interface StateDigests {
   /** sha256 of every tensor, in order. The frozen weights come last. */
   tensors: readonly string[];
-  /** Covers the step, the position in the data and all tensors. Ranks compare it during rendezvous. */
+  /** Covers the counters and all tensors. Ranks compare it during rendezvous. */
   state: string;
   /** Covers trainable variables only, without optimizer slots or frozen weights. Shown to users. */
   weights: string;
@@ -26,7 +26,7 @@ export async function digestState(state: TrainingState): Promise<StateDigests> {
   const variables = new Set(withoutSlots(state.tensors));
   return {
     tensors,
-    state: sha256([`step ${state.step}, sample ${state.samples ?? 0}, skipped ${state.skippedSteps ?? 0}`, ...lines]),
+    state: sha256([JSON.stringify(countersOf(state)), ...lines]),
     weights: sha256(lines.filter((_, i) => variables.has(all[i] as StateTensor))),
   };
 }

@@ -5,7 +5,7 @@ import type { PretrainedInfo } from '../program/pretrained.ts';
 import type { SourceFile } from '../program/source-files.ts';
 import { type EarlyStoppingState, earlyStopping } from '../validation/early-stopping.ts';
 import { type History, historySchema, roundHistory } from './history.ts';
-import type { TrainingState } from './state.ts';
+import { type Counters, counters, countersOf, type TrainingState } from './state.ts';
 import { byteChunks, totalBytes } from './state-buffer.ts';
 
 /*
@@ -28,9 +28,7 @@ const shape = z.array(z.int().min(0)).max(16);
 const digests = z.array(z.strictObject({ name, sha256: digestText })).max(100_000);
 const metadataSchema = z.strictObject({
   jobUid: z.string().min(1).max(256),
-  step: z.int().min(0),
-  samples: z.int().min(0).optional(),
-  skippedSteps: z.int().min(0).optional(),
+  ...counters.shape,
   /** Source files of the training program that produced the state. */
   program: z
     .array(z.strictObject({ file: z.string().max(4096), sha256: digestText }))
@@ -68,11 +66,8 @@ export interface TensorLocation extends TensorSpec {
 }
 
 /** The decoded header of a checkpoint. */
-export interface Layout {
+export interface Layout extends Counters {
   jobUid: string;
-  step: number;
-  samples?: number | undefined;
-  skippedSteps?: number | undefined;
   program?: readonly SourceFile[] | undefined;
   earlyStopping?: EarlyStoppingState | undefined;
   model?: Metadata['model'];
@@ -105,9 +100,7 @@ export function encodeCheckpoint(
   const { tensors, frozen = [] } = state;
   const info: Metadata = {
     jobUid,
-    step: state.step,
-    ...(state.samples !== undefined && { samples: state.samples }),
-    ...(state.skippedSteps !== undefined && { skippedSteps: state.skippedSteps }),
+    ...countersOf(state),
     program: [...program],
     ...(state.earlyStopping && { earlyStopping: state.earlyStopping }),
     state: state.tensors.map((tensor, at) => ({ name: tensor.name, sha256: digests[at] ?? '' })),

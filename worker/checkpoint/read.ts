@@ -8,7 +8,7 @@ import type { Decoded, Layout } from './format.ts';
 import { loadFrozen } from './frozen.ts';
 import type { History } from './history.ts';
 import { type CheckpointFile, listCheckpoints } from './job-directory.ts';
-import type { TrainingState } from './state.ts';
+import { countersOf, type TrainingState } from './state.ts';
 import { loadTensors, readLayout } from './tensor-file.ts';
 
 /** Conditions that a checkpoint must meet to be used. */
@@ -100,7 +100,7 @@ export async function loadState(
 ): Promise<Decoded<{ state: TrainingState; frozenProblem?: string }>> {
   const layout = await readLayout(file);
   if (!layout.ok) return layout;
-  const { step, samples, skippedSteps, earlyStopping } = layout.value;
+  const { earlyStopping } = layout.value;
   const wrong = jobMismatch(layout.value, requirements) ?? mismatchOf(layout.value, requirements.initial);
   if (wrong !== undefined) return { ok: false, reason: wrong };
   const { tensors, frozen = [] } = requirements.initial;
@@ -112,9 +112,7 @@ export async function loadState(
   const problem = await loadTensors(stored, tensors);
   if (problem !== undefined) return { ok: false, reason: problem };
   const state = {
-    step,
-    ...(samples !== undefined && { samples }),
-    ...(skippedSteps !== undefined && { skippedSteps }),
+    ...countersOf(layout.value),
     tensors,
     ...(earlyStopping && { earlyStopping }),
     ...(frozen.length > 0 && { frozen }),

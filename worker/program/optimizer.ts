@@ -1,15 +1,15 @@
-/** A constant, a function of the zero-based step, or a schedule. A negative or non-finite rate fails the job. */
+/** A constant, a function of the zero-based update, or a schedule. A negative or non-finite rate fails the job. */
 export type LearningRate = number | ((step: number) => number) | LearningRateSchedule;
 
 /** Linear warmup followed by decay, like Hugging Face's `get_cosine_schedule_with_warmup`. */
 export interface LearningRateSchedule {
   /** The rate at the end of the warmup, or at step 0 without one. */
   peak: number;
-  /** Default: 0. */
+  /** In optimizer updates. Default: 0. */
   warmupSteps?: number;
-  /** Decays to `end`, or by the factor `gamma` at each step in `milestones` as `MultiStepLR`. Default: constant. */
+  /** Decays to `end`, or by the factor `gamma` at each update in `milestones` as `MultiStepLR`. Default: constant. */
   decay?: 'cosine' | 'linear' | { milestones: readonly number[]; gamma: number };
-  /** The step at which the rate reaches `end`, warmup included. Default: the job's number of steps. */
+  /** The update at which the rate reaches `end`, warmup included. Default: the job's number of updates. */
   totalSteps?: number;
   /** The final rate. Default: 0. */
   end?: number;
@@ -22,7 +22,7 @@ export type Clip = { value: number } | { norm: number } | { globalNorm: number }
 export type WeightDecay = number | { rate: number; except?: readonly string[] };
 
 interface SharedOptions {
-  /** Schedules count steps (batches), also with gradient accumulation. */
+  /** Schedules count optimizer updates. With gradient accumulation, an update takes several of the job's steps. */
   learningRate: LearningRate;
   /** Gradient clipping, applied before weight decay. Default: none. */
   clip?: Clip;

@@ -67,9 +67,8 @@ export class LossScales {
 
   /** The window after the last step is empty. */
   async #submitWindow(): Promise<Window> {
-    const { training, steps, reducer } = this.#request;
-    const { gradientAccumulationSteps: size = 1 } = training.optimizer;
-    const lastStep = Math.min(steps, (Math.floor(this.#loadedStep / size) + 1) * size);
+    const { reducer } = this.#request;
+    const lastStep = this.#trainer.weights.schedule.windowEnd(this.#loadedStep);
     const batches: Feeds[] = [];
     let counts = new Float32Array(this.#plan.terms);
     while (this.#loadedStep < lastStep) {

@@ -82,7 +82,7 @@ export class StepReporter {
       kind: 'step',
       step,
       loss: this.#loss,
-      learningRate: weights.learningRateOf(step - 1),
+      learningRate: weights.schedule.learningRateOf(step - 1),
       seconds: (this.#lastMs - sinceMs) / 1000,
       dataSeconds,
       exposedSeconds: exposedSeconds + reducer.waitedSeconds(),

@@ -1,4 +1,4 @@
-import type { TrainingState } from '../checkpoint/state.ts';
+import { type Counters, countersOf, type TrainingState } from '../checkpoint/state.ts';
 import { shardOf } from '../communication/collective/sharded.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
 import { peakBytes } from '../compile/budget/peak.ts';
@@ -104,7 +104,7 @@ export class Trainer {
     const { training, steps, checkpointEverySteps, stopAfter } = this.#request;
     const { gradientAccumulationSteps = 1 } = training.optimizer;
     const step = this.#completedSteps + 1;
-    const accumulates = step % gradientAccumulationSteps !== 0 && step < steps;
+    const accumulates = step < this.weights.schedule.windowEnd(step - 1);
 
     const { feeds, ...timing } = await this.#nextBatch();
     const current = { step, accumulates, ...timing, ...this.#forwardBackward(feeds, accumulates) };
@@ -131,11 +131,12 @@ export class Trainer {
     return due;
   }
 
-  position(): Pick<TrainingState, 'step' | 'samples' | 'skippedSteps'> {
+  position(): Counters {
     const { state: start, worldSize, training } = this.#request;
     const samples = (start.samples ?? 0) + (this.#completedSteps - start.step) * worldSize * training.request.batchSize;
-    const { skippedSteps } = this.weights;
-    return { step: this.#completedSteps, samples, ...(skippedSteps > 0 && { skippedSteps }) };
+    const { skippedSteps, schedule } = this.weights;
+    const [step, updates] = [this.#completedSteps, schedule.updatesAfter(this.#completedSteps)];
+    return { ...countersOf(start), step, samples, updates, ...(skippedSteps > 0 && { skippedSteps }) };
   }
 
   /** Frees device memory, after `finalState` has copied the state to the host. */

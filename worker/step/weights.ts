@@ -1,8 +1,8 @@
 import type { TrainingState } from '../checkpoint/state.ts';
 import { shardElements } from '../communication/schedule/sharding.ts';
 import { tensorNames } from '../compile/initial-state.ts';
-import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
 import { mayDecay, type OptimizerOps, optimizerOps } from '../compile/optimizer/optimizer-steps.ts';
+import { UpdateSchedule } from '../compile/optimizer/update-schedule.ts';
 import type { EagerEngine, Engine } from '../engine/engine.ts';
 import { allFinite, elementsOf, type Handle, type HostData } from '../engine/tensor.ts';
 import type { OptimizerStep, ReducedGradient } from '../engine/updates.ts';
@@ -25,11 +25,11 @@ export class Weights {
   /** See {@link TrainingState.skippedSteps}. */
   skippedSteps: number;
   readonly shard: Shard;
+  readonly schedule: UpdateSchedule;
   readonly #engine: Engine;
   readonly #variables: readonly Variable[];
   readonly #settings: OptimizerOptions;
   readonly #worldSize: number;
-  readonly #steps: number;
   /** The step count of the initial state. */
   readonly #start: number;
   /** Cached optimizer operations for step `of`, with and without weight decay. */
@@ -59,7 +59,7 @@ export class Weights {
     this.#variables = variables;
     this.#settings = settings;
     this.#worldSize = worldSize;
-    this.#steps = steps;
+    this.schedule = new UpdateSchedule(settings, state, steps);
     this.#start = state.step;
     this.skippedSteps = state.skippedSteps ?? 0;
     this.#decays = variables.map(({ name }) => mayDecay(settings, name));
@@ -85,15 +85,9 @@ export class Weights {
     return this.#handles[variable]?.[slot + 1] as Handle;
   }
 
-  /** Learning rate of the update that uses the gradients of the zero-based `step`. */
-  learningRateOf(step: number): number {
-    const { learningRate, gradientAccumulationSteps = 1 } = this.#settings;
-    return learningRateAt(learningRate, step - (step % gradientAccumulationSteps), this.#steps);
-  }
-
   /** The inputs of compiled updates that vary by step: learning rate, gradient scale and Adam's bias corrections. */
   scalarsOf(step: number): Float32Array {
-    const rate = this.learningRateOf(step);
+    const rate = this.schedule.learningRateOf(step);
     const { update } = this.#opsOf(step, rate, false);
     const corrections =
       'step' in update ? [update.beta1, update.beta2].map((beta) => 1 / (1 - beta ** update.step)) : [1, 1];
@@ -158,21 +152,18 @@ export class Weights {
 
   /** Turns the sum of gradients over ranks and accumulated steps into their mean. */
   #gradientScale(step: number): number {
-    const { gradientAccumulationSteps = 1 } = this.#settings;
-    const accumulated = Math.min((step % gradientAccumulationSteps) + 1, step + 1 - this.#start);
-    return 1 / (this.#worldSize * accumulated);
+    return 1 / (this.#worldSize * this.schedule.accumulatedSteps(step));
   }
 
   /** Bias correction counts only the updates that were applied. */
   #opsOf(step: number, learningRate: number, decays: boolean): OptimizerOps {
-    const { gradientAccumulationSteps = 1 } = this.#settings;
-    const applied = Math.max(0, step - this.skippedSteps * gradientAccumulationSteps);
+    const applied = Math.max(0, this.schedule.updateOf(step) - this.skippedSteps);
     return optimizerOps(this.#settings, applied, learningRate, decays);
   }
 
   #stepOf(variable: number, step: number, first: number, pass: Pass): OptimizerStep {
     if (this.#ops?.of !== step) {
-      const rate = this.learningRateOf(step);
+      const rate = this.schedule.learningRateOf(step);
       const [decaying, exempt] = [true, false].map((decays) => this.#opsOf(step, rate, decays));
       this.#ops = { of: step, decaying: decaying as OptimizerOps, exempt: exempt as OptimizerOps };
     }

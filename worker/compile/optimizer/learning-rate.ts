@@ -2,9 +2,11 @@ import type { LearningRate } from '../../program/optimizer.ts';
 import { callProgram, ProgramError, textOf } from '../../program/program-error.ts';
 
 /**
- * The learning rate after `step` of `steps` steps. Throws {@link ProgramError} if a function returns an invalid rate.
+ * The learning rate after `step` of `steps` optimizer updates.
+ * @param decayShift see `TrainingState`
+ * @throws ProgramError if a function returns an invalid rate
  */
-export function learningRateAt(rate: LearningRate, step: number, steps: number): number {
+export function learningRateAt(rate: LearningRate, step: number, steps: number, decayShift = 0): number {
   if (typeof rate === 'number') return rate;
   if (typeof rate === 'function') {
     const returned: unknown = callProgram('learningRate', () => rate(step));
@@ -16,7 +18,8 @@ export function learningRateAt(rate: LearningRate, step: number, steps: number):
   if (step < warmupSteps) return (peak * (step + 1)) / warmupSteps;
   if (decay === undefined) return peak;
   if (typeof decay === 'object') return peak * decay.gamma ** decay.milestones.filter((at) => at <= step).length;
-  const share = Math.min(1, (step - warmupSteps) / Math.max(1, totalSteps - warmupSteps));
+  const decayStart = warmupSteps + decayShift;
+  const share = step >= totalSteps && step > decayStart ? 1 : (step - decayStart) / (totalSteps - decayStart || 1);
   const left = decay === 'linear' ? 1 - share : (1 + Math.cos(Math.PI * share)) / 2;
   return end + (peak - end) * left;
 }

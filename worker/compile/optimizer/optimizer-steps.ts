@@ -26,14 +26,13 @@ export function clipsByNorm({ clip }: Pick<OptimizerOptions, 'clip'>): boolean {
 /** The engine operation for each pass of one step. Whether a norm is reset (`starts`) is decided per variable. */
 export type OptimizerOps = Readonly<Record<Pass, OptimizerStep>>;
 
-/** @param step zero-based */
+/** @param updates the number of updates that were applied before */
 export function optimizerOps(
   settings: OptimizerOptions,
-  step: number,
+  updates: number,
   learningRate: number,
   decays: boolean,
 ): OptimizerOps {
-  const updates = Math.floor(step / (settings.gradientAccumulationSteps ?? 1));
   const base = formula(settings, learningRate, updates + 1);
   const update: OptimizerStep = { ...base, ...clipping(settings), ...(decays && decaying(settings)) };
   return {

@@ -1,5 +1,5 @@
 import type { History } from '../../checkpoint/history.ts';
-import type { TrainingState } from '../../checkpoint/state.ts';
+import { countersOf, type TrainingState } from '../../checkpoint/state.ts';
 
 /** What a checkpoint has besides its tensors. */
 export interface StateMetadata extends Omit<TrainingState, 'tensors' | 'frozen'> {
@@ -10,10 +10,11 @@ export interface StateMetadata extends Omit<TrainingState, 'tensors' | 'frozen'>
 const maxCharacters = 256 << 10;
 
 /** Omits the profiles, which each attempt records anew, and thins out validation results that do not fit. */
-export function encodeMetadata({ step, samples, skippedSteps, earlyStopping, history }: StateMetadata): string {
+export function encodeMetadata(metadata: StateMetadata): string {
+  const { earlyStopping, history } = metadata;
   for (let validations = history?.validations ?? []; ; ) {
     const curves = history && { ...history, validations, timeline: undefined, memory: undefined };
-    const text = JSON.stringify({ step, samples, skippedSteps, earlyStopping, history: curves });
+    const text = JSON.stringify({ ...countersOf(metadata), earlyStopping, history: curves });
     if (text.length <= maxCharacters || validations.length <= 3) return text;
     const best = validations.findLast(({ isBest }) => isBest);
     validations = validations.filter((each, at) => at % 2 === 0 || each === best);
