@@ -142,7 +142,7 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
     events.push({ event: 'initialWeights', job: state.name, messages: initialWeights });
   }
   const { network } = report;
-  if (network?.nodes !== undefined && network.busBytesPerSecond !== before.report?.network?.busBytesPerSecond)
+  if (network?.nodes !== undefined && before.report?.network === undefined)
     events.push({ event: 'network', job: state.name, ...network });
   events.push(...newWarnings(state, report.warnings));
   const { step, totalSteps, loss, samplesPerSecond, stepSeconds, exposedCommunicationSeconds } = report;

@@ -44,10 +44,12 @@ export function reportsThroughApi(
 export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport | undefined {
   const { progress, attempt } = status ?? {};
   if (progress === undefined || attempt === undefined) return undefined;
-  const { step, totalSteps, engine = '', weightsDigest, validation, best, stoppedEarly } = progress;
+  const { step, totalSteps, engine = '', weightsDigest, validation, best, stoppedEarly, network } = progress;
   const fields = Object.entries({
     loss: progress.loss,
     samplesPerSecond: progress.samplesPerSecond,
+    tokensPerSecond: progress.tokensPerSecond,
+    modelFlopsUtilization: progress.modelFlopsUtilization,
     stepSeconds: progress.stepSeconds,
     firstStepSeconds: progress.firstStepSeconds,
     exposedCommunicationSeconds: progress.exposedCommunicationSeconds,
@@ -59,6 +61,9 @@ export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport 
     ...(validation !== undefined && { validation: inNumbers(validation) }),
     ...(best !== undefined && { best: inNumbers(best) }),
     ...(stoppedEarly !== undefined && { stoppedEarly }),
+    ...(network?.busBytesPerSecond !== undefined && {
+      network: { ...network, busBytesPerSecond: Number(network.busBytesPerSecond) },
+    }),
   };
   return { job, step, totalSteps, engine, ...Object.fromEntries(fields), ...more };
 }
