@@ -1,6 +1,7 @@
 # The images of Hayate. From the root of the repository:
 #
-#   docker build -f deploy/images/Dockerfile --target operator -t hayate-operator .
+#   npm run addon
+#   docker build -f deploy/images/Dockerfile --target worker -t hayate-worker .
 #
 # Targets: operator, worker, worker-gpu. See docs/guides/images.md.
 
@@ -25,17 +26,24 @@ FROM manifests AS worker-packages
 ARG TARGETARCH
 RUN sh /install-packages.sh worker
 
-# XLA's CUDA plugin and the CUDA libraries (a 1.5 GB download), and the addon that loads them.
-FROM ${NODE_IMAGE} AS native
-RUN apt-get update && apt-get install -y --no-install-recommends g++ python3-pip
+# `npm run addon` builds deploy/images/prebuilt. The installer fails if it was built from other sources.
+FROM ${NODE_IMAGE} AS installer
+RUN apt-get update && apt-get install -y --no-install-recommends python3-pip
 WORKDIR /app
 COPY package.json ./
 COPY worker/engine/engine.ts worker/engine/
 COPY worker/engine/install worker/engine/install
 COPY worker/engine/xla/addon worker/engine/xla/addon
-COPY --from=worker-packages /app/node_modules/node-addon-api node_modules/node-addon-api
-RUN XDG_CACHE_HOME=/var/cache node worker/engine/install/main.ts gpu \
- && mkdir /addon && mv /var/cache/hayate/native/xla-addon-* /addon/
+COPY deploy/images/prebuilt worker/engine/xla/prebuilt
+ENV XDG_CACHE_HOME=/var/cache
+
+# XLA's CPU plugin (a 63 MB download). There is none for arm64, where workers use WebAssembly.
+FROM installer AS xla-cpu
+RUN mkdir /var/cache/hayate && if [ "$(node -p process.arch)" = x64 ]; then node worker/engine/install/main.ts cpu; fi
+
+# XLA's CUDA plugin and the CUDA libraries (a 1.3 GB download).
+FROM installer AS xla-gpu
+RUN node worker/engine/install/main.ts gpu
 
 FROM ${NODE_IMAGE} AS operator
 LABEL org.opencontainers.image.title="Hayate operator" org.opencontainers.image.licenses="Apache-2.0"
@@ -50,11 +58,14 @@ ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/operator/main.ts"
 FROM ${NODE_IMAGE} AS worker
 LABEL org.opencontainers.image.title="Hayate worker" \
       org.opencontainers.image.licenses="Apache-2.0 AND LGPL-3.0-or-later"
+COPY --from=xla-cpu /var/cache/hayate /var/cache/hayate
 WORKDIR /app
 COPY --from=worker-packages /app ./
 COPY deploy/images/early-sigterm.ts ./
 COPY crds crds
 COPY worker worker
+COPY deploy/images/prebuilt worker/engine/xla/prebuilt
+ENV XDG_CACHE_HOME=/var/cache
 USER 1000:1000
 ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]
 
@@ -67,13 +78,13 @@ RUN apt-get update && apt-get install -y --no-install-recommends libibverbs1 ibv
  && rm -rf /var/lib/apt/lists/*
 # GKE mounts the driver here, and does not update the linker's cache.
 ENV LD_LIBRARY_PATH=/usr/local/nvidia/lib64 PATH=$PATH:/usr/local/nvidia/bin
-COPY --from=native /var/cache/hayate /var/cache/hayate
+COPY --from=xla-gpu /var/cache/hayate /var/cache/hayate
 WORKDIR /app
 COPY --from=worker-packages /app ./
-COPY --from=native /addon /var/cache/hayate/native
 COPY deploy/images/early-sigterm.ts ./
 COPY crds crds
 COPY worker worker
+COPY deploy/images/prebuilt worker/engine/xla/prebuilt
 ENV XDG_CACHE_HOME=/var/cache
 USER 1000:1000
 ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]

@@ -2,21 +2,23 @@ import { execFileSync } from 'node:child_process';
 import { cpSync, globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { prebuiltDirectory } from '../../worker/engine/install/xla/paths.ts';
 import { resolveAsNode } from '../../worker/program/resolution.ts';
+import { prebuildAddon } from '../addon/prebuild.ts';
 import { loadedFiles } from './module-graph.ts';
 import { describePackage, type PackageJson } from './package-json.ts';
 import { forPackage } from './sources.ts';
 
 /**
- * Entry point of `npm run pack`. Builds hayate-VERSION.tgz with the CLI and the worker as JavaScript, and type
- * declarations for the program API.
+ * Entry point of `npm run pack`. Builds hayate-VERSION.tgz with the CLI and the worker as JavaScript, the XLA
+ * addon, and type declarations for the program API.
  */
 const root = path.resolve(import.meta.dirname, '../..');
 const read = (file: string) => readFileSync(path.join(root, file), 'utf8');
 const readPackageJson = (folder: string) => JSON.parse(read(path.join(folder, 'package.json'))) as PackageJson;
 
 const programApi = 'worker/api.ts';
-/** Copied verbatim: examples, and the C++ that `hayate install` compiles. */
+/** Copied verbatim: examples, and the addon's sources, whose hash is in its file name. */
 const copiedVerbatim = [
   'LICENSE',
   'CHANGELOG.md',
@@ -32,7 +34,7 @@ const copiedVerbatim = [
 const guides = globSync('docs/guides/*.md', { cwd: root });
 const workspaces = ['crds', 'operator', 'worker', 'deploy/local', 'deploy/cli'];
 
-function main(into: string): void {
+async function main(into: string): Promise<void> {
   const loaded = loadedFiles(root, ['deploy/cli/hayate.js', programApi], resolveAsNode).filter(
     (file) => !file.includes('node_modules/') && path.basename(file) !== 'package.json',
   );
@@ -43,6 +45,13 @@ function main(into: string): void {
   };
   try {
     declareTypes(staged);
+    const addon = await prebuildAddon(
+      path.join(staged, path.relative(root, prebuiltDirectory)),
+      process.env,
+      console.error,
+    );
+    // Only the images contain the plugins that this license is for.
+    rmSync(path.join(path.dirname(addon), 'XLA-LICENSE.txt'));
     const sources = new Set(loaded);
     for (const file of globSync('**/*.d.ts', { cwd: staged })) {
       write(file, forPackage(file, readFileSync(path.join(staged, file), 'utf8'), sources).text);
@@ -93,4 +102,4 @@ function declareTypes(folder: string): void {
   rmSync(project);
 }
 
-main(path.resolve(process.argv[2] ?? root));
+await main(path.resolve(process.argv[2] ?? root));

@@ -5,6 +5,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { Command, Option } from '@commander-js/extra-typings';
 import { version } from '@hayate/crds/version.ts';
+import { InstallError } from '../../worker/engine/install/install-error.ts';
+import { imageDirectory, prebuildAddon } from '../addon/prebuild.ts';
 import { installManifest, packageChart } from './chart.ts';
 import { Registry } from './registry.ts';
 import { findTools, ReleaseError, run, type Tools } from './tools.ts';
@@ -26,6 +28,9 @@ async function release(staging: string): Promise<void> {
   const registry = new Registry(options.registry);
   const tools = findTools(process.env);
   mkdirSync(options.output, { recursive: true });
+
+  progress('building the XLA addon');
+  await prebuildAddon(imageDirectory, process.env, console.log);
 
   progress('packaging the chart and the CLI');
   const chart = await packageChart(tools, registry.prefix, staging);
@@ -80,7 +85,8 @@ const staging = mkdtempSync(path.join(tmpdir(), 'hayate-release-'));
 try {
   await release(staging);
 } catch (error) {
-  if (!(error instanceof ReleaseError) && (error as NodeJS.ErrnoException).syscall === undefined) throw error;
+  const isExpected = error instanceof ReleaseError || error instanceof InstallError;
+  if (!isExpected && (error as NodeJS.ErrnoException).syscall === undefined) throw error;
   console.error(`release failed: ${(error as Error).message}`);
   process.exitCode = 1;
 } finally {

@@ -2,6 +2,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
+import { installXla } from '@hayate/worker/engine/install/install.ts';
 import { skipCommand } from '@hayate/worker/engine/testing/skip.ts';
 import { findPrometheus } from '../dashboards/prometheus.ts';
 import { nodeBinaries } from './binaries.ts';
@@ -71,8 +72,11 @@ async function runOnCluster(
     throw new UnavailableError('Timed out while building Kubernetes. The next run resumes the build.');
   });
   using release = kind === 'node' ? await releaseLocally(binaries, ['operator', 'worker']) : undefined;
-  // Download it now, since the node's network has no internet access.
-  if (kind === 'node') findPrometheus('prometheus');
+  if (kind === 'node') {
+    // Download them now, since the node's network has no internet access. A test repeats a job locally, on XLA.
+    findPrometheus('prometheus');
+    await installXla('cpu', process.env, console.log);
+  }
   const node = await startNode(binaries, kind).catch((cause: Error) => {
     throw new UnavailableError(`The node did not start: ${cause.message}`, { cause });
   });

@@ -17,6 +17,10 @@ const requirements: readonly { command: readonly string[]; message: string }[] =
     message: 'The base image is built with mmdebstrap: apt-get install --no-install-recommends mmdebstrap.',
   },
   {
+    command: ['sh', '-c', 'python3 -m pip --version && g++ --version'],
+    message: 'XLA is installed with pip and g++: apt-get install --no-install-recommends python3-pip g++.',
+  },
+  {
     command: ['unshare', '--pid', '--fork', '--mount', '--net', 'ip', 'link', 'add', 'node0', 'type', 'bridge'],
     message: 'Creating namespaces failed: you must be root, with the packages util-linux and iproute2.',
   },

@@ -52,6 +52,8 @@ export interface WorkerGroupOptions {
   deterministic?: boolean;
   gradientPrecision?: WorkerConfig['communication']['gradientPrecision'];
   env?: Record<string, string>;
+  /** Additional variables, indexed by worker. */
+  envByWorker?: readonly Record<string, string>[];
 }
 
 export interface ExitStatus {
@@ -180,7 +182,10 @@ export class WorkerRig {
     writeFileSync(hostsFile, JSON.stringify(Object.fromEntries(names)));
     const env = { HAYATE_HOSTS_FILE: hostsFile, ...setting.env };
     return (workers ?? range(ports.length)).map((worker) =>
-      this.startOne(config, worker * config.processesPerWorker, ports[worker]!, env),
+      this.startOne(config, worker * config.processesPerWorker, ports[worker]!, {
+        ...env,
+        ...setting.envByWorker?.[worker],
+      }),
     );
   }
 

@@ -66,6 +66,23 @@ describe("workers on XLA's CPU plugin @native", function () {
     assert.equal(resumed.digest, uninterrupted.digest);
   });
 
+  for (const optimizer of ['lamb', 'rmsprop']) {
+    it(`keep identical weights on nodes with different cores and instruction sets: ${optimizer}`, async () => {
+      const envByWorker: Record<string, string>[] = [
+        { PJRT_NPROC: '1' },
+        { PJRT_NPROC: '8' },
+        { XLA_FLAGS: '--xla_cpu_max_isa=AVX2' },
+      ];
+      await complete(rig, {
+        program: programNamed('wide'),
+        parameters: { optimizer },
+        steps: 10,
+        env: xlaEnv,
+        envByWorker,
+      });
+    });
+  }
+
   it('serve their progress during compilation, and exit on SIGTERM without finishing it', async () => {
     const workers = rig.start({ worldSize: 2, program: programNamed('deep'), env: xlaEnv });
     const [first, second] = workers as [WorkerProcess, WorkerProcess];

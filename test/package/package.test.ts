@@ -1,6 +1,17 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { existsSync, globSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  globSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
@@ -12,7 +23,8 @@ const root = path.resolve(import.meta.dirname, '../..');
 const { version } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as { version: string };
 const tarball = `hayate-${version}.tgz`;
 const unreachable = /ENOTCACHED|ENOTFOUND|EAI_AGAIN|ECONNREFUSED|ETIMEDOUT|ENETUNREACH/;
-const maxBytes = 1_000_000;
+/** The XLA addon takes 0.2 MB of this. */
+const maxBytes = 1_200_000;
 /** Omits the optional Node binary (190 MB), since the running Node is recent enough. */
 const npmSettings = { npm_config_omit: 'optional', npm_config_prefer_offline: 'true', npm_config_audit: 'false' };
 
@@ -39,7 +51,7 @@ describe('The npm package @e2e', function () {
     return stdout + stderr;
   }
 
-  // A single test, because installing TensorFlow.js takes most of a minute.
+  // The next test uses this one's project, because installing TensorFlow.js takes most of a minute.
   it('works as in the tutorial, and declares its types', async function () {
     await run(process.execPath, path.join(root, 'deploy/npm/main.ts'), directory);
     assert.ok(statSync(path.join(directory, tarball)).size < maxBytes);
@@ -107,5 +119,23 @@ export default defineTraining({
       assert.equal(await run(tsc, ...options, 'moons/program.ts', 'layer.ts'), '');
       await assert.rejects(run(tsc, ...options, 'wrong.ts'), /wrong\.ts: wrong\.ts\(3,\d+\): error TS2322: [^\n]*\n$/);
     }
+  });
+
+  it('installs XLA without a compiler or headers, and then trains with it by default', async function () {
+    if (!existsSync(path.join(directory, 'moons'))) skipTest(this, 'the package is not installed');
+    const [bin, cache] = [path.join(directory, 'bin'), path.join(directory, 'cache')];
+    mkdirSync(bin);
+    symlinkSync(process.execPath, path.join(bin, 'node'));
+    // python3 may be a version manager's script, which needs the full PATH.
+    const python = `#!/bin/sh\nPATH='${process.env['PATH']}' exec python3 "$@"\n`;
+    writeFileSync(path.join(bin, 'python3'), python, { mode: 0o755 });
+    const env = [`PATH=${bin}`, `XDG_CACHE_HOME=${cache}`, 'HAYATE_ENGINE='];
+    const hayate = (...args: string[]) => run('env', ...env, 'node_modules/.bin/hayate', ...args);
+
+    const installed = await hayate('install', 'cpu');
+    assert.deepEqual(installed.match(/(?<=^downloading )\S+/gm), ['xla-cpu-pjrt']);
+    assert.match(readdirSync(path.join(cache, 'hayate/native')).join(), /^xla-cpu-\w+$/);
+    assert.match(await hayate('doctor'), /^compiler +none$[^]*^loads +yes/m);
+    assert.match(await hayate('run', 'moons/job.yaml', '--directory', 'on-xla'), /moons finished in [^]*\(engine xla/);
   });
 });

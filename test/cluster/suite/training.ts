@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { existsSync, mkdtempDisposableSync, readFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { availableParallelism, tmpdir } from 'node:os';
 import path from 'node:path';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { parse } from 'yaml';
@@ -21,7 +21,10 @@ describe('A job on a real cluster', () => {
     await run('npx', ['hayate', 'export', 'mnist', '--namespace', 'default', '--output', exported.path]);
     assert.ok(existsSync(path.join(exported.path, 'mnist/model.safetensors')));
 
-    process.env['HAYATE_ENGINE'] = progress?.engine;
+    assert.equal(progress?.engine, 'xla');
+    // XLA's rounding depends on its threads. A pod without a CPU limit uses all cores, but local ranks share them.
+    process.env['PJRT_NPROC'] = String(availableParallelism());
+    process.env['HAYATE_ENGINE'] = 'xla';
     const local = await freshCluster();
     try {
       const { metadata, ...job } = read('mnist.yaml');

@@ -1,14 +1,19 @@
 import { defineTraining } from 'hayate';
-import small from './small.ts';
+import { z } from 'zod';
 
-/** Has 1 MiB of activations per sample. They connect two matmuls, so XLA cannot fuse them away. */
-export default defineTraining({
-  ...small,
-  model: (tf) =>
-    tf.sequential({
-      layers: [
-        tf.layers.dense({ inputShape: [12], units: 1 << 18, activation: 'tanh' }),
-        tf.layers.dense({ units: 4 }),
-      ],
-    }),
+const parameters = z.object({ optimizer: z.enum(['lamb', 'rmsprop']) });
+const features = 1000;
+
+/** Its update has square roots, and sums that are long enough to be vectorized and split among threads. */
+export default defineTraining<z.output<typeof parameters>>({
+  parameters,
+  model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [features], units: features })] }),
+  loss: 'meanSquaredError',
+  optimizer: ({ optimizer: kind }) => ({ kind, learningRate: 0.01, clip: { globalNorm: 1e-3 } }),
+  *data({ rank, batchSize, startStep }) {
+    for (let step = startStep; ; step += 1) {
+      const x = Float32Array.from({ length: batchSize * features }, (_, i) => Math.sin(i * (step + 1) + rank));
+      yield { x, y: x };
+    }
+  },
 });

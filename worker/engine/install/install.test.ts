@@ -37,7 +37,7 @@ describe('missingPrerequisites', () => {
       nodeHeaders: undefined,
     };
     const problems = missingPrerequisites({ ...bare, freeBytes: 1e6 }, all).join('\n');
-    for (const word of [/glibc 2\.27.* 2\.17/, /python3/, /1\.5 GB.*0\.0 GB/, /g\+\+/, /npm install/]) {
+    for (const word of [/glibc 2\.28.* 2\.17/, /python3/, /1\.5 GB.*0\.0 GB/, /g\+\+/, /npm install/]) {
       assert.match(problems, word);
     }
   });

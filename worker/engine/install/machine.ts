@@ -15,8 +15,8 @@ export interface MissingComponents {
   addon: boolean;
 }
 
-/** All wheels are manylinux_2_27 or older. */
-const oldestGlibc = [2, 27] as const;
+/** What Node 24 and the prebuilt addon need. All wheels are manylinux_2_27 or older. */
+export const oldestGlibc = [2, 28] as const;
 
 const run = promisify(execFile);
 
@@ -71,7 +71,10 @@ export function missingPrerequisites(machine: Machine, needs: MissingComponents)
     }
   }
   if (needs.addon) {
-    if (compiler === undefined) problems.push('g++ is missing; install a C++20 compiler (Debian: g++).');
+    if (compiler === undefined)
+      problems.push(
+        'g++ is missing; install a C++20 compiler (Debian: g++), or use the released package, which needs none.',
+      );
     if (headers === undefined) problems.push("Node's headers are missing; run npm install in this checkout.");
   }
   return problems;

@@ -127,10 +127,10 @@ describe('the CUDA wheels', () => {
 
   it('are installed with their licenses, because the GPU image redistributes them', () => {
     const unlicensed = pluginWheels.gpu.wheels.filter(({ files }) => !files.some(isLicense));
-    // These wheels have no license file. That of jaxlib covers XLA and its dependencies.
+    // The images get the plugin's license from jaxlib; see deploy/addon/prebuild.ts.
     assert.deepEqual(
       unlicensed.map((wheel) => wheel.package),
-      ['xla-cpu-pjrt', 'jax-cuda13-pjrt'],
+      ['jax-cuda13-pjrt'],
     );
   });
 

@@ -5,11 +5,11 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { cacheRoot } from '../install/cache.ts';
-import { compileXlaAddon } from '../install/install.ts';
 import { inspectMachine } from '../install/machine.ts';
 import { directoryOf } from '../install/wheel-set.ts';
-import { xlaCompilerFlags, xlaPaths } from '../install/xla/paths.ts';
-import { pluginWheels } from '../install/xla/wheels.ts';
+import { compileXlaAddon } from '../install/xla/compile.ts';
+import { xlaPaths } from '../install/xla/paths.ts';
+import { headerWheels, pluginWheels } from '../install/xla/wheels.ts';
 import { findingsOf } from './sanitizer-report.ts';
 import { skipCommand } from './skip.ts';
 
@@ -21,8 +21,7 @@ const runs: readonly (readonly string[])[] = [
   ['test/soak/xla-training.ts', '200'],
 ];
 
-const sanitized = (flags: readonly string[]) => [
-  ...flags,
+const sanitizerFlags = [
   '-g',
   '-fno-omit-frame-pointer',
   '-fsanitize=address,undefined',
@@ -96,7 +95,9 @@ async function sanitize(): Promise<number> {
   const root = cacheRoot(process.env);
   const { compiler, nodeHeaders } = await inspectMachine(root, process.env);
   const wheels = directoryOf(root, pluginWheels.cpu);
-  if (!existsSync(wheels)) return skipCommand('XLA is not installed; run npx hayate install cpu');
+  const headers = directoryOf(root, headerWheels);
+  if (!existsSync(wheels) || !existsSync(headers))
+    return skipCommand('XLA is not installed; run npx hayate install cpu');
   if (compiler === undefined || nodeHeaders === undefined) return skipCommand("g++ or Node's headers are missing");
   const preload = await sanitizerLibraries();
   if (preload === undefined) return skipCommand('g++ has no sanitizer runtimes (Debian: libasan, libubsan)');
@@ -104,8 +105,8 @@ async function sanitize(): Promise<number> {
   try {
     const variant = xlaPaths({ XDG_CACHE_HOME: caches }, 'cpu');
     await mkdir(variant.root, { recursive: true });
-    await symlink(wheels, directoryOf(variant.root, variant.wheels));
-    await compileXlaAddon(variant.addon, wheels, nodeHeaders, sanitized(xlaCompilerFlags));
+    await symlink(wheels, directoryOf(variant.root, pluginWheels.cpu));
+    await compileXlaAddon(variant.addon, { xla: headers, node: nodeHeaders }, ['g++', ...sanitizerFlags]);
     let passed = true;
     for (const args of runs) passed = (await runSanitized(args, caches, preload)) && passed;
     return passed ? 0 : 1;

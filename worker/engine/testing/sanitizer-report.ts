@@ -1,16 +1,14 @@
 export interface SanitizerFindings {
   /** All errors other than leaks, in any library. */
   errors: string[];
-  /** Memory leaked by the addon, directly or through TensorFlow. Excludes V8's and TensorFlow's own leaks. */
+  /** Memory leaked by the addon, directly or through XLA. Excludes V8's and XLA's own leaks. */
   leaks: string[];
 }
 
 /** A stack frame in the addon. */
-const addonFrame = /\bhayate::|\/(native|xla)\/addon\/[\w/-]+\.(cc|h):\d/;
+const addonFrame = /\bhayate::|\/xla\/addon\/[\w/-]+\.(cc|h):\d/;
 /** A stack frame in Node, which keeps some memory for every object that a worker thread has not released. */
 const nodes = /\/bin\/node\+0x|\bnapi_/;
-/** The thread pool is leaked on purpose. */
-const kept = /\bInParallel\b/;
 
 /** Reads the reports of AddressSanitizer, LeakSanitizer and UndefinedBehaviorSanitizer. */
 export function findingsOf(report: string): SanitizerFindings {
@@ -25,5 +23,5 @@ export function findingsOf(report: string): SanitizerFindings {
 function isAddonLeak(leak: string): boolean {
   const frames = leak.split('\n').filter((line) => /^\s*#\d+ /.test(line));
   const first = frames.findIndex((frame) => addonFrame.test(frame));
-  return first >= 0 && !kept.test(leak) && !frames.slice(0, first).some((frame) => nodes.test(frame));
+  return first >= 0 && !frames.slice(0, first).some((frame) => nodes.test(frame));
 }

@@ -90,8 +90,13 @@ export class Executables {
       precision,
       deterministic,
     });
+    const { isReplicated = false } = computation;
     const options =
-      platform === 'cuda' ? gpuOptions(deterministic || computation.isReplicated === true, loopIterations) : {};
+      platform === 'cuda'
+        ? gpuOptions(deterministic || isReplicated, loopIterations)
+        : isReplicated
+          ? portableCpuOptions
+          : {};
     const key = createHash('sha256')
       .update(JSON.stringify([fingerprint, options]))
       .update(text)
@@ -130,6 +135,16 @@ interface Module {
   options: XlaOptions;
   notes: readonly string[];
 }
+
+/**
+ * The ranks of a CPU job may run on different CPU models, and each updates its own copy of the weights. For the copies
+ * to stay identical, an update uses only instructions that all models have, and no library that selects its kernels at
+ * run time. With AVX, XLA would use an approximate reciprocal square root, which Intel and AMD round differently.
+ */
+const portableCpuOptions: XlaOptions = {
+  xla_cpu_max_isa: 'SSE4_2',
+  xla_cpu_experimental_ynn_fusion_type: '',
+};
 
 function gpuOptions(deterministic: boolean, loopIterations: number): XlaOptions {
   return {

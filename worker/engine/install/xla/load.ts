@@ -1,10 +1,9 @@
 import { existsSync } from 'node:fs';
 import { createRequire } from 'node:module';
-import { availableParallelism } from 'node:os';
+import path from 'node:path';
 import { EngineError } from '../../engine.ts';
-import { intraOpThreads } from '../../threads.ts';
 import type { XlaAddon } from './addon-api.ts';
-import { type CudaFiles, cudaFiles, xlaPaths } from './paths.ts';
+import { type CudaFiles, cudaFiles, prebuiltDirectory, xlaPaths } from './paths.ts';
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
@@ -44,8 +43,6 @@ export function loadPlugin(device: 'cpu' | 'gpu', env: Environment): LoadedPlugi
   const addon = loadXlaAddon(addonFile, command);
   const flags = xlaFlags(device, env['XLA_FLAGS']);
   addon.setEnvironment('XLA_FLAGS', flags);
-  // By default, each rank would start a thread for every core of the node, whatever the container's CPU limit.
-  if (device === 'cpu') addon.setEnvironment('PJRT_NPROC', String(intraOpThreads(env, availableParallelism())));
   // XLA logs slow autotuning as errors. Real errors are also returned to the caller.
   addon.setEnvironment('TF_CPP_MIN_LOG_LEVEL', env['TF_CPP_MIN_LOG_LEVEL'] ?? '3');
   try {
@@ -74,6 +71,8 @@ function loadXlaAddon(file: string, installCommand: string): XlaAddon {
     return addon;
   } catch (cause) {
     const problem = `the XLA addon cannot be loaded (${(cause as Error).message})`;
-    throw new EngineError('engineMissing', `${problem}; remove ${file} and run ${installCommand}`, { cause });
+    const isPrebuilt = path.dirname(file) === prebuiltDirectory;
+    const advice = isPrebuilt ? 'see npx hayate doctor' : `remove ${file} and run ${installCommand}`;
+    throw new EngineError('engineMissing', `${problem}; ${advice}`, { cause });
   }
 }

@@ -10,6 +10,9 @@ type Environment = Readonly<Record<string, string | undefined>>;
 
 export const xlaSourceDirectory = path.resolve(import.meta.dirname, '../../xla/addon');
 
+/** Where the npm package and the images have the addon that the release has built. A clone has no such directory. */
+export const prebuiltDirectory = path.resolve(import.meta.dirname, '../../xla/prebuilt');
+
 export const xlaCompilerFlags: readonly string[] = [
   '-std=c++20',
   '-O1',
@@ -28,19 +31,21 @@ export const xlaCompilerFlags: readonly string[] = [
 
 export interface XlaPaths {
   root: string;
-  /** The addon for this checkout's sources. It serves both devices. */
+  /** The prebuilt addon, or else the file that this checkout's sources are compiled to. It serves both devices. */
   addon: string;
   plugin: string;
   /** Whether HAYATE_XLA_PLUGIN names the plugin. */
   isExternal: boolean;
-  wheels: WheelSet;
+  /** The wheels with the plugin, unless it is external. */
+  wheels: WheelSet | undefined;
 }
 
 export function xlaPaths(env: Environment, device: 'cpu' | 'gpu'): XlaPaths {
   const root = cacheRoot(env);
-  const addon = path.join(root, `xla-addon-${addonKey()}.node`);
+  const name = addonFileName();
+  const addon = path.join(existsSync(path.join(prebuiltDirectory, name)) ? prebuiltDirectory : root, name);
   const external = env['HAYATE_XLA_PLUGIN'];
-  if (external) return { root, addon, plugin: path.resolve(external), isExternal: true, wheels: headerWheels };
+  if (external) return { root, addon, plugin: path.resolve(external), isExternal: true, wheels: undefined };
   const wheels = pluginWheels[device];
   return { root, addon, plugin: path.join(directoryOf(root, wheels), pluginFiles[device]), isExternal: false, wheels };
 }
@@ -52,12 +57,13 @@ export function filesOfAddon(directory: string): string[] {
   return files.map((file) => path.relative(directory, path.join(file.parentPath, file.name))).sort();
 }
 
-function addonKey(): string {
+/** The name has a hash of the sources, so an addon that was built from other sources is never loaded. */
+export function addonFileName(): string {
   const hash = createHash('sha256').update(JSON.stringify([directoryOf('', headerWheels), xlaCompilerFlags]));
   for (const name of filesOfAddon(xlaSourceDirectory)) {
     hash.update(name).update(readFileSync(path.join(xlaSourceDirectory, name)));
   }
-  return hash.digest('hex').slice(0, 16);
+  return `xla-addon-${hash.digest('hex').slice(0, 16)}.node`;
 }
 
 export interface CudaFiles {

@@ -29,13 +29,6 @@ const ffiHeader: PartialWheel = {
   unpackedBytes: 31_053,
 };
 
-/** The CUDA plugin's own wheel has no license file. */
-const ffiHeaderAndLicense: PartialWheel = {
-  ...ffiHeader,
-  files: [...ffiHeader.files, 'jaxlib-0.11.2.dist-info/licenses/LICENSE.txt'],
-  unpackedBytes: 260_082,
-};
-
 /** XLA needs ptxas and libdevice to compile. It does not need cuFFT, cuSOLVER, cuSPARSE or CUPTI for our kernels. */
 const cudaWheels: readonly PartialWheel[] = [
   {
@@ -134,13 +127,10 @@ const cudaWheels: readonly PartialWheel[] = [
   },
 ];
 
-/** What the addon is compiled against. The other sets include these files. */
+/** What the addon is compiled against. Only a clone of the repository needs them. */
 export const headerWheels: WheelSet = { name: 'xla-headers', wheels: [pjrtHeader, ffiHeader] };
 
 export const pluginWheels: Readonly<Record<'cpu' | 'gpu', WheelSet>> = {
-  cpu: {
-    name: 'xla-cpu',
-    wheels: [{ ...pjrtHeader, files: [...pjrtHeader.files, pluginFiles.cpu], unpackedBytes: 259_390_571 }, ffiHeader],
-  },
-  gpu: { name: 'xla-cuda', wheels: [pjrtHeader, ffiHeaderAndLicense, ...cudaWheels] },
+  cpu: { name: 'xla-cpu', wheels: [{ ...pjrtHeader, files: [pluginFiles.cpu], unpackedBytes: 259_284_552 }] },
+  gpu: { name: 'xla-cuda', wheels: cudaWheels },
 };

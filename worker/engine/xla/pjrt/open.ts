@@ -1,7 +1,8 @@
-import { cpus } from 'node:os';
+import { availableParallelism, cpus } from 'node:os';
 import { EngineError } from '../../engine.ts';
 import { gpuMemoryLimitMib } from '../../install/cuda/memory-limit.ts';
 import { type LoadedPlugin, loadPlugin } from '../../install/xla/load.ts';
+import { intraOpThreads } from '../../threads.ts';
 import { AddonClient } from './addon-client.ts';
 import { attempt } from './errors.ts';
 import { cpuFeatures, fingerprintOf } from './fingerprint.ts';
@@ -16,7 +17,7 @@ type Environment = Readonly<Record<string, string | undefined>>;
  */
 export function openPjrtClient(device: 'cpu' | 'gpu', env: Environment): AddonClient {
   const plugin = loadPlugin(device, env);
-  if (device === 'cpu') return attempt('opening the XLA plugin', () => openCpu(plugin));
+  if (device === 'cpu') return attempt('opening the XLA plugin', () => openCpu(plugin, env));
   try {
     return openGpu(plugin, env);
   } catch (cause) {
@@ -26,8 +27,10 @@ export function openPjrtClient(device: 'cpu' | 'gpu', env: Environment): AddonCl
   }
 }
 
-function openCpu(plugin: LoadedPlugin): AddonClient {
+function openCpu(plugin: LoadedPlugin, env: Environment): AddonClient {
   const { addon, file, flags } = plugin;
+  // By default, each rank would start a thread for every core of the node, whatever the container's CPU limit.
+  addon.setEnvironment('PJRT_NPROC', String(intraOpThreads(env, availableParallelism())));
   const deviceName = cpus()[0]?.model ?? 'CPU';
   const fingerprint = fingerprintOf([file], [deviceName, cpuFeatures(), flags]);
   return new AddonClient(plugin, addon.open(file, 0), {

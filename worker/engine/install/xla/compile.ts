@@ -1,0 +1,41 @@
+import { mkdir, rename, rm, writeFile } from 'node:fs/promises';
+import path from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { runCommand } from '../command.ts';
+import { filesOfAddon, xlaCompilerFlags, xlaSourceDirectory } from './paths.ts';
+import { includeDirectories } from './wheels.ts';
+
+export interface HeaderDirectories {
+  /** Where `headerWheels` is installed. */
+  xla: string;
+  /** Contains node_api.h. */
+  node: string;
+}
+
+/**
+ * Compiles every C++ file under xla/addon, and creates `target` atomically.
+ * @param compiler a program with the options of g++, and its first arguments
+ * @param env additional environment variables for the compiler
+ * @throws InstallError with the compiler's output
+ */
+export async function compileXlaAddon(
+  target: string,
+  { xla, node }: HeaderDirectories,
+  [compiler, ...options]: readonly [string, ...string[]] = ['g++'],
+  env: Readonly<Record<string, string>> = {},
+): Promise<void> {
+  const addonApi = path.dirname(fileURLToPath(import.meta.resolve('node-addon-api')));
+  const headers = [...includeDirectories.map((name) => path.join(xla, name)), node, addonApi];
+  const includes = ['-I', xlaSourceDirectory, ...headers.flatMap((directory) => ['-isystem', directory])];
+  const [unity, partial] = [`${target}.cc`, `${target}.partial`];
+  await mkdir(path.dirname(target), { recursive: true });
+  try {
+    // A unity build parses the headers only once.
+    const sources = filesOfAddon(xlaSourceDirectory).filter((name) => name.endsWith('.cc'));
+    await writeFile(unity, sources.map((name) => `#include "${name}"\n`).join(''));
+    await runCommand(compiler, [...options, ...xlaCompilerFlags, ...includes, unity, '-ldl', '-o', partial], env);
+    await rename(partial, target);
+  } finally {
+    for (const file of [unity, partial]) await rm(file, { force: true });
+  }
+}
