@@ -1,6 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { Redactor } from '@hayate/crds/redact.ts';
 import { parseWorkerConfig } from '@hayate/crds/worker-config.ts';
 import pino from 'pino';
 import { sizeLibuvPool } from './data/loader/sizing.ts';
@@ -20,6 +21,8 @@ import { exitCode, finished, terminationOf, terminationText } from './rank/termi
 const fallbackConfig = { device: 'cpu', training: { precision: 'Float32' }, communication: {} } as const;
 
 sizeLibuvPool(process.env, availableParallelism());
+const redactor = new Redactor(process.env);
+for (const stream of [process.stdout, process.stderr]) redactor.guard(stream);
 const environment = readEnvironment(process.env);
 const parsed = parseWorkerConfig(environment.config, environment.process);
 const { device, training, communication } = parsed.ok ? parsed.config : fallbackConfig;
@@ -33,6 +36,7 @@ const log = pino(
     base: parsed.ok ? { rank } : {},
     mixin: () => (parsed.ok ? { attempt: attempts?.current ?? parsed.config.job.attempt } : {}),
     timestamp: pino.stdTimeFunctions.isoTime,
+    hooks: { streamWrite: (line) => `${JSON.stringify(redactor.value(JSON.parse(line)))}\n` },
   },
   pino.destination({ fd: 1, sync: true }),
 );
@@ -103,7 +107,10 @@ if (!parsed.ok || !choice.ok) {
 /** Writes the termination message and exits. Defaults to success. */
 function terminate(termination: Termination = finished): never {
   if (termination !== finished) log.error(termination.message);
-  exit(terminationText(termination, rank, attempts?.lastReport), termination === finished ? 0 : exitCode(termination));
+  // Before the message is shortened, which could leave half of a secret.
+  const message = redactor.text(termination.message);
+  const text = terminationText({ ...termination, message }, rank, redactor.value(attempts?.lastReport));
+  exit(text, termination === finished ? 0 : exitCode(termination));
 }
 
 function exit(message: string, code: number): never {

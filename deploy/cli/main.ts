@@ -1,4 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs';
+import { Redactor } from '@hayate/crds/redact.ts';
 import { diskProblem } from '@hayate/local/kubelet/logs/logs.ts';
 import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
 import { type ParsedCommand, parseCommand } from './command.ts';
@@ -152,6 +153,8 @@ function abortOnSignalOrLauncherExit(forceExit: () => void): AbortController {
   if (staysUp) process.on('SIGHUP', unwatch);
   return interrupt;
 }
+
+for (const stream of [process.stdout, process.stderr]) new Redactor(process.env).guard(stream);
 
 const terminal: Terminal = {
   write: (text) => process.stdout.write(text),

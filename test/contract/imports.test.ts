@@ -40,7 +40,8 @@ const pure = [
   /^worker\/membership\/(quorum|mismatch)\.ts$/,
   /^worker\/validation\/early-stopping\.ts$/,
   /^worker\/program\/program-error\.ts$/,
-  /^worker\/format\.ts$/,
+  /^worker\/(format|io\/json)\.ts$/,
+  /^crds\/redact\.ts$/,
 ];
 const isPure = (file: string) => pure.some((pattern) => pattern.test(file)) && !file.includes('contract');
 
@@ -48,6 +49,7 @@ const isPure = (file: string) => pure.some((pattern) => pattern.test(file)) && !
 const workerLayers = [
   'package.json',
   'format.ts',
+  'io',
   'communication',
   'engine',
   'program',

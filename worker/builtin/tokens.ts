@@ -1,5 +1,6 @@
 import { open, stat } from 'node:fs/promises';
 import { generator } from '../engine/random.ts';
+import { confine } from '../io/local-files.ts';
 import type { Batch, IndexedDataset } from '../program/define.ts';
 
 interface TokenParameters {
@@ -25,11 +26,12 @@ export async function fileTokens(parameters: TokenParameters, file: string): Pro
   const { sequenceLength, vocabularySize } = parameters;
   const Tokens = file.endsWith('.bin') ? Uint16Array : Uint8Array;
   const sequenceBytes = sequenceLength * Tokens.BYTES_PER_ELEMENT;
-  const numSamples = Math.floor(((await stat(file)).size - Tokens.BYTES_PER_ELEMENT) / sequenceBytes);
+  const target = confine(file);
+  const numSamples = Math.floor(((await stat(target)).size - Tokens.BYTES_PER_ELEMENT) / sequenceBytes);
   if (numSamples < 1) throw new RangeError(`${file} has at most ${sequenceLength} tokens; lower sequenceLength`);
   const getItem = async (index: number) => {
     const tokens = new Tokens(sequenceLength + 1);
-    const handle = await open(file);
+    const handle = await open(target);
     try {
       await handle.read(tokens, 0, tokens.byteLength, index * sequenceBytes);
     } finally {

@@ -1,5 +1,6 @@
 import path from 'node:path';
 import type { z } from 'zod';
+import { parseBoundedJson } from '../io/json.ts';
 import type { Storage } from '../storage/storage.ts';
 import { isAbsent, storageError } from '../storage/storage-error.ts';
 
@@ -22,15 +23,11 @@ export interface ReadableFile {
  * forever, and opening a device may have side effects.
  * @throws StorageError if the storage is unavailable
  */
-export async function openFile(
-  file: string,
-  storage: Storage,
-  options: { followLinks?: boolean } = {},
-): Promise<({ ok: true } & ReadableFile) | UnusableFile> {
+export async function openFile(file: string, storage: Storage): Promise<({ ok: true } & ReadableFile) | UnusableFile> {
   const fail = (cause: unknown): never => {
     throw storageError(path.dirname(file), `read ${path.basename(file)}`, cause);
   };
-  const entry = await storage.stat(file, options).catch(fail);
+  const entry = await storage.stat(file).catch(fail);
   if (entry === undefined) return gone;
   if (entry.kind !== 'file') return { ok: false, reason: `it is a ${entry.kind}, not a file` };
   return { ok: true, bytes: entry.bytes, read: (offset, target) => storage.read(file, offset, target).catch(fail) };
@@ -77,7 +74,7 @@ export async function readJson<T>(file: string, schema: z.ZodType<T>, storage: S
   );
   if (typeof text !== 'string') return undefined;
   try {
-    return schema.safeParse(JSON.parse(text)).data;
+    return schema.safeParse(parseBoundedJson(text)).data;
   } catch {
     return undefined;
   }

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { z } from 'zod';
 import type { ModelMetadata, SavedModel, TensorSpec } from '../graph/saved-model.ts';
+import { parseBoundedJson } from '../io/json.ts';
 import type { PretrainedInfo } from '../program/pretrained.ts';
 import type { SourceFile } from '../program/source-files.ts';
 import { type EarlyStoppingState, earlyStopping } from '../validation/early-stopping.ts';
@@ -21,6 +22,8 @@ const digestEnd = lengthBytes + headerPrefix.length + 64;
 export const prefixBytes = digestEnd;
 const alignment = 64;
 const maxHeaderBytes = 64 << 20;
+/** A checkpoint may be the `initialWeights` of a stranger, who can also compute its checksum. */
+const parse = (json: string) => parseBoundedJson(json, 2_000_000);
 
 const digestText = z.string().regex(/^[0-9a-f]{64}$/);
 const name = z.string().min(1).max(1024);
@@ -156,8 +159,10 @@ export function decodeLayout(bytes: Uint8Array): Decoded<Layout> {
   const digest = header.toString('latin1', digestEnd - 64, digestEnd);
   if (headerDigest(header) !== digest) return invalid('checksum mismatch in its header');
   try {
-    const { __metadata__: metadata, ...tensors } = JSON.parse(header.toString('utf8', lengthBytes));
-    const info = metadataSchema.parse(JSON.parse(metadata.hayate));
+    const { __metadata__: metadata, ...tensors } = parse(header.toString('utf8', lengthBytes)) as {
+      __metadata__: { hayate: string };
+    };
+    const info = metadataSchema.parse(parse(metadata.hayate));
     return { ok: true, value: buildLayout(info, new Map(Object.entries(tensors)), headerEnd) };
   } catch {
     return invalid('its header does not describe a training state');

@@ -1,3 +1,4 @@
+import { Redactor } from '@hayate/crds/redact.ts';
 import { finalReport, workerReport } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
 import { joinLocation } from '../storage/location.ts';
@@ -16,7 +17,8 @@ const resultSchema = outcome.extend({
 
 /** Writes result.json to the attempt's directory. */
 export async function writeResult(directory: string, of: RunResult, training: string, storage: Storage): Promise<void> {
-  const text = `${JSON.stringify({ training, ...of } satisfies z.input<typeof resultSchema>, null, 2)}\n`;
+  const result = new Redactor(process.env).value(of);
+  const text = `${JSON.stringify({ training, ...result } satisfies z.input<typeof resultSchema>, null, 2)}\n`;
   await storage.write(joinLocation(directory, resultName), [Buffer.from(text)]);
 }
 

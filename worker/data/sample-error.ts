@@ -19,6 +19,9 @@ export class SampleError extends ProgramError {
   }
 }
 
+/** A sample whose JSON has more values than this is corrupt. As objects, they would take 256 MiB. */
+export const maxSampleValues = 4_000_000;
+
 export type SkippedSample = Pick<SampleError, 'file' | 'position' | 'message'>;
 
 /** Counts the distinct corrupt samples of one rank, so a sample that fails in every epoch counts once. */

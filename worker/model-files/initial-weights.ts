@@ -1,3 +1,4 @@
+import { redactUrls } from '@hayate/crds/redact.ts';
 import { weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
@@ -84,7 +85,7 @@ export function matchMessages(fit: WeightMatch, source: string): string[] {
   const learning = missing.filter((name) => !missingFrozen.includes(name));
   const share = missing.length === 0 ? `all ${total}` : `${matched.length} of the ${total}`;
   return [
-    `${isPoorMatch(fit) ? `${weightMismatchPrefix}only ` : ''}${share} weights of the model come from ${source}`,
+    `${isPoorMatch(fit) ? `${weightMismatchPrefix}only ` : ''}${share} weights of the model come from ${redactUrls(source)}`,
     ...(learning.length === 0 ? [] : [`randomly initialized: ${listNames(learning)}`]),
     ...(missingFrozen.length === 0
       ? []

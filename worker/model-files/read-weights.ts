@@ -1,12 +1,15 @@
 import { fileURLToPath } from 'node:url';
+import { redactUrls } from '@hayate/crds/redact.ts';
 import { z } from 'zod';
 import { type ReadableFile, readBytes } from '../checkpoint/file.ts';
 import { decodeLayout } from '../checkpoint/format.ts';
 import { openFrozen } from '../checkpoint/frozen.ts';
 import { withoutSlots } from '../checkpoint/state-buffer.ts';
 import { elementsOf } from '../engine/tensor.ts';
+import { formatBytes } from '../format.ts';
 import type { TensorSpec } from '../graph/saved-model.ts';
 import { canonicalWeightNames } from '../graph/weight-names.ts';
+import { parseBoundedJson } from '../io/json.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { resolveLocation } from '../storage/location.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
@@ -14,7 +17,7 @@ import { StorageError } from '../storage/storage-error.ts';
 import { floatChunks, type StoredValues, storedBytes } from './float-chunks.ts';
 import { streamed } from './read-model.ts';
 import type { StreamedTensor } from './source-tensor.ts';
-import { concatenate, isHttp, openWeightsFile, siblingOf } from './weights-file.ts';
+import { concatenate, isHttp, ModelFiles } from './weights-file.ts';
 
 const manifestEntry = z.object({
   name: z.string(),
@@ -60,6 +63,9 @@ const safetensorsEntry = z.object({
 const floatType = z.enum(['F32', 'F64', 'F16', 'BF16']);
 /** The limit of the safetensors format. */
 const maxHeaderBytes = 100_000_000;
+const maxManifestBytes = 32 << 20;
+/** Every shard of an index may be a link to the same large header. */
+const maxTensors = 200_000;
 
 /**
  * Opens all float weights from a model.json, a safetensors file or a model.safetensors.index.json. Generated layer
@@ -72,30 +78,47 @@ export async function readWeights(source: string, directory: string): Promise<St
   try {
     if (!isHttp(source))
       location = source.startsWith('file:') ? fileURLToPath(source) : resolveLocation(directory, source);
+    const files = new ModelFiles(location);
     if (!(isHttp(location) ? new URL(location).pathname : location).endsWith('.json'))
-      return withoutSlots(await openSafetensors(location));
-    const json = JSON.parse((await readBytes(await openWeightsFile(location))).toString('utf8'));
+      return withoutSlots(await openSafetensors(files, location));
+    const manifest = await files.open();
+    if (manifest.bytes > maxManifestBytes) throw new Error(`it is larger than ${formatBytes(maxManifestBytes)}`);
+    const json = parseBoundedJson((await readBytes(manifest)).toString('utf8'));
     const index = shardIndex.safeParse(json).data;
-    if (index === undefined) return await openLayersModel(location, json);
-    const shards = new Set(Object.values(index.weight_map));
-    return (await Array.fromAsync(shards, (name) => openSafetensors(siblingOf(location, name)))).flat();
+    if (index === undefined) return await openLayersModel(files, json);
+    const shards = new Set(Object.values(index.weight_map).map((name) => files.sibling(name)));
+    return await readShards(shards, (shard) => openSafetensors(files, shard));
   } catch (cause) {
     throw weightsError(location, cause);
   }
+}
+
+/** Concatenates the tensors of the shards. Throws ProgramError if there are too many. */
+export async function readShards(
+  shards: Iterable<string>,
+  open: (shard: string) => Promise<StreamedTensor[]>,
+): Promise<StreamedTensor[]> {
+  const tensors: StreamedTensor[] = [];
+  for (const shard of shards) {
+    for (const tensor of await open(shard)) tensors.push(tensor);
+    if (tensors.length > maxTensors)
+      throw new ProgramError('badWeights', `the shards have more than ${maxTensors} tensors`);
+  }
+  return tensors;
 }
 
 /** Unavailable storage stays a StorageError, because a restart may succeed. */
 export function weightsError(source: string, cause: unknown): Error {
   if (cause instanceof StorageError && cause.code !== 'unusable') return cause;
   const why = cause instanceof z.ZodError ? 'it is neither a model.json nor a safetensors file' : messageOf(cause);
-  return new ProgramError('badWeights', `initialWeights cannot be read from ${source}: ${why}`, { cause });
+  return new ProgramError('badWeights', redactUrls(`initialWeights cannot be read from ${source}: ${why}`), { cause });
 }
 
-async function openLayersModel(location: string, json: unknown): Promise<StreamedTensor[]> {
+async function openLayersModel(files: ModelFiles, json: unknown): Promise<StreamedTensor[]> {
   const { modelTopology, weightsManifest } = modelJson.parse(json);
   const found: StreamedTensor[] = [];
   for (const { paths, weights } of weightsManifest) {
-    const file = concatenate(await Array.fromAsync(paths, (name) => openWeightsFile(siblingOf(location, name))));
+    const file = concatenate(await Array.fromAsync(paths, (name) => files.open(files.sibling(name))));
     let offset = 0;
     for (const { dtype, quantization, ...spec } of weights) {
       const type = manifestTypes[quantization?.dtype ?? dtype];
@@ -111,8 +134,8 @@ async function openLayersModel(location: string, json: unknown): Promise<Streame
   return found.map((tensor, at) => ({ ...tensor, name: names[at] as string }));
 }
 
-async function openSafetensors(location: string): Promise<StreamedTensor[]> {
-  const file = await openWeightsFile(location);
+async function openSafetensors(files: ModelFiles, location: string): Promise<StreamedTensor[]> {
+  const file = await files.open(location);
   const headerEnd = file.bytes < 8 ? Infinity : 8 + Number((await readBytes(file, 0, 8)).readBigUInt64LE(0));
   if (headerEnd > Math.min(file.bytes, maxHeaderBytes)) {
     const advice =
@@ -120,7 +143,10 @@ async function openSafetensors(location: string): Promise<StreamedTensor[]> {
     throw new Error(`it is truncated or not a safetensors file; ${advice}`);
   }
   const header = await readBytes(file, 0, headerEnd);
-  const { __metadata__: _, ...entries } = JSON.parse(header.toString('utf8', 8));
+  const { __metadata__: _, ...entries } = z
+    .record(z.string(), z.unknown())
+    .parse(parseBoundedJson(header.toString('utf8', 8)));
+  let declaredBytes = 0;
   const tensors = Object.entries(entries).flatMap(([name, entry]) => {
     const { dtype, shape, data_offsets: offsets } = safetensorsEntry.parse(entry);
     const type = floatType.safeParse(dtype).data;
@@ -128,17 +154,22 @@ async function openSafetensors(location: string): Promise<StreamedTensor[]> {
     const values = { type, offset: headerEnd + offsets[0], elements: elementsOf(shape) };
     if (storedBytes(values) !== offsets[1] - offsets[0])
       throw new Error(`the size of ${name} does not match its shape`);
-    return [tensorIn(file, { name, shape }, values)];
+    const tensor = tensorIn(file, { name, shape }, values);
+    declaredBytes += storedBytes(values);
+    if (declaredBytes > file.bytes - headerEnd) throw new Error('its tensors overlap');
+    return [tensor];
   });
   const checkpoint = decodeLayout(header);
   if (!checkpoint.ok) return tensors;
+  if (isHttp(location) && checkpoint.value.frozen.length > 0)
+    throw new Error('its frozen weights are in another file; use the output of hayate export');
   const frozen = await openFrozen(location, checkpoint.value, defaultStorage);
   if (!frozen.ok) throw new Error(`${frozen.reason}; use the output of hayate export`);
   return [...tensors, ...frozen.value.map((tensor) => streamed(location, tensor))];
 }
 
 function tensorIn(file: ReadableFile, spec: TensorSpec, values: StoredValues): StreamedTensor {
-  if (values.offset + storedBytes(values) > file.bytes) throw new Error(`it is truncated in tensor ${spec.name}`);
+  if (!(values.offset + storedBytes(values) <= file.bytes)) throw new Error(`it is truncated in tensor ${spec.name}`);
   return { ...spec, chunks: () => floatChunks(file, values) };
 }
 

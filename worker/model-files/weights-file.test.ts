@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { DataServer } from '../data/testing/data-server.ts';
-import { openWeightsFile } from './weights-file.ts';
+import { ModelFiles } from './weights-file.ts';
 
-describe('openWeightsFile', () => {
+describe('ModelFiles', () => {
   let server: DataServer;
   beforeEach(async () => {
     server = await DataServer.start();
@@ -13,8 +13,8 @@ describe('openWeightsFile', () => {
   it('times out if the headers or the body of the first response stall', async () => {
     const timedOut = { name: 'StorageError', code: 'failed', message: /\/a is unavailable: .*no response within/ };
     server.faults.push(() => {});
-    await assert.rejects(openWeightsFile(server.url('a'), 100), timedOut);
+    await assert.rejects(new ModelFiles(server.url('a'), 100).open(), timedOut);
     server.faults.splice(0, 1, (response) => response.writeHead(200).write('01'));
-    await assert.rejects(openWeightsFile(server.url('a'), 100), timedOut);
+    await assert.rejects(new ModelFiles(server.url('a'), 100).open(), timedOut);
   });
 });

@@ -1,6 +1,10 @@
-import { stat } from 'node:fs/promises';
+import path from 'node:path';
 import { memoryFile, openFile, type ReadableFile } from '../checkpoint/file.ts';
 import { defaultRetry, HttpFile, isTransientStatus } from '../data/shards/http.ts';
+import { formatBytes } from '../format.ts';
+import { httpGet } from '../io/http.ts';
+import { checkRelative, confine } from '../io/local-files.ts';
+import { RequestError } from '../io/network.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
 import { isS3, joinLocation } from '../storage/location.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
@@ -8,34 +12,49 @@ import { withDeadline } from '../storage/retry.ts';
 import { StorageError } from '../storage/storage-error.ts';
 
 export function isHttp(location: string): boolean {
-  return /^https?:/.test(location);
+  return /^https?:/i.test(location);
 }
 
-/** Resolves a name in an index or manifest. */
-export function siblingOf(location: string, name: string): string {
-  if (isHttp(location)) return new URL(name, location).href;
-  return isHttp(name) ? name : joinLocation(location, '..', name);
+/** Files are held in memory only if their server ignores range requests. */
+const maxBufferedBytes = 1 << 30;
+
+/** The files of one model: a manifest, an index or a weights file, and those that it names. */
+export class ModelFiles {
+  readonly location: string;
+  readonly #timeoutMs: number;
+  readonly #buffered = { bytes: 0 };
+
+  /**
+   * @param location a path, an `s3://` URL or an HTTP URL
+   * @param timeoutMs longest wait for the headers or the next bytes of an HTTP response
+   */
+  constructor(location: string, timeoutMs = defaultRetry.timeoutMs) {
+    this.location = location;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /** Resolves a name in the manifest or index. Throws OutsideFolderError unless it is below the same folder. */
+  sibling(name: string): string {
+    checkRelative(name);
+    return isHttp(this.location) ? new URL(name, this.location).href : joinLocation(this.location, '..', name);
+  }
+
+  /** Opens `location` or a sibling for ranged reads. */
+  async open(location = this.location): Promise<ReadableFile> {
+    if (isHttp(location)) return await openHttp(location, this.#timeoutMs, this.#buffered);
+    // Throws ENOENT, from which `hayate validate` concludes that only the workers may have the file.
+    const target = isS3(location) ? location : confine(location, path.dirname(this.location));
+    const file = await openFile(target, defaultStorage);
+    if (file.ok) return file;
+    throw new Error(file.reason);
+  }
 }
 
-/**
- * Opens a path, an `s3://` URL or an HTTP URL for ranged reads.
- * @param timeoutMs longest wait for the headers or the next bytes of an HTTP response
- */
-export async function openWeightsFile(location: string, timeoutMs = defaultRetry.timeoutMs): Promise<ReadableFile> {
-  if (isHttp(location)) return await openHttp(location, timeoutMs);
-  const file = await openFile(location, defaultStorage, { followLinks: true });
-  if (file.ok) return file;
-  // Throws ENOENT, from which `hayate validate` concludes that only the workers may have the file.
-  if (!isS3(location)) await stat(location);
-  throw new Error(file.reason);
-}
-
-/** A file is held in memory only if its server ignores range requests. */
-async function openHttp(url: string, timeoutMs: number): Promise<ReadableFile> {
+async function openHttp(url: string, timeoutMs: number, buffered: { bytes: number }): Promise<ReadableFile> {
   const file = new HttpFile(new URL(url), { warn() {}, retry: { ...defaultRetry, timeoutMs } });
   const unavailable = (cause: Error): never => {
-    if (cause instanceof ProgramError && !cause.retryable) throw cause;
-    const why = textOf(cause.cause ?? cause);
+    if ((cause instanceof ProgramError || cause instanceof RequestError) && !cause.retryable) throw cause;
+    const why = textOf(cause instanceof ProgramError ? (cause.cause ?? cause) : cause);
     throw new StorageError('failed', `${file.name} is unavailable: ${why}; check the URL and its server`, cause);
   };
   const abort = new AbortController();
@@ -45,19 +64,32 @@ async function openHttp(url: string, timeoutMs: number): Promise<ReadableFile> {
       return unavailable(cause);
     });
   // Not retried, so that `hayate validate` does not wait for a server that only the workers can reach.
-  const probe = await timed(fetch(url, { headers: { range: 'bytes=0-0' }, signal: abort.signal }));
-  if (!probe.ok) {
+  const { status, headers, body } = await timed(httpGet(new URL(url), { range: 'bytes=0-0' }, abort.signal));
+  try {
+    if (status !== 200 && status !== 206) {
+      const error = new Error(`the server responded with ${status}`);
+      throw isTransientStatus(status) ? unavailable(error) : error;
+    }
+    const check = (more: number) => {
+      if (buffered.bytes + more <= maxBufferedBytes) return;
+      const problem = `the server ignores range requests, and the files exceed ${formatBytes(maxBufferedBytes)}`;
+      throw new Error(`${problem}; use another server, S3 or a volume`);
+    };
+    if (status === 200) {
+      check(Number(headers['content-length'] ?? 0));
+      const content: Uint8Array[] = [];
+      const chunks = body[Symbol.asyncIterator]();
+      for (let next = await timed(chunks.next()); !next.done; next = await timed(chunks.next())) {
+        check(next.value.length);
+        buffered.bytes += next.value.length;
+        content.push(next.value);
+      }
+      return concatenate(content.map(memoryFile));
+    }
+  } finally {
     abort.abort();
-    const error = new Error(`the server responded with ${probe.status} ${probe.statusText}`);
-    if (isTransientStatus(probe.status)) unavailable(error);
-    throw error;
   }
-  const content: Uint8Array[] = [];
-  const reader: ReadableStreamDefaultReader<Uint8Array> | undefined = probe.body?.getReader();
-  if (reader !== undefined)
-    for (let next = await timed(reader.read()); !next.done; next = await timed(reader.read())) content.push(next.value);
-  if (probe.status !== 206) return concatenate(content.map(memoryFile));
-  const bytes = Number(probe.headers.get('content-range')?.split('/')[1]);
+  const bytes = Number(headers['content-range']?.split('/')[1]);
   if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');
   const read = async (offset: number, target: Uint8Array) => {
     let done = 0;

@@ -3,6 +3,7 @@ import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { z } from 'zod';
 import { withoutTfjsWarnings } from '../engine/capture/quiet.ts';
+import { applyNetworkSettings } from '../io/network.ts';
 import { lossSchema } from './check-loss.ts';
 import { validationSchema } from './check-validation.ts';
 import type { TrainingProgram } from './define.ts';
@@ -35,6 +36,7 @@ export async function loadProgram(source: ProgramSource, workingDirectory: strin
     throw new ProgramError('moduleMissing', `there is no program at ${file}; ${advice}`);
   }
   provideToPrograms();
+  applyNetworkSettings(process.env, console.warn);
   const problems: string[] = [];
   const program = await importDefault(file, problems);
   if (problems.length === 0) problems.push(...problemsOf(program));

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { constants, type Stats, type StatsFs } from 'node:fs';
-import { type FileHandle, lstat, mkdir, open, readdir, rename, rmdir, stat, statfs, unlink } from 'node:fs/promises';
+import { type FileHandle, lstat, mkdir, open, readdir, rename, rmdir, statfs, unlink } from 'node:fs/promises';
 import path from 'node:path';
 import { withDeadline, withRetries } from './retry.ts';
 import { type Content, chunksOf, type Entry, type Storage, type StorageOptions } from './storage.ts';
@@ -9,7 +9,6 @@ import { codeOf } from './storage-error.ts';
 /** Passed as an argument, so that tests can inject faults. */
 export interface SystemCalls {
   open: (path: string, flags: number, mode?: number) => Promise<FileHandle>;
-  stat: (path: string) => Promise<Stats>;
   lstat: (path: string) => Promise<Stats>;
   mkdir: (path: string) => Promise<unknown>;
   readdir: (path: string) => Promise<string[]>;
@@ -19,7 +18,7 @@ export interface SystemCalls {
   statfs: (path: string) => Promise<Pick<StatsFs, 'blocks' | 'bavail' | 'bsize'>>;
 }
 
-export const systemCalls: SystemCalls = { open, stat, lstat, mkdir, readdir, rename, unlink, rmdir, statfs };
+export const systemCalls: SystemCalls = { open, lstat, mkdir, readdir, rename, unlink, rmdir, statfs };
 
 const writeFlags = constants.O_WRONLY | constants.O_CREAT | constants.O_NOFOLLOW | constants.O_NONBLOCK;
 /** O_NONBLOCK: opening a pipe must not wait for a writer. */
@@ -43,8 +42,8 @@ export class FileSystemStorage implements Storage {
     this.#calls = calls;
   }
 
-  async stat(location: string, { followLinks = false } = {}): Promise<Entry | undefined> {
-    const stats = await this.#call(followLinks ? this.#calls.stat : this.#calls.lstat, location).catch(ignoreAbsent);
+  async stat(location: string): Promise<Entry | undefined> {
+    const stats = await this.#call(this.#calls.lstat, location).catch(ignoreAbsent);
     return stats && { kind: kindOf(stats), bytes: stats.size, modifiedMs: stats.mtimeMs };
   }
 

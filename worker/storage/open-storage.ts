@@ -9,7 +9,7 @@ export function openStorage(options: StorageOptions): Storage {
   const s3 = new S3Storage(options);
   const of = (location: string): Storage => (isS3(location) ? s3 : fileSystem);
   return {
-    stat: (location, ...rest) => of(location).stat(location, ...rest),
+    stat: (location) => of(location).stat(location),
     list: (directory) => of(directory).list(directory),
     read: (file, ...rest) => of(file).read(file, ...rest),
     write: (file, content) => of(file).write(file, content),

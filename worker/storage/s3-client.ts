@@ -1,4 +1,7 @@
+import type { Agent } from 'node:http';
 import type { S3, S3ClientConfig, S3ServiceException } from '@aws-sdk/client-s3';
+import type { NodeHttpHandler } from '@smithy/node-http-handler';
+import { agentFor, RequestError, settingsAdvice } from '../io/network.ts';
 import { withDeadline, withRetries } from './retry.ts';
 import type { StorageOptions } from './storage.ts';
 import { codeOf } from './storage-error.ts';
@@ -58,7 +61,7 @@ async function createClient(overrides: S3ClientConfig): Promise<S3> {
   const config: S3ClientConfig = {
     // The SDK's retries end after a few seconds and do not cover a response body.
     maxAttempts: 1,
-    requestHandler: { connectionTimeout: 5000, socketTimeout: 20_000 },
+    requestHandler: await createHandler(),
     followRegionRedirects: true,
     // Self-hosted servers rarely have a DNS name for each bucket, and many reject the optional CRC headers.
     forcePathStyle: Boolean(endpoint),
@@ -68,6 +71,24 @@ async function createClient(overrides: S3ClientConfig): Promise<S3> {
   };
   const region = await new sdk.S3(config).config.region().catch(() => 'us-east-1');
   return new sdk.S3({ ...config, region });
+}
+
+/** Chooses the proxy for each request, because the SDK also calls STS and the endpoints of other regions. */
+async function createHandler(): Promise<Pick<NodeHttpHandler, 'handle'>> {
+  const library = await import('@smithy/node-http-handler');
+  const handlers = new Map<Agent, NodeHttpHandler>();
+  const timeouts = { connectionTimeout: 5000, socketTimeout: 20_000 };
+  return {
+    async handle(request, options) {
+      const { protocol, hostname, port } = request;
+      const agent = agentFor(new URL(`${protocol}//${hostname}:${port ?? ''}`));
+      const handler =
+        handlers.get(agent) ??
+        new library.NodeHttpHandler({ ...timeouts, [protocol === 'https:' ? 'httpsAgent' : 'httpAgent']: agent });
+      handlers.set(agent, handler);
+      return await handler.handle(request, options);
+    },
+  };
 }
 
 const errnoCodes: Readonly<Record<string, string>> = { NoSuchKey: 'ENOENT', NotFound: 'ENOENT' };
@@ -87,10 +108,14 @@ export class S3Error extends Error {
     const status = $metadata?.httpStatusCode ?? 0;
     // A missing credentials file must not look like a missing object.
     const errno = codeOf(cause) === 'ENOENT' ? undefined : codeOf(cause);
-    super(status >= 300 ? `${name} (HTTP ${status})` : message || errno, { cause });
-    const isNetworkError = $fault === undefined && (name === 'TimeoutError' || /^E(?!RR_INVALID)/.test(errno ?? ''));
+    const advice = settingsAdvice(cause);
+    const problem = status >= 300 ? `${name} (HTTP ${status})` : message || errno;
+    super(advice === undefined ? problem : `${problem}; ${advice}`, { cause });
+    const isMisconfigured = advice !== undefined || cause instanceof RequestError;
+    const isNetworkError =
+      !isMisconfigured && $fault === undefined && (name === 'TimeoutError' || /^E(?!RR_INVALID)/.test(errno ?? ''));
     const isServerError = [408, 429, 500, 502, 503, 504].includes(status) || transientNames.has(name);
     this.isTransient = isNetworkError || isServerError || (hadCredentials && name === 'CredentialsProviderError');
-    this.code = errnoCodes[name] ?? errnoCodesByStatus[status] ?? errno ?? name;
+    this.code = isMisconfigured ? 'NetworkSettings' : (errnoCodes[name] ?? errnoCodesByStatus[status] ?? errno ?? name);
   }
 }

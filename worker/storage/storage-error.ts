@@ -67,13 +67,15 @@ function s3Advice(code: string | undefined): string {
   switch (code ?? '') {
     case 'ENOENT':
       return 'check the URL';
+    case 'NetworkSettings':
+      return 'see the guide to company networks';
     case 'NoSuchBucket':
       return 'create the bucket, or correct the URL';
     case 'CredentialsProviderError':
     case 'EACCES':
       return 'provide credentials for the bucket, in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or by a service account';
     default:
-      return 'check that the S3 endpoint is reachable, and AWS_ENDPOINT_URL and AWS_REGION';
+      return 'check that the S3 endpoint is reachable, and AWS_ENDPOINT_URL, AWS_REGION and HTTPS_PROXY';
   }
 }
 

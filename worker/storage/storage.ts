@@ -19,7 +19,7 @@ export interface Entry {
  */
 export interface Storage {
   /** Undefined if absent. Object stores have no entries for directories. */
-  stat(location: string, options?: { followLinks?: boolean }): Promise<Entry | undefined>;
+  stat(location: string): Promise<Entry | undefined>;
   /** Names of the files and subdirectories. Empty if the directory is absent. */
   list(directory: string): Promise<string[]>;
   /** Fills `target` from `offset`. Returns the bytes read, which are fewer only at the end of the file. */

@@ -1,14 +1,20 @@
 import { publishedPort } from '@hayate/crds/host-ports.ts';
+import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { telemetryPort, type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { type Pod, podResource } from '@hayate/operator/kube/core.ts';
 
+interface Address {
+  host: string;
+  port: number;
+}
+
 /** Returns a function that fetches a worker's report directly from its pod IP. Works only for local pods. */
 export function directReports(
   client: KubeClient,
 ): (job: TrainingJob, pod: string) => Promise<WorkerReport | undefined> {
-  const addresses = new Map<string, string>();
+  const addresses = new Map<string, Address>();
   return async ({ metadata: { namespace } }, pod) => {
     const key = `${namespace}/${pod}`;
     const address = addresses.get(key) ?? (await addressOf(client, namespace, pod));
@@ -18,20 +24,21 @@ export function directReports(
   };
 }
 
-async function addressOf(client: KubeClient, namespace: string, name: string): Promise<string | undefined> {
+async function addressOf(client: KubeClient, namespace: string, name: string): Promise<Address | undefined> {
   try {
     const pod = await client.get<Pod>(podResource, namespace, name);
-    return pod.status?.phase === 'Running' ? `${pod.status.podIP}:${publishedPort(pod, telemetryPort)}` : undefined;
+    const [host, port] = [pod.status?.podIP, publishedPort(pod, telemetryPort)];
+    return pod.status?.phase === 'Running' && host !== undefined ? { host, port } : undefined;
   } catch {
     return undefined;
   }
 }
 
 /** Returns undefined if the worker does not respond, as during startup or shutdown. The caller polls again. */
-async function readStatus(address: string): Promise<WorkerReport | undefined> {
+async function readStatus(address: Address): Promise<WorkerReport | undefined> {
   try {
-    const response = await fetch(`http://${address}/status`, { signal: AbortSignal.timeout(2000) });
-    return workerReport.parse(await response.json());
+    const response = await requestTelemetry({ ...address, path: '/status', timeoutMs: 2000 });
+    return response && workerReport.parse(JSON.parse(response.body));
   } catch {
     return undefined;
   }

@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type HostPorts, localPodIp } from '@hayate/crds/host-ports.ts';
+import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
 import type { Container } from '@hayate/operator/kube/core.ts';
 import type { Probe } from './pod.ts';
 
@@ -95,16 +96,9 @@ async function answers(
   const port =
     typeof httpGet?.port === 'number' ? httpGet.port : ports?.find((p) => p.name === httpGet?.port)?.containerPort;
   if (port === undefined) return false;
-  try {
-    const response = await fetch(`http://${localPodIp}:${hostPorts[port] ?? port}${httpGet?.path ?? '/'}`, {
-      signal: AbortSignal.timeout(timeoutSeconds * 1000),
-      redirect: 'manual',
-    });
-    await response.body?.cancel();
-    return response.status >= 200 && response.status < 400;
-  } catch {
-    return false;
-  }
+  const target = { host: localPodIp, port: hostPorts[port] ?? port, path: httpGet?.path ?? '/' };
+  const response = await requestTelemetry({ ...target, timeoutMs: timeoutSeconds * 1000, maxBytes: 16 << 20 });
+  return response !== undefined && response.status >= 200 && response.status < 400;
 }
 
 async function pause(ms: number, signal: AbortSignal): Promise<void> {

@@ -1,4 +1,4 @@
-import { get, type IncomingMessage } from 'node:http';
+import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
 import { type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
 import type { Clock } from '../../kube/clock.ts';
 import type { Pod } from '../../kube/core.ts';
@@ -106,28 +106,18 @@ function isSame(left: ReportSource | undefined, right: ReportSource | undefined)
 
 /** Fetches a report. Returns undefined if the request fails or the report is not from this job and attempt. */
 async function readReport(source: ReportSource): Promise<WorkerReport | undefined> {
-  const options = { host: source.address, port: source.port, path: '/status', agent: false };
+  const response = await requestTelemetry({
+    host: source.address,
+    port: source.port,
+    path: '/status',
+    timeoutMs,
+    maxBytes,
+  });
   try {
-    // fetch would allocate a connection pool and web streams for each job.
-    const response = await new Promise<IncomingMessage>((resolve, reject) => {
-      get({ ...options, signal: AbortSignal.timeout(timeoutMs) }, resolve).on('error', reject);
-    });
-    const text = await readBounded(response);
-    return response.statusCode === 200 && text !== undefined ? parseReport(JSON.parse(text), source) : undefined;
+    return response?.status === 200 ? parseReport(JSON.parse(response.body), source) : undefined;
   } catch {
-    // Workers do not respond during startup and shutdown. Failures show up in the pod status.
     return undefined;
   }
-}
-
-async function readBounded(body: AsyncIterable<Uint8Array>): Promise<string | undefined> {
-  const decoder = new TextDecoder();
-  let text = '';
-  for await (const chunk of body) {
-    text += decoder.decode(chunk, { stream: true });
-    if (text.length > maxBytes) return undefined;
-  }
-  return text;
 }
 
 /** Parses a report. Returns undefined if it belongs to another job or attempt, or its step is out of range. */

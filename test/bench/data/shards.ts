@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, rmSync, symlinkSync } from 'node:fs';
+import { linkSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
@@ -26,7 +26,7 @@ export async function run(argv: string[]): Promise<void> {
       for (const gigabytes of values.gigabytes.split(',').map(Number)) {
         const folder = mkdtempSync(path.join(root, format));
         for (let shard = 0; shard < gigabytes * shardsPerGigabyte; shard++)
-          symlinkSync(path.join(root, `shard.${format}`), path.join(folder, `${shard}.${format}`));
+          linkSync(path.join(root, `shard.${format}`), path.join(folder, `${shard}.${format}`));
         results.push({ format, gigabytes, ...JSON.parse(execute(process.execPath, 'read-epoch.ts', format, folder)) });
       }
     }

@@ -22,8 +22,13 @@ export function decodePlain(bytes: Uint8Array): Bitmap | undefined {
 /** Like Pillow, ignores ICC profiles and the decoder warnings that many valid photographs cause. */
 const options: SharpOptions = { autoOrient: true, ignoreIcc: true, failOn: 'error', limitInputPixels: maxPixels };
 
+/** JPEG, PNG, WebP, TIFF and GIF. libvips would also render SVG, whose size does not bound the work. */
+const signatures = /^(ffd8ff|89504e47|52494646.{8}57454250|49492[ab]00|4d4d002[ab]|47494638)/;
+
 /** Decodes to upright RGB on libuv's pool. Rejects if the file is corrupt or too large. */
 export async function decodeAny(bytes: Uint8Array): Promise<Bitmap> {
+  if (!signatures.test(Buffer.from(bytes.subarray(0, 12)).toString('hex')))
+    throw new Error('it has an unsupported image format; use JPEG, PNG, WebP or TIFF');
   const { data, info } = await libvips()(bytes, options).removeAlpha().raw().toBuffer({ resolveWithObject: true });
   return toRgb({ data, height: info.height, width: info.width, channels: info.channels as Bitmap['channels'] });
 }

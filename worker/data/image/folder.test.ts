@@ -74,7 +74,11 @@ describe('imageFolder', () => {
     mkdirSync(path.join(root, 'a'));
     // Reading address 0 fails with EIO.
     symlinkSync('/proc/self/mem', path.join(root, 'a/0.jpg'));
-    await assert.rejects(imageFolder(root).getItem(0), (error) => failureOf(error, 0).class === 'dataUnavailable');
+    process.env['HAYATE_LINK_TARGETS'] = '/proc';
+    const reading = imageFolder(root).getItem(0);
+    await assert
+      .rejects(reading, (error) => failureOf(error, 0).class === 'dataUnavailable')
+      .finally(() => delete process.env['HAYATE_LINK_TARGETS']);
   });
 
   it('caches up to cacheBytes, and augments cached images like uncached ones', async () => {

@@ -1,7 +1,7 @@
-import { closeSync, constants, fstatSync, openSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { asUnavailable } from '../../errors/data-unavailable.ts';
+import { OutsideFolderError, readConfined } from '../../io/local-files.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import type { Pixels, Transform } from '../../program/pixels.ts';
 import { adviceOnPath, ProgramError, textOf } from '../../program/program-error.ts';
@@ -53,8 +53,10 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
   const key = JSON.stringify(['imageCache', root, classes, cached, cacheBytes]);
   const cache = cacheBytes > 0 ? sharedAcrossThreads(key, () => createCache(numSamples, cacheBytes)) : undefined;
   const load = async (file: string, index: number, random: (() => number) | undefined) => {
-    if (cache === undefined) return applyTransforms(readImageFile(file), transforms, random);
-    const image = readCache(cache, index) ?? (await applyTransforms(readImageFile(file), cached));
+    // Synchronous, since asynchronous reads would queue behind the decoders in libuv's pool.
+    const read = () => readConfined(file, maxFileBytes, root);
+    if (cache === undefined) return applyTransforms(read(), transforms, random);
+    const image = readCache(cache, index) ?? (await applyTransforms(read(), cached));
     writeCache(cache, index, image);
     return applyTransforms(image, transforms.slice(cached.length), random);
   };
@@ -68,6 +70,7 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
       return { x: toPixels(image, transforms), y: Int32Array.of(label) };
     } catch (error) {
       if (error instanceof ProgramError) throw error;
+      if (error instanceof OutsideFolderError) throw new ProgramError('badBatch', error.message);
       throw asUnavailable(file, error) ?? new SampleError(file, `sample ${index}`, error);
     }
   };
@@ -103,17 +106,3 @@ function scan(root: string, given: readonly string[] | undefined): { classes: re
 }
 
 const names = (list: readonly string[]) => list.slice(0, 10).join(', ') + (list.length > 10 ? ', …' : '');
-
-/** Synchronous, since asynchronous reads would queue behind the decoders in libuv's pool. */
-function readImageFile(file: string): Uint8Array {
-  // Opening a FIFO would block without O_NONBLOCK.
-  const descriptor = openSync(file, constants.O_RDONLY | constants.O_NONBLOCK);
-  try {
-    const stats = fstatSync(descriptor);
-    if (!stats.isFile()) throw new Error('it is not a regular file');
-    if (stats.size > maxFileBytes) throw new Error(`it is larger than ${maxFileBytes >> 20} MiB`);
-    return readFileSync(descriptor);
-  } finally {
-    closeSync(descriptor);
-  }
-}

@@ -14,6 +14,9 @@ export function plainHeader(file: Buffer): Size | undefined {
 /** ITU-T T.81, table B.1. */
 const markers = { baseline: 0xc0, progressive: 0xc2, startOfScan: 0xda, app1: 0xe1 };
 
+/** A decoder might take the size from another kind of frame, or skip a marker that has no length. */
+const isOtherFrame = (marker: number) => ![0xc0, 0xc2, 0xc4, 0xdb, 0xdd, 0xfe].includes(marker) && marker >> 4 !== 0xe;
+
 function jpegHeader(file: Buffer): Size | undefined {
   let size: Size | undefined;
   for (let at = 2; at + 10 < file.length && file[at] === 0xff; at += 2 + file.readUInt16BE(at + 2)) {
@@ -21,6 +24,7 @@ function jpegHeader(file: Buffer): Size | undefined {
     if (marker === markers.startOfScan) return size;
     if (marker === markers.app1 && mayBeRotated(file.subarray(at, at + 2 + file.readUInt16BE(at + 2))))
       return undefined;
+    if (isOtherFrame(marker!)) return undefined;
     if (marker !== markers.baseline && marker !== markers.progressive) continue;
     const components = file[at + 9];
     if (size !== undefined || (components !== 1 && components !== 3)) return undefined;

@@ -1,5 +1,6 @@
 import { type Dirent, readdirSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
+import { confine } from '../../io/local-files.ts';
 
 /** The files of an image folder, packed into shared memory so that all loader threads use one copy. */
 export interface Listing {
@@ -31,9 +32,10 @@ export function listImages(root: string, classes: readonly string[]): Listing {
   const files: string[] = [];
   const labels: number[] = [];
   const empty: string[] = [];
+  const visits = new Map<string, number>();
   for (const [label, name] of classes.entries()) {
     if (!present.has(name)) continue;
-    const directories = new Map(walk(root, name, [realpathSync(root)]));
+    const directories = new Map(walk(root, name, [realpathSync.native(root)], visits));
     for (const directory of sorted([...directories.keys()])) {
       for (const file of directories.get(directory) ?? []) {
         if (extensions.test(file)) {
@@ -51,13 +53,23 @@ export function pathAt({ paths, offsets }: Listing, index: number): string {
   return Buffer.from(paths).toString('utf8', offsets[index], offsets[index + 1]);
 }
 
+/** If each of n nested directories has two links to the next, the last one is listed 2^n times. */
+const maxVisits = 16;
+
 /** Yields each directory with its files. Follows symbolic links, except those that form a cycle. */
-function* walk(root: string, directory: string, ancestors: readonly string[]): Generator<[string, string[]]> {
-  const real = realpathSync(path.join(root, directory));
+function* walk(
+  root: string,
+  directory: string,
+  ancestors: readonly string[],
+  visits: Map<string, number>,
+): Generator<[string, string[]]> {
+  const real = confine(path.join(root, directory), root);
   if (ancestors.includes(real)) return;
+  visits.set(real, (visits.get(real) ?? 0) + 1);
+  if (visits.get(real)! > maxVisits) throw new Error(`more than ${maxVisits} paths lead to ${real}; remove the links`);
   const files: string[] = [];
   for (const entry of readdirSync(real, { withFileTypes: true })) {
-    if (isDirectory(entry)) yield* walk(root, `${directory}/${entry.name}`, [...ancestors, real]);
+    if (isDirectory(entry)) yield* walk(root, `${directory}/${entry.name}`, [...ancestors, real], visits);
     else files.push(entry.name);
   }
   yield [directory, sorted(files)];

@@ -1,7 +1,9 @@
 import { createReadStream, globSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { redactUrls } from '@hayate/crds/redact.ts';
 import { asUnavailable } from '../../errors/data-unavailable.ts';
+import { confine } from '../../io/local-files.ts';
 import { adviceOnPath, ProgramError, textOf } from '../../program/program-error.ts';
 import { isS3 } from '../../storage/location.ts';
 import { defaultStorage } from '../../storage/open-storage.ts';
@@ -13,7 +15,7 @@ import { S3File } from './s3-file.ts';
 export type DataFiles = string | URL | readonly (string | URL)[];
 
 export interface FileOptions {
-  /** Sent with every HTTP request for the data files, for example `authorization`. Default: none. */
+  /** For example `authorization`. Sent only to the origin of the data files, which must be one. Default: none. */
   headers?: Readonly<Record<string, string>>;
 }
 
@@ -29,16 +31,23 @@ export const isRemote = (location: string | URL): boolean => /^(https?|s3):\/\//
 
 const locationOf = (file: string | URL) => (String(file).startsWith('file:') ? fileURLToPath(file) : String(file));
 
-export function openFile(file: string | URL, { headers }: FileOptions = {}): DataFile {
+/** @param folder which the links of a local file must not leave; by default the folder of the file */
+export function openFile(file: string | URL, { headers }: FileOptions = {}, folder?: string): DataFile {
   if (isS3(String(file))) return new S3File(String(file), defaultStorage);
-  if (isRemote(file)) return new HttpFile(new URL(file), { headers, warn: dataScope().warn });
+  if (isRemote(file)) {
+    const url = URL.parse(String(file));
+    if (url === null) throw new ProgramError('badBatch', `${redactUrls(String(file))} is not a valid URL`);
+    return new HttpFile(url, { headers, warn: dataScope().warn });
+  }
   const name = locationOf(file);
   const unreadable = (cause: unknown) =>
     asUnavailable(name, cause) ??
     new ProgramError('badBatch', `cannot read ${name}: ${textOf(cause)}${adviceOnPath(cause)}`, { cause });
+  let target: string | undefined;
   const size = async () => {
     try {
-      const stats = statSync(name);
+      target ??= confine(name, folder);
+      const stats = statSync(target);
       // Opening a FIFO would block.
       if (!stats.isFile()) throw new Error('it is not a regular file');
       return stats.size;
@@ -49,7 +58,7 @@ export function openFile(file: string | URL, { headers }: FileOptions = {}): Dat
   async function* stream(start = 0, end = Infinity): AsyncGenerator<Uint8Array> {
     const last = Math.min(end, await size()) - 1;
     try {
-      if (start <= last) yield* createReadStream(name, { start, end: last, highWaterMark: 1 << 20 });
+      if (start <= last) yield* createReadStream(target!, { start, end: last, highWaterMark: 1 << 20 });
     } catch (error) {
       throw unreadable(error);
     }
@@ -61,10 +70,30 @@ export function openFile(file: string | URL, { headers }: FileOptions = {}): Dat
 export function openFiles(files: DataFiles, extensions: RegExp, options: FileOptions): DataFile[] {
   const patterns = [files].flat().map(locationOf);
   if (patterns.length === 0) throw new ProgramError('badBatch', 'the list of data files is empty');
-  const locations = sharedAcrossThreads(JSON.stringify(['files', patterns, extensions.source]), () =>
-    patterns.flatMap(expandRanges).flatMap((each) => (isRemote(each) ? each : matches(each, extensions))),
+  const locations = sharedAcrossThreads<Match[]>(JSON.stringify(['files', patterns, extensions.source]), () =>
+    patterns.flatMap(expandRanges).flatMap((each) => (isRemote(each) ? [{ file: each }] : matches(each, extensions))),
   );
-  return locations.map((location) => openFile(location, options));
+  const opened = locations.map(({ file, folder }) => openFile(file, options, folder));
+  const origins = [...new Set(opened.flatMap(({ name }) => originOf(name) ?? []))];
+  if (origins.length > 1 && Object.keys(options.headers ?? {}).length > 0) {
+    const problem = `the headers may hold credentials, but the data files are on ${origins[0]} and ${origins[1]}`;
+    throw new ProgramError('badBatch', `${problem}; use one server, or presigned URLs without headers`);
+  }
+  return opened;
+}
+
+const originOf = (location: string | URL) =>
+  /^https?:/i.test(String(location)) ? URL.parse(String(location))?.origin : undefined;
+
+/** The options for an index or a tokenizer. The headers may hold credentials, which are not for another origin. */
+export function optionsFor(location: string | URL, files: readonly DataFile[], options: FileOptions): FileOptions {
+  return files.some(({ name }) => originOf(name) === originOf(location)) ? options : {};
+}
+
+/** A file, and the directory or the fixed part of the glob in which it was found. */
+interface Match {
+  file: string;
+  folder?: string;
 }
 
 const maxFiles = 1_000_000;
@@ -81,12 +110,13 @@ function expandRanges(pattern: string): string[] {
   return numbers.flatMap((number) => suffixes.map((suffix) => `${before}${number}${suffix}`));
 }
 
-function matches(pattern: string, extensions: RegExp): string[] {
+function matches(pattern: string, extensions: RegExp): Match[] {
   const stats = statSync(pattern, { throwIfNoEntry: false });
-  if (stats === undefined ? !/[*?[{]/.test(pattern) : !stats.isDirectory()) return [pattern];
+  if (stats === undefined ? !/[*?[{]/.test(pattern) : !stats.isDirectory()) return [{ file: pattern }];
   const found = stats === undefined ? globSync(pattern) : filesBelow(pattern, extensions);
   if (found.length === 0) throw new ProgramError('badBatch', `no data files match ${path.resolve(pattern)}`);
-  return found.sort();
+  const folder = stats === undefined ? path.dirname(pattern.replace(/[*?[{].*/s, '*')) : pattern;
+  return found.sort().map((file) => ({ file, folder }));
 }
 
 function filesBelow(directory: string, extensions: RegExp): string[] {

@@ -1,5 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
+import { type HttpResponse, httpGet, nameOf } from '../../io/http.ts';
+import { RequestError } from '../../io/network.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
 
 export interface RetryPolicy {
@@ -29,17 +31,16 @@ export function isTransientStatus(status: number): boolean {
 
 /** A file that is read with range requests (RFC 9110, section 14). */
 export class HttpFile {
-  /** Omits the query, which may hold a signature. */
+  /** Omits credentials. */
   readonly name: string;
   readonly #url: URL;
   readonly #options: HttpOptions;
   #sizeBytes: number | undefined;
 
   constructor(url: URL, options: HttpOptions) {
-    this.name = url.origin + url.pathname;
+    this.name = nameOf(url);
     this.#url = url;
     this.#options = options;
-    if (url.username || url.password) throw this.#invalid('pass credentials in headers, not in the URL');
   }
 
   async size(): Promise<number> {
@@ -63,15 +64,17 @@ export class HttpFile {
       let retryAfterMs = 0;
       try {
         const headers = { ...this.#options.headers, range: `bytes=${offset}-${end === Infinity ? '' : end - 1}` };
-        const response = await timed(fetch(this.#url, { headers, signal: abort.signal }));
-        retryAfterMs = Math.min(maxRetryAfterMs, 1000 * Number(response.headers.get('retry-after')) || 0);
+        const response = await timed(httpGet(this.#url, headers, abort.signal));
+        retryAfterMs = Math.min(maxRetryAfterMs, 1000 * Number(response.headers['retry-after']) || 0);
         let position = this.#accept(response, offset);
-        if (response.status === 416 || response.body === null) return;
-        const reader: ReadableStreamDefaultReader<Uint8Array> = response.body.getReader();
+        if (response.status === 416) return;
+        const chunks = response.body[Symbol.asyncIterator]();
         // Reading a range to its end keeps the connection reusable.
         while (position <= end) {
-          const { done, value } = await timed(reader.read());
+          const { done, value } = await timed(chunks.next());
           if (done) break;
+          if (position + value.length > (this.#sizeBytes ?? Infinity))
+            throw this.#invalid('the server sends more bytes than the file has');
           const chunk = value.subarray(offset - position, end - position);
           position += value.length;
           offset += chunk.length;
@@ -83,7 +86,8 @@ export class HttpFile {
         throw new Error('the response ended early');
       } catch (error) {
         if (error instanceof ProgramError) throw error;
-        const reason = textOf((error as Error).cause ?? error);
+        if (error instanceof RequestError) throw this.#invalid(error.message);
+        const reason = textOf(abort.signal.reason ?? error);
         if (++failures >= attempts)
           throw new DataUnavailableError(
             `cannot read ${this.name} (byte ${offset}) in ${attempts} attempts: ${reason}`,
@@ -99,13 +103,14 @@ export class HttpFile {
   }
 
   /** Returns the file offset of the response body. Only a ProgramError is permanent. */
-  #accept({ status, headers }: Response, offset: number): number {
+  #accept({ status, headers }: HttpResponse, offset: number): number {
     if (isTransientStatus(status)) throw new Error(`HTTP ${status}`);
     if (![200, 206, 416].includes(status)) throw this.#invalid(`HTTP ${status}; check the URL and headers`);
-    const [, first = 0, total] = /^bytes (?:(\d+)-\d+|\*)\/(\d+)?/.exec(headers.get('content-range') ?? '') ?? [];
-    const length = headers.has('content-encoding') ? undefined : (headers.get('content-length') ?? undefined);
+    const [, first = 0, total] = /^bytes (?:(\d+)-\d+|\*)\/(\d+)?/.exec(headers['content-range'] ?? '') ?? [];
+    const length = headers['content-encoding'] === undefined ? headers['content-length'] : undefined;
     const size = status === 200 ? length : total;
     if (size !== undefined) {
+      if (!Number.isSafeInteger(Number(size))) throw this.#invalid('the server reports an invalid size');
       this.#sizeBytes ??= Number(size);
       if (this.#sizeBytes !== Number(size)) throw this.#invalid('it changed while it was being read');
     }

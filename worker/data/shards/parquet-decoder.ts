@@ -1,68 +1,116 @@
-import { once } from 'node:events';
-import { Worker } from 'node:worker_threads';
+import { type ChildProcess, fork } from 'node:child_process';
+import type { Socket } from 'node:net';
+import { fileURLToPath } from 'node:url';
 import type { FileMetaData } from 'hyparquet';
+import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 
-export interface DecodeRequest {
+/** The metadata of a Parquet file, reduced to what reading `columns` needs. */
+export interface Footer {
   sizeBytes: number;
+  /** The selected columns, which may be missing from `allColumns`. */
   columns: string[];
-  /** Has exactly one row group. */
+  allColumns: string[];
   metadata: FileMetaData;
-  /** Its column chunks, which are transferred. */
-  ranges: { start: number; bytes: ArrayBuffer }[];
 }
 
-export type DecodeResponse = { rows: unknown[] } | { error: string };
+export interface FooterTask {
+  kind: 'footer';
+  sizeBytes: number;
+  /** The end of the file. */
+  bytes: Uint8Array;
+  selected: readonly string[] | undefined;
+}
 
-let thread: Worker | undefined;
+export interface RowGroupTask extends Footer {
+  /** `metadata` has exactly one row group. */
+  kind: 'rowGroup';
+  /** Its column chunks. */
+  ranges: { start: number; bytes: Uint8Array }[];
+}
+
+export interface DecodeLimits {
+  /** Growth of the resident memory. */
+  memoryBytes: number;
+  /** CPU time, so that a busy host does not make valid data corrupt. */
+  cpuMs: number;
+  /** Size of the result, which a dictionary can make much larger than the memory that it took. */
+  resultBytes: number;
+}
+
+export interface DecodeRequest {
+  task: FooterTask | RowGroupTask;
+  limits: DecodeLimits;
+}
+
+/** The result arrives in parts, so that it is never serialized as a whole. */
+export type DecodeResponse = { values: unknown[]; isLast: boolean } | { error: string };
+
+let decoder: ChildProcess | undefined;
 let idle = Promise.resolve();
 
 /**
- * Decodes one row group at a time on a thread that can be terminated: hyparquet trusts the run lengths in a page, so a
- * few corrupt bytes can keep it looping indefinitely.
+ * Decodes a footer or the rows of a row group, one at a time, in a process that is killed if it exceeds the limits.
+ * hyparquet trusts the lengths in a file, so a few bytes can make it loop or allocate gigabytes. A thread would not do:
+ * V8 aborts the whole process if one allocation is too large.
+ * @throws DataUnavailableError if the process was lost for another reason; any other error means corrupt data
  */
-export function decodeRowGroup(request: DecodeRequest): Promise<unknown[]> {
-  const rows = idle.then(() => decode(request));
-  idle = rows.then(ignore, ignore);
-  return rows;
+export function decodeParquet(request: DecodeRequest): Promise<unknown[]> {
+  const values = idle.then(() => decode(request));
+  idle = values.then(ignore, ignore);
+  return values;
 }
 
 function ignore(): void {}
 
-/** A generous limit. It is in CPU time, so that a busy host does not make valid data corrupt. */
-function cpuLimitMs({ row_groups: [group] }: FileMetaData): number {
-  const costs = group?.columns.map(
-    ({ meta_data: chunk }) => Number(chunk?.total_uncompressed_size) / 2000 + Number(chunk?.num_values) / 100,
-  );
-  return Math.ceil(2000 + (costs?.reduce((sum, cost) => sum + cost, 0) || 0));
+function start(): ChildProcess {
+  const { NODE_COMPILE_CACHE, LD_LIBRARY_PATH } = process.env;
+  const child = fork(fileURLToPath(new URL('./parquet-process.ts', import.meta.url)), {
+    env: { NODE_COMPILE_CACHE, LD_LIBRARY_PATH },
+    execArgv: ['--no-warnings', '--max-old-space-size=4096'],
+    serialization: 'advanced',
+    stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
+  });
+  const forget = () => {
+    if (decoder === child) decoder = undefined;
+  };
+  return child.on('error', forget).on('exit', forget);
+}
+
+/** An idle decoder must not keep its parent alive. It exits when the parent does. */
+function setActive(child: ChildProcess, isActive: boolean): void {
+  for (const handle of [child, child.channel, child.stderr as Socket | null]) handle?.[isActive ? 'ref' : 'unref']();
 }
 
 async function decode(request: DecodeRequest): Promise<unknown[]> {
-  // Flags of the process, such as --input-type, may be invalid for a thread.
-  thread ??= new Worker(new URL('./parquet-thread.ts', import.meta.url), { name: 'parquet', execArgv: [] });
-  const worker = thread;
-  const limitMs = cpuLimitMs(request.metadata);
-  const exceeded = Promise.withResolvers<never>();
-  let startedMs: number | undefined;
-  const check = ({ user }: NodeJS.CpuUsage) => {
-    startedMs ??= user / 1000;
-    if (user / 1000 - startedMs > limitMs) exceeded.reject(new Error(`decoding exceeded ${limitMs} ms of CPU time`));
+  decoder ??= start();
+  const child = decoder;
+  const { promise, resolve, reject } = Promise.withResolvers<unknown[]>();
+  const parts: unknown[][] = [];
+  let stderr = '';
+  const onStderr = (text: Buffer) => {
+    stderr = (stderr + text.toString()).slice(0, 4000);
   };
-  const watchdog = setInterval(() => void worker.cpuUsage().then(check, ignore), 200);
-  let response: DecodeResponse;
+  const onMessage = (response: DecodeResponse) => {
+    if ('error' in response) return reject(new Error(response.error));
+    parts.push(response.values);
+    if (response.isLast) resolve(parts.flat());
+  };
+  const lost = (why: string) => reject(new DataUnavailableError(`the Parquet decoder failed: ${why}`, {}));
+  const onError = ({ message }: Error) => lost(message);
+  const onClose = (code: number | null, signal: string | null) => {
+    const exceeded = /^decoding exceeded.*/m.exec(stderr)?.[0];
+    if (exceeded !== undefined) reject(new Error(exceeded));
+    else if (/out of memory|invalid (size|array length)/i.test(stderr)) reject(new Error('decoding ran out of memory'));
+    else lost(`it ended with ${signal ?? `exit code ${code}`}; check the memory limit of the worker. ${stderr}`.trim());
+  };
+  child.on('message', onMessage).on('error', onError).on('close', onClose).stderr?.on('data', onStderr);
+  setActive(child, true);
   try {
-    worker.postMessage(
-      request,
-      request.ranges.map(({ bytes }) => bytes),
-    );
-    [response] = await Promise.race([once(worker, 'message'), exceeded.promise]);
-  } catch (error) {
-    thread = undefined;
-    await worker.terminate();
-    throw error;
+    // If this fails, the process has ended, which onClose explains.
+    child.send(request, ignore);
+    return await promise;
   } finally {
-    clearInterval(watchdog);
-    worker.unref();
+    child.off('message', onMessage).off('error', onError).off('close', onClose).stderr?.off('data', onStderr);
+    setActive(child, false);
   }
-  if ('error' in response) throw new Error(response.error);
-  return response.rows;
 }

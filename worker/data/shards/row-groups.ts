@@ -1,38 +1,37 @@
-import { type AsyncBuffer, type FileMetaData, parquetMetadataAsync, parquetSchema, type RowGroup } from 'hyparquet';
+import type { RowGroup } from 'hyparquet';
 import { ProgramError } from '../../program/program-error.ts';
 import { SampleError } from '../sample-error.ts';
 import { dataScope } from '../scope.ts';
 import type { Block, LoadedBlock } from './block-reader.ts';
 import { type DataFile, readRange } from './files.ts';
-import { type DecodeRequest, decodeRowGroup } from './parquet-decoder.ts';
+import { type DecodeLimits, decodeParquet, type Footer, type RowGroupTask } from './parquet-decoder.ts';
 
-/** The metadata of a Parquet file, reduced to what reading `columns` needs. */
-export interface Footer {
-  sizeBytes: number;
-  columns: string[];
-  metadata: FileMetaData;
-}
-
-const maxRowGroupBytes = 512 << 20;
+const MiB = 1 << 20;
+const maxRowGroupBytes = 512 * MiB;
+const maxFooterBytes = 32 * MiB;
+/** A run of equal values takes a few bytes in the file, but each becomes an element of several arrays. */
+const bytesPerValue = 32;
 
 /** Returns undefined if the file is corrupt and may be skipped. */
 export async function readFooter(file: DataFile, selected?: readonly string[]): Promise<Footer | undefined> {
   const sizeBytes = await file.size();
   try {
-    const metadata = await parquetMetadataAsync(bufferOf(file, sizeBytes), { initialFetchSize: 4096 });
-    const all = parquetSchema(metadata).children.map(({ element }) => element.name);
-    const columns = [...(selected ?? all)];
-    const missing = columns.filter((name) => !all.includes(name));
-    if (missing.length > 0)
-      throw new ProgramError('badBatch', `${file.name} has no column ${missing.join(', ')}; it has ${all.join(', ')}`);
-    delete metadata.key_value_metadata;
-    for (const group of metadata.row_groups) {
-      group.columns = group.columns.filter(({ meta_data }) => columns.includes(meta_data?.path_in_schema[0] ?? ''));
-      for (const { meta_data } of group.columns) delete meta_data?.statistics;
+    const bytes = await footerBytes(file, sizeBytes);
+    const memoryBytes = Math.min(1024 * MiB, 128 * MiB + 64 * bytes.length);
+    const limits = { memoryBytes, cpuMs: 2000 + bytes.length / 500, resultBytes: memoryBytes / 4 };
+    const [footer] = (await decodeParquet({ task: { kind: 'footer', sizeBytes, bytes, selected }, limits })) as [
+      Footer,
+    ];
+    const { columns, allColumns, metadata } = footer;
+    const missing = [...new Set(columns).difference(new Set(allColumns))];
+    if (missing.length > 0) {
+      const problem = `${file.name} has no column ${missing.join(', ')}`;
+      throw new ProgramError('badBatch', `${problem}; it has ${allColumns.join(', ')}`);
     }
     if (metadata.row_groups.reduce((sum, { num_rows }) => sum + num_rows, 0n) !== metadata.num_rows)
       throw new Error('the row counts are inconsistent');
-    return { sizeBytes, columns, metadata };
+    for (const group of metadata.row_groups) checkRowGroup(group, sizeBytes);
+    return footer;
   } catch (error) {
     if (error instanceof ProgramError) throw error;
     dataScope().skip(new SampleError(file.name, `footer before byte ${sizeBytes}`, error));
@@ -40,28 +39,67 @@ export async function readFooter(file: DataFile, selected?: readonly string[]): 
   }
 }
 
+/** A file ends with its metadata, the length of the metadata, and `PAR1`. */
+async function footerBytes(file: DataFile, sizeBytes: number): Promise<Uint8Array> {
+  const tail = Buffer.from((await readRange(file, Math.max(0, sizeBytes - 4096), sizeBytes)).buffer);
+  if (tail.length < 12 || tail.toString('latin1', tail.length - 4) !== 'PAR1')
+    throw new Error('it is truncated or not a Parquet file');
+  const length = tail.readUInt32LE(tail.length - 8) + 8;
+  if (length > Math.min(sizeBytes, maxFooterBytes)) throw new Error(`it declares a footer of ${length} bytes`);
+  return length <= tail.length ? tail.subarray(-length) : await readRange(file, sizeBytes - length, sizeBytes);
+}
+
+/** Throws if a size is negative or missing, or if the column chunks do not fit into the file. */
+function checkRowGroup(group: RowGroup, fileBytes: number): void {
+  const sizes = group.columns.flatMap(({ meta_data: chunk }) => [
+    chunk?.num_values,
+    chunk?.total_compressed_size,
+    chunk?.total_uncompressed_size,
+  ]);
+  if (![group.num_rows, ...sizes].every((size) => typeof size === 'bigint' && size >= 0n))
+    throw new Error('the metadata has an invalid size');
+  const isInFile = rangesOf(group).every(({ start, end }) => start >= 0 && end <= fileBytes);
+  if (!isInFile || total(group, 'total_compressed_size') > fileBytes)
+    throw new Error('the metadata refers to more bytes than the file has');
+}
+
+function total({ columns }: RowGroup, field: 'num_values' | 'total_compressed_size' | 'total_uncompressed_size') {
+  return columns.reduce((sum, { meta_data }) => sum + Number(meta_data?.[field]), 0);
+}
+
 export function* rowGroups(file: DataFile, footer: Footer | undefined): Generator<Block> {
   if (footer === undefined) return;
   let rowsBefore = 0;
   for (const group of footer.metadata.row_groups) {
     const [first, numSamples] = [rowsBefore, Number(group.num_rows)];
-    const sizeBytes = group.columns.reduce((sum, { meta_data }) => sum + Number(meta_data?.total_uncompressed_size), 0);
-    if (sizeBytes > maxRowGroupBytes) {
-      const problem = `${file.name} has a row group of more than ${maxRowGroupBytes >> 20} MiB`;
+    const storedBytes = total(group, 'total_compressed_size');
+    const sizeBytes = Math.max(storedBytes, total(group, 'total_uncompressed_size'));
+    const decodedBytes = sizeBytes + bytesPerValue * (total(group, 'num_values') + numSamples);
+    if (decodedBytes > maxRowGroupBytes) {
+      const problem = `${file.name} has a row group that decodes to more than ${maxRowGroupBytes / MiB} MiB`;
       throw new ProgramError('badBatch', `${problem}; select fewer columns, or write it with a smaller row_group_size`);
     }
     const read = async (): Promise<LoadedBlock> => {
-      const buffer = bufferOf(file, footer.sizeBytes);
-      const ranges: DecodeRequest['ranges'] = [];
-      for (const { start, end } of rangesOf(group)) ranges.push({ start, bytes: await buffer.slice(start, end) });
+      const ranges: RowGroupTask['ranges'] = [];
+      for (const { start, end } of rangesOf(group)) ranges.push({ start, bytes: await readRange(file, start, end) });
       const metadata = { ...footer.metadata, row_groups: [group], num_rows: group.num_rows };
-      const rows = await decodeRowGroup({ ...footer, metadata, ranges });
+      const task = { ...footer, kind: 'rowGroup', metadata, ranges } as const;
+      const rows = await decodeParquet({ task, limits: limitsOf(storedBytes, decodedBytes) });
       if (rows.length !== numSamples) throw new Error(`its row group has ${rows.length} of ${numSamples} rows`);
       return (offset) => ({ file: file.name, position: `row ${first + offset}`, value: copyOf(rows[offset]) });
     };
     if (numSamples > 0) yield { file: file.name, first, numSamples, sizeBytes, read };
     rowsBefore += numSamples;
   }
+}
+
+/** Generous for valid data. `decodedBytes` is only what the file declares, so its share of the memory is capped. */
+function limitsOf(storedBytes: number, decodedBytes: number): DecodeLimits {
+  return {
+    memoryBytes: 256 * MiB + 4 * storedBytes + Math.min(4 * decodedBytes, 1024 * MiB),
+    cpuMs: 2000 + decodedBytes / 1000,
+    resultBytes: maxRowGroupBytes + storedBytes,
+  };
 }
 
 /** The byte ranges of the column chunks, with adjacent ones merged. */
@@ -77,16 +115,7 @@ function rangesOf({ columns }: RowGroup): { start: number; end: number }[] {
   return ranges;
 }
 
-function bufferOf(file: DataFile, byteLength: number): AsyncBuffer {
-  const slice = async (start: number, end = byteLength) => {
-    if (!(start >= 0 && end <= byteLength && end - start <= 2 * maxRowGroupBytes))
-      throw new Error(`the metadata refers to the invalid range of bytes ${start} to ${end}`);
-    return (await readRange(file, start, end)).buffer;
-  };
-  return { byteLength, slice };
-}
-
-/** Copies bytes out of their page, which would otherwise be cloned with them, and converts int64 if that is exact. */
+/** Copies bytes out of their message, which would be cloned with them, and converts int64 if that is exact. */
 function copyOf(value: unknown): unknown {
   if (typeof value === 'bigint') return Number.isSafeInteger(Number(value)) ? Number(value) : value;
   if (typeof value !== 'object' || value === null || value instanceof Date) return value;

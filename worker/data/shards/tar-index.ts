@@ -1,11 +1,12 @@
 import { randomUUID } from 'node:crypto';
 import { existsSync, renameSync, writeFileSync } from 'node:fs';
-import { json } from 'node:stream/consumers';
 import { z } from 'zod';
+import { readAtMost } from '../../io/http.ts';
+import { parseBoundedJson } from '../../io/json.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
 import { dataScope } from '../scope.ts';
-import { type DataFile, type FileOptions, isRemote, mapFiles, openFile } from './files.ts';
-import { tarSamples } from './tar.ts';
+import { type DataFile, type FileOptions, isRemote, mapFiles, openFile, optionsFor } from './files.ts';
+import { recordBytes, tarSamples } from './tar.ts';
 
 const count = z.int().nonnegative();
 const shardIndex = z.object({
@@ -37,7 +38,7 @@ export async function loadIndex(
     warn(`every rank scans all shards (${shards[0]?.name}, …) at every start; set the index option to avoid this`);
     return mapFiles(shards, scan);
   }
-  const file = openFile(location, options);
+  const file = openFile(location, optionsFor(location, shards, options));
   if (isRemote(location) || existsSync(file.name)) {
     const saved = await readIndex(file, shards);
     // A corrupt shard may have been repaired since.
@@ -57,12 +58,25 @@ export async function loadIndex(
 }
 
 async function readIndex(file: DataFile, shards: readonly DataFile[]): Promise<ShardIndex[]> {
-  const document = await json(file.stream()).catch((error: unknown) => {
-    if (error instanceof ProgramError) throw error;
-  });
+  // Enough for shards of 100 GiB in a small dataset, and of 4 GiB in any.
+  const maxValues = 500_000 + 4096 * shards.length;
+  const document = await readAtMost(file.stream(), 16 * maxValues)
+    .then((bytes) => parseBoundedJson(bytes.toString(), maxValues))
+    .catch((error: unknown) => {
+      if (error instanceof ProgramError) throw error;
+    });
   const index = z.array(shardIndex).safeParse(document).data;
-  if (index?.length === shards.length && shards.every((shard, at) => baseName(shard) === index[at]?.name)) return index;
+  const describes = (shard: DataFile, at: number) => baseName(shard) === index?.[at]?.name && isPossible(index[at]);
+  if (index?.length === shards.length && shards.every(describes)) return index;
   throw new ProgramError('badBatch', `${file.name} is not an index of these shards; delete it or choose another path`);
+}
+
+/** Whether a scan can give these blocks. Their sizes and counts determine what is allocated. */
+function isPossible({ blocks, sizeBytes }: ShardIndex): boolean {
+  return blocks.every(([start, end, numSamples], at) => {
+    const isInOrder = start >= (blocks[at - 1]?.[1] ?? 0) && end <= sizeBytes;
+    return isInOrder && end - start <= maxSampleBytes && numSamples > 0 && numSamples * recordBytes <= end - start;
+  });
 }
 
 async function scan(file: DataFile): Promise<ShardIndex> {

@@ -11,7 +11,9 @@ export interface TarSample {
   fields: Map<string, readonly [start: number, end: number]>;
 }
 
-const recordBytes = 512;
+export const recordBytes = 512;
+/** PATH_MAX of Linux. An extended header can hold a name of 4 MiB. */
+const maxNameLength = 4096;
 
 /**
  * Locates the samples in `bytes`, without keeping their contents. If the archive is corrupt, the sample in progress may
@@ -30,11 +32,12 @@ export async function* tarSamples(
   for await (const entry of entries) {
     entry.resume();
     const { name, type, size } = entry.header;
+    if (!(Number.isSafeInteger(size) && size >= 0)) throw new Error('an entry has an invalid size');
     const [start, contents] = [end, entry.offset + recordBytes];
     end = contents + (type === 'directory' ? 0 : Math.ceil(size / recordBytes) * recordBytes);
-    const [, key, extension] = /^((?:.*\/)?[^./]+)\.([^/]+)$/.exec(name) ?? [];
+    const [, key, extension] = (name.length <= maxNameLength && /^((?:.*\/)?[^./]+)\.([^/]+)$/.exec(name)) || [];
     if (type !== 'file' || key === undefined || extension === undefined) {
-      if (type !== 'directory') ignore(name);
+      if (type !== 'directory') ignore(name.slice(0, maxNameLength));
       continue;
     }
     if (sample?.key !== key) {

@@ -1,6 +1,7 @@
+import { parseBoundedJson } from '../../io/json.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import { ProgramError } from '../../program/program-error.ts';
-import { SampleError } from '../sample-error.ts';
+import { maxSampleValues, SampleError } from '../sample-error.ts';
 import { rejectUnknownKeys } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import type { Block, LoadedBlock } from './block-reader.ts';
@@ -115,7 +116,7 @@ function decode({ key, fields }: Encoded): object {
 function decodeField(name: string, bytes: Uint8Array): unknown {
   const format = name.slice(name.lastIndexOf('.') + 1);
   if (format === 'txt') return utf8.decode(bytes);
-  if (format === 'json') return JSON.parse(utf8.decode(bytes));
+  if (format === 'json') return parseBoundedJson(utf8.decode(bytes), maxSampleValues);
   if (format !== 'cls') return bytes;
   const label = utf8.decode(bytes).trim();
   if (!/^-?\d+$/.test(label)) throw new Error(`${name} is not an integer`);

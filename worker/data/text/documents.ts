@@ -1,7 +1,8 @@
 import { pipeline } from 'node:stream';
 import { createGunzip } from 'node:zlib';
+import { parseBoundedJson } from '../../io/json.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
-import { SampleError } from '../sample-error.ts';
+import { maxSampleValues, SampleError } from '../sample-error.ts';
 import { dataScope } from '../scope.ts';
 import { loadBlock } from '../shards/block-reader.ts';
 import type { DataFile } from '../shards/files.ts';
@@ -42,7 +43,10 @@ export async function* readDocuments(file: DataFile, options: DocumentOptions): 
       try {
         if (record === undefined) throw new Error(`the document exceeds ${maxDocumentBytes >> 20} MiB`);
         const text = utf8.decode(record).replace(/\r$/, '');
-        if (text.trim() !== '') yield format === 'txt' ? { text } : documentOf(JSON.parse(text), options);
+        if (text.trim() !== '')
+          yield format === 'txt'
+            ? { text: checked(text) }
+            : documentOf(parseBoundedJson(text, maxSampleValues), options);
       } catch (error) {
         skip(new SampleError(file.name, `line ${line}`, error));
       }
@@ -79,8 +83,17 @@ function documentOf(row: unknown, { column = 'text', promptColumn }: DocumentOpt
 function textField(row: unknown, column: string): string {
   const value = (row as Record<string, unknown> | null)?.[column];
   if (typeof value !== 'string') throw new Error(`column ${column} is not a string in ${textOf(row)}`);
-  if (value.length > maxDocumentBytes) throw new Error(`the document exceeds ${maxDocumentBytes >> 20} MiB`);
-  return value;
+  return checked(value);
+}
+
+/** A tokenizer needs hundreds of bytes for each character of the word that it is merging. */
+const maxWordLength = 1 << 20;
+
+function checked(text: string): string {
+  if (text.length > maxDocumentBytes) throw new Error(`the document exceeds ${maxDocumentBytes >> 20} MiB`);
+  if (text.length > maxWordLength && text.matchAll(/\s+|\S+/g).some(([word]) => word.length > maxWordLength))
+    throw new Error(`the document has a word of more than ${maxWordLength} characters`);
+  return text;
 }
 
 /** Yields each line, or the whole input. Unlike `readline`, it drops an oversized record and yields undefined. */

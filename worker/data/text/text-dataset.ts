@@ -2,7 +2,14 @@ import { ProgramError, textOf } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { rejectUnknownKeys } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
-import { type DataFile, type DataFiles, emptyDataset, type FileOptions, openFiles } from '../shards/files.ts';
+import {
+  type DataFile,
+  type DataFiles,
+  emptyDataset,
+  type FileOptions,
+  openFiles,
+  optionsFor,
+} from '../shards/files.ts';
 import { type DocumentOptions, readDocuments, textExtensions } from './documents.ts';
 import { checkSequenceLength, packedCount, type SequenceDataset, toSequence } from './sequence.ts';
 import { loadTokenizer } from './tokenizer.ts';
@@ -69,10 +76,7 @@ export async function textDataset(dataFiles: DataFiles, options: TextDatasetOpti
 const isLocation = (value: unknown) => typeof value === 'string' || value instanceof URL;
 
 async function openTokenizer(files: readonly DataFile[], { tokenizer, ...options }: TextDatasetOptions) {
-  if (!isLocation(tokenizer)) return tokenizer;
-  // The headers may hold credentials, which are not for other hosts.
-  const origin = `${URL.parse(String(tokenizer))?.origin}/`;
-  return await loadTokenizer(tokenizer, files[0]?.name.startsWith(origin) ? options : {});
+  return isLocation(tokenizer) ? await loadTokenizer(tokenizer, optionsFor(tokenizer, files, options)) : tokenizer;
 }
 
 async function tokenize(files: readonly DataFile[], options: TextDatasetOptions) {

@@ -21,6 +21,9 @@ export interface TokenDatasetOptions extends FileOptions {
   dtype: 'uint16' | 'uint32';
 }
 
+/** The order of an epoch takes four bytes per sample, and a server can report any size. */
+const maxSamples = 2 ** 28;
+
 /**
  * Reads packed sequences on demand from files of raw token ids, like nanoGPT's `np.memmap('train.bin')` for PyTorch.
  * `x` is `[sequenceLength]` token ids, and `y` the following token of each, or -100 after the end of a file.
@@ -42,6 +45,10 @@ export async function tokenDataset(dataFiles: DataFiles, options: TokenDatasetOp
   );
   const layout = new BlockLayout(lengths.map((length) => packedCount(length, sequenceLength)));
   if (layout.numSamples === 0) throw emptyDataset(files);
+  if (layout.numSamples > maxSamples) {
+    const problem = `${files[0]!.name} and the other token files have more than ${maxSamples} samples`;
+    throw new ProgramError('badBatch', `${problem}; use fewer files, or a larger sequenceLength`);
+  }
   const getItem = async (index: number) => {
     const { block, offset } = layout.locate(index);
     const file = files[block] as DataFile;

@@ -1,4 +1,6 @@
-import { text } from 'node:stream/consumers';
+import { readAtMost } from '../../io/http.ts';
+import { parseBoundedJson } from '../../io/json.ts';
+import { isRecord } from '../../program/options.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { sharedAcrossThreads } from '../scope.ts';
@@ -11,6 +13,37 @@ interface HuggingFaceTokenizer {
   get_vocab(withAddedTokens: boolean): Map<string, number>;
 }
 
+/** Gemma 3, with 262,144 tokens, has 32 MiB and two million values. */
+const maxTokenizerBytes = 64 << 20;
+const maxTokenizerValues = 4_000_000;
+const maxTokenId = 2 ** 22;
+const maxGrowth = 64;
+
+/** Token ids become array indices, and a chain of replacements can make a text grow exponentially. */
+function checkSizes(json: unknown): void {
+  const { model, added_tokens: added, normalizer, pre_tokenizer, decoder } = isRecord(json) ? json : {};
+  const vocab = isRecord(model) ? model['vocab'] : undefined;
+  const ids = [
+    ...(isRecord(vocab) && !Array.isArray(vocab) ? Object.values(vocab) : []),
+    ...(Array.isArray(added) ? added.map((token: { id?: unknown } | null) => token?.id) : []),
+  ];
+  if (!ids.every((id) => Number.isInteger(id) && Number(id) >= 0 && Number(id) < maxTokenId))
+    throw new RangeError(`its token ids must be integers below ${maxTokenId}`);
+  if (growthOf([normalizer, pre_tokenizer]) > maxGrowth || growthOf(decoder) > maxGrowth)
+    throw new RangeError(`its replacements can make a text more than ${maxGrowth} times as long`);
+}
+
+/** An upper bound. The byte-level alphabet needs up to two bytes for each byte of the text. */
+function growthOf(step: unknown): number {
+  if (typeof step !== 'object' || step === null) return 1;
+  const { type, content, replacement, str_rep, prepend } = step as Record<string, unknown>;
+  const inserted = [content, replacement, str_rep, prepend].map(
+    (each) => (typeof each === 'string' ? each : JSON.stringify(each ?? 0)).length,
+  );
+  const own = Math.max(type === 'ByteLevel' ? 2 : 1, ...inserted);
+  return Object.values(step).reduce((product: number, each) => product * growthOf(each), own);
+}
+
 /**
  * Loads a Hugging Face `tokenizer.json` from a path or URL, like `tokenizers.Tokenizer.from_file` in a PyTorch program.
  * @throws ProgramError if the file is missing or is not a tokenizer
@@ -19,15 +52,24 @@ interface HuggingFaceTokenizer {
  */
 export async function loadTokenizer(location: string | URL, options: FileOptions = {}): Promise<Tokenizer> {
   const file = openFile(location, options);
-  const json = await sharedAcrossThreads(JSON.stringify(['tokenizer', location]), () => text(file.stream()));
+  const invalid = (cause: unknown) =>
+    cause instanceof ProgramError
+      ? cause
+      : new ProgramError('badBatch', `${file.name} is not a valid tokenizer.json: ${textOf(cause)}`, { cause });
+  const text = await sharedAcrossThreads(JSON.stringify(['tokenizer', location]), () =>
+    readAtMost(file.stream(), maxTokenizerBytes).then(String, (cause: unknown) => Promise.reject(invalid(cause))),
+  );
   const library = await import('@huggingface/tokenizers');
   let tokenizer: HuggingFaceTokenizer;
+  let vocabulary: Map<string, number>;
   try {
-    tokenizer = new library.Tokenizer(JSON.parse(json), { clean_up_tokenization_spaces: false });
+    const json = parseBoundedJson(text, maxTokenizerValues);
+    checkSizes(json);
+    tokenizer = new library.Tokenizer(json, { clean_up_tokenization_spaces: false });
+    vocabulary = tokenizer.get_vocab(true);
   } catch (cause) {
-    throw new ProgramError('badBatch', `${file.name} is not a valid tokenizer.json: ${textOf(cause)}`, { cause });
+    throw invalid(cause);
   }
-  const vocabulary = tokenizer.get_vocab(true);
   return {
     location: file.name,
     vocabSize: 1 + vocabulary.values().reduce((max, id) => Math.max(max, id), -1),

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { parseBoundedJson } from '../../io/json.ts';
 import { isRecord } from '../../program/options.ts';
 import { ProgramError } from '../../program/program-error.ts';
 import type { Architecture } from './architectures/architecture.ts';
@@ -61,7 +62,7 @@ export function parseConfig(name: string, json: Json): ParsedConfig {
 
 export function parseJson(model: string, file: string, content: Buffer): Json {
   try {
-    const json: unknown = JSON.parse(content.toString('utf8'));
+    const json = parseBoundedJson(content.toString('utf8'));
     if (isRecord(json)) return json;
     throw new Error('expected an object');
   } catch (error) {
@@ -70,9 +71,11 @@ export function parseJson(model: string, file: string, content: Buffer): Json {
 }
 
 export function unsupportedValues(file: string, json: Json, error: z.ZodError | undefined): string[] {
-  return (error?.issues ?? []).map(({ path, message }) => {
+  // Every element of an invalid array has an issue of its own.
+  const byKey = new Map(error?.issues.toReversed().map((issue) => [issue.path[0], issue]));
+  return [...byKey.values()].reverse().map(({ path, message }) => {
     const key = String(path[0]);
-    return `${key}: ${JSON.stringify(json[key])} in ${file} is not supported (${message})`;
+    return `${key}: ${JSON.stringify(json[key])?.slice(0, 200)} in ${file} is not supported (${message})`;
   });
 }
 

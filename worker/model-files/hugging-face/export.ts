@@ -4,11 +4,12 @@ import { gunzipSync } from 'node:zlib';
 import { safetensorsHeader } from '../../checkpoint/format.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';
-import type { PretrainedInfo, WeightMapping } from '../../program/pretrained.ts';
+import { copiedFiles, type PretrainedInfo, type WeightMapping } from '../../program/pretrained.ts';
 import { StorageError } from '../../storage/storage-error.ts';
 import { listNames } from '../initial-weights.ts';
 import { type ModelFile, type TrainedModel, tensorContent } from '../layers-format.ts';
 import { type ModelTensor, readTensor } from '../source-tensor.ts';
+import { maxBytesOf } from './hub/repository.ts';
 import { stateDictEntries } from './load-weights.ts';
 
 /** An export replaces all of these. Otherwise transformers could load an earlier adapter instead of a new model. */
@@ -50,9 +51,12 @@ export function huggingFaceFormat({ layers, tensors }: TrainedModel): ModelFile[
       content: tensorContent(stateDict, [safetensorsHeader(stateDict, { format: 'pt' })]),
     },
     ...Object.entries(files)
-      // A checkpoint from elsewhere must not write outside the folder.
-      .filter(([name]) => /^\w+\.\w+$/.test(name))
-      .map(([name, packed]) => ({ name, content: [gunzipSync(Buffer.from(packed, 'base64'))] })),
+      // A checkpoint from elsewhere must not write other files, such as code, or unpack to any size.
+      .filter(([name]) => copiedFiles.includes(name))
+      .map(([name, packed]) => ({
+        name,
+        content: [gunzipSync(Buffer.from(packed, 'base64'), { maxOutputLength: maxBytesOf(name) })],
+      })),
     // transformers would take an adapter's folder for a full model if it had a config.json.
     json(isAdapter ? 'base_config.json' : 'config.json', config),
     ...(isAdapter ? [json('adapter_config.json', adapterConfig)] : []),

@@ -1,15 +1,16 @@
-import { readFileSync } from 'node:fs';
+import { isUtf8 } from 'node:buffer';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
 import { rejectUnknownKeys } from '../../data/samples.ts';
 import { loadTokenizer } from '../../data/text/tokenizer.ts';
+import { readConfined } from '../../io/local-files.ts';
 import { isRecord } from '../../program/options.ts';
 import type { Transform } from '../../program/pixels.ts';
 import { copiedFiles } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { buildModel, type ModelBuilder } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
-import { openRepository } from './hub/repository.ts';
+import { maxBytesOf, openRepository } from './hub/repository.ts';
 import { imageTransforms } from './image-processor.ts';
 import { weightsFileOf } from './load-weights.ts';
 
@@ -64,12 +65,17 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   const throwMissing = (file: string): never => {
     throw unavailable ?? modelError(name, `it has no ${file}; create one with save_pretrained of transformers`);
   };
-  const read = (file: string) => readFileSync(paths.get(file) ?? throwMissing(file));
+  const read = (file: string) => readConfined(paths.get(file) ?? throwMissing(file), maxBytesOf(file));
   const readJson = (file: string) => parseJson(name, file, read(file));
 
   const config = parseConfig(name, { ...readJson('config.json'), ...options.config });
   // A job that resumes from a checkpoint needs no weights in the cache.
   if (unavailable === undefined) weightsFileOf(repository);
+  // These are copied into checkpoints and exports. Loading the tokenizer checks its file.
+  for (const file of names.filter((each) => each !== 'tokenizer.json')) {
+    if (file.endsWith('.json')) readJson(file);
+    else if (!isUtf8(read(file)) || read(file).includes(0)) throw modelError(name, `${file} is not a text file`);
+  }
   const tokenizerPath = paths.get('tokenizer.json');
   const tokenizerConfig = paths.has('tokenizer_config.json') ? readJson('tokenizer_config.json') : {};
   const tokenizer =

@@ -1,12 +1,12 @@
-import { readFileSync } from 'node:fs';
 import { z } from 'zod';
 import { allTensors, type StateLayout, withoutSlots } from '../../checkpoint/state-buffer.ts';
+import { readConfined } from '../../io/local-files.ts';
 import type { PretrainedSource, WeightMapping } from '../../program/pretrained.ts';
 import { listNames, type WeightMatch } from '../initial-weights.ts';
-import { readWeights } from '../read-weights.ts';
+import { readShards, readWeights } from '../read-weights.ts';
 import type { SourceTensor, StreamedTensor } from '../source-tensor.ts';
 import { modelError, parseJson } from './config.ts';
-import { type DownloadProgress, openRepository, type Repository } from './hub/repository.ts';
+import { type DownloadProgress, maxBytesOf, openRepository, type Repository } from './hub/repository.ts';
 
 const shardIndex = z.object({ weight_map: z.record(z.string(), z.string().regex(/^[^/]+\.safetensors$/)) });
 /** Constants that older versions of transformers saved with the weights. */
@@ -30,14 +30,16 @@ export async function openStateDict(
   onProgress?: (progress: DownloadProgress) => void,
 ): Promise<StreamedTensor[]> {
   const repository = await openRepository(name, commit, process.env);
-  let shards = [weightsFileOf(repository)];
-  if (shards[0]?.endsWith('.json')) {
-    const [path] = (await repository.fetch(shards)) as [string];
-    const index = shardIndex.safeParse(parseJson(name, shards[0], readFileSync(path))).data;
-    if (index === undefined) throw modelError(name, `${shards[0]} has no valid weight_map`);
-    shards = [...new Set(Object.values(index.weight_map))];
+  const file = weightsFileOf(repository);
+  const isIndex = file.endsWith('.json');
+  const [path] = (await repository.fetch([file], isIndex ? undefined : onProgress)) as [string];
+  if (isIndex) {
+    const index = shardIndex.safeParse(parseJson(name, file, readConfined(path, maxBytesOf(file)))).data;
+    if (index === undefined) throw modelError(name, `${file} has no valid weight_map`);
+    const paths = await repository.fetch([...new Set(Object.values(index.weight_map))], onProgress);
+    return await readShards(paths, (shard) => readWeights(shard, '/'));
   }
-  return (await Array.fromAsync(await repository.fetch(shards, onProgress), (path) => readWeights(path, '/'))).flat();
+  return await readWeights(path, '/');
 }
 
 /** The entries of the state dict that make up a weight, with their PyTorch shapes. */

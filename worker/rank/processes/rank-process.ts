@@ -3,8 +3,8 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { loopbackAddress } from '@hayate/crds/ip-families.ts';
+import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
 import { type TerminationMessage, terminationMessage } from '@hayate/crds/worker-config.ts';
-import { formatAddress } from '../../membership/hosts.ts';
 import type { ProcessExit } from './exit-status.ts';
 
 export interface RankProcessOptions {
@@ -72,15 +72,8 @@ export class RankProcess {
   async get(page: string): Promise<string | undefined> {
     const port = this.#telemetryPort;
     if (port === undefined) return undefined;
-    try {
-      const response = await fetch(`http://${formatAddress({ host: loopbackAddress(), port })}${page}`, {
-        signal: AbortSignal.timeout(requestTimeoutMs),
-      });
-      const text = await response.text();
-      return response.ok ? text : undefined;
-    } catch {
-      return undefined;
-    }
+    const response = await requestTelemetry({ host: loopbackAddress(), port, path: page, timeoutMs: requestTimeoutMs });
+    return response?.status === 200 ? response.body : undefined;
   }
 
   #end(code: number | null, signal: NodeJS.Signals | null, logged: TerminationMessage | undefined): ProcessExit {

@@ -1,5 +1,6 @@
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import { createServer as createTcpServer, type Server } from 'node:net';
+import { Redactor } from '@hayate/crds/redact.ts';
 import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 import { ConnectionRateLimit, listenBacklog } from '../../communication/auth/rate-limit.ts';
 import { UnauthenticatedSockets } from '../../communication/auth/unauthenticated.ts';
@@ -25,12 +26,13 @@ export interface TelemetryServer {
 
 /** Serves /metrics, /healthz, /readyz and /status, read-only. Throws PortInUseError. */
 export async function serveTelemetry(options: TelemetryOptions): Promise<TelemetryServer> {
+  const redactor = new Redactor(process.env);
   const coalesced = {
     ...options,
     metrics: coalesce(options.metrics),
     healthy: coalesce(options.healthy ?? (() => true)),
     ready: coalesce(options.ready),
-    status: coalesce(options.status),
+    status: coalesce(async () => redactor.value(await options.status())),
   };
   const http = createServer({ maxHeaderSize: maxHeaderBytes }, (request, response) => {
     response.setHeader('connection', 'close');

@@ -47,9 +47,14 @@ const inherited: readonly string[] = [
   'TF_CPP_MIN_LOG_LEVEL',
   'XDG_CACHE_HOME',
   'NODE_COMPILE_CACHE',
-  // CA certificates, for programs that download data or weights.
+  // Access to data and weights.
   'NODE_EXTRA_CA_CERTS',
   'NODE_USE_SYSTEM_CA',
+  'SSL_CERT_FILE',
+  'REQUESTS_CA_BUNDLE',
+  'CURL_CA_BUNDLE',
+  ...['HTTP_PROXY', 'HTTPS_PROXY', 'NO_PROXY'].flatMap((name) => [name, name.toLowerCase()]),
+  'HAYATE_LINK_TARGETS',
   'LD_LIBRARY_PATH',
   'CUDA_MPS_PIPE_DIRECTORY',
 ];
@@ -76,6 +81,12 @@ export function podEnvironment(
   const shared = host['HAYATE_DEVICE'] === 'gpu' ? host['CUDA_VISIBLE_DEVICES'] : '';
   if (shared !== undefined) env['CUDA_VISIBLE_DEVICES'] = shared;
   env['HOSTNAME'] = pod.spec.hostname ?? pod.metadata.name;
+  // The lowercase variable takes precedence, so the host's would override an uppercase one of the manifest.
+  for (const name of ['HTTP_PROXY', 'HTTPS_PROXY', 'NO_PROXY']) {
+    const value = env[name.toLowerCase()];
+    if (value) env[name] = value;
+    delete env[name.toLowerCase()];
+  }
   containerVariables(pod, container, facts, env);
   if (facts.gpus.length > 0) env['CUDA_VISIBLE_DEVICES'] = facts.gpus.join(',');
   env['HAYATE_POD_IP'] = localPodIp;

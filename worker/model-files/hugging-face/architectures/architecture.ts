@@ -26,7 +26,13 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
 
 export const defineArchitecture = <Schema extends z.ZodObject>(architecture: Architecture<Schema>) => architecture;
 
-export const size = z.int().min(1);
+export const size = z
+  .int()
+  .min(1)
+  .max(2 ** 24);
+/** Building a model takes memory for each layer and each position of a head, before any weight is read. */
+export const depth = size.max(1024);
+export const width = size.max(2 ** 16);
 export const probability = z.number().min(0).lt(1);
 /** A setting of which only the default is implemented. */
 export const only = (value: string | number | boolean) => z.literal(value).optional();

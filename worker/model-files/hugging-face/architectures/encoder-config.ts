@@ -1,12 +1,12 @@
 import { z } from 'zod';
-import { size } from './architecture.ts';
+import { depth, size } from './architecture.ts';
 import { activation } from './modules.ts';
 
 /** The settings of BERT's encoder, with the defaults of BERT-base. ViT uses the same. */
 export const encoderConfig = {
   hidden_size: size.default(768),
   intermediate_size: size.default(3072),
-  num_hidden_layers: size.default(12),
+  num_hidden_layers: depth.default(12),
   num_attention_heads: size.default(12),
   hidden_act: activation.default('gelu'),
   layer_norm_eps: z.number().positive().default(1e-12),

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { defineArchitecture, only, probability, size } from './architecture.ts';
+import { defineArchitecture, depth, only, probability, size } from './architecture.ts';
 import { activation, sequential } from './modules.ts';
 
 /** GPT-2 (Radford et al., 2019). */
@@ -9,7 +9,7 @@ export const gpt2 = defineArchitecture({
     vocab_size: size.default(50_257),
     n_positions: size.default(1024),
     n_embd: size.default(768),
-    n_layer: size.default(12),
+    n_layer: depth.default(12),
     n_head: size.default(12),
     n_inner: size.optional(),
     activation_function: activation.default('gelu_new'),

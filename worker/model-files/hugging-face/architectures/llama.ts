@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { defineArchitecture, only, probability, size } from './architecture.ts';
+import { defineArchitecture, depth, only, probability, size, width } from './architecture.ts';
 import { activation, sequential } from './modules.ts';
 
 const positive = z.number().positive();
@@ -20,12 +20,12 @@ export const llama = defineArchitecture({
   classes: { languageModel: 'LlamaForCausalLM' },
   config: z.object({
     vocab_size: size.default(32_000),
-    hidden_size: size.default(4096),
+    hidden_size: width.default(4096),
     intermediate_size: size.default(11_008),
-    num_hidden_layers: size.default(32),
+    num_hidden_layers: depth.default(32),
     num_attention_heads: size.default(32),
     num_key_value_heads: size.optional(),
-    head_dim: size.optional(),
+    head_dim: size.max(4096).optional(),
     max_position_embeddings: size.default(2048),
     hidden_act: activation.default('silu'),
     rms_norm_eps: positive.default(1e-6),

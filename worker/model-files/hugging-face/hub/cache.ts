@@ -90,11 +90,15 @@ export class HubCache {
 
 async function* verified({ name, bytes, oid }: HubFile, content: AsyncIterable<Uint8Array>) {
   const hash = oid.length === 64 ? createHash('sha256') : createHash('sha1').update(`blob ${bytes}\0`);
+  let received = 0;
   for await (const chunk of content) {
+    received += chunk.length;
+    // The checksum is wrong then, and the rest might fill the disk.
+    if (received > bytes) break;
     hash.update(chunk);
     yield chunk;
   }
-  if (hash.digest('hex') !== oid)
+  if (received > bytes || hash.digest('hex') !== oid)
     throw new DataUnavailableError(`the download of ${name} has a wrong checksum; check HF_ENDPOINT and any proxy`, {});
 }
 

@@ -3,20 +3,26 @@ import { join } from 'node:path';
 import { z } from 'zod';
 import { HttpFile, isTransientStatus } from '../../../data/shards/http.ts';
 import { DataUnavailableError } from '../../../errors/data-unavailable.ts';
+import { httpGet, nameOf, readAtMost } from '../../../io/http.ts';
+import { parseBoundedJson } from '../../../io/json.ts';
 import { ProgramError, textOf } from '../../../program/program-error.ts';
 import { type Env, type HubFile, huggingFaceHome } from './cache.ts';
 
 const apiTimeoutMs = 15_000;
+const maxResponseBytes = 16 << 20;
 /** Ids become file names in the cache. */
 const objectId = z.string().regex(/^[\w*]{40,64}$/);
 const modelInfo = z.object({ sha: objectId });
 const tree = z.array(
-  z.object({ path: z.string(), size: z.int(), oid: objectId, lfs: z.object({ oid: objectId }).optional() }),
+  z.object({ path: z.string(), size: z.int().min(0), oid: objectId, lfs: z.object({ oid: objectId }).optional() }),
 );
 
 /** Reads one model through the Hub's HTTP API. Throws DataUnavailableError if a retry may help, else ProgramError. */
 export class HubClient {
   readonly #model: string;
+  /** May have the user name and password of a mirror. */
+  readonly #url: string;
+  /** For messages. */
   readonly #endpoint: string;
   readonly #headers: { authorization?: string };
   readonly #isOffline: boolean;
@@ -25,8 +31,15 @@ export class HubClient {
     const tokenFile = join(huggingFaceHome(env), 'token');
     const token = (env['HF_TOKEN'] ?? (existsSync(tokenFile) ? readFileSync(tokenFile, 'utf8') : '')).trim();
     this.#model = model;
-    this.#endpoint = (env['HF_ENDPOINT'] || 'https://huggingface.co').replace(/\/$/, '');
-    // fetch drops this header on a redirect to another origin, such as the Hub's CDN.
+    const url = URL.parse(env['HF_ENDPOINT'] || 'https://huggingface.co');
+    if (url === null || !/^https?:$/.test(url.protocol) || url.search + url.hash !== '')
+      throw new ProgramError('badWeights', 'HF_ENDPOINT is invalid; write https://HOST, and percent-encode a password');
+    if (/[^!-~]/.test(token)) {
+      const problem = 'the Hugging Face token has a line break, a space or another invalid character';
+      throw new ProgramError('badWeights', `${problem}; correct HF_TOKEN or ${tokenFile}`);
+    }
+    this.#url = url.href.replace(/\/$/, '');
+    this.#endpoint = nameOf(url).replace(/\/$/, '');
     this.#headers = token === '' ? {} : { authorization: `Bearer ${token}` };
     this.#isOffline = /^(1|on|yes|true)$/i.test(env['HF_HUB_OFFLINE'] ?? '');
   }
@@ -43,7 +56,7 @@ export class HubClient {
 
   /** Resumes after network errors. */
   async *download(commit: string, name: string, onBytes: (bytes: number) => void): AsyncGenerator<Uint8Array> {
-    const url = new URL(`${this.#endpoint}/${this.#model}/resolve/${commit}/${encodeURIComponent(name)}`);
+    const url = new URL(`${this.#url}/${this.#model}/resolve/${commit}/${encodeURIComponent(name)}`);
     try {
       for await (const chunk of new HttpFile(url, { headers: this.#headers, warn() {} }).stream()) {
         yield chunk;
@@ -57,19 +70,28 @@ export class HubClient {
   }
 
   async #get<T>(route: string, revision: string, schema: z.ZodType<T>): Promise<T> {
-    const url = `${this.#endpoint}/api/models/${this.#model}/${route}/${encodeURIComponent(revision)}`;
+    const url = new URL(`${this.#url}/api/models/${this.#model}/${route}/${encodeURIComponent(revision)}`);
+    const abort = new AbortController();
+    const timer = setTimeout(() => abort.abort(new Error(`timed out after ${apiTimeoutMs} ms`)), apiTimeoutMs);
     let status: number;
     try {
       if (this.#isOffline) throw new Error('HF_HUB_OFFLINE is set');
-      const response = await fetch(url, { headers: this.#headers, signal: AbortSignal.timeout(apiTimeoutMs) });
-      if (response.ok) return schema.parse(await response.json());
-      await response.body?.cancel();
+      const response = await httpGet(url, this.#headers, abort.signal);
       status = response.status;
-      if (isTransientStatus(status)) throw new Error(`HTTP ${status}`);
+      if (status === 200) {
+        const { data } = schema.safeParse(parseBoundedJson(String(await readAtMost(response.body, maxResponseBytes))));
+        if (data === undefined) throw new Error('its response is not that of the Hub');
+        return data;
+      }
+      if (isTransientStatus(status) || status === 407) throw new Error(`HTTP ${status}`);
     } catch (cause) {
-      const why = `${this.#endpoint} is unavailable: ${textOf((cause as Error).cause ?? cause)}`;
-      const advice = 'allow egress to it, set HF_ENDPOINT to a mirror, or use a model folder on a volume';
+      const why = `${this.#endpoint} is unavailable: ${textOf(abort.signal.reason ?? cause)}`;
+      const advice =
+        'allow egress to it or set HTTPS_PROXY, set HF_ENDPOINT to a mirror, or use a model folder on a volume';
       throw new DataUnavailableError(`${this.#model} is not in the cache, and ${why}; ${advice}`, { cause });
+    } finally {
+      clearTimeout(timer);
+      abort.abort();
     }
     const problem = `has no revision ${revision}, does not exist on ${this.#endpoint}, or is private (HTTP ${status})`;
     throw this.#denied(`${problem}; check the name`);

@@ -1,6 +1,8 @@
-import { readdirSync } from 'node:fs';
-import { isAbsolute, join, resolve } from 'node:path';
-import { DataUnavailableError } from '../../../errors/data-unavailable.ts';
+import { readdirSync, type Stats, statSync } from 'node:fs';
+import { basename, isAbsolute, join, resolve } from 'node:path';
+import { asUnavailable, DataUnavailableError } from '../../../errors/data-unavailable.ts';
+import { formatBytes } from '../../../format.ts';
+import { confine } from '../../../io/local-files.ts';
 import type { PretrainedSource } from '../../../program/pretrained.ts';
 import { ProgramError } from '../../../program/program-error.ts';
 import { type Env, HubCache } from './cache.ts';
@@ -17,11 +19,34 @@ export interface Repository {
   names: readonly string[];
   /** Set if the Hub is unavailable, so that `names` has only the cached files. */
   unavailable?: DataUnavailableError;
-  /** Downloads the files that are not cached, and returns the paths of all. */
+  /** Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe. */
   fetch: (names: readonly string[], onProgress?: (progress: DownloadProgress) => void) => Promise<string[]>;
 }
 
 const invalid = (message: string, cause?: unknown) => new ProgramError('badWeights', message, { cause });
+
+/** All files but the weights are read into memory, and most are stored in every checkpoint. */
+export function maxBytesOf(name: string): number {
+  if (name.endsWith('.safetensors')) return Infinity;
+  return /^(tokenizer|model\.safetensors\.index)\.json$/.test(name) ? 32 << 20 : 4 << 20;
+}
+
+function checkSize(file: string, bytes: number): void {
+  const maxBytes = maxBytesOf(basename(file));
+  if (bytes > maxBytes) throw invalid(`${file} is larger than ${formatBytes(maxBytes)}; check that it is a model's`);
+}
+
+function checked(file: string): string {
+  let stats: Stats;
+  try {
+    stats = statSync(confine(file));
+  } catch (cause) {
+    throw asUnavailable(file, cause) ?? invalid(`cannot read the model: ${(cause as Error).message}`, cause);
+  }
+  if (!stats.isFile()) throw invalid(`${file} is not a regular file`);
+  checkSize(file, stats.size);
+  return file;
+}
 
 /** @param name an absolute path, or `owner/name` */
 export async function openRepository(name: string, revision: string | undefined, env: Env): Promise<Repository> {
@@ -38,7 +63,7 @@ export async function openRepository(name: string, revision: string | undefined,
 
 function openFolder(folder: string): Repository {
   try {
-    const fetch = async (names: readonly string[]) => names.map((name) => join(folder, name));
+    const fetch = async (names: readonly string[]) => names.map((name) => checked(join(folder, name)));
     return { source: { name: folder }, names: readdirSync(folder), fetch };
   } catch (cause) {
     throw invalid(`cannot read the model folder: ${(cause as Error).message}`, cause);
@@ -55,6 +80,7 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
   const { commit, files } = listing;
   const fetch: Repository['fetch'] = async (names, onProgress) => {
     const missing = files.filter(({ name }) => names.includes(name) && cache.find(commit, name) === undefined);
+    for (const file of missing) checkSize(`${model}/${file.name}`, file.bytes);
     const totalBytes = missing.reduce((sum, file) => sum + file.bytes, 0);
     let bytes = 0;
     const onBytes = (received: number) => {
@@ -80,6 +106,6 @@ function cachedPaths(cache: HubCache, commit: string, names: readonly string[], 
   return names.map((name) => {
     const path = cache.find(commit, name);
     if (path === undefined) throw missing(name);
-    return path;
+    return checked(path);
   });
 }

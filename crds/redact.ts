@@ -1,0 +1,77 @@
+type Env = Readonly<Record<string, string | undefined>>;
+
+const mask = '***';
+/** Variables such as HF_TOKEN, AWS_SECRET_ACCESS_KEY and DB_PASSWORD, but not TOKENIZERS_PARALLELISM or TOKEN_FILE. */
+const secretName = /(^|_)(TOKEN|SECRET|PASS(WORD|WD|PHRASE)?|(API)?KEY(_ID)?|AUTH(ORIZATION)?|SIGNATURE|COOKIE)$/i;
+/** Shorter values also occur in ordinary text, which would become unreadable. */
+const minSecretLength = 8;
+
+/** The second alternative is a password with an unescaped slash. A port, as in `//host:80/@scope`, is not one. */
+const userinfo = /(?<=:\/\/)(?:[^\s/"]{1,4096}|[^\s/:"[]{0,256}:(?!\d+\/)[^\s"]{1,4096})@/g;
+/** A query ends before a quote or an escape, so that JSON stays valid, and before the punctuation of a sentence. */
+const query = /(?<=[^\s?"\\])\?[^\s"\\]*[^\s"\\.,:;)'>]/;
+const httpUrl = /https?:\/\/[^\s"\\]+/gi;
+const authorization = /(?<=\bBearer |authorization\W{1,6}(?:Basic|Token) )[\w.~+/=-]{8,}/gi;
+
+/** Masks the userinfo and the query of every URL in `text`. A presigned URL has its signature in the query. */
+export function redactUrls(text: string): string {
+  return text.replace(userinfo, `${mask}@`).replace(httpUrl, (url) => url.replace(query, `?${mask}`));
+}
+
+/**
+ * Removes credentials from what a process emits: those in URLs and `Authorization` headers, and the values of the
+ * environment's secret variables. Every output that can contain an error message goes through this class.
+ */
+export class Redactor {
+  readonly #secrets: readonly string[];
+
+  constructor(env: Env) {
+    const secrets = Object.entries(env)
+      .flatMap(([name, value = '']) => secretsIn(name, value))
+      .filter(({ length }) => length >= minSecretLength)
+      .flatMap((secret) => [secret, JSON.stringify(secret).slice(1, -1), encodeURIComponent(secret.toWellFormed())]);
+    // One secret may contain another.
+    this.#secrets = [...new Set(secrets)].sort((a, b) => b.length - a.length);
+  }
+
+  text(text: string): string {
+    const masked = this.#secrets.reduce((rest, secret) => rest.replaceAll(secret, mask), text);
+    return redactUrls(masked).replace(authorization, mask);
+  }
+
+  /** A copy of a JSON value, with every string redacted. */
+  value<T>(value: T): T {
+    const json = JSON.stringify(value, (_, each: unknown) => (typeof each === 'string' ? this.text(each) : each));
+    return json === undefined ? value : (JSON.parse(json) as T);
+  }
+
+  /** Redacts each chunk that is written to `stream`. The output of worker threads passes through the main thread's. */
+  guard(stream: Pick<NodeJS.WritableStream, 'write'>): void {
+    const write = stream.write.bind(stream) as (...parameters: unknown[]) => boolean;
+    stream.write = (chunk: string | Uint8Array, ...rest: unknown[]) => {
+      const text = typeof chunk === 'string' ? chunk : Buffer.from(chunk).toString();
+      const redacted = this.text(text);
+      return write(redacted === text ? chunk : redacted, ...rest);
+    };
+  }
+}
+
+function secretsIn(name: string, value: string): string[] {
+  // A value with a line break, as from a badly encoded Secret, may be printed in pieces.
+  if (secretName.test(name)) return [value.trim(), ...value.split(/\s+/)];
+  // A proxy may be given without a scheme.
+  const url = URL.parse(/_proxy$/i.test(name) && !value.includes('://') ? `http://${value}` : value);
+  if (url === null || url.host === '') return [];
+  const [username, password] = [url.username, url.password].map(decoded) as [string, string];
+  const basic = password === '' ? '' : Buffer.from(`${username}:${password}`).toString('base64');
+  const signatures = [...url.searchParams].filter(([key]) => /sig(nature)?$|token|key|secret|credential/i.test(key));
+  return [url.password, password || username, basic, ...signatures.map(([, signature]) => signature)];
+}
+
+function decoded(component: string): string {
+  try {
+    return decodeURIComponent(component);
+  } catch {
+    return component;
+  }
+}

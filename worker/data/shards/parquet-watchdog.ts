@@ -1,0 +1,26 @@
+// A thread of the decoder's process, whose main thread is blocked while it decodes.
+import { writeSync } from 'node:fs';
+import { parentPort } from 'node:worker_threads';
+import { formatBytes } from '../../format.ts';
+import type { DecodeLimits } from './parquet-decoder.ts';
+
+const cpuMs = () => process.cpuUsage().user / 1000;
+
+function abort(limit: string): void {
+  writeSync(2, `decoding exceeded ${limit}\n`);
+  process.kill(process.pid, 'SIGKILL');
+}
+
+let timer: NodeJS.Timeout | undefined;
+/** Receives the limits before a task, and null after it. Answers once it is watching. */
+parentPort?.on('message', (limits: DecodeLimits | null) => {
+  clearInterval(timer);
+  if (limits === null) return;
+  const [startBytes, startMs] = [process.memoryUsage.rss(), cpuMs()];
+  timer = setInterval(() => {
+    if (process.memoryUsage.rss() - startBytes > limits.memoryBytes)
+      abort(`${formatBytes(limits.memoryBytes)} of memory`);
+    if (cpuMs() - startMs > limits.cpuMs) abort(`${Math.ceil(limits.cpuMs)} ms of CPU time`);
+  }, 5);
+  parentPort?.postMessage('watching');
+});

@@ -1,0 +1,118 @@
+import http, { type IncomingHttpHeaders, type IncomingMessage } from 'node:http';
+import https from 'node:https';
+import { pipeline, type Readable } from 'node:stream';
+import { createBrotliDecompress, createUnzip } from 'node:zlib';
+import { formatBytes } from '../format.ts';
+import { agentFor, hostOf, isInRanges, proxyFor, RequestError, settingsAdvice } from './network.ts';
+
+export type Headers = Readonly<Record<string, string>>;
+
+export interface HttpResponse {
+  status: number;
+  headers: IncomingHttpHeaders;
+  /** Without its content encoding. Read it to the end, or abort the request. */
+  body: AsyncIterable<Uint8Array>;
+}
+
+/** A URL without its userinfo and query, which may hold credentials. */
+export const nameOf = (url: URL): string => url.origin + url.pathname;
+
+const maxRedirects = 20;
+/** Cloud providers serve the credentials of a node at these addresses. */
+const metadataRanges = ['169.254.0.0/16', 'fe80::/10', 'fd00:ec2::/32', '100.100.100.200'];
+const loopbackRanges = ['127.0.0.0/8', '0.0.0.0', '::1', '::'];
+
+/**
+ * Sends a GET request to a server outside the job, through the proxy if there is one, and follows redirects. `headers`
+ * and the userinfo of `url` go only to the origin of `url`; `fetch` would send a header such as `x-api-key` anywhere.
+ * @throws RequestError if a retry cannot help, and otherwise the error of the connection or the reason of `signal`
+ */
+export async function httpGet(url: URL, headers: Headers, signal: AbortSignal): Promise<HttpResponse> {
+  const { range } = headers;
+  const hasUserinfo = url.username !== '' || url.password !== '';
+  let own: Headers | undefined = { ...headers, ...(hasUserinfo && { authorization: basicAuthorization(url) }) };
+  let forbidden: readonly string[] = [];
+  for (let [current, redirects] = [url, 0]; redirects <= maxRedirects; redirects++) {
+    const refuse = () => new RequestError(`it redirects to ${current.origin}, which is internal to the worker's host`);
+    if (isInRanges(hostOf(current), forbidden)) throw refuse();
+    const { response, address } = await send(current, own ?? (range === undefined ? {} : { range }), signal);
+    const { statusCode: status = 0, headers: received } = response;
+    const isRedirect = [301, 302, 303, 307, 308].includes(status) && received.location !== undefined;
+    const isInternal = isInRanges(address, forbidden);
+    if (!isRedirect && !isInternal) return { status, headers: received, body: decoded(response) };
+    response.destroy();
+    if (isInternal) throw refuse();
+    const next = URL.parse(received.location!, nameOf(current));
+    if (next === null || !/^https?:$/.test(next.protocol)) throw new RequestError('it redirects to an invalid URL');
+    if (next.origin !== url.origin && own !== undefined) {
+      own = undefined;
+      forbidden = [...metadataRanges, ...(isInRanges(address, loopbackRanges) ? [] : loopbackRanges)];
+    }
+    current = next;
+  }
+  throw new RequestError(`it redirects more than ${maxRedirects} times`);
+}
+
+function basicAuthorization({ username, password }: URL): string {
+  return `Basic ${Buffer.from(unescape(`${username}:${password}`), 'latin1').toString('base64')}`;
+}
+
+/** `address` is that of the server. Behind a proxy, only the proxy resolves names, so it is the host of the URL. */
+async function send(
+  url: URL,
+  given: Headers,
+  signal: AbortSignal,
+): Promise<{ response: IncomingMessage; address: string }> {
+  // The values of a program are not type-checked.
+  const all: Record<string, unknown> = { 'user-agent': 'hayate', 'accept-encoding': 'identity', ...given };
+  const headers = Object.entries(all).map(([name, value]) => [name, String(value).trim()] as const);
+  if (headers.some(([name, value]) => !/^[\w!#$%&'*+.^`|~-]+$/.test(name) || /[^\t\x20-\x7e]/.test(value)))
+    throw new RequestError('a header has a line break or another invalid character; check the token or the headers');
+  signal.throwIfAborted();
+  const request = (url.protocol === 'https:' ? https : http).get(nameOf(url) + url.search, {
+    headers: Object.fromEntries(headers),
+    agent: agentFor(url),
+  });
+  const { promise, resolve, reject } = Promise.withResolvers<IncomingMessage>();
+  let response: IncomingMessage | undefined;
+  // With the signal option, an abort during the proxy's handshake is not reported, and one after the end is uncaught.
+  const abort = () => {
+    reject(signal.reason);
+    (response ?? request).destroy();
+  };
+  signal.addEventListener('abort', abort, { once: true });
+  request.on('close', () => signal.removeEventListener('abort', abort));
+  request.on('response', resolve).on('error', reject);
+  try {
+    // A body may fail before it is read.
+    response = (await promise).on('error', () => {});
+  } catch (error) {
+    // The server closed an idle connection just as it was reused.
+    if (request.reusedSocket && (error as NodeJS.ErrnoException).code === 'ECONNRESET')
+      return await send(url, given, signal);
+    const advice = settingsAdvice(error);
+    throw advice === undefined ? error : new RequestError(`${(error as Error).message}; ${advice}`, { cause: error });
+  }
+  const isDirect = proxyFor(url, process.env) === undefined;
+  const host = hostOf(url) === 'localhost' ? '127.0.0.1' : hostOf(url);
+  return { response, address: (isDirect ? response.socket?.remoteAddress : undefined) ?? host };
+}
+
+/** An object store sends a file with the encoding that it was uploaded with, whatever the request accepts. */
+function decoded(response: IncomingMessage): Readable {
+  const encoding = response.headers['content-encoding']?.toLowerCase() ?? '';
+  if (!/^((x-)?gzip|deflate|br)$/.test(encoding)) return response;
+  return pipeline(response, encoding === 'br' ? createBrotliDecompress() : createUnzip(), () => {});
+}
+
+/** Reads a stream into memory. Throws RangeError as soon as it exceeds `maxBytes`. */
+export async function readAtMost(chunks: AsyncIterable<Uint8Array>, maxBytes: number): Promise<Buffer> {
+  const parts: Uint8Array[] = [];
+  let bytes = 0;
+  for await (const chunk of chunks) {
+    bytes += chunk.length;
+    if (bytes > maxBytes) throw new RangeError(`it is larger than ${formatBytes(maxBytes)}`);
+    parts.push(chunk);
+  }
+  return Buffer.concat(parts);
+}

@@ -1,0 +1,32 @@
+/** Enough for a safetensors header with 50,000 tensors. */
+const defaultMaxValues = 500_000;
+/** Deeper values overflow the stack of whatever visits them. */
+const maxDepth = 256;
+
+/**
+ * `JSON.parse` for a file from a stranger. A limit on bytes is not enough: the three bytes `{},` become an object of 64
+ * bytes, and then an issue of a schema that is larger still.
+ * @throws RangeError if the text has more than `maxValues` values or is nested too deeply, and else SyntaxError
+ */
+export function parseBoundedJson(text: string, maxValues = defaultMaxValues): unknown {
+  let [values, depth] = [0, 0];
+  for (let at = 0; at < text.length; at++) {
+    const character = text[at];
+    if (character === '"') at = endOfString(text, at);
+    else if (character === ']' || character === '}') depth--;
+    else if (character === ',' || character === '[' || character === '{') {
+      if (++values > maxValues) throw new RangeError(`its JSON has more than ${maxValues} values`);
+      if (character !== ',' && ++depth > maxDepth) throw new RangeError(`its JSON has more than ${maxDepth} levels`);
+    }
+  }
+  return JSON.parse(text);
+}
+
+function endOfString(text: string, start: number): number {
+  for (let end = text.indexOf('"', start + 1); end >= 0; end = text.indexOf('"', end + 1)) {
+    let backslashes = 0;
+    while (text[end - 1 - backslashes] === '\\') backslashes++;
+    if (backslashes % 2 === 0) return end;
+  }
+  return text.length;
+}

@@ -1,0 +1,63 @@
+import { closeSync, constants, existsSync, fstatSync, openSync, readFileSync, realpathSync } from 'node:fs';
+import path from 'node:path';
+import { formatBytes } from '../format.ts';
+
+/** A model or a dataset refers to a file outside its folder. */
+export class OutsideFolderError extends Error {
+  override readonly name = 'OutsideFolderError';
+  readonly code = 'outsideFolder';
+  readonly retryable = false;
+}
+
+const linkTargetsVariable = 'HAYATE_LINK_TARGETS';
+
+const isBelow = (folder: string, file: string) => `${file}${path.sep}`.startsWith(path.join(folder, path.sep));
+
+/**
+ * Resolves the symbolic links of a file that belongs to a model or a dataset. A link may lead to another file below
+ * `folder`, from a snapshot of the Hugging Face cache to its blobs, or into a directory in `HAYATE_LINK_TARGETS`.
+ * @param folder what the user named, which may itself be a link; by default the folder of the file
+ * @throws OutsideFolderError, or the error of the file system if the file does not exist
+ */
+export function confine(file: string, folder = path.dirname(file)): string {
+  const [real, root] = [realpathSync.native(file), realpathSync.native(folder)];
+  if (isBelow(root, real) || [...cacheBlobs(root), ...linkTargets()].some((each) => isBelow(each, real))) return real;
+  const advice = `replace the link with a copy, or if you trust it, add its target to ${linkTargetsVariable}`;
+  throw new OutsideFolderError(`${file} is a link to ${real}, which is outside ${folder}; ${advice}`);
+}
+
+/** These paths are not resolved, so a `blobs` that is itself a link admits nothing. */
+function cacheBlobs(folder: string): string[] {
+  const [, repository] = /^(.*\/(?:models|datasets)--[^/]+)\/snapshots\/[^/]+/.exec(folder) ?? [];
+  return repository === undefined ? [] : [path.join(repository, 'blobs'), path.join(repository, '../blobs')];
+}
+
+function linkTargets(): string[] {
+  const folders = (process.env[linkTargetsVariable] ?? '').split(path.delimiter);
+  return folders.filter((each) => path.isAbsolute(each) && existsSync(each)).map((each) => realpathSync.native(each));
+}
+
+/** Throws OutsideFolderError unless a name from a manifest or an index is a relative path below its folder. */
+export function checkRelative(name: string): void {
+  // A URL parser decodes dots, ignores white space and reads a backslash as a slash.
+  const parts = name
+    .replace(/%2e/gi, '.')
+    .replace(/\s/g, '')
+    .split(/[/\\]|%2f|%5c/i);
+  if (parts[0] === '' || parts[0]!.includes(':') || parts.includes('..') || /\p{Cc}/u.test(name))
+    throw new OutsideFolderError(`it names ${JSON.stringify(name)}, which is not a file below its own folder`);
+}
+
+/** Reads a whole file after {@link confine}. Throws unless it is a regular file of at most `maxBytes`. */
+export function readConfined(file: string, maxBytes: number, folder = path.dirname(file)): Buffer {
+  // Opening a FIFO would block without O_NONBLOCK.
+  const descriptor = openSync(confine(file, folder), constants.O_RDONLY | constants.O_NONBLOCK | constants.O_NOFOLLOW);
+  try {
+    const stats = fstatSync(descriptor);
+    if (!stats.isFile()) throw new Error('it is not a regular file');
+    if (stats.size > maxBytes) throw new RangeError(`it is larger than ${formatBytes(maxBytes)}`);
+    return readFileSync(descriptor);
+  } finally {
+    closeSync(descriptor);
+  }
+}

@@ -1,0 +1,130 @@
+import { readFileSync } from 'node:fs';
+import http from 'node:http';
+import https from 'node:https';
+import { BlockList, isIP } from 'node:net';
+import tls from 'node:tls';
+
+type Env = Readonly<Record<string, string | undefined>>;
+
+/** A request that a retry cannot fix. The message quotes neither a credential nor a header. */
+export class RequestError extends Error {
+  override readonly name = 'RequestError';
+  readonly code = 'badRequest';
+  readonly retryable = false;
+}
+
+/** As in curl and Python, the lowercase variable takes precedence. */
+const variable = (env: Env, name: string) => (env[name.toLowerCase()] || env[name] || '').trim();
+
+/**
+ * The proxy for `url`, from `HTTPS_PROXY` or `HTTP_PROXY`, unless `NO_PROXY` matches its host.
+ * @throws RequestError if the variable does not name an HTTP or HTTPS proxy
+ */
+export function proxyFor(url: URL, env: Env): URL | undefined {
+  const isExempt = variable(env, 'NO_PROXY')
+    .split(/[\s,]+/)
+    .some((entry) => entry !== '' && matches(entry.toLowerCase(), url));
+  return isExempt ? undefined : proxyIn(url.protocol === 'https:' ? 'HTTPS_PROXY' : 'HTTP_PROXY', env);
+}
+
+function proxyIn(name: string, env: Env): URL | undefined {
+  const value = variable(env, name);
+  if (value === '') return undefined;
+  const proxy = URL.parse(value.includes('://') ? value : `http://${value}`);
+  if (proxy !== null && /^https?:$/.test(proxy.protocol) && proxy.pathname === '/') return proxy;
+  throw new RequestError(`${name} is invalid; write http://HOST:PORT, and percent-encode a user name and password`);
+}
+
+/** An IPv6 address has brackets in a URL. */
+export const hostOf = ({ hostname }: URL): string => hostname.replace(/^\[|\]$|\.$/g, '');
+
+const familyOf = (address: string) => (isIP(address) === 6 ? 'ipv6' : 'ipv4');
+
+/** @param ranges addresses, or ranges in CIDR notation */
+export function isInRanges(address: string, ranges: readonly string[]): boolean {
+  const list = new BlockList();
+  for (const range of ranges) {
+    const [network = '', given] = range.split('/');
+    const maxBits = isIP(network) === 6 ? 128 : 32;
+    const bits = Number(given ?? maxBits);
+    if (isIP(network) !== 0 && Number.isInteger(bits) && bits >= 0 && bits <= maxBits)
+      list.addSubnet(network, bits, familyOf(network));
+  }
+  return isIP(address) !== 0 && list.check(address, familyOf(address));
+}
+
+/** Node's own matching lacks CIDR ranges, which clusters list in NO_PROXY, and the subdomains of a bare domain. */
+function matches(entry: string, url: URL): boolean {
+  if (entry === '*') return true;
+  const [, bracketed, plain, port] = /^(?:\[(.+)\]|([^:]+))(?::(\d+))?$/.exec(entry) ?? [];
+  if (port !== undefined && port !== (url.port || (url.protocol === 'https:' ? '443' : '80'))) return false;
+  const [pattern, host] = [bracketed ?? plain ?? entry, hostOf(url)];
+  if (isIP(host) !== 0) return isInRanges(host, [pattern]);
+  return `.${host}`.endsWith(`.${pattern.replace(/^\*?\.|\.$/g, '')}`);
+}
+
+/** Those of the AWS SDKs, OpenSSL, Python's requests and curl. Node itself reads NODE_EXTRA_CA_CERTS. */
+const bundleVariables = ['AWS_CA_BUNDLE', 'SSL_CERT_FILE', 'REQUESTS_CA_BUNDLE', 'CURL_CA_BUNDLE'];
+const trusted = new Set<string>();
+
+/** Adds the CA bundles to the default certificates of this thread. Throws RequestError. */
+function trustBundles(env: Env): void {
+  for (const name of bundleVariables) {
+    const file = env[name];
+    if (!file || trusted.has(file)) continue;
+    try {
+      const added = readFileSync(file, 'latin1').match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g);
+      if (added === null) throw new Error('it has no certificate');
+      tls.setDefaultCACertificates([...tls.getCACertificates(), ...added]);
+    } catch (cause) {
+      const advice = 'mount the certificate of the CA there in PEM format, or unset the variable';
+      throw new RequestError(`cannot use ${name}=${file}: ${(cause as Error).message}; ${advice}`);
+    }
+    trusted.add(file);
+  }
+}
+
+const agents = new Map<string, http.Agent>();
+
+/** The connection pool for a server outside the job: S3, the Hub or a data server. Throws RequestError. */
+export function agentFor(url: URL, env: Env = process.env): http.Agent {
+  const proxy = proxyFor(url, env)?.href;
+  const isSecure = url.protocol === 'https:';
+  if (isSecure || proxy?.startsWith('https:')) trustBundles(env);
+  const proxyEnv = proxy === undefined ? undefined : { HTTP_PROXY: proxy, HTTPS_PROXY: proxy };
+  // The timeout applies to idle connections, and to the proxy's answer to CONNECT.
+  const create = () => new (isSecure ? https : http).Agent({ keepAlive: true, timeout: 15_000, proxyEnv });
+  const key = `${url.protocol} ${proxy}`;
+  const agent = agents.get(key) ?? create();
+  agents.set(key, agent);
+  return agent;
+}
+
+/** Explains an error of TLS or of the proxy that only another setting can fix. Undefined for any other error. */
+export function settingsAdvice(error: unknown): string | undefined {
+  const { code, statusCode } = (error ?? {}) as { code?: unknown; statusCode?: number };
+  if (/SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY)/.test(String(code)))
+    return 'if a private CA signed the certificate, name its PEM file in SSL_CERT_FILE or AWS_CA_BUNDLE';
+  if (code === 'ERR_PROXY_TUNNEL' && [401, 403, 407].includes(statusCode ?? 0))
+    return 'check the credentials in HTTPS_PROXY, allow the host in the proxy, or add it to NO_PROXY';
+  return undefined;
+}
+
+/** Through a proxy, the AWS SDK would get the credentials of the proxy's host. */
+const metadataServices = '169.254.169.254,[fd00:ec2::254]';
+
+/**
+ * Makes the `fetch` and `node:https` of this thread follow the same settings, as a Python program's requests do. An
+ * invalid setting is only a warning here, because most programs send no request.
+ */
+export function applyNetworkSettings(env: Env, warn: (message: string) => void): void {
+  try {
+    const [HTTP_PROXY, HTTPS_PROXY] = ['HTTP_PROXY', 'HTTPS_PROXY'].map((name) => proxyIn(name, env)?.href);
+    const NO_PROXY = variable(env, 'NO_PROXY');
+    if ((HTTP_PROXY ?? HTTPS_PROXY) !== undefined && NO_PROXY !== '*')
+      http.setGlobalProxyFromEnv({ HTTP_PROXY, HTTPS_PROXY, NO_PROXY: `${NO_PROXY},${metadataServices}` });
+    trustBundles(env);
+  } catch (error) {
+    warn((error as Error).message);
+  }
+}
