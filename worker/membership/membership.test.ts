@@ -42,9 +42,7 @@ describe('membership over gRPC', () => {
     { attempt = 2, worldSize = 3, startupMs = 5000, heartbeatTimeoutMs = 2000 }: Setting = {},
     port = 0,
   ) {
-    const warning = Promise.withResolvers<object>();
     const options: CoordinatorOptions = {
-      onWarning: warning.resolve,
       group: {
         jobUid: 'job-a',
         attempt,
@@ -62,7 +60,7 @@ describe('membership over gRPC', () => {
     };
     const coordinator = await listenAsRank0(options, port);
     opened.push({ close: () => coordinator.shutDown(0) });
-    return { coordinator, warning: warning.promise };
+    return { coordinator };
   }
 
   function member(coordinator: ListeningCoordinator, rank: number, changes: Partial<Hello & MemberOptions> = {}) {
@@ -181,14 +179,6 @@ describe('membership over gRPC', () => {
     for (const n of [5, 6, 7]) step(n);
     await Promise.all(members.map((m) => m.member.done({ step: 7, weightsDigest: 'w' })));
     for (const { losses } of members) assert.equal(losses.at(-1), 71);
-  });
-
-  it("forwards a member's warning to rank 0", async () => {
-    const { coordinator, warning } = await listen();
-    const { member: rank2 } = member(coordinator, 2);
-    await rank2.join();
-    rank2.warn({ reason: 'SocketFallback', message: 'rank 2 uses sockets' });
-    assert.deepEqual(await warning, { reason: 'SocketFallback', message: 'rank 2 uses sockets' });
   });
 
   it('fails if a rank finishes with different weights', async () => {
