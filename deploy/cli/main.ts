@@ -33,7 +33,7 @@ const lazyCommands = {
   explain: async () => (await import('./explain/explain.ts')).explain,
   replayStep: async () => (await import('./explain/replay.ts')).replayStep,
   validate: async () => (await import('./validate.ts')).validate,
-  prepareEngine: async () => (await import('@hayate/worker/engine/install/prepare.ts')).prepareEngine,
+  installer: () => import('@hayate/worker/engine/install/prepare.ts'),
   gpus: async () => (await import('./gpus.ts')).machineGpus,
 };
 
@@ -78,7 +78,7 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
     case 'doctor': {
       const log = (line: string) => terminal.write(`${line}\n`);
       const logError = (line: string) => terminal.writeError(`${line}\n`);
-      return (await lazyCommands.prepareEngine())(
+      return (await lazyCommands.installer()).prepareEngine(
         command.kind === 'doctor' ? 'doctor' : command.target,
         process.env,
         log,
@@ -89,6 +89,8 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
 }
 
 async function trainLocally(request: TrainRequest, terminal: Terminal, signal: AbortSignal): Promise<number> {
+  const warning = (await lazyCommands.installer()).outdatedAddonWarning(process.env);
+  if (warning !== undefined) terminal.writeError(`hayate: ${warning}\n`);
   return (await lazyCommands.train())(request, terminal, signal, await gpusFor(request.jobs));
 }
 

@@ -7,7 +7,7 @@ spec:
   workers:
     replicas: 2
     template:
-      spec: { containers: [{ name: worker, resources: { requests: { cpu: "1", memory: 4Gi } } }] }
+      spec: { containers: [{ name: worker, resources: { requests: { cpu: "1", memory: 5Gi } } }] }
   training:
     program:
       builtin: causal-lm

@@ -1,5 +1,24 @@
 import assert from 'node:assert/strict';
-import { prepareEngine } from './prepare.ts';
+import { mkdirSync, mkdtempDisposableSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { outdatedAddonWarning, prepareEngine } from './prepare.ts';
+import { xlaPaths } from './xla/paths.ts';
+
+describe('outdatedAddonWarning', () => {
+  it('warns only if the plugin is installed, its addon is from other sources, and no engine is selected', () => {
+    using cache = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-outdated-'));
+    const env = { XDG_CACHE_HOME: cache.path };
+    const { root, plugin, addon } = xlaPaths(env, 'cpu');
+    assert.equal(outdatedAddonWarning(env), undefined);
+    mkdirSync(path.dirname(plugin), { recursive: true });
+    for (const file of [plugin, path.join(root, 'xla-addon-0123456789abcdef.node')]) writeFileSync(file, '');
+    assert.match(outdatedAddonWarning(env) ?? '', /use the wasm engine; run npx hayate install cpu$/);
+    assert.equal(outdatedAddonWarning({ ...env, HAYATE_ENGINE: 'wasm' }), undefined);
+    writeFileSync(addon, '');
+    assert.equal(outdatedAddonWarning(env), undefined);
+  });
+});
 
 describe('prepareEngine', () => {
   it('fails on macOS with one error and no other output', async () => {

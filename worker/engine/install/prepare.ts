@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import { checkGpuSupport } from './cuda/gpu-support.ts';
 import { doctor } from './doctor.ts';
 import { installXla } from './install.ts';
@@ -5,6 +6,14 @@ import { InstallError } from './install-error.ts';
 import { installProblem } from './installed.ts';
 import { inspectMachine } from './machine.ts';
 import { probeInSubprocess } from './probe.ts';
+import { xlaPaths } from './xla/paths.ts';
+
+/** After its C++ sources change, a clone has the plugin but no addon, and CPU jobs fall back to WASM. */
+export function outdatedAddonWarning(env: Readonly<Record<string, string | undefined>>): string | undefined {
+  const { plugin, addon, isExternal } = xlaPaths(env, 'cpu');
+  if (env['HAYATE_ENGINE'] || isExternal || !existsSync(plugin) || existsSync(addon)) return undefined;
+  return "XLA's addon is not compiled for these sources, so CPU jobs use the wasm engine; run npx hayate install cpu";
+}
 
 /** Implements `hayate install` and `hayate doctor`. Returns the exit code. */
 export async function prepareEngine(

@@ -107,7 +107,7 @@ const filters: KernelCase[] = [
   }),
 ];
 
-/** Convolutions handled by the custom CPU kernels, and slightly larger ones that fall back to TensorFlow. */
+/** Convolutions with few channels. */
 const fewChannels: KernelCase[] = [
   { x: [19, 9, 11, 1], filter: [5, 5, 1, 8], strides: 1, pad: 'same' },
   { x: [3, 28, 28, 1], filter: [5, 5, 1, 6], strides: 1, pad: 'valid' },

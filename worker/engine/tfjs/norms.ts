@@ -1,10 +1,7 @@
 /** Number of partial sums. */
 const lanes = 256;
 
-/**
- * Squared norms for gradient clipping and LAMB. The eager engines sum in the same order, within and across blocks, so
- * their results are bitwise identical.
- */
+/** Squared norms for gradient clipping and LAMB. The order of the sums is fixed, so they are bitwise reproducible. */
 export class Norms {
   gradient = 0;
   variable = 0;
