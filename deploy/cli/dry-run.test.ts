@@ -24,6 +24,21 @@ describe('dryRunJob @integration', () => {
     rmSync(directory, { recursive: true });
   });
 
+  it("uses neither the cluster's proxy nor its CA file", async () => {
+    const directory = mkdtempSync(join(tmpdir(), 'hayate-test-'));
+    const program = `throw new Error(['HTTPS_PROXY', 'AWS_CA_BUNDLE', 'OTHER'].filter((name) => process.env[name] === '/pod').join());`;
+    writeFileSync(join(directory, 'train.mjs'), program);
+    const env = ['HTTPS_PROXY', 'AWS_CA_BUNDLE', 'OTHER'].map((name) => ({ name, value: '/pod' }));
+    const workers = { replicas: 1, template: { spec: { containers: [{ name: 'worker', env }] } } };
+    const training = { program: { module: './train.mjs' }, globalBatchSize: 2, steps: 1 };
+    const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'proxy' } };
+    const text = JSON.stringify({ ...job, spec: { workers, training } });
+    const { jobs } = readManifests([{ path: join(directory, 'job.json'), text }], () => true);
+    const result = await dryRunJob(jobs[0]!, [], { checksInputs: true }, new AbortController().signal);
+    assert.match(result.ok ? '' : result.problem, /Error: OTHER /);
+    rmSync(directory, { recursive: true });
+  });
+
   it('converts epochs to steps if the dataset size is known', async () => {
     const tryEpochs = (builtin: string) => {
       const training = { program: { builtin }, globalBatchSize: 100, epochs: 2 };

@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync } from 'node:fs';
+import { existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { programMount } from '@hayate/crds/program.ts';
@@ -75,7 +75,13 @@ function variablesOf(job: Manifest, configuration: readonly Configuration[]): Re
   if (container === undefined) return {};
   const metadata = { ...template?.metadata, name: `${job.name}-w0-a1`, namespace: job.namespace, uid: '' };
   const facts = { nodeName: 'local', capacity: {}, configuration: valuesOf(configuration) };
-  return containerVariables({ metadata, spec: { containers } } as Pod, container, facts, {});
+  const variables = containerVariables({ metadata, spec: { containers } } as Pod, container, facts, {});
+  return Object.fromEntries(Object.entries(variables).filter(([name, value]) => !isOnlyInCluster(name, value)));
+}
+
+/** The cluster's proxy may be unreachable from here, and its CA is on a volume, so this machine's settings apply. */
+function isOnlyInCluster(name: string, value: string): boolean {
+  return /^(https?|no)_proxy$/i.test(name) || (/_CA_BUNDLE$|^SSL_CERT_FILE$/.test(name) && !existsSync(value));
 }
 
 function valuesOf(configuration: readonly Configuration[]): Values {

@@ -143,6 +143,11 @@ describe('planted secrets @e2e', function () {
         const { objects } = await s3.contents();
         assert.ok(objects.some((key) => key.endsWith('adapter_model.safetensors')));
         const storage = new S3Storage({ timeoutMs: () => 60_000 }, s3.config);
+        // The SDK sends a large body with another agent, unless it was given one.
+        const upload = `const { defaultStorage } = await import('${import.meta.resolve('../../worker/storage/open-storage.ts')}');
+          await defaultStorage.write('${s3.url}/large', [new Uint8Array(20 << 20)]);`;
+        await node(['--input-type=module', '-e', upload], { ...proxies, ...access, AWS_CA_BUNDLE: network.caFile });
+        assert.equal((await storage.stat(`${s3.url}/large`))?.bytes, 20 << 20);
         for (const key of objects) {
           const content = Buffer.alloc((await storage.stat(`${s3.url}/${key}`))!.bytes);
           await storage.read(`${s3.url}/${key}`, 0, content);

@@ -120,6 +120,8 @@ describe('a model or dataset from a stranger', () => {
       for (const name of ['config.json', 'tokenizer.json', 'model-00001-of-00002.safetensors'])
         link(name, `../../blobs/${name}`);
       assert.ok((await openModel()).length > 0);
+      link('a.txt', '../../blobs/config.json');
+      assert.ok((await api.textDataset(`${repository}/snapshots/*/a.txt`, text)).numSamples > 0);
       rmSync(path.join(repository, 'blobs'), { recursive: true });
       symlinkSync(fixture('llama3'), path.join(repository, 'blobs'));
       await assert.rejects(openStateDict({ name: folder }), outside);

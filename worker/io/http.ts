@@ -90,6 +90,8 @@ async function send(
     // The server closed an idle connection just as it was reused.
     if (request.reusedSocket && (error as NodeJS.ErrnoException).code === 'ECONNRESET')
       return await send(url, given, signal);
+    // A host with several addresses gives an error without a message.
+    if (error instanceof AggregateError) throw error.errors[0];
     const advice = settingsAdvice(error);
     throw advice === undefined ? error : new RequestError(`${(error as Error).message}; ${advice}`, { cause: error });
   }

@@ -28,7 +28,7 @@ export function confine(file: string, folder = path.dirname(file)): string {
 
 /** These paths are not resolved, so a `blobs` that is itself a link admits nothing. */
 function cacheBlobs(folder: string): string[] {
-  const [, repository] = /^(.*\/(?:models|datasets)--[^/]+)\/snapshots\/[^/]+/.exec(folder) ?? [];
+  const [, repository] = /^(.*\/(?:models|datasets)--[^/]+)\/snapshots(?:\/|$)/.exec(folder) ?? [];
   return repository === undefined ? [] : [path.join(repository, 'blobs'), path.join(repository, '../blobs')];
 }
 

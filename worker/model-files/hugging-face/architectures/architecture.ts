@@ -30,8 +30,8 @@ export const size = z
   .int()
   .min(1)
   .max(2 ** 24);
-/** Building a model takes memory for each layer and each position of a head, before any weight is read. */
-export const depth = size.max(1024);
+/** Layers, and the width of a head, take memory before any weight is read. Llama 3.1 405B has 126 layers. */
+export const depth = size.max(256);
 export const width = size.max(2 ** 16);
 export const probability = z.number().min(0).lt(1);
 /** A setting of which only the default is implemented. */

@@ -9,7 +9,11 @@ const schema = z
     num_channels: size.default(3),
     embedding_size: size.default(64),
     hidden_sizes: z.array(size).max(8).default([256, 512, 1024, 2048]),
-    depths: z.array(size.max(128)).max(8).default([3, 4, 6, 3]),
+    depths: z
+      .array(size)
+      .max(8)
+      .refine((depths) => depths.reduce((sum, each) => sum + each, 0) <= 256, 'too many blocks')
+      .default([3, 4, 6, 3]),
     layer_type: z.enum(['basic', 'bottleneck']).default('bottleneck'),
     downsample_in_first_stage: z.boolean().default(false),
     downsample_in_bottleneck: only(false),
