@@ -64,12 +64,16 @@ describe('planted secrets @e2e', function () {
       const access = { HF_TOKEN: 'hf_PLANTED', DATA_URL: `${withUserinfo('data.bin')}?sig=PLANTED` };
       cpSync(fixture('llama3'), server.path('linked'), { recursive: true });
       symlinkSync('/proc/self/environ', server.path('linked/generation_config.json'));
+      cpSync(fixture('llama3'), server.path('inflated'), { recursive: true });
+      const config = JSON.parse(readFileSync(fixture('llama3/config.json'), 'utf8'));
+      server.write('inflated/config.json', JSON.stringify({ ...config, vocab_size: 1e6, hidden_size: 4096 }));
       const jobs: Record<string, [training: object, env: Record<string, string>, outcome: RegExp]> = {
         loaded: [own, { ...access, WEIGHTS_URL: server.url('model.safetensors?X-Amz-Signature=PLANTED') }, /Succeeded/],
         refused: [own, { ...access, WEIGHTS_URL: server.url('absent?X-Amz-Signature=PLANTED') }, /absent.* 404/],
         thrown: [own, { SERVICE_API_KEY: 'PLANTED\nPLANTED' }, /denied: /],
         mirror: [causalLm('test/a', 'a.txt'), { HF_ENDPOINT: withUserinfo('') }, /does not exist on http/],
         token: [causalLm('test/a', 'a.txt'), { HF_TOKEN: 'hf_PLANTED\nPLANTED' }, /token has a line break/],
+        inflated: [causalLm(server.path('inflated'), server.path('data.txt')), access, /it declares \d+ parameters/],
         linked: [causalLm(server.path('linked'), server.path('data.txt')), access, /generation_config.json is a link/],
       };
       for (const [name, [training, stringData, outcome]] of Object.entries(jobs)) {

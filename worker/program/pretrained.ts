@@ -23,6 +23,8 @@ export interface PretrainedSource {
 export interface PretrainedInfo {
   /** Undefined for random weights. */
   source: PretrainedSource | undefined;
+  /** The size of the source's weight files, if it is known. */
+  weightsBytes?: number | undefined;
   config: Readonly<Record<string, unknown>>;
   /** PEFT's adapter_config.json. */
   adapterConfig: Readonly<Record<string, unknown>> | undefined;

@@ -50,7 +50,7 @@ export function fromConfig(config: Json): ModelBuilder {
 export function buildModel(
   tf: Tf,
   config: ParsedConfig,
-  origin: Pick<PretrainedInfo, 'source' | 'files'>,
+  origin: Pick<PretrainedInfo, 'source' | 'weightsBytes' | 'files'>,
   given: BuildOptions = {},
 ): LayersModel {
   const { name, architecture, settings } = config;

@@ -59,7 +59,7 @@ export async function fromPretrained(model: string | URL, options: PretrainedOpt
 
 async function open(name: string, options: PretrainedOptions): Promise<PretrainedModel> {
   const repository = await openRepository(name, options.revision, process.env);
-  const { source, unavailable } = repository;
+  const { source, weightsBytes, unavailable } = repository;
   const names = ['config.json', ...copiedFiles].filter((file) => repository.names.includes(file));
   const paths = new Map((await repository.fetch(names)).map((path, at) => [names[at] as string, path]));
   const throwMissing = (file: string): never => {
@@ -90,7 +90,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
       imageTransforms(name, readJson('preprocessor_config.json'), Number(config.settings['image_size']), augment),
     build: (tf, buildOptions) => {
       files ??= Object.fromEntries(names.slice(1).map((file) => [file, gzipSync(read(file)).toString('base64')]));
-      return buildModel(tf, config, { source, files }, buildOptions);
+      return buildModel(tf, config, { source, weightsBytes, files }, buildOptions);
     },
   };
 }

@@ -1,7 +1,9 @@
 import { z } from 'zod';
 import { allTensors, type StateLayout, withoutSlots } from '../../checkpoint/state-buffer.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import { formatBytes } from '../../format.ts';
 import { readConfined } from '../../io/local-files.ts';
-import type { PretrainedSource, WeightMapping } from '../../program/pretrained.ts';
+import type { PretrainedInfo, PretrainedSource, WeightMapping } from '../../program/pretrained.ts';
 import { listNames, type WeightMatch } from '../initial-weights.ts';
 import { readShards, readWeights } from '../read-weights.ts';
 import type { SourceTensor, StreamedTensor } from '../source-tensor.ts';
@@ -22,6 +24,25 @@ export function weightsFileOf({ source, names, unavailable }: Repository): strin
       ? 'it has no model.safetensors'
       : `its weights are only in a pickle file (${pickle}), which can run arbitrary code when loaded`;
   throw unavailable ?? modelError(source.name, `${problem}; convert the model with save_pretrained of transformers`);
+}
+
+/** Below this, the exact comparison of shapes comes early enough, and names the weights. */
+const minCheckedParameters = 2 ** 24;
+
+/**
+ * Throws ProgramError if config.json declares more parameters than the weight files have bytes. The state buffer is
+ * allocated from the config alone, before the weights are downloaded.
+ */
+export function checkDeclaredSize(
+  { source, weights, weightsBytes = Infinity }: PretrainedInfo,
+  layout: StateLayout,
+): void {
+  const backbone = new Set(weights.filter(({ role }) => role === 'backbone').map(({ name }) => name));
+  const stored = allTensors(layout).filter(({ name }) => backbone.has(name));
+  const parameters = stored.reduce((sum, { shape }) => sum + elementsOf(shape), 0);
+  if (source === undefined || parameters <= Math.max(weightsBytes, minCheckedParameters)) return;
+  const sizes = `it declares ${parameters} parameters, but the files have ${formatBytes(weightsBytes)}`;
+  throw modelError(source.name, `config.json does not match the weights: ${sizes}; download the whole model again`);
 }
 
 /** Downloads the weights unless they are cached, and opens them without reading values. */

@@ -16,6 +16,7 @@ import { failureOf, withDoctorHint } from '../../errors/classify.ts';
 import { type StateTensor } from '../../graph/saved-model.ts';
 import type { ValidationReport } from '../../membership/generated/control.ts';
 import { layerNames, memoryProfile } from '../../memory/profile.ts';
+import { checkDeclaredSize } from '../../model-files/hugging-face/load-weights.ts';
 import { initialWeightsSource } from '../../model-files/initial-weights.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { programDirectory } from '../../program/directory.ts';
@@ -248,11 +249,14 @@ function readData(
 
 /** Build info that only rank 0 needs, for initial weights, checkpoints and reports. */
 function rank0Info(
-  { model, plan, graph, request }: CompiledTraining,
+  { model, plan, graph, request, initializers }: CompiledTraining,
   { stockPeakBytes }: BuildSummary,
 ): Partial<BuildSummary> {
   const { program, parameters } = request;
   const initialWeights = initialWeightsSource(program, parameters, model);
+  const { pretrained } = model;
+  if (pretrained !== undefined && initialWeights === pretrained.source?.name)
+    checkDeclaredSize(pretrained, initializers);
   const stepMemory = { ...memoryProfile(plan, graph), stockPeakBytes };
   return {
     model,

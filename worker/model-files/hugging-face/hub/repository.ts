@@ -17,6 +17,8 @@ export interface DownloadProgress {
 export interface Repository {
   source: PretrainedSource;
   names: readonly string[];
+  /** The total size of the safetensors files. Unknown if the Hub is unavailable. */
+  weightsBytes?: number;
   /** Set if the Hub is unavailable, so that `names` has only the cached files. */
   unavailable?: DataUnavailableError;
   /** Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe. */
@@ -25,9 +27,11 @@ export interface Repository {
 
 const invalid = (message: string, cause?: unknown) => new ProgramError('badWeights', message, { cause });
 
+const isWeights = (name: string) => name.endsWith('.safetensors');
+
 /** All files but the weights are read into memory, and most are stored in every checkpoint. */
 export function maxBytesOf(name: string): number {
-  if (name.endsWith('.safetensors')) return Infinity;
+  if (isWeights(name)) return Infinity;
   return /^(tokenizer|model\.safetensors\.index)\.json$/.test(name) ? 32 << 20 : 4 << 20;
 }
 
@@ -63,8 +67,11 @@ export async function openRepository(name: string, revision: string | undefined,
 
 function openFolder(folder: string): Repository {
   try {
-    const fetch = async (names: readonly string[]) => names.map((name) => checked(join(folder, name)));
-    return { source: { name: folder }, names: readdirSync(folder), fetch };
+    const fetch = async (wanted: readonly string[]) => wanted.map((name) => checked(join(folder, name)));
+    const names = readdirSync(folder);
+    const sizeOf = (name: string) => statSync(join(folder, name), { throwIfNoEntry: false })?.size ?? 0;
+    const weightsBytes = names.filter(isWeights).reduce((sum, name) => sum + sizeOf(name), 0);
+    return { source: { name: folder }, names, weightsBytes, fetch };
   } catch (cause) {
     throw invalid(`cannot read the model folder: ${(cause as Error).message}`, cause);
   }
@@ -92,7 +99,8 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
     await cache.setCommit(revision, commit);
     return cachedPaths(cache, commit, names, (name) => invalid(`${model} has no file ${name}`));
   };
-  return { source: { name: model, commit }, names: files.map(({ name }) => name), fetch };
+  const weightsBytes = files.filter(({ name }) => isWeights(name)).reduce((sum, { bytes }) => sum + bytes, 0);
+  return { source: { name: model, commit }, names: files.map(({ name }) => name), weightsBytes, fetch };
 }
 
 function openCached(model: string, cache: HubCache, revision: string, unavailable: DataUnavailableError): Repository {
