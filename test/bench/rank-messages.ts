@@ -1,9 +1,9 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { type Endpoint } from '@hayate/worker/communication/channels.ts';
 import type { ChannelsOptions } from '../../worker/communication/channels.ts';
-import type { AllReducePlan, Bucket, LinkConstants } from '../../worker/communication/types.ts';
+import type { AllReducePlan, LinkConstants } from '../../worker/communication/types.ts';
 import type { PlannerOptions } from '../../worker/compile/planner.ts';
-import type { PlanSummary } from '../../worker/compile/summary.ts';
+import type { BuildSummary } from '../../worker/compile/summary.ts';
 import type { EngineName, EngineSettings } from '../../worker/engine/engine.ts';
 import type { EmulatedStep } from './step/emulate.ts';
 
@@ -11,6 +11,8 @@ import type { EmulatedStep } from './step/emulate.ts';
 export interface ComputeOverrides extends Pick<PlannerOptions, 'recomputation' | 'lossChunks' | 'microBatches'> {
   isBatchResident: boolean;
 }
+
+export type BuiltRank = Pick<BuildSummary, 'buckets' | 'awaitsAll' | 'work' | 'planHash' | 'predictedPeakBytes'>;
 
 export type RankOptions = ChannelsOptions;
 
@@ -37,13 +39,11 @@ export type RankCommand =
       /** If false, the rank waits for another to fill the compilation cache. */
       compiles: boolean;
     }
-  /** Requests the NCCL unique id from rank 0. */
-  | { kind: 'get-unique-id' }
   /** Connects the GPUs. Sent to all ranks concurrently; each responds with `constants`. */
   | { kind: 'connect-gpus'; uniqueId: Uint8Array; timeoutMs: number }
   /** Starts a rank without peers, which keeps running after its warm-up. `train` then times the next `steps`. */
-  | { kind: 'warm-up'; plan: AllReducePlan; warmupSteps: number; steps: number }
-  | { kind: 'train'; plan: AllReducePlan };
+  | { kind: 'warm-up'; plan: AllReducePlan; constants: LinkConstants; warmupSteps: number; steps: number }
+  | { kind: 'train'; plan: AllReducePlan; constants: LinkConstants };
 
 /** Messages from the parent to a rank. */
 export type ToRank = ConnectionCommand | RankCommand;
@@ -83,9 +83,8 @@ export type FromRank =
   /** `endedMs` holds each step's end time on the system-wide monotonic clock. */
   | { kind: 'emulated'; endedMs: number[] }
   /** `uniqueId` is set if the engine all-reduces with NCCL. All ranks use rank 0's id. */
-  | { kind: 'built'; buckets: readonly Bucket[]; planned: PlanSummary; uniqueId: Uint8Array | undefined }
+  | { kind: 'built'; built: BuiltRank; uniqueId: Uint8Array | undefined }
   | { kind: 'warm' }
   | { kind: 'trained'; result: TrainedRank }
-  | { kind: 'unique-id'; uniqueId: Uint8Array }
   | { kind: 'closed' }
   | { kind: 'failed'; code: string; message: string; blamedRank?: number | undefined };

@@ -23,7 +23,6 @@ const steps = Number(env['STEPS'] ?? 20);
 const images = { ...onGpus, program: programNamed('convolutional'), deterministic: true, steps, everySteps: 5 };
 const long: WorkerGroupOptions = { ...onGpus, steps: 100_000, parameters: { batchMs: 20 }, everySteps: 100_000 };
 const connecting = isDryRun ? /built the model/ : /connecting the GPUs/;
-const peerAccess = /all-reduce through peer-to-peer GPU memory/;
 
 let rig: WorkerRig;
 let otherRig: WorkerRig;
@@ -98,13 +97,12 @@ describe('the results of ranks that share a GPU @gpu', function () {
     });
   }
 
-  it('are bitwise identical on 3 ranks with messages, and with peer access despite kills', async () => {
+  it('are bitwise identical on 3 ranks in one worker despite kills', async () => {
     for (const attempt of range(kills)) {
       const [worker] = rig.start({ ...images, ...unfinished, ...inOneWorker(3), attempt: attempt + 1 }) as [
         WorkerProcess,
       ];
       await worker.waitForOutput(attempt === 0 ? /wrote .*step-/ : /from step \d+ to/);
-      if (!isDryRun) await worker.waitForOutput(peerAccess);
       const ranks = rankPids(worker);
       const victim = attempt % 3;
       const killedMs = performance.now();
@@ -115,10 +113,9 @@ describe('the results of ranks that share a GPU @gpu', function () {
       assert.deepEqual(ranks.filter(isAlive), []);
       await restartMps();
     }
-    const [resumed, baseline] = await completeBoth({ ...images, ...inOneWorker(3), attempt: kills + 1 }, images);
-    assert.deepEqual(
-      [resumed, baseline].map(({ workers }) => peerAccess.test(outputs(workers))),
-      [!isDryRun, false],
+    const [resumed, baseline] = await completeBoth(
+      { ...images, ...inOneWorker(3), attempt: kills + 1 },
+      { ...images, ...inOneWorker(3) },
     );
     assert.equal(resumed.digest, baseline.digest);
   });
@@ -141,8 +138,8 @@ describe('the results of ranks that share a GPU @gpu', function () {
     assert.equal(weightsDigest, (await complete(otherRig, job)).digest);
   });
 
-  it('are bitwise identical with every collective, within the predicted memory', async () => {
-    const runs = await completeBoth({ ...images, algorithm: 'OneShot' }, { ...images, algorithm: 'TwoShot' });
+  it('are bitwise identical with both orders on 2 ranks, within the predicted memory', async () => {
+    const runs = await completeBoth({ ...images, worldSize: 2, order: 'FIFO' }, { ...images, worldSize: 2 });
     assert.equal(runs[0].digest, runs[1].digest);
     for (const run of runs) {
       assert.ok(run.reports[0]?.communication.limits?.causes, 'rank 0 recorded no step with the GPU clock');
@@ -164,7 +161,7 @@ describe('the results of ranks that share a GPU @gpu', function () {
   });
 
   it('are identical on all ranks without training.deterministic, with float32 and bfloat16 gradients', async () => {
-    const job = { ...images, deterministic: false, algorithm: 'TwoShot' } as const;
+    const job = { ...images, deterministic: false } as const;
     const [full, half] = await completeBoth(job, { ...job, precision: 'BFloat16', gradientPrecision: 'BFloat16' });
     const [expected, actual] = [full.reports[0]!.loss!, half.reports[0]!.loss!];
     assert.ok(actual !== expected && Math.abs(actual / expected - 1) < 0.05, `${actual}, but ${expected} in float32`);

@@ -105,9 +105,10 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
     return new HostReducer(engine, { ...host, submit, await: wait });
   }
   const { buckets } = group;
-  const start: DeviceAllReduce['start'] = (bucket, tensor, first) => {
-    send(bucket, engine.read(tensor).slice(first, first + buckets[bucket]!.elements) as Float32Array);
-    return device.start(bucket, tensor, first);
+  const start: DeviceAllReduce['start'] = (collective, tensor) => {
+    const { bucket, first, elements } = collective;
+    send(bucket, engine.read(tensor).slice(first, first + elements) as Float32Array);
+    return device.start(collective, tensor);
   };
   const join = (bucket: number) => {
     receive(bucket);
@@ -121,7 +122,7 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
     receive(bucket);
     return device.awaitOnHost(bucket);
   };
-  return new DeviceReducer(engine, { ...device, start, join, startFromHost, awaitOnHost });
+  return new DeviceReducer(engine, { ...device, start, join, startFromHost, awaitOnHost }, buckets);
 }
 
 function programOf({ program, validationEverySteps: everySteps }: Job): TrainingProgram {

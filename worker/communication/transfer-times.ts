@@ -5,6 +5,8 @@ export interface Transfer {
   ended: number;
   /** Time spent on this bucket, excluding preemptions. Defaults to the whole interval from `started` to `ended`. */
   busyMs?: number;
+  /** On a GPU, the collectives into which the bucket was cut. */
+  launches?: readonly { elements: number; started: number; ended: number }[];
   /** The peer that this rank waited for longest, if known. */
   latest?: { rank: number; waitedMs: number } | undefined;
 }

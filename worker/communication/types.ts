@@ -1,9 +1,10 @@
 /**
- * All-reduce algorithms. One-shot is an all-gather followed by a local reduction. Two-shot is a reduce-scatter followed
- * by an all-gather.
+ * All-reduce algorithms of CPUs. One-shot is an all-gather followed by a local reduction. Two-shot is a
+ * reduce-scatter followed by an all-gather.
  */
 export const collectives = ['one-shot', 'recursive-doubling', 'two-shot'] as const;
-export type Collective = (typeof collectives)[number];
+/** Between GPUs, NCCL chooses the algorithm. */
+export type Collective = (typeof collectives)[number] | 'nccl';
 
 export type Phase = 'reduce-scatter' | 'all-gather';
 
@@ -42,8 +43,13 @@ export function bucketBytes({ elements, elementBytes = 4 }: Pick<Bucket, 'elemen
 }
 
 /** Excludes counts, norms and all-gathers. */
-export function gradientBuckets(buckets: readonly Bucket[]): Bucket[] {
+export function gradientBuckets<T extends Bucket>(buckets: readonly T[]): T[] {
   return buckets.filter(({ parts }) => parts.length > 0);
+}
+
+export interface AllReduceTime {
+  bytes: number;
+  seconds: number;
 }
 
 /** Cost model parameters (Hockney, LogGP). Calibrated at startup and identical on all ranks. */
@@ -61,6 +67,11 @@ export interface LinkConstants {
   gammaSecondsPerByte: number;
   /** CPU seconds to send or receive a message. */
   overheadSeconds: number;
+  /**
+   * NCCL's measured times, by increasing size. They replace the formulas, and `betaSecondsPerByte` is then the inverse
+   * bus bandwidth of the largest.
+   */
+  allReduceTimes?: readonly AllReduceTime[] | undefined;
 }
 
 export interface ScheduledBucket extends Bucket {
@@ -78,7 +89,11 @@ export interface Ranks {
 /** The communication schedule. All ranks must agree on it before the first step. */
 export interface AllReducePlan extends Ranks {
   order: 'Priority' | 'FIFO';
-  /** Maximum message size. */
+  /** The next step needs all gradients before it can update any weight, as with clipping by global norm. */
+  awaitsAll?: boolean | undefined;
+  /** Set if GPUs must reproduce their sums. See schedule/launches.ts. */
+  fixedChunkBytes?: number | undefined;
+  /** Maximum message size on CPUs. */
   chunkBytes: number;
   /** Maximum bytes that a channel reduces without preemption. Defaults to 4 MiB. */
   sliceBytes?: number;

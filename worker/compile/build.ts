@@ -66,7 +66,7 @@ export interface CompiledTraining {
   plan: Plan;
   strategy: Strategy;
   /** Set on a GPU: the size of the all-reduce's receive buffers, which are not part of the plan. */
-  gpu: { receiveBytes: number } | undefined;
+  device: 'cpu' | 'gpu';
   initializers: StateInitializers;
   /** The state of step 0, allocated on first access. A worker initializes its state buffer instead. */
   readonly initial: TrainingState;
@@ -146,7 +146,7 @@ export function hostBytes(planned: Awaited<ReturnType<typeof planTraining>>, wor
   const { tensors } = planned.initializers;
   const copiedBytes = totalBytes(tensors) - (shardingOf(planned.buckets) ? totalBytes(withoutSlots(tensors)) : 0);
   return hostMemoryBytes({
-    device: planned.gpu === undefined ? 'cpu' : 'gpu',
+    device: planned.device,
     peakBytes: peakBytes(planned),
     stateBytes: totalBytes(allTensors(planned.initializers)),
     gradientBytes:
@@ -162,6 +162,7 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
   return {
     kind: 'built',
     buckets: request.singleRank ? [] : allBuckets(training),
+    awaitsAll: awaitsAll(training),
     layout: mapTensors(initializers, ({ name, shape }) => ({ name, shape })),
     hasInitialWeights: (request.program.initialWeights ?? training.model.pretrained?.source) !== undefined,
     hostBytes: hostBytes(training, request.ranks?.worldSize ?? 1),
@@ -181,6 +182,11 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
       training.strategy.microBatches === 1 &&
       !training.skipVote && { work: estimateLayerCosts(graph, 1) }),
   };
+}
+
+/** Whether no weight can be updated before all gradients are reduced. */
+export function awaitsAll({ optimizer, buckets, skipVote }: Awaited<ReturnType<typeof planTraining>>): boolean {
+  return 'globalNorm' in (optimizer.clip ?? {}) || shardingOf(buckets) !== undefined || skipVote !== undefined;
 }
 
 function describePlan(training: CompiledTraining): PlanSummary {

@@ -1,4 +1,3 @@
-import { receiveBuffers } from '../communication/device/plan.ts';
 import { type CompileOptions, computationOf } from '../engine/compiler.ts';
 import type { Computation } from '../engine/computation.ts';
 import { withGradientAccumulation } from '../graph/accumulate.ts';
@@ -184,16 +183,15 @@ export class Planner {
   }
 
   #size({ step, evaluation: ordered }: Ordered, bytesOf: PlanTarget['bytesOf']) {
-    const { ranks = { worldSize: 1, order: 'Priority' }, maxSkippedSteps } = this.#request;
+    const { maxSkippedSteps } = this.#request;
     const [{ buckets }, { countGraph }] = [step, this.traces.training];
     const { plan, globalNormBytes } = step.plan(bytesOf);
     const evaluation = ordered?.plan(step.graph, bytesOf);
     const counts = countGraph && planCounts(countGraph, buckets);
     const skipVote = maxSkippedSteps ? planSkipVote(allBuckets({ buckets, counts })) : undefined;
-    const { urgent, bulk } = receiveBuffers(allBuckets({ buckets, counts, skipVote }), ranks.worldSize, ranks.order);
-    const gpu = this.#target.compiler?.settings.device === 'gpu' ? { receiveBytes: 4 * (urgent + bulk) } : undefined;
-    const bytes = peakBytes({ plan, gpu, validation: evaluation && { evaluation } });
-    return { plan, globalNormBytes, evaluation, buckets, counts, skipVote, gpu, peakBytes: bytes };
+    const device = this.#target.compiler?.settings.device ?? 'cpu';
+    const bytes = peakBytes({ plan, device, validation: evaluation && { evaluation } });
+    return { plan, globalNormBytes, evaluation, buckets, counts, skipVote, device, peakBytes: bytes };
   }
 
   async #graph(microBatches: number, lossChunks: number): Promise<Graph | undefined> {

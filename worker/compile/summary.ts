@@ -20,6 +20,8 @@ export interface BuildSummary extends PlanSummary {
   kind: 'built';
   /** Gradient buckets in layer order, then any bucket of counts. The all-reduce plan is built from them. */
   buckets: readonly Bucket[];
+  /** See `AllReducePlan.awaitsAll`. */
+  awaitsAll: boolean;
   layout: StateLayout;
   hasInitialWeights: boolean;
   /** Host memory to request for this rank. */

@@ -1,87 +1,47 @@
 import assert from 'node:assert/strict';
-import { AllReduceError } from '../communication/all-reduce-error.ts';
-import type { DevicePlan } from '../communication/device/plan.ts';
-import type { LinkConstants } from '../communication/types.ts';
 import { calibrateDevices } from './calibrate-devices.ts';
 import type { DeviceAllReduce } from './device-all-reduce.ts';
 
-/** A fake engine and all-reduce that follow the cost model exactly, plus a connection delay on first contact. */
-function follows(constants: LinkConstants, failure?: Error) {
-  let seconds = 0;
-  let plan: DevicePlan | undefined;
-  const met = new Set<string>();
+const worldSize = 4;
+
+/** A stream whose all-reduces take `secondsOf`. The first also connects the ranks, which takes a second. */
+function calibrate(secondsOf: (bytes: number) => number, maxBytes: number) {
+  let [streamSeconds, joinedSeconds, allocatedBytes] = [1, 0, 0];
+  const ends = new Map<number, number>();
+  let sums: Float32Array = new Float32Array();
   const engine = {
-    mark: () => seconds,
+    mark: () => joinedSeconds,
     between: (from: number, to: number) => 1000 * (to - from),
     clearMarks: () => {},
   };
-  const allReduce: DeviceAllReduce = {
-    device: 'fake',
-    library: 'fake 1.0',
-    getUniqueId: () => new Uint8Array(),
-    connect: () => {},
-    prepare: (next) => {
-      plan = next;
+  const allReduce: Partial<DeviceAllReduce> = {
+    allocate: (types) => {
+      allocatedBytes = 4 * types[0]!.shape[0]!;
+      return types.map((buffer) => ({ buffer, shape: buffer.shape, dtype: 'float32', ref: undefined }));
     },
-    allocate: (types) => types.map((buffer) => ({ buffer, shape: buffer.shape, dtype: 'float32', ref: undefined })),
-    startFromHost: () => assert.fail('unexpected host bucket'),
-    awaitOnHost: () => assert.fail('unexpected host bucket'),
-    start: (bucket) => {
-      const { stream, steps } = plan?.buckets[bucket] ?? assert.fail(`no bucket ${bucket}`);
-      for (const step of steps) {
-        if (step.kind === 'add') {
-          seconds += 4 * step.length * step.others * constants.gammaSecondsPerByte;
-          continue;
-        }
-        const received = step.messages.filter(({ kind }) => kind === 'receive');
-        const bytes = received.reduce((sum, { length }) => sum + 4 * length, 0);
-        seconds += constants.alphaSeconds + step.messages.length * constants.overheadSeconds;
-        seconds += bytes * constants.betaSecondsPerByte;
-        for (const { peer } of step.messages) {
-          if (!met.has(`${stream} ${peer}`)) seconds += 0.3;
-          met.add(`${stream} ${peer}`);
-        }
-      }
-    },
-    join: () => {},
-    waitedSeconds: () => 0,
-    check: () => {
-      if (failure !== undefined) throw failure;
-    },
-    close: () => {},
+    start: ({ bucket, elements }) => void ends.set(bucket, (streamSeconds += secondsOf(4 * elements))),
+    join: (bucket) => void (joinedSeconds = ends.get(bucket)!),
+    startFromHost: (_, values) => void (sums = values.map((value) => worldSize * value)),
+    awaitOnHost: () => sums,
   };
-  return { engine, allReduce, met };
+  return { ...calibrateDevices(engine, allReduce as DeviceAllReduce, worldSize, maxBytes), allocatedBytes };
 }
 
 describe('calibrateDevices', () => {
-  const constants = {
-    alphaSeconds: 12e-6,
-    betaSecondsPerByte: 1 / 300e9,
-    gammaSecondsPerByte: 1 / 1500e9,
-    overheadSeconds: 2e-6,
-  };
+  const ring = (busBytesPerSecond: number) => (bytes: number) => 20e-6 + (1.5 * bytes) / busBytesPerSecond;
 
-  it('recovers the constants of links that follow the cost model', () => {
-    for (const worldSize of [2, 3, 16]) {
-      const { engine, allReduce } = follows(constants);
-      const found = calibrateDevices(engine, allReduce, { rank: 1, worldSize });
-      for (const [name, value] of Object.entries(constants)) {
-        const ratio = found[name as keyof typeof constants] / value;
-        assert.ok(Math.abs(ratio - 1) < 0.02, `${name} is off by a factor of ${ratio}`);
-      }
-    }
+  it('measures the time by size and the bus bandwidth, without the time to connect', () => {
+    const { allReduceTimes = [], betaSecondsPerByte } = calibrate(ring(300e9), 2 ** 33);
+    assert.equal(allReduceTimes.at(-1)?.bytes, 256 << 20);
+    for (const { bytes, seconds } of allReduceTimes) assert.ok(Math.abs(seconds / ring(300e9)(bytes) - 1) < 1e-4);
+    assert.ok(Math.abs(1 / betaSecondsPerByte / 300e9 - 1) < 0.02);
   });
 
-  it('connects to every peer on both streams before training starts', () => {
-    const { engine, allReduce, met } = follows(constants);
-    calibrateDevices(engine, allReduce, { rank: 2, worldSize: 5 });
-    const expected = ['bulk', 'urgent'].flatMap((stream) => [0, 1, 3, 4].map((peer) => `${stream} ${peer}`));
-    assert.deepEqual([...met].toSorted(), expected);
+  it('stops at a small size on a slow link', () => {
+    assert.equal(calibrate(ring(0.125e9), 2 ** 33).allReduceTimes?.at(-1)?.bytes, 4 << 20);
   });
 
-  it('fails if a peer is lost', () => {
-    const lost = new AllReduceError('peerLost', 'rank 0 is gone');
-    const { engine, allReduce } = follows(constants, lost);
-    assert.throws(() => calibrateDevices(engine, allReduce, { rank: 1, worldSize: 2 }), lost);
+  it('allocates no more than the largest bucket of a large model', () => {
+    assert.equal(calibrate(ring(300e9), 100 << 20).allocatedBytes, 64 << 20);
   });
 });

@@ -1,111 +1,58 @@
-import type { DevicePlan } from '../communication/device/plan.ts';
-import { type DeviceStep, deviceSteps, type Message } from '../communication/device/steps.ts';
-import type { LinkConstants } from '../communication/types.ts';
+import { busBytes } from '../communication/schedule/cost.ts';
+import type { AllReduceTime, LinkConstants } from '../communication/types.ts';
 import type { DeviceAllReduce } from './device-all-reduce.ts';
 import type { Engine } from './engine.ts';
-import type { Handle } from './tensor.ts';
 
-/** 16 MiB: large enough to make latency negligible, yet only 0.13 s on a 1 Gbit/s link. */
-const largeElements = 4 << 20;
-const smallElements = 16;
-const burstMessages = 16;
-const repeats = 5;
-/** Floor for all measurements. The cost model needs positive values even below the clock's resolution. */
+/** 4 KiB to 256 MiB. Beyond that, time is nearly proportional to size even on InfiniBand. */
+const sizesBytes = Array.from({ length: 9 }, (_, at) => 4096 * 4 ** at);
+/** Once an all-reduce takes this long, its latency is negligible, and larger sizes would only delay the start. */
+const longSeconds = 0.015;
+const rounds = 3;
+/** As in training, these follow each other without a pause. A first, untimed one synchronizes the ranks. */
+const timedLaunches = 2;
+/** The cost model needs positive values even below the clock's resolution. */
 const minSeconds = 1e-7;
 
 type Timed = Pick<Engine, 'mark' | 'between' | 'clearMarks'>;
 
 /**
- * Measures the cost model's constants (communication/schedule/cost.ts) with the GPU clock. This is a collective call:
- * all ranks make it after connecting. Messages travel in a ring, so links are loaded in both directions as in training.
- *
- * - o, per-message overhead: from the time difference between 16 small messages and one.
- * - α, latency: the time of one small message, minus overhead.
- * - β, seconds per transferred byte: from a large message.
- * - γ, seconds per reduced byte: from a large reduction.
- *
- * Throws like {@link DeviceAllReduce.check}.
+ * Measures the time of NCCL's all-reduce by size with the GPU clock. All ranks call it after connecting, and get the
+ * same result. Throws like {@link DeviceAllReduce.check}.
+ * @param maxBytes the largest bucket. Larger sizes are not measured, so that calibration fits wherever training does.
  */
 export function calibrateDevices(
   engine: Timed,
   allReduce: DeviceAllReduce,
-  place: { rank: number; worldSize: number },
+  worldSize: number,
+  maxBytes: number,
 ): LinkConstants {
-  const plan = calibrationPlan(place);
-  allReduce.prepare(plan);
-  const [tensor] = allReduce.allocate([{ type: 'f32', shape: [largeElements] }]) as [Handle];
-  const secondsOf = (bucket: number): number => {
-    const from = engine.mark();
-    allReduce.start(bucket, tensor, 0);
-    allReduce.join(bucket);
-    const seconds = engine.between(from, engine.mark()) / 1000;
-    allReduce.check();
-    return seconds;
+  const sizes = sizesBytes.filter((bytes) => bytes <= Math.max(maxBytes, 16 << 20));
+  const [tensor] = allReduce.allocate([{ type: 'f32', shape: [sizes.at(-1)! / 4] }]);
+  const measure = (bytes: number): number => {
+    const launch = (bucket: number) => allReduce.start({ bucket, first: 0, elements: bytes / 4 }, tensor!);
+    const end = (bucket: number) => {
+      allReduce.join(bucket);
+      return engine.mark();
+    };
+    launch(0);
+    for (let count = 0; count < timedLaunches; count++) launch(1);
+    return engine.between(end(0), end(1)) / 1000 / timedLaunches;
   };
-  const median = (bucket: number): number =>
-    Array.from({ length: repeats }, () => secondsOf(bucket)).toSorted((a, b) => a - b)[repeats >> 1] as number;
-  // NCCL connects peers lazily on their first message. Trigger that now so that no training step pays for it.
-  for (const bucket of [0, 1]) secondsOf(bucket);
-  const [one, many, large, addition] = [median(2), median(3), median(4), median(5)];
+  const times: AllReduceTime[] = [];
+  for (const bytes of sizes) {
+    const median = Array.from({ length: rounds }, () => measure(bytes)).toSorted((a, b) => a - b)[rounds >> 1]!;
+    allReduce.startFromHost(2, Float32Array.of(median));
+    const mean = allReduce.awaitOnHost(2)[0]! / worldSize;
+    times.push({ bytes, seconds: Math.max(mean, times.at(-1)?.seconds ?? minSeconds) });
+    if (mean > longSeconds && bytes >= 4 << 20) break;
+  }
   engine.clearMarks();
-  const overheadSeconds = Math.max(minSeconds, (many - one) / (burstMessages - 1) / 2);
+  const [smallest, largest] = [times[0]!, times.at(-1)!];
   return {
-    alphaSeconds: Math.max(minSeconds, one - 2 * overheadSeconds),
-    betaSecondsPerByte: Math.max(minSeconds, large - one) / (4 * largeElements),
-    gammaSecondsPerByte: Math.max(minSeconds, addition) / (4 * largeElements),
-    overheadSeconds,
-  };
-}
-
-/**
- * Buckets 0 and 1: all-to-all, one per stream. 2: one small message. 3: 16 small messages. 4: one large message. 5: a
- * reduction.
- */
-function calibrationPlan({ rank, worldSize }: { rank: number; worldSize: number }): DevicePlan {
-  const receiveElements = {
-    urgent: smallElements * worldSize,
-    bulk: Math.max(largeElements, smallElements * worldSize),
-  };
-  const allToAll = (stream: 'urgent' | 'bulk') => ({
-    stream,
-    elements: smallElements,
-    steps: deviceSteps({
-      collective: 'one-shot',
-      elements: smallElements,
-      receiveElements: receiveElements[stream],
-      rank,
-      worldSize,
-      ranksPerHost: 1,
-    }),
-  });
-  const messages = (count: number, length: number): DeviceStep => ({
-    kind: 'transfer',
-    messages: Array.from({ length: count }, (_, at): Message[] => [
-      { kind: 'send', peer: (rank + 1) % worldSize, place: 'bucket', offset: at * length, length },
-      { kind: 'receive', peer: (rank + worldSize - 1) % worldSize, place: 'received', offset: at * length, length },
-    ]).flat(),
-  });
-  const addition: DeviceStep = {
-    kind: 'add',
-    offset: 0,
-    length: largeElements,
-    others: 1,
-    before: 0,
-    stride: largeElements,
-  };
-  const measured = [
-    messages(1, smallElements),
-    messages(burstMessages, smallElements),
-    messages(1, largeElements),
-    addition,
-  ];
-  return {
-    receiveElements,
-    isOneHost: false,
-    buckets: [
-      allToAll('urgent'),
-      allToAll('bulk'),
-      ...measured.map((step) => ({ stream: 'bulk' as const, elements: largeElements, steps: [step] })),
-    ],
+    alphaSeconds: smallest.seconds,
+    betaSecondsPerByte: largest.seconds / busBytes(largest.bytes, worldSize),
+    gammaSecondsPerByte: 0,
+    overheadSeconds: 0,
+    allReduceTimes: times,
   };
 }

@@ -1,5 +1,5 @@
-import type { DevicePlan } from '../communication/device/plan.ts';
 import type { Transfer } from '../communication/transfer-times.ts';
+import type { Phase } from '../communication/types.ts';
 import type { TensorType } from './computation.ts';
 import type { Handle } from './tensor.ts';
 
@@ -9,6 +9,15 @@ export interface AllReduceWatchdog {
   cancelled: Int32Array;
   /** Timeout per bucket, after which the all-reduce fails with `allReduceTimeout`. */
   timeoutMs: number;
+}
+
+/** One collective on a range of a gradient buffer, in elements. */
+export interface DeviceCollective {
+  bucket: number;
+  /** Undefined for an all-reduce. Otherwise the range consists of equal shards, and rank r owns the r-th. */
+  phase?: Phase | undefined;
+  first: number;
+  elements: number;
 }
 
 /**
@@ -28,30 +37,33 @@ export interface DeviceAllReduce {
    * Blocks until all ranks have connected. Throws AllReduceError `peerLost` or `allReduceTimeout`, or an EngineError.
    */
   connect(uniqueId: Uint8Array, place: { rank: number; worldSize: number }, watch: AllReduceWatchdog): void;
-  /** Sets the per-bucket schedule, and invalidates the buffers of any earlier plan. */
-  prepare(plan: DevicePlan): void;
   /**
-   * Allocates zeroed `f32` or `bf16` gradient buffers. All ranks call this once after {@link prepare}, and may block
-   * until the others have. The buffers may be donated, and belong to the all-reduce until `prepare` or `close`.
+   * Allocates zeroed `f32` or `bf16` gradient buffers, and invalidates earlier ones. The buffers may be donated, and
+   * belong to the all-reduce.
    */
   allocate(buffers: readonly TensorType[]): Handle[];
   /**
-   * Starts an in-place all-reduce of a bucket, which is stored at element offset `first` of a buffer from
-   * {@link allocate}. It runs after previously enqueued compute and overlaps with later compute. All ranks must start
-   * buckets in the same order. The buffer must not be used until {@link join}.
+   * Launches a collective in place on a buffer from {@link allocate}. It runs after previously enqueued compute and
+   * after all earlier collectives, and overlaps with later compute. All ranks must launch the same collectives in the
+   * same order. A bucket may have several, and must not be used until {@link join}.
    * @returns if `isTimed`, the start and end timing marks, readable after {@link join}
    */
-  start(bucket: number, tensor: Handle, first: number, isTimed?: boolean): Transfer | undefined;
-  /** Makes later executions wait for the bucket's all-reduce. The host and direct downloads do not wait. */
+  start(collective: DeviceCollective, tensor: Handle, isTimed?: boolean): Transfer | undefined;
+  /** Makes later executions wait for the bucket's collectives. The host and direct downloads do not wait. */
   join(bucket: number): void;
   /** Starts the all-reduce of a bucket of at most 1,024 host values. It bypasses the compute stream. */
   startFromHost(bucket: number, values: Float32Array): void;
   /** Blocks until the sums of {@link startFromHost} have arrived. Throws like {@link check}. */
   awaitOnHost(bucket: number): Float32Array;
+  /**
+   * Overwrites host memory with that of rank 0, and invalidates the buffers of {@link allocate}. All ranks call it with
+   * arrays of the same sizes. It blocks, and throws like {@link check}.
+   */
+  broadcast(arrays: readonly Uint8Array[]): void;
   /** Exposed communication: seconds per step that the GPU stalls in {@link join}. Sampled periodically. */
   waitedSeconds(): number;
   /** Throws AllReduceError after a failure. Values read from the GPU are valid only if a later check succeeds. */
   check(): void;
-  /** Closes the communicators. Peers that still depend on this rank fail. */
+  /** Closes the communicator. Peers that still depend on this rank fail. */
   close(): void;
 }

@@ -77,6 +77,7 @@ function linkOf(measured: LinkConstants, { bitsPerSecond, latencySeconds }: Link
   if (bitsPerSecond === undefined && latencySeconds === undefined) return undefined;
   return {
     ...measured,
+    allReduceTimes: undefined,
     ...(bitsPerSecond !== undefined && { betaSecondsPerByte: 8 / bitsPerSecond }),
     ...(latencySeconds !== undefined && { alphaSeconds: latencySeconds }),
   };

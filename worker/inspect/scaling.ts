@@ -4,7 +4,7 @@ import { sizes } from '../communication/schedule/plan.ts';
 import { withGradientType } from '../communication/schedule/predict-step.ts';
 import { predictWorld } from '../communication/schedule/predict-world.ts';
 import type { LinkConstants } from '../communication/types.ts';
-import { planTraining } from '../compile/build.ts';
+import { awaitsAll, planTraining } from '../compile/build.ts';
 import { estimatedTarget } from '../compile/plan-target.ts';
 import type { ProgramData } from '../data/program-data.ts';
 import type { Engine, EngineSettings } from '../engine/engine.ts';
@@ -30,18 +30,18 @@ const overheadSeconds = 4e-6;
 /** Reduction time per byte: measured on one CPU core, and derived from memory bandwidth for a GPU. */
 const gammaSecondsPerByte = { cpu: 2e-10, gpu: 1e-12 };
 
-/** Time to send a byte within a host, over its loopback device or NVLink. */
-const localBetaSecondsPerByte = { cpu: 5e-10, gpu: 3e-12 };
+/** Time per byte within a host, over its loopback device or the NVLink of 8 H100 (NVIDIA/nccl-tests#212). */
+const localBetaSecondsPerByte = { cpu: 5e-10, gpu: 1 / 370e9 };
 
 /** @throws DryRunError if the compute time is not given and cannot be measured on this machine */
 export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
   const { options, request, settings, communication, ranksPerHost } = input;
   const computeSeconds = options.stepSeconds ?? (await measureStep(input));
-  const {
-    captured: graph,
-    buckets,
-    optimizer,
-  } = await planTraining({ ...request, singleRank: false, budgetBytes: undefined }, estimatedTarget(settings));
+  const planned = await planTraining(
+    { ...request, singleRank: false, budgetBytes: undefined },
+    estimatedTarget(settings),
+  );
+  const { captured: graph, buckets, optimizer } = planned;
   const constants: LinkConstants = {
     alphaSeconds: options.latencySeconds,
     betaSecondsPerByte: (8 * ranksPerHost) / options.bitsPerSecond,
@@ -50,7 +50,8 @@ export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
     overheadSeconds,
   };
   const layers = withGradientType(estimateLayerCosts(graph, computeSeconds), buckets);
-  const training = { layers, buckets, constants, ranksPerHost, ...communication, ...sizes[settings.device] };
+  const schedule = { ...communication, awaitsAll: awaitsAll(planned), deterministic: settings.deterministic };
+  const training = { layers, buckets, constants, ranksPerHost, ...schedule, ...sizes[settings.device] };
   return {
     options,
     computeSeconds,

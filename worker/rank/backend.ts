@@ -3,7 +3,7 @@ import type { Warning } from '@hayate/crds/warnings.ts';
 import type { Network } from '@hayate/crds/worker-config.ts';
 import { peerLostError } from '../communication/all-reduce-error.ts';
 import { defaultChannels, startChannels } from '../communication/channels.ts';
-import { type SentBytes, sentBytes } from '../communication/device/sent-bytes.ts';
+import { type SentBytes, sentBytes } from '../communication/collective/sent-bytes.ts';
 import { type AllReduceInputs, sizes } from '../communication/schedule/plan.ts';
 import type { AllReducePlan, LinkConstants } from '../communication/types.ts';
 import type { BuildSummary, DeviceHandshake } from '../compile/summary.ts';
@@ -26,11 +26,13 @@ interface ConnectResult {
 export interface Backend {
   readonly peerInfo: PeerInfo;
   /** Inputs to planAllReduce. */
-  readonly sizes: Pick<AllReduceInputs, 'chunkBytes' | 'computeThreadBytes'>;
+  readonly sizes: Pick<AllReduceInputs, 'device' | 'computeThreadBytes'>;
   /** Connects to all ranks and calibrates the links. All ranks must call it concurrently. */
   connect: (ranks: readonly PeerInfo[]) => Promise<ConnectResult>;
   /** Prepares the all-reduce for the agreed plan. */
-  open: (plan: AllReducePlan) => Promise<GradientAllReduce>;
+  open: (plan: AllReducePlan, constants: LinkConstants) => Promise<GradientAllReduce>;
+  /** Overwrites the tensors with rank 0's. All ranks must call it concurrently. Unset if gRPC has to carry them. */
+  broadcast?: ComputeLink['broadcast'];
   /** Bytes sent by this rank in the first `steps` steps of the attempt. */
   sentBytes: (steps: number) => Promise<SentBytes>;
   /** Wakes the threads that wait for a peer, after the group has lost `rank`. */
@@ -120,10 +122,11 @@ function openNccl(
       }
       return { constants, built };
     },
-    open: async (plan) => {
+    open: async (plan, constants) => {
       opened = plan;
-      return { kind: 'device', plan };
+      return { kind: 'device', plan, constants };
     },
+    broadcast: (tensors) => compute.broadcast(tensors),
     sentBytes: async (steps) => sentBytes(opened, config.rank, steps),
     abort: () => {}, // Closing the compute thread cancels its collectives.
     close: async () => {},

@@ -2,12 +2,13 @@ import { digestState } from '../checkpoint/digest.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { allTensors, byteChunks, withoutSlots } from '../checkpoint/state-buffer.ts';
 import type { Start } from '../membership/generated/control.ts';
+import type { Backend } from './backend.ts';
 import type { ComputeLink } from './compute-link.ts';
 import type { Context } from './context.ts';
 import type { Group } from './group.ts';
 import { WorkerError } from './termination.ts';
 
-/** The stream starts with the counters of the state, as JSON padded to this size. The tensors follow. */
+/** The stream starts with the counters of the state, as JSON padded to this size. On CPUs, the tensors follow. */
 const headerBytes = 1024;
 
 /**
@@ -16,7 +17,7 @@ const headerBytes = 1024;
  */
 export async function broadcastState(
   { config: { rank }, log }: Context,
-  { group: { member, coordinator }, compute }: { group: Group; compute: ComputeLink },
+  { group: { member, coordinator }, backend, compute }: { group: Group; backend: Backend; compute: ComputeLink },
   local: TrainingState,
   { step, stateDigest, fetching }: Start,
 ): Promise<TrainingState> {
@@ -25,12 +26,14 @@ export async function broadcastState(
   // Every rank can compute the optimizer slots of step 0.
   const sent = step === 0 ? withoutSlots(allTensors(local)) : allTensors(local);
   const header = Buffer.from(JSON.stringify(counters).padEnd(headerBytes));
-  const chunks = [header, ...sent.flatMap(({ data }) => byteChunks(data))];
+  if (fetching.includes(rank)) log.info(`fetching rank 0's state of step ${step}: the local state differs`);
+  // All GPU ranks take part in NCCL's broadcast. Those that have rank 0's state receive the same bytes again.
+  await backend.broadcast?.(sent);
+  const chunks = [header, ...(backend.broadcast ? [] : sent.flatMap(({ data }) => byteChunks(data)))];
   if (!fetching.includes(rank)) {
     await (coordinator?.offerState(chunks, fetching) ?? member.fetchState([]));
     return local;
   }
-  log.info(`fetching rank 0's state of step ${step}: the local state differs`);
   await Promise.all([member.fetchState(chunks), step === 0 && compute.initialize({ state: local, slotsOnly: true })]);
   const state = { ...(JSON.parse(header.toString()) as typeof counters), tensors, frozen };
   if ((await digestState(state)).state === stateDigest) return state;

@@ -37,6 +37,7 @@ export class ComputeLink {
   readonly #thread: Worker;
   readonly #handlers: ComputeHandlers;
   readonly #built = Promise.withResolvers<BuildSummary>();
+  readonly #broadcastDone = Promise.withResolvers<void>();
   readonly #connected = Promise.withResolvers<Connected>();
   readonly #finished = Promise.withResolvers<Finished>();
   /** See AllReduceWatchdog. */
@@ -75,6 +76,12 @@ export class ComputeLink {
     this.#initialized = Promise.withResolvers();
     this.#post({ kind: 'initialize', ...request });
     return this.#initialized.promise;
+  }
+
+  /** Overwrites the tensors with rank 0's, through the GPUs. All ranks must call it concurrently, at most once. */
+  broadcast(tensors: TrainingState['tensors']): Promise<void> {
+    this.#post({ kind: 'broadcast', state: { step: 0, tensors } });
+    return this.#broadcastDone.promise;
   }
 
   /** Enables in-memory snapshots. Call before {@link train}. */
@@ -122,6 +129,7 @@ export class ComputeLink {
       void serveStore(this.#handlers.store, message).then((response) => this.#post(response));
     } else if (message.kind === 'built') this.#built.resolve(message);
     else if (message.kind === 'connected') this.#connected.resolve(message);
+    else if (message.kind === 'broadcastDone') this.#broadcastDone.resolve();
     else if (message.kind === 'initialized') this.#initialized.resolve(message);
     else if (message.kind === 'finished') this.#finished.resolve(message);
     else if (message.kind === 'failed') this.#fail(new WorkerError(message));

@@ -56,12 +56,17 @@ export async function rendezvous(
   const snapshot = offered === undefined ? undefined : { metadata: offered, port: retained.control?.port ?? 0 };
   const ranks = await member.sharePeerInfo({ ...backend.peerInfo, host: await group.host(), snapshot });
   const { built, constants: measured } = await backend.connect(ranks);
-  const constants = await member.shareConstants(measured);
+  // GPU ranks have already agreed on their table of times, through NCCL.
+  const constants = { ...measured, ...(await member.shareConstants(measured)) };
   const { order, algorithm } = config.communication;
-  const { buckets } = built;
+  const { buckets, awaitsAll } = built;
   const { worldSize, processesPerWorker: ranksPerHost } = config;
-  const plan = planAllReduce({ buckets, worldSize, ranksPerHost, constants, order, algorithm, ...backend.sizes });
-  const allReduce = await backend.open({ ...plan, propagatesNonFinite: Boolean(config.training.maxSkippedSteps) });
+  const settings = { order, algorithm, deterministic: config.training.deterministic, ...backend.sizes };
+  const plan = planAllReduce({ buckets, awaitsAll, worldSize, ranksPerHost, constants, ...settings });
+  const allReduce = await backend.open(
+    { ...plan, propagatesNonFinite: Boolean(config.training.maxSkippedSteps) },
+    constants,
+  );
 
   const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
     totalSteps(config.training, built.datasetSize, start);
@@ -103,7 +108,7 @@ export async function rendezvous(
     metadata: config.rank === 0 && retained.snapshots ? encodeMetadata({ ...local, history }) : undefined,
   });
   const common = { built, plan, constants, allReduce, isFinished: start.finished };
-  const state = await broadcastState(context, { group, compute }, local, start);
+  const state = await broadcastState(context, { group, backend, compute }, local, start);
   retained.buffer = buffer;
   if (config.rank > 0 && start.metadata !== undefined) {
     const shared = decodeMetadata(start.metadata);

@@ -1,5 +1,4 @@
 import type { AllReduce } from '../communication/all-reduce.ts';
-import { planDeviceAllReduce } from '../communication/device/plan.ts';
 import type { Bucket } from '../communication/types.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import { allBuckets } from '../compile/plan-counts.ts';
@@ -26,8 +25,5 @@ export function singleRankReducer(
   const { engine } = training.request;
   const buckets = allBuckets(training);
   if (engine.allReduce === undefined) return new HostReducer(engine, loopback(buckets));
-  const scheduled = buckets.map((bucket) => ({ ...bucket, collective: 'one-shot' as const, reason: 'one rank' }));
-  const plan = { worldSize: 1, ranksPerHost: 1, order: 'Priority' as const, chunkBytes: 0, buckets: scheduled };
-  engine.allReduce.prepare(planDeviceAllReduce(plan, 0));
-  return new DeviceReducer(engine, engine.allReduce);
+  return new DeviceReducer(engine, engine.allReduce, buckets);
 }

@@ -70,7 +70,9 @@ async function openGroup(
     });
     const { graph, buckets, optimizer, initial } = training;
     group.buckets = buckets;
-    const reducer = device ? new DeviceReducer(engine, device.allReduce) : new HostReducer(engine, group.onHost(rank));
+    const reducer = device
+      ? new DeviceReducer(engine, device.allReduce, buckets)
+      : new HostReducer(engine, group.onHost(rank));
     const weights = new Weights(engine, graph.variables, optimizer, worldSize, initial, 1);
     const ledger = openLedger(engine, graph, weights);
     const made = program.data(

@@ -3,7 +3,7 @@ import { type DelayCause, predictDelays } from '../communication/schedule/delay-
 import { planRoutes } from '../communication/schedule/routes.ts';
 import { bucketBytes } from '../communication/types.ts';
 import type { RecordedStep, Timeline } from './recorded-step.ts';
-import { betweenSeconds, layersOf, planOf, recordedSeconds, secondsIn } from './replay.ts';
+import { betweenSeconds, launchesOf, layersOf, planOf, recordedSeconds, secondsIn } from './replay.ts';
 
 /**
  * Reasons why a measured step exceeded the lower bound, in addition to the predicted causes:
@@ -24,7 +24,7 @@ export interface DelayBreakdown {
 export function delayBreakdown(timeline: Timeline, step: RecordedStep): DelayBreakdown {
   const plan = planOf(timeline);
   const { constants } = timeline;
-  const between = betweenSeconds(step);
+  const between = { betweenSeconds: betweenSeconds(step), launches: launchesOf(step) };
   const seconds = recordedSeconds(step);
   // The OS may preempt this rank while it sends, which inflates the copy time. `copies` therefore uses the shortest
   // recorded time, and the excess counts as `other`.

@@ -27,6 +27,8 @@ const reducedBucket = z.object({
   /** When the compute thread requested the result. It then blocked for `waitedMs`. */
   neededMs: ms,
   waitedMs: z.number(),
+  /** On a GPU, the collectives into which the bucket was cut. */
+  launches: z.array(z.object({ elements: z.int().min(0), startMs: ms, endMs: ms })).optional(),
   /** The peer that this rank waited for longest. */
   latest: z.object({ rank: z.int().min(0), waitedMs: z.number() }).optional(),
 });
@@ -48,6 +50,8 @@ export const timeline = z.object({
   worldSize: z.int().min(2),
   ranksPerHost: z.int().min(1),
   order: z.enum(['Priority', 'FIFO']) satisfies z.ZodType<AllReducePlan['order']>,
+  awaitsAll: z.boolean().optional(),
+  fixedChunkBytes: z.number().optional(),
   chunkBytes: z.number(),
   /** Calibrated at startup. */
   constants: z.object({
@@ -56,6 +60,11 @@ export const timeline = z.object({
     localBetaSecondsPerByte: z.number().optional(),
     gammaSecondsPerByte: z.number(),
     overheadSeconds: z.number(),
+    allReduceTimes: z
+      .array(z.object({ bytes: z.number(), seconds: z.number() }))
+      .min(1)
+      .readonly()
+      .optional(),
   }) satisfies z.ZodType<LinkConstants>,
   /** `layers[0]` is layer 1. */
   layers: z.array(z.object({ name: z.string(), gradientBytes: z.number() })),
@@ -64,7 +73,7 @@ export const timeline = z.object({
       layer: z.int().min(1),
       elements: z.int().min(0),
       elementBytes: z.int().min(1).optional(),
-      collective: z.enum(collectives),
+      collective: z.enum([...collectives, 'nccl']),
       reason: z.string(),
     }),
   ),

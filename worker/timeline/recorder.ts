@@ -96,9 +96,14 @@ export class StepRecorder {
           number,
           number,
         ];
-        const { busyMs = endMs - startMs, latest } = transfer;
+        const launches = transfer.launches?.map(({ elements, started, ended }) => {
+          return { elements, startMs: msOf(started), endMs: msOf(ended) };
+        });
+        const launchedMs = launches?.reduce((sum, launch) => sum + launch.endMs - launch.startMs, 0);
+        const { busyMs = launchedMs ?? endMs - startMs, latest } = transfer;
         const waitedMs = msOf(over) - neededMs;
-        return { readyMs: msOf(ready), startMs, endMs, busyMs, neededMs, waitedMs, ...(latest && { latest }) };
+        const common = { readyMs: msOf(ready), startMs, endMs, busyMs, neededMs, waitedMs };
+        return { ...common, ...(launches && { launches }), ...(latest && { latest }) };
       }),
     };
   }

@@ -53,11 +53,18 @@ export function recordedSeconds({ intervals }: RecordedStep): number {
 
 /** Reconstructs the recorded plan. A different `link` changes the slice size but not the collectives. */
 export function planOf(
-  { worldSize, ranksPerHost, order, chunkBytes, buckets, constants }: Timeline,
+  { worldSize, ranksPerHost, order, awaitsAll, fixedChunkBytes, chunkBytes, buckets, constants }: Timeline,
   link = constants,
 ): AllReducePlan {
   const numbered = buckets.map((bucket, id) => ({ ...bucket, id, parts: [] }));
-  return { worldSize, ranksPerHost, order, chunkBytes, sliceBytes: sliceBytesFor(link), buckets: numbered };
+  const sizes = { fixedChunkBytes, chunkBytes, sliceBytes: sliceBytesFor(link) };
+  return { worldSize, ranksPerHost, order, awaitsAll, ...sizes, buckets: numbered };
+}
+
+/** The launch order of a step on GPUs. Undefined on CPUs. */
+export function launchesOf({ buckets }: RecordedStep): StepOptions['launches'] {
+  const all = buckets.flatMap(({ launches = [] }, bucket) => launches.map((launch) => ({ ...launch, bucket })));
+  return all.length === 0 ? undefined : all.toSorted((a, b) => a.startMs - b.startMs);
 }
 
 /**
@@ -70,6 +77,7 @@ export function replay(timeline: Timeline, step: RecordedStep, changes: Changes 
   const policy = changes.policy ?? policyOf(plan);
   const options: StepOptions = { betweenSeconds: betweenSeconds(step) };
   if (changes.constants === undefined) options.secondsOf = measuredSeconds(timeline, plan, step);
+  if (changes.constants === undefined && policy === policyOf(plan)) options.launches = launchesOf(step);
   return predictStep(layersOf(timeline, step), plan, constants, policy, options);
 }
 
@@ -78,7 +86,7 @@ function measuredSeconds({ constants }: Timeline, plan: AllReducePlan, { buckets
   const routes = planRoutes(plan, 1);
   return ({ id, collective, ...size }: ScheduledBucket): number => {
     const { readyMs, endMs, busyMs, neededMs, waitedMs } = buckets[id]!;
-    if (routes[id]?.by === 'channels') return busyMs / 1000;
+    if (collective === 'nccl' || routes[id]?.by === 'channels') return busyMs / 1000;
     // The compute thread reads small buckets only when it needs them. Any wait means that a peer sent late.
     const formula = allReduceSeconds(collective, bucketBytes(size), plan, constants);
     if (waitedMs / 1000 <= formula) return formula;

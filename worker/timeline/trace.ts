@@ -27,15 +27,17 @@ export function traceOf(timeline: Timeline, step: RecordedStep): object {
     const name = `${activities[kind]} ${nameOf(layer)}`.trimEnd();
     return { ph: 'X', cat: kind, name, ...track, ts: us(startMs), dur: us(endMs) - us(startMs) };
   });
-  const transfers = step.buckets.flatMap(({ readyMs, startMs, endMs, latest }, id) => {
+  const transfers = step.buckets.flatMap(({ readyMs, startMs, endMs, latest, launches = [{ startMs, endMs }] }, id) => {
     const { collective, reason, ...size } = timeline.buckets[id]!;
     const common = { cat: 'gradients', id, ...track };
     const lifetime = { ...common, name: `bucket ${id}: ${bucketLabel(timeline, id)}` };
     const link = { ...common, name: collective };
     return [
       { ph: 'b', ...lifetime, ts: us(readyMs), args: { bytes: bucketBytes(size), collective, reason, latest } },
-      { ph: 'b', ...link, ts: us(startMs) },
-      { ph: 'e', ...link, ts: us(endMs) },
+      ...launches.flatMap((launch) => [
+        { ph: 'b', ...link, ts: us(launch.startMs) },
+        { ph: 'e', ...link, ts: us(launch.endMs) },
+      ]),
       { ph: 'e', ...lifetime, ts: us(endMs) },
     ];
   });

@@ -13,20 +13,12 @@ import { allReduceSeconds } from '../../../worker/communication/schedule/cost.ts
 import { planAllReduce, sizes } from '../../../worker/communication/schedule/plan.ts';
 import type { TransportSetting } from '../../../worker/communication/transport/choose.ts';
 import type { AllReducePlan, Collective, LinkConstants, ScheduledBucket } from '../../../worker/communication/types.ts';
-import type { EngineSettings } from '../../../worker/engine/engine.ts';
-import { type BenchDocument, machineWith, median } from '../document.ts';
-import { deviceOption, engineOptions } from '../engine-options.ts';
-import type { ToRank } from '../rank-messages.ts';
+import { type BenchDocument, median, thisMachine } from '../document.ts';
 import { type RankProcess, startRanks } from '../ranks.ts';
-import { onSharedGpu } from '../shared-gpu.ts';
-import { rankEnvironment } from '../train/distributed.ts';
 import { compareBackends } from './compare-backends.ts';
 import { referenceSum } from './reference.ts';
 
 export interface Settings {
-  device: EngineSettings['device'];
-  /** All ranks use the first GPU. */
-  isGpuShared: boolean;
   worldSize: number;
   bytes: number[];
   repeats: number;
@@ -41,7 +33,7 @@ export interface Settings {
 interface Result {
   worldSize: number;
   bytes: number;
-  transport: Lowercase<TransportSetting> | 'nccl';
+  transport: Lowercase<TransportSetting>;
   channels: number;
   collective: Collective;
   /** Whether `communication.algorithm: Auto` selects this collective. */
@@ -60,47 +52,33 @@ interface Result {
 export async function run(argv: string[]): Promise<void> {
   const settings = parse(argv);
   if (settings.transports.length > 1 || settings.gloo !== undefined) await compareBackends(settings);
-  else if (settings.isGpuShared) await onSharedGpu(settings.worldSize, process.env, (env) => measureAll(settings, env));
-  else await measureAll(settings, process.env);
+  else await measureAll(settings);
 }
 
-async function measureAll(settings: Settings, env: NodeJS.ProcessEnv): Promise<void> {
-  const { device, worldSize, channels } = settings;
-  const script =
-    device === 'gpu'
-      ? new URL('./allreduce-gpu-rank.ts', import.meta.url)
-      : new URL('./allreduce-rank.ts', import.meta.url);
-  const envOf = (rank: number) => rankEnvironment(settings, rank, env, availableParallelism());
-  const ranks = await startRanks({ worldSize, channels, script, envOf, transport: settings.transports[0] });
+async function measureAll(settings: Settings): Promise<void> {
+  const { worldSize, channels } = settings;
+  const ranks = await startRanks({ worldSize, channels, transport: settings.transports[0] });
   try {
-    const constants = await calibrate(ranks, device);
+    const constants = await calibrate(ranks);
     await warmUp(ranks, settings, constants);
     const results: Result[] = [];
     for (const bytes of settings.bytes) results.push(...(await measure(ranks, settings, constants, bytes)));
-    await print(settings, constants, results);
+    print(settings, constants, results);
     await Promise.all(ranks.map((rank) => rank.request({ kind: 'close' }, 'closed')));
   } finally {
     await Promise.all(ranks.map((rank) => rank.kill()));
   }
 }
 
-export async function calibrate(ranks: readonly RankProcess[], device: Settings['device']): Promise<LinkConstants> {
-  const order = device === 'gpu' ? await uniqueIdOf(ranks[0]!) : ({ kind: 'calibrate' } as const);
-  const measured = await Promise.all(ranks.map((rank) => rank.request(order, 'constants')));
+export async function calibrate(ranks: readonly RankProcess[]): Promise<LinkConstants> {
+  const measured = await Promise.all(ranks.map((rank) => rank.request({ kind: 'calibrate' }, 'constants')));
   return mergeConstants(measured.map((response) => response.constants));
-}
-
-async function uniqueIdOf(rank0: RankProcess): Promise<ToRank> {
-  const { uniqueId } = await rank0.request({ kind: 'get-unique-id' }, 'unique-id');
-  return { kind: 'connect-gpus', uniqueId, timeoutMs: 30_000 };
 }
 
 function parse(argv: string[]): Settings {
   const { values } = parseArgs({
     args: argv,
     options: {
-      device: engineOptions.device,
-      'share-gpu': { type: 'boolean', default: false },
       'world-size': { type: 'string', default: '4' },
       bytes: { type: 'string', default: '4096,65536,1048576,16777216' },
       repeats: { type: 'string', default: '10' },
@@ -119,8 +97,6 @@ function parse(argv: string[]): Settings {
     return value;
   };
   const settings = {
-    device: deviceOption(values.device),
-    isGpuShared: values['share-gpu'],
     worldSize: integer('world-size', values['world-size'], 1, 64),
     bytes: values.bytes.split(',').map((text) => integer('bytes', text, 4, 256 << 20)),
     repeats: integer('repeats', values.repeats, 1, 10_000),
@@ -135,7 +111,6 @@ function parse(argv: string[]): Settings {
     json: values.json,
   };
   for (const bytes of settings.bytes) if (bytes % 4 !== 0) problems.push(`--bytes ${bytes}: expected a multiple of 4`);
-  if (settings.isGpuShared && settings.device === 'cpu') problems.push('--share-gpu needs --device gpu');
   if (problems.length > 0) throw new RangeError(problems.join('\n'));
   return settings;
 }
@@ -154,7 +129,7 @@ export function planOf(
     constants,
     order: 'Priority',
     algorithm: 'Auto',
-    ...sizes[settings.device],
+    ...sizes.cpu,
   } as const;
   const bucketOf = (elements: number) => ({ id: 0, layer: 0, elements, parts: [] });
   const plan = planAllReduce({ ...inputs, buckets: [bucketOf(16), bucketOf(bytes / 4)] });
@@ -183,7 +158,7 @@ async function measure(
   constants: LinkConstants,
   bytes: number,
 ): Promise<Result[]> {
-  const { device, worldSize, channels, repeats, transports } = settings;
+  const { worldSize, channels, repeats, transports } = settings;
   const sum = createHash('sha256')
     .update(referenceSum(worldSize, 0, 1, bytes / 4))
     .digest('hex');
@@ -201,7 +176,7 @@ async function measure(
     return {
       worldSize,
       bytes,
-      transport: device === 'gpu' ? 'nccl' : (transports[0]!.toLowerCase() as Lowercase<TransportSetting>),
+      transport: transports[0]!.toLowerCase() as Lowercase<TransportSetting>,
       channels,
       collective,
       isChosen: collective === chosen,
@@ -213,12 +188,8 @@ async function measure(
   });
 }
 
-async function print(
-  { json, ...settings }: Settings,
-  constants: LinkConstants,
-  results: readonly Result[],
-): Promise<void> {
-  const machine = await machineWith(settings.device);
+function print({ json, ...settings }: Settings, constants: LinkConstants, results: readonly Result[]): void {
+  const machine = thisMachine();
   if (json) {
     const document: BenchDocument<Result> = {
       bench: 'allreduce',
@@ -230,7 +201,7 @@ async function print(
     console.log(JSON.stringify(document));
     return;
   }
-  const on = settings.device === 'gpu' ? (machine.gpu ?? 'a GPU') : `${machine.cores} cores of ${machine.cpu}`;
+  const on = `${machine.cores} cores of ${machine.cpu}`;
   console.log(`${settings.worldSize} ranks, ${settings.channels} channel(s) each, on ${on}`);
   console.log(`medians of ${settings.repeats}, slowest rank; * selected by Auto\n`);
   const row = (...cells: string[]) =>

@@ -69,7 +69,7 @@ export async function compareBackends(settings: Settings): Promise<void> {
 async function ours(settings: Settings, transport: Settings['transports'][number]): Promise<Backend> {
   const { worldSize, channels, repeats } = settings;
   const ranks = await startRanks({ worldSize, channels, transport });
-  const constants = await calibrate(ranks, 'cpu');
+  const constants = await calibrate(ranks);
   await warmUp(ranks, settings, constants);
   const time = async (size: number) => {
     const plan = planOf(settings, size, constants);
@@ -87,7 +87,7 @@ async function ours(settings: Settings, transport: Settings['transports'][number
 }
 
 function glooBackend({ worldSize, bytes, repeats }: Settings, python: string): Backend {
-  const options = ['--device', 'cpu', '--world-size', worldSize, '--repeats', repeats, '--bytes', ...bytes].map(String);
+  const options = ['--world-size', worldSize, '--repeats', repeats, '--bytes', ...bytes].map(String);
   const measure = async () => {
     const { stdout } = await promisify(execFile)(python, [script, ...options]).catch(({ message }: Error) => {
       const why = message.trim().split('\n').at(-1);

@@ -1,8 +1,9 @@
 /** Runs the emulated job in an isolated network namespace; see network.ts. */
+
+import { buildNetwork, payloadBytesPerSecond } from '../network.ts';
 import { startRanks } from '../ranks.ts';
 import type { Settings } from './main.ts';
 import { measureSteps } from './measure.ts';
-import { buildNetwork, payloadBytesPerSecond } from './network.ts';
 import { profiles } from './profiles.ts';
 
 process.once('disconnect', () => process.exit());

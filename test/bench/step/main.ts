@@ -1,8 +1,8 @@
 /** `npm run bench -- step`: measures step time under several communication policies over rate-limited links. */
 import { parseArgs } from 'node:util';
 import { type BenchDocument, thisMachine } from '../document.ts';
+import { missingForNetwork, runIsolated } from '../network.ts';
 import type { MeasuredPolicy, MeasuredSteps } from './measure.ts';
-import { missingForNetwork, runIsolated } from './network.ts';
 import { type PolicyName, policies, policyNames } from './policies.ts';
 import { profiles } from './profiles.ts';
 

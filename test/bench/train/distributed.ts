@@ -3,13 +3,12 @@ import { availableParallelism } from 'node:os';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { mergeConstants } from '../../../worker/communication/calibrate.ts';
 import { planAllReduce, sizes } from '../../../worker/communication/schedule/plan.ts';
-import type { AllReducePlan } from '../../../worker/communication/types.ts';
-import type { PlanSummary } from '../../../worker/compile/summary.ts';
+import type { AllReducePlan, LinkConstants } from '../../../worker/communication/types.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import type { ProgramSource } from '../../../worker/program/load.ts';
 import { gpuOf } from '../../../worker/rank/processes/gpu.ts';
-import type { ComputeOverrides, ToRank, TrainedRank } from '../rank-messages.ts';
-import { RankError, type RankProcess, startRanks } from '../ranks.ts';
+import type { BuiltRank, ComputeOverrides, ToRank, TrainedRank } from '../rank-messages.ts';
+import { RankError, type RankPlacement, type RankProcess, startRanks } from '../ranks.ts';
 
 export interface DistributedOptions extends EngineSettings, ComputeOverrides {
   source: ProgramSource;
@@ -28,11 +27,18 @@ export interface DistributedOptions extends EngineSettings, ComputeOverrides {
   warmupSteps: number;
   /** All ranks use the first GPU. */
   isGpuShared: boolean;
+  /** Emulated nodes, over which the ranks are spread evenly. By default, all ranks are on this one. */
+  nodes?: readonly RankPlacement[];
+  order?: AllReducePlan['order'];
+  /** Called after calibration, just before the first step. */
+  onConnected?: () => void;
 }
 
 export interface DistributedResult {
   predictedPeakBytes: number;
+  work: BuiltRank['work'];
   plan: AllReducePlan;
+  constants: LinkConstants;
   ranks: readonly TrainedRank[];
 }
 
@@ -72,25 +78,33 @@ async function trainGroups(
   try {
     for (const worldSize of sizes) {
       const before = groups.flatMap(({ ranks }) => ranks).length;
-      const envOf = (rank: number) =>
-        rankEnvironment({ ...options, worldSize: processes }, before + rank, env, availableParallelism());
+      const nodeOf = (rank: number) => Math.floor((rank * (options.nodes?.length ?? 1)) / worldSize);
+      const envOf = (rank: number) => ({
+        ...rankEnvironment({ ...options, worldSize: processes }, before + rank, env, availableParallelism()),
+        ...(options.nodes && { NCCL_HOSTID: `node${nodeOf(rank)}` }),
+      });
+      const placements = options.nodes && Array.from({ length: worldSize }, (_, rank) => options.nodes![nodeOf(rank)]!);
       const ranks = await startRanks({
         worldSize,
         channels: options.channels,
         timeoutMs: 1000 * timeoutSeconds,
         script,
         envOf,
+        ...(placements && { placements }),
       });
       groups.push({ ranks, options: { ...options, worldSize } });
     }
     const built = await Promise.all(groups.map((group, at) => build(group.ranks, group.options, at === 0)));
+    options.onConnected?.();
     // First steps differ by seconds, and no all-reduce aligns independent processes.
     const independent = groups.flatMap(({ ranks }, at) =>
       ranks.length === 1 ? [{ rank: ranks[0]!, ...built[at]! }] : [],
     );
     const { warmupSteps, steps } = options;
     await Promise.all(
-      independent.map(({ rank, plan }) => rank.request({ kind: 'warm-up', plan, warmupSteps, steps }, 'warm')),
+      independent.map(({ rank, plan, constants }) =>
+        rank.request({ kind: 'warm-up', plan, constants, warmupSteps, steps }, 'warm'),
+      ),
     );
     return await Promise.all(groups.map(({ ranks }, at) => trainOn(ranks, built[at] as BuiltGroup)));
   } catch (error) {
@@ -105,7 +119,7 @@ async function trainGroups(
   }
 }
 
-type BuiltGroup = Pick<DistributedResult, 'plan' | 'predictedPeakBytes'>;
+type BuiltGroup = Omit<DistributedResult, 'ranks'>;
 
 async function build(
   ranks: readonly RankProcess[],
@@ -130,25 +144,27 @@ async function build(
       ),
     ),
   );
-  const { buckets, uniqueId } = built[0]!;
+  const { uniqueId, built: first } = built[0]!;
   const connect: ToRank =
     uniqueId === undefined
       ? { kind: 'calibrate' }
       : { kind: 'connect-gpus', uniqueId, timeoutMs: 1000 * timeoutSeconds };
   const connected = await Promise.all(ranks.map((rank) => rank.request(connect, 'constants')));
-  const [first, ...others] = built.map((each) => each.planned) as [PlanSummary, ...PlanSummary[]];
-  if (others.some(({ planHash }) => planHash !== first.planHash)) {
+  if (built.some((each) => each.built.planHash !== first.planHash)) {
     throw new Error('the ranks compiled different step plans');
   }
-  const constants = mergeConstants(connected.map((response) => response.constants));
-  const { order, algorithm } = communication;
-  const ranksPerHost = device === 'gpu' ? worldSize : 1;
-  const plan = planAllReduce({ buckets, worldSize, ranksPerHost, constants, order, algorithm, ...sizes[device] });
-  return { plan, predictedPeakBytes: first.predictedPeakBytes };
+  const constants = { ...connected[0]!.constants, ...mergeConstants(connected.map((each) => each.constants)) };
+  const { buckets, awaitsAll, work, predictedPeakBytes } = first;
+  const ranksPerHost = device === 'gpu' ? worldSize / (options.nodes?.length ?? 1) : 1;
+  const schedule = { algorithm: communication.algorithm, order: options.order ?? communication.order, deterministic };
+  const plan = planAllReduce({ buckets, awaitsAll, worldSize, ranksPerHost, constants, ...schedule, ...sizes[device] });
+  return { plan, constants, work, predictedPeakBytes };
 }
 
 async function trainOn(ranks: readonly RankProcess[], built: BuiltGroup): Promise<DistributedResult> {
-  const trained = await Promise.all(ranks.map((rank) => rank.request({ kind: 'train', plan: built.plan }, 'trained')));
+  const trained = await Promise.all(
+    ranks.map((rank) => rank.request({ kind: 'train', plan: built.plan, constants: built.constants }, 'trained')),
+  );
   await Promise.all(ranks.map((rank) => rank.request({ kind: 'close' }, 'closed')));
   return { ...built, ranks: trained.map(({ result }) => result) };
 }

@@ -36,7 +36,6 @@ await runRank(async (command, channels) => {
     case 'steps':
     case 'emulate':
     case 'time':
-    case 'get-unique-id':
     default:
       throw new Error(`the training benchmark does not support the ${command.kind} command`);
   }
@@ -55,9 +54,12 @@ async function build({ config, engine, settings, overrides, compiles }: Command<
     onFailure: failure.fail,
   });
   built = await compute.build(config, engine, settings);
-  const { buckets, planHash, predictedPeakBytes, choices, device } = built;
-  const planned = { planHash, predictedPeakBytes, choices };
-  return { kind: 'built', buckets, planned, uniqueId: device?.uniqueId };
+  const { buckets, awaitsAll, work = [], planHash, predictedPeakBytes, device } = built;
+  return {
+    kind: 'built',
+    built: { buckets, awaitsAll, work, planHash, predictedPeakBytes },
+    uniqueId: device?.uniqueId,
+  };
 }
 
 async function connectGpus({ uniqueId, timeoutMs }: Command<'connect-gpus'>): Promise<FromRank> {
@@ -66,14 +68,16 @@ async function connectGpus({ uniqueId, timeoutMs }: Command<'connect-gpus'>): Pr
   return { kind: 'constants', constants };
 }
 
-async function start({ plan }: Command<'train' | 'warm-up'>, channels: Channels): Promise<Finished> {
+async function start({ plan, constants }: Command<'train' | 'warm-up'>, channels: Channels): Promise<Finished> {
   if (compute === undefined || built === undefined) throw new Error('train must follow build');
   channels.onFailure(failure.fail);
   const state = allocateState(built.layout);
   await compute.initialize({ state });
   return compute.train(
     state,
-    built.device === undefined ? { kind: 'host', shared: await channels.open(plan) } : { kind: 'device', plan },
+    built.device === undefined
+      ? { kind: 'host', shared: await channels.open(plan) }
+      : { kind: 'device', plan, constants },
   );
 }
 

@@ -10,11 +10,12 @@ import * as twoShot from './two-shot.ts';
  * throws RangeError unless `worldSize` is a power of two.
  */
 export function programOf(collective: Collective, shape: CollectiveShape): readonly Step[] {
+  if (collective === 'nccl') throw new RangeError('NCCL runs its own algorithms');
   if (shape.phase !== undefined) return shape.phase === 'reduce-scatter' ? reduceScatter(shape) : allGather(shape);
   return programs[collective](shape);
 }
 
-const programs: Readonly<Record<Collective, (shape: CollectiveShape) => Step[]>> = {
+const programs: Readonly<Record<Exclude<Collective, 'nccl'>, (shape: CollectiveShape) => Step[]>> = {
   'one-shot': oneShot.program,
   'recursive-doubling': recursiveDoubling.program,
   'two-shot': twoShot.program,

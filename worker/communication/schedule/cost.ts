@@ -1,5 +1,5 @@
 import { hasHostGroups } from '../collective/groups.ts';
-import type { Collective, LinkConstants, Ranks, RanksAndChunks } from '../types.ts';
+import type { AllReduceTime, Collective, LinkConstants, Ranks, RanksAndChunks } from '../types.ts';
 
 /**
  * Duration of an all-reduce of `bytes` on idle links. See docs/concepts/algorithms.md for the formulas.
@@ -22,6 +22,10 @@ export function allReduceSeconds(
   /** Seconds to send a byte to every other rank. */
   const toAll = (worldSize - local) * beta + (local - 1) * localBeta;
   switch (collective) {
+    case 'nccl':
+      return constants.allReduceTimes
+        ? interpolate(constants.allReduceTimes, bytes)
+        : ncclSeconds(bytes, { worldSize, ranksPerHost: local }, constants);
     case 'one-shot':
       return alpha + 2 * peers * o + bytes * (toAll + peers * gamma);
     case 'recursive-doubling': {
@@ -41,9 +45,47 @@ export function allReduceSeconds(
   }
 }
 
+/** The bytes by which nccl-tests defines the bus bandwidth of an all-reduce: those that each rank of a ring sends. */
+export function busBytes(bytes: number, worldSize: number): number {
+  return (2 * (worldSize - 1) * bytes) / worldSize;
+}
+
+/** Linear between the measured sizes, constant below them, and proportional to size above them. */
+function interpolate(times: readonly AllReduceTime[], bytes: number): number {
+  const at = times.findIndex((time) => time.bytes >= bytes);
+  if (at === 0) return times[0]!.seconds;
+  if (at < 0) return (bytes * times.at(-1)!.seconds) / times.at(-1)!.bytes;
+  const [low, high] = [times[at - 1]!, times[at]!];
+  return low.seconds + ((bytes - low.bytes) * (high.seconds - low.seconds)) / (high.bytes - low.bytes);
+}
+
+/**
+ * The faster of NCCL's ring and tree, with the hop counts of its tuning model (src/graph/tuning.cc). Each GPU leads a
+ * ring out of its node, so a node's links add up. A hop takes α between nodes, and o within one. The tree, with its
+ * low-latency protocol, has half the bandwidth.
+ */
+function ncclSeconds(bytes: number, { worldSize, ranksPerHost }: Ranks, constants: LinkConstants): number {
+  const { alphaSeconds: alpha, betaSecondsPerByte: beta, overheadSeconds: o } = constants;
+  const { localBetaSecondsPerByte: localBeta = beta } = constants;
+  const hosts = worldSize / ranksPerHost;
+  const busBeta = Math.max(hosts > 1 ? beta / ranksPerHost : 0, ranksPerHost > 1 ? localBeta : 0);
+  const sending = busBytes(bytes, worldSize) * busBeta;
+  const ring = 2 * (hosts - 1) * alpha + 2 * (worldSize - hosts) * o + sending;
+  const tree = 2 * Math.log2(hosts) * alpha + 2 * (ranksPerHost - 1) * o + 2 * sending;
+  return Math.min(ring, tree);
+}
+
+/** The same link without latency. */
+export function withoutLatency(constants: LinkConstants): LinkConstants {
+  const largest = constants.allReduceTimes?.at(-1);
+  const allReduceTimes = largest && [{ bytes: 0, seconds: 0 }, largest];
+  return { ...constants, alphaSeconds: 0, overheadSeconds: 0, allReduceTimes };
+}
+
 /** Lower bound on the link time of any collective. With several hosts, only the inter-host link counts. */
 export function minSeconds(bytes: number, { worldSize, ranksPerHost }: Ranks, constants: LinkConstants): number {
   const { betaSecondsPerByte, localBetaSecondsPerByte = betaSecondsPerByte } = constants;
+  if (constants.allReduceTimes) return busBytes(bytes, worldSize) * betaSecondsPerByte;
   const hosts = worldSize / ranksPerHost;
   return hosts > 1
     ? ((2 * (hosts - 1)) / worldSize) * bytes * betaSecondsPerByte

@@ -1,11 +1,12 @@
 import type { AllReducePlan, LinkConstants } from '../types.ts';
-import { type Layer, lowerBoundForLink, type Policy, predictStep } from './predict-step.ts';
+import { withoutLatency } from './cost.ts';
+import { type Layer, lowerBoundForLink, type Policy, predictStep, type StepOptions } from './predict-step.ts';
 
 /**
  * Reasons why a step exceeds the lower bound:
  * - `latency`: per-message latency and CPU overhead
  * - `reduction`: time spent summing gradients
- * - `order`: the order in which buckets are sent
+ * - `order`: the order in which buckets are sent, or an update that needs all of them
  * - `algorithm`: one-shot and recursive doubling send more bytes than two-shot
  * - `bucketing`: a bucket is sent only once its last gradient is ready
  */
@@ -23,18 +24,23 @@ export function predictDelays(
   layers: readonly Layer[],
   plan: AllReducePlan,
   constants: LinkConstants,
-  betweenSeconds = 0,
+  { betweenSeconds = 0, launches }: Omit<StepOptions, 'secondsOf'> = {},
 ): PredictedDelays {
   const policy = policyOf(plan);
-  const noMessages = { ...constants, alphaSeconds: 0, overheadSeconds: 0 };
+  const noMessages = withoutLatency(constants);
   const bandwidthOnly = { ...noMessages, gammaSecondsPerByte: 0 };
-  const split = { ...plan, buckets: plan.buckets.map((bucket) => ({ ...bucket, collective: 'two-shot' as const })) };
-  const options = { betweenSeconds };
+  const buckets = plan.buckets.map((bucket) =>
+    bucket.collective === 'nccl' ? bucket : { ...bucket, collective: 'two-shot' as const },
+  );
+  const best = { ...plan, awaitsAll: false };
+  const options = { betweenSeconds, launches };
   const predicted = predictStep(layers, plan, constants, policy, options).seconds;
   const withoutMessages = predictStep(layers, plan, noMessages, policy, options).seconds;
   const withoutReduction = predictStep(layers, plan, bandwidthOnly, policy, options).seconds;
-  const inBestOrder = predictStep(layers, plan, bandwidthOnly, 'scheduled', options).seconds;
-  const withFewestBytes = predictStep(layers, split, bandwidthOnly, 'scheduled', options).seconds;
+  const inBestOrder = predictStep(layers, best, bandwidthOnly, 'scheduled', { betweenSeconds }).seconds;
+  const withFewestBytes = predictStep(layers, { ...best, buckets }, bandwidthOnly, 'scheduled', {
+    betweenSeconds,
+  }).seconds;
   const lowerBoundSeconds = lowerBoundForLink(layers, plan, constants, betweenSeconds);
   return {
     lowerBoundSeconds,

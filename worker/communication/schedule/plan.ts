@@ -1,6 +1,7 @@
 import { type AllReducePlan, type Bucket, bucketBytes, type LinkConstants, type ScheduledBucket } from '../types.ts';
 import { type AlgorithmSetting, candidates, chooseCollective } from './choose.ts';
 import { allReduceSeconds } from './cost.ts';
+import { fixedChunkBytes } from './launches.ts';
 import { computeThreadBytes, sliceBytesFor } from './routes.ts';
 
 export interface AllReduceInputs {
@@ -12,6 +13,12 @@ export interface AllReduceInputs {
   constants: LinkConstants;
   order: AllReducePlan['order'];
   algorithm: AlgorithmSetting;
+  /** See {@link AllReducePlan.awaitsAll}. */
+  awaitsAll?: boolean | undefined;
+  /** Defaults to `cpu`. GPUs use NCCL, and ignore the settings of algorithms, messages and threads. */
+  device?: 'cpu' | 'gpu';
+  /** CPUs always are. */
+  deterministic?: boolean | undefined;
   /**
    * Maximum message size. The default depends on link bandwidth. On CPUs it must be a multiple of 64 and at most 512
    * KiB, since a socket must buffer three messages (collective/two-shot.ts).
@@ -32,16 +39,25 @@ function chunkBytesFor({ betaSecondsPerByte }: LinkConstants): number {
   return betaSecondsPerByte < 4e-9 ? 256 << 10 : 128 << 10;
 }
 
-/** Size settings per device type. GPUs send whole buckets and do not use host threads. */
-export const sizes: Readonly<Record<'cpu' | 'gpu', Pick<AllReduceInputs, 'chunkBytes' | 'computeThreadBytes'>>> = {
+/** Settings per device type. */
+export const sizes: Readonly<Record<'cpu' | 'gpu', Pick<AllReduceInputs, 'device' | 'computeThreadBytes'>>> = {
   cpu: { computeThreadBytes },
-  gpu: { chunkBytes: 2 ** 32 },
+  gpu: { device: 'gpu' },
 };
 
 /** Plans the all-reduce. All ranks need the same plan, so it depends only on inputs agreed during rendezvous. */
 export function planAllReduce(inputs: AllReduceInputs): AllReducePlan {
   const { buckets, worldSize, constants, order, algorithm, chunkBytes = chunkBytesFor(constants) } = inputs;
   const ranks = { worldSize, ranksPerHost: inputs.ranksPerHost ?? 1, chunkBytes };
+  const common = { ...ranks, order, ...(inputs.awaitsAll && { awaitsAll: true }) };
+  if (inputs.device === 'gpu') {
+    const reason = 'NCCL chooses the algorithm by size and topology';
+    return {
+      ...common,
+      ...(inputs.deterministic && { fixedChunkBytes: fixedChunkBytes(buckets) }),
+      buckets: buckets.map((bucket) => ({ ...bucket, collective: 'nccl', reason })),
+    };
+  }
   let remainingBytes = algorithm === 'Auto' && worldSize > 1 ? (inputs.computeThreadBytes ?? 0) : 0;
   // Using channels wakes the comm threads of all ranks, which in turn wake the compute threads. That costs about as
   // much as an empty all-to-all.
@@ -57,5 +73,5 @@ export function planAllReduce(inputs: AllReduceInputs): AllReducePlan {
     remainingBytes -= bytes;
     return { ...bucket, collective: 'one-shot', reason: 'small enough to reduce on the compute thread' };
   });
-  return { ...ranks, order, sliceBytes: sliceBytesFor(constants), buckets: chosen };
+  return { ...common, sliceBytes: sliceBytesFor(constants), buckets: chosen };
 }

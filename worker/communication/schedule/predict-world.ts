@@ -1,21 +1,10 @@
-import type { AllReducePlan, Bucket, LinkConstants } from '../types.ts';
-import type { AlgorithmSetting } from './choose.ts';
 import { type DelayCause, policyOf, predictDelays } from './delay-causes.ts';
-import { planAllReduce } from './plan.ts';
+import { type AllReduceInputs, planAllReduce } from './plan.ts';
 import { type Layer, type Policy, type PredictedStep, predictStep } from './predict-step.ts';
 
 /** Inputs for predicting the step time at any world size. */
-export interface ScalingInputs {
+export interface ScalingInputs extends Omit<AllReduceInputs, 'worldSize'> {
   layers: readonly Layer[];
-  buckets: readonly Bucket[];
-  constants: LinkConstants;
-  /** See {@link planAllReduce}. */
-  ranksPerHost?: number;
-  order: AllReducePlan['order'];
-  algorithm: AlgorithmSetting;
-  /** See {@link planAllReduce}. */
-  computeThreadBytes?: number;
-  chunkBytes?: number;
 }
 
 export interface PredictedWorld extends PredictedStep {

@@ -2,7 +2,7 @@
  * The reduction order: ((0+1)+(2+3))+((4+5)+(6+7)). It is independent of collective, bucket size and arrival order. The
  * left subtree of n ranks has the largest power of two below n.
  *
- * Tests check the kernels against this definition: reduce/tree-sum.as for CPUs, the XLA addon's kernels.cu for GPUs.
+ * Tests check the kernel, reduce/tree-sum.as, against this definition.
  */
 export type SumTree = number | readonly [SumTree, SumTree];
 

@@ -3,11 +3,11 @@ import type { Plan } from '../../memory/plan.ts';
 interface Footprint {
   plan: Pick<Plan, 'peak' | 'baseBytes'>;
   validation?: { evaluation: { extraBytes: number } } | undefined;
-  gpu: { receiveBytes: number } | undefined;
+  device: 'cpu' | 'gpu';
 }
 
 /** Peak live bytes on this rank, across training and validation. */
-export function plannedPeakBytes({ plan, validation }: Omit<Footprint, 'gpu'>): number {
+export function plannedPeakBytes({ plan, validation }: Omit<Footprint, 'device'>): number {
   return Math.max(plan.peak.bytes, plan.baseBytes + (validation?.evaluation.extraBytes ?? 0));
 }
 
@@ -22,5 +22,5 @@ function allocatorMargin(plannedBytes: number): number {
 /** The predicted peak, which the budget limits: exact on a CPU, and a bound for the allocator's peak on a GPU. */
 export function peakBytes(training: Footprint): number {
   const planned = plannedPeakBytes(training);
-  return training.gpu === undefined ? planned : planned + allocatorMargin(planned) + training.gpu.receiveBytes;
+  return training.device === 'cpu' ? planned : planned + allocatorMargin(planned);
 }

@@ -72,7 +72,7 @@ export class EmulatedAllReduce {
       library: 'none',
       getUniqueId: () => new Uint8Array(),
       connect: () => {},
-      prepare: () => {},
+      broadcast: () => {},
       allocate: (types) => engine.compiler?.allocateGradients(types) ?? [],
       startFromHost: (bucket, values) => {
         host().outgoing(bucket).set(values);
@@ -82,7 +82,7 @@ export class EmulatedAllReduce {
         host().await(bucket);
         return host().reduced(bucket).slice();
       },
-      start: (bucket, tensor, first) => {
+      start: ({ bucket, first }, tensor) => {
         const now = { tensor, first, round: (started.get(bucket)?.round ?? 0) + 1 };
         const gradient = this.#read(engine, bucket, now);
         this.#submit({ bucket, round: now.round, rank }, gradient);

@@ -23,7 +23,7 @@ export function openXlaEngine(settings: EngineSettings): Engine {
     client,
     executables,
     settings,
-    settings.device === 'gpu' ? new NcclAllReduce(client) : undefined,
+    settings.device === 'gpu' ? new NcclAllReduce(client, settings) : undefined,
   );
 }
 

@@ -1,22 +1,23 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { SharedAllReduce } from '../../communication/all-reduce.ts';
-import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
+import type { LinkConstants } from '../../communication/types.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import type { CompileProgress } from '../../engine/compiler.ts';
 import type { AllReduceWatchdog } from '../../engine/device-all-reduce.ts';
 import type { EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
 import type { DownloadProgress } from '../../model-files/hugging-face/hub/repository.ts';
+import type { DeviceSchedule } from '../../step/device-reducer.ts';
 import type { Finished, TrainingEvent } from '../../step/messages.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
 import { type Initialized, type InitializeRequest } from './initialize.ts';
 import type { StoreRequest, StoreResponse } from './store-proxy.ts';
 
 /** Gradients are reduced either by host threads or directly between GPUs. */
-export type GradientAllReduce = { kind: 'host'; shared: SharedAllReduce } | { kind: 'device'; plan: AllReducePlan };
+export type GradientAllReduce = { kind: 'host'; shared: SharedAllReduce } | ({ kind: 'device' } & DeviceSchedule);
 
-/** Main thread → compute thread. Order: build, connect (GPU all-reduce only), initialize, start, and stop. */
+/** Main thread → compute thread. Order: build, connect (GPUs), initialize, broadcast (GPUs), start, and stop. */
 export type ToCompute =
   | {
       kind: 'build';
@@ -28,6 +29,8 @@ export type ToCompute =
   | { kind: 'connect'; uniqueId: Uint8Array; watch: AllReduceWatchdog }
   /** Not sent if the state comes from a checkpoint. The response is `initialized`. */
   | ({ kind: 'initialize' } & InitializeRequest)
+  /** Overwrite the tensors of `state` with rank 0's, concurrently on all GPU ranks. The response is `broadcastDone`. */
+  | { kind: 'broadcast'; state: TrainingState }
   /** The checkpoint writer is done with a state. Sent once for `start`, and once for each `snapshot` and `best`. */
   | { kind: 'release' }
   /** Sent before `start` to a rank that takes in-memory snapshots. See SnapshotBuffer. */
@@ -57,6 +60,7 @@ export type FromCompute =
   | StoreRequest
   | BuildSummary
   | Connected
+  | { kind: 'broadcastDone' }
   | Initialized
   | TrainingEvent
   | Finished

@@ -1,8 +1,8 @@
 import type { MessagePort } from 'node:worker_threads';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import { smallStateBytes, totalBytes } from '../../checkpoint/state-buffer.ts';
-import { planDeviceAllReduce } from '../../communication/device/plan.ts';
+import { byteChunks, smallStateBytes, totalBytes } from '../../checkpoint/state-buffer.ts';
 import { openAllReduce } from '../../communication/open.ts';
+import { bucketBytes } from '../../communication/types.ts';
 import { buildTraining, type CompiledTraining, describeTraining } from '../../compile/build.ts';
 import { budgetBytesOf, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
@@ -94,6 +94,8 @@ class Compute {
         return this.#connect(message);
       case 'initialize':
         return this.#initialize(message);
+      case 'broadcast':
+        return this.#broadcast(message.state);
       case 'release':
         return this.#snapshotLock.release();
       case 'keepSnapshots':
@@ -160,8 +162,19 @@ class Compute {
     const { engine } = training.request;
     const allReduce = deviceAllReduce(engine);
     allReduce.connect(uniqueId, config, watch);
-    const constants = calibrateDevices(engine, allReduce, config);
+    const constants = calibrateDevices(
+      engine,
+      allReduce,
+      config.worldSize,
+      Math.max(...training.buckets.map(bucketBytes)),
+    );
     this.#post({ kind: 'connected', constants });
+  }
+
+  #broadcast({ tensors }: Start['state']): void {
+    const { engine } = this.#requireBuilt().training.request;
+    deviceAllReduce(engine).broadcast(tensors.flatMap(({ data }) => byteChunks(data)));
+    this.#post({ kind: 'broadcastDone' });
   }
 
   async #start({ state, allReduce }: Start): Promise<void> {
@@ -175,11 +188,12 @@ class Compute {
     const finished = await runTraining({
       training,
       snapshotLock: isLarge ? this.#snapshotLock : undefined,
-      reducer: openReducer(training, allReduce, state.step, config),
+      reducer: openReducer(training, allReduce, state.step),
       state,
       rank: config.rank,
       worldSize: config.worldSize,
-      ranksPerHost: config.processesPerWorker,
+      // NCCL gives rank r the r-th shard, wherever it runs.
+      ranksPerHost: allReduce.kind === 'device' ? 1 : config.processesPerWorker,
       steps,
       snapshotBuffer: this.#snapshotBuffer,
       checkpointEverySteps: config.checkpoint.everySteps,
@@ -271,18 +285,11 @@ function describeDevice(allReduce: DeviceAllReduce, rank: number): DeviceHandsha
   return { device, library, uniqueId: rank === 0 ? allReduce.getUniqueId() : new Uint8Array() };
 }
 
-function openReducer(
-  training: CompiledTraining,
-  allReduce: GradientAllReduce,
-  firstStep: number,
-  { rank }: WorkerConfig,
-): GradientReducer {
+function openReducer(training: CompiledTraining, allReduce: GradientAllReduce, firstStep: number): GradientReducer {
   const { engine, singleRank } = training.request;
   if (singleRank && training.buckets.length > 0) return singleRankReducer(training);
   if (allReduce.kind === 'host') return new HostReducer(engine, openAllReduce(allReduce.shared, firstStep));
-  const device = deviceAllReduce(engine);
-  device.prepare(planDeviceAllReduce(allReduce.plan, rank));
-  return new DeviceReducer(engine, device);
+  return new DeviceReducer(engine, deviceAllReduce(engine), allReduce.plan.buckets, allReduce);
 }
 
 function deviceAllReduce({ name, allReduce }: Engine): DeviceAllReduce {

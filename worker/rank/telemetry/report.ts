@@ -132,6 +132,8 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
     worldSize,
     ranksPerHost: plan.ranksPerHost,
     order: plan.order,
+    awaitsAll: plan.awaitsAll,
+    fixedChunkBytes: plan.fixedChunkBytes,
     chunkBytes: plan.chunkBytes,
     constants,
     layers: withGradientType(built.work, plan.buckets).map(({ gradientBytes }, at) => ({

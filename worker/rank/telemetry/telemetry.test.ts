@@ -57,6 +57,7 @@ const built: BuildSummary = {
   kind: 'built',
   buckets: [],
   layout: { tensors: [] },
+  awaitsAll: false,
   hasInitialWeights: false,
   hostBytes: 0,
   planHash: '',

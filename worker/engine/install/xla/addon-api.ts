@@ -21,8 +21,7 @@ export interface XlaAddon {
   /** Initializes CUDA. */
   gpuCount(): number;
   gpuProperties(): GpuProperties;
-  /** These three need no GPU. Their first argument is the library's file. */
-  compileCubin(nvrtc: string, source: string, architecture: number): Uint8Array;
+  /** These two need no GPU. Their first argument is the library's file. */
   ncclVersion(nccl: string): number;
   ncclUniqueId(nccl: string): Uint8Array;
   prepareExit(): void;
@@ -58,38 +57,33 @@ export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'cl
   dispose(): void;
 }
 
-/** See xla/addon/all_reduce. NCCL's errors have the code ABORTED. */
+/** See xla/addon/collectives. NCCL's errors have the code ABORTED. */
 export interface NativeAllReduce {
   /** A background thread polls `cancelled` until {@link close}. */
   connect(
     nccl: string,
-    cubin: Uint8Array,
     uniqueId: Uint8Array,
     rank: number,
     worldSize: number,
     cancelled: Int32Array,
     timeoutMs: number,
   ): void;
-  /** Replaces the arena, and returns the address of the gradients. The element counts size the receive buffers. */
-  prepare(
-    plan: Float64Array,
-    gradientBytes: number,
-    urgentElements: number,
-    bulkElements: number,
-    isOneHost: boolean,
-  ): number;
+  /** Replaces the arena, and returns the address of the gradients. */
+  allocate(gradientBytes: number): number;
   start(
     bucket: number,
+    collective: 'all-reduce' | 'reduce-scatter' | 'all-gather',
     address: number,
+    elements: number,
     isBfloat16: boolean,
     isTimed: boolean,
   ): { started: number; ended: number } | undefined;
   join(bucket: number): void;
   startFromHost(bucket: number, values: Float32Array): void;
   awaitOnHost(bucket: number, sums: Float32Array): void;
+  broadcast(memory: Uint8Array): void;
   waitedMs(): number;
   /** Throws ABORTED, CANCELLED or DEADLINE_EXCEEDED if the all-reduce has failed. */
   check(): void;
-  hasWindows(): boolean;
   close(): void;
 }

@@ -2,10 +2,8 @@ import assert from 'node:assert/strict';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { treeSum } from '../../../../test/bench/allreduce/reference.ts';
 import { Stopwatch } from '../../../../test/e2e/stopwatch.ts';
-import { candidates } from '../../../communication/schedule/choose.ts';
-import type { AllReducePlan } from '../../../communication/types.ts';
+import type { AllReducePlan, Bucket } from '../../../communication/types.ts';
 import { fromBfloat16, toBfloat16 } from '../bfloat16.ts';
 import { type Mps, startMps } from './mps.ts';
 import { sharedGpuEnvironment } from './shared-gpu.ts';
@@ -14,36 +12,44 @@ import { Rank } from './testing/rank.ts';
 
 const isReal = process.env['HAYATE_TEST_DEVICE'] === 'gpu';
 
-/** The first buckets are aligned for vector loads, and the later ones are not. */
-const sizes = [1024, 20_001, 0, 1, 15, 16, 17, 14];
-/** More than one pass of the peer-access grid. */
-const largeElements = 540_032;
+const sizes = [1024, 20_001, 0, 1, 15, 16, 30_000, 14];
 
-function planOf(worldSize: number, ranksPerHost: number, elementBytes = 4, bucketSizes = sizes): AllReducePlan {
-  const gradients = candidates(worldSize).flatMap((collective) =>
-    bucketSizes.map((elements) => ({ collective, elements, elementBytes })),
+/** A bucket of 20,000 float32 values takes two seconds, so the next bucket is ready before it ends. */
+const allReduceTimes = [
+  { bytes: 0, seconds: 0.01 },
+  { bytes: 80_000, seconds: 2 },
+];
+const constants = {
+  alphaSeconds: 0,
+  betaSecondsPerByte: 0,
+  gammaSecondsPerByte: 0,
+  overheadSeconds: 0,
+  allReduceTimes,
+};
+/** The first steps launch whole buckets, and the last one follows the planned order. */
+const stepsUntilPlanned = 7;
+
+function planOf(worldSize: number, bucketSizes = sizes, more: Partial<Bucket> = {}): AllReducePlan {
+  const parts = [{ variable: 0, first: 0, offset: 0, length: 0 }];
+  const buckets = [...bucketSizes.map((elements) => ({ elements, parts, ...more })), { elements: 3, parts: [] }].map(
+    (bucket, id) => ({ ...bucket, id, layer: id, collective: 'nccl' as const, reason: '' }),
   );
-  const buckets = [...gradients, { collective: 'one-shot', elements: 3 } as const].map((bucket, id) => ({
-    ...bucket,
-    id,
-    layer: id,
-    parts: [],
-    reason: '',
-  }));
-  return { worldSize, ranksPerHost, order: 'Priority', chunkBytes: 0, buckets };
+  return { worldSize, ranksPerHost: 1, order: 'Priority', awaitsAll: 'phase' in more, chunkBytes: 0, buckets };
 }
 
-const scales = [1e-9, 1e-7, 1e-10, 1e-8, 1e-6];
+const totalElements = ({ buckets }: AllReducePlan) => buckets.slice(0, -1).reduce((sum, one) => sum + one.elements, 0);
 
-/** The magnitudes vary widely, so a different reduction order changes the result. */
-function gradientOf({ buckets }: AllReducePlan, seed: number): Float32Array {
+/** Integers up to 16, whose sums are exact in any order, also in bfloat16. */
+function gradientOf(plan: AllReducePlan, seed: number): Float32Array {
   let state = seed * 2_654_435_761 + 1;
-  return new Float32Array(buckets.slice(0, -1).reduce((sum, { elements }) => sum + elements, 0)).map((_, at) => {
+  return new Float32Array(totalElements(plan)).map(() => {
     state = (Math.imul(state, 1_664_525) + 1_013_904_223) | 0;
-    return state * (scales[(at + seed) % scales.length] as number);
+    return state >> 27;
   });
 }
 
+const sumOf = (all: readonly Float32Array[]) => all.reduce((sum, one) => sum.map((value, at) => value + one[at]!));
+const floatsOf = (bytes: Uint8Array) => new Float32Array(Uint8Array.from(bytes).buffer);
 const bytesOf = ({ buffer }: ArrayBufferView) => new Uint8Array(buffer);
 
 describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated GPU @native'}`, function () {
@@ -91,20 +97,18 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
   }
 
   async function prepare(plan: AllReducePlan): Promise<AllReducePlan> {
-    const expectsWindows = plan.ranksPerHost === plan.worldSize && plan.worldSize > 1 && plan.worldSize <= 8;
-    for (const hasWindows of await onAll((rank) => rank.call('prepare', plan)))
-      assert.equal(hasWindows, expectsWindows);
+    await onAll((rank) => rank.call('prepare', { plan, constants }));
     return plan;
   }
 
   async function expectReduced(plan: AllReducePlan, step = 1): Promise<void> {
-    const { worldSize, ranksPerHost, buckets } = plan;
+    const { worldSize, buckets } = plan;
     const isBfloat16 = buckets[0]?.elementBytes === 2;
     const encode = (values: Float32Array) => bytesOf(isBfloat16 ? toBfloat16(values) : values);
     const local = ranks.map((_, at) => gradientOf(plan, at + 100 * step));
-    const expected = encode(treeSum(isBfloat16 ? local.map((values) => fromBfloat16(toBfloat16(values))) : local));
+    const expected = encode(sumOf(local));
     for (const { sums, counts } of await onAll((rank, at) => rank.call('step', encode(local[at]!)))) {
-      assert.equal(Buffer.compare(sums, expected), 0, JSON.stringify({ ranksPerHost, isBfloat16, step }));
+      assert.equal(Buffer.compare(sums, expected), 0, JSON.stringify({ isBfloat16, step }));
       assert.deepEqual(counts, [worldSize, (worldSize * (worldSize - 1)) / 2, 1001 * worldSize]);
     }
   }
@@ -114,26 +118,55 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
 
   it('works on a single rank without connecting', async () => {
     await start(1);
-    await expectReduced(await prepare(planOf(1, 1)));
+    await expectReduced(await prepare(planOf(1)));
   });
 
-  for (const worldSize of isReal ? [2, 3, 4] : [1, 2, 3, 4, 5, 6, 7, 8, 9]) {
-    it(`reduces float32, bfloat16 and host buckets in tree order with ${worldSize} ranks`, async () => {
+  for (const worldSize of [2, 3, 4]) {
+    it(`sums float32, bfloat16 and host buckets of ${worldSize} ranks, before and after planning the order`, async () => {
       await connect(worldSize);
-      for (let ranksPerHost = 1; ranksPerHost <= worldSize; ranksPerHost++) {
-        for (const elementBytes of worldSize % ranksPerHost === 0 ? [4, 2] : []) {
-          const bucketSizes = worldSize === 2 && (isReal || ranksPerHost === 2) ? [largeElements, ...sizes] : sizes;
-          const plan = await prepare(planOf(worldSize, ranksPerHost, elementBytes, bucketSizes));
-          for (const step of worldSize <= 4 ? [1, 2] : [1]) await expectReduced(plan, step);
-        }
+      for (const elementBytes of [4, 2]) {
+        const plan = await prepare(planOf(worldSize, sizes, { elementBytes }));
+        for (let step = 1; step <= stepsUntilPlanned; step++) await expectReduced(plan, step);
       }
     });
   }
 
-  it('propagates non-finite bfloat16 gradients after calibration', async () => {
+  it('gives all ranks the same bits in every launch order if the chunks are fixed', async () => {
+    await connect(3);
+    const plan = await prepare({ ...planOf(3), fixedChunkBytes: 16_384 });
+    const results = new Set<string>();
+    for (let step = 1; step <= stepsUntilPlanned; step++) {
+      const local = (rank: number) => gradientOf(plan, rank).map((value) => value / (3 + 4 * rank));
+      for (const { sums } of await onAll((rank, at) => rank.call('step', bytesOf(local(at)))))
+        results.add(Buffer.from(sums).toString('hex'));
+    }
+    assert.equal(results.size, 1);
+  });
+
+  it('reduce-scatters to rank r the r-th shard, and all-gathers it from there', async () => {
+    await connect(3);
+    const shardOf = (values: Float32Array, rank: number) => [...values.subarray(16 * rank, 16 * rank + 16)];
+    const local = ranks.map((_, at) => gradientOf(planOf(3, [48]), at));
+    const run = async (phase: Bucket['phase']) => {
+      await prepare(planOf(3, [48], { phase }));
+      return onAll(async (rank, at) => floatsOf((await rank.call('step', bytesOf(local[at]!))).sums));
+    };
+    assert.deepEqual((await run('reduce-scatter')).flatMap(shardOf), [...sumOf(local)]);
+    for (const gathered of await run('all-gather')) assert.deepEqual([...gathered], local.flatMap(shardOf));
+  });
+
+  it("broadcasts rank 0's memory", async () => {
+    await connect(3);
+    const arraysOf = (rank: number) => [1, 0, 70_001].map((length) => new Uint8Array(length).map((_, at) => at + rank));
+    for (const arrays of await onAll((rank, at) => rank.call('broadcast', arraysOf(at))))
+      assert.deepEqual(arrays, arraysOf(0));
+  });
+
+  it('propagates non-finite bfloat16 gradients after a calibration on which the ranks agree', async () => {
     await connect(2);
-    await onAll((rank) => rank.call('calibrate', 2));
-    await prepare(planOf(2, 2, 2, [2]));
+    const [first, second] = await onAll((rank) => rank.call('calibrate', 2));
+    assert.deepEqual(first, second);
+    await prepare(planOf(2, [4], { elementBytes: 2 }));
     const local = [Float32Array.of(NaN, Infinity, Infinity, 3e38), Float32Array.of(1, -Infinity, 1, 3e38)];
     for (const { sums } of await onAll((rank, at) => rank.call('step', bytesOf(toBfloat16(local[at]!))))) {
       const values = fromBfloat16(new Uint16Array(Uint8Array.from(sums).buffer));
@@ -143,36 +176,34 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
 
   it('completes a host bucket while the compute stream is stalled', async () => {
     await connect(2);
-    await prepare(planOf(2, 2));
+    await prepare(planOf(2));
     for (const counts of await onAll((rank) => rank.call('countWhileStalled'))) assert.deepEqual(counts, [2, 1, 2002]);
   });
 
-  for (const hasWindows of [false, true]) {
-    it(`fails on all peers if a rank is killed: ${hasWindows ? 'peer access' : 'send/recv'}`, async () => {
-      await connect(3);
-      const plan = await prepare(planOf(3, hasWindows ? 3 : 1));
-      await expectReduced(plan);
-      ranks.pop();
-      // NCCL does not detect a dead peer on the same host. The group's heartbeats do, and cancel the all-reduce.
-      if (isReal || hasWindows) await onAll((rank) => rank.call('cancelAfter', 500));
-      const failed = onAll((rank) => expectFailure(rank, plan, 'peerLost'));
-      await Promise.all(pool.splice(2).map((rank) => rank.kill()));
-      using stopwatch = new Stopwatch(ranks);
-      await failed;
-      assert.ok(stopwatch.elapsedMs() < 2000);
-    });
-  }
+  it('fails on all peers if a rank is killed', async () => {
+    await connect(3);
+    const plan = await prepare(planOf(3));
+    await expectReduced(plan);
+    ranks.pop();
+    // NCCL does not detect a dead peer on the same host. The group's heartbeats do, and cancel the all-reduce.
+    if (isReal) await onAll((rank) => rank.call('cancelAfter', 500));
+    const failed = onAll((rank) => expectFailure(rank, plan, 'peerLost'));
+    await Promise.all(pool.splice(2).map((rank) => rank.kill()));
+    using stopwatch = new Stopwatch(ranks);
+    await failed;
+    assert.ok(stopwatch.elapsedMs() < 2000);
+  });
 
   it('fails when cancelled', async () => {
     await connect(2);
-    const plan = await prepare(planOf(2, 1));
+    const plan = await prepare(planOf(2));
     await ranks[0]!.call('cancelAfter', 300);
     await expectFailure(ranks[0]!, plan, 'peerLost');
   });
 
   it('fails if a rank times out', async () => {
     await connect(2, isReal ? 4000 : 2000);
-    await expectFailure(ranks[0]!, await prepare(planOf(2, 1)), 'allReduceTimeout');
+    await expectFailure(ranks[0]!, await prepare(planOf(2)), 'allReduceTimeout');
   });
 
   it('fails if a rank never connects', async () => {
@@ -180,23 +211,16 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
     await assert.rejects(connect(2, 500, 1), { code: 'allReduceTimeout', message });
   });
 
-  it('fails on all ranks if one aborts, and never returns a partial result', async () => {
-    await connect(3);
-    const plan = await prepare(planOf(3, 3));
-    await expectReduced(plan);
-    const [first, late, leaving] = ranks as [Rank, Rank, Rank];
-    await leaving.call('cancelAfter', 500);
-    const waiting = expectFailure(first, plan, 'peerLost');
-    await expectFailure(leaving, plan, 'peerLost');
-    await Promise.all([expectFailure(late, plan, 'peerLost'), waiting]);
+  it('fails a broadcast that is cancelled', async () => {
+    await connect(2);
+    await ranks[1]!.call('cancelAfter', 300);
+    await assert.rejects(ranks[1]!.call('broadcast', [new Uint8Array(16)]), { code: 'peerLost' });
   });
 
   it('fails if the buffers do not fit in GPU memory', async () => {
     await connect(2);
-    for (const ranksPerHost of [1, 2]) {
-      const plan = planOf(2, ranksPerHost, 4, [2 ** 36]);
-      await onAll((rank) => assert.rejects(rank.call('prepare', plan), { code: 'outOfMemory' }));
-    }
+    const schedule = { plan: planOf(2, [2 ** 36]), constants };
+    await onAll((rank) => assert.rejects(rank.call('prepare', schedule), { code: 'outOfMemory' }));
   });
 
   if (!isReal) {
@@ -209,7 +233,7 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
 
   it('exits cleanly with a bucket in flight', async () => {
     await connect(2);
-    await prepare(planOf(2, 2));
+    await prepare(planOf(2));
     await onAll((rank) => rank.call('countWhileStalled'));
     await endProcesses();
   });

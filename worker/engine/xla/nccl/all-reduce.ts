@@ -1,40 +1,37 @@
-import { readFileSync } from 'node:fs';
-import path from 'node:path';
 import { AllReduceError } from '../../../communication/all-reduce-error.ts';
-import type { DevicePlan } from '../../../communication/device/plan.ts';
 import type { Transfer } from '../../../communication/transfer-times.ts';
 import { elementBytes, type TensorType, tensorBytes } from '../../computation.ts';
-import type { AllReduceWatchdog, DeviceAllReduce } from '../../device-all-reduce.ts';
-import { EngineError } from '../../engine.ts';
+import type { AllReduceWatchdog, DeviceAllReduce, DeviceCollective } from '../../device-all-reduce.ts';
+import { EngineError, type EngineSettings } from '../../engine.ts';
 import { ncclAdvice, versionText } from '../../install/cuda/nccl.ts';
 import type { NativeAllReduce } from '../../install/xla/addon-api.ts';
-import { xlaSourceDirectory } from '../../install/xla/paths.ts';
 import type { Handle } from '../../tensor.ts';
 import type { AddonClient } from '../pjrt/addon-client.ts';
 import type { DeviceBuffer } from '../pjrt/client.ts';
 import { engineErrorOf } from '../pjrt/errors.ts';
-import { encodePlan } from './encode-plan.ts';
 import { ncclProblem, reachAdvice } from './nccl-problems.ts';
 
 const bufferAlignmentBytes = 4096;
 
-const emptyPlan: DevicePlan = { receiveElements: { urgent: 0, bulk: 0 }, isOneHost: false, buckets: [] };
+/** Large enough to make the latency of a broadcast and of its two copies negligible. */
+const broadcastBufferBytes = 64 << 20;
 
 /** Keeps the cancellation flags that addon threads poll from being garbage collected. */
 const watched = new Set<AllReduceWatchdog>();
 
-/** The NCCL {@link DeviceAllReduce} of ADR 19. A single rank needs neither NCCL nor {@link connect}. */
+/** The NCCL {@link DeviceAllReduce} of ADR 32. A single rank needs neither NCCL nor {@link connect}. */
 export class NcclAllReduce implements DeviceAllReduce {
   readonly device: string;
   readonly #client: AddonClient;
   readonly #native: NativeAllReduce;
+  readonly #isDeterministic: boolean;
   /** The device address of each gradient buffer. */
   readonly #addresses = new Map<DeviceBuffer, number>();
   readonly #hostBuckets = new Map<number, Float32Array>();
-  #plan = emptyPlan;
   #membership: { rank: number; watch: AllReduceWatchdog } | undefined;
 
-  constructor(client: AddonClient) {
+  constructor(client: AddonClient, { deterministic = false }: Pick<EngineSettings, 'deterministic'> = {}) {
+    this.#isDeterministic = deterministic;
     this.device = client.deviceName;
     this.#client = client;
     this.#native = client.native.allReduce;
@@ -43,11 +40,6 @@ export class NcclAllReduce implements DeviceAllReduce {
   get library(): string {
     const { addon, cuda } = this.#client.plugin;
     return `NCCL ${versionText(this.#attempt(() => addon.ncclVersion(cuda.nccl)))}`;
-  }
-
-  /** Whether all ranks have peer-to-peer access to each other's buffers. */
-  get hasWindows(): boolean {
-    return this.#attempt(() => this.#native.hasWindows());
   }
 
   getUniqueId(): Uint8Array {
@@ -64,30 +56,15 @@ export class NcclAllReduce implements DeviceAllReduce {
     this.#membership = { rank, watch };
     watched.add(watch);
     const { addon, cuda } = this.#client.plugin;
-    const source = readFileSync(path.join(xlaSourceDirectory, 'all_reduce/kernels.cu'), 'utf8');
-    this.#attempt(() => {
-      const cubin = addon.compileCubin(cuda.nvrtc, source, Math.round(10 * this.#client.computeCapability));
-      this.#native.connect(cuda.nccl, cubin, uniqueId, rank, worldSize, watch.cancelled, watch.timeoutMs);
-    });
-  }
-
-  prepare(plan: DevicePlan): void {
-    if (this.#membership === undefined && plan.buckets.some(({ steps }) => steps.length > 0)) {
-      throw new EngineError('kernelFailed', 'call connect() before preparing a multi-rank all-reduce');
-    }
-    this.#destroyBuffers();
-    this.#plan = plan;
+    // NVLink SHARP does not reduce in a fixed order (NVIDIA/nccl#1497).
+    if (this.#isDeterministic) addon.setEnvironment('NCCL_NVLS_ENABLE', '0');
+    this.#attempt(() => this.#native.connect(cuda.nccl, uniqueId, rank, worldSize, watch.cancelled, watch.timeoutMs));
   }
 
   allocate(types: readonly TensorType[]): Handle[] {
     this.#destroyBuffers();
-    const {
-      receiveElements: { urgent, bulk },
-      isOneHost,
-    } = this.#plan;
     const bytes = types.reduce((sum, type) => sum + alignedBytes(type), 0);
-    let address = this.#attempt(() => this.#native.prepare(encodePlan(this.#plan), bytes, urgent, bulk, isOneHost));
-    if (this.hasWindows) console.error('the ranks of this worker all-reduce through peer-to-peer GPU memory');
+    let address = this.#attempt(() => this.#native.allocate(bytes));
     return types.map(({ type, shape }) => {
       const buffer = { id: this.#attempt(() => this.#client.native.view(address, type, shape)), type, shape };
       this.#addresses.set(buffer, address);
@@ -96,7 +73,7 @@ export class NcclAllReduce implements DeviceAllReduce {
     });
   }
 
-  start(bucket: number, tensor: Handle, first: number, isTimed = false): Transfer | undefined {
+  start({ bucket, phase, first, elements }: DeviceCollective, tensor: Handle, isTimed = false): Transfer | undefined {
     if (this.#membership === undefined) return undefined;
     const buffer = tensor.buffer as DeviceBuffer;
     const address = this.#addresses.get(buffer);
@@ -108,7 +85,9 @@ export class NcclAllReduce implements DeviceAllReduce {
       );
     }
     const start = address + first * elementBytes[buffer.type];
-    return this.#attempt(() => this.#native.start(bucket, start, buffer.type === 'bf16', isTimed));
+    return this.#attempt(() =>
+      this.#native.start(bucket, phase ?? 'all-reduce', start, elements, buffer.type === 'bf16', isTimed),
+    );
   }
 
   join(bucket: number): void {
@@ -128,6 +107,15 @@ export class NcclAllReduce implements DeviceAllReduce {
     return sums;
   }
 
+  broadcast(arrays: readonly Uint8Array[]): void {
+    if (this.#membership === undefined) return;
+    this.#destroyBuffers();
+    this.#attempt(() => {
+      this.#native.allocate(broadcastBufferBytes);
+      for (const array of arrays) this.#native.broadcast(array);
+    });
+  }
+
   waitedSeconds(): number {
     return this.#attempt(() => this.#native.waitedMs()) / 1000;
   }
@@ -140,7 +128,7 @@ export class NcclAllReduce implements DeviceAllReduce {
     this.#native.close();
     if (this.#membership !== undefined) watched.delete(this.#membership.watch);
     this.#membership = undefined;
-    this.prepare(emptyPlan);
+    this.#destroyBuffers();
   }
 
   #destroyBuffers(): void {

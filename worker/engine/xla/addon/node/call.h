@@ -9,7 +9,7 @@
 #include <type_traits>
 #include <vector>
 
-#include "all_reduce/all_reduce.h"
+#include "collectives/all_reduce.h"
 #include "cuda/clock.h"
 #include "failure.h"
 #include "pjrt/client.h"

@@ -1,8 +1,8 @@
 /** Process entry point of one rank in all-reduce.test.ts. */
 import assert from 'node:assert/strict';
 import { Worker } from 'node:worker_threads';
-import { planDeviceAllReduce } from '../../../../communication/device/plan.ts';
-import type { AllReducePlan, Bucket } from '../../../../communication/types.ts';
+import type { Bucket } from '../../../../communication/types.ts';
+import { DeviceReducer, type DeviceSchedule } from '../../../../step/device-reducer.ts';
 import { calibrateDevices } from '../../../calibrate-devices.ts';
 import type { Handle } from '../../../tensor.ts';
 import { openPjrtClient } from '../../pjrt/open.ts';
@@ -18,6 +18,10 @@ const rank = Number(process.argv[2]);
 let cancelled: Int32Array;
 let buckets: readonly Bucket[];
 let gradients: Handle;
+let reducer: DeviceReducer;
+/** A clock on which each submission takes a second, so that the launch order does not depend on the machine. */
+let seconds = 0;
+const clock = { mark: () => seconds, between: (from: number, to: number) => 1000 * (to - from), clearMarks: () => {} };
 
 const offsetOf = (bucket: number) => buckets.slice(0, bucket).reduce((sum, { elements }) => sum + elements, 0);
 
@@ -28,35 +32,39 @@ const commands = {
     cancelled = new Int32Array(new SharedArrayBuffer(4));
     allReduce.connect(uniqueId, { rank, worldSize }, { cancelled, timeoutMs });
   },
-  calibrate: (worldSize: number) => calibrateDevices(client, allReduce, { rank, worldSize }),
+  calibrate: (worldSize: number) => calibrateDevices(client, allReduce, worldSize, 0),
   /** Uses another thread, because this one may be blocked by then. */
   cancelAfter(delayMs: number) {
     const source = `setTimeout(() => { require('node:worker_threads').workerData[0] = 1; }, ${delayMs});`;
     new Worker(source, { eval: true, workerData: cancelled }).unref();
   },
-  /** The last bucket is the host bucket. Returns whether the ranks have peer access. */
-  prepare(plan: AllReducePlan) {
-    buckets = plan.buckets.slice(0, -1);
-    allReduce.prepare(planDeviceAllReduce(plan, rank));
+  /** The last bucket is the host bucket. */
+  prepare(schedule: DeviceSchedule) {
+    buckets = schedule.plan.buckets.slice(0, -1);
+    reducer = new DeviceReducer(clock, allReduce, schedule.plan.buckets, schedule);
     const type = buckets[0]?.elementBytes === 2 ? 'bf16' : 'f32';
     // The first buffer moves the gradients away from the start of the arena.
     gradients = allReduce.allocate([
       { type, shape: [3] },
       { type, shape: [offsetOf(buckets.length)] },
     ])[1] as Handle;
-    return allReduce.hasWindows;
   },
   /** Starts the buckets in the order of a backward pass, and joins them in that of a forward pass. */
   step(local: Uint8Array) {
     allReduce.startFromHost(buckets.length, Float32Array.of(1, rank, 1001));
     access.write(gradients, local);
     const isTimed = emulator === undefined;
-    const times = buckets.toReversed().flatMap(({ id }) => allReduce.start(id, gradients, offsetOf(id), isTimed) ?? []);
-    for (const { id } of buckets) allReduce.join(id);
+    for (const { id, elements } of buckets.toReversed()) {
+      seconds += 1;
+      reducer.markReady({ bucket: id, first: offsetOf(id), offset: 0, length: elements }, gradients);
+      reducer.submit(id, isTimed);
+    }
+    for (const { id } of buckets) reducer.await(id);
     const counts = [...allReduce.awaitOnHost(buckets.length)];
     const sums = access.read(gradients);
     allReduce.check();
-    for (const { started, ended } of times) assert.ok(client.between(started, ended) >= 0);
+    for (const { started, ended } of buckets.flatMap(({ id }) => reducer.transferOf(id) ?? []))
+      assert.ok(client.between(started, ended) >= 0);
     assert.ok(allReduce.waitedSeconds() >= 0);
     return { sums, counts };
   },
@@ -64,10 +72,14 @@ const commands = {
   countWhileStalled() {
     allReduce.startFromHost(buckets.length, Float32Array.of(1, rank, 1001));
     if (rank === 0) {
-      allReduce.start(0, gradients, 0);
+      allReduce.start({ bucket: 0, first: 0, elements: 1 }, gradients);
       allReduce.join(0);
     }
     return [...allReduce.awaitOnHost(buckets.length)];
+  },
+  broadcast(arrays: Uint8Array[]) {
+    allReduce.broadcast(arrays);
+    return arrays;
   },
   close: () => allReduce.close(),
 };

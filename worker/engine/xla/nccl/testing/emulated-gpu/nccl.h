@@ -7,12 +7,14 @@
 #include <sys/file.h>
 #include <unistd.h>
 
+#include <bit>
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
+#include <sstream>
 #include <string>
 
-#include "all_reduce/nccl.h"
+#include "collectives/nccl.h"
 #include "driver.h"
 
 namespace emulated {
@@ -24,14 +26,9 @@ struct Communicator {
   int rank, ranks;
   // A file for each rank. Its owner keeps it locked as long as it lives.
   std::vector<int> files;
-  // Number of messages so far, for each rank.
-  std::vector<size_t> sent, received;
+  size_t collectives = 0;
   // How often ncclCommGetAsyncError will still say that the last call is not done.
   unsigned busy = 0;
-  // Windows that were registered so far.
-  int windows = 0;
-  // Goes on with the last call, and returns whether that is done.
-  std::function<bool()> pending;
   std::shared_ptr<bool> is_aborted = std::make_shared<bool>(false);
 
   fs::path FileOf(int of) const { return folder / ("rank-" + std::to_string(of)); }
@@ -44,9 +41,6 @@ struct Communicator {
     }
     return all;
   }
-  fs::path WindowOf(int window, int of) const {
-    return folder / ("window-" + std::to_string(window) + "-" + std::to_string(of));
-  }
   bool IsLost(int of) const {
     if (of == rank || files[of] < 0 || flock(files[of], LOCK_SH | LOCK_NB) != 0) return false;
     flock(files[of], LOCK_UN);
@@ -54,69 +48,88 @@ struct Communicator {
   }
 };
 
-struct Message {
-  Communicator* communicator;
-  hayate::cuda::Stream stream;
-  fs::path file;
-  char* place;
-  size_t length;
-  bool is_sent;
+using hayate::nccl::DataType;
+
+// A collective whose `elements` begin at `all`. Every rank sends all of them to every other rank, after a description.
+struct Collective {
+  std::string name;
+  char* all;
+  size_t elements;
+  DataType type;
+
+  size_t bytes() const { return elements * BytesOf(type); }
+  std::string Description() const { return name + " " + std::to_string(elements) + " " + std::to_string(type) + "\n"; }
+  float Get(const std::string& input, size_t at) const {
+    uint32_t bits = 0;
+    input.copy(reinterpret_cast<char*>(&bits) + 4 - BytesOf(type), BytesOf(type), at * BytesOf(type));
+    return std::bit_cast<float>(bits);
+  }
+  // Truncates to bfloat16.
+  void Set(size_t at, float value) const {
+    std::memcpy(all + at * BytesOf(type), reinterpret_cast<char*>(&value) + 4 - BytesOf(type), BytesOf(type));
+  }
+  // As in a ring, the order of a sum depends on the element's position in the collective.
+  void Combine(const std::vector<std::string>& inputs, size_t rank) const {
+    const size_t ranks = inputs.size();
+    if (name == "broadcast") return void(inputs[0].copy(all, bytes()));
+    for (size_t at = 0; at < elements; at++) {
+      const size_t owner = at * ranks / elements;
+      float sum = Get(inputs[owner], at);
+      for (size_t hop = 1; hop < ranks && name != "all-gather"; hop++) sum += Get(inputs[(owner + hop) % ranks], at);
+      if (name != "reduce-scatter" || owner == rank) Set(at, sum);
+    }
+  }
 };
-inline thread_local std::vector<Message> group;
 
-inline void Write(const Message& message) {
-  const fs::path partial = message.file.string() + ".partial";
-  std::ofstream(partial, std::ios::binary).write(message.place, message.length);
-  fs::rename(partial, message.file);
-}
-inline void Read(const Message& message) {
-  if (fs::file_size(message.file) != message.length) throw std::runtime_error("a message has another length");
-  std::ifstream(message.file, std::ios::binary).read(message.place, message.length);
-  fs::remove(message.file);
-}
-
-inline hayate::nccl::Result AddMessage(bool is_sent, const void* place, size_t length, int type, int peer, void* raw,
-                                       hayate::cuda::Stream stream) {
+// The memory is NaN while the collective runs. Ranks that launch different collectives crash.
+inline hayate::nccl::Result AddCollective(const Collective& collective, void* raw, hayate::cuda::Stream stream) {
   const Turn alone(turn);
   auto* const c = static_cast<Communicator*>(raw);
-  if (c->busy > 0 || type != hayate::nccl::kInt8 || peer == c->rank || peer < 0 || peer >= c->ranks) return 4;
-  const size_t number = is_sent ? c->sent[peer]++ : c->received[peer]++;
-  const int from = is_sent ? c->rank : peer, to = is_sent ? peer : c->rank;
-  const fs::path file = c->folder / (std::to_string(from) + "-" + std::to_string(to) + "-" + std::to_string(number));
-  group.push_back({c, stream, file, static_cast<char*>(const_cast<void*>(place)), length, is_sent});
-  return 0;
+  if (c->busy > 0) return 4;
+  const auto file = [prefix = c->folder / std::to_string(c->collectives++)](int from, int to) {
+    return prefix.string() + "-" + std::to_string(from) + "-" + std::to_string(to);
+  };
+  const auto send = [=, rank = c->rank, ranks = c->ranks] {
+    for (int to = 0; to < ranks; to++) {
+      std::ofstream(file(rank, to) + ".partial", std::ios::binary)
+          << collective.Description() << std::string_view(collective.all, collective.bytes());
+      fs::rename(file(rank, to) + ".partial", file(rank, to));
+    }
+    std::fill_n(collective.all, collective.bytes(), '\xff');
+  };
+  const auto may_receive = [=, rank = c->rank, ranks = c->ranks, is_aborted = c->is_aborted] {
+    for (int from = 0; from < ranks && !*is_aborted; from++) {
+      if (!fs::exists(file(from, rank))) return false;
+    }
+    return true;
+  };
+  const auto receive = [=, rank = c->rank, ranks = c->ranks, is_aborted = c->is_aborted] {
+    if (*is_aborted) return;
+    std::vector<std::string> inputs;
+    for (int from = 0; from < ranks; from++) {
+      std::ostringstream message;
+      message << std::ifstream(file(from, rank), std::ios::binary).rdbuf();
+      fs::remove(file(from, rank));
+      if (!message.str().starts_with(collective.Description()))
+        throw std::runtime_error("rank " + std::to_string(from) + " did not launch " + collective.Description());
+      inputs.push_back(message.str().substr(collective.Description().size()));
+    }
+    collective.Combine(inputs, rank);
+  };
+  Add(stream, [send, is_aborted = c->is_aborted] {
+    if (!*is_aborted) send();
+  });
+  Add(stream, receive, may_receive, true);
+  c->busy = chance() % 3;
+  return c->busy > 0 ? hayate::nccl::kInProgress : 0;
 }
 
-// The messages of a group are sent and received at the same time: a received one may be written before any was sent.
-inline hayate::nccl::Result EndGroup() {
-  const Turn alone(turn);
-  std::vector<Message> messages = std::move(group);
-  group.clear();
-  if (messages.empty()) return 0;
-  std::shuffle(messages.begin(), messages.end(), chance);
-  std::stable_partition(messages.begin(), messages.end(), [](const Message& message) { return message.is_sent; });
-  Communicator* const communicator = messages.front().communicator;
-  const std::shared_ptr<bool> is_aborted = communicator->is_aborted;
-  Add(messages.front().stream, [messages, is_aborted] {
-    for (const Message& message : messages) {
-      if (message.is_sent || *is_aborted) continue;
-      std::fill_n(message.place, message.length, '\xff');  // NaN
-    }
-  });
-  for (const Message& message : messages) {
-    const auto run = [message, is_aborted] {
-      if (*is_aborted) return;
-      if (message.is_sent)
-        Write(message);
-      else
-        Read(message);
-    };
-    const auto may = [message, is_aborted] { return message.is_sent || *is_aborted || fs::exists(message.file); };
-    Add(message.stream, run, may, true);
-  }
-  communicator->busy = chance() % 3;
-  return communicator->busy > 0 ? hayate::nccl::kInProgress : 0;
+// Whether `shard` is where NCCL requires it for an operation in place.
+inline bool IsInPlace(const void* all, const void* shard, size_t elements, DataType type, void* raw) {
+  return shard == static_cast<const char*>(all) + static_cast<Communicator*>(raw)->rank * elements * BytesOf(type);
 }
+
+inline size_t Ranks(void* raw) { return static_cast<Communicator*>(raw)->ranks; }
 
 // What NCCL has said last in this process.
 inline std::string last_words;
@@ -126,45 +139,10 @@ inline hayate::nccl::Result StateOf(Communicator* c) {
   // The GPU goes on while the host sleeps.
   for (int things = 100; things > 0 && Advance(); things--) continue;
   for (int of = 0; of < c->ranks; of++) {
-    // NCCL often does not know that a rank is lost, only that something has failed. Between processes of one host, as
-    // those with windows are, it notices nothing.
-    if (c->windows == 0 && c->IsLost(of)) return last_words = "Socket recv failed while polling for opId=0x7f", 3;
-  }
-  if (c->pending) {
-    if (!c->pending()) return hayate::nccl::kInProgress;
-    c->pending = nullptr;
+    if (c->IsLost(of)) return last_words = "Socket recv failed while polling for opId=0x7f", 3;
   }
   if (c->busy > 0) c->busy--;
   return c->busy == 0 && c->AreAllHere() ? 0 : hayate::nccl::kInProgress;
-}
-
-// Memory of all ranks. The memory of each becomes that of a file, which all can map.
-struct Window {
-  std::vector<void*> starts;
-};
-
-inline int RegisterWindow(void* raw, void* memory, size_t bytes, void** made, int) {
-  const Turn alone(turn);
-  auto* const c = static_cast<Communicator*>(raw);
-  const int number = c->windows++;
-  const fs::path own = c->WindowOf(number, c->rank), partial = own.string() + ".partial";
-  const int file = open(partial.c_str(), O_CREAT | O_RDWR | O_CLOEXEC, 0600);
-  if (ftruncate(file, bytes) != 0 || pwrite(file, memory, bytes, 0) != static_cast<ssize_t>(bytes)) return 2;
-  if (mmap(memory, bytes, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_FIXED, file, 0) != memory) return 2;
-  close(file);
-  fs::rename(partial, own);
-  // As with NCCL, this call has succeeded before there is a window.
-  c->pending = [c, number, bytes, made, window = std::make_shared<Window>()] {
-    for (int of = window->starts.size(); of < c->ranks; of++) {
-      const int peer = open(c->WindowOf(number, of).c_str(), O_RDWR | O_CLOEXEC);
-      if (peer < 0) return false;
-      window->starts.push_back(mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, peer, 0));
-      close(peer);
-    }
-    *made = new Window(*window);
-    return true;
-  };
-  return 0;
 }
 
 using hayate::nccl::UniqueId;
@@ -188,9 +166,7 @@ int ncclCommInitRankConfig(void** made, int ranks, UniqueId id, int rank, hayate
   if (const char* const problem = std::getenv(("EMULATED_NCCL_PROBLEM_" + std::to_string(rank)).c_str())) {
     return last_words = problem, 2;
   }
-  const auto none = static_cast<size_t>(ranks);
-  auto* const c = new Communicator{
-      id.bytes, rank, ranks, std::vector<int>(none, -1), std::vector<size_t>(none), std::vector<size_t>(none)};
+  auto* const c = new Communicator{id.bytes, rank, ranks, std::vector<int>(ranks, -1)};
   const fs::path partial = c->folder / ("partial-" + std::to_string(rank));
   c->files[rank] = open(partial.c_str(), O_CREAT | O_RDWR | O_CLOEXEC, 0600);
   if (c->files[rank] < 0) return 2;
@@ -203,31 +179,26 @@ int ncclCommAbort(void* raw) {
   const Turn alone(turn);
   auto* const c = static_cast<Communicator*>(raw);
   *c->is_aborted = true;
-  for (int window = 0; window < c->windows; window++) fs::remove(c->WindowOf(window, c->rank));
   for (const int file : c->files) close(file);
   delete c;
   return 0;
 }
-int ncclCommWindowDeregister(void*, void* window) { return delete static_cast<Window*>(window), 0; }
-int ncclGetPeerDevicePointer(void* window, size_t offset, int peer, void** pointer) {
-  return *pointer = static_cast<char*>(static_cast<Window*>(window)->starts[peer]) + offset, 0;
+int ncclAllReduce(const void* from, void* to, size_t elements, DataType type, int sum, void* c, cuda::Stream stream) {
+  if (from != to || sum != 0) return 4;
+  return AddCollective({"all-reduce", static_cast<char*>(to), elements, type}, c, stream);
 }
-int ncclGroupStart() { return 0; }
-int ncclSend(const void* place, size_t length, int type, int peer, void* c, cuda::Stream stream) {
-  return AddMessage(true, place, length, type, peer, c, stream);
+int ncclReduceScatter(void* all, void* shard, size_t elements, DataType type, int sum, void* c, cuda::Stream stream) {
+  if (!IsInPlace(all, shard, elements, type, c) || sum != 0) return 4;
+  return AddCollective({"reduce-scatter", static_cast<char*>(all), Ranks(c) * elements, type}, c, stream);
 }
-int ncclRecv(void* place, size_t length, int type, int peer, void* c, cuda::Stream stream) {
-  return AddMessage(false, place, length, type, peer, c, stream);
+int ncclAllGather(const void* shard, void* all, size_t elements, DataType type, void* c, cuda::Stream stream) {
+  if (!IsInPlace(all, shard, elements, type, c)) return 4;
+  return AddCollective({"all-gather", static_cast<char*>(all), Ranks(c) * elements, type}, c, stream);
 }
-int ncclGroupEnd() { return EndGroup(); }
-int ncclCommWindowRegister(void* c, void* memory, size_t bytes, void** window, int flags) {
-  return RegisterWindow(c, memory, bytes, window, flags);
+int ncclBroadcast(const void* from, void* to, size_t elements, DataType type, int root, void* c, cuda::Stream stream) {
+  if (from != to || root != 0) return 4;
+  return AddCollective({"broadcast", static_cast<char*>(to), elements, type}, c, stream);
 }
-int ncclMemAlloc(void** made, size_t bytes) {
-  if (cuMemAlloc_v2(reinterpret_cast<cuda::Pointer*>(made), bytes) == 0) return 0;
-  return last_words = "Cuda failure 2 'out of memory'", 1;
-}
-int ncclMemFree(void* memory) { return cuMemFree_v2(reinterpret_cast<cuda::Pointer>(memory)); }
 
 }  // extern "C"
 }  // namespace emulated

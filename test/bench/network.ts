@@ -1,7 +1,8 @@
-/** An emulated network with rate-limited links: one network namespace per rank, joined by a bridge. */
+/** An emulated network with rate-limited links: one network namespace per node, joined by a bridge. */
 import { execFileSync, fork, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import type { RankPlacement } from '../ranks.ts';
+import { readFileSync } from 'node:fs';
+import type { RankPlacement } from './ranks.ts';
 
 const requirements: readonly { command: readonly [string, ...string[]]; message: string }[] = [
   { command: ['ip', '-Version'], message: 'ip is not installed: apt-get install iproute2' },
@@ -43,37 +44,49 @@ export interface LinkShape {
 }
 
 /**
- * Creates the network and returns each rank's placement. Rank r gets the address 10.0.0.(r + 1). Call this only from a
+ * Creates the network and returns each node's placement. Node n gets the address 10.0.0.(n + 1). Call this only from a
  * module started by {@link runIsolated}.
  */
-export function buildNetwork(worldSize: number, { bitsPerSecond }: LinkShape): RankPlacement[] {
-  const run = (command: string) => {
-    const [program, ...args] = command.split(' ') as [string, ...string[]];
-    execFileSync(program, args);
-  };
+export function buildNetwork(nodes: number, shape: LinkShape): RankPlacement[] {
   // `ip netns` stores its names in /run, so mount a private one.
   run('mount -t tmpfs none /run');
   run('ip link add switch type bridge');
   run('ip link set switch up');
-  const shape = `root tbf rate ${bitsPerSecond}bit burst ${burstBytes} limit ${queueBytes}`;
-  return Array.from({ length: worldSize }, (_, rank) => {
-    const name = `rank${rank}`;
-    const host = `10.0.0.${rank + 1}`;
+  const placements = Array.from({ length: nodes }, (_, node) => {
+    const name = `node${node}`;
+    const host = `10.0.0.${node + 1}`;
     run(`ip netns add ${name}`);
     run(`ip link add ${name} type veth peer name eth0 netns ${name}`);
     run(`ip link set ${name} master switch up`);
     run(`ip -netns ${name} address add ${host}/24 dev eth0`);
     run(`ip -netns ${name} link set eth0 up`);
     run(`ip -netns ${name} link set lo up`);
-    // Limit both egress and ingress.
-    run(`tc -netns ${name} qdisc add dev eth0 ${shape}`);
-    run(`tc qdisc add dev ${name} ${shape}`);
     return { host, enter: ['ip', 'netns', 'exec', name] };
   });
+  shapeLinks(nodes, shape);
+  return placements;
 }
 
-/** Token bucket size, large enough that late kernel scheduling does not cost bandwidth. */
-const burstBytes = 128 << 10;
+/** Limits both the egress and the ingress of every node. */
+export function shapeLinks(nodes: number, { bitsPerSecond }: LinkShape): void {
+  // The token bucket must be large enough that late kernel scheduling does not cost bandwidth.
+  const burstBytes = Math.max(128 << 10, Math.round((bitsPerSecond / 8) * 0.5e-3));
+  const shape = `root tbf rate ${Math.round(bitsPerSecond)}bit burst ${burstBytes} limit ${queueBytes}`;
+  for (let node = 0; node < nodes; node++) {
+    run(`tc -netns node${node} qdisc replace dev eth0 ${shape}`);
+    run(`tc qdisc replace dev node${node} ${shape}`);
+  }
+}
+
+/** The bytes that the first node has sent so far, headers included. */
+export function firstNodeSentBytes(): number {
+  return Number(/node0:\s*(\d+)/.exec(readFileSync('/proc/net/dev', 'utf8'))?.[1]);
+}
+
+function run(command: string): void {
+  const [program, ...args] = command.split(' ') as [string, ...string[]];
+  execFileSync(program, args);
+}
 
 /** Large enough for all in-flight data, so that no packets are dropped. */
 const queueBytes = 64 << 20;

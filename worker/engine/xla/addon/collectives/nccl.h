@@ -1,4 +1,4 @@
-// The subset of the NCCL API that the all-reduce uses, loaded lazily.
+// The subset of the NCCL API that Hayate uses, loaded lazily.
 #pragma once
 
 #include <climits>
@@ -14,14 +14,18 @@ using Result = int;
 using Communicator = void*;
 
 inline constexpr Result kSuccess = 0, kInProgress = 7;
-inline constexpr int kInt8 = 0;
+inline constexpr int kSum = 0;
+
+// ncclDataType_t
+enum DataType : int { kUint8 = 1, kFloat32 = 7, kBFloat16 = 9 };
+constexpr size_t BytesOf(DataType type) { return type == kFloat32 ? 4 : type == kBFloat16 ? 2 : 1; }
 
 // ncclUniqueId
 struct UniqueId {
   char bytes[128];
 };
 
-// ncclConfig_t as of NCCL 2.17, the first version that can limit the CTA count. Later versions also accept it.
+// ncclConfig_t as of NCCL 2.17, the oldest supported version. Later versions also accept it.
 struct Config {
   size_t size = sizeof(Config);
   unsigned magic = 0xcafebeef;
@@ -39,16 +43,10 @@ struct Library {
   Result (*connect)(Communicator*, int ranks, UniqueId, int rank, Config*);
   Result (*state)(Communicator, Result*);
   Result (*abort)(Communicator);
-  // Null before NCCL 2.29. Ranks register a window collectively, then look up their peers' pointers.
-  Result (*register_window)(Communicator, void*, size_t, void** window, int flags);
-  Result (*remove_window)(Communicator, void* window);
-  Result (*peer_pointer)(void* window, size_t offset, int peer, void**);
-  Result (*allocate)(void**, size_t);
-  Result (*free)(void*);
-  Result (*group_start)();
-  Result (*group_end)();
-  Result (*send)(const void*, size_t, int type, int peer, Communicator, cuda::Stream);
-  Result (*receive)(void*, size_t, int type, int peer, Communicator, cuda::Stream);
+  Result (*all_reduce)(const void*, void*, size_t elements, DataType, int operation, Communicator, cuda::Stream);
+  Result (*reduce_scatter)(const void*, void*, size_t shard, DataType, int operation, Communicator, cuda::Stream);
+  Result (*all_gather)(const void*, void*, size_t shard, DataType, Communicator, cuda::Stream);
+  Result (*broadcast)(const void*, void*, size_t elements, DataType, int root, Communicator, cuda::Stream);
 };
 
 // Throws Failure FAILED_PRECONDITION if NCCL is missing or older than 2.17. A process loads only one NCCL.

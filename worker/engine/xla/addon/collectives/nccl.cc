@@ -1,4 +1,4 @@
-#include "all_reduce/nccl.h"
+#include "collectives/nccl.h"
 
 #include <cstdlib>
 
@@ -28,15 +28,10 @@ Library FindAll(const std::string& name) {
   library.Find("ncclCommInitRankConfig", &l.connect);
   library.Find("ncclCommGetAsyncError", &l.state);
   library.Find("ncclCommAbort", &l.abort);
-  library.FindOptional("ncclCommWindowRegister", &l.register_window);
-  library.FindOptional("ncclCommWindowDeregister", &l.remove_window);
-  library.FindOptional("ncclGetPeerDevicePointer", &l.peer_pointer);
-  library.FindOptional("ncclMemAlloc", &l.allocate);
-  library.FindOptional("ncclMemFree", &l.free);
-  library.Find("ncclGroupStart", &l.group_start);
-  library.Find("ncclGroupEnd", &l.group_end);
-  library.Find("ncclSend", &l.send);
-  library.Find("ncclRecv", &l.receive);
+  library.Find("ncclAllReduce", &l.all_reduce);
+  library.Find("ncclReduceScatter", &l.reduce_scatter);
+  library.Find("ncclAllGather", &l.all_gather);
+  library.Find("ncclBroadcast", &l.broadcast);
   return l;
 }
 

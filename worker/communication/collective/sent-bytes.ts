@@ -1,0 +1,22 @@
+import { type AllReducePlan, bucketBytes, type Collective, type ScheduledBucket } from '../types.ts';
+import { programOf } from './program.ts';
+
+export type SentBytes = Readonly<Partial<Record<Collective, number>>>;
+
+/** Bytes that one rank sends in `steps` steps, by collective. Empty before there is a plan. */
+export function sentBytes(plan: AllReducePlan | undefined, rank: number, steps: number): SentBytes {
+  const bytes: Partial<Record<Collective, number>> = {};
+  if (plan === undefined) return bytes;
+  for (const bucket of plan.buckets)
+    bytes[bucket.collective] = (bytes[bucket.collective] ?? 0) + steps * bytesPerStep(bucket, plan, rank);
+  return bytes;
+}
+
+function bytesPerStep(bucket: ScheduledBucket, { worldSize, ranksPerHost }: AllReducePlan, rank: number): number {
+  const { collective, phase, elements } = bucket;
+  if (worldSize === 1 || elements === 0) return 0;
+  // NCCL does not tell which algorithm it chose. These are the bytes of a ring, by which it defines bus bandwidth.
+  if (collective === 'nccl') return ((phase === undefined ? 2 : 1) * (worldSize - 1) * bucketBytes(bucket)) / worldSize;
+  const program = programOf(collective, { phase, elements, chunkElements: elements, rank, worldSize, ranksPerHost });
+  return program.reduce((sum, step) => sum + (step.kind === 'send' ? 4 * step.length * step.to.length : 0), 0);
+}

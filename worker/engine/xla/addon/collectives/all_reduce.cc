@@ -1,0 +1,124 @@
+#include "collectives/all_reduce.h"
+
+#include <algorithm>
+
+namespace hayate {
+namespace {
+
+// A timing event costs 2 to 5 µs and a step joins dozens of buckets, so sample only every 16th step. The offset skips
+// the slow warm-up steps.
+constexpr size_t kSamplePeriod = 16, kSampleOffset = 5;
+
+}  // namespace
+
+GpuAllReduce::~GpuAllReduce() {
+  // Abort first, because the compute stream may be waiting for a lost rank.
+  communicator_.reset();
+  driver_.stream_synchronize(compute_);
+}
+
+void GpuAllReduce::Connect(const nccl::Library& nccl, const Membership& membership) {
+  communicator_.reset();
+  communicator_ = std::make_unique<Communicator>(nccl, membership);
+  communicator_->ThrowIfFailed();
+}
+
+Communicator& GpuAllReduce::communicator() const {
+  if (communicator_ == nullptr) ThrowInvalidArgument("the all-reduce is not connected");
+  return *communicator_;
+}
+
+const Arena& GpuAllReduce::arena() const {
+  if (arena_ == nullptr) ThrowInvalidArgument("the all-reduce buffers are not allocated");
+  return *arena_;
+}
+
+char* GpuAllReduce::Allocate(size_t gradient_bytes) {
+  if (communicator_ != nullptr) {
+    communicator_->ThrowIfFailed();
+    if (communicator_->IsBusy()) ThrowInvalidArgument("a bucket of the previous buffers is still in flight");
+  }
+  cuda::Check(driver_.stream_synchronize(compute_), "waiting for the GPU");
+  arena_.reset();
+  arena_ = std::make_unique<Arena>(gradient_bytes, compute_);
+  host_slots_.clear();
+  first_bucket_.reset();
+  steps_ = 0;
+  return arena_->gradients().data();
+}
+
+void GpuAllReduce::Start(const Launch& launch) {
+  const std::span<char> gradients = arena().gradients();
+  const char* const end = launch.address + launch.elements * nccl::BytesOf(launch.type);
+  if (launch.address < gradients.data() || end > gradients.data() + gradients.size())
+    ThrowInvalidArgument("bucket " + std::to_string(launch.bucket) + " is outside the arena");
+  communicator().Start(launch, compute_);
+}
+
+void GpuAllReduce::WaitFor(size_t bucket) {
+  if (const cuda::Event done = communicator().Finish(bucket))
+    cuda::Check(driver_.stream_wait(compute_, done, 0), "waiting for a collective");
+}
+
+void GpuAllReduce::Join(size_t bucket) {
+  if (!first_bucket_) first_bucket_ = bucket;
+  if (bucket == first_bucket_) steps_++;
+  if (steps_ % kSamplePeriod != kSampleOffset) return WaitFor(bucket);
+  const cuda::Event before = events_.Record(compute_);
+  WaitFor(bucket);
+  waits_.emplace_back(before, events_.Record(compute_));
+}
+
+char* GpuAllReduce::Pinned(size_t bucket) {
+  return arena().pinned(host_slots_.try_emplace(bucket, host_slots_.size()).first->second);
+}
+
+void GpuAllReduce::StartFromHost(size_t bucket, std::span<const char> values) {
+  if (values.size() > kHostBucketBytes) ThrowInvalidArgument("host bucket " + std::to_string(bucket) + " is too large");
+  char* const host = Pinned(bucket);
+  std::ranges::copy(values, host);
+  const size_t elements = values.size() / sizeof(float);
+  communicator().Start({bucket, Collective::kAllReduce, arena().staging(), elements, nccl::kFloat32, host}, {});
+}
+
+void GpuAllReduce::AwaitOnHost(size_t bucket, std::span<char> sums) {
+  if (const cuda::Event done = communicator().Finish(bucket))
+    cuda::Check(driver_.event_synchronize(done), "waiting for a collective");
+  communicator().ThrowIfFailed();
+  std::copy_n(Pinned(bucket), std::min(sums.size(), kHostBucketBytes), sums.begin());
+}
+
+void GpuAllReduce::Broadcast(std::span<char> memory) {
+  const char* const what = "broadcasting the state";
+  const std::span<char> buffer = arena().gradients();
+  if (buffer.empty()) ThrowInvalidArgument("a broadcast needs a buffer");
+  const auto address = reinterpret_cast<cuda::Pointer>(buffer.data());
+  const bool is_root = communicator().rank() == 0;
+  for (size_t first = 0; first < memory.size(); first += buffer.size()) {
+    const size_t bytes = std::min(buffer.size(), memory.size() - first);
+    if (is_root) cuda::Check(driver_.to_device(address, &memory[first], bytes, compute_), what);
+    Start({0, Collective::kBroadcast, buffer.data(), bytes, nccl::kUint8});
+    WaitFor(0);
+    cuda::Check(driver_.stream_synchronize(compute_), what);
+    // A survivor may offer this memory in the next attempt, so an aborted broadcast must not reach it.
+    communicator().ThrowIfFailed();
+    if (!is_root) cuda::Check(driver_.to_host(&memory[first], address, bytes, compute_), what);
+  }
+  cuda::Check(driver_.stream_synchronize(compute_), what);
+}
+
+double GpuAllReduce::Waited() {
+  while (!waits_.empty() && events_.IsComplete(waits_.front().second)) {
+    const auto [before, after] = waits_.front();
+    float more = 0;
+    cuda::Check(driver_.event_elapsed(&more, before, after), "reading the elapsed time");
+    measuring_ += more;
+    events_.Release(before);
+    events_.Release(after);
+    waits_.pop_front();
+    if (waits_.empty()) waited_ = std::exchange(measuring_, 0);
+  }
+  return waited_;
+}
+
+}  // namespace hayate

@@ -1,0 +1,59 @@
+// GPU collectives, as seen by the compute thread. Only AwaitOnHost and Broadcast wait for the GPU.
+#pragma once
+
+#include <deque>
+#include <map>
+#include <memory>
+#include <utility>
+
+#include "collectives/arena.h"
+#include "collectives/communicator.h"
+
+namespace hayate {
+
+class GpuAllReduce {
+ public:
+  explicit GpuAllReduce(cuda::Stream compute) : driver_(cuda::Load()), compute_(compute), events_(0) {}
+  // Aborts the communicator and frees the arena.
+  ~GpuAllReduce();
+
+  // Blocks until all ranks have connected.
+  void Connect(const nccl::Library& nccl, const Membership& membership);
+  // Throws Failure if Connect was not called.
+  Communicator& communicator() const;
+  // Replaces the arena, and returns the address of the gradients. No bucket may be in flight.
+  char* Allocate(size_t gradient_bytes);
+  size_t arena_bytes() const { return arena_ == nullptr ? 0 : arena_->bytes(); }
+  // Runs a collective on a range of the gradients, after the work that is already enqueued on the compute stream.
+  void Start(const Launch& launch);
+  // Makes the compute stream wait until all launches of the bucket have completed or failed.
+  void Join(size_t bucket);
+  // All-reduces float32 values from the host, independently of the compute stream.
+  void StartFromHost(size_t bucket, std::span<const char> values);
+  void AwaitOnHost(size_t bucket, std::span<char> sums);
+  // Overwrites host memory with that of rank 0. It passes through the gradients, which are undefined afterwards.
+  void Broadcast(std::span<char> memory);
+  // Total milliseconds that the GPU stalled in Join during the last sampled step.
+  double Waited();
+
+ private:
+  const Arena& arena() const;
+  char* Pinned(size_t bucket);
+  void WaitFor(size_t bucket);
+
+  const cuda::Driver& driver_;
+  const cuda::Stream compute_;
+  std::unique_ptr<Arena> arena_;
+  std::unique_ptr<Communicator> communicator_;
+  // The slot of each host bucket in the arena.
+  std::map<size_t, size_t> host_slots_;
+  GpuEvents events_;
+  // The first bucket that was joined since Allocate. It marks the beginning of each step.
+  std::optional<size_t> first_bucket_;
+  size_t steps_ = 0;
+  double waited_ = 0, measuring_ = 0;
+  // Event pairs around each sampled wait.
+  std::deque<std::pair<cuda::Event, cuda::Event>> waits_;
+};
+
+}  // namespace hayate

@@ -1,0 +1,182 @@
+#include "collectives/communicator.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace hayate {
+namespace {
+
+using cuda::Check;
+using Lock = std::unique_lock<std::mutex>;
+
+// Polling interval for detecting lost ranks.
+constexpr std::chrono::milliseconds kWatchInterval{5};
+// Most NCCL calls finish within 300 µs, and sleeping adds 50 µs of latency, so spin first.
+constexpr std::chrono::microseconds kSpinDuration{300}, kSleepDuration{50};
+
+}  // namespace
+
+Communicator::Communicator(const nccl::Library& nccl, const Membership& membership)
+    : nccl_(nccl),
+      driver_(cuda::Load()),
+      membership_(membership),
+      events_(cuda::kEventDisableTiming),
+      marker_(events_.Take()),
+      thread_([this] { Run(); }) {
+  Lock lock(mutex_);
+  changed_.wait(lock, [this] { return is_connected_ || failure_.has_value(); });
+}
+
+Communicator::~Communicator() {
+  {
+    const Lock lock(mutex_);
+    is_closed_ = true;
+  }
+  changed_.notify_all();
+  thread_.join();
+}
+
+void Communicator::Start(const Launch& launch, std::optional<cuda::Stream> compute) {
+  Lock lock(mutex_);
+  Bucket& bucket = buckets_[launch.bucket];
+  bucket.is_started = true;
+  if (failure_.has_value()) return;
+  if (bucket.done == nullptr) bucket.done = events_.Take();
+  const cuda::Event ready = compute ? events_.Take() : nullptr;
+  // A full launch queue blocks driver calls, and the watchdog needs the mutex to abort.
+  lock.unlock();
+  if (compute) Check(driver_.event_record(ready, *compute), "starting a collective");
+  lock.lock();
+  bucket.queued++;
+  queue_.push_back({launch, ready, bucket.done});
+  changed_.notify_all();
+}
+
+cuda::Event Communicator::Finish(size_t id) {
+  Lock lock(mutex_);
+  Bucket& bucket = buckets_[id];
+  if (!std::exchange(bucket.is_started, false))
+    ThrowInvalidArgument("bucket " + std::to_string(id) + " was not started");
+  changed_.wait(lock, [&] { return bucket.queued == 0 || failure_.has_value(); });
+  return failure_.has_value() ? nullptr : bucket.done;
+}
+
+bool Communicator::IsBusy() {
+  const Lock lock(mutex_);
+  return std::ranges::any_of(buckets_, [](const auto& entry) { return entry.second.is_started; });
+}
+
+void Communicator::ThrowIfFailed() {
+  const Lock lock(mutex_);
+  if (failure_.has_value()) throw Failure(*failure_);
+}
+
+void Communicator::Run() {
+  try {
+    cuda::UsePrimaryContext();
+    nccl::Config config;
+    Await(nccl_.connect(&communicator_, membership_.world_size, membership_.unique_id, membership_.rank, &config));
+    {
+      const Lock lock(mutex_);
+      is_connected_ = true;
+    }
+    changed_.notify_all();
+    while (true) {
+      Watch();
+      if (const std::optional<Queued> queued = Next()) Enqueue(*queued);
+    }
+  } catch (const Failure& failure) {
+    const Lock lock(mutex_);
+    failure_.emplace(failure);
+  }
+  changed_.notify_all();
+  // Aborted collectives complete with undefined results, so the failure must be visible first.
+  if (communicator_ != nullptr) nccl_.abort(communicator_);
+}
+
+std::optional<Communicator::Queued> Communicator::Next() {
+  Lock lock(mutex_);
+  changed_.wait_for(lock, kWatchInterval, [this] { return !queue_.empty() || is_closed_; });
+  if (queue_.empty()) return std::nullopt;
+  const Queued queued = queue_.front();
+  queue_.pop_front();
+  return queued;
+}
+
+void Communicator::Enqueue(const Queued& queued) {
+  const char* const what = "enqueuing a collective";
+  const auto& [launch, ready, done] = queued;
+  const cuda::Stream stream = stream_.get();
+  const auto address = reinterpret_cast<cuda::Pointer>(launch.address);
+  const size_t bytes = launch.elements * nccl::BytesOf(launch.type);
+  if (ready != nullptr) Check(driver_.stream_wait(stream, ready, 0), what);
+  if (launch.host != nullptr) Check(driver_.to_device(address, launch.host, bytes, stream), what);
+  if (launch.started != nullptr) Check(driver_.event_record(launch.started, stream), what);
+  if (bytes > 0) Await(Call(launch));
+  if (launch.ended != nullptr) Check(driver_.event_record(launch.ended, stream), what);
+  if (launch.host != nullptr) Check(driver_.to_host(launch.host, address, bytes, stream), what);
+  Check(driver_.event_record(done, stream), what);
+  has_unmarked_work_ = true;
+  {
+    const Lock lock(mutex_);
+    if (ready != nullptr) events_.Release(ready);
+    buckets_[launch.bucket].queued--;
+  }
+  changed_.notify_all();
+}
+
+nccl::Result Communicator::Call(const Launch& launch) {
+  char* const all = launch.address;
+  const size_t shard_elements = launch.elements / membership_.world_size;
+  char* const shard = all + membership_.rank * shard_elements * nccl::BytesOf(launch.type);
+  const cuda::Stream stream = stream_.get();
+  switch (launch.collective) {
+    case Collective::kAllReduce:
+      return nccl_.all_reduce(all, all, launch.elements, launch.type, nccl::kSum, communicator_, stream);
+    case Collective::kReduceScatter:
+      return nccl_.reduce_scatter(all, shard, shard_elements, launch.type, nccl::kSum, communicator_, stream);
+    case Collective::kAllGather:
+      return nccl_.all_gather(shard, all, shard_elements, launch.type, communicator_, stream);
+    case Collective::kBroadcast:
+      return nccl_.broadcast(all, all, launch.elements, launch.type, 0, communicator_, stream);
+  }
+  ThrowInvalidArgument("unknown collective");
+}
+
+void Communicator::Await(nccl::Result result) {
+  const auto since = Clock::now();
+  while (result == nccl::kInProgress) {
+    ThrowIfCancelled();
+    ThrowIfTimedOut(since, "the ranks did not connect to each other");
+    if (Clock::now() - since < kSpinDuration)
+      std::this_thread::yield();
+    else
+      std::this_thread::sleep_for(kSleepDuration);
+    nccl_.state(communicator_, &result);
+  }
+  if (result != nccl::kSuccess) throw nccl::FailureOf(nccl_, result);
+}
+
+void Communicator::Watch() {
+  ThrowIfCancelled();
+  nccl::Result state = nccl::kSuccess;
+  nccl_.state(communicator_, &state);
+  if (state != nccl::kInProgress) Await(state);
+  if (marked_ && events_.IsComplete(marker_)) marked_.reset();
+  if (marked_) return ThrowIfTimedOut(*marked_, "the all-reduce did not complete");
+  if (!std::exchange(has_unmarked_work_, false)) return;
+  Check(driver_.event_record(marker_, stream_.get()), "recording the watchdog event");
+  marked_ = Clock::now();
+}
+
+void Communicator::ThrowIfCancelled() {
+  if (*membership_.cancelled != 0) throw Failure(Code::kCancelled, "the operation was cancelled");
+  const Lock lock(mutex_);
+  if (is_closed_) throw Failure(Code::kCancelled, "the communicator was closed");
+}
+
+void Communicator::ThrowIfTimedOut(Clock::time_point since, const char* what) const {
+  if (Clock::now() - since > membership_.timeout) throw Failure(Code::kDeadlineExceeded, what);
+}
+
+}  // namespace hayate

@@ -1,0 +1,108 @@
+// An NCCL communicator, its stream, and the only thread that uses them. The thread enqueues collectives in the order of
+// their launch. It is also the watchdog: if a rank is lost, it aborts all pending GPU waits.
+#pragma once
+
+#include <chrono>
+#include <condition_variable>
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <mutex>
+#include <optional>
+#include <thread>
+
+#include "collectives/nccl.h"
+#include "cuda/streams.h"
+#include "failure.h"
+
+namespace hayate {
+
+struct Membership {
+  nccl::UniqueId unique_id;
+  int rank, world_size;
+  // Set to 1 by another JavaScript thread to cancel all collectives.
+  const volatile int32_t* cancelled;
+  std::chrono::milliseconds timeout;
+};
+
+// All run in place. Reductions are sums, rank r owns the r-th of equal shards, and rank 0 is the root of a broadcast.
+enum class Collective { kAllReduce, kReduceScatter, kAllGather, kBroadcast };
+
+struct Launch {
+  size_t bucket;
+  Collective collective;
+  char* address;
+  size_t elements;
+  nccl::DataType type;
+  // If not null, page-locked memory that is copied to `address` before the collective, and back afterwards.
+  char* host = nullptr;
+  // If not null, timing events to record around the collective.
+  cuda::Event started = nullptr, ended = nullptr;
+};
+
+class Communicator {
+ public:
+  // Blocks until all ranks have connected, or until ThrowIfFailed throws.
+  Communicator(const nccl::Library& nccl, const Membership& membership);
+  // Aborts the communicator. Peers that still depend on this rank fail.
+  ~Communicator();
+  Communicator(const Communicator&) = delete;
+
+  int rank() const { return membership_.rank; }
+  // Runs the collective after all earlier launches, and after the work that is already enqueued on `compute`.
+  void Start(const Launch& launch, std::optional<cuda::Stream> compute);
+  // Blocks until all launches of the bucket are enqueued. Returns the event that follows the last one, or null after a
+  // failure.
+  cuda::Event Finish(size_t bucket);
+  // Whether a bucket was started and not finished.
+  bool IsBusy();
+  // Throws the first failure: ABORTED with NCCL's message, CANCELLED, DEADLINE_EXCEEDED or a CUDA error.
+  void ThrowIfFailed();
+
+ private:
+  using Clock = std::chrono::steady_clock;
+  struct Bucket {
+    bool is_started = false;
+    size_t queued = 0;
+    cuda::Event done = nullptr;
+  };
+  struct Queued {
+    Launch launch;
+    cuda::Event ready, done;
+  };
+
+  void Run();
+  // Waits for the next launch. Returns nullopt after the polling interval.
+  std::optional<Queued> Next();
+  void Enqueue(const Queued& queued);
+  nccl::Result Call(const Launch& launch);
+  // Polls a nonblocking NCCL call to completion. Throws Failure if it fails.
+  void Await(nccl::Result result);
+  // Throws Failure on a lost rank, cancellation or timeout.
+  void Watch();
+  void ThrowIfCancelled();
+  void ThrowIfTimedOut(Clock::time_point since, const char* what) const;
+
+  const nccl::Library& nccl_;
+  const cuda::Driver& driver_;
+  const Membership membership_;
+
+  std::mutex mutex_;  // guards the members up to the next blank line
+  std::condition_variable changed_;
+  GpuEvents events_;
+  std::map<size_t, Bucket> buckets_;
+  std::deque<Queued> queue_;
+  bool is_connected_ = false, is_closed_ = false;
+  std::optional<Failure> failure_;
+
+  GpuPriorityStream stream_;
+  nccl::Communicator communicator_ = nullptr;
+  // The watchdog's event, and when it was recorded if it is pending.
+  const cuda::Event marker_;
+  std::optional<Clock::time_point> marked_;
+  bool has_unmarked_work_ = false;
+
+  std::thread thread_;
+};
+
+}  // namespace hayate
