@@ -7,6 +7,13 @@ export const transport = z
     'Transport for the all-reduce between CPU workers. Both authenticate their peers. TCP is several times faster, and GRPC also encrypts gradients. Auto uses TCP if the worker supports it. GPU workers use NCCL and accept only Auto.',
   );
 
+export const algorithm = z
+  .enum(['Auto', 'OneShot', 'TwoShot'])
+  .default('Auto')
+  .describe(
+    'All-reduce algorithm of CPU workers. OneShot: every rank gathers all gradients and reduces them locally. TwoShot: reduce-scatter followed by all-gather. Auto: selects the faster algorithm for each bucket size. GPU workers leave the choice to NCCL, and accept only Auto.',
+  );
+
 /** `spec.communication` of a TrainingJob. */
 export const communication = z
   .object({
@@ -16,17 +23,12 @@ export const communication = z
       .describe(
         'Order in which gradients are all-reduced. Priority: in the order that the next forward pass needs them. FIFO: in the order that they become ready.',
       ),
-    algorithm: z
-      .enum(['Auto', 'OneShot', 'TwoShot'])
-      .default('Auto')
-      .describe(
-        'All-reduce algorithm. OneShot: every rank gathers all gradients and reduces them locally. TwoShot: reduce-scatter followed by all-gather. Auto: selects the faster algorithm for each bucket size.',
-      ),
+    algorithm,
     gradientPrecision: z
       .enum(['Float32', 'BFloat16'])
       .optional()
       .describe(
-        'Element type of the all-reduce. BFloat16 halves the bytes that GPUs send, and accumulates in float32. Engines other than xla log a warning and use Float32, the default.',
+        'Element type of the all-reduce. BFloat16 halves the bytes that GPUs send, and NCCL rounds its partial sums to it. Engines other than xla log a warning and use Float32, the default.',
       ),
     transport,
     requireRdma: z

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { deviceOf, requestsGpu } from './accelerator.ts';
 import { type CelRule, cel } from './cel-rule.ts';
 import { checkpoint } from './checkpoint.ts';
-import { communication, transport } from './communication.ts';
+import { algorithm, communication, transport } from './communication.ts';
 import { credentialsReference } from './credentials.ts';
 import { failurePolicy } from './failure-policy.ts';
 import { goodput } from './goodput.ts';
@@ -114,15 +114,15 @@ const tf32NeedsGpu: CelRule = {
   fieldPath: '.training.precision',
 };
 
-const transportOfGpus: CelRule = {
-  rule: `self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !${requestsGpu('self.workers')})`,
-  message: 'GPU workers use NCCL; omit communication.transport or set it to Auto',
-  fieldPath: '.communication.transport',
-};
+const chosenByNccl = (field: 'transport' | 'algorithm'): CelRule => ({
+  rule: `self.communication.${field} == 'Auto' || (self.workers.resourceName == '' && !${requestsGpu('self.workers')})`,
+  message: `GPU workers use NCCL; omit communication.${field} or set it to Auto`,
+  fieldPath: `.communication.${field}`,
+});
 
-const transportParts = z.looseObject({
+const communicationParts = z.looseObject({
   workers: z.looseObject({ resourceName: workers.shape.resourceName, template: workers.shape.template }),
-  communication: z.looseObject({ transport }),
+  communication: z.looseObject({ algorithm, transport }),
 });
 
 const precisionParts = z.looseObject({
@@ -189,15 +189,21 @@ export const trainingJobSpec = z
     when: ({ value }) => precisionParts.safeParse(value).success,
   })
   .refine((s) => s.communication.transport === 'Auto' || deviceOf(s.workers) === 'cpu', {
-    message: transportOfGpus.message,
+    message: chosenByNccl('transport').message,
     path: ['communication', 'transport'],
-    when: ({ value }) => transportParts.safeParse(value).success,
+    when: ({ value }) => communicationParts.safeParse(value).success,
+  })
+  .refine((s) => s.communication.algorithm === 'Auto' || deviceOf(s.workers) === 'cpu', {
+    message: chosenByNccl('algorithm').message,
+    path: ['communication', 'algorithm'],
+    when: ({ value }) => communicationParts.safeParse(value).success,
   })
   .meta(
     cel(
       batchSizeDivisible,
       tf32NeedsGpu,
-      transportOfGpus,
+      chosenByNccl('transport'),
+      chosenByNccl('algorithm'),
       ...suspendedOnly.map(whileSuspended),
       schedulingWhileSuspended,
       managedByImmutable,

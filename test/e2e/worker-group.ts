@@ -35,6 +35,7 @@ export interface WorkerGroupOptions {
   program?: WorkerConfig['training']['program'];
   parameters?: Record<string, unknown>;
   globalBatchSize?: number;
+  order?: WorkerConfig['communication']['order'];
   algorithm?: WorkerConfig['communication']['algorithm'];
   timeoutSeconds?: number;
   heartbeatTimeoutSeconds?: number;
@@ -234,7 +235,7 @@ export class WorkerRig {
         maxSkippedSteps: setting.maxSkippedSteps,
       },
       communication: {
-        order: 'Priority',
+        order: setting.order ?? 'Priority',
         algorithm,
         gradientPrecision: setting.gradientPrecision,
         transport: 'Auto',
