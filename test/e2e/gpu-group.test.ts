@@ -227,6 +227,53 @@ describe('the results of ranks that share a GPU @gpu', function () {
   });
 });
 
+describe('2 × 2 ranks on emulated nodes @gpu', function () {
+  shareOneGpu(this);
+
+  it("train GPT-2 through NCCL's network like a single rank, and bitwise identically despite five kills", async function () {
+    this.timeout(600_000);
+    const tiny = { layers: 1, heads: 2, hiddenSize: 32, sequenceLength: 32, vocabularySize: 256 };
+    const single = () =>
+      ({
+        ...images,
+        program: { builtin: 'gpt2' },
+        parameters: isDryRun ? tiny : { sequenceLength: 256 },
+        precision: 'BFloat16',
+        worldSize: 1,
+        globalBatchSize: 16,
+        steps: isDryRun ? 1000 : 80,
+        everySteps: 10,
+        startupSeconds: 300,
+        env: { ...onGpus.env, HAYATE_GPU_MEMORY_LIMIT_MIB: '8192' },
+      }) as const;
+    const job = () => {
+      const env = { ...single().env, CUDA_VISIBLE_DEVICES: '0,0' };
+      const envByWorker = ['a', 'b'].map((node) => ({ NCCL_HOSTID: node, NCCL_SOCKET_IFNAME: 'lo', NCCL_NET: 'Socket' }));
+      return { ...single(), worldSize: 4, processesPerWorker: 2, env, envByWorker };
+    };
+    for (const attempt of [1, 2, 3, 4, 5]) {
+      const workers = rig.start({ ...job(), attempt });
+      await workers[0]!.waitForOutput(attempt === 1 ? /wrote .*step-/ : /from step [1-9]\d* to/);
+      // Some kills come before the launch order is planned, and some after.
+      await sleep(isDryRun ? 0 : 500 * attempt);
+      const victim = attempt % 4;
+      process.kill(rankPids(workers[victim >> 1]!)[victim % 2]!, 'SIGKILL');
+      const other = await workers[1 - (victim >> 1)]!.ended;
+      assert.deepEqual([other.code, other.termination?.blamedRank], [10, victim], outputs(workers));
+      await workers[victim >> 1]!.ended;
+      await restartMps();
+    }
+    const [resumed, baseline] = await completeBoth({ ...job(), attempt: 6 }, { ...job(), everySteps: 1000 });
+    assert.equal(resumed.digest, baseline.digest);
+    const { network } = baseline.reports[0]!.communication;
+    if (!isDryRun) assert.deepEqual([network?.name, network?.nodes], ['Socket', 2]);
+    const alone = await complete(otherRig, { ...single(), everySteps: 1000, jobUid: 'uid-2' });
+    const [actual, expected] = [baseline, alone].map(({ reports }) => reports[0]!.loss!) as [number, number];
+    console.log(`      loss ${actual} on 2 × 2 ranks, ${expected} on one; ${JSON.stringify(network)}`);
+    assert.ok(Math.abs(actual / expected - 1) < 0.01);
+  });
+});
+
 describe('after a fault, ranks that share a GPU @gpu', function () {
   shareOneGpu(this);
 
