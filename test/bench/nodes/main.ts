@@ -14,7 +14,7 @@ const options = {
   ...xlaGpuOptions,
   /** NODESxRANKS:RATIO, where RATIO is the time that the gradients need on the link divided by the compute time. */
   cases: { type: 'string', default: '4x1:1' },
-  /** Further runs of Hayate for each case: fifo, bfloat16. */
+  /** Further runs of Hayate for the first case: fifo, bfloat16. */
   variants: { type: 'string', default: '' },
   'ddp-buckets-mib': { type: 'string', default: '5,25,100' },
   steps: { type: 'string', default: '10' },

@@ -63,7 +63,7 @@ async function measure(env: NodeJS.ProcessEnv): Promise<Result[]> {
     const bitsPerSecond = (8 * busBytes(gradientBytes, worldSize)) / (each.ratio * computeSeconds);
     shapeLinks(each.nodes, { bitsPerSecond });
     const result: Result = { ...each, bitsPerSecond, hayate: [], ddp: [] };
-    for (const variant of ['priority', ...settings.variants] as const) {
+    for (const variant of ['priority', ...(each === cases[0] ? settings.variants : [])] as const) {
       result.hayate.push(await measureHayate(variant, network.slice(0, each.nodes), computeSeconds, env));
       console.error(JSON.stringify({ ...each, bitsPerSecond, ...result.hayate.at(-1) }));
     }
