@@ -12,7 +12,10 @@ export interface ComputeOverrides extends Pick<PlannerOptions, 'recomputation' |
   isBatchResident: boolean;
 }
 
-export type BuiltRank = Pick<BuildSummary, 'buckets' | 'awaitsAll' | 'work' | 'planHash' | 'predictedPeakBytes'>;
+export type BuiltRank = Pick<
+  BuildSummary,
+  'buckets' | 'awaitsAll' | 'work' | 'planHash' | 'predictedPeakBytes' | 'device'
+>;
 
 export type RankOptions = ChannelsOptions;
 

@@ -241,7 +241,7 @@ describe('2 × 2 ranks on emulated nodes @gpu', function () {
         precision: 'BFloat16',
         worldSize: 1,
         globalBatchSize: 16,
-        steps: isDryRun ? 1000 : 80,
+        steps: isDryRun ? 200 : 80,
         everySteps: 10,
         startupSeconds: 300,
         env: { ...onGpus.env, HAYATE_GPU_MEMORY_LIMIT_MIB: '8192' },

@@ -67,6 +67,7 @@ export interface CompiledTraining {
   strategy: Strategy;
   /** Set on a GPU: the size of the all-reduce's receive buffers, which are not part of the plan. */
   device: 'cpu' | 'gpu';
+  receiveBytes: number;
   initializers: StateInitializers;
   /** The state of step 0, allocated on first access. A worker initializes its state buffer instead. */
   readonly initial: TrainingState;

@@ -80,14 +80,15 @@ export function segmentedStep(
   captured: Graph,
   optimizer: OptimizerOptions,
   options: StepOptions,
-  { device, precision }: EngineSettings,
+  { precision }: EngineSettings,
+  usesCollectives = false,
 ): OrderedStep {
   const { recycling, singleRank, ranks, bucketSizes, maxSkippedSteps } = options;
   const { forwardSegments, recomputation, microBatches } = options;
   const shards = options.shardOptimizer ? (ranks?.worldSize ?? 1) : 1;
   const gradientType = singleRank || shards > 1 ? 'f32' : (options.gradientType ?? 'f32');
   // GPUs cut their buckets at run time, when the link and the segments have been timed. See schedule/launches.ts.
-  const maxBucketBytes = bucketSizes?.maxBytes ?? (device === 'gpu' ? 2 ** 40 : defaultMaxBucketBytes);
+  const maxBucketBytes = bucketSizes?.maxBytes ?? (usesCollectives ? 2 ** 40 : defaultMaxBucketBytes);
   const skipsNonFinite = Boolean(maxSkippedSteps);
   const allReduce =
     singleRank && !skipsNonFinite

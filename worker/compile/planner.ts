@@ -1,3 +1,4 @@
+import { receiveBuffers } from '../communication/device/plan.ts';
 import { type CompileOptions, computationOf } from '../engine/compiler.ts';
 import type { Computation } from '../engine/computation.ts';
 import { withGradientAccumulation } from '../graph/accumulate.ts';
@@ -175,7 +176,7 @@ export class Planner {
     const [{ optimizer }, { compiler }, options] = [this.traces, this.#target, { ...this.#request, ...strategy }];
     return {
       step: compiler
-        ? segmentedStep(graph, optimizer, options, compiler.settings)
+        ? segmentedStep(graph, optimizer, options, compiler.settings, this.#target.usesCollectives)
         : eagerStep(graph, optimizer, options),
       // Validation has no micro-batches, so it needs more chunks for the same size.
       evaluation: this.#evaluation(Math.min(maxParts, strategy.lossChunks * strategy.microBatches)),
@@ -183,15 +184,17 @@ export class Planner {
   }
 
   #size({ step, evaluation: ordered }: Ordered, bytesOf: PlanTarget['bytesOf']) {
-    const { maxSkippedSteps } = this.#request;
+    const { ranks = { worldSize: 1, order: 'Priority' }, maxSkippedSteps } = this.#request;
     const [{ buckets }, { countGraph }] = [step, this.traces.training];
     const { plan, globalNormBytes } = step.plan(bytesOf);
     const evaluation = ordered?.plan(step.graph, bytesOf);
     const counts = countGraph && planCounts(countGraph, buckets);
     const skipVote = maxSkippedSteps ? planSkipVote(allBuckets({ buckets, counts })) : undefined;
     const device = this.#target.compiler?.settings.device ?? 'cpu';
-    const bytes = peakBytes({ plan, device, validation: evaluation && { evaluation } });
-    return { plan, globalNormBytes, evaluation, buckets, counts, skipVote, device, peakBytes: bytes };
+    const { urgent, bulk } = receiveBuffers(allBuckets({ buckets, counts, skipVote }), ranks.worldSize, ranks.order);
+    const receiveBytes = this.#target.usesCollectives ? 0 : 4 * (urgent + bulk);
+    const bytes = peakBytes({ plan, device, receiveBytes, validation: evaluation && { evaluation } });
+    return { plan, globalNormBytes, evaluation, buckets, counts, skipVote, device, receiveBytes, peakBytes: bytes };
   }
 
   async #graph(microBatches: number, lossChunks: number): Promise<Graph | undefined> {

@@ -1,7 +1,6 @@
 import { busBytes } from '../communication/schedule/cost.ts';
 import type { AllReduceTime, LinkConstants } from '../communication/types.ts';
-import type { DeviceAllReduce } from './device-all-reduce.ts';
-import type { Engine } from './engine.ts';
+import type { DeviceAllReduce, DeviceClock } from './device-all-reduce.ts';
 
 /** 4 KiB to 256 MiB. Beyond that, time is nearly proportional to size even on InfiniBand. */
 const sizesBytes = Array.from({ length: 9 }, (_, at) => 4096 * 4 ** at);
@@ -13,15 +12,13 @@ const timedLaunches = 2;
 /** The cost model needs positive values even below the clock's resolution. */
 const minSeconds = 1e-7;
 
-type Timed = Pick<Engine, 'mark' | 'between' | 'clearMarks'>;
-
 /**
  * Measures the time of NCCL's all-reduce by size with the GPU clock. All ranks call it after connecting, and get the
  * same result. Throws like {@link DeviceAllReduce.check}.
  * @param maxBytes the largest bucket. Larger sizes are not measured, so that calibration fits wherever training does.
  */
 export function calibrateDevices(
-  engine: Timed,
+  engine: DeviceClock,
   allReduce: DeviceAllReduce,
   worldSize: number,
   maxBytes: number,

@@ -39,7 +39,7 @@ export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
   const computeSeconds = options.stepSeconds ?? (await measureStep(input));
   const planned = await planTraining(
     { ...request, singleRank: false, budgetBytes: undefined },
-    estimatedTarget(settings),
+    estimatedTarget(settings, true),
   );
   const { captured: graph, buckets, optimizer } = planned;
   const constants: LinkConstants = {

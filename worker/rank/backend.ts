@@ -26,7 +26,7 @@ interface ConnectResult {
 export interface Backend {
   readonly peerInfo: PeerInfo;
   /** Inputs to planAllReduce. */
-  readonly sizes: Pick<AllReduceInputs, 'device' | 'computeThreadBytes'>;
+  readonly sizes: Pick<AllReduceInputs, 'device' | 'chunkBytes' | 'computeThreadBytes'>;
   /** Connects to all ranks and calibrates the links. All ranks must call it concurrently. */
   connect: (ranks: readonly PeerInfo[]) => Promise<ConnectResult>;
   /** Prepares the all-reduce for the agreed plan. */
@@ -105,7 +105,7 @@ function openNccl(
   let opened: AllReducePlan | undefined;
   return {
     peerInfo: { ...device, port: 0, channels: 0 },
-    sizes: sizes.gpu,
+    sizes: device.usesCollectives ? sizes.gpu : sizes.sendReceive,
     connect: async ([rank0]) => {
       const settings = environment.nccl.length === 0 ? 'no NCCL_ variable is set' : environment.nccl.join(' ');
       log.info(`${device.device}, ${device.library}: ${settings}; connecting the GPUs`);
@@ -126,7 +126,7 @@ function openNccl(
       opened = plan;
       return { kind: 'device', plan, constants };
     },
-    broadcast: (tensors) => compute.broadcast(tensors),
+    ...(device.usesCollectives && { broadcast: (tensors) => compute.broadcast(tensors) }),
     sentBytes: async (steps) => sentBytes(opened, config.rank, steps),
     abort: () => {}, // Closing the compute thread cancels its collectives.
     close: async () => {},

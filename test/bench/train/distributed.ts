@@ -157,7 +157,15 @@ async function build(
   const { buckets, awaitsAll, work, predictedPeakBytes } = first;
   const ranksPerHost = device === 'gpu' ? worldSize / (options.nodes?.length ?? 1) : 1;
   const schedule = { algorithm: communication.algorithm, order: options.order ?? communication.order, deterministic };
-  const plan = planAllReduce({ buckets, awaitsAll, worldSize, ranksPerHost, constants, ...schedule, ...sizes[device] });
+  const plan = planAllReduce({
+    buckets,
+    awaitsAll,
+    worldSize,
+    ranksPerHost,
+    constants,
+    ...schedule,
+    ...sizes[device === 'gpu' && !first.device?.usesCollectives ? 'sendReceive' : device],
+  });
   return { plan, constants, work, predictedPeakBytes };
 }
 

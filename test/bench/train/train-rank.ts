@@ -57,7 +57,7 @@ async function build({ config, engine, settings, overrides, compiles }: Command<
   const { buckets, awaitsAll, work = [], planHash, predictedPeakBytes, device } = built;
   return {
     kind: 'built',
-    built: { buckets, awaitsAll, work, planHash, predictedPeakBytes },
+    built: { buckets, awaitsAll, work, planHash, predictedPeakBytes, ...(device && { device }) },
     uniqueId: device?.uniqueId,
   };
 }

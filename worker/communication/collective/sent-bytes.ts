@@ -13,10 +13,13 @@ export function sentBytes(plan: AllReducePlan | undefined, rank: number, steps: 
 }
 
 function bytesPerStep(bucket: ScheduledBucket, { worldSize, ranksPerHost }: AllReducePlan, rank: number): number {
-  const { collective, phase, elements } = bucket;
+  const { collective, phase, elements, elementBytes = 4 } = bucket;
   if (worldSize === 1 || elements === 0) return 0;
   // NCCL does not tell which algorithm it chose. These are the bytes of a ring, by which it defines bus bandwidth.
   if (collective === 'nccl') return ((phase === undefined ? 2 : 1) * (worldSize - 1) * bucketBytes(bucket)) / worldSize;
   const program = programOf(collective, { phase, elements, chunkElements: elements, rank, worldSize, ranksPerHost });
-  return program.reduce((sum, step) => sum + (step.kind === 'send' ? 4 * step.length * step.to.length : 0), 0);
+  return program.reduce(
+    (sum, step) => sum + (step.kind === 'send' ? elementBytes * step.length * step.to.length : 0),
+    0,
+  );
 }

@@ -40,9 +40,12 @@ function chunkBytesFor({ betaSecondsPerByte }: LinkConstants): number {
 }
 
 /** Settings per device type. */
-export const sizes: Readonly<Record<'cpu' | 'gpu', Pick<AllReduceInputs, 'device' | 'computeThreadBytes'>>> = {
+export const sizes: Readonly<
+  Record<'cpu' | 'gpu' | 'sendReceive', Pick<AllReduceInputs, 'device' | 'chunkBytes' | 'computeThreadBytes'>>
+> = {
   cpu: { computeThreadBytes },
   gpu: { device: 'gpu' },
+  sendReceive: { chunkBytes: 2 ** 32 },
 };
 
 /** Plans the all-reduce. All ranks need the same plan, so it depends only on inputs agreed during rendezvous. */

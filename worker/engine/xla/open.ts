@@ -1,11 +1,14 @@
 import { availableParallelism } from 'node:os';
 import { env } from 'node:process';
+import { type DeviceAllReduce, usesCollectives } from '../device-all-reduce.ts';
 import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
 import { XlaEngine } from './engine.ts';
 import { Executables } from './executables.ts';
 import { NcclAllReduce } from './nccl/all-reduce.ts';
+import type { AddonClient } from './pjrt/addon-client.ts';
 import type { PjrtClient } from './pjrt/client.ts';
 import { openPjrtClient } from './pjrt/open.ts';
+import { SendReceiveAllReduce } from './send-receive/all-reduce.ts';
 
 /** Each compilation needs host memory, and GPU memory for autotuning. */
 const maxConcurrentCompilations = 8;
@@ -23,8 +26,12 @@ export function openXlaEngine(settings: EngineSettings): Engine {
     client,
     executables,
     settings,
-    settings.device === 'gpu' ? new NcclAllReduce(client, settings) : undefined,
+    settings.device === 'gpu' ? allReduceOf(client, settings) : undefined,
   );
+}
+
+function allReduceOf(client: AddonClient, settings: EngineSettings): DeviceAllReduce {
+  return usesCollectives(env) ? new NcclAllReduce(client, settings) : new SendReceiveAllReduce(client);
 }
 
 export function precisionProblem(

@@ -8,7 +8,6 @@ import { budgetBytesOf, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
 import { totalSteps } from '../../data/epochs.ts';
-import { calibrateDevices } from '../../engine/calibrate-devices.ts';
 import type { DeviceAllReduce } from '../../engine/device-all-reduce.ts';
 import type { Engine, EngineName, EngineSettings } from '../../engine/engine.ts';
 import { openEngine } from '../../engine/open.ts';
@@ -162,18 +161,13 @@ class Compute {
     const { engine } = training.request;
     const allReduce = deviceAllReduce(engine);
     allReduce.connect(uniqueId, config, watch);
-    const constants = calibrateDevices(
-      engine,
-      allReduce,
-      config.worldSize,
-      Math.max(...training.buckets.map(bucketBytes)),
-    );
+    const constants = allReduce.calibrate(engine, config, Math.max(...training.buckets.map(bucketBytes)));
     this.#post({ kind: 'connected', constants });
   }
 
   #broadcast({ tensors }: Start['state']): void {
     const { engine } = this.#requireBuilt().training.request;
-    deviceAllReduce(engine).broadcast(tensors.flatMap(({ data }) => byteChunks(data)));
+    deviceAllReduce(engine).broadcast?.(tensors.flatMap(({ data }) => byteChunks(data)));
     this.#post({ kind: 'broadcastDone' });
   }
 
@@ -193,7 +187,7 @@ class Compute {
       rank: config.rank,
       worldSize: config.worldSize,
       // NCCL gives rank r the r-th shard, wherever it runs.
-      ranksPerHost: allReduce.kind === 'device' ? 1 : config.processesPerWorker,
+      ranksPerHost: training.request.engine.allReduce?.usesCollectives ? 1 : config.processesPerWorker,
       steps,
       snapshotBuffer: this.#snapshotBuffer,
       checkpointEverySteps: config.checkpoint.everySteps,
@@ -281,15 +275,19 @@ function rank0Info(
 }
 
 function describeDevice(allReduce: DeviceAllReduce, rank: number): DeviceHandshake {
-  const { device, library } = allReduce;
-  return { device, library, uniqueId: rank === 0 ? allReduce.getUniqueId() : new Uint8Array() };
+  const { device, usesCollectives } = allReduce;
+  // Ranks compare the library, so that they cannot mix the two kinds of all-reduce.
+  const library = usesCollectives ? `${allReduce.library} with collectives` : allReduce.library;
+  return { device, library, usesCollectives, uniqueId: rank === 0 ? allReduce.getUniqueId() : new Uint8Array() };
 }
 
 function openReducer(training: CompiledTraining, allReduce: GradientAllReduce, firstStep: number): GradientReducer {
   const { engine, singleRank } = training.request;
   if (singleRank && training.buckets.length > 0) return singleRankReducer(training);
   if (allReduce.kind === 'host') return new HostReducer(engine, openAllReduce(allReduce.shared, firstStep));
-  return new DeviceReducer(engine, deviceAllReduce(engine), allReduce.plan.buckets, allReduce);
+  const device = deviceAllReduce(engine);
+  device.prepare?.(allReduce.plan);
+  return new DeviceReducer(engine, device, allReduce.plan.buckets, device.usesCollectives ? allReduce : undefined);
 }
 
 function deviceAllReduce({ name, allReduce }: Engine): DeviceAllReduce {

@@ -8,7 +8,11 @@ import { fromBfloat16, toBfloat16 } from '../bfloat16.ts';
 import { type Mps, startMps } from './mps.ts';
 import { sharedGpuEnvironment } from './shared-gpu.ts';
 import { buildEmulator } from './testing/emulated-gpu/build.ts';
-import { Rank } from './testing/rank.ts';
+import { Rank as RankProcess } from './testing/rank.ts';
+import type { Commands } from './testing/rank-main.ts';
+
+type Rank = RankProcess<Commands>;
+const main = new URL('./testing/rank-main.ts', import.meta.url);
 
 const isReal = process.env['HAYATE_TEST_DEVICE'] === 'gpu';
 
@@ -85,7 +89,7 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
   const onAll = <T>(body: (rank: Rank, at: number) => Promise<T>) => Promise.all(ranks.map(body));
 
   async function start(count: number): Promise<void> {
-    while (pool.length < count) pool.push(new Rank(pool.length, env));
+    while (pool.length < count) pool.push(new RankProcess<Commands>(main, pool.length, env));
     ranks = pool.slice(0, count);
     for (const library of await onAll((rank) => rank.call('library'))) assert.match(library, /^NCCL 2\.\d+\.\d+$/);
   }
@@ -225,7 +229,10 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
 
   if (!isReal) {
     it('explains an NCCL error during connection', async () => {
-      const rank = new Rank(1, { ...env, EMULATED_NCCL_PROBLEM_1: '/dev/shm/nccl-x: No space left on device' });
+      const rank = new RankProcess<Commands>(main, 1, {
+        ...env,
+        EMULATED_NCCL_PROBLEM_1: '/dev/shm/nccl-x: No space left on device',
+      });
       const connected = rank.call('connect', await rank.call('uniqueId'), 2, 30_000).finally(() => void rank.kill());
       await assert.rejects(connected, { code: 'engineMissing', message: /^rank 1 has too little shared memory/ });
     });

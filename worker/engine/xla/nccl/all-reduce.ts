@@ -1,7 +1,9 @@
 import { AllReduceError } from '../../../communication/all-reduce-error.ts';
 import type { Transfer } from '../../../communication/transfer-times.ts';
+import type { LinkConstants } from '../../../communication/types.ts';
+import { calibrateDevices } from '../../calibrate-devices.ts';
 import { elementBytes, type TensorType, tensorBytes } from '../../computation.ts';
-import type { AllReduceWatchdog, DeviceAllReduce, DeviceCollective } from '../../device-all-reduce.ts';
+import type { AllReduceWatchdog, DeviceAllReduce, DeviceClock, DeviceCollective } from '../../device-all-reduce.ts';
 import { EngineError, type EngineSettings } from '../../engine.ts';
 import { ncclAdvice, versionText } from '../../install/cuda/nccl.ts';
 import type { NativeAllReduce } from '../../install/xla/addon-api.ts';
@@ -21,6 +23,7 @@ const watched = new Set<AllReduceWatchdog>();
 
 /** The NCCL {@link DeviceAllReduce} of ADR 32. A single rank needs neither NCCL nor {@link connect}. */
 export class NcclAllReduce implements DeviceAllReduce {
+  readonly usesCollectives = true;
   readonly device: string;
   readonly #client: AddonClient;
   readonly #native: NativeAllReduce;
@@ -59,6 +62,10 @@ export class NcclAllReduce implements DeviceAllReduce {
     // NVLink SHARP does not reduce in a fixed order (NVIDIA/nccl#1497).
     if (this.#isDeterministic) addon.setEnvironment('NCCL_NVLS_ENABLE', '0');
     this.#attempt(() => this.#native.connect(cuda.nccl, uniqueId, rank, worldSize, watch.cancelled, watch.timeoutMs));
+  }
+
+  calibrate(clock: DeviceClock, { worldSize }: { worldSize: number }, maxBytes: number): LinkConstants {
+    return calibrateDevices(clock, this, worldSize, maxBytes);
   }
 
   allocate(types: readonly TensorType[]): Handle[] {
@@ -146,11 +153,11 @@ export class NcclAllReduce implements DeviceAllReduce {
   }
 }
 
-function alignedBytes(type: TensorType): number {
+export function alignedBytes(type: TensorType): number {
   return Math.ceil(tensorBytes(type) / bufferAlignmentBytes) * bufferAlignmentBytes;
 }
 
-function translateError(
+export function translateError(
   error: Error & { code: string },
   membership: { rank: number; watch: AllReduceWatchdog } | undefined,
 ): unknown {

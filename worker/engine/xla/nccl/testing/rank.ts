@@ -1,15 +1,14 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
-import type { Commands } from './rank-main.ts';
 
-/** A process that runs rank-main.ts, one command at a time. */
-export class Rank {
+/** A process that runs a rank-main.ts, one command at a time. */
+export class Rank<Commands extends Record<string, (...args: never[]) => unknown>> {
   readonly #child: ChildProcess;
   readonly #exited: Promise<number | string>;
   #stderr = '';
 
-  constructor(rank: number, env: NodeJS.ProcessEnv) {
-    this.#child = fork(new URL('./rank-main.ts', import.meta.url), [String(rank)], {
+  constructor(main: URL, rank: number, env: NodeJS.ProcessEnv) {
+    this.#child = fork(main, [String(rank)], {
       env,
       execArgv: [],
       serialization: 'advanced',
@@ -29,7 +28,7 @@ export class Rank {
   async call<K extends keyof Commands>(name: K, ...args: Parameters<Commands[K]>): Promise<ReturnType<Commands[K]>> {
     this.#child.send([name, args]);
     const reply = await Promise.race([once(this.#child, 'message'), this.#exited]);
-    if (!Array.isArray(reply)) throw new Error(`a rank exited with ${reply} during ${name}: ${this.#stderr}`);
+    if (!Array.isArray(reply)) throw new Error(`a rank exited with ${reply} during ${String(name)}: ${this.#stderr}`);
     const [{ result, failure }] = reply as [{ result: ReturnType<Commands[K]>; failure?: { message: string } }];
     if (failure !== undefined) throw Object.assign(new Error(failure.message), failure);
     return result;
