@@ -81,6 +81,8 @@ describe('parseCommand', () => {
       command('plan', 'a', '--world-size=2,8,1024', '--bandwidth=400Mbit/s', '--latency=1.5ms', '--step-ms=250'),
       { worldSize: [2, 8, 1024], bandwidth: 400e6, latency: 0.0015, stepMs: 250 },
     );
+    const nodes = command('plan', 'a', '--world-size=64', '--gpus-per-node=8', '--intra-node-bandwidth=2Tbit/s');
+    assert.partialDeepStrictEqual(nodes, { gpusPerNode: 8, intraNodeBandwidth: 2e12 });
     const fast = command('plan', 'a', '--world-size=2', '--bandwidth=25Gbps', '--latency=0us');
     assert.partialDeepStrictEqual(fast, { worldSize: [2], bandwidth: 25e9, latency: 0 });
   });

@@ -56,8 +56,8 @@ const directory = new Option('--directory <dir>', 'directory for runs').argParse
 const context = new Option('--context <name>', 'kubeconfig context (default: the current context)').argParser(string);
 const namespace = new Option('-n, --namespace <name>', "job namespace (default: the context's)").argParser(string);
 const recordedStep = new Option('--step <n>', 'recorded step (default: the latest)').argParser(integer(1));
-const bandwidth = () =>
-  new Option('--bandwidth <rate>', 'link bandwidth in each direction, such as 25Gbit/s').argParser(bitsPerSecond);
+const bandwidth = (of: string) =>
+  new Option('--bandwidth <rate>', `bandwidth of ${of} in each direction, such as 25Gbit/s`).argParser(bitsPerSecond);
 const latency = () => new Option('--latency <time>', 'link latency, such as 2ms').argParser(seconds);
 
 const trainingExitStatus =
@@ -139,14 +139,20 @@ function defineCommands(program: Command) {
         'available on this machine, memory is estimated from tensor shapes and excludes kernel scratch memory.',
       'With --world-size, also predicts the step time, its lower bound and the exposed communication time. For a ' +
         "single world size, prints the all-reduce schedule. The prediction keeps the job's per-worker batch size " +
-        'and assumes equally fast workers with one link each.',
+        'and assumes equally fast ranks.',
       'Exit status: 0 if all jobs could be planned, otherwise 2.',
     )
       .addArgument(files)
       .option('--world-size <list>', `comma-separated numbers of ranks, up to ${maxWorldSize}`, (text) =>
         text.split(',').map(integer(1, maxWorldSize)),
       )
-      .addOption(bandwidth().default(10e9, '10Gbit/s'))
+      .option('--gpus-per-node <n>', 'ranks on each node (default: workers.processesPerWorker)', integer(1))
+      .addOption(bandwidth("all of a node's network links").default(10e9, '10Gbit/s'))
+      .option(
+        '--intra-node-bandwidth <rate>',
+        'bus bandwidth within a node (default: 2960Gbit/s for GPUs, as with the NVLink of H100)',
+        bitsPerSecond,
+      )
       .addOption(latency().default(50e-6, '50us'))
       .option(
         '--step-ms <n>',
@@ -156,7 +162,7 @@ function defineCommands(program: Command) {
       .addOption(json('job'))
       .action((_files, { worldSize }, plan) => {
         const dependent = plan.options
-          .filter((option) => ['bandwidth', 'latency', 'step-ms'].includes(option.name()))
+          .filter((option) => !['world-size', 'json'].includes(option.name()))
           .find((option) => plan.getOptionValueSource(option.attributeName()) === 'cli');
         if (dependent && worldSize === undefined) plan.error(`option '${dependent.flags}' requires --world-size`);
       }),
@@ -200,7 +206,7 @@ function defineCommands(program: Command) {
     )
       .addArgument(source)
       .addOption(recordedStep)
-      .addOption(bandwidth())
+      .addOption(bandwidth('the link'))
       .addOption(latency())
       .addOption(json('job'))
       .addOption(context)

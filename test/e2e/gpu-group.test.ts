@@ -248,7 +248,11 @@ describe('2 × 2 ranks on emulated nodes @gpu', function () {
       }) as const;
     const job = () => {
       const env = { ...single().env, CUDA_VISIBLE_DEVICES: '0,0' };
-      const envByWorker = ['a', 'b'].map((node) => ({ NCCL_HOSTID: node, NCCL_SOCKET_IFNAME: 'lo', NCCL_NET: 'Socket' }));
+      const envByWorker = ['a', 'b'].map((node) => ({
+        NCCL_HOSTID: node,
+        NCCL_SOCKET_IFNAME: 'lo',
+        NCCL_NET: 'Socket',
+      }));
       return { ...single(), worldSize: 4, processesPerWorker: 2, env, envByWorker };
     };
     for (const attempt of [1, 2, 3, 4, 5]) {

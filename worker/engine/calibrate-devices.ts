@@ -24,7 +24,7 @@ export function calibrateDevices(
   maxBytes: number,
 ): LinkConstants {
   const sizes = sizesBytes.filter((bytes) => bytes <= Math.max(maxBytes, 16 << 20));
-  const [tensor] = allReduce.allocate([{ type: 'f32', shape: [sizes.at(-1)! / 4] }]);
+  const [tensor] = allReduce.allocate([{ type: 'f32', shape: [Math.max(...sizes) / 4] }]);
   const measure = (bytes: number): number => {
     const launch = (bucket: number) => allReduce.start({ bucket, first: 0, elements: bytes / 4 }, tensor!);
     const end = (bucket: number) => {
@@ -44,9 +44,9 @@ export function calibrateDevices(
     if (mean > longSeconds && bytes >= 4 << 20) break;
   }
   engine.clearMarks();
-  const [smallest, largest] = [times[0]!, times.at(-1)!];
+  const largest = times[times.length - 1]!;
   return {
-    alphaSeconds: smallest.seconds,
+    alphaSeconds: times[0]!.seconds,
     betaSecondsPerByte: largest.seconds / busBytes(largest.bytes, worldSize),
     gammaSecondsPerByte: 0,
     overheadSeconds: 0,

@@ -7,6 +7,7 @@ import { totalSteps } from '../data/epochs.ts';
 import { ProgramData } from '../data/program-data.ts';
 import { chooseEngine } from '../engine/choose-engine.ts';
 import type { CompileOptions } from '../engine/compiler.ts';
+import { usesCollectives } from '../engine/device-all-reduce.ts';
 import { type Engine, EngineError, type EngineSettings } from '../engine/engine.ts';
 import { isInstalled } from '../engine/install/installed.ts';
 import { openEngine } from '../engine/open.ts';
@@ -85,7 +86,7 @@ export async function predict(
     const duration = data && epochs !== undefined ? { epochs, steps: totalSteps(training, data.samples) } : undefined;
     // Checking the inputs needs no exact sizes, which would take a compilation.
     const isEstimate = engine === undefined || (checksInputs && engine.compiler !== undefined);
-    const target = isEstimate ? estimatedTarget(settings) : targetOf(engine);
+    const target = isEstimate ? estimatedTarget(settings, usesCollectives(env)) : targetOf(engine);
     const request = {
       program,
       example: data?.example,
@@ -125,7 +126,8 @@ export async function predict(
         openData: async () => data ?? (await ProgramData.open(loaded, context)),
         settings,
         communication,
-        ranksPerHost: workers.processesPerWorker,
+        ranksPerHost: options.scaling.ranksPerNode ?? workers.processesPerWorker,
+        usesCollectives: usesCollectives(env),
       }));
     const prediction = {
       name: job.name,

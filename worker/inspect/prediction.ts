@@ -59,7 +59,12 @@ export interface TradeOff {
 
 export interface ScalingOptions {
   worldSizes: readonly number[];
+  /** Defaults to `workers.processesPerWorker`. */
+  ranksPerNode?: number | undefined;
+  /** Of all network links of a node. */
   bitsPerSecond: number;
+  /** Within a node. The default depends on the device. */
+  localBitsPerSecond?: number | undefined;
   latencySeconds: number;
   /** Compute time of one rank per step. Measured on this machine if undefined. */
   stepSeconds: number | undefined;

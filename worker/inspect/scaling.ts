@@ -22,6 +22,8 @@ export interface ScalingRequest {
   settings: EngineSettings;
   /** Ranks on one host share a link. */
   ranksPerHost: number;
+  /** See `DeviceAllReduce.usesCollectives`. */
+  usesCollectives: boolean;
   communication: Pick<TrainingJobSpec['communication'], 'order'> & { algorithm: AlgorithmSetting };
 }
 
@@ -30,8 +32,8 @@ const overheadSeconds = 4e-6;
 /** Reduction time per byte: measured on one CPU core, and derived from memory bandwidth for a GPU. */
 const gammaSecondsPerByte = { cpu: 2e-10, gpu: 1e-12 };
 
-/** Time per byte within a host, over its loopback device or the NVLink of 8 H100 (NVIDIA/nccl-tests#212). */
-const localBetaSecondsPerByte = { cpu: 5e-10, gpu: 1 / 370e9 };
+/** Bus bandwidth within a host, over its loopback device or the NVLink of 8 H100 (NVIDIA/nccl-tests#212). */
+const localBitsPerSecond = { cpu: 16e9, gpu: 2960e9 };
 
 /** @throws DryRunError if the compute time is not given and cannot be measured on this machine */
 export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
@@ -39,19 +41,26 @@ export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
   const computeSeconds = options.stepSeconds ?? (await measureStep(input));
   const planned = await planTraining(
     { ...request, singleRank: false, budgetBytes: undefined },
-    estimatedTarget(settings, true),
+    estimatedTarget(settings, input.usesCollectives),
   );
   const { captured: graph, buckets, optimizer } = planned;
   const constants: LinkConstants = {
     alphaSeconds: options.latencySeconds,
     betaSecondsPerByte: (8 * ranksPerHost) / options.bitsPerSecond,
-    localBetaSecondsPerByte: localBetaSecondsPerByte[settings.device],
+    localBetaSecondsPerByte: 8 / (options.localBitsPerSecond ?? localBitsPerSecond[settings.device]),
     gammaSecondsPerByte: gammaSecondsPerByte[settings.device],
     overheadSeconds,
   };
   const layers = withGradientType(estimateLayerCosts(graph, computeSeconds), buckets);
   const schedule = { ...communication, awaitsAll: awaitsAll(planned), deterministic: settings.deterministic };
-  const training = { layers, buckets, constants, ranksPerHost, ...schedule, ...sizes[settings.device] };
+  const training = {
+    layers,
+    buckets,
+    constants,
+    ranksPerHost,
+    ...schedule,
+    ...sizes[settings.device === 'gpu' && !input.usesCollectives ? 'sendReceive' : settings.device],
+  };
   return {
     options,
     computeSeconds,

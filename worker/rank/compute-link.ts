@@ -19,7 +19,7 @@ export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 /** Events that the compute thread emits during compilation and training. */
 export type Report = Exclude<
   FromCompute,
-  { kind: 'built' | 'connected' | 'initialized' | 'finished' | 'failed' | 'storeRequest' }
+  { kind: 'built' | 'connected' | 'initialized' | 'broadcastDone' | 'finished' | 'failed' | 'storeRequest' }
 >;
 
 export interface ComputeHandlers {

@@ -16,11 +16,19 @@ export async function plan(
   signal: AbortSignal,
 ): Promise<number> {
   const { worldSize: worldSizes, bandwidth: bitsPerSecond, latency: latencySeconds, stepMs } = command;
+  const { gpusPerNode: ranksPerNode, intraNodeBandwidth: localBitsPerSecond } = command;
   const stepSeconds = stepMs === undefined ? undefined : stepMs / 1000;
   for (const job of command.jobs) {
     const options = {
       checksInputs: false,
-      scaling: worldSizes && { worldSizes, bitsPerSecond, latencySeconds, stepSeconds },
+      scaling: worldSizes && {
+        worldSizes,
+        ranksPerNode,
+        bitsPerSecond,
+        localBitsPerSecond,
+        latencySeconds,
+        stepSeconds,
+      },
     };
     const result = await dryRunJob(job, command.configuration, options, signal);
     if (!result.ok) throw new CommandError('BadInput', result.problem);

@@ -16,6 +16,8 @@ export function scalingLines(scaling: Scaling, batchSize: number, noun: 'worker'
   const { bitsPerSecond, latencySeconds, stepSeconds } = options;
   const source = stepSeconds === undefined ? 'measured on this machine' : 'as given by --step-ms';
   const rate = `${Number((bitsPerSecond / 1e9).toPrecision(3))} Gbit/s`;
+  const ofWorker = noun === 'rank' ? 'Ranks of one worker' : undefined;
+  const sharing = (options.ranksPerNode ?? 1) > 1 ? `The ${options.ranksPerNode} ${noun}s of a node` : ofWorker;
   const [only, ...others] = worlds;
   return [
     `  Predicted step time by world size. Each ${noun} computes ${count(batchSize, 'sample')} in ${formatSeconds(computeSeconds)},`,
@@ -23,7 +25,7 @@ export function scalingLines(scaling: Scaling, batchSize: number, noun: 'worker'
     ...(gradientAccumulationSteps === 1
       ? []
       : [`  Gradients are all-reduced every ${gradientAccumulationSteps} steps; times refer to those steps.`]),
-    ...(noun === 'worker' ? [] : ['  Ranks of one worker share its link.']),
+    ...(sharing === undefined ? [] : [`  ${sharing} share its link.`]),
     '',
     ...table([
       [`${noun}s`, 'step', 'exposed comm', 'lower bound', 'ratio', 'samples/s', 'main cause of the gap'],
