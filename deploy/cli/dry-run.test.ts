@@ -35,7 +35,7 @@ describe('dryRunJob @integration', () => {
     const text = JSON.stringify({ ...job, spec: { workers, training } });
     const { jobs } = readManifests([{ path: join(directory, 'job.json'), text }], () => true);
     const result = await dryRunJob(jobs[0]!, [], { checksInputs: true }, new AbortController().signal);
-    assert.match(result.ok ? '' : result.problem, /Error: OTHER /);
+    assert.match(result.ok ? '' : result.problem, /cannot be loaded: OTHER /);
     rmSync(directory, { recursive: true });
   });
 
