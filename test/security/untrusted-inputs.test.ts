@@ -5,8 +5,9 @@ import type { ServerResponse } from 'node:http';
 import path from 'node:path';
 import { Readable } from 'node:stream';
 import { pathToFileURL } from 'node:url';
-import { gzipSync } from 'node:zlib';
+import { crc32, gzipSync } from 'node:zlib';
 import * as api from '../../worker/api.ts';
+import { libvips } from '../../worker/data/image/libraries.ts';
 import { DataServer } from '../../worker/data/testing/data-server.ts';
 import { fixture as dataFixture, tarOf } from '../../worker/data/testing/shards.ts';
 import { tf } from '../../worker/engine/tf.ts';
@@ -280,6 +281,22 @@ describe('a model or dataset from a stranger', () => {
       await assert.rejects(load({ normalizer: { type: 'Sequence', normalizers } }), /times as long/);
       const file = server.write('a.txt.gz', gzipSync('a'.repeat(15 << 20)));
       await assert.rejects(api.textDataset(file, text), /has a word of more than/);
+    });
+
+    it('with an image of one row, or of 16 bits', async () => {
+      const png = await libvips()({ create: { width: 8, height: 8, channels: 4, background: 'red' } })
+        .toColourspace('rgb16')
+        .png()
+        .toBuffer();
+      for (const [width, height] of [
+        [9_000_000, 1],
+        [9000, 9000],
+      ] as const) {
+        png.writeUInt32BE(width, 16);
+        png.writeUInt32BE(height, 20);
+        png.writeUInt32BE(crc32(png.subarray(12, 29)), 29);
+        await assert.rejects(api.decodeImage(png), /exceeds the pixel limit/);
+      }
     });
 
     it('with links that multiply the directories of an image folder, or with SVG', async () => {

@@ -4,6 +4,7 @@ import { generator } from '../../engine/random.ts';
 import type { Transform } from '../../program/pixels.ts';
 import { randomRegion } from './geometry.ts';
 import { decodeImage } from './pipeline.ts';
+import { resize } from './resize.ts';
 import reference from './testing/reference.json' with { type: 'json' };
 import { transforms as T } from './transforms.ts';
 
@@ -66,5 +67,16 @@ describe('decodeImage', () => {
     await assert.rejects(decodeImage(jpeg, [T.normalize([0], [1]), T.resize(2)]), /must be the last/);
     await assert.rejects(decodeImage(jpeg, [T.normalize([0, 0], [1, 1])]), /per channel/);
     await assert.rejects(decodeImage(jpeg, [T.randomHorizontalFlip()]), /needs the random generator/);
+  });
+
+  it('resizes a large image in strips, without seams', () => {
+    // The mean of a linear ramp over a window is its value at the center.
+    const [side, data] = [4352, new Uint8Array(4352 * 4352)];
+    for (let row = 0; row < side; row++) data.fill(Math.floor(row / 17), row * side, (row + 1) * side);
+    const small = resize({ height: side, width: side, channels: 1, data }, { height: 256, width: 2 });
+    assert.deepEqual(
+      [...small.data],
+      Array.from({ length: 512 }, (_, at) => at >> 1),
+    );
   });
 });

@@ -5,6 +5,8 @@ import { imageRs } from './libraries.ts';
 
 /** FastResizeFilter.Bilinear and ResizeFit.Fill, which are const enums. */
 const bilinearFill = { filter: 1, fit: 1 } as unknown as Pick<FastResizeOptions, 'filter' | 'fit'>;
+/** The library makes several copies of its input, one of them with four channels. */
+const maxWholePixels = 2 ** 24;
 /** Reused for regions that fit, since fresh pages are slow to touch. */
 let scratch: Buffer | undefined;
 
@@ -12,6 +14,8 @@ let scratch: Buffer | undefined;
 export function resize(image: Bitmap, size: Size, region: Region = { ...image, top: 0, left: 0 }): Bitmap {
   if (size.height * size.width > maxPixels)
     throw new RangeError(`resizing it to ${size.height} × ${size.width} exceeds the pixel limit`);
+  if (region.height * region.width > maxWholePixels && size.width < region.width)
+    return resize(narrowed(image, size.width, region), size);
   const { channels } = image;
   // The library accepts pixels without alpha only as a file. A Netpbm file is a header and the raw pixels.
   const header = `P${channels === 1 ? 5 : 6} ${region.width} ${region.height} 255\n`;
@@ -22,6 +26,21 @@ export function resize(image: Bitmap, size: Size, region: Region = { ...image, t
   const { Transformer } = imageRs();
   const rgba = new Transformer(file).fastResize({ ...size, ...bilinearFill }).rawPixelsSync();
   return { ...size, channels, data: dropChannels(rgba, channels) };
+}
+
+/** The horizontal pass of a resize, in strips. */
+function narrowed(image: Bitmap, width: number, region: Region): Bitmap {
+  const { channels } = image;
+  const data = new Uint8Array(region.height * width * channels);
+  const rows = Math.ceil(2 ** 20 / region.width);
+  for (let row = 0; row < region.height; row += rows) {
+    const height = Math.min(rows, region.height - row);
+    data.set(
+      resize(image, { height, width }, { ...region, top: region.top + row, height }).data,
+      row * width * channels,
+    );
+  }
+  return { height: region.height, width, channels, data };
 }
 
 /** Keeps the first `channels` of four, in place. */
