@@ -44,10 +44,10 @@ export async function httpGet(url: URL, headers: Headers, signal: AbortSignal): 
     if (isInternal) throw refuse();
     const next = URL.parse(received.location!, nameOf(current));
     if (next === null || !/^https?:$/.test(next.protocol)) throw new RequestError('it redirects to an invalid URL');
-    if (next.origin !== url.origin && own !== undefined) {
-      own = undefined;
-      forbidden = [...metadataRanges, ...(isInRanges(address, loopbackRanges) ? [] : loopbackRanges)];
-    }
+    if (next.origin !== url.origin) own = undefined;
+    // This also applies to the same origin, whose name may resolve to another address the next time.
+    if (redirects === 0)
+      forbidden = [metadataRanges, loopbackRanges].filter((each) => !isInRanges(address, each)).flat();
     current = next;
   }
   throw new RequestError(`it redirects more than ${maxRedirects} times`);

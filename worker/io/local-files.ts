@@ -50,8 +50,22 @@ export function checkRelative(name: string): void {
 
 /** Reads a whole file after {@link confine}. Throws unless it is a regular file of at most `maxBytes`. */
 export function readConfined(file: string, maxBytes: number, folder = path.dirname(file)): Buffer {
+  return readRegularFile(confine(file, folder), maxBytes);
+}
+
+/** Like {@link readConfined}, but faster, for a file whose directory is known to be confined. */
+export function readListed(file: string, maxBytes: number, folder: string): Buffer {
+  try {
+    return readRegularFile(file, maxBytes);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ELOOP') throw error;
+    return readConfined(file, maxBytes, folder);
+  }
+}
+
+function readRegularFile(file: string, maxBytes: number): Buffer {
   // Opening a FIFO would block without O_NONBLOCK.
-  const descriptor = openSync(confine(file, folder), constants.O_RDONLY | constants.O_NONBLOCK | constants.O_NOFOLLOW);
+  const descriptor = openSync(file, constants.O_RDONLY | constants.O_NONBLOCK | constants.O_NOFOLLOW);
   try {
     const stats = fstatSync(descriptor);
     if (!stats.isFile()) throw new Error('it is not a regular file');

@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { asUnavailable } from '../../errors/data-unavailable.ts';
-import { OutsideFolderError, readConfined } from '../../io/local-files.ts';
+import { OutsideFolderError, readListed } from '../../io/local-files.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import type { Pixels, Transform } from '../../program/pixels.ts';
 import { adviceOnPath, ProgramError, textOf } from '../../program/program-error.ts';
@@ -54,7 +54,7 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
   const cache = cacheBytes > 0 ? sharedAcrossThreads(key, () => createCache(numSamples, cacheBytes)) : undefined;
   const load = async (file: string, index: number, random: (() => number) | undefined) => {
     // Synchronous, since asynchronous reads would queue behind the decoders in libuv's pool.
-    const read = () => readConfined(file, maxFileBytes, root);
+    const read = () => readListed(file, maxFileBytes, root);
     if (cache === undefined) return applyTransforms(read(), transforms, random);
     const image = readCache(cache, index) ?? (await applyTransforms(read(), cached));
     writeCache(cache, index, image);
