@@ -7,6 +7,13 @@ import { z } from 'zod';
 export const warningConditions = {
   SocketFallback: 'NetworkDegraded',
   LowMemlockLimit: 'NetworkDegraded',
+  DatasetChanged: 'ResumedWithChanges',
+  SettingsChanged: 'ResumedWithChanges',
+  StepsLost: 'ProgressLost',
+  BestModelLost: 'ProgressLost',
+  ModelReplaced: 'ProgressLost',
+  UnseededData: 'WorkerWarning',
+  ExportFailed: 'WorkerWarning',
   /** Stands for the reasons of a newer worker. */
   UnknownWarning: 'WorkerWarning',
 } as const;

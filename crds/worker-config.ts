@@ -62,6 +62,8 @@ export const workerConfig = z.strictObject({
   rejoin: z.boolean().optional(),
   replacement: replacement.optional(),
   namespaceJobs: namespaceJobs.optional(),
+  /** For rank 0: how far earlier attempts got according to the job's status, so that it notices lost progress. */
+  reached: z.strictObject({ step: z.int(), checkpointStep: z.int() }).optional(),
   /** The pod's terminationGracePeriodSeconds, if the template sets it. */
   gracePeriodSeconds: z.int().optional(),
 });

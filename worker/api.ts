@@ -3,6 +3,7 @@
 export { imageFolder } from './data/image/folder.ts';
 export { decodeImage } from './data/image/pipeline.ts';
 export { transforms } from './data/image/transforms.ts';
+export { randomSplit } from './data/random-split.ts';
 export { SampleError } from './data/sample-error.ts';
 export { parquetDataset } from './data/shards/parquet-dataset.ts';
 export { webDataset } from './data/shards/web-dataset.ts';

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
+import { configVariable, parseWorkerConfig } from '@hayate/crds/worker-config.ts';
+import { completeRestart, runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 const second = 1000;
 
@@ -14,6 +15,17 @@ describe('planJob: suspend', () => {
     assert.equal(cluster.status.attempt, 1);
     assert.equal(cluster.condition('Suspended'), 'False Resumed');
     assert.equal(cluster.podNames.length, 2);
+  });
+
+  it('tells rank 0 of the next attempt how far the job had got', () => {
+    const cluster = runningCluster();
+    const time = new Date(cluster.nowMs).toISOString();
+    Object.assign(cluster.status, { progress: { step: 12, totalSteps: 20, time }, checkpoint: { step: 10, time } });
+    cluster.terminate('vgg-w0-a1', 137);
+    completeRestart(cluster);
+    const [worker] = cluster.pod('vgg-w0-a2').spec.containers;
+    const parsed = parseWorkerConfig(worker?.env?.find(({ name }) => name === configVariable)?.value);
+    assert.deepEqual(parsed.ok && parsed.config.reached, { step: 12, checkpointStep: 10 });
   });
 
   it('completes the teardown if resumed immediately, and counts no restart', () => {

@@ -29,7 +29,7 @@ const namespaceJobs = {
 /** The config that the current operator passes to rank 0 for this spec. */
 function documentFor(spec: object): Record<string, unknown> {
   const job = { name: 'net', namespace: 'team', uid: 'job-1', generation: 1, spec: trainingJobSpec.parse(spec) };
-  const [worker] = desiredPod(job, 0, 3, 'image', namespaceJobs).spec.containers;
+  const [worker] = desiredPod(job, 0, 3, 'image', { namespaceJobs }).spec.containers;
   const text = worker?.env?.find(({ name }) => name === configVariable)?.value;
   return JSON.parse(text ?? '{}') as Record<string, unknown>;
 }

@@ -47,6 +47,8 @@ export interface WorkerGroupOptions {
   checkpoint?: Partial<WorkerConfig['checkpoint']>;
   gracePeriodSeconds?: number;
   rejoin?: boolean;
+  seed?: number;
+  reached?: WorkerConfig['reached'];
   jobName?: string;
   device?: WorkerConfig['device'];
   precision?: WorkerConfig['training']['precision'];
@@ -229,7 +231,7 @@ export class WorkerRig {
         parameters,
         globalBatchSize,
         ...(setting.epochs === undefined ? { steps } : { epochs: setting.epochs }),
-        seed: 42,
+        seed: setting.seed ?? 42,
         precision,
         deterministic: setting.deterministic,
         maxSkippedSteps: setting.maxSkippedSteps,
@@ -248,6 +250,7 @@ export class WorkerRig {
       gracePeriodSeconds: setting.gracePeriodSeconds,
       startupSeconds,
       rejoin: setting.rejoin,
+      reached: setting.reached,
     };
   }
 

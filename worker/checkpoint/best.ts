@@ -1,8 +1,9 @@
 import { joinLocation } from '../storage/location.ts';
 import type { Content, Storage } from '../storage/storage.ts';
 import { storageError } from '../storage/storage-error.ts';
-import { modifiedMs } from './file.ts';
+import { modifiedMs, openFile, readBytes, withFile } from './file.ts';
 import { type AttemptLocation, attemptDirectory, bestName, listAttempts, throwIfFenced } from './job-directory.ts';
+import { readLayout } from './tensor-file.ts';
 import type { WriteOptions } from './write.ts';
 
 /**
@@ -37,4 +38,27 @@ export async function findBestModel(
     if ((await modifiedMs(file, storage)) !== undefined) return file;
   }
   return undefined;
+}
+
+/** Like {@link findBestModel}, with the model's step. That is undefined if the file is corrupt. */
+export async function inspectBestModel(
+  location: Pick<AttemptLocation, 'directory' | 'jobUid'>,
+  storage: Storage,
+): Promise<{ file: string; step: number | undefined } | undefined> {
+  const file = await findBestModel(location, storage);
+  if (file === undefined) return undefined;
+  const layout = await withFile(file, storage, readLayout);
+  return { file, step: layout.ok ? layout.value.step : undefined };
+}
+
+const copyBytes = 8 << 20;
+
+/** Makes the best model of another job that of this one, with bounded memory. Throws StorageError. */
+export async function copyBest(file: string, options: Omit<WriteOptions, 'keep'>): Promise<void> {
+  const source = await openFile(file, options.storage);
+  if (!source.ok) return;
+  await writeBest(async function* () {
+    for (let at = 0; at < source.bytes; at += copyBytes)
+      yield await readBytes(source, at, Math.min(copyBytes, source.bytes - at));
+  }, options);
 }

@@ -3,9 +3,9 @@ import { z } from 'zod';
 import type { ModelMetadata, SavedModel, TensorSpec } from '../graph/saved-model.ts';
 import { parseBoundedJson } from '../io/json.ts';
 import type { PretrainedInfo } from '../program/pretrained.ts';
-import type { SourceFile } from '../program/source-files.ts';
 import { type EarlyStoppingState, earlyStopping } from '../validation/early-stopping.ts';
 import { type History, historySchema, roundHistory } from './history.ts';
+import { identitySchema, type JobIdentity, type StoredIdentity } from './identity.ts';
 import { type Counters, counters, countersOf, type TrainingState } from './state.ts';
 import { byteChunks, totalBytes } from './state-buffer.ts';
 
@@ -37,6 +37,8 @@ const metadataSchema = z.strictObject({
     .array(z.strictObject({ file: z.string().max(4096), sha256: digestText }))
     .max(10_000)
     .optional(),
+  /** The rest of the job's identity. */
+  identity: identitySchema.omit({ program: true }).optional(),
   earlyStopping: earlyStopping.optional(),
   /** Tensors of the training state, in file order. */
   state: digests,
@@ -71,7 +73,7 @@ export interface TensorLocation extends TensorSpec {
 /** The decoded header of a checkpoint. */
 export interface Layout extends Counters {
   jobUid: string;
-  program?: readonly SourceFile[] | undefined;
+  identity: StoredIdentity;
   earlyStopping?: EarlyStoppingState | undefined;
   model?: Metadata['model'];
   history?: Metadata['history'];
@@ -85,7 +87,7 @@ export type Decoded<T> = { ok: true; value: T } | { ok: false; reason: string };
 
 /** Checkpoint contents other than the training state. */
 interface CheckpointExtras {
-  program?: readonly SourceFile[];
+  identity?: JobIdentity | undefined;
   model?: SavedModel | undefined;
   history?: History | undefined;
 }
@@ -98,13 +100,14 @@ export function encodeCheckpoint(
   jobUid: string,
   state: TrainingState,
   digests: readonly string[],
-  { program = [], model, history }: CheckpointExtras = {},
+  { identity, model, history }: CheckpointExtras = {},
 ): Uint8Array[] {
   const { tensors, frozen = [] } = state;
   const info: Metadata = {
     jobUid,
     ...countersOf(state),
-    program: [...program],
+    program: identity?.program ?? [],
+    ...(identity && { identity: identitySchema.omit({ program: true }).parse(identity) }),
     ...(state.earlyStopping && { earlyStopping: state.earlyStopping }),
     state: state.tensors.map((tensor, at) => ({ name: tensor.name, sha256: digests[at] ?? '' })),
     frozen: frozen.map(({ name, shape }, at) => ({
@@ -182,8 +185,10 @@ function buildLayout(info: Metadata, entries: ReadonlyMap<string, unknown>, head
     return { name, shape, sha256, offset: headerEnd + offsets[0], bytes };
   };
   const tensors = info.state.map(locate);
-  const { state: _, ...others } = info;
-  return { ...others, tensors, totalBytes: headerEnd + end };
+  const { state: _, program = [], identity, ...others } = info;
+  const { source, adapterConfig } = info.model?.pretrained ?? {};
+  const aspects = adapterConfig && source?.commit ? { adapterBase: `${source.name}@${source.commit}` } : {};
+  return { ...others, identity: { aspects, ...identity, program }, tensors, totalBytes: headerEnd + end };
 }
 
 /** sha256 of the length prefix and header, with the digest field zeroed. */

@@ -1,3 +1,4 @@
+import { reportedWarnings } from '@hayate/crds/warnings.ts';
 import { z } from 'zod';
 import { stepMemory } from '../memory/profile.ts';
 import { timeline } from '../timeline/recorded-step.ts';
@@ -50,6 +51,8 @@ export const historySchema = z.object({
   validations: z.array(validationResult).max(1000),
   /** Reason for early stopping, if any. */
   stoppedEarly: z.string().optional(),
+  /** What changed or was lost when this job resumed. Later attempts keep reporting it. */
+  warnings: reportedWarnings.optional(),
   predictions: predictions.optional(),
   memory: stepMemory.optional(),
   /** Profiled steps of rank 0. */

@@ -1,5 +1,4 @@
 import type { TensorSpec } from '../graph/saved-model.ts';
-import type { SourceFile } from '../program/source-files.ts';
 import type { Storage } from '../storage/storage.ts';
 import { StorageError } from '../storage/storage-error.ts';
 import { digestTensors } from './digest.ts';
@@ -7,6 +6,7 @@ import { type ReadableFile, type UnusableFile, withFile } from './file.ts';
 import type { Decoded, Layout } from './format.ts';
 import { loadFrozen } from './frozen.ts';
 import type { History } from './history.ts';
+import type { StoredIdentity } from './identity.ts';
 import { type CheckpointFile, listCheckpoints } from './job-directory.ts';
 import { countersOf, type TrainingState } from './state.ts';
 import { loadTensors, readLayout } from './tensor-file.ts';
@@ -27,11 +27,11 @@ export interface CheckpointSearch {
   /** Undefined if no file is usable, or if the newest checkpoint does not match the model. */
   state: TrainingState | undefined;
   /** The newest checkpoint. `mismatch` describes how it differs from the model. */
-  newest?: CheckpointFile & { program: readonly SourceFile[]; history: History | undefined; mismatch?: string };
+  newest?: CheckpointFile & { identity: StoredIdentity; history: History | undefined; mismatch?: string };
   /** Why the stored frozen weights were unusable, if they come from `initialize`. They must then be written again. */
   frozenProblem?: string;
-  /** Files that could not be used, each with its reason. */
-  skipped: readonly { file: string; reason: string }[];
+  /** Files that could not be used. One that `isBeyondEnd` is intact, but has more steps than the job. */
+  skipped: readonly { file: string; reason: string; step: number; isBeyondEnd: boolean }[];
 }
 
 /** The search is retried if files vanish, because a worker of an earlier attempt may still be writing and pruning. */
@@ -62,10 +62,14 @@ async function searchOnce(
   requirements: CheckpointRequirements,
   storage: Storage,
 ): Promise<CheckpointSearch & { hasVanishedFiles: boolean }> {
-  const skipped: { file: string; reason: string }[] = [];
+  const skipped: CheckpointSearch['skipped'][number][] = [];
   let hasVanishedFiles = false;
-  const skip = ({ path: file }: CheckpointFile, { reason, isGone = false }: UnusableFile) => {
-    skipped.push({ file, reason });
+  const skip = (
+    { path: file, step }: CheckpointFile,
+    { reason, isGone = false }: UnusableFile,
+    isBeyondEnd = false,
+  ) => {
+    skipped.push({ file, reason, step, isBeyondEnd });
     hasVanishedFiles ||= isGone;
   };
   const usable: { file: CheckpointFile; layout: Layout }[] = [];
@@ -74,13 +78,13 @@ async function searchOnce(
     const head = await withFile(file.path, storage, readLayout);
     const reason = head.ok ? jobMismatch(head.value, requirements) : undefined;
     if (!head.ok) skip(file, head);
-    else if (reason !== undefined) skip(file, { ok: false, reason });
+    else if (reason !== undefined) skip(file, { ok: false, reason }, head.value.jobUid === requirements.jobUid);
     else usable.push({ file, layout: head.value });
   }
   // Trust the step in the header, since the file may have been renamed.
   usable.sort((a, b) => b.layout.step - a.layout.step);
   for (const { file, layout } of usable) {
-    const newest = { ...file, step: layout.step, program: layout.program ?? [], history: layout.history };
+    const newest = { ...file, step: layout.step, identity: layout.identity, history: layout.history };
     const mismatch = mismatchOf(layout, requirements.initial);
     if (mismatch !== undefined) return { state: undefined, newest: { ...newest, mismatch }, skipped, hasVanishedFiles };
     const read = await withFile(file.path, storage, (opened) =>

@@ -1,3 +1,4 @@
+import type { JobIdentity } from '../checkpoint/identity.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { Layer } from '../communication/schedule/predict-step.ts';
 import type { Bucket } from '../communication/types.ts';
@@ -51,6 +52,13 @@ export interface BuildSummary extends PlanSummary {
   initialWeights?: string;
   /** Set if the program has validation data. */
   monitor?: Monitor;
+  /** Whether the program validates periodically, and so stores its best model. */
+  savesBest?: boolean;
+}
+
+/** What a worker's compute thread adds. */
+export interface IdentifiedBuild extends BuildSummary {
+  identity: JobIdentity;
 }
 
 /** GPU information that ranks share before they create the communicator. */

@@ -4,6 +4,7 @@ import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import type { Example } from '../graph/example.ts';
 import { ProgramError } from '../program/program-error.ts';
 import type { FeedSpec } from './batch.ts';
+import type { DataFingerprint } from './fingerprint.ts';
 import type { FromData, OpenRequest, ToData } from './messages.ts';
 import { type BatchQueue, closeQueue, createQueue, type PreparedBatch, readBatches } from './queue.ts';
 import type { DataShard, DataSource, StepRange } from './source.ts';
@@ -26,6 +27,7 @@ export class DataThread implements DataSource {
   readonly #rank: number;
   readonly #timeouts: DataTimeouts;
   readonly #opened = Promise.withResolvers<this>();
+  readonly #fingerprint = Promise.withResolvers<DataFingerprint>();
   readonly #queues = new Set<BatchQueue>();
   #hasExited = false;
   /** Buffer of a drained queue, reused for the next validation pass. */
@@ -51,6 +53,14 @@ export class DataThread implements DataSource {
   static open(request: OpenRequest, timeouts: DataTimeouts): Promise<DataThread> {
     const thread = new DataThread(request, timeouts);
     return thread.#withTimeout(thread.#opened.promise, timeouts.openMs, 'its first batch');
+  }
+
+  /** See `ProgramData.fingerprint`. */
+  fingerprint(): Promise<DataFingerprint> {
+    this.#thread.postMessage('fingerprint');
+    const failed = this.#failed.promise.then((error) => Promise.reject(error));
+    const pending = Promise.race([this.#fingerprint.promise, failed]);
+    return this.#withTimeout(pending, this.#timeouts.openMs, 'its first training and validation samples');
   }
 
   training(specs: readonly FeedSpec[], shard: DataShard & StepRange): AsyncGenerator<PreparedBatch, void, undefined> {
@@ -109,6 +119,7 @@ export class DataThread implements DataSource {
 
   #onMessage(message: FromData): void {
     if (message.kind === 'warning') return this.#timeouts.warn(message.message);
+    if (message.kind === 'fingerprint') return this.#fingerprint.resolve(message.fingerprint);
     if (message.kind === 'failed') {
       this.#report(new DataError(message.failure));
       return;

@@ -3,6 +3,7 @@ import type { Example } from '../graph/example.ts';
 import type { DataContext } from '../program/define.ts';
 import type { ProgramSource } from '../program/load.ts';
 import type { FeedSpec } from './batch.ts';
+import type { DataFingerprint } from './fingerprint.ts';
 import type { BatchQueue } from './queue.ts';
 import type { DataShard, StepRange } from './source.ts';
 
@@ -24,5 +25,7 @@ export type ToData =
 /** Data thread → compute thread. `failed` is sent before the queue is marked as failed. */
 export type FromData =
   | { kind: 'opened'; example: Example | undefined; samples: number | undefined }
+  /** The response to a message `'fingerprint'`. */
+  | { kind: 'fingerprint'; fingerprint: DataFingerprint }
   | { kind: 'warning'; message: string }
   | { kind: 'failed'; failure: ComputeFailure };

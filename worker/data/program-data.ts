@@ -9,11 +9,14 @@ import type {
   TrainingProgram,
 } from '../program/define.ts';
 import { asProgramError, ProgramError } from '../program/program-error.ts';
+import { withMathRandom } from '../program/seeded-random.ts';
 import { withTf } from '../program/with-tf.ts';
 import { batchesOf, type FeedSpec, feedsOf } from './batch.ts';
 import { elementsOf, isTfDataset } from './elements.ts';
+import { type DataFingerprint, digestBatches, probe, unknownSamples } from './fingerprint.ts';
 import { LoaderPool, type PoolOptions } from './loader/pool.ts';
 import { prefetchBatches } from './loader/prefetch.ts';
+import { digestOf, takeInputs } from './opened-inputs.ts';
 import type { PreparedBatch } from './queue.ts';
 import { batchesOfRows, perSample, repeated, rowsOf, shuffled, specsForBatchSize } from './rows.ts';
 import {
@@ -37,10 +40,21 @@ type BatchGenerator = AsyncGenerator<Batch, void, undefined>;
 const maxShuffled = 10_000;
 const maxShuffledBytes = 64 << 20;
 
+const unseededSplit =
+  'data or validation.data draws random numbers while it is read, so ranks may validate on different samples, or on training samples; split with randomSplit, or before the first shuffle';
+const seededStream =
+  'data calls Math.random, which gives the same numbers on all ranks until data returns; make sure that its batches depend on rank, and derive random numbers from seed';
+
 interface ReadOptions {
   warn?: (message: string) => void;
   /** Allows loader threads for indexed datasets. */
   pool?: PoolOptions;
+}
+
+/** Whether the program called Math.random in a `data` function, and for the first batch of its result. */
+interface Randomness {
+  isCallRandom: boolean;
+  isReadRandom: boolean;
 }
 
 /** Reads a program's data on the calling thread and its loader pool. */
@@ -52,6 +66,7 @@ export class ProgramData implements DataSource {
   readonly #dataset: Dataset;
   readonly #scope: DataScope;
   readonly #pool: LoaderPool;
+  readonly #randomness: Randomness;
   /** The iterator started by `open`, reused by the first call to `training`. */
   #opened: { first: Batch; rest: BatchGenerator } | undefined;
   /** Cached result of validation.data, if it can be iterated repeatedly. */
@@ -61,6 +76,7 @@ export class ProgramData implements DataSource {
     program: TrainingProgram,
     context: Context,
     { data, scope, pool }: { data: Dataset; scope: DataScope; pool: LoaderPool },
+    randomness: Randomness,
     example?: Example,
     rest?: BatchGenerator,
   ) {
@@ -69,6 +85,7 @@ export class ProgramData implements DataSource {
     this.#dataset = data;
     this.#scope = scope;
     this.#pool = pool;
+    this.#randomness = randomness;
     scope.classes = classesOf(data) ?? scope.classes;
     this.example = example && { ...example, ...exampleOf(example, scope.classes) };
     this.samples = datasetSize(data);
@@ -78,21 +95,86 @@ export class ProgramData implements DataSource {
   /** Calls the program's `data` and reads the first batch, which determines the inputs of the graph. */
   static async open(program: TrainingProgram, context: Context, options: ReadOptions = {}): Promise<ProgramData> {
     const scope = createScope(program.maxSkippedSamples, options.warn);
-    const data = await withScope(scope, () => callData(program, context));
+    const { value: data, isRandom: isCallRandom } = await withScope(scope, () => callData(program, context));
     const opened = { data, scope, pool: new LoaderPool(scope, options.pool) };
     if (isTfDataset(data)) {
       const elements = elementsOf(data);
-      const first = await elements.next().catch(rethrown('data'));
+      // Ranks compare this element. Training reads it again.
+      const { value: first, isRandom: isReadRandom } = await withMathRandom(0, 'probe', () =>
+        elements.next().catch(rethrown('data')),
+      );
       await elements.return();
       const example = first.done === true ? undefined : { ...first.value, isElement: true };
-      return new ProgramData(program, context, opened, example);
+      return new ProgramData(program, context, opened, { isCallRandom, isReadRandom }, example);
     }
     const batches =
       data instanceof ShardedDataset
         ? batchesOfSamples(data, context, [data.exampleBatch(context.batchSize)])
         : toBatches(data, context);
-    const first = await withScope(scope, () => batches.next());
-    return new ProgramData(program, context, opened, first.value ?? undefined, batches);
+    const { value: first, isRandom: isReadRandom } = await withScope(scope, () =>
+      withMathRandom(undefined, 'probe', () => batches.next()),
+    );
+    return new ProgramData(program, context, opened, { isCallRandom, isReadRandom }, first.value ?? undefined, batches);
+  }
+
+  /** Opens the validation data and reads some fixed samples of both datasets. Call it before training. */
+  fingerprint(): Promise<DataFingerprint> {
+    return withScope(this.#scope, async () => {
+      const dataset = this.#dataset;
+      const isStream = !isMapStyle(dataset) && !isTfDataset(dataset);
+      const first = this.#opened?.first ?? this.example;
+      const files = takeInputs('files');
+      let samples = unknownSamples;
+      if (isMapStyle(dataset)) samples = await probe(() => dataset);
+      else if (!isStream) samples = digestBatches([first]);
+      const validation = await this.#probeValidation();
+      const { isCallRandom, isReadRandom } = this.#randomness;
+      const isSplitUnseeded = !isMapStyle(dataset) && isReadRandom && validation?.isCallRandom === true;
+      let randomnessProblem: string | undefined;
+      if (isSplitUnseeded || validation?.isUnseeded) randomnessProblem = unseededSplit;
+      else if (isStream && isCallRandom && this.#context.worldSize > 1) randomnessProblem = seededStream;
+      return {
+        // Each rank may open other files for its stream.
+        training: { ...samples, numSamples: this.samples, files: isStream ? '' : files },
+        validation: validation?.fingerprint,
+        firstBatch: isStream && !isReadRandom ? digestOf(digestBatches([first])) : '',
+        tokenizer: takeInputs('tokenizer'),
+        randomnessProblem,
+      };
+    });
+  }
+
+  async #probeValidation() {
+    if (this.#program.validation === undefined) return undefined;
+    let dataset: Dataset | undefined;
+    let isCallRandom = false as boolean;
+    const open = async () => {
+      const { value, isRandom } = await this.#openValidation();
+      isCallRandom ||= isRandom;
+      return (dataset = value!);
+    };
+    const { isRandom, isStable, ...samples } = await probe(open);
+    const opened = dataset as Dataset | undefined;
+    return {
+      fingerprint: {
+        ...samples,
+        numSamples: (opened as Partial<IndexedDataset> | undefined)?.numSamples,
+        files: takeInputs('files'),
+      },
+      isCallRandom,
+      isUnseeded: opened !== undefined && !isMapStyle(opened) && (isRandom || !isStable),
+    };
+  }
+
+  async #openValidation(): Promise<{ value: Dataset | undefined; isRandom: boolean }> {
+    if (this.#validationData !== undefined) return { value: this.#validationData, isRandom: false };
+    const { parameters, seed } = this.#context;
+    const call = () => this.#program.validation?.data(withTf({ parameters, seed }));
+    const opened = await withScope(this.#scope, () => withMathRandom(seed, 'data', call));
+    const data = opened.value;
+    if (data !== undefined && (isMapStyle(data) || isTfDataset(data) || Array.isArray(data)))
+      this.#validationData = data;
+    return opened;
   }
 
   async *training(
@@ -137,14 +219,11 @@ export class ProgramData implements DataSource {
 
   async *validationData(specs: readonly FeedSpec[], shard: DataShard): AsyncGenerator<PreparedBatch, void, undefined> {
     const part = 'validation.data';
-    const { parameters, seed } = this.#context;
+    const { seed } = this.#context;
     const { batchSize } = shard;
     try {
-      const data =
-        this.#validationData ??
-        (await withScope(this.#scope, () => this.#program.validation?.data(withTf({ parameters, seed }))));
+      const { value: data } = await this.#openValidation();
       if (data === undefined) return;
-      if (isMapStyle(data) || isTfDataset(data) || Array.isArray(data)) this.#validationData = data;
       checkClasses(this.#scope.classes, classesOf(data));
       if (isMapStyle(data)) {
         checkMapStyle(part, data);
@@ -174,7 +253,10 @@ export class ProgramData implements DataSource {
       return resumed(opened.first, opened.rest);
     await opened?.rest.return();
     const context = { ...this.#context, ...shard };
-    return toBatches(isMapStyle(this.#dataset) ? this.#dataset : await callData(this.#program, context), context);
+    return toBatches(
+      isMapStyle(this.#dataset) ? this.#dataset : (await callData(this.#program, context)).value,
+      context,
+    );
   }
 
   /** Repeats a `tf.data` dataset indefinitely. Unbatched samples are shuffled; a batched dataset keeps its order. */
@@ -216,9 +298,9 @@ function isOneSample(example: Example | undefined, specs: readonly FeedSpec[]): 
   return x?.length === perSample(input);
 }
 
-async function callData(program: TrainingProgram, context: Context): Promise<Dataset> {
+async function callData(program: TrainingProgram, context: Context) {
   try {
-    return await program.data(withTf(context));
+    return await withMathRandom(context.seed, 'data', () => program.data(withTf(context)));
   } catch (error) {
     throw asProgramError('data', error);
   }

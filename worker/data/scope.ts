@@ -1,4 +1,5 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { withoutSeed } from '../program/seeded-random.ts';
 import { SkipBudget } from './sample-error.ts';
 
 /** What the loader offers to dataset functions such as `imageFolder`, which programs call without a context. */
@@ -39,6 +40,6 @@ export function dataScope(): DataScope {
  */
 export function sharedAcrossThreads<T>(key: string, create: () => T): T | Awaited<T> {
   const { shared } = dataScope();
-  if (!shared.has(key)) shared.set(key, create());
+  if (!shared.has(key)) shared.set(key, withoutSeed(create));
   return shared.get(key) as T;
 }

@@ -7,6 +7,7 @@ import { parseParameters } from '../program/parameters.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { loaderLimits } from './loader/sizing.ts';
 import type { FromData, OpenRequest, ToData } from './messages.ts';
+import { startRegistering, stopRegistering } from './opened-inputs.ts';
 import { ProgramData } from './program-data.ts';
 import { writeBatches } from './queue.ts';
 
@@ -19,7 +20,8 @@ const failed = (error: unknown) =>
 
 /** Opens the program's data, and then fills the queues that the compute thread sends. */
 async function serveData(): Promise<void> {
-  const loaded = await loadProgram(program, directory);
+  startRegistering();
+  const loaded = await loadProgram(program, directory, context.seed);
   const data = await ProgramData.open(
     loaded,
     { ...context, parameters: parseParameters(loaded, rawParameters) },
@@ -30,7 +32,10 @@ async function serveData(): Promise<void> {
   );
   const { example, samples } = data;
   post({ kind: 'opened', example: example && withoutInput(example), samples });
-  port.on('message', (order: ToData) => {
+  port.on('message', (order: ToData | 'fingerprint') => {
+    if (order === 'fingerprint')
+      return void data.fingerprint().then((fingerprint) => post({ kind: 'fingerprint', fingerprint }), failed);
+    stopRegistering();
     const { kind, specs, shard, queue } = order;
     const batches = kind === 'training' ? data.training(specs, shard) : data.validationData(specs, shard);
     void writeBatches(queue, batches, failed);

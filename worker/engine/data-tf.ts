@@ -8,6 +8,12 @@ chainOps();
 // Suppresses TensorFlow.js's suggestion to install tfjs-node.
 core.env().set('PROD', true);
 
+// Without a seed, `shuffle` uses the clock, so each rank would shard another order. Math.random is seeded in `data`.
+const shuffle = Reflect.get(data.Dataset.prototype, 'shuffle');
+data.Dataset.prototype.shuffle = function (bufferSize, seed, reshuffleEachIteration) {
+  return shuffle.call(this, bufferSize, seed || String(Math.random()), reshuffleEachIteration);
+};
+
 /** Wraps `tf.data.csv`, which does not decode escapes such as `%20` in file URLs. */
 const csv: typeof data.csv = (source, settings) => {
   const address = source instanceof Request ? source.url : String(source);

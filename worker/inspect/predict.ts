@@ -64,7 +64,7 @@ export async function predict(
   const directory = programDirectory(env, cwd);
   try {
     onRunning('module');
-    const loaded = await loadProgram(training.program, directory);
+    const loaded = await loadProgram(training.program, directory, training.seed);
     onRunning(undefined);
     const program = instrument(loaded, onRunning);
     const parameters = parseParameters(program, training.parameters);

@@ -10,6 +10,7 @@ import {
   type Hello,
   type MetricSum,
   type Rejection,
+  type Revision,
   type ValidationDecision,
   type ValidationReport,
   type Warning,
@@ -40,6 +41,8 @@ export interface CoordinatorOptions {
   onConfusionMatrix?: ((matrix: number[][]) => void) | undefined;
   /** See {@link StragglerDetector}. */
   onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
+  /** See `Member.pinRevision`. By default, every proposal is accepted. */
+  pinRevision?: ((name: string, commit: string | undefined) => Promise<string | undefined>) | undefined;
   onWarning?: ((warning: Warning) => void) | undefined;
 }
 
@@ -91,6 +94,8 @@ export class Coordinator {
       join: (call) => this.#join(call),
       fetchState: (call) => void this.#fetchState(call),
       fetchExecutable: (call) => void this.#fetchExecutable(call),
+      pinRevision: ({ request }, callback) =>
+        void this.pinRevision(request).then((pinned) => callback(null, pinned), callback),
     };
     this.#server.addService({ ...ControlService, join: { ...ControlService.join, responseSerialize } }, service);
     this.#lastTickMs = options.clock();
@@ -101,6 +106,11 @@ export class Coordinator {
   offerState(chunks: readonly Uint8Array[], ranks: readonly number[]): Promise<void> {
     this.#state = { chunks, pendingRanks: new Set(ranks) };
     return this.#stateSent.promise;
+  }
+
+  async pinRevision({ hello, name, commit }: Revision): Promise<Revision> {
+    if (!this.#isOfAttempt(hello)) throw new Error('no revisions for this job and attempt');
+    return { hello, name, commit: (await this.#options.pinRevision?.(name, commit)) ?? commit };
   }
 
   /** Publishes rank 0's executables by key, and answers the ranks that wait for them. */

@@ -4,7 +4,14 @@ import type { Credentials } from '@hayate/crds/credentials.ts';
 import { describeCallError, tlsChannel } from '../communication/auth/mutual-tls.ts';
 import { type CoordinatorMessage, channelOptions, type MemberMessage } from './channel.ts';
 import type { Coordinator } from './coordinator.ts';
-import { type Chunk, ControlClient, type ExecutableRequest, type Hello, type Rejection } from './generated/control.ts';
+import {
+  type Chunk,
+  ControlClient,
+  type ExecutableRequest,
+  type Hello,
+  type Rejection,
+  type Revision,
+} from './generated/control.ts';
 
 /** A member's connection to rank 0. */
 export interface Link {
@@ -13,6 +20,7 @@ export interface Link {
   fetchState: (hello: Hello, targets: readonly Uint8Array[]) => Promise<void>;
   /** Empty if rank 0 does not have the executable. */
   fetchExecutable: (request: ExecutableRequest) => Promise<Uint8Array>;
+  pinRevision: (request: Revision) => Promise<Revision>;
   close: () => void;
 }
 
@@ -31,6 +39,7 @@ export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
     send: end.receive,
     fetchState: () => Promise.reject(new Error('rank 0 cannot fetch state from itself')),
     fetchExecutable: () => Promise.reject(new Error('rank 0 cannot fetch executables from itself')),
+    pinRevision: (request) => coordinator.pinRevision(request),
     close: () => end.lost('ended'),
   };
 }
@@ -65,6 +74,10 @@ export function grpcLink(address: string, credentials: Credentials, owner: LinkO
     },
     fetchState: (hello, targets) => scatter(client.fetchState(hello), targets),
     fetchExecutable: (request) => collect(client.fetchExecutable(request), 'executable', maxExecutableBytes),
+    pinRevision: (request) =>
+      new Promise((resolve, reject) =>
+        client.pinRevision(request, (error, pinned) => (error ? reject(error) : resolve(pinned))),
+      ),
     close: () => {
       closed = true;
       call.end();

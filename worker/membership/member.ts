@@ -121,6 +121,12 @@ export class Member {
     this.#timer = setInterval(() => this.#tick(), this.#options.heartbeatMs);
   }
 
+  /** Proposes a commit for a revision of a Hub model. Resolves to the one that rank 0 has recorded for the job. */
+  async pinRevision(name: string, commit: string | undefined): Promise<string | undefined> {
+    if (this.#link === undefined) throw new Error('pinRevision before join');
+    return (await this.#orEnd(this.#link.pinRevision({ hello: this.#options.hello, name, commit }))).commit;
+  }
+
   /** Waits until rank 0 has compiled its step. Resolves to undefined if it does not have this executable. */
   async fetchExecutable(key: string): Promise<Uint8Array | undefined> {
     if (this.#link === undefined) throw new Error('fetchExecutable before join');

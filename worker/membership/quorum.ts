@@ -201,7 +201,7 @@ function ready(group: Group, quorum: Quorum & { phase: 'preparing' }, rank: numb
   for (const [other, theirs] of all) {
     const difference = firstDifference(first, theirs);
     if (difference === undefined) continue;
-    const text = `rank ${other} does not match rank 0: ${difference}; give all workers the same program, parameters and version`;
+    const text = `rank ${other} does not match rank 0: ${difference}`;
     return abort(quorum, 'configuration', other, text);
   }
   if (all.size < group.worldSize) return unchanged({ ...quorum, ready: all });
@@ -216,10 +216,11 @@ function ready(group: Group, quorum: Quorum & { phase: 'preparing' }, rank: numb
 function firstDifference(first: Ready, other: Ready): string | undefined {
   for (const [i, part] of first.plan.entries()) {
     const theirs = other.plan[i];
-    if (theirs?.name !== part.name) return `it has ${theirs?.name ?? 'nothing'} where rank 0 has ${part.name}`;
-    if (theirs.digest !== part.digest) {
-      return `${part.name} is ${theirs.digest.slice(0, 12)} against ${part.digest.slice(0, 12)}`;
-    }
+    const { name, digest, advice = 'give all workers the same program, parameters and version' } = part;
+    if (theirs?.name !== name) return `it has ${theirs?.name ?? 'nothing'} where rank 0 has ${name}; ${advice}`;
+    if (theirs.digest === digest || theirs.digest === '' || digest === '') continue;
+    const shown = (value: string) => (/^[0-9a-f]{64}$/.test(value) ? value.slice(0, 12) : value);
+    return `${name} is ${shown(theirs.digest)} against ${shown(digest)}; ${advice}`;
   }
   return undefined;
 }

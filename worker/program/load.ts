@@ -10,6 +10,7 @@ import type { TrainingProgram } from './define.ts';
 import { callable, isRecord, matching, optionProblems, options } from './options.ts';
 import { adviceOnPath, ProgramError, textOf } from './program-error.ts';
 import { provideToPrograms } from './provided-packages.ts';
+import { withMathRandom } from './seeded-random.ts';
 
 /** The worker config schema guarantees that exactly one field is set. */
 export interface ProgramSource {
@@ -23,8 +24,11 @@ export function moduleFile({ module }: ProgramSource, workingDirectory: string):
   return module === undefined ? undefined : path.resolve(workingDirectory, module);
 }
 
-/** Loads a training program. Throws a {@link ProgramError} that lists all its problems. */
-export async function loadProgram(source: ProgramSource, workingDirectory: string): Promise<TrainingProgram> {
+/**
+ * Loads a training program. Throws a {@link ProgramError} that lists all its problems.
+ * @param seed of Math.random while its module runs
+ */
+export async function loadProgram(source: ProgramSource, workingDirectory: string, seed = 0): Promise<TrainingProgram> {
   if (source.builtin !== undefined) return loadBuiltin(source.builtin);
   const file = moduleFile(source, workingDirectory) ?? '';
   // Require a regular file: reading a FIFO would block until it has a writer.
@@ -38,7 +42,7 @@ export async function loadProgram(source: ProgramSource, workingDirectory: strin
   provideToPrograms();
   applyNetworkSettings(process.env, console.warn);
   const problems: string[] = [];
-  const program = await importDefault(file, problems);
+  const { value: program } = await withMathRandom(seed, 'module', () => importDefault(file, problems));
   if (problems.length === 0) problems.push(...problemsOf(program));
   if (problems.length > 0) {
     throw new ProgramError('notAProgram', `${file} is not a training program: ${problems.join('; ')}`);

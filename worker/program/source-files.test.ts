@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { changesBetween, sourceFiles } from './source-files.ts';
+import { sourceFiles } from './source-files.ts';
 
 describe('source files of a training program', () => {
   let root: string;
@@ -74,20 +74,17 @@ const late = () => import('../late.mjs');`,
     assert.deepEqual(before.map(({ file }) => file).sort(), ['lib/model.ts', 'main.ts']);
     mount('..2026_02');
     rmSync(path.join(root, '..2026_01'), { recursive: true });
-    assert.deepEqual(changesBetween(before, files('main.ts')), []);
+    assert.deepEqual(files('main.ts'), before);
   });
 
-  it('can be compared between two versions', () => {
-    write({ 'src/main.ts': `import './a.ts'; import './b.ts'`, 'src/a.ts': '1', 'src/b.ts': '1' });
+  it('have digests that change only with their content', () => {
+    write({ 'src/main.ts': `import './a.ts'`, 'src/a.ts': '1' });
     const before = files();
-    assert.deepEqual(changesBetween(before, files()), []);
-    write({ 'src/main.ts': `import './a.ts'; import './c.ts'`, 'src/a.ts': '2', 'src/c.ts': '1' });
-    assert.deepEqual(changesBetween(before, files()), [
-      'a.ts has changed',
-      'c.ts is new',
-      'main.ts has changed',
-      'b.ts is gone',
-    ]);
+    write({ 'src/a.ts': '2' });
+    assert.deepEqual(
+      files().map(({ sha256 }, at) => sha256 === before[at]?.sha256),
+      [false, true],
+    );
   });
 
   it('are empty for a built-in program and for a path that is not a regular file', () => {

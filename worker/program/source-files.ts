@@ -19,19 +19,6 @@ export function sourceFiles({ module }: ProgramSource, workingDirectory: string)
     .sort((a, b) => (a.file < b.file ? -1 : 1));
 }
 
-/** Human-readable differences between two versions of a program. Empty if they are identical. */
-export function changesBetween(before: readonly SourceFile[], now: readonly SourceFile[]): string[] {
-  const old = new Map(before.map(({ file, sha256 }) => [file, sha256]));
-  const present = new Set(now.map(({ file }) => file));
-  return [
-    ...now.flatMap(({ file, sha256 }) => {
-      if (!old.has(file)) return [`${file} is new`];
-      return old.get(file) === sha256 ? [] : [`${file} has changed`];
-    }),
-    ...before.flatMap(({ file }) => (present.has(file) ? [] : [`${file} is gone`])),
-  ];
-}
-
 /** A source file of a training program, by its path relative to the program's module. */
 export interface SourceFile {
   file: string;

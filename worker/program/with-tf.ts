@@ -1,5 +1,6 @@
 import { createRequire } from 'node:module';
 import type * as tools from '../engine/data-tf.ts';
+import { withoutSeed } from './seeded-random.ts';
 
 const require = createRequire(import.meta.url);
 
@@ -7,6 +8,6 @@ const require = createRequire(import.meta.url);
 export function withTf<C extends object>(context: C): C & { readonly tf: tools.DataTf } {
   return Object.defineProperty({ ...context } as C & { tf: tools.DataTf }, 'tf', {
     enumerable: true,
-    get: () => (require('../engine/data-tf.ts') as typeof tools).dataTf,
+    get: () => withoutSeed(() => require('../engine/data-tf.ts') as typeof tools).dataTf,
   });
 }

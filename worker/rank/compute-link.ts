@@ -1,9 +1,10 @@
 import { Worker } from 'node:worker_threads';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import type { BuildSummary } from '../compile/summary.ts';
+import type { IdentifiedBuild } from '../compile/summary.ts';
 import type { ExecutableStore } from '../engine/compiler.ts';
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
+import { type PinRevision, withPinnedRevisions } from '../model-files/hugging-face/hub/revisions.ts';
 import { withLocation } from '../program/error-location.ts';
 import { textOf } from '../program/program-error.ts';
 import type { SnapshotBuffer } from '../step/memory-snapshots.ts';
@@ -25,6 +26,8 @@ export type Report = Exclude<
 export interface ComputeHandlers {
   /** If omitted, the thread compiles every executable. */
   store?: ExecutableStore;
+  /** If omitted, each thread resolves Hub revisions on its own. */
+  pinRevision?: PinRevision;
   onReport: (report: Report) => void;
   /** Resolves when the states reported so far are no longer in use, so that the thread may overwrite them. */
   flush?: () => Promise<void> | undefined;
@@ -36,7 +39,7 @@ export interface ComputeHandlers {
 export class ComputeLink {
   readonly #thread: Worker;
   readonly #handlers: ComputeHandlers;
-  readonly #built = Promise.withResolvers<BuildSummary>();
+  readonly #built = Promise.withResolvers<IdentifiedBuild>();
   readonly #broadcastDone = Promise.withResolvers<void>();
   readonly #connected = Promise.withResolvers<Connected>();
   readonly #finished = Promise.withResolvers<Finished>();
@@ -50,14 +53,15 @@ export class ComputeLink {
   /** @param entry module of the compute thread */
   constructor(entry: URL, handlers: ComputeHandlers) {
     this.#handlers = handlers;
-    this.#thread = new Worker(entry, { name: 'compute' });
+    const { pinRevision = async (_, proposed) => proposed } = handlers;
+    this.#thread = withPinnedRevisions(pinRevision, () => new Worker(entry, { name: 'compute' }));
     this.#thread.on('message', (message: FromCompute) => this.#onMessage(unpackMessage(message)));
     this.#thread.on('error', (error) => this.#crashed(error));
     this.#thread.on('exit', (code) => this.#exited(code));
     process.once('exit', this.#cancel);
   }
 
-  build(config: WorkerConfig, engine: EngineName, settings: EngineSettings): Promise<BuildSummary> {
+  build(config: WorkerConfig, engine: EngineName, settings: EngineSettings): Promise<IdentifiedBuild> {
     this.#post({ kind: 'build', config, engine, settings });
     return this.#built.promise;
   }

@@ -1,4 +1,4 @@
-import type { BuildSummary } from '../compile/summary.ts';
+import type { IdentifiedBuild } from '../compile/summary.ts';
 import { type ComputeHandlers, ComputeLink } from './compute-link.ts';
 import type { Context } from './context.ts';
 import { withMemoryCache } from './executables.ts';
@@ -6,8 +6,8 @@ import { withMemoryCache } from './executables.ts';
 /** A compute thread that builds the model before its attempt is known. Its events are queued until {@link attach}. */
 export class EarlyBuild {
   readonly compute: ComputeLink;
-  readonly building: Promise<BuildSummary>;
-  readonly #attached = Promise.withResolvers<ComputeHandlers>();
+  readonly building: Promise<IdentifiedBuild>;
+  readonly #attached = Promise.withResolvers<Required<ComputeHandlers>>();
   #handlers: ComputeHandlers | undefined;
 
   /** @param executables see `Retained` */
@@ -20,6 +20,7 @@ export class EarlyBuild {
         executables,
         promise.then(({ store }) => store),
       ),
+      pinRevision: async (revision, proposed) => await (await promise).pinRevision(revision, proposed),
       onReport: (report) => deliver(({ onReport }) => onReport(report)),
       onFailure: (error) => deliver(({ onFailure }) => onFailure(error)),
       flush: () => this.#handlers?.flush?.(),
@@ -27,7 +28,7 @@ export class EarlyBuild {
     this.building = this.compute.build(config, engine, settings);
   }
 
-  attach(handlers: ComputeHandlers): void {
+  attach(handlers: Required<ComputeHandlers>): void {
     this.#handlers = handlers;
     this.#attached.resolve(handlers);
   }

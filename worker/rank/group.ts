@@ -20,6 +20,7 @@ export interface GroupHandlers {
   /** Called on rank 0 only. See CoordinatorOptions. */
   decide: CoordinatorOptions['decide'];
   onConfusionMatrix?: CoordinatorOptions['onConfusionMatrix'];
+  pinRevision?: CoordinatorOptions['pinRevision'];
   onStraggler: CoordinatorOptions['onStraggler'];
   onWarning: CoordinatorOptions['onWarning'];
   onValidationDecision: (decision: ValidationDecision) => void;
@@ -64,6 +65,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
           decide: handlers.decide,
           onConfusionMatrix: handlers.onConfusionMatrix,
           onStraggler: handlers.onStraggler,
+          pinRevision: handlers.pinRevision,
           onWarning: handlers.onWarning,
         });
   const resolve = resolver(environment.hostsFile);

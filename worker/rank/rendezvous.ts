@@ -1,6 +1,8 @@
 import { createHash } from 'node:crypto';
+import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import { digestState } from '../checkpoint/digest.ts';
 import type { History } from '../checkpoint/history.ts';
+import { type JobIdentity, sharedParts } from '../checkpoint/identity.ts';
 import type { RunResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { allocateState } from '../checkpoint/state-buffer.ts';
@@ -17,6 +19,7 @@ import type { Group } from './group.ts';
 import { expectsBroadcast, initializeWeights } from './initial-weights.ts';
 import { decodeMetadata, encodeMetadata } from './recovery/metadata.ts';
 import { restore, trainingDigest } from './restore.ts';
+import { resume, withDuration, withEarlier } from './resume.ts';
 import type { Retained } from './retained.ts';
 import { withNewestSnapshot } from './rollback.ts';
 import type { Saver } from './saver.ts';
@@ -35,6 +38,9 @@ export interface RendezvousResult {
   outcome?: RunResult | undefined;
   /** Set if `state` was restored from a checkpoint or a snapshot. */
   history?: History | undefined;
+  identity: JobIdentity;
+  /** What changed or was lost when this or an earlier attempt resumed. */
+  warnings: readonly ReportedWarning[];
   /** See {@link initializeWeights}. */
   initialWeights?: readonly string[] | undefined;
 }
@@ -48,7 +54,15 @@ export async function rendezvous(
     compute,
     saver,
     retained,
-  }: { group: Group; backend: Backend; compute: ComputeLink; saver: Saver | undefined; retained: Retained },
+    identity: identified,
+  }: {
+    group: Group;
+    backend: Backend;
+    compute: ComputeLink;
+    saver: Saver | undefined;
+    retained: Retained;
+    identity: JobIdentity;
+  },
 ): Promise<RendezvousResult> {
   const { config } = context;
   const { member } = group;
@@ -73,31 +87,42 @@ export async function rendezvous(
   const buffer = retained.buffer ?? allocateState(built.layout);
   retained.buffer = undefined;
   const initialize = () => initializeWeights(context, compute, buffer, built.initialWeights);
+  const withProgram = { ...identified, program: [...context.program] };
+  const identityAt = (start: TrainingState) => withDuration(withProgram, start, steps(start));
   // Only rank 0 reads the program's initialWeights.
-  const restored = await restore(context, { initial: buffer, steps, ...(config.rank === 0 && { initialize }) });
+  const restored = await restore(
+    context,
+    { initial: buffer, steps, ...(config.rank === 0 && { initialize }) },
+    withProgram,
+  );
   const isRestored = restored.state !== buffer;
   const isEmpty = !isRestored && expectsBroadcast(context, built);
   const initialWeights = isRestored || isEmpty ? undefined : await initialize();
-  const {
-    state: local,
-    outcome,
-    unusable,
-    isFromOtherJob,
-    history,
-  } = await withNewestSnapshot(context, retained, ranks, restored);
+  const newest = await withNewestSnapshot(context, retained, ranks, restored, withProgram);
+  const { outcome, unusable, otherJob } = newest;
+  const { state: local, history, warnings: raised } = resume(context, newest, identityAt(newest.state));
+  const isReplacing = local.step === 0 || (otherJob !== undefined && config.checkpoint.resumeFrom !== config.job.name);
+  if (isReplacing) raised.push(...((await saver?.warnOfEarlierModel(config.job)) ?? []));
+  if (config.rank === 0) for (const { message } of raised) context.log.warn(message);
+  const warnings = config.rank === 0 ? withEarlier(raised, history?.warnings) : [];
   const digests = isEmpty ? { state: '', tensors: [] } : await digestState(local);
   saver?.markUnusable(unusable);
+  saver?.setIdentity(identityAt(local));
   saver?.setModel(built.model, {
     tensors: local.frozen ?? [],
     digests: digests.tensors.slice(local.tensors.length),
     isStored: restored.isFrozenStored === true,
   });
   if (local.step < steps(local)) await saver?.checkFreeSpace(local);
-  if (isFromOtherJob === true) saver?.save(local, history);
+  if (otherJob !== undefined) {
+    if (local.earlyStopping !== undefined) await saver?.inheritBest(otherJob);
+    saver?.save(local, history && { ...history, warnings });
+  }
   const start = await member.ready({
     plan: [
       { name: 'the training program', digest: sha256(context.program) },
       { name: 'the training settings', digest: trainingDigest(config) },
+      ...sharedParts(withProgram),
       { name: 'the number of steps', digest: sha256({ steps: steps() }) },
       { name: 'the graph and its memory plan', digest: built.planHash },
       { name: 'the all-reduce plan', digest: sha256(plan) },
@@ -105,11 +130,19 @@ export async function rendezvous(
     step: local.step,
     stateDigest: digests.state,
     finished: outcome !== undefined,
-    metadata: config.rank === 0 && retained.snapshots ? encodeMetadata({ ...local, history }) : undefined,
+    metadata: config.rank === 0 && retained.snapshots ? encodeMetadata({ ...local, history, warnings }) : undefined,
   });
-  const common = { built, plan, constants, allReduce, isFinished: start.finished };
   const state = await broadcastState(context, { group, backend, compute }, local, start);
   retained.buffer = buffer;
+  const common = {
+    built,
+    plan,
+    constants,
+    allReduce,
+    isFinished: start.finished,
+    identity: identityAt(state),
+    warnings,
+  };
   if (config.rank > 0 && start.metadata !== undefined) {
     const shared = decodeMetadata(start.metadata);
     return {
@@ -117,6 +150,7 @@ export async function rendezvous(
       steps: steps(state),
       state: { ...state, earlyStopping: shared.earlyStopping },
       history: shared.history,
+      warnings: shared.warnings ?? [],
     };
   }
   return { ...common, steps: steps(state), state, ...(state === local && { outcome, history, initialWeights }) };

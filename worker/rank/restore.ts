@@ -3,12 +3,12 @@ import path from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { digestWeights } from '../checkpoint/digest.ts';
 import type { History } from '../checkpoint/history.ts';
+import { type JobIdentity, parameterChanges, planResume, type StoredIdentity } from '../checkpoint/identity.ts';
 import { earlierJob, isNamedBy, missingJobMessage } from '../checkpoint/jobs.ts';
 import { locateJobs } from '../checkpoint/locate.ts';
 import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '../checkpoint/read.ts';
 import { type RunResult, readResult } from '../checkpoint/result.ts';
-import type { TrainingState } from '../checkpoint/state.ts';
-import { changesBetween } from '../program/source-files.ts';
+import type { Counters, TrainingState } from '../checkpoint/state.ts';
 import { isS3, resolveLocation } from '../storage/location.ts';
 import type { Context } from './context.ts';
 import { jobStorage } from './job-storage.ts';
@@ -28,8 +28,12 @@ export interface Restored {
   outcome?: RunResult | undefined;
   /** Checkpoint files of this job that cannot be resumed from. */
   unusable: readonly string[];
-  /** The state comes from another job, whose checkpoint may be deleted before this job has written its own. */
-  isFromOtherJob?: boolean;
+  /** The newest of the checkpoints that were passed over, in this job or the one that it resumes from. */
+  skipped?: CheckpointSearch['skipped'][number] | undefined;
+  /** Set if the state comes from another job, whose checkpoint may be deleted before this job has written its own. */
+  otherJob?: { directory: string; jobUid: string } | undefined;
+  /** Of the attempt that produced `state`. */
+  identity?: StoredIdentity | undefined;
   /** The job's directory has an intact file with the frozen weights of `state`. */
   isFrozenStored?: boolean;
   /** The history stored in the checkpoint. */
@@ -39,33 +43,74 @@ export interface Restored {
 /**
  * Finds this rank's initial state: the job's newest valid checkpoint, else that of checkpoint.resumeFrom, else
  * `initial`. Rank 0 is authoritative, and ranks with a different state later fetch it. Rank 0 throws WorkerError if the
- * checkpoint does not match the program or model, or if resumeFrom has no checkpoint.
+ * job must not continue from that checkpoint, or if resumeFrom has no checkpoint.
  */
-export async function restore(context: Context, requirements: Requirements): Promise<Restored> {
+export async function restore(context: Context, requirements: Requirements, identity: JobIdentity): Promise<Restored> {
   const { config, log } = context;
-  const { initial } = requirements;
   const own = await findCheckpoint(context, requirements, config.job);
   const unusable = own.skipped.map(({ file }) => file);
   const { resumeFrom } = config.checkpoint;
   const isOwn = own.newest !== undefined || resumeFrom === undefined;
-  const found = isOwn ? own : await findInEarlierJob(context, requirements, resumeFrom);
-  const isAccepted = config.checkpoint.acceptChangedProgram === true;
-  const changes = found.newest === undefined ? [] : changesBetween(found.newest.program, context.program);
+  const { found, otherJob } = isOwn
+    ? { found: own, otherJob: undefined }
+    : await findInEarlierJob(context, requirements, resumeFrom);
+  const { state, newest } = found;
   const outcome = isOwn ? await outcomeOf(context, found) : undefined;
   const isFrozenStored = isOwn && found.frozenProblem === undefined;
-  if (found.state !== undefined && outcome !== undefined)
-    return { state: found.state, unusable, isFrozenStored, outcome };
-  const problem = rejection(found, isAccepted ? [] : changes, isOwn ? config.job.name : resumeFrom);
-  if (problem !== undefined) {
-    if (config.rank !== 0) return { state: initial, unusable };
-    throw configurationError(problem);
+  if (state !== undefined && outcome !== undefined) return { state, unusable, isFrozenStored, outcome };
+
+  const passedOver = [...own.skipped, ...found.skipped].sort((a, b) => b.step - a.step);
+  const job = isOwn ? config.job.name : resumeFrom;
+  if (config.rank === 0) {
+    const beyond = passedOver.find(({ isBeyondEnd }) => isBeyondEnd);
+    if (beyond !== undefined) {
+      const problem = `${path.basename(beyond.file)}: ${beyond.reason}`;
+      throw refusal({ reason: 'CheckpointBeyondEnd', problem, undo: 'more training.steps or training.epochs' }, job);
+    }
+    if (newest !== undefined) checkResumable(context, newest, identity, job);
   }
-  if (found.state === undefined || found.newest === undefined) return { state: initial, unusable };
-  log.info(`resuming from the checkpoint of step ${found.state.step}${isOwn ? '' : ` of job ${resumeFrom}`}`);
-  for (const change of changes) log.warn(`the training program has changed since that checkpoint: ${change}`);
-  // A new job resets early stopping and tracks its own best model.
-  const state = isOwn ? found.state : { ...found.state, earlyStopping: undefined };
-  return { state, unusable, isFromOtherJob: !isOwn, isFrozenStored, history: found.newest.history };
+  if (state === undefined || newest === undefined)
+    return { state: requirements.initial, unusable, skipped: passedOver[0] };
+  log.info(`resuming from the checkpoint of step ${state.step}${isOwn ? '' : ` of job ${resumeFrom}`}`);
+  const history = newest.history && (isOwn ? newest.history : { ...newest.history, warnings: undefined });
+  return { state, unusable, skipped: passedOver[0], otherJob, isFrozenStored, history, identity: newest.identity };
+}
+
+/**
+ * Throws WorkerError if the job must not continue from a checkpoint or snapshot.
+ * @param job the job that has the state
+ */
+export function checkResumable(
+  { config }: Context,
+  stored: Counters & { identity: StoredIdentity; path?: string; mismatch?: string },
+  identity: JobIdentity,
+  job = config.job.name,
+): void {
+  const refused = planResume(
+    stored.identity,
+    identity,
+    stored,
+    config.checkpoint.acceptChangedProgram === true,
+  ).refusal;
+  // The checkpoint's own comparison names the first weight that differs.
+  if (stored.mismatch !== undefined && (refused === undefined || refused.reason === 'ModelChanged')) {
+    const mismatch = `checkpoint ${stored.path} does not fit the model: ${stored.mismatch}`;
+    const problem = [mismatch, ...parameterChanges(stored.identity, identity)].join('; ');
+    throw refusal({ reason: 'ModelChanged', problem, undo: 'the old model' }, job);
+  }
+  if (refused !== undefined) throw refusal(refused, job);
+}
+
+/** The failure is permanent, so the message explains how a new job can resume. */
+function refusal(
+  { reason, problem, undo }: { reason: string; problem: string; undo: string },
+  job: string,
+): WorkerError {
+  const again = `delete the job and apply it again with checkpoint.resumeFrom: ${job}, and with ${undo}`;
+  return configurationError({
+    reason,
+    message: `${problem}. To resume, ${again}; to start from scratch, omit resumeFrom`,
+  });
 }
 
 /** The result of a run that finished with these weights. It stays valid if the program is edited later. */
@@ -96,19 +141,33 @@ async function findCheckpoint(
   return found;
 }
 
+/** The job that checkpoint.resumeFrom names, if it is set and the job exists. Throws StorageError. */
+export async function findResumedJob(context: Context): Promise<{ directory: string; uid: string } | undefined> {
+  const { job, checkpoint } = context.config;
+  const name = checkpoint.resumeFrom;
+  if (name === undefined) return undefined;
+  const [directory, storage] = [checkpointDirectory(context), jobStorage(context)];
+  if (isS3(name)) return (await locateJobs(name, storage)).find((stored) => isNamedBy(stored, name));
+  const earlier = await earlierJob(directory, { ...job, name }, storage);
+  return earlier && { directory, uid: earlier.uid };
+}
+
 /**
  * Looks for a checkpoint of the job named by resumeFrom. Rank 0 throws a WorkerError if there is none to resume from.
  */
-async function findInEarlierJob(context: Context, requirements: Requirements, name: string): Promise<CheckpointSearch> {
-  const { namespace, uid } = context.config.job;
+async function findInEarlierJob(
+  context: Context,
+  requirements: Requirements,
+  name: string,
+): Promise<{ found: CheckpointSearch } & Pick<Restored, 'otherJob'>> {
+  const { namespace } = context.config.job;
   const directory = checkpointDirectory(context);
-  const storage = jobStorage(context);
-  const job = isS3(name)
-    ? (await locateJobs(name, storage)).find((stored) => isNamedBy(stored, name))
-    : await earlierJob(directory, { namespace, name, uid }, storage);
+  const job = await findResumedJob(context);
   const found: CheckpointSearch =
     job === undefined ? { state: undefined, skipped: [] } : await findCheckpoint(context, requirements, job);
-  if (found.newest !== undefined || context.config.rank !== 0) return found;
+  const isRefusedLater = found.skipped.some(({ isBeyondEnd }) => isBeyondEnd);
+  if (found.newest !== undefined || isRefusedLater || context.config.rank !== 0)
+    return { found, otherJob: job && { directory: job.directory, jobUid: job.uid } };
   const missing = isS3(name)
     ? `${name} has no checkpoint, or is neither DIRECTORY/models/NAMESPACE/NAME nor DIRECTORY/UID`
     : missingJobMessage(directory, { namespace, name });
@@ -118,27 +177,6 @@ async function findInEarlierJob(context: Context, requirements: Requirements, na
       : `no checkpoint of job ${name} can be used: ${found.skipped.map(({ file, reason }) => `${path.basename(file)}: ${reason}`).join(', ')}`;
   const advice = 'correct checkpoint.resumeFrom or checkpoint.directory, or omit resumeFrom to start from scratch';
   throw configurationError({ reason: 'NothingToResume', message: `${why}; ${advice}` });
-}
-
-/**
- * Returns why the job must not resume from this checkpoint, or undefined. The failure is permanent, so the message
- * explains how a new job can resume.
- */
-function rejection(
-  { newest }: CheckpointSearch,
-  changes: readonly string[],
-  job: string,
-): { reason: string; message: string } | undefined {
-  if (newest === undefined) return undefined;
-  const { path: file, step, mismatch } = newest;
-  const again = `delete the job and apply it again with checkpoint.resumeFrom: ${job}`;
-  if (changes.length > 0) {
-    const message = `the training program has changed since step ${step}: ${changes.join(', ')}. To resume, ${again}, and with the old program or checkpoint.acceptChangedProgram: true`;
-    return { reason: 'ProgramChanged', message };
-  }
-  if (mismatch === undefined) return undefined;
-  const message = `checkpoint ${file} does not fit the model: ${mismatch}. To resume, ${again} and the old model; to start from scratch, omit resumeFrom`;
-  return { reason: 'ModelChanged', message };
 }
 
 function configurationError(problem: { reason: string; message: string }): WorkerError {

@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import pino from 'pino';
+import type { JobIdentity } from '../checkpoint/identity.ts';
 import type { PeerInfo } from '../membership/generated/control.ts';
 import type { Context } from './context.ts';
 import { encodeMetadata } from './recovery/metadata.ts';
@@ -28,7 +29,7 @@ describe('rollback to an in-memory snapshot if no best model is stored', () => {
     const earlyStopping = { metric: 'loss', step: bestStep, best, lastImprovement: best, waited: 0 };
     const rank0 = { snapshot: { metadata: encodeMetadata({ step: 30, earlyStopping }), port: 0 } } as PeerInfo;
     const restored = { state: { step: 10, tensors: [] }, unusable: [] };
-    return (await withNewestSnapshot(context, {} as Retained, [rank0], restored)).state.step;
+    return (await withNewestSnapshot(context, {} as Retained, [rank0], restored, {} as JobIdentity)).state.step;
   }
 
   it('uses the checkpoint if training from it writes the best model again', async () => {

@@ -1,27 +1,27 @@
 import { setImmediate } from 'node:timers/promises';
-import { findBestModel } from '../checkpoint/best.ts';
-import { withFile } from '../checkpoint/file.ts';
+import { inspectBestModel } from '../checkpoint/best.ts';
+import type { JobIdentity } from '../checkpoint/identity.ts';
 import { byteChunks } from '../checkpoint/state-buffer.ts';
-import { readLayout } from '../checkpoint/tensor-file.ts';
 import type { PeerInfo } from '../membership/generated/control.ts';
 import { formatAddress } from '../membership/hosts.ts';
 import { RecoveryPeer } from '../membership/recovery/service.ts';
 import type { Context } from './context.ts';
 import { jobStorage } from './job-storage.ts';
 import { decodeMetadata, type StateMetadata } from './recovery/metadata.ts';
-import { checkpointDirectory, type Restored } from './restore.ts';
+import { checkpointDirectory, checkResumable, type Restored } from './restore.ts';
 import type { Retained } from './retained.ts';
 import { WorkerError } from './termination.ts';
 
 /**
  * On rank 0: overwrites the restored state with the newest in-memory snapshot of any rank, if that is more recent.
- * @throws WorkerError if its holder is lost meanwhile, or StorageError
+ * @throws WorkerError if its holder is lost meanwhile or the job has changed too much, or StorageError
  */
 export async function withNewestSnapshot(
   context: Context,
   { snapshots, credentials }: Retained,
   ranks: readonly PeerInfo[],
   restored: Restored,
+  identity: JobIdentity,
 ): Promise<Restored> {
   const { config, log } = context;
   if (config.rank !== 0 || restored.outcome !== undefined) return restored;
@@ -31,11 +31,12 @@ export async function withNewestSnapshot(
     )
     .sort((a, b) => b.metadata.step - a.metadata.step);
   if (newest === undefined || newest.metadata.step <= restored.state.step) return restored;
-  const { history, ...counters } = newest.metadata;
+  const { history, identity: stored, warnings: _, ...counters } = newest.metadata;
+  if (stored !== undefined) checkResumable(context, { ...counters, identity: stored }, identity);
   if (await isBestModelLost(context, counters)) {
     log.warn(`the best model, of step ${counters.earlyStopping?.best.step}, was lost with rank 0`);
     // Training from a checkpoint writes it again. Without one, all progress would be lost.
-    if (restored.state.step > 0 && restored.isFromOtherJob !== true) return restored;
+    if (restored.state.step > 0 && restored.otherJob === undefined) return restored;
   }
 
   const targets = restored.state.tensors.flatMap(({ data }) => byteChunks(data));
@@ -53,7 +54,7 @@ export async function withNewestSnapshot(
       });
   }
   log.info(`resuming from the in-memory snapshot of step ${counters.step} of rank ${newest.rank}`);
-  return { ...restored, state: { ...restored.state, ...counters }, history };
+  return { ...restored, state: { ...restored.state, decayShift: undefined, ...counters }, history, identity: stored };
 }
 
 /** A checkpoint is written after the best model that it refers to, but a snapshot does not wait for that write. */
@@ -63,10 +64,9 @@ async function isBestModelLost(context: Context, { step, earlyStopping }: StateM
   // The model of validation.onStart is not always stored, and training from a checkpoint would not write it.
   if (earlyStopping.best.step === 0) return false;
   const storage = jobStorage(context);
-  const file = await findBestModel(
+  const best = await inspectBestModel(
     { directory: checkpointDirectory(context), jobUid: context.config.job.uid },
     storage,
   );
-  const layout = file === undefined ? undefined : await withFile(file, storage, readLayout);
-  return layout?.ok !== true || layout.value.step < earlyStopping.best.step;
+  return (best?.step ?? -1) < earlyStopping.best.step;
 }

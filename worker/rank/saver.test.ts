@@ -29,7 +29,6 @@ describe('Saver with a state buffer', function () {
       jobUid: 'job',
       attempt: 1,
       keep: 1,
-      program: [],
       storage,
       watch: (_, write) => write,
       onSaved() {},

@@ -1,9 +1,11 @@
-import { findBestModel, writeBest } from '../checkpoint/best.ts';
+import type { Warning } from '@hayate/crds/warnings.ts';
+import { copyBest, findBestModel, inspectBestModel, writeBest } from '../checkpoint/best.ts';
 import { digestTensors } from '../checkpoint/digest.ts';
 import { encodeCheckpoint } from '../checkpoint/format.ts';
 import { writeFrozen } from '../checkpoint/frozen.ts';
 import type { History } from '../checkpoint/history.ts';
-import { attemptDirectory, beginAttempt } from '../checkpoint/job-directory.ts';
+import type { JobIdentity } from '../checkpoint/identity.ts';
+import { attemptDirectory, beginAttempt, listCheckpoints } from '../checkpoint/job-directory.ts';
 import { checkFreeSpace } from '../checkpoint/preflight.ts';
 import { type RunResult, writeResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
@@ -15,13 +17,10 @@ import type { SavedModel, StateTensor } from '../graph/saved-model.ts';
 import { holdsBaseModel } from '../model-files/hugging-face/export.ts';
 import { readModel } from '../model-files/read-model.ts';
 import { defaultFormats, trainedModel, writeModel } from '../model-files/write-model.ts';
-import type { SourceFile } from '../program/source-files.ts';
 import { joinLocation } from '../storage/location.ts';
 import { storageError } from '../storage/storage-error.ts';
 
 export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
-  /** Source files of the training program. */
-  program: readonly SourceFile[];
   /** Observes each write. A late best model counts too, since it delays the checkpoints. */
   watch: <T>(step: number, write: Promise<T>) => Promise<T>;
   onSaved: (step: number, file: string) => void;
@@ -55,6 +54,7 @@ export class Saver {
   /** Pending best model. It is written before the checkpoint that refers to it. */
   #best: Progress | undefined;
   #model: SavedModel | undefined;
+  #identity: JobIdentity | undefined;
   #frozen: FrozenWeights = { tensors: [], digests: [], isStored: false };
   #writing: Promise<void> | undefined;
   #savedStep = -1;
@@ -88,6 +88,54 @@ export class Saver {
     this.#frozen = frozen;
   }
 
+  setIdentity(identity: JobIdentity): void {
+    this.#identity = identity;
+  }
+
+  /** Copies the best model of the job that this one resumes from, unless it has its own. Throws StorageError. */
+  async inheritBest(job: { directory: string; jobUid: string }): Promise<void> {
+    const { storage } = this.#options;
+    const file = (await findBestModel(this.#options, storage)) ? undefined : await findBestModel(job, storage);
+    if (file !== undefined) await copyBest(file, { ...this.#options, later: this.#later });
+  }
+
+  /** For a job that does not continue an earlier one of its name. */
+  async warnOfEarlierModel(job: JobName): Promise<Warning[]> {
+    const files = await this.#options.storage.list(this.#modelPath(job)).catch(() => []);
+    const message = `when this job finishes, it replaces the model in ${this.#modelPath(job)}, including best/, even if that is better; to keep it, copy it or rename the job, or continue it with checkpoint.resumeFrom: ${job.name}`;
+    return files.length > 0 ? [{ reason: 'ModelReplaced', message }] : [];
+  }
+
+  /**
+   * After the final checkpoint, leaves only the files that the job's status describes, since an export takes the
+   * highest step and the stored best model. Throws StorageError.
+   * @param savesBest whether validation stores each best model
+   * @returns a warning if the stored best model is not the one in `history`
+   */
+  async settle(state: TrainingState, history: History, savesBest: boolean): Promise<Warning | undefined> {
+    const { storage } = this.#options;
+    const remove = (file: string) =>
+      storage.remove(file).catch((cause: unknown) => {
+        throw storageError(file, 'remove an outdated checkpoint', cause);
+      });
+    for (const { step, path } of await listCheckpoints(this.#options, storage))
+      if (step > state.step) await remove(path);
+    const expected = history.validations.findLast(({ isBest }) => isBest)?.step;
+    const stored = await inspectBestModel(this.#options, storage);
+    // The model of validation.onStart is not always stored.
+    if (stored === undefined ? !savesBest || !expected : expected !== undefined && stored.step === expected)
+      return undefined;
+    if (expected === state.step) return void (await this.#writeBest({ state, history }));
+    if (stored !== undefined && (expected === undefined || stored.step === undefined)) await remove(stored.file);
+    if (expected === undefined) return undefined;
+    const instead =
+      stored?.step === undefined ? 'there is no best/' : `best/ has step ${stored.step} of an interrupted attempt`;
+    return {
+      reason: 'BestModelLost',
+      message: `the weights of the best validation, at step ${expected}, are not stored, so ${instead}`,
+    };
+  }
+
   /** Queues a checkpoint. */
   save(state: TrainingState, history: History | undefined): void {
     this.#next = { state, history };
@@ -109,9 +157,9 @@ export class Saver {
    * Exports the trained model, the best model (in `best/`) and the HTML report to a directory named after the job.
    * Returns that directory. Overwrites `state`, to load the best model without more memory. Throws StorageError.
    */
-  async writeModel({ namespace, name }: JobName, state: TrainingState, history: History): Promise<string> {
-    const { directory, storage } = this.#options;
-    const outputPath = joinLocation(directory, 'models', namespace, name);
+  async writeModel(job: JobName, state: TrainingState, history: History): Promise<string> {
+    const { storage } = this.#options;
+    const outputPath = this.#modelPath(job);
     const model = trainedModel(
       this.#model ?? { topology: {}, weights: [] },
       { frozen: this.#frozen.tensors, ...state },
@@ -142,6 +190,10 @@ export class Saver {
     } catch (cause) {
       throw storageError(outputPath, 'write the result', cause);
     }
+  }
+
+  #modelPath({ namespace, name }: JobName): string {
+    return joinLocation(this.#options.directory, 'models', namespace, name);
   }
 
   async #run(): Promise<void> {
@@ -192,7 +244,7 @@ export class Saver {
 
   /** Also stores the frozen weights that the result refers to. Throws NonFiniteError or StorageError. */
   async #encode(state: TrainingState, history: History | undefined): Promise<Uint8Array[]> {
-    const { jobUid, program, storage } = this.#options;
+    const { jobUid, storage } = this.#options;
     const variables = withoutSlots(state.tensors);
     // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.
     const nonFinite = variables[(await runTasks(variables, () => ({ kind: 'allFinite' }))).lastIndexOf(false)];
@@ -202,7 +254,7 @@ export class Saver {
     frozen.isStored = true;
     const digests = [...(await digestTensors(state.tensors)), ...frozen.digests];
     return encodeCheckpoint(jobUid, { ...state, frozen: frozen.tensors }, digests, {
-      program,
+      identity: this.#identity,
       model: this.#model,
       history,
     });

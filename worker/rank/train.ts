@@ -18,14 +18,13 @@ export interface TrainResult {
 
 /** Creates the checkpoint writer. Returns undefined on ranks other than 0. */
 export function openSaver(context: Context, failure: FirstFailure, telemetry: Telemetry): Saver | undefined {
-  const { config, program, log } = context;
+  const { config, log } = context;
   if (config.rank !== 0) return undefined;
   return new Saver({
     directory: checkpointDirectory(context),
     jobUid: config.job.uid,
     attempt: config.job.attempt,
     keep: config.checkpoint.keep,
-    program,
     storage: jobStorage(context),
     onSaved: (step, file) => {
       log.info(`wrote ${file}`);

@@ -1,6 +1,8 @@
 import { setImmediate } from 'node:timers/promises';
 import type { Warning } from '@hayate/crds/warnings.ts';
+import type { JobIdentity } from '../checkpoint/identity.ts';
 import { jobFileOf } from '../checkpoint/jobs.ts';
+import type { TrainingState } from '../checkpoint/state.ts';
 import type { Termination } from '../errors/termination.ts';
 import { formatValidation } from '../format.ts';
 import type { Announcement, Stop } from '../membership/generated/control.ts';
@@ -16,6 +18,7 @@ import { explainFailure } from './fabric/diagnosis.ts';
 import { FirstFailure } from './first-failure.ts';
 import { type Group, openGroup } from './group.ts';
 import { gracePeriodMs } from './job-storage.ts';
+import { openPinnedRevisions } from './pinned-revisions.ts';
 import { type RendezvousResult, rendezvous } from './rendezvous.ts';
 import { trainingDigest } from './restore.ts';
 import type { Retained } from './retained.ts';
@@ -63,6 +66,7 @@ class Attempt {
   readonly #gracePeriodEnd = Promise.withResolvers<void>();
   #group: Group | undefined;
   #backend: Backend | undefined;
+  #identity: JobIdentity | undefined;
   #stop: Stop | undefined;
   #cleaning: Promise<void> | undefined;
 
@@ -81,6 +85,8 @@ class Attempt {
         config.rank === 0
           ? openRank0Store(cacheDirectory(context), warn, survivor)
           : openPeerStore(this.#joined.promise, warn),
+      pinRevision: (revision, commit) =>
+        this.#failure.race(this.#joined.promise.then((member) => member.pinRevision(revision, commit))),
       onReport: (report) => this.#onReport(report),
       flush: () => this.#saver?.flush(),
       onFailure: this.#failure.fail,
@@ -99,6 +105,7 @@ class Attempt {
     const { config, log } = this.#context;
     // Runs before rendezvous, so that an unwritable volume is reported immediately instead of after hours of training.
     if (this.#saver !== undefined) await this.#failure.race(this.#saver.begin(jobFileOf(config)));
+    const pinRevision = openPinnedRevisions(this.#context);
     const group = openGroup(this.#context, retained, {
       onLoss: (loss) => telemetry.recordLoss(loss),
       stopStep: () => telemetry.unreachedStep,
@@ -116,6 +123,7 @@ class Attempt {
         telemetry.validated(result);
         build.compute.sendValidationDecision({ isBest: result.isBest, stopReason });
       },
+      pinRevision: (revision, commit) => this.#failure.race(pinRevision(revision, commit)),
       onEnd: this.#failure.fail,
     });
     this.#group = group;
@@ -144,7 +152,7 @@ class Attempt {
     open.defer(backend.close);
     telemetry.countBytes(backend.sentBytes);
     return await this.#failure.race(
-      rendezvous(this.#context, { group, backend, compute, saver: this.#saver, retained }),
+      rendezvous(this.#context, { group, backend, compute, saver: this.#saver, retained, identity: built.identity }),
     );
   }
 
@@ -158,6 +166,7 @@ class Attempt {
         ? `training ${built.parameters} parameters from step ${state.step} to ${agreed.steps}`
         : `nothing to train: all ${state.step} steps are already complete`,
     );
+    this.#identity = agreed.identity;
     this.#tracker.begin(built.monitor, state.earlyStopping);
     telemetry.started(built, { plan, constants }, state.step, agreed);
     this.#cleaning = cleanUpDeletedJobs(this.#context);
@@ -171,7 +180,7 @@ class Attempt {
   /** Compares the final weights of all ranks, and saves the last checkpoint, the model and the result. */
   async finish(
     group: Group,
-    { outcome }: RendezvousResult,
+    { outcome, built }: RendezvousResult,
     { finished, weightsDigest }: TrainResult,
   ): Promise<Termination | undefined> {
     const { telemetry } = this.#resources;
@@ -188,9 +197,7 @@ class Attempt {
     await this.#failure.race(group.member.done({ step: state.step, weightsDigest }));
     if (!stopped && outcome === undefined) {
       await this.#failure.race(save());
-      telemetry.exported(
-        await this.#saver?.writeModel(config.job, state, telemetry.history).catch(warnExportFailed(log)),
-      );
+      await this.#export(state, built.savesBest === true);
     }
 
     if (this.#stop !== undefined && stopped) return stopTermination(this.#context, this.#stop, state.step);
@@ -202,6 +209,24 @@ class Attempt {
     // Log the report too, since a pod's logs outlive its files.
     log.info({ report: ended.final }, `finished ${state.step} steps; weights ${weightsDigest}`);
     return undefined;
+  }
+
+  /** A failed export does not fail the job, because the last checkpoint also contains the model. */
+  async #export(state: TrainingState, savesBest: boolean): Promise<void> {
+    const { telemetry } = this.#resources;
+    const { config, log } = this.#context;
+    const warn = (warning: Warning) => {
+      log.warn(warning.message);
+      telemetry.recordWarning(warning);
+    };
+    try {
+      const warning = await this.#saver?.settle(state, telemetry.history, savesBest);
+      if (warning !== undefined) warn(warning);
+      telemetry.exported(await this.#saver?.writeModel(config.job, state, telemetry.history));
+    } catch (error) {
+      const advice = 'run hayate export to create the model from the last checkpoint';
+      warn({ reason: 'ExportFailed', message: `${(error as Error).message}; ${advice}` });
+    }
   }
 
   /** Reports a failure to the group, and returns its root cause. */
@@ -245,7 +270,11 @@ class Attempt {
           : this.#warn({ ...report, reason: report.reason });
       case 'memorySnapshot':
         telemetry.memorySnapshotTaken(report.position.step, report.pauseSeconds);
-        return retained.snapshots?.commit({ ...this.#tracker.attachTo(report.position), history: telemetry.history });
+        return retained.snapshots?.commit({
+          ...this.#tracker.attachTo(report.position),
+          history: telemetry.history,
+          identity: this.#identity,
+        });
       case 'recorded':
         return telemetry.recorded(report.recorded);
       case 'validationReport':
@@ -281,13 +310,6 @@ class Attempt {
     else stopping.addEventListener('abort', end, { once: true });
     this.#resources.open.defer(() => stopping.removeEventListener('abort', end));
   }
-}
-
-/** A failed export does not fail the job, because the last checkpoint also contains the model. */
-function warnExportFailed(log: Context['log']) {
-  return (error: Error): undefined => {
-    log.warn(`${error.message}; run hayate export to create the model from the last checkpoint`);
-  };
 }
 
 /** The termination after a graceful stop, depending on whether this rank or a peer received SIGTERM. */

@@ -6,8 +6,8 @@ import {
   configVariable,
   encodeWorkerConfig,
   labels,
-  type NamespaceJobs,
   telemetryPort,
+  type WorkerConfig,
 } from '@hayate/crds/worker-config.ts';
 import { worldSizeOf } from '@hayate/crds/world-size.ts';
 import type { Container, Pod, Volume } from '../../kube/core.ts';
@@ -19,13 +19,15 @@ export function podName(job: Pick<Job, 'name'>, index: number, attempt: number):
   return `${job.name}-w${index}-a${attempt}`;
 }
 
-/** Builds a worker pod from the template and the operator's overrides. Only rank 0 needs `namespaceJobs`. */
+type ForRank0 = Pick<WorkerConfig, 'namespaceJobs' | 'reached'>;
+
+/** Builds a worker pod from the template and the operator's overrides. Only rank 0 needs `forRank0`. */
 export function desiredPod(
   job: Job,
   index: number,
   attempt: number,
   workerImage: string,
-  namespaceJobs?: NamespaceJobs,
+  forRank0: ForRank0 = {},
   replacement?: Replacement,
 ): Pod {
   const { metadata, spec } = job.spec.workers.template;
@@ -54,7 +56,7 @@ export function desiredPod(
       hostname: `${job.name}-w${index}`,
       subdomain: job.name,
       containers: [
-        workerContainer(job, configOf(job, index, attempt, namespaceJobs, replacement), workerImage, first ?? {}),
+        workerContainer(job, configOf(job, index, attempt, forRank0, replacement), workerImage, first ?? {}),
         ...(others as Container[]),
       ],
     }),
@@ -108,13 +110,7 @@ function probe(path: string) {
   };
 }
 
-function configOf(
-  job: Job,
-  index: number,
-  attempt: number,
-  namespaceJobs?: NamespaceJobs,
-  replacement?: Replacement,
-): string {
+function configOf(job: Job, index: number, attempt: number, forRank0: ForRank0, replacement?: Replacement): string {
   const { workers, training, communication, memory, checkpoint, limits } = job.spec;
   const { processesPerWorker } = workers;
   const grace = workers.template?.spec?.['terminationGracePeriodSeconds'];
@@ -134,7 +130,7 @@ function configOf(
     startupSeconds: 2 * limits.startupSeconds,
     rejoin: workers.replicas > 1 && job.spec.failurePolicy.restartStrategy !== 'Recreate',
     replacement,
-    ...(index > 0 || namespaceJobs === undefined ? {} : { namespaceJobs }),
+    ...(index === 0 && forRank0),
   });
 }
 

@@ -86,7 +86,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   for (const index of mayCreate ? missing.slice(0, maxActionsPerReconcile) : []) {
     if (status.credentials === undefined) return restartForCredentials(observed, job);
     const replacement = replacementOf(observed, job, group, index);
-    const pod = withAvoidedNodes(podOf(job, index, attempt, settings, replacement), status.avoidedNodes);
+    const pod = withAvoidedNodes(podOf(job, status, index, attempt, settings, replacement), status.avoidedNodes);
     create.push({ kind: 'createPod', pod: withCredentials(pod, status.credentials) });
   }
 
@@ -124,9 +124,17 @@ function withOverdue(starting: DesiredCondition, overdue: DesiredCondition | und
   return overdue === undefined ? starting : { ...overdue, message: `${starting.message}; ${overdue.message}` };
 }
 
-function podOf(job: Job, index: number, attempt: number, settings: PlanSettings, replacement?: Replacement): Pod {
+function podOf(
+  job: Job,
+  { progress, checkpoint }: Observed['status'],
+  index: number,
+  attempt: number,
+  settings: PlanSettings,
+  replacement?: Replacement,
+): Pod {
   const namespaceJobs = index === 0 ? settings.namespaceJobs?.(job) : undefined;
-  const pod = desiredPod(job, index, attempt, imageOf(job, settings), namespaceJobs, replacement);
+  const reached = progress && { step: progress.step, checkpointStep: checkpoint?.step ?? 0 };
+  const pod = desiredPod(job, index, attempt, imageOf(job, settings), { namespaceJobs, reached }, replacement);
   const hasVolume = settings.hasSharedVolume === true;
   return hasVolume ? pod : withCheckpointVolume(pod, index, job.spec.checkpoint);
 }

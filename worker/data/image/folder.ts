@@ -1,3 +1,4 @@
+import { statSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { asUnavailable } from '../../errors/data-unavailable.ts';
@@ -5,6 +6,7 @@ import { OutsideFolderError, readListed } from '../../io/local-files.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import type { Pixels, Transform } from '../../program/pixels.ts';
 import { adviceOnPath, ProgramError, textOf } from '../../program/program-error.ts';
+import { checksumOf, registerInput, spread } from '../opened-inputs.ts';
 import { SampleError } from '../sample-error.ts';
 import { rejectUnknownKeys } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
@@ -47,6 +49,7 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
   const root = folder instanceof URL ? fileURLToPath(folder) : folder;
   const { classes, listing } = scan(root, options.classes);
   const numSamples = listing.labels.length;
+  registerInput('files', () => describeListing(root, listing));
 
   const firstRandom = transforms.findIndex(({ kind }) => kind.startsWith('random'));
   const cached = firstRandom < 0 ? transforms : transforms.slice(0, firstRandom);
@@ -75,6 +78,14 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
     }
   };
   return { numSamples, getItem, classes };
+}
+
+/** Each takes a system call, which is slow on a network file system. */
+const sizedFiles = 1024;
+
+function describeListing(root: string, listing: Listing) {
+  const sizeOf = (index: number) => statSync(path.join(root, pathAt(listing, index)), { throwIfNoEntry: false })?.size;
+  return [checksumOf(new Uint8Array(listing.paths)), spread(listing.labels.length, sizedFiles).map(sizeOf)];
 }
 
 function scan(root: string, given: readonly string[] | undefined): { classes: readonly string[]; listing: Listing } {

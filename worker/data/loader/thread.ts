@@ -4,6 +4,7 @@ import type { IndexedDataset } from '../../program/define.ts';
 import { loadProgram } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
 import { textOf } from '../../program/program-error.ts';
+import { withMathRandom } from '../../program/seeded-random.ts';
 import { withTf } from '../../program/with-tf.ts';
 import type { OpenRequest } from '../messages.ts';
 import type { SkippedSample } from '../sample-error.ts';
@@ -13,7 +14,7 @@ import type { LoaderRequest, LoaderResponse } from './messages.ts';
 
 const port = parentPort as MessagePort;
 const { program: source, directory, rawParameters, context } = workerData as OpenRequest;
-const program = await loadProgram(source, directory);
+const program = await loadProgram(source, directory, context.seed);
 const parameters = parseParameters(program, rawParameters);
 const datasets = new Map<DataPart, IndexedDataset>();
 
@@ -25,8 +26,10 @@ async function respond(request: LoaderRequest): Promise<LoaderResponse> {
   }
   const { part, numSamples, shared, classes } = request;
   // The data thread has already counted and logged what opening the dataset skips.
-  const dataset = await withScope({ ...createScope(Infinity), shared, classes }, () =>
-    (part === 'data' ? program : program.validation)?.data(withTf({ ...context, parameters })),
+  const { value: dataset } = await withScope({ ...createScope(Infinity), shared, classes }, () =>
+    withMathRandom(context.seed, 'data', () =>
+      (part === 'data' ? program : program.validation)?.data(withTf({ ...context, parameters })),
+    ),
   );
   if (dataset?.numSamples !== numSamples)
     return { error: `${part} returned ${numSamples} samples first, and then ${dataset?.numSamples}` };

@@ -1,6 +1,7 @@
 import { generator } from '../../engine/random.ts';
 import type { Batch, IndexedDataset } from '../../program/define.ts';
 import { ProgramError } from '../../program/program-error.ts';
+import { nameOf, registerInput } from '../opened-inputs.ts';
 import { SampleError } from '../sample-error.ts';
 import type { BatchIndices, SampleSource } from '../samples.ts';
 import type { DataShard } from '../source.ts';
@@ -38,6 +39,9 @@ export class ShardedDataset implements SampleSource {
     this.#map = map;
     this.#randomAccess = new BlockReader(blocks);
     this.numSamples = this.#layout.numSamples;
+    registerInput('files', () =>
+      blocks.map(({ file, numSamples, sizeBytes }) => [nameOf(file), numSamples, sizeBytes]),
+    );
   }
 
   readonly getItem = async (index: number, random: () => number): Promise<Batch> => {

@@ -1,5 +1,6 @@
 import { ProgramError, textOf } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
+import { checksumOf, registerInput } from '../opened-inputs.ts';
 import { rejectUnknownKeys } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import {
@@ -61,6 +62,7 @@ export async function textDataset(dataFiles: DataFiles, options: TextDatasetOpti
   const { tokens, ends, promptLengths, padId } = await sharedAcrossThreads(key, () =>
     tokenize(files, { ...options, packing }),
   );
+  registerInput('files', () => [tokens, ends, promptLengths].map(checksumOf));
   const numSamples = packing ? packedCount(tokens.length, sequenceLength) : ends.length;
   if (numSamples === 0) throw emptyDataset(files);
   const tokensOf = (index: number) =>

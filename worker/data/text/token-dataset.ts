@@ -1,4 +1,5 @@
 import { ProgramError, textOf } from '../../program/program-error.ts';
+import { nameOf, registerInput } from '../opened-inputs.ts';
 import { SampleError } from '../sample-error.ts';
 import { rejectUnknownKeys } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
@@ -43,6 +44,7 @@ export async function tokenDataset(dataFiles: DataFiles, options: TokenDatasetOp
   const lengths = await sharedAcrossThreads(JSON.stringify(['tokenDataset', dataFiles, dtype]), () =>
     mapFiles(files, (file) => countTokens(file, tokenBytes)),
   );
+  registerInput('files', () => [files.map(({ name }) => nameOf(name)), lengths]);
   const layout = new BlockLayout(lengths.map((length) => packedCount(length, sequenceLength)));
   if (layout.numSamples === 0) throw emptyDataset(files);
   if (layout.numSamples > maxSamples) {

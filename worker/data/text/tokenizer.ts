@@ -3,6 +3,7 @@ import { parseBoundedJson } from '../../io/json.ts';
 import { isRecord } from '../../program/options.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
+import { registerInput } from '../opened-inputs.ts';
 import { sharedAcrossThreads } from '../scope.ts';
 import { type FileOptions, openFile } from '../shards/files.ts';
 
@@ -70,6 +71,7 @@ export async function loadTokenizer(location: string | URL, options: FileOptions
   } catch (cause) {
     throw invalid(cause);
   }
+  registerInput('tokenizer', () => [...vocabulary].sort(([, a], [, b]) => a - b));
   return {
     location: file.name,
     vocabSize: 1 + vocabulary.values().reduce((max, id) => Math.max(max, id), -1),

@@ -39,6 +39,15 @@ export interface Announcement {
   readonly rank0?: string | undefined;
 }
 
+export interface Revision {
+  readonly hello:
+    | Hello
+    | undefined;
+  /** owner/name@branch */
+  readonly name: string;
+  readonly commit?: string | undefined;
+}
+
 export interface SnapshotRequest {
   readonly attempt: number;
 }
@@ -149,7 +158,10 @@ export interface Ready {
 
 export interface PlanPart {
   readonly name: string;
+  /** A digest or a short description. An empty one is unknown, and matches any other. */
   readonly digest: string;
+  /** What to do if it differs. */
+  readonly advice?: string | undefined;
 }
 
 /** Tells all members to start training. */
@@ -338,6 +350,74 @@ export const Announcement: MessageFns<Announcement> = {
             }
 
             message.rank0 = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRevision(): Revision {
+  return { hello: undefined, name: "", commit: undefined };
+}
+
+export const Revision: MessageFns<Revision> = {
+  encode(message: Revision, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.hello !== undefined) {
+      Hello.encode(message.hello, writer.uint32(10).fork()).join();
+    }
+    if (message.name !== "") {
+      writer.uint32(18).string(message.name);
+    }
+    if (message.commit !== undefined) {
+      writer.uint32(26).string(message.commit);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Revision {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRevision() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.hello = Hello.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.commit = reader.string();
             continue;
           }
         }
@@ -1296,7 +1376,7 @@ export const Ready: MessageFns<Ready> = {
 };
 
 function createBasePlanPart(): PlanPart {
-  return { name: "", digest: "" };
+  return { name: "", digest: "", advice: undefined };
 }
 
 export const PlanPart: MessageFns<PlanPart> = {
@@ -1306,6 +1386,9 @@ export const PlanPart: MessageFns<PlanPart> = {
     }
     if (message.digest !== "") {
       writer.uint32(18).string(message.digest);
+    }
+    if (message.advice !== undefined) {
+      writer.uint32(26).string(message.advice);
     }
     return writer;
   },
@@ -1337,6 +1420,14 @@ export const PlanPart: MessageFns<PlanPart> = {
             }
 
             message.digest = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.advice = reader.string();
             continue;
           }
         }
@@ -2403,6 +2494,16 @@ export const ControlService = {
     responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
     responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
   },
+  /** Proposes a commit for a revision of a Hub model, and returns the one that the job uses. */
+  pinRevision: {
+    path: "/hayate.membership.v1.Control/PinRevision" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: Revision): Buffer => Buffer.from(Revision.encode(value).finish()),
+    requestDeserialize: (value: Buffer): Revision => Revision.decode(value),
+    responseSerialize: (value: Revision): Buffer => Buffer.from(Revision.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Revision => Revision.decode(value),
+  },
 } as const;
 
 export interface ControlServer extends UntypedServiceImplementation {
@@ -2418,6 +2519,8 @@ export interface ControlServer extends UntypedServiceImplementation {
    * 0 does not have it.
    */
   fetchExecutable: handleServerStreamingCall<ExecutableRequest, Chunk>;
+  /** Proposes a commit for a revision of a Hub model, and returns the one that the job uses. */
+  pinRevision: handleUnaryCall<Revision, Revision>;
 }
 
 export interface ControlClient extends Client {
@@ -2441,6 +2544,19 @@ export interface ControlClient extends Client {
     metadata?: Metadata,
     options?: Partial<CallOptions>,
   ): ClientReadableStream<Chunk>;
+  /** Proposes a commit for a revision of a Hub model, and returns the one that the job uses. */
+  pinRevision(request: Revision, callback: (error: ServiceError | null, response: Revision) => void): ClientUnaryCall;
+  pinRevision(
+    request: Revision,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Revision) => void,
+  ): ClientUnaryCall;
+  pinRevision(
+    request: Revision,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Revision) => void,
+  ): ClientUnaryCall;
 }
 
 export const ControlClient = makeGenericClientConstructor(

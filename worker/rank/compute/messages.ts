@@ -2,7 +2,7 @@ import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { SharedAllReduce } from '../../communication/all-reduce.ts';
 import type { LinkConstants } from '../../communication/types.ts';
-import type { BuildSummary } from '../../compile/summary.ts';
+import type { IdentifiedBuild } from '../../compile/summary.ts';
 import type { CompileProgress } from '../../engine/compiler.ts';
 import type { AllReduceWatchdog } from '../../engine/device-all-reduce.ts';
 import type { EngineName, EngineSettings } from '../../engine/engine.ts';
@@ -58,7 +58,7 @@ export type FromCompute =
   | { kind: 'compiling'; progress: CompileProgress }
   | { kind: 'downloading'; progress: DownloadProgress }
   | StoreRequest
-  | BuildSummary
+  | IdentifiedBuild
   | Connected
   | { kind: 'broadcastDone' }
   | Initialized

@@ -30,6 +30,7 @@ import { runTraining } from '../../step/run.ts';
 import { SnapshotLock } from '../../step/snapshot-lock.ts';
 import { StorageError } from '../../storage/storage-error.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
+import { identify } from './identify.ts';
 import { type InitializeRequest, initialize } from './initialize.ts';
 import type { FromCompute, GradientAllReduce, ToCompute } from './messages.ts';
 import { packMessage, unpackMessage } from './pack.ts';
@@ -119,9 +120,12 @@ class Compute {
     const { training, worldSize, memory, communication } = config;
     const directory = programDirectory(process.env, process.cwd());
     this.#module = moduleFile(training.program, directory);
-    const loaded = await loadProgram(training.program, directory);
+    const loaded = await loadProgram(training.program, directory, training.seed);
     const parameters = parseParameters(loaded, training.parameters);
     const reading = readData(config, directory, (message) => this.#post({ kind: 'warning', message }));
+    // Taken on the data thread, while this one traces and compiles.
+    const fingerprinting = reading.then((data) => data.fingerprint());
+    fingerprinting.catch(() => {});
     const opened = this.#change({ program: loaded, engine: await open(name, settings) });
     const compiled = await buildTraining({
       ...opened,
@@ -143,8 +147,13 @@ class Compute {
     this.#built = { training: compiled, config, steps: totalSteps(training, compiled.data.samples) };
     const { allReduce } = compiled.request.engine;
     const built = await describeTraining(compiled);
+    const fingerprint = opened.program.data === loaded.data ? await fingerprinting : undefined;
+    if (fingerprint?.randomnessProblem !== undefined)
+      this.#post({ kind: 'warning', reason: 'UnseededData', message: fingerprint.randomnessProblem });
     this.#post({
       ...built,
+      identity: await identify(config, compiled, fingerprint),
+      savesBest: (loaded.validation?.everySteps ?? loaded.validation?.everyEpochs) !== undefined,
       ...(compiled.validation && { monitor: compiled.validation.monitor }),
       ...(config.rank === 0 && rank0Info(compiled, built)),
       ...(allReduce !== undefined && worldSize > 1 && { device: describeDevice(allReduce, config.rank) }),

@@ -1,9 +1,13 @@
 import type { History } from '../../checkpoint/history.ts';
+import type { JobIdentity } from '../../checkpoint/identity.ts';
 import { countersOf, type TrainingState } from '../../checkpoint/state.ts';
 
 /** What a checkpoint has besides its tensors. */
 export interface StateMetadata extends Omit<TrainingState, 'tensors' | 'frozen'> {
   history?: History | undefined;
+  identity?: JobIdentity | undefined;
+  /** See `History`, which does not exist yet if rank 0 starts from step 0. */
+  warnings?: History['warnings'];
 }
 
 /** Must fit in a control message twice, next to the peer table. */
@@ -11,10 +15,10 @@ const maxCharacters = 256 << 10;
 
 /** Omits the profiles, which each attempt records anew, and thins out validation results that do not fit. */
 export function encodeMetadata(metadata: StateMetadata): string {
-  const { earlyStopping, history } = metadata;
+  const { earlyStopping, history, identity, warnings } = metadata;
   for (let validations = history?.validations ?? []; ; ) {
     const curves = history && { ...history, validations, timeline: undefined, memory: undefined };
-    const text = JSON.stringify({ ...countersOf(metadata), earlyStopping, history: curves });
+    const text = JSON.stringify({ ...countersOf(metadata), earlyStopping, identity, warnings, history: curves });
     if (text.length <= maxCharacters || validations.length <= 3) return text;
     const best = validations.findLast(({ isBest }) => isBest);
     validations = validations.filter((each, at) => at % 2 === 0 || each === best);

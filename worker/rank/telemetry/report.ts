@@ -46,6 +46,8 @@ export interface Run {
   network?: Network;
   /** Of all ranks. Set on rank 0 only. */
   warnings?: ReportedWarning[];
+  /** Those about resuming, which later attempts repeat. */
+  resumeWarnings?: ReportedWarning[];
   /** Curves since step 0, across restarts. */
   spans: readonly Span[];
   validations: readonly ValidationResult[];
@@ -180,6 +182,7 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
     spans: [...run.spans],
     validations: [...run.validations],
     ...(run.stoppedEarly !== undefined && { stoppedEarly: run.stoppedEarly }),
+    ...(run.resumeWarnings && { warnings: run.resumeWarnings }),
     ...(run.predictions && { predictions: run.predictions }),
     ...(run.timeline && { timeline: run.timeline }),
     ...(run.built?.stepMemory && { memory: run.built.stepMemory }),

@@ -50,6 +50,7 @@ interface RestoredRun {
   /** Set if an earlier attempt finished training. */
   outcome?: RunResult | undefined;
   history?: History | undefined;
+  warnings?: readonly ReportedWarning[];
   /** Summary of how the initial weights match the model. */
   initialWeights?: readonly string[] | undefined;
 }
@@ -181,7 +182,7 @@ export class Telemetry {
 
   /** Records that training starts at `step` and marks the worker ready. `earlier` holds the restored run data. */
   started(built: BuildSummary, agreed: NonNullable<Run['agreed']>, step: number, earlier: RestoredRun = {}): void {
-    const { outcome, history, initialWeights } = earlier;
+    const { outcome, history, initialWeights, warnings = [] } = earlier;
     const { spans = [], validations = [], timeline, predictions } = history ?? {};
     const { network } = this.#run;
     const busBytesPerSecond = 1 / agreed.constants.betaSecondsPerByte;
@@ -198,7 +199,9 @@ export class Telemetry {
       ...(predictions && { predictions }),
       ...(outcome === undefined ? {} : { outcome }),
       ...(initialWeights && { initialWeights }),
+      ...(warnings.length > 0 && { resumeWarnings: [...warnings] }),
     };
+    if (this.#run.rank === 0) for (const warning of warnings) this.recordWarning(warning);
     for (const last of validations.slice(-1)) this.#metrics.validated(last);
     this.#firstStep = step;
     this.#download = undefined;

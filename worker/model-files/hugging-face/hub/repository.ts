@@ -7,6 +7,7 @@ import type { PretrainedSource } from '../../../program/pretrained.ts';
 import { ProgramError } from '../../../program/program-error.ts';
 import { type Env, HubCache } from './cache.ts';
 import { HubClient } from './client.ts';
+import { pinRevision } from './revisions.ts';
 
 export interface DownloadProgress {
   bytes: number;
@@ -62,7 +63,16 @@ export async function openRepository(name: string, revision: string | undefined,
     throw invalid(`${name} is not a model; give owner/name on the Hugging Face Hub, or the absolute path of a folder`);
   if (revision !== undefined && !/^\w[\w.-]*(\/\w[\w.-]*)*$/.test(revision))
     throw invalid(`revision ${revision} is not a branch, tag or commit`);
-  return await openHub(name, revision ?? 'main', env);
+  return await openPinned(name, revision ?? 'main', env);
+}
+
+/** Opens the commit that the job has resolved `revision` to, even if that has since moved or was deleted. */
+async function openPinned(model: string, revision: string, env: Env): Promise<Repository> {
+  const opening = openHub(model, revision, env);
+  if (/^[0-9a-f]{40}$/.test(revision)) return await opening;
+  const current = (await opening.catch(() => undefined))?.source.commit;
+  const pinned = await pinRevision(`${model}@${revision}`, current);
+  return pinned === undefined || pinned === current ? await opening : await openHub(model, pinned, env);
 }
 
 function openFolder(folder: string): Repository {

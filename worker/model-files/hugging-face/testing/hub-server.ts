@@ -11,6 +11,8 @@ export const commit = 'c0'.repeat(20);
 export class HubServer {
   /** Names of the requested files. */
   readonly downloads: string[] = [];
+  /** Commits that are still served, with the same files, but that no branch points to. */
+  readonly formerCommits: string[] = [];
   /** Makes the models gated. */
   token: string | undefined;
   /** Replaces the next response with a file. */
@@ -35,7 +37,8 @@ export class HubServer {
   }
 
   #respond({ url = '', headers }: IncomingMessage, response: ServerResponse): void {
-    const { owner, sha } = this.#repository;
+    const { owner } = this.#repository;
+    const sha = this.formerCommits.find((former) => url.includes(former)) ?? this.#repository.sha;
     const pattern = `/${owner}/[\\w-]+/(\\w+)/(?:main|refs%2Fpr%2F1|${sha})(?:/(.+))?$`;
     const [, route, name = ''] = new RegExp(pattern).exec(url) ?? [];
     if (route === undefined) response.writeHead(404).end();

@@ -1,0 +1,61 @@
+import assert from 'node:assert/strict';
+import * as fc from 'fast-check';
+import { UpdateSchedule } from '../compile/optimizer/update-schedule.ts';
+import { type JobIdentity, planResume } from './identity.ts';
+
+const job = (schedule: Partial<JobIdentity['schedule']> = {}, rest: Partial<JobIdentity> = {}): JobIdentity => ({
+  aspects: {},
+  builtin: '',
+  program: [],
+  parameters: {},
+  schedule: { globalBatchSize: 8, batchSize: 8, accumulationSteps: 1, totalUpdates: 100, decayStart: 10, ...schedule },
+  ...rest,
+});
+
+describe('planResume', () => {
+  it('lists the changed files of a program, and only warns if they are accepted', () => {
+    const program = (files: Record<string, string>) =>
+      job({}, { program: Object.entries(files).map(([file, sha256]) => ({ file, sha256 })) });
+    const [before, now] = [program({ a: '1', b: '1', main: '1' }), program({ a: '2', c: '1', main: '1' })];
+    assert.match(planResume(before, now, { step: 5 }, false).refusal!.problem, /: a has changed, c is new, b is gone$/);
+    const { refusal, warnings } = planResume(before, now, { step: 5 }, true);
+    assert.deepEqual([refusal, warnings.map(({ reason }) => reason)], [undefined, ['SettingsChanged']]);
+  });
+
+  it('accepts a checkpoint that has no identity, and values that are unknown', () => {
+    const now = job({}, { aspects: { tokenizer: 'a', labels: '' }, parameters: { rate: 'b' } });
+    for (const aspects of [{}, { tokenizer: '', labels: 'c' }])
+      assert.deepEqual(planResume({ aspects, program: [] }, now, { step: 5 }, false), { warnings: [], decayShift: 0 });
+  });
+
+  it('continues a decay from the same rate to the same end, whenever the batch size changes', () => {
+    const learningRate = { peak: 1, warmupSteps: 10, decay: 'linear' } as const;
+    const changes = fc.array(
+      fc.record({ trained: fc.integer({ min: 1, max: 30 }), left: fc.integer({ min: 31, max: 500 }) }),
+    );
+    fc.assert(
+      fc.property(changes, (all) => {
+        let [before, state] = [job(), { step: 0, updates: 0, decayShift: 0 }];
+        for (const [at, { trained, left }] of all.entries()) {
+          const step = state.step + trained;
+          const expected = new UpdateSchedule({ learningRate }, state, before.schedule.totalUpdates).learningRateOf(
+            step,
+          );
+          const now = job({ globalBatchSize: 9 + at, totalUpdates: step + left });
+          const { decayShift, warnings } = planResume(before, now, { ...state, step, updates: step }, false);
+          [before, state] = [now, { step, updates: step, decayShift }];
+          const schedule = new UpdateSchedule({ learningRate }, state, step + left);
+          assert.deepEqual(warnings, []);
+          assert.ok(Math.abs(schedule.learningRateOf(step) - expected) < 1e-9);
+          if (step >= 10) assert.ok(Math.abs(schedule.learningRateOf(step + left - 1) - expected / left) < 1e-9);
+        }
+      }),
+    );
+  });
+
+  it('warns that a longer job stretches the decay', () => {
+    const { warnings, decayShift } = planResume(job(), job({ totalUpdates: 200 }), { step: 100, updates: 100 }, false);
+    assert.equal(decayShift, 0);
+    assert.match(warnings[0]!.message, /decays over 200 updates instead of 100/);
+  });
+});

@@ -1,0 +1,233 @@
+import type { Warning } from '@hayate/crds/warnings.ts';
+import { z } from 'zod';
+import type { Counters } from './state.ts';
+
+/*
+ * The identity of a job is everything besides its counters that gives the tensors of a checkpoint their meaning. Ranks
+ * compare it before the first step, and an attempt compares it with that of the state that it resumes from. What is not
+ * listed here, such as the world size or the engine, may change freely. See ADR 33.
+ */
+
+interface Rule {
+  /** Names the aspect in messages. */
+  what: string;
+  /** The setting that determines it. */
+  setting: string;
+  /** On resume, a change is refused with this failure reason, or reported with this warning. */
+  onResume: { refuse: string } | { warn: 'SettingsChanged' | 'DatasetChanged' };
+  /** Validation results from before a change cannot be compared with later ones. */
+  resetsBest?: true;
+  /** The value may differ between ranks. */
+  isPerRank?: true;
+}
+
+const model = "the program's model";
+const settings = { warn: 'SettingsChanged' } as const;
+const data = { setting: "the program's data", onResume: { warn: 'DatasetChanged' } } as const;
+const validation = { ...data, setting: "the program's validation.data", resetsBest: true } as const;
+
+/** Ordered from cause to effect, because ranks report only their first difference. */
+const rules = {
+  seed: { what: 'the seed', setting: 'training.seed', onResume: settings },
+  adapterBase: {
+    what: 'the base model of the LoRA adapter',
+    setting: 'the model and revision of fromPretrained',
+    onResume: { refuse: 'BaseModelChanged' },
+  },
+  // A full fine-tuning has all its weights in the checkpoint.
+  baseModel: {
+    what: 'the base model, whose weights are not loaded again,',
+    setting: 'the model and revision of fromPretrained',
+    onResume: settings,
+  },
+  tokenizer: {
+    what: "the tokenizer's vocabulary",
+    setting: 'tokenizer.json',
+    onResume: { refuse: 'TokenizerChanged' },
+  },
+  labels: {
+    what: 'the list of labels',
+    setting: 'the classes of the data and the model',
+    onResume: { refuse: 'LabelsChanged' },
+  },
+  dataSize: { what: 'the size of the training dataset', ...data },
+  dataFiles: { what: 'the digest of the training files', ...data },
+  dataInputs: { what: 'the digest of the training inputs', ...data },
+  dataTargets: { what: 'the digest of the training targets', ...data },
+  firstBatch: { what: 'the digest of the first batch', ...data, isPerRank: true },
+  preprocessing: { what: 'the normalization of images', ...data, resetsBest: true },
+  validationSize: { what: 'the size of the validation dataset', ...validation },
+  validationFiles: { what: 'the digest of the validation files', ...validation },
+  validationInputs: { what: 'the digest of the validation inputs', ...validation },
+  validationTargets: { what: 'the digest of the validation targets', ...validation },
+  weights: { what: 'the digest of the weight names and shapes', setting: model, onResume: { refuse: 'ModelChanged' } },
+  layers: { what: "the digest of the layers' options", setting: model, onResume: settings },
+  optimizerState: {
+    what: "the optimizer's state",
+    setting: "the program's optimizer",
+    onResume: { refuse: 'OptimizerChanged' },
+  },
+  optimizer: { what: 'the optimizer', setting: "the program's optimizer", onResume: settings },
+  learningRate: { what: 'the learning rate', setting: 'optimizer.learningRate', onResume: settings },
+  loss: { what: 'the loss', setting: "the program's loss", onResume: settings, resetsBest: true },
+  monitor: { what: 'the monitored metric', setting: 'validation.monitor', onResume: settings, resetsBest: true },
+} satisfies Record<string, Rule>;
+
+export type Aspect = keyof typeof rules;
+const allRules = Object.entries(rules) as [Aspect, Rule][];
+
+const text = z.string().max(4096);
+
+/** It is shown in messages, so it holds only digests of what may be secret. */
+export const identitySchema = z.object({
+  /** By {@link Aspect}. An empty or missing value is unknown, and matches any other. */
+  aspects: z.record(text, text),
+  /** The name of a built-in program, or empty. */
+  builtin: text,
+  /** The source files of a module. */
+  program: z.array(z.object({ file: text, sha256: text })).max(10_000),
+  /** A digest of each of training.parameters. */
+  parameters: z.record(text, text),
+  schedule: z.object({
+    globalBatchSize: z.int(),
+    /** With the world size, it determines the first batch of a stream. */
+    batchSize: z.int(),
+    accumulationSteps: z.int().min(1),
+    /** Of the whole job. 0 until the state to resume from is known. */
+    totalUpdates: z.int(),
+    /** The end of the warmup, if the learning rate then decays until the job's last update. */
+    decayStart: z.number().optional(),
+  }),
+});
+export type JobIdentity = z.output<typeof identitySchema>;
+
+/** A checkpoint of Hayate 0.1 has only some of it. */
+export type StoredIdentity = Pick<JobIdentity, 'aspects' | 'program'> & Partial<JobIdentity>;
+
+/** What all ranks must have in common, as parts of their plan. */
+export function sharedParts({ aspects }: JobIdentity): { name: string; digest: string; advice: string }[] {
+  return allRules
+    .filter(([, { isPerRank }]) => !isPerRank)
+    .map(([aspect, { what, setting, onResume }]) => ({
+      name: what.replace(/, .*/, ''),
+      digest: aspects[aspect] ?? '',
+      advice:
+        'warn' in onResume && onResume.warn === 'DatasetChanged'
+          ? `${setting} must return the same whole dataset on every rank, so check the files on each node, and split with randomSplit`
+          : `check that ${setting} is the same on all workers`,
+    }));
+}
+
+/** How an attempt continues from a state. Without a refusal or warnings, nothing of importance has changed. */
+export interface Resumption {
+  /** `undo` completes "with …". */
+  refusal?: { reason: string; problem: string; undo: string };
+  warnings: Warning[];
+  /** Why the best validation result no longer counts, if it does not. */
+  bestReset?: string;
+  decayShift: number;
+}
+
+/** Decides whether and how the job `now` continues from a state of the job `before`. */
+export function planResume(
+  before: StoredIdentity,
+  now: JobIdentity,
+  state: Counters,
+  acceptsChangedProgram: boolean,
+): Resumption {
+  const { schedule } = before;
+  const isSameShard =
+    schedule?.batchSize === now.schedule.batchSize && schedule.globalBatchSize === now.schedule.globalBatchSize;
+  const changes = allRules.flatMap(([aspect, rule]) => {
+    const [was, is] = [before.aspects[aspect], now.aspects[aspect]];
+    if (!was || !is || was === is || (rule.isPerRank && !isSameShard)) return [];
+    return [{ ...rule, aspect, text: `${rule.what} has changed from ${was} to ${is}` }];
+  });
+  const files = programChanges(before, now);
+  const parameters = parameterChanges(before, now);
+  const decay = continueDecay(before, now, state);
+  const refused = changes.find(({ onResume }) => 'refuse' in onResume);
+
+  let refusal: Resumption['refusal'];
+  if (files.length > 0 && !acceptsChangedProgram) {
+    const problem = `the training program has changed since step ${state.step}: ${files.join(', ')}`;
+    refusal = { reason: 'ProgramChanged', problem, undo: 'the old program or checkpoint.acceptChangedProgram: true' };
+  } else if (refused !== undefined && 'refuse' in refused.onResume) {
+    const problem = `since step ${state.step}, ${[refused.text, ...parameters].join('; ')}`;
+    refusal = { reason: refused.onResume.refuse, problem, undo: `${refused.setting} as before` };
+  }
+
+  const warnedOf = (reason: string) =>
+    changes.filter(({ onResume }) => 'warn' in onResume && onResume.warn === reason).map((change) => change.text);
+  const warning = (reason: Warning['reason'], texts: readonly string[], effect: string): Warning[] =>
+    texts.length === 0
+      ? []
+      : [{ reason, message: `resumed from step ${state.step}, but ${texts.join('; ')}. ${effect}` }];
+  const program =
+    files.length > 0 ? [`the training program has changed since that checkpoint: ${files.join(', ')}`] : [];
+  const bestReset = changes.find(({ resetsBest }) => resetsBest)?.text;
+  return {
+    ...(refusal && { refusal }),
+    warnings: [
+      ...warning(
+        'DatasetChanged',
+        warnedOf('DatasetChanged'),
+        'If the training data differs, the current epoch may repeat or miss samples',
+      ),
+      ...warning(
+        'SettingsChanged',
+        [...program, ...parameters, ...warnedOf('SettingsChanged'), ...decay.changes],
+        'Training continues with the new settings',
+      ),
+    ],
+    ...(bestReset !== undefined && { bestReset }),
+    decayShift: decay.shift,
+  };
+}
+
+function programChanges(before: StoredIdentity, now: JobIdentity): string[] {
+  if (before.builtin !== undefined && before.builtin !== now.builtin)
+    return [`training.program was ${before.builtin || 'a module'} and is ${now.builtin || 'a module'}`];
+  const old = new Map(before.program.map(({ file, sha256 }) => [file, sha256]));
+  const present = new Set(now.program.map(({ file }) => file));
+  return [
+    ...now.program.flatMap(({ file, sha256 }) => {
+      if (!old.has(file)) return [`${file} is new`];
+      return old.get(file) === sha256 ? [] : [`${file} has changed`];
+    }),
+    ...before.program.flatMap(({ file }) => (present.has(file) ? [] : [`${file} is gone`])),
+  ];
+}
+
+/** A parameter can change what no aspect covers, such as the augmentation or a custom loss. */
+export function parameterChanges({ parameters }: StoredIdentity, now: JobIdentity): string[] {
+  if (parameters === undefined) return [];
+  return Object.keys({ ...parameters, ...now.parameters })
+    .filter((name) => name !== 'gradientAccumulationSteps' && parameters[name] !== now.parameters[name])
+    .map((name) => `training.parameters.${name} has changed`);
+}
+
+/**
+ * A decay that ends with the job depends on its number of updates. If a new batch size changes that, the rest of the
+ * decay is spread over the remaining updates. If only the job's length changes, the whole decay is stretched, as in
+ * transformers, since a finished job would otherwise continue at its final rate.
+ */
+function continueDecay(
+  before: StoredIdentity,
+  now: JobIdentity,
+  { updates = 0, decayShift = 0 }: Counters,
+): { shift: number; changes: string[] } {
+  const [was, is] = [before.schedule, now.schedule];
+  const isSameRate = before.aspects['learningRate'] === now.aspects['learningRate'];
+  if (was?.decayStart === undefined || !isSameRate) return { shift: 0, changes: [] };
+  if (was.totalUpdates === is.totalUpdates) return { shift: decayShift, changes: [] };
+  const isSameBatch = was.globalBatchSize === is.globalBatchSize && was.accumulationSteps === is.accumulationSteps;
+  if (isSameBatch || updates >= was.totalUpdates) {
+    const change = `the learning rate now decays over ${is.totalUpdates} updates instead of ${was.totalUpdates}`;
+    return { shift: 0, changes: [change] };
+  }
+  if (updates <= was.decayStart) return { shift: 0, changes: [] };
+  const start = was.decayStart + decayShift;
+  const decayed = (updates - start) / (was.totalUpdates - start);
+  return { shift: (updates - decayed * is.totalUpdates) / (1 - decayed) - was.decayStart, changes: [] };
+}

@@ -1,0 +1,95 @@
+import { generator } from '../engine/random.ts';
+import type { Batch, Dataset, IndexedDataset, IterableDataset } from '../program/define.ts';
+import { withMathRandom } from '../program/seeded-random.ts';
+import { batchesOf } from './batch.ts';
+import { elementsOf, isTfDataset } from './elements.ts';
+import { checksumOf, digestOf, spread } from './opened-inputs.ts';
+import { SampleError } from './sample-error.ts';
+import { isMapStyle } from './samples.ts';
+import { ShardedDataset } from './shards/sharded-dataset.ts';
+
+/** Digests of some fixed samples. Each is empty if it could not be read, or differs between two reads. */
+export interface SampleDigests {
+  inputs: string;
+  targets: string;
+}
+
+export interface DatasetFingerprint extends SampleDigests {
+  numSamples: number | undefined;
+  /** Digest of the names and sizes of the files that Hayate's dataset functions opened. Empty if there are none. */
+  files: string;
+}
+
+/** Tells whether two ranks or attempts have the same data, without reading all of it. */
+export interface DataFingerprint {
+  training: DatasetFingerprint;
+  validation: DatasetFingerprint | undefined;
+  /** Digest of this rank's first batch, if the program shards its data itself. */
+  firstBatch: string;
+  /** Digest of the vocabularies. */
+  tokenizer: string;
+  /** Set if the program's use of random numbers may give ranks the same batches, or leak validation samples. */
+  randomnessProblem: string | undefined;
+}
+
+export const unknownSamples: SampleDigests = { inputs: '', targets: '' };
+
+/** Each may cost an image decode or a request, twice. */
+const probedSamples = 16;
+
+export function digestBatches(batches: readonly (Batch | undefined)[]): SampleDigests {
+  const checksums = (part: Batch['y']) =>
+    ArrayBuffer.isView(part)
+      ? checksumOf(part)
+      : Object.entries(part ?? {}).map(([name, array]) => [name, checksumOf(array)]);
+  return {
+    inputs: digestOf(batches.map((batch) => checksums(batch?.x))),
+    targets: digestOf(batches.map((batch) => [checksums(batch?.y), checksums(batch?.sampleWeight)])),
+  };
+}
+
+/**
+ * Digests all arrays of a dataset in memory, some samples of an indexed one, or the first batch of any other. Reads
+ * twice, so that a program's own random augmentation is not mistaken for other data. Never throws: training reports
+ * unreadable data, with the step and the program's tolerance for corrupt samples.
+ * @param open returns the dataset; a stream must start again
+ * @returns also whether reading called Math.random, and whether both reads had the same inputs
+ */
+export async function probe(
+  open: () => Dataset | Promise<Dataset>,
+): Promise<SampleDigests & { isRandom: boolean; isStable: boolean }> {
+  try {
+    const dataset = await open();
+    if (isMapStyle(dataset) && !('getItem' in dataset))
+      return { ...digestBatches([dataset]), isRandom: false, isStable: true };
+    const { value: first, isRandom } = await withMathRandom(0, 'probe', () => read(dataset));
+    const again = await open();
+    const { value: second } = await withMathRandom(0, 'secondProbe', () => read(again));
+    const stable = (part: keyof SampleDigests) => (first[part] === second[part] ? first[part] : '');
+    return { inputs: stable('inputs'), targets: stable('targets'), isRandom, isStable: stable('inputs') !== '' };
+  } catch {
+    return { ...unknownSamples, isRandom: false, isStable: true };
+  }
+}
+
+async function read(dataset: Dataset): Promise<SampleDigests> {
+  if (isMapStyle(dataset)) return digestBatches(await readSamples(dataset as IndexedDataset));
+  const batches = isTfDataset(dataset) ? elementsOf(dataset) : batchesOf('data', () => dataset as IterableDataset);
+  const digests = digestBatches([(await batches.next()).value ?? undefined]);
+  await batches.return();
+  return digests;
+}
+
+async function readSamples(dataset: IndexedDataset): Promise<(Batch | undefined)[]> {
+  // Random access to shards reads a whole block per sample.
+  const length = dataset instanceof ShardedDataset ? Math.min(dataset.numSamples, probedSamples) : dataset.numSamples;
+  const load = async (index: number) => {
+    try {
+      return await dataset.getItem(index, generator(0, index));
+    } catch (error) {
+      if (error instanceof SampleError) return undefined;
+      throw error;
+    }
+  };
+  return await Promise.all(spread(length, probedSamples).map(load));
+}

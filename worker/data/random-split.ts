@@ -1,0 +1,58 @@
+import type { ArrayDataset, IndexedDataset } from '../program/define.ts';
+import { permutation } from '../program/permutation.ts';
+import { ProgramError, textOf } from '../program/program-error.ts';
+import { checkMapStyle, gather, isMapStyle } from './samples.ts';
+import { ShardedDataset } from './shards/sharded-dataset.ts';
+
+/**
+ * Splits a dataset into disjoint random subsets, like PyTorch's `random_split`. The split depends only on the size of
+ * the dataset and the arguments, so `data` and `validation.data` get the same one on every rank and after a restart.
+ * @param lengths numbers of samples that add up to `numSamples`, or fractions that add up to 1
+ * @param seed independent of `training.seed`, so that runs with different seeds validate on the same samples
+ * @throws ProgramError if the lengths do not add up, a subset would be empty, or the dataset has no fast random access
+ * @example
+ * const split = () => randomSplit(imageFolder('/data/images'), [0.9, 0.1]);
+ * const [data, validationData] = [() => split()[0], () => split()[1]];
+ */
+export function randomSplit<const Lengths extends readonly number[]>(
+  dataset: ArrayDataset | IndexedDataset,
+  lengths: Lengths,
+  seed = 0,
+): { [Part in keyof Lengths]: IndexedDataset } {
+  if (dataset instanceof ShardedDataset)
+    throw invalid('cannot read shards in random order; give data and validation.data different files');
+  if (!isMapStyle(dataset))
+    throw invalid('needs { numSamples, x, y } or { numSamples, getItem }; await a promise first');
+  if (!Number.isSafeInteger(seed)) throw invalid(`needs an integer seed, not ${textOf(seed)}`);
+  checkMapStyle('data', dataset);
+  const order = permutation(dataset.numSamples, seed);
+  let end = 0;
+  const subsets = countsOf(lengths, dataset.numSamples).map((numSamples): IndexedDataset => {
+    const indices = order.subarray(end, (end += numSamples));
+    if (!('getItem' in dataset)) return { numSamples, getItem: (index) => gather(dataset, [indices[index]!]) };
+    const { classes } = dataset;
+    return {
+      numSamples,
+      getItem: (index, random) => dataset.getItem(indices[index]!, random),
+      ...(classes && { classes }),
+    };
+  });
+  return subsets as { [Part in keyof Lengths]: IndexedDataset };
+}
+
+/** Fractions are rounded down, and the remaining samples go to the first subsets. */
+function countsOf(lengths: readonly number[], numSamples: number): number[] {
+  if (!Array.isArray(lengths)) throw invalid(`needs a list of lengths, such as [0.9, 0.1], not ${textOf(lengths)}`);
+  const sum = (values: readonly number[]) => values.reduce((total, each) => total + each, 0);
+  let counts = [...lengths];
+  if (Math.abs(sum(lengths) - 1) < 1e-9) {
+    const floors = lengths.map((fraction) => Math.floor(fraction * numSamples));
+    counts = floors.map((count, part) => count + Number(part < numSamples - sum(floors)));
+  }
+  if (sum(counts) === numSamples && counts.every((count) => Number.isInteger(count) && count > 0)) return counts;
+  throw invalid(
+    `cannot split ${numSamples} samples into ${lengths.join(', ')}; the lengths must add up to that or to 1, and leave no subset empty`,
+  );
+}
+
+const invalid = (problem: string) => new ProgramError('badBatch', `randomSplit ${problem}`);

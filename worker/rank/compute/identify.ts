@@ -1,0 +1,80 @@
+import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { Aspect, JobIdentity } from '../../checkpoint/identity.ts';
+import { allTensors, withoutSlots } from '../../checkpoint/state-buffer.ts';
+import { type CompiledTraining, canonical } from '../../compile/build.ts';
+import type { DataFingerprint } from '../../data/fingerprint.ts';
+import { digestOf } from '../../data/opened-inputs.ts';
+import { slotNamesOf } from '../../engine/updates.ts';
+import { identifySource } from '../../model-files/hugging-face/source-digest.ts';
+import type { LearningRate } from '../../program/optimizer.ts';
+
+/** Collects the job's identity. The main thread adds the program's files and the number of updates. */
+export async function identify(
+  { training: spec }: WorkerConfig,
+  { model, optimizer, initializers, validation: validated, request }: CompiledTraining,
+  data: DataFingerprint | undefined,
+): Promise<JobIdentity> {
+  const { learningRate, gradientAccumulationSteps: accumulationSteps = 1, ...hyperparameters } = optimizer;
+  const { pretrained, metadata } = model;
+  const base = pretrained?.source && (await identifySource(pretrained.source));
+  const isAdapter = pretrained?.adapterConfig !== undefined;
+  const labelLists = [metadata?.classes ?? [], Object.values(pretrained?.config['id2label'] ?? {})];
+  const labels = new Set(labelLists.filter(({ length }) => length > 0).map((list) => JSON.stringify(list)));
+  const { training, validation } = data ?? {};
+  const samples = (count: number | undefined) => (count === undefined ? '' : `${count} samples`);
+  const aspects: Record<Aspect, string | undefined> = {
+    seed: String(spec.seed),
+    adapterBase: isAdapter ? base : '',
+    baseModel: isAdapter ? '' : base,
+    tokenizer: data?.tokenizer,
+    labels: abbreviated([...labels].join(' and ')),
+    dataSize: samples(training?.numSamples),
+    dataFiles: training?.files,
+    dataInputs: training?.inputs,
+    dataTargets: training?.targets,
+    firstBatch: data?.firstBatch,
+    preprocessing: abbreviated(canonical(metadata?.preprocessing ?? 'none')),
+    validationSize: samples(validation?.numSamples),
+    validationFiles: validation?.files,
+    validationInputs: validation?.inputs,
+    validationTargets: validation?.targets,
+    weights: digestOf(withoutSlots(allTensors(initializers)).map(({ name, shape }) => [name, shape])),
+    layers: digestOf(canonical(model.topology['config'])),
+    optimizerState: `[${slotNamesOf(optimizer).join(', ')}]`,
+    optimizer: summarized(hyperparameters),
+    learningRate: summarized(learningRate),
+    loss: summarized(request.program.loss),
+    monitor: validated ? `${validated.monitor.mode} ${validated.monitor.metric}` : 'none',
+  };
+  const decayStart = decayStartOf(learningRate);
+  return {
+    aspects: Object.fromEntries(Object.entries(aspects).map(([aspect, value]) => [aspect, value ?? ''])),
+    builtin: spec.program.builtin ?? '',
+    program: [],
+    parameters: Object.fromEntries(
+      Object.entries(spec.parameters).map(([name, value]) => [name.slice(0, 256), digestOf(canonical(value))]),
+    ),
+    schedule: {
+      globalBatchSize: spec.globalBatchSize,
+      batchSize: request.batchSize,
+      accumulationSteps,
+      totalUpdates: 0,
+      ...(decayStart !== undefined && { decayStart }),
+    },
+  };
+}
+
+function decayStartOf(rate: LearningRate): number | undefined {
+  const endsWithJob = typeof rate === 'object' && typeof rate.decay === 'string' && rate.totalSteps === undefined;
+  return endsWithJob ? (rate.warmupSteps ?? 0) : undefined;
+}
+
+/** Source code is not shown, since it may hold secrets. */
+function summarized(value: unknown): string {
+  const text = canonical(value, (source) => `function ${digestOf(source)}`);
+  return abbreviated(text.replaceAll('"', '').replaceAll(/[,:]/g, '$& '));
+}
+
+function abbreviated(text: string): string {
+  return text.length <= 100 ? text : `${text.slice(0, 80)}… (${digestOf(text)})`;
+}
