@@ -16,7 +16,7 @@ describe('describeNccl', () => {
   it('explains why NCCL is unavailable and how to install it', () => {
     assert.match(
       describeNccl({ problem: 'no such file' }),
-      /multi-GPU training is unavailable: no such file; run npx hayate native/,
+      /multi-GPU training is unavailable: no such file; run npx hayate install gpu/,
     );
   });
 });
