@@ -176,6 +176,12 @@ function defineCommands(program: Command) {
     )
       .addArgument(source)
       .option('--format <name>', 'write only the model, as tfjs, safetensors or huggingface', modelFormat)
+      .addOption(
+        new Option('--dtype <name>', 'type of the weights (default: float32)').choices([
+          'float32',
+          'bfloat16',
+        ] as const),
+      )
       .option('--output <dir>', 'parent of the exported directory', string, '.')
       .option('--overwrite', 'replace the files of an earlier export', false)
       .option('--best', 'export the best checkpoint; requires periodic validation', false)

@@ -19,10 +19,8 @@ export interface ModelFile {
   content: Content;
 }
 
-/** Streams `header` and then the bytes of `tensors`. */
-export function tensorContent(tensors: readonly ModelTensor[], header: readonly Uint8Array[] = []): Content {
+function tensorContent(tensors: readonly ModelTensor[]): Content {
   return async function* chunks() {
-    yield* header;
     for (const tensor of tensors) for await (const values of valuesOf(tensor)) yield* byteChunks(values);
   };
 }

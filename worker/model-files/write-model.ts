@@ -1,14 +1,14 @@
-import { safetensorsHeader } from '../checkpoint/format.ts';
 import type { History } from '../checkpoint/history.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { copiedFiles } from '../program/pretrained.ts';
 import { joinLocation } from '../storage/location.ts';
 import type { Storage } from '../storage/storage.ts';
-import { storageError } from '../storage/storage-error.ts';
-import { exportProblem, holdsBaseModel, huggingFaceFormat, replacedFiles } from './hugging-face/export.ts';
-import { layersFormat, type ModelFile, type TrainedModel, tensorContent } from './layers-format.ts';
+import { StorageError, storageError } from '../storage/storage-error.ts';
+import { exportProblem, holdsBaseModel, huggingFaceFormat, isReplaced } from './hugging-face/export.ts';
+import { layersFormat, type ModelFile, type TrainedModel } from './layers-format.ts';
 import { pageName, reportPage } from './page/page.ts';
+import { indexName, type SafetensorsOptions, safetensorsFile } from './safetensors-format.ts';
 
 /** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
 export type ModelFormat = 'tfjs' | 'safetensors' | 'huggingface' | 'page';
@@ -27,14 +27,23 @@ export function trainedModel(layers: SavedModel, state: TrainingState, history?:
   };
 }
 
-export async function filesOf(model: TrainedModel, format: ModelFormat): Promise<ModelFile[]> {
+export async function filesOf(
+  model: TrainedModel,
+  format: ModelFormat,
+  options: SafetensorsOptions = {},
+): Promise<ModelFile[]> {
   switch (format) {
     case 'tfjs':
+      if (options.dtype === 'bfloat16')
+        throw new StorageError(
+          'unusable',
+          'TensorFlow.js reads no bfloat16; add --format safetensors, or omit --dtype',
+        );
       return await layersFormat(model);
     case 'safetensors':
-      return [safetensorsFile(model)];
+      return [weightsFile(model, options)];
     case 'huggingface':
-      return huggingFaceFormat(model);
+      return huggingFaceFormat(model, options);
     case 'page':
       return model.history === undefined
         ? []
@@ -42,7 +51,7 @@ export async function filesOf(model: TrainedModel, format: ModelFormat): Promise
   }
 }
 
-export interface WriteOptions {
+export interface WriteOptions extends SafetensorsOptions {
   /** Also removes the files of the other formats, which would hold an earlier model. */
   removesOtherFormats?: boolean;
   /** Receives the existing files that are about to be overwritten or removed. If it throws, nothing is changed. */
@@ -60,34 +69,37 @@ export async function writeModel(
   model: TrainedModel,
   formats: readonly ModelFormat[],
   storage: Storage,
-  { removesOtherFormats = false, beforeReplacing, setting }: WriteOptions = {},
+  { removesOtherFormats = false, beforeReplacing, setting, ...options }: WriteOptions = {},
 ): Promise<void> {
   const fail = (cause: unknown): never => {
     throw storageError(folder, 'write the model', cause, setting);
   };
-  const files = (await Array.fromAsync(formats, (format) => filesOf(model, format)).catch(fail)).flat();
+  const files = (await Array.fromAsync(formats, (format) => filesOf(model, format, options)).catch(fail)).flat();
   const written = new Set(files.map(({ name }) => name));
   const keepsBase = holdsBaseModel(folder, model);
   const replaces = (format: ModelFormat) => removesOtherFormats || formats.includes(format);
   const isStale = (name: string) =>
     (replaces('tfjs') && /^(model\.json|weights-[0-9a-f]{12}\.bin)$/.test(name)) ||
-    (!keepsBase && replaces('huggingface') && replacedFiles.test(name)) ||
+    (!keepsBase && replaces('huggingface') && isReplaced(name)) ||
     (!keepsBase && removesOtherFormats && copiedFiles.includes(name));
   const replaced = (await storage.list(folder).catch(fail)).filter((name) => written.has(name) || isStale(name));
   if (replaced.length > 0) beforeReplacing?.(replaced.toSorted());
   try {
     await storage.abortWrites(folder).catch(() => {});
+    // The shards are replaced one by one, so the old index would combine two models if this is interrupted.
+    if (replaced.includes(indexName)) await storage.remove(joinLocation(folder, indexName));
     for (const { name, content } of files) await storage.write(joinLocation(folder, name), content);
-    for (const name of replaced) if (!written.has(name)) await storage.remove(joinLocation(folder, name));
+    for (const name of replaced)
+      if (!written.has(name) && name !== indexName) await storage.remove(joinLocation(folder, name));
   } catch (cause) {
     fail(cause);
   }
 }
 
 /** A model's weights as a safetensors file, without optimizer state. */
-export function safetensorsFile({ layers, tensors }: TrainedModel): ModelFile {
+export function weightsFile({ layers, tensors }: TrainedModel, options?: SafetensorsOptions): ModelFile {
   const weights = layers.weights.flatMap(({ name }) => tensors.get(name) ?? []);
   const entries = Object.entries(layers.metadata ?? {}).map(([key, value]) => [key, JSON.stringify(value)] as const);
   const metadata = { format: 'hayate', ...Object.fromEntries(entries) };
-  return { name: 'model.safetensors', content: tensorContent(weights, [safetensorsHeader(weights, metadata)]) };
+  return safetensorsFile('model.safetensors', weights, metadata, options);
 }

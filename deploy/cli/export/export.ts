@@ -33,7 +33,7 @@ export async function exportModels(request: CommandOf<'export'>, terminal: Termi
       const advice = 'add --overwrite to replace them, or choose another directory with --output';
       throw new CommandError('BadInput', `${shown} already has ${names.join(', ')}; ${advice}`);
     };
-    await exportModel(directory, model, request.format, { beforeReplacing, setting: '--output' });
+    await exportModel(directory, model, request.format, { dtype: request.dtype, beforeReplacing, setting: '--output' });
     const { weights, pretrained } = model.layers;
     const isAdapter = pretrained?.adapterConfig !== undefined && (request.format ?? 'huggingface') === 'huggingface';
     const exported = isAdapter ? 'LoRA adapter' : count(weights.length, 'weight');

@@ -1,19 +1,29 @@
 import { statSync } from 'node:fs';
 import { isAbsolute } from 'node:path';
 import { gunzipSync } from 'node:zlib';
-import { safetensorsHeader } from '../../checkpoint/format.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';
 import { copiedFiles, type PretrainedInfo, type WeightMapping } from '../../program/pretrained.ts';
 import { StorageError } from '../../storage/storage-error.ts';
 import { listNames } from '../initial-weights.ts';
-import { type ModelFile, type TrainedModel, tensorContent } from '../layers-format.ts';
+import type { ModelFile, TrainedModel } from '../layers-format.ts';
+import {
+  indexName,
+  type SafetensorsOptions,
+  safetensorsFile,
+  shardedSafetensors,
+  shardPattern,
+} from '../safetensors-format.ts';
 import { type ModelTensor, readTensor } from '../source-tensor.ts';
 import { maxBytesOf } from './hub/repository.ts';
 import { stateDictEntries } from './load-weights.ts';
 
 /** An export replaces all of these. Otherwise transformers could load an earlier adapter instead of a new model. */
-export const replacedFiles = /^(adapter_|base_)?(config\.json|model\.safetensors)$/;
+export function isReplaced(name: string): boolean {
+  return (
+    /^(adapter_|base_)?(config\.json|model\.safetensors)$/.test(name) || name === indexName || shardPattern.test(name)
+  );
+}
 
 /** Whether `model` is a LoRA adapter of the model in `folder`, without which it is useless. */
 export function holdsBaseModel(folder: string, { layers: { pretrained } }: TrainedModel): boolean {
@@ -28,10 +38,10 @@ export function holdsBaseModel(folder: string, { layers: { pretrained } }: Train
 }
 
 /**
- * The files that `save_pretrained` of transformers writes, or with LoRA those of PEFT. Weights are float32.
+ * The files that `save_pretrained` of transformers writes, or with LoRA those of PEFT.
  * @throws StorageError if the model is not a Hugging Face model
  */
-export function huggingFaceFormat({ layers, tensors }: TrainedModel): ModelFile[] {
+export function huggingFaceFormat({ layers, tensors }: TrainedModel, options: SafetensorsOptions = {}): ModelFile[] {
   const problem = exportProblem(layers);
   if (problem !== undefined)
     throw new StorageError('unusable', `the model has no Hugging Face format, because ${problem}; omit --format`);
@@ -46,10 +56,10 @@ export function huggingFaceFormat({ layers, tensors }: TrainedModel): ModelFile[
     content: [Buffer.from(`${JSON.stringify(value, null, 2)}\n`)],
   });
   return [
-    {
-      name: isAdapter ? 'adapter_model.safetensors' : 'model.safetensors',
-      content: tensorContent(stateDict, [safetensorsHeader(stateDict, { format: 'pt' })]),
-    },
+    // PEFT reads no shards.
+    ...(isAdapter
+      ? [safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options)]
+      : shardedSafetensors(stateDict, { format: 'pt' }, options)),
     ...Object.entries(files)
       // A checkpoint from elsewhere must not write other files, such as code, or unpack to any size.
       .filter(([name]) => copiedFiles.includes(name))
@@ -58,7 +68,9 @@ export function huggingFaceFormat({ layers, tensors }: TrainedModel): ModelFile[
         content: [gunzipSync(Buffer.from(packed, 'base64'), { maxOutputLength: maxBytesOf(name) })],
       })),
     // transformers would take an adapter's folder for a full model if it had a config.json.
-    json(isAdapter ? 'base_config.json' : 'config.json', config),
+    isAdapter
+      ? json('base_config.json', config)
+      : json('config.json', { ...config, dtype: options.dtype ?? 'float32' }),
     ...(isAdapter ? [json('adapter_config.json', adapterConfig)] : []),
   ];
 }
