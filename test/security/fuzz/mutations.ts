@@ -42,7 +42,7 @@ const edit = fc
       },
   );
 
-const numbers = [...sizes, 2, 64, 1024, -1, 0.5, 1e15, 1e300];
+const numbers = [...sizes, 2, 64, 256, 4096, 8192, 2 ** 15, 2 ** 17, -1, 0.5, 1e15, 1e300];
 const scalars = [null, true, '', '../secret', '__proto__', 'a'.repeat(100_000)];
 const containers = [[], {}, [1e9, 1e9], [0, 1e300], Array(5000).fill(1000), Array.from({ length: 5000 }, () => ({}))];
 const values = [...numbers, ...scalars, ...containers];

@@ -30,9 +30,9 @@ export const size = z
   .int()
   .min(1)
   .max(2 ** 24);
-/** Layers, and the width of a head, take memory before any weight is read. Llama 3.1 405B has 126 layers. */
+/** Layers and their widths take memory before any weight is read. Llama 3.1 405B has 126 layers. */
 export const depth = size.max(256);
-export const width = size.max(2 ** 16);
+export const width = size.max(2 ** 15);
 export const probability = z.number().min(0).lt(1);
 /** A setting of which only the default is implemented. */
 export const only = (value: string | number | boolean) => z.literal(value).optional();

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { defineArchitecture, depth, only, probability, size } from './architecture.ts';
+import { defineArchitecture, depth, only, probability, size, width } from './architecture.ts';
 import { activation, sequential } from './modules.ts';
 
 /** GPT-2 (Radford et al., 2019). */
@@ -8,10 +8,10 @@ export const gpt2 = defineArchitecture({
   config: z.object({
     vocab_size: size.default(50_257),
     n_positions: size.default(1024),
-    n_embd: size.default(768),
+    n_embd: width.default(768),
     n_layer: depth.default(12),
-    n_head: size.default(12),
-    n_inner: size.optional(),
+    n_head: width.default(12),
+    n_inner: size.max(2 ** 17).optional(),
     activation_function: activation.default('gelu_new'),
     layer_norm_epsilon: z.number().positive().default(1e-5),
     embd_pdrop: probability.default(0.1),

@@ -21,10 +21,10 @@ export const llama = defineArchitecture({
   config: z.object({
     vocab_size: size.default(32_000),
     hidden_size: width.default(4096),
-    intermediate_size: size.default(11_008),
+    intermediate_size: size.max(2 ** 17).default(11_008),
     num_hidden_layers: depth.default(32),
-    num_attention_heads: size.default(32),
-    num_key_value_heads: size.optional(),
+    num_attention_heads: width.default(32),
+    num_key_value_heads: width.optional(),
     head_dim: size.max(4096).optional(),
     max_position_embeddings: size.default(2048),
     hidden_act: activation.default('silu'),

@@ -5,10 +5,10 @@ import { type Layer, type Modules, type Node, sequential } from './modules.ts';
 const schema = z
   .object({
     // Not a setting of transformers, whose graphs have dynamic shapes.
-    image_size: size.default(224),
-    num_channels: size.default(3),
-    embedding_size: size.default(64),
-    hidden_sizes: z.array(size).max(8).default([256, 512, 1024, 2048]),
+    image_size: size.max(4096).default(224),
+    num_channels: size.max(4096).default(3),
+    embedding_size: size.max(8192).default(64),
+    hidden_sizes: z.array(size.max(8192)).max(8).default([256, 512, 1024, 2048]),
     depths: z
       .array(size)
       .max(8)

@@ -18,9 +18,9 @@ const savedNames = {
 export const vit = defineArchitecture({
   classes: { classifier: 'ViTForImageClassification' },
   config: z.object({
-    image_size: size.default(224),
-    patch_size: size.default(16),
-    num_channels: size.default(3),
+    image_size: size.max(4096).default(224),
+    patch_size: size.max(4096).default(16),
+    num_channels: size.max(4096).default(3),
     ...encoderConfig,
     hidden_dropout_prob: probability.default(0),
     attention_probs_dropout_prob: probability.default(0),
