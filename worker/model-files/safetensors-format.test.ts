@@ -12,7 +12,12 @@ import { trainedModel, writeModel } from './write-model.ts';
 function modelOf(values: readonly (readonly number[])[]) {
   const tensors = values.map((data, at) => ({ name: `w${at}`, shape: [data.length], data: Float32Array.from(data) }));
   const weights = tensors.map(({ name }) => ({ name, layersName: name }));
-  const mappings = tensors.map(({ name }) => ({ name, keys: [name], role: 'backbone' as const, layout: 'same' as const }));
+  const mappings = tensors.map(({ name }) => ({
+    name,
+    keys: [name],
+    role: 'backbone' as const,
+    layout: 'same' as const,
+  }));
   const pretrained = {
     config: { dtype: 'float32' },
     weights: mappings,
