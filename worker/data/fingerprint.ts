@@ -1,5 +1,5 @@
 import { generator } from '../engine/random.ts';
-import type { Batch, Dataset, IndexedDataset, IterableDataset } from '../program/define.ts';
+import type { Batch, Dataset, IndexedDataset } from '../program/define.ts';
 import { withMathRandom } from '../program/seeded-random.ts';
 import { batchesOf } from './batch.ts';
 import { elementsOf, isTfDataset } from './elements.ts';
@@ -74,7 +74,7 @@ export async function probe(
 
 async function read(dataset: Dataset): Promise<SampleDigests> {
   if (isMapStyle(dataset)) return digestBatches(await readSamples(dataset as IndexedDataset));
-  const batches = isTfDataset(dataset) ? elementsOf(dataset) : batchesOf('data', () => dataset as IterableDataset);
+  const batches = isTfDataset(dataset) ? elementsOf(dataset) : batchesOf('data', () => dataset);
   const digests = digestBatches([(await batches.next()).value ?? undefined]);
   await batches.return();
   return digests;

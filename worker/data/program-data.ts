@@ -135,7 +135,12 @@ export class ProgramData implements DataSource {
       else if (isStream && isCallRandom && this.#context.worldSize > 1) randomnessProblem = seededStream;
       return {
         // Each rank may open other files for its stream.
-        training: { ...samples, numSamples: this.samples, files: isStream ? '' : files },
+        training: {
+          inputs: samples.inputs,
+          targets: samples.targets,
+          numSamples: this.samples,
+          files: isStream ? '' : files,
+        },
         validation: validation?.fingerprint,
         firstBatch: isStream && !isReadRandom ? digestOf(digestBatches([first])) : '',
         tokenizer: takeInputs('tokenizer'),
@@ -154,15 +159,14 @@ export class ProgramData implements DataSource {
       return (dataset = value!);
     };
     const { isRandom, isStable, ...samples } = await probe(open);
-    const opened = dataset as Dataset | undefined;
     return {
       fingerprint: {
         ...samples,
-        numSamples: (opened as Partial<IndexedDataset> | undefined)?.numSamples,
+        numSamples: (dataset as Partial<IndexedDataset> | undefined)?.numSamples,
         files: takeInputs('files'),
       },
       isCallRandom,
-      isUnseeded: opened !== undefined && !isMapStyle(opened) && (isRandom || !isStable),
+      isUnseeded: dataset !== undefined && !isMapStyle(dataset) && (isRandom || !isStable),
     };
   }
 

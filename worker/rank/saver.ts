@@ -125,7 +125,10 @@ export class Saver {
     // The model of validation.onStart is not always stored.
     if (stored === undefined ? !savesBest || !expected : expected !== undefined && stored.step === expected)
       return undefined;
-    if (expected === state.step) return void (await this.#writeBest({ state, history }));
+    if (expected === state.step) {
+      await this.#writeBest({ state, history });
+      return undefined;
+    }
     if (stored !== undefined && (expected === undefined || stored.step === undefined)) await remove(stored.file);
     if (expected === undefined) return undefined;
     const instead =

@@ -72,7 +72,12 @@ async function openPinned(model: string, revision: string, env: Env): Promise<Re
   if (/^[0-9a-f]{40}$/.test(revision)) return await opening;
   const current = (await opening.catch(() => undefined))?.source.commit;
   const pinned = await pinRevision(`${model}@${revision}`, current);
-  return pinned === undefined || pinned === current ? await opening : await openHub(model, pinned, env);
+  if (pinned === undefined || pinned === current) return await opening;
+  return await openHub(model, pinned, env).catch((cause: unknown) => {
+    if (!(cause instanceof ProgramError) || current === undefined) throw cause;
+    const problem = `this job uses commit ${pinned} of ${model}, which is gone from the Hub, where ${revision} is now ${current}; restore that commit, or start a new job without checkpoint.resumeFrom`;
+    throw invalid(problem, cause);
+  });
 }
 
 function openFolder(folder: string): Repository {
